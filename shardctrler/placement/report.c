@@ -155,25 +155,32 @@ static bool list_faults(struct report *report, const struct group_view *group, c
     return has_fault;
 }
 
-/* A voter whose machine the group cannot lose, or NULL. Clients must be able to reach the others. */
-static const struct member_view *find_indispensable(const struct report *report,
-                                                    const struct group_view *group)
+/* Whether the voter could commit writes and serve clients now. */
+static bool is_dependable(const struct report *report, const struct member_view *member,
+                          const struct topology_node *node)
+{
+    bool is_full = node != NULL &&
+                   report->placement->view.nodes[node - report->topology->nodes.items].disk_full;
+    return member->is_active && !member->is_learner && member->unreachable_ms == 0 &&
+           member->lagging_ms < FITNESS_LAG_MS && !is_full;
+}
+
+static bool tolerates_loss(const struct report *report, const struct group_view *group)
 {
     uint32_t voters = quorum_of(group).voters;
     for (uint32_t i = 0; i < group->member_count; i++) {
-        const struct topology_node *node = node_of(report, group->id, group->members[i].id);
+        const struct topology_node *lost = node_of(report, group->id, group->members[i].id);
         uint32_t others = 0;
         for (uint32_t k = 0; k < group->member_count; k++) {
-            const struct member_view *other = &group->members[k];
-            others += k != i && other->is_active && !other->is_learner &&
-                      other->unreachable_ms == 0 &&
-                      (node == NULL || node != node_of(report, group->id, other->id));
+            const struct topology_node *node = node_of(report, group->id, group->members[k].id);
+            others += k != i && (node == NULL || node != lost) &&
+                      is_dependable(report, &group->members[k], node);
         }
         if (others * 2 <= voters) {
-            return &group->members[i];
+            return false;
         }
     }
-    return NULL;
+    return true;
 }
 
 static enum health judge_group(struct report *report, const struct group_view *group,
@@ -203,14 +210,14 @@ static enum health judge_group(struct report *report, const struct group_view *g
     size_t count = 0;
     (void)topology_group(report->topology, group->id, &count);
     uint32_t wanted = count > 0 ? plan_voters_wanted(report->topology, group->id) : quorum.voters;
-    const struct member_view *needed = find_indispensable(report, group);
-    report->tolerates_loss &= needed == NULL;
+    bool tolerates = tolerates_loss(report, group);
+    report->tolerates_loss &= tolerates;
     if (quorum.active < wanted) {
         health = DEGRADED;
         add_reason(report, health, "%s has %u of %u replicas", name, quorum.active, wanted);
-    } else if (needed != NULL && wanted > 2) {
+    } else if (!tolerates && wanted > 2) {
         health = DEGRADED;
-        add_reason(report, health, "%s would lose its quorum without %s", name, needed->address);
+        add_reason(report, health, "%s would not survive the loss of a machine", name);
     }
     health = list_faults(report, group, name) ? DEGRADED : health;
     uint32_t shard = 0;
@@ -523,8 +530,14 @@ int placement__report(struct placement *placement, struct request *request)
         .reasons = {json_array(), json_array(), json_array()},
     };
     list_copies(&report);
+    /* The reasons about machines come first, because they are the causes. */
+    json_t *of_machines = report.reasons[DEGRADED];
+    json_t *of_groups = report.reasons[DEGRADED] = json_array();
     json_t *groups = groups_json(&report);
+    report.reasons[DEGRADED] = of_machines;
     judge_cluster(&report);
+    (void)json_array_extend(of_machines, of_groups);
+    json_decref(of_groups);
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
     json_decref(report.reasons[DEGRADED]);
     request->reply =

@@ -27,6 +27,7 @@ class Fitness(NodesTest):
             cluster[2].set_faults(free_bytes=17 * MIB)
             wait_for(lambda: cluster.node(cluster[2])["leaders"] == 0, "the full node leads nothing")
             self.assertRegex(cluster.run("status").stdout, f"^degraded: node {cluster[2].address} is unfit: .* 17 MiB")
+            self.assertFalse(cluster.report()["tolerates_node_loss"])
             cluster[2].set_faults()
             wait_for(lambda: cluster.node(cluster[2])["fitness"] == "recovering", "it has space again")
             self.assertEqual(cluster.report()["health"], "healthy")
