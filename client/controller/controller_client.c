@@ -58,10 +58,30 @@ static int add_endpoint(struct controller_client *client, const char *address, s
     return 0;
 }
 
+/* gRPC keeps reconnecting a failed channel, even to an address that no call will use again. */
+static void close_if_failed(struct controller_client *client, uint32_t index)
+{
+    struct controller_endpoint *endpoint = &client->endpoints[index];
+    bool is_kept = !endpoint->has_failed || index == client->target ||
+                   (client->watch.state == WATCH_OPEN && client->watch.endpoint == index);
+    for (const struct controller_call *call = client->calls; call != NULL && !is_kept;
+         call = call->next) {
+        is_kept = call->under_way != NULL && call->endpoint == index;
+    }
+    if (!is_kept) {
+        rpc_channel_destroy(endpoint->channel);
+        endpoint->channel = NULL;
+        endpoint->has_failed = false;
+    }
+}
+
 void controller__learn_addresses(struct controller_client *client,
                                  const struct msg_response_header *header)
 {
     const struct msg_route *route = &header->route;
+    for (uint32_t i = 0; i < client->endpoint_count && header->error == 0; i++) {
+        close_if_failed(client, i);
+    }
     if (client->is_group || !header->has_route || route->address_count == 0) {
         return;
     }
@@ -404,6 +424,7 @@ static enum verdict judge_failure(struct controller_call *call, const struct rpc
         return VERDICT_BACK_OFF;
     }
     client->endpoints[call->endpoint].state = ENDPOINT_DOWN;
+    client->endpoints[call->endpoint].has_failed = true;
     if (!result->not_sent && result->error != ERR_SHUTDOWN) {
         call->maybe_executed = true;
     } else {

@@ -37,6 +37,7 @@ struct controller_report {
 struct controller_endpoint {
     struct controller_report report; /* the latest; only while the client is unconfirmed */
     enum endpoint_state state;
+    bool has_failed; /* on this channel */
     bool obsolete; /* learned from the controllers, which no longer list it */
     char address[ADDRESS_BYTES_MAX];
     struct rpc_channel *channel; /* made when first used */

@@ -147,6 +147,7 @@ static void stream_closed(void *context, struct rpc_stream *stream, int error, c
     }
     if (!watch->progressed && watch->refusal == 0) {
         client->endpoints[watch->endpoint].state = ENDPOINT_DOWN;
+        client->endpoints[watch->endpoint].has_failed = true;
     }
     if (!watch->progressed) {
         watch->failures++;
