@@ -41,6 +41,7 @@ void rpc__channel_unref(struct rpc_channel *channel)
     struct rpc *rpc = channel->owner;
     pthread_mutex_destroy(&channel->lock);
     free(channel->target);
+    free(channel->tls_name);
     free(channel);
     pthread_mutex_lock(&rpc->lock);
     rpc->channels_live--;
@@ -142,7 +143,7 @@ void rpc__connection_unref(struct rpc__connection *connection)
 }
 
 static struct rpc__connection *connection_create(struct rpc *rpc, const char *target,
-                                                 struct plan plan)
+                                                 char *tls_name, struct plan plan)
 {
     const struct {
         const char *key;
@@ -172,13 +173,17 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
         {GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1},
         {GRPC_ARG_HTTP2_MAX_PINGS_WITHOUT_DATA, 0},
     };
-    grpc_arg list[sizeof(settings) / sizeof(settings[0])];
-    grpc_channel_args arguments = {sizeof(list) / sizeof(list[0]), list};
+    grpc_arg list[sizeof(settings) / sizeof(settings[0]) + 1];
+    grpc_channel_args arguments = {sizeof(settings) / sizeof(settings[0]), list};
     memset(list, 0, sizeof(list));
     for (size_t i = 0; i < arguments.num_args; i++) {
         list[i].type = GRPC_ARG_INTEGER;
         list[i].key = (char *)(uintptr_t)settings[i].key; /* the core only reads it */
         list[i].value.integer = settings[i].value;
+    }
+    char name_key[] = GRPC_SSL_TARGET_NAME_OVERRIDE_ARG;
+    if (tls_name != NULL) {
+        list[arguments.num_args++] = (grpc_arg){GRPC_ARG_STRING, name_key, {.string = tls_name}};
     }
     struct rpc__connection *connection = mem_calloc(1, sizeof(*connection));
     atomic_init(&connection->refs, 1);
@@ -200,7 +205,8 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
     if (!plans_equal(&plan, &channel->connection->plan) ||
         (generation != channel->tls_generation && !MUTANT(channel_keeps_old_certificate))) {
         former = channel->connection;
-        channel->connection = connection_create(channel->rpc, channel->target, plan);
+        channel->connection =
+            connection_create(channel->rpc, channel->target, channel->tls_name, plan);
         channel->tls_generation = generation;
     }
     struct rpc__connection *connection = channel->connection;
@@ -260,7 +266,8 @@ int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol 
                         struct rpc_channel **out)
 {
     char target[300];
-    if (!target_of_address(address, target, sizeof(target))) {
+    const char *at = strchr(address, '@');
+    if (at == address || !target_of_address(at != NULL ? at + 1 : address, target, sizeof(target))) {
         return ERR_INVALID;
     }
     struct rpc_channel *channel = mem_calloc(1, sizeof(*channel));
@@ -269,6 +276,10 @@ int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol 
     channel->rpc = rpc;
     channel->queue = rpc__queue_pick(rpc);
     channel->target = mem_strdup(target);
+    if (at != NULL) {
+        channel->tls_name = mem_strdup(address);
+        channel->tls_name[at - address] = '\0';
+    }
     channel->tls_generation = rpc__tls_generation(rpc);
     channel->protocol = protocol;
     atomic_init(&channel->refs, 1);
@@ -278,7 +289,7 @@ int rpc__channel_create(struct rpc *rpc, const char *address, enum rpc_protocol 
     if (rpc->tls != NULL) {
         rpc__routes_add(rpc__tls_routes(rpc), channel);
     }
-    channel->connection = connection_create(rpc, target, plan_of(channel));
+    channel->connection = connection_create(rpc, target, channel->tls_name, plan_of(channel));
     pthread_mutex_lock(&channel->owner->lock);
     channel->owner->channels_open++;
     channel->owner->channels_live++;

@@ -261,7 +261,8 @@ const char *rpc_call_peer(const struct rpc_call *call);
 
 struct rpc_channel;
 
-/* gives *out. Connecting is lazy; a bad address is ERR_INVALID. */
+/* gives *out. Connecting is lazy; a bad address is ERR_INVALID. With "NAME@HOST:PORT", the server's
+ * certificate must name NAME instead of HOST. */
 int rpc_channel_create(struct rpc *rpc, const char *address, struct rpc_channel **out) MUST_USE;
 /* takes; does not wait: calls and streams under way are cancelled and end by themselves with
  * ERR_CANCELED. */

@@ -245,6 +245,7 @@ struct rpc_channel {
     struct rpc *rpc;
     struct rpc *owner; /* `rpc` or a delegate of it: counts the channel, and has its credentials */
     struct rpc__queue *queue;
+    char *tls_name; /* that the server's certificate must have; NULL: the target's host */
     char *target; /* what the core was given; its peers' names never look like it */
     struct rpc__route *route;    /* NULL without TLS */
     struct rpc__link route_link; /* under the lock of the routes */

@@ -175,6 +175,25 @@ int node_finish_upgrade(struct node *node)
     return 0;
 }
 
+static void ignore_result(void *context, int error)
+{
+    (void)context;
+    (void)error;
+}
+
+void node_suggest_address(struct node *node, uint64_t id, const char *address)
+{
+    if (strlen(address) >= RAFT_ADDRESS_BYTES_MAX) {
+        return;
+    }
+    struct node_event *event = event_create(EVENT_CHANGE);
+    event->as.admin.change = (struct raft_change){.kind = RAFT_READDRESS, .id = id};
+    snprintf(event->as.admin.address, sizeof(event->as.admin.address), "%s", address);
+    event->as.admin.only_suggests = true;
+    event->as.admin.done = ignore_result;
+    (void)!push_admin(node, event);
+}
+
 int node_change_member(struct node *node, const struct raft_change *change, node_change_fn done,
                        void *context)
 {
@@ -183,6 +202,7 @@ int node_change_member(struct node *node, const struct raft_change *change, node
     }
     struct node_event *event = event_create(EVENT_CHANGE);
     event->as.admin.change = *change;
+    event->as.admin.only_suggests = false;
     snprintf(event->as.admin.address, sizeof(event->as.admin.address), "%s",
              change->address == NULL ? "" : change->address);
     event->as.admin.done = done;

@@ -69,6 +69,8 @@ int node_transfer(struct node *node, uint64_t target, node_change_fn done, void 
 /* 0: committed. Errors of raft_core_propose_change at once; ERR_LEADER_LOST: unknown. */
 int node_change_member(struct node *node, const struct raft_change *change, node_change_fn done,
                        void *context) MUST_USE;
+/* If the group has no leader, also looks for the member at `address`. Changes no membership. */
+void node_suggest_address(struct node *node, uint64_t id, const char *address);
 
 /* Lets the group's level rise to what all members read, whoever keeps it. ERR_NOT_LEADER. It is done
  * when a later status says so: this leader may lose its office before. Any thread. */

@@ -70,6 +70,7 @@ struct node_event {
             uint64_t target;
             struct raft_change change;
             char address[RAFT_ADDRESS_BYTES_MAX];
+            bool only_suggests;
             node_change_fn done;
             void *context;
         } admin;

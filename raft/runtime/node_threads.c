@@ -343,6 +343,9 @@ static void take_request(struct node *node, struct node_event *event)
             raft_membership_find(&node->claims.members, event->as.admin.change.id) != NULL) {
             transport_suggest(node->transport, event->as.admin.change.id, event->as.admin.address);
         }
+        if (event->as.admin.only_suggests) {
+            break;
+        }
         replica_change_member(node->replica, &event->as.admin.change, event->as.admin.done,
                               event->as.admin.context);
         break;
