@@ -3,12 +3,14 @@
 #include "node/agent.h"
 
 #include "base/interpose/server_abseil.h"
+#include "base/interpose/server_verify.h"
 #include "base/log.h"
 #include "base/log/log_stderr.h"
 #include "base/rng.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"
+#include "node/discovery.h"
 #include "server/server_limits.h"
 #include "server/tls/trust.h"
 
@@ -122,13 +124,14 @@ static bool prepare_process(struct agent *agent)
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGCHLD, SIG_DFL); /* if it was ignored, there would be no exit codes */
     agent->has_terminal = isatty(STDERR_FILENO) != 0;
-    if (log_stderr_start() != 0) {
+    if (node_link_create() != 0 || log_stderr_start() != 0) {
         agent__fail(agent, SERVER_EXIT_FAILURE,
-                    "cannot start logging; check the limits on threads and open files");
+                    "cannot start; check the limits on threads and open files");
         return false;
     }
     rpc_take_core_log();
     server_abseil_disable_deadlock_detection();
+    server_verify_install();
     return true;
 }
 
@@ -175,6 +178,9 @@ static bool start(struct agent *agent)
     if (!prepare_process(agent) || !agent__open_state(agent) || !create_supervisor(agent)) {
         return false;
     }
+    if (agent->security == AGENT_BUILTIN_CA) {
+        node_link_set_builtin_ca();
+    }
     agent->is_member = agent__has_cluster(agent);
     agent__set_problem(agent, NULL, "the node is starting");
     log_event(LOG_INFO, "node.starting", "address=%s data=%s tls=%s", agent->address, agent->dir,
@@ -185,7 +191,7 @@ static bool start(struct agent *agent)
     if (has_joined) {
         agent__resume_replicas(agent);
     }
-    return has_joined && agent__connect(agent);
+    return has_joined && agent__move(agent) && agent__connect(agent);
 }
 
 static void stop(struct agent *agent)
@@ -249,6 +255,7 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
         for (uint64_t wait_ns = 0; agent__wait(&agent, wait_ns);) {
             wait_ns = agent__heartbeat(&agent);
             agent__tend_frontend(&agent);
+            discovery_tend(&agent);
             server_limits_trim();
         }
     }

@@ -7,11 +7,13 @@
  *     replicas/G-R/       the --data of replica R of group G; group 0 is the controllers
  *     replicas/G-R.conf   its --config, generated
  *     gateway.conf        the --config of the Redis gateway, generated
+ *     copy                empty; the directory is a clone, and may not change its address
  *     trash/              replicas that are being deleted
  *     roles*              the access rules (server/auth/rules_file.h) */
 #ifndef AGENT_AGENT_INTERNAL_H
 #define AGENT_AGENT_INTERNAL_H
 
+#include "cluster/control/issuer.h"
 #include "cluster/control/json_call.h"
 #include "cluster/control/probe.h"
 #include "node/settings.h"
@@ -40,7 +42,7 @@ struct agent {
     uint32_t cores;
     bool has_terminal;
     /* node.json: id, address, tls, cluster, cluster_uid, controllers, neighbors, replicas,
-     * repair_bytes_per_s, and `bootstrap` until the controller has applied it. */
+     * repair_bytes_per_s, certificate_ttl_ms, moved_from (move.c), and `bootstrap` until the controller has applied it. */
     json_t *state;
     json_t *saved_state;
     struct supervisor *supervisor;
@@ -52,7 +54,11 @@ struct agent {
     bool is_stopping;
     enum server_exit exit_code;
     uint64_t certificate_ttl_ms; /* as the controllers last said; 0: not known */
-    uint64_t certificate_due_ns; /* for the next look at its expiry */
+    uint64_t certificate_due_ns; /* for the next request of a renewal */
+    uint32_t renewal_count;      /* since the certificate was last found in order */
+    uint64_t uncertified_ns;     /* when some node last lacked a valid certificate */
+    uint64_t search_due_ns;
+    bool has_searched; /* since the last contact */
     const char *warned_event;
     uint64_t warned_ns;
     bool was_in_contact;
@@ -68,6 +74,8 @@ struct agent {
     uint32_t forwarded_count;      /* enrollments in flight */
     uint64_t nonces[PROBE_NONCES]; /* of the last heartbeats; a ring */
     uint64_t heartbeat_count;
+    char searchers[PROBE_SEARCHERS][ADDRESS_BYTES_MAX]; /* discovery.c; a ring */
+    uint64_t searcher_count;
 };
 
 /* agent.c */
@@ -90,11 +98,11 @@ bool agent__save_state(struct agent *agent) MUST_USE;
 bool agent__has_cluster(const struct agent *agent);
 
 /* certificates.c; only for AGENT_BUILTIN_CA */
-/* The time for which the certificate stays valid; 0: it has expired, or there is none. */
-uint64_t agent__certificate_left_ms(const struct agent *agent);
+/* All zero if there is none. Any thread. */
+struct issuer_summary agent__read_certificate(const struct agent *agent);
 /* gives; creates the private key if there is none. NULL: agent__fail was called. */
 json_t *agent__public_key(struct agent *agent);
-/* Stores the `ca` and `certificate` of `object`. */
+/* Stores the `ca` and `certificate` of `object`, and makes the running processes load them. */
 int agent__save_certificate(struct agent *agent, const json_t *object) MUST_USE;
 /* Adds a new CA and the token to the bootstrap request. */
 void agent__create_ca(const struct agent *agent, json_t *bootstrap);
@@ -111,6 +119,12 @@ const char *agent__seed(const struct agent *agent);
 /* join.c */
 /* Returns when this node has a cluster or may send heartbeats to one. False: it is to stop. */
 bool agent__join(struct agent *agent) MUST_USE;
+/* Replaces an expired certificate with the join token, if other nodes run version 0.3.0. */
+void agent__enroll_again(struct agent *agent);
+
+/* move.c */
+/* Returns when the controllers know this node's address. False: it is to stop. */
+bool agent__move(struct agent *agent) MUST_USE;
 
 /* heartbeat.c */
 json_t *agent__describe(struct agent *agent); /* gives what a heartbeat says */

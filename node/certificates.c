@@ -2,7 +2,6 @@
 #include "node/agent_internal.h"
 
 #include "cluster/control/issuer.h"
-#include "server/auth/certificate.h"
 
 enum { PEM_BYTES_MAX = 64 * 1024 };
 
@@ -11,13 +10,16 @@ static uint64_t wall_ms(void)
     return clock_wall_ns(clock_system()) / NS_PER_MS;
 }
 
-uint64_t agent__certificate_left_ms(const struct agent *agent)
+struct issuer_summary agent__read_certificate(const struct agent *agent)
 {
-    struct certificate certificate;
-    uint64_t now_ms = wall_ms();
-    bool is_valid = certificate_read(agent->tls.certificate, &certificate) == 0 &&
-                    certificate.expires_ms > now_ms;
-    return is_valid ? certificate.expires_ms - now_ms : 0;
+    struct issuer_summary summary = {0};
+    struct buf pem = {0};
+    if (agent->security == AGENT_BUILTIN_CA &&
+        vfs_read_all(vfs_system(), agent->tls.certificate, PEM_BYTES_MAX, &pem) == 0) {
+        summary = issuer_summarize(buf_view(&pem));
+    }
+    buf_deinit(&pem);
+    return summary;
 }
 
 static int save(const struct agent *agent, const char *name, struct bytes pem)
@@ -50,8 +52,13 @@ json_t *agent__public_key(struct agent *agent)
 int agent__save_certificate(struct agent *agent, const json_t *object)
 {
     int error = save(agent, "ca.pem", bytes_of_string(json_text(object, "ca")));
-    return error != 0 ? error
-                      : save(agent, "node.pem", bytes_of_string(json_text(object, "certificate")));
+    error = error != 0 ? error
+                       : save(agent, "node.pem", bytes_of_string(json_text(object, "certificate")));
+    if (agent->rpc != NULL) {
+        rpc_reload_tls(agent->rpc);
+        supervisor_reload(agent->supervisor);
+    }
+    return error;
 }
 
 void agent__create_ca(const struct agent *agent, json_t *bootstrap)

@@ -4,6 +4,7 @@
 #include "node/agent_internal.h"
 
 #include "cluster/control/settings.h"
+#include "node/discovery.h"
 #include "proto/methods.h"
 
 enum { FORWARDED_MAX = 8, ENROLLMENT_CALLS_MAX = 64 };
@@ -28,7 +29,6 @@ static void refuse(struct rpc_call *call, int error, const char *text)
 static void handle_probe(void *context, struct rpc_call *call, struct bytes request,
                          struct blob *owner)
 {
-    (void)request;
     (void)owner;
     struct agent *agent = context;
     json_t *nonces = json_array();
@@ -40,6 +40,7 @@ static void handle_probe(void *context, struct rpc_call *call, struct bytes requ
                              agent__seed(agent), "address", agent->address, "run",
                              (json_int_t)agent->run_id, "nonces", nonces);
     pthread_mutex_unlock(&agent->mutex);
+    discovery_answer(agent, request, body);
     json_reply(call, &(struct json_reply){.body = body});
 }
 

@@ -2,6 +2,7 @@
  * contact, and deletes one only when the controllers name it. */
 #include "node/agent_internal.h"
 
+#include "base/backoff.h"
 #include "base/log.h"
 #include "base/rng.h"
 #include "proto/methods.h"
@@ -14,6 +15,8 @@
 #define RETRY_NS        (200 * NS_PER_MS)
 #define REFUSED_NS      (2 * NS_PER_S)
 #define INTERVAL_MAX_NS NS_PER_S
+#define RENEWAL_MAX_NS  (60 * NS_PER_S)
+#define RELOAD_NS       (10 * NS_PER_S) /* for all replicas to load a renewed certificate */
 #define DISK_RESERVE    ((uint64_t)2 << 30)
 enum { ADDRESSES_MAX = 32, CLOCK_SKEW_MS = 3600 * 1000 };
 
@@ -167,24 +170,54 @@ static void follow(struct agent *agent, const json_t *reply)
 
 /* ---- certificates ---- */
 
-/* Renewal begins after a third of the lifetime, so a node may be off for two thirds of it. */
+/* A clock that is behind also makes a certificate look too long, and its replacement would be expired
+ * for the clients. So it is shortened only for a new setting, or if it is a decade too long. */
+static bool is_too_long(struct agent *agent, uint64_t left_ms, uint64_t now_ms)
+{
+    uint64_t ttl_ms = agent->certificate_ttl_ms;
+    if (ttl_ms == 0 || now_ms < ISSUER_CLOCK_SET_MS) {
+        return false;
+    }
+    if (left_ms <= ttl_ms + CLOCK_SKEW_MS) {
+        (void)json_object_set_new(agent->state, "certificate_ttl_ms",
+                                  json_integer((json_int_t)ttl_ms));
+        return false;
+    }
+    return json_uint(agent->state, "certificate_ttl_ms") != ttl_ms ||
+           left_ms > ttl_ms + ISSUER_TTL_MS_MAX;
+}
+
+/* Renewal begins after a third of the lifetime. The time may jump, so every heartbeat checks. */
 static void request_renewal(struct agent *agent, json_t *body)
 {
-    uint64_t now_ns = clock_now_ns(clock_system());
-    uint64_t ttl_ms = agent->certificate_ttl_ms;
-    if (agent->security != AGENT_BUILTIN_CA || now_ns < agent->certificate_due_ns) {
+    if (agent->security != AGENT_BUILTIN_CA) {
         return;
     }
-    uint64_t left_ms = agent__certificate_left_ms(agent);
-    uint64_t pause_ms = ttl_ms / 10 < 60000 ? ttl_ms / 10 : 60000;
-    if (left_ms == 0) {
-        agent__fail(agent, SERVER_EXIT_FAILURE,
-                    "this node's certificate is missing or has expired; restart the node with a "
-                    "token from 'shardctl node token'");
-    } else if (ttl_ms != 0 && (left_ms < ttl_ms / 3 * 2 || left_ms > ttl_ms + CLOCK_SKEW_MS)) {
+    const struct issuer_summary certificate = agent__read_certificate(agent);
+    uint64_t now_ms = node_link_time_ms(clock_system());
+    bool is_valid = certificate.starts_ms <= now_ms && now_ms < certificate.expires_ms;
+    uint64_t left_ms = is_valid ? certificate.expires_ms - now_ms : 0;
+    (void)json_object_set_new(body, "certified_until_ms",
+                              json_integer((json_int_t)certificate.expires_ms));
+    if (left_ms > agent->certificate_ttl_ms / 3 * 2 && !is_too_long(agent, left_ms, now_ms)) {
+        agent->renewal_count = 0;
+        agent->certificate_due_ns = 0;
+    } else if (clock_now_ns(clock_system()) >= agent->certificate_due_ns) {
         (void)json_object_set_new(body, "public_key", agent__public_key(agent));
     }
-    agent->certificate_due_ns = now_ns + pause_ms * NS_PER_MS;
+}
+
+static void take_time(struct agent *agent, const json_t *reply)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (!json_flag(reply, "all_certified") || agent->uncertified_ns == 0) {
+        agent->uncertified_ns = now_ns;
+    }
+    /* First, because the new time may make all certificates expire. */
+    node_link_set_all_certified(now_ns - agent->uncertified_ns >= RELOAD_NS);
+    if (json_uint(reply, "cluster_time_ms") != 0) {
+        node_link_set_time(json_uint(reply, "cluster_time_ms"));
+    }
 }
 
 static void take_certificate(struct agent *agent, const json_t *reply)
@@ -197,8 +230,10 @@ static void take_certificate(struct agent *agent, const json_t *reply)
     if (json_object_get(reply, "certificate") != NULL) {
         int error = agent__save_certificate(agent, reply);
         problem = error != 0 ? err_text(error) : "";
-        rpc_reload_tls(agent->rpc);
-        supervisor_reload(agent->supervisor);
+    }
+    if (json_object_get(reply, "certificate") != NULL || problem[0] != '\0') {
+        agent->certificate_due_ns = clock_now_ns(clock_system()) +
+                                    backoff_delay(NS_PER_S, RENEWAL_MAX_NS, agent->renewal_count++);
     }
     if (problem[0] != '\0') {
         log_event(LOG_ERROR, "node.certificate_not_renewed", "text=\"%s\"", problem);
@@ -317,6 +352,7 @@ uint64_t agent__heartbeat(struct agent *agent)
                   json_text(call.reply, "cluster"));
     }
     agent->was_in_contact = true;
+    take_time(agent, call.reply);
     follow(agent, call.reply);
     take_certificate(agent, call.reply);
     report_condition(agent, call.reply);

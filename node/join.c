@@ -153,15 +153,33 @@ static bool try_to_join(struct agent *agent)
     return init != NULL && bootstrap(agent, init);
 }
 
+/* Nodes of version 0.3.0 accept no expired certificate. */
+void agent__enroll_again(struct agent *agent)
+{
+    if (agent->security != AGENT_BUILTIN_CA || !agent->settings.has_token ||
+        agent__read_certificate(agent).expires_ms > node_link_time_ms(clock_system())) {
+        return;
+    }
+    struct probe probes[PROBES_MAX];
+    size_t count = list_others(agent, probes);
+    probe_nodes(agent->plaintext_rpc, TOPOLOGY_PORT_ENROLL, probes, count);
+    for (size_t i = 0; i < count; i++) {
+        if (probes[i].error == 0 && probes[i].run_id == 0 && enroll(agent, &probes[i])) {
+            return;
+        }
+    }
+}
+
 bool agent__join(struct agent *agent)
 {
     const struct agent_settings *settings = &agent->settings;
     bool is_builtin = agent->security == AGENT_BUILTIN_CA;
-    bool is_ready = is_builtin ? agent__certificate_left_ms(agent) > 0 : agent__has_cluster(agent);
+    bool is_ready =
+        is_builtin ? agent__read_certificate(agent).expires_ms != 0 : agent__has_cluster(agent);
     is_ready = is_ready || json_object_get(agent->state, "bootstrap") != NULL;
     if (!is_ready && is_builtin && !settings->has_token) {
         agent__fail(agent, SERVER_EXIT_USAGE,
-                    "this node's certificate is missing or has expired; restart it with --token "
+                    "this node's certificate is missing or unreadable; restart it with --token "
                     "and a token from 'shardctl node token'");
         return false;
     }

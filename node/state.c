@@ -174,25 +174,37 @@ static bool choose_security(struct agent *agent)
     return true;
 }
 
-/* Only a single plaintext node can move, because certificates and peers name the address. */
+/* Whether --join names this machine, and the stored address belongs to another. */
+static bool has_new_entry(const struct agent_settings *settings, const char *stored)
+{
+    if (settings->join_count == 0 || host_scope_of(stored) != HOST_REMOTE) {
+        return false;
+    }
+    for (uint32_t i = 0; i < settings->join_count; i++) {
+        if (host_scope_of(settings->join[i]) != HOST_REMOTE) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Only the flags change an address, so a clone that boots with those of its original never moves. */
 static bool choose_address(struct agent *agent)
 {
     const struct agent_settings *settings = &agent->settings;
     bool is_registered = agent__has_cluster(agent) || has_file(agent, "tls/node.pem");
     const char *stored = is_registered ? json_text(agent->state, "address") : "";
-    bool may_move = is_alone(agent) && strcmp(json_text(agent->state, "tls"), "none") == 0;
-    if (stored[0] != '\0' && settings->listen == NULL && !(may_move && settings->join_count > 0)) {
+    bool may_grow = is_alone(agent) && strcmp(json_text(agent->state, "tls"), "none") == 0;
+    if (stored[0] != '\0' && settings->listen == NULL && !(may_grow && settings->join_count > 0) &&
+        !has_new_entry(settings, stored)) {
         (void)snprintf(agent->address, sizeof(agent->address), "%s", stored);
     } else if (!agent_choose_address(settings, agent->address)) {
         agent->exit_code = SERVER_EXIT_USAGE;
         return false;
     }
-    if (stored[0] != '\0' && strcmp(stored, agent->address) != 0 && !may_move) {
-        agent__fail(agent, SERVER_EXIT_IDENTITY,
-                    "--data=%s belongs to node %s, not %s. To change a machine's address, start a "
-                    "new node and run 'shardctl node remove %s'",
-                    settings->data, stored, agent->address, stored);
-        return false;
+    /* Once certificates or other nodes name the stored address, agent__move changes it. */
+    if (stored[0] == '\0' || may_grow || json_object_get(agent->state, "bootstrap") != NULL) {
+        (void)json_object_set_new(agent->state, "address", json_string(agent->address));
     }
     char bound[ADDRESS_BYTES_MAX];
     agent_listen_address(agent->address, 0, bound);
@@ -240,7 +252,6 @@ bool agent__open_state(struct agent *agent)
         !secure_single_node(agent)) {
         return false;
     }
-    (void)json_object_set_new(agent->state, "address", json_string(agent->address));
     (void)json_object_set_new(agent->state, "tls", json_string(security_names[agent->security]));
     char path[VFS_PATH_BYTES_MAX];
     if (!agent__save_state(agent)) {

@@ -14,7 +14,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { BACKDATE_S = 3600, SERIAL_BITS = 127, COMMON_NAME_BYTES_MAX = 64 };
+enum { SERIAL_BITS = 127, COMMON_NAME_BYTES_MAX = 64 };
 
 static void check(bool succeeded)
 {
@@ -74,7 +74,7 @@ int issuer_public_key(struct bytes key, struct buf *out)
 
 /* gives; NULL: the name is not a valid common name, or OpenSSL cannot encode the key. It reads some
  * keys that it cannot write, such as the point at infinity. */
-static X509 *begin_certificate(const char *name, EVP_PKEY *key, uint64_t now_ms, uint64_t ttl_ms)
+static X509 *begin_certificate(const char *name, EVP_PKEY *key, uint64_t expires_ms)
 {
     X509 *certificate = X509_new();
     BIGNUM *serial = BN_new();
@@ -83,8 +83,8 @@ static X509 *begin_certificate(const char *name, EVP_PKEY *key, uint64_t now_ms,
     check(BN_to_ASN1_INTEGER(serial, X509_get_serialNumber(certificate)) != NULL);
     BN_free(serial);
     check(X509_set_version(certificate, X509_VERSION_3) == 1);
-    check(ASN1_TIME_set(X509_getm_notBefore(certificate), (time_t)(now_ms / 1000) - BACKDATE_S));
-    check(ASN1_TIME_set(X509_getm_notAfter(certificate), (time_t)((now_ms + ttl_ms) / 1000)));
+    check(ASN1_TIME_set(X509_getm_notBefore(certificate), 0));
+    check(ASN1_TIME_set(X509_getm_notAfter(certificate), (time_t)(expires_ms / 1000)));
     if (X509_set_pubkey(certificate, key) != 1 ||
         X509_NAME_add_entry_by_NID(X509_get_subject_name(certificate), NID_commonName,
                                    MBSTRING_UTF8, (const unsigned char *)name, -1, -1, 0) != 1) {
@@ -104,13 +104,21 @@ static void extend(X509 *certificate, X509 *ca, int nid, const char *value)
     X509_EXTENSION_free(extension);
 }
 
-static void add_host(X509 *certificate, const char *host)
+static void add_host(GENERAL_NAMES *names, const char *host)
 {
     struct in6_addr parsed;
     bool is_ip = inet_pton(AF_INET, host, &parsed) == 1 || inet_pton(AF_INET6, host, &parsed) == 1;
-    GENERAL_NAMES *names = GENERAL_NAMES_new();
     GENERAL_NAME *name = a2i_GENERAL_NAME(NULL, NULL, NULL, is_ip ? GEN_IPADD : GEN_DNS, host, 0);
     check(name != NULL && sk_GENERAL_NAME_push(names, name) > 0);
+}
+
+static void add_hosts(X509 *certificate, const struct issuer_subject *subject)
+{
+    GENERAL_NAMES *names = GENERAL_NAMES_new();
+    add_host(names, subject->host);
+    if (subject->former_host != NULL) {
+        add_host(names, subject->former_host);
+    }
     check(X509_add1_ext_i2d(certificate, NID_subject_alt_name, names, 0, X509V3_ADD_DEFAULT) == 1);
     GENERAL_NAMES_free(names);
 }
@@ -130,16 +138,52 @@ static void finish_certificate(X509 *certificate, X509 *ca, EVP_PKEY *ca_key, st
     X509_free(certificate);
 }
 
+static uint64_t ca_expiry_ms(uint64_t now_ms)
+{
+    return (now_ms > ISSUER_CLOCK_SET_MS ? now_ms : ISSUER_CLOCK_SET_MS) + (10 * ISSUER_TTL_MS_MAX);
+}
+
+/* Without the nodes' and the administrator's certificates, nobody could request better ones. */
+static uint64_t expiry_ms(const struct issuer_subject *subject, uint64_t now_ms)
+{
+    bool is_essential = subject->user == NULL || subject->ttl_ms == ISSUER_TTL_MS_MAX;
+    return is_essential && now_ms < ISSUER_CLOCK_SET_MS
+               ? ISSUER_CLOCK_SET_MS + (3 * ISSUER_TTL_MS_MAX)
+               : now_ms + subject->ttl_ms;
+}
+
+static void certify_ca(EVP_PKEY *pair, uint64_t now_ms, struct buf *out)
+{
+    X509 *ca = begin_certificate("shardkv CA", pair, ca_expiry_ms(now_ms));
+    extend(ca, ca, NID_basic_constraints, "critical,CA:TRUE,pathlen:0");
+    extend(ca, ca, NID_key_usage, "critical,keyCertSign,cRLSign");
+    finish_certificate(ca, ca, pair, out);
+}
+
 void issuer_create_ca(uint64_t now_ms, struct buf *certificate, struct buf *key)
 {
     size_t start = key->size;
     issuer_create_key(key);
     EVP_PKEY *pair = read_key(bytes_of(key->data + start, key->size - start), true);
-    X509 *ca = begin_certificate("shardkv CA", pair, now_ms, 3 * ISSUER_TTL_MS_MAX);
-    extend(ca, ca, NID_basic_constraints, "critical,CA:TRUE,pathlen:0");
-    extend(ca, ca, NID_key_usage, "critical,keyCertSign,cRLSign");
-    finish_certificate(ca, ca, pair, certificate);
+    certify_ca(pair, now_ms, certificate);
     EVP_PKEY_free(pair);
+}
+
+int issuer_redate_ca(const struct issuer *issuer, uint64_t now_ms, struct buf *out)
+{
+    BIO *bio = bio_of(issuer->certificate);
+    X509 *ca = PEM_read_bio_X509(bio, NULL, NULL, NULL);
+    EVP_PKEY *pair = read_key(issuer->key, true);
+    bool usable = ca != NULL && pair != NULL && EVP_PKEY_is_a(pair, "EC") &&
+                  X509_check_private_key(ca, pair) == 1;
+    if (usable) {
+        certify_ca(pair, now_ms, out);
+    }
+    EVP_PKEY_free(pair);
+    X509_free(ca);
+    BIO_free(bio);
+    ERR_clear_error();
+    return usable ? 0 : ERR_INVALID;
 }
 
 int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subject, uint64_t now_ms,
@@ -156,7 +200,7 @@ int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subjec
                   X509_get0_subject_key_id(ca) != NULL;
     X509 *certificate = usable
                             ? begin_certificate(subject->user != NULL ? subject->user : node_name,
-                                                key, now_ms, subject->ttl_ms)
+                                                key, expiry_ms(subject, now_ms))
                             : NULL;
     int error = certificate != NULL ? 0 : ERR_INVALID;
     if (error == 0) {
@@ -165,7 +209,7 @@ int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subjec
         extend(certificate, ca, NID_ext_key_usage,
                subject->host != NULL ? "serverAuth,clientAuth" : "clientAuth");
         if (subject->host != NULL) {
-            add_host(certificate, subject->host);
+            add_hosts(certificate, subject);
         }
         finish_certificate(certificate, ca, ca_key, out);
     }
@@ -174,6 +218,45 @@ int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subjec
     X509_free(ca);
     BIO_free(bio);
     return error;
+}
+
+static uint64_t unix_ms_of(const ASN1_TIME *date)
+{
+    struct tm fields = {0};
+    time_t seconds = ASN1_TIME_to_tm(date, &fields) == 1 ? timegm(&fields) : 0;
+    return seconds > 0 ? (uint64_t)seconds * 1000 : 0;
+}
+
+static void read_host(const GENERAL_NAME *name, char out[ADDRESS_BYTES_MAX])
+{
+    int type = -1;
+    const ASN1_STRING *value = name != NULL ? GENERAL_NAME_get0_value(name, &type) : NULL;
+    int size = type == GEN_DNS || type == GEN_IPADD ? ASN1_STRING_length(value) : 0;
+    if (type == GEN_DNS) {
+        (void)snprintf(out, ADDRESS_BYTES_MAX, "%.*s", size, ASN1_STRING_get0_data(value));
+    } else if (size == sizeof(struct in_addr) || size == sizeof(struct in6_addr)) {
+        (void)inet_ntop(size == sizeof(struct in_addr) ? AF_INET : AF_INET6,
+                        ASN1_STRING_get0_data(value), out, ADDRESS_BYTES_MAX);
+    }
+}
+
+struct issuer_summary issuer_summarize(struct bytes pem)
+{
+    struct issuer_summary summary = {0};
+    BIO *bio = bio_of(pem);
+    X509 *certificate = PEM_read_bio_X509(bio, NULL, NULL, NULL);
+    if (certificate != NULL) {
+        GENERAL_NAMES *names = X509_get_ext_d2i(certificate, NID_subject_alt_name, NULL, NULL);
+        summary.starts_ms = unix_ms_of(X509_get0_notBefore(certificate));
+        summary.expires_ms = unix_ms_of(X509_get0_notAfter(certificate));
+        read_host(sk_GENERAL_NAME_value(names, 0), summary.host);
+        read_host(sk_GENERAL_NAME_value(names, 1), summary.former_host);
+        GENERAL_NAMES_free(names);
+    }
+    X509_free(certificate);
+    BIO_free(bio);
+    ERR_clear_error();
+    return summary;
 }
 
 int issuer_save(const char *dir, const char *name, struct bytes pem)

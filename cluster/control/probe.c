@@ -14,6 +14,21 @@ struct question {
     sem_t *answered;
 };
 
+static void read_search_answer(struct probe *probe, const json_t *body)
+{
+    uint64_t port = json_uint(body, "port");
+    bool has_controller = port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_METRICS;
+    probe->id = json_uint(body, "id");
+    probe->controller_id = has_controller ? json_uint(body, "controller") : 0;
+    probe->controller_port_offset = has_controller ? (uint32_t)port : 0;
+    (void)snprintf(probe->host, ADDRESS_BYTES_MAX, "%s", json_text(body, "host"));
+    (void)snprintf(probe->former_host, ADDRESS_BYTES_MAX, "%s", json_text(body, "former_host"));
+    for (size_t i = 0; i < PROBE_SEARCHERS; i++) {
+        const char *text = json_string_value(json_array_get(json_object_get(body, "searchers"), i));
+        (void)snprintf(probe->searchers[i], ADDRESS_BYTES_MAX, "%s", text != NULL ? text : "");
+    }
+}
+
 static int read_answer(struct probe *probe, struct bytes reply)
 {
     struct msg_json_response response = {0};
@@ -23,6 +38,7 @@ static int read_answer(struct probe *probe, struct bytes reply)
     json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
     probe->is_member = json_flag(body, "member");
     probe->run_id = json_uint(body, "run");
+    read_search_answer(probe, body);
     const json_t *nonces = json_object_get(body, "nonces");
     for (size_t i = 0; i < PROBE_NONCES; i++) {
         probe->nonces[i] = (uint64_t)json_integer_value(json_array_get(nonces, i));
@@ -50,7 +66,8 @@ static void answered(void *context, const struct rpc_result *result)
     (void)sem_post(question->answered);
 }
 
-void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count)
+static void ask_all(struct rpc *rpc, uint32_t port_offset, struct bytes message,
+                    struct probe *probes, size_t count)
 {
     struct question *questions = mem_calloc(count + 1, sizeof(*questions));
     uint64_t deadline_ns = clock_now_ns(clock_system()) + NS_PER_S;
@@ -61,6 +78,7 @@ void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, si
         struct buf request = {0};
         char address[ADDRESS_BYTES_MAX];
         *question = (struct question){.probe = &probes[i], .answered = &done};
+        buf_append_bytes(&request, message);
         topology_address(probes[i].address, port_offset, address);
         int error = rpc_channel_create(rpc, address, &question->channel);
         error = error != 0 ? error
@@ -69,6 +87,7 @@ void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, si
         if (error != 0) {
             answered(question, &(struct rpc_result){.error = error, .text = ""});
         }
+        buf_deinit(&request);
     }
     for (size_t i = 0; i < count; i++) {
         while (sem_wait(&done) != 0) {
@@ -81,4 +100,23 @@ void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, si
     }
     (void)sem_destroy(&done);
     free(questions);
+}
+
+void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count)
+{
+    ask_all(rpc, port_offset, BYTES_EMPTY, probes, count);
+}
+
+void probe_search(struct rpc *rpc, uint32_t port_offset, const char *from, struct probe *probes,
+                  size_t count)
+{
+    struct buf json = {0};
+    struct buf message = {0};
+    json_t *body = json_pack("{s:b, s:s}", "search", true, "from", from);
+    json_append(body, &json);
+    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &message);
+    ask_all(rpc, port_offset, buf_view(&message), probes, count);
+    json_decref(body);
+    buf_deinit(&json);
+    buf_deinit(&message);
 }

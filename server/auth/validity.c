@@ -1,6 +1,7 @@
 /* When credentials stop being valid: expiry, revocation, and hosts that have left. */
 #include "server/auth/auth_internal.h"
 
+#include "base/node/link.h"
 #include "proto/methods.h"
 #include "server/auth/forwarded.h"
 #include <string.h>
@@ -11,7 +12,7 @@ enum { RECONNECT_AHEAD_MS = 60 * 1000 };
 
 static uint64_t now_ms(const struct auth *auth)
 {
-    return clock_wall_ns(auth->clock) / NS_PER_MS;
+    return node_link_time_ms(auth->clock);
 }
 
 bool auth__has_expired(struct auth *auth, uint64_t expires_ms)
@@ -69,9 +70,13 @@ const char *auth__certificate_fault(const struct rules *rules, const struct rpc_
     if (!certificate_cache_parse(rules->auth->certificates, caller->certificate, &certificate)) {
         return "is unreadable";
     }
+    uint64_t expires_ms = certificate.expires_ms;
+    if (node_link_waives_expiry(caller->common_name)) {
+        certificate.expires_ms = 0;
+    }
     const char *fault = fault_of(rules, &certificate);
     if (fault == NULL) {
-        (void)auth__has_expired(rules->auth, certificate.expires_ms - RECONNECT_AHEAD_MS);
+        (void)auth__has_expired(rules->auth, expires_ms - RECONNECT_AHEAD_MS);
     }
     return fault;
 }
@@ -91,6 +96,14 @@ bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,
     bool has_left = servers_know(&left, caller);
     servers_deinit(&left);
     return has_left;
+}
+
+bool auth_knows_host(struct auth *auth, const char *host)
+{
+    struct rules *rules = rules_ref(auth);
+    bool is_known = !rules->roles.enabled || servers_have(&rules->servers, host);
+    rules_unref(rules);
+    return is_known;
 }
 
 struct review {
@@ -123,6 +136,11 @@ bool auth_review_streams(struct auth *auth, struct rpc_server *server)
 {
     struct review review = {.auth = auth, .since_ms = auth->reviewed_ms, .until_ms = now_ms(auth)};
     expire(auth, review.until_ms);
+    bool waives_expiry = node_link_waives_expiry(NODE_LINK_NAME_PREFIX);
+    if (auth->waived_expiry && !waives_expiry) {
+        auth__renumber(auth);
+    }
+    auth->waived_expiry = waives_expiry;
     uint32_t number = atomic_load(&auth->guard.rules);
     bool changed = number != auth->reviewed_number;
     auth->reviewed_number = number;

@@ -14,6 +14,7 @@
  * changed under it. Nothing else is locked within it. */
 #include "base/log.h"
 #include "base/mutant.h"
+#include "base/node/link.h"
 #include "base/threads/ticker.h"
 #include "base/rpc/openssl_exit.h"
 #include "base/rpc/routes.h"
@@ -41,6 +42,7 @@ struct rpc__tls {
     char *certificate_file;
     char *key_file;
     bool complained; /* of the last files that were refused */
+    bool was_expired; /* their certificate, by a clock that may be corrected */
 };
 
 /* ---- texts ---- */
@@ -157,11 +159,11 @@ static bool has_expired(const struct tls_texts *texts)
         void *(*read)(void *bio, void *out, void *password, void *context);
         void (*free)(void *certificate);
         const void *(*not_after)(const void *certificate);
-        int (*compare_now)(const void *time);
+        int (*compare)(const void *time, time_t *now);
     } ssl;
     static const char *const names[] = {"BIO_new_mem_buf",    "BIO_free",
                                         "PEM_read_bio_X509",  "X509_free",
-                                        "X509_get0_notAfter", "X509_cmp_current_time"};
+                                        "X509_get0_notAfter", "X509_cmp_time"};
     void *symbols[sizeof(names) / sizeof(names[0])];
     static_assert(sizeof(ssl) == sizeof(symbols), "as POSIX has it");
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
@@ -173,7 +175,8 @@ static bool has_expired(const struct tls_texts *texts)
     memcpy(&ssl, symbols, sizeof(ssl));
     void *bio = ssl.bio_new(texts->certificate.data, (int)texts->certificate.size);
     void *certificate = ssl.read(bio, NULL, NULL, NULL);
-    bool expired = certificate != NULL && ssl.compare_now(ssl.not_after(certificate)) < 0;
+    time_t now = (time_t)(node_link_time_ms(clock_system()) / 1000);
+    bool expired = certificate != NULL && ssl.compare(ssl.not_after(certificate), &now) < 0;
     ssl.free(certificate);
     ssl.bio_free(bio);
     return expired;
@@ -220,13 +223,19 @@ static void look(void *context)
     const struct rpc_tls_files files = {tls->ca_file, tls->certificate_file, tls->key_file};
     const struct tls_texts *seen = &tls->watch.seen;
     bool changed = tls_watch_poll(&tls->watch, &files);
-    if (tls_watch_is_current(&tls->watch) || (tls->complained && !changed && !asked)) {
+    if (tls_watch_is_current(&tls->watch)) {
         return;
     }
+    /* A node stores only what the controllers have just issued. */
+    bool is_expired = seen->error == 0 && !node_link_has_builtin_ca() && has_expired(seen);
+    if (tls->complained && !changed && !asked && is_expired == tls->was_expired) {
+        return;
+    }
+    tls->was_expired = is_expired;
     char why[WHY_BYTES] = "";
     if (seen->error != 0) {
         snprintf(why, sizeof(why), "%.150s: %s", seen->failed_path, err_text(seen->error));
-    } else if (has_expired(seen) && !MUTANT(expired_certificate_loaded)) {
+    } else if (is_expired && !MUTANT(expired_certificate_loaded)) {
         snprintf(why, sizeof(why), "%.150s: the certificate has expired", tls->certificate_file);
     } else if (is_truncated(text_of(&seen->ca))) {
         snprintf(why, sizeof(why), "%.150s: the last certificate is incomplete", tls->ca_file);

@@ -42,7 +42,7 @@ static int issue(struct fixture *fixture, const char *user, const char *host)
 {
     const struct issuer issuer = {buf_view(&fixture->ca), buf_view(&fixture->ca_key)};
     const struct issuer_subject subject = {user, host, buf_view(&fixture->public_key),
-                                           ISSUER_DAY_MS};
+                                           ISSUER_DAY_MS, NULL};
     buf_clear(&fixture->issued);
     return issuer_sign(&issuer, &subject, NOW_S * 1000, &fixture->issued);
 }
@@ -102,13 +102,27 @@ static void test_user_named_like_a_host_cannot_serve(void **state)
     assert_int_equal(verify(*state, "a.example", NOW_S), X509_V_ERR_INVALID_PURPOSE);
 }
 
-static void test_validity_spans_an_hour_ago_to_the_ttl(void **state)
+static void test_validity_spans_1970_to_the_ttl(void **state)
 {
     assert_int_equal(issue(*state, "ann", NULL), 0);
-    assert_int_equal(verify(*state, NULL, NOW_S - HOUR_S - 1), X509_V_ERR_CERT_NOT_YET_VALID);
-    assert_int_equal(verify(*state, NULL, NOW_S - HOUR_S + 1), X509_V_OK);
+    assert_int_equal(verify(*state, NULL, 1), X509_V_OK);
     assert_int_equal(verify(*state, NULL, NOW_S + DAY_S - 1), X509_V_OK);
     assert_int_equal(verify(*state, NULL, NOW_S + DAY_S + 1), X509_V_ERR_CERT_HAS_EXPIRED);
+}
+
+static void test_moved_node_with_unset_clock_gets_a_usable_certificate(void **state)
+{
+    struct fixture *fixture = *state;
+    const struct issuer issuer = {buf_view(&fixture->ca), buf_view(&fixture->ca_key)};
+    const struct issuer_subject subject = {NULL, "fd00::1", buf_view(&fixture->public_key),
+                                           ISSUER_DAY_MS, "a.example"};
+    assert_int_equal(issuer_sign(&issuer, &subject, 0, &fixture->issued), 0);
+    assert_int_equal(verify(fixture, "fd00::1", NOW_S), X509_V_OK);
+    assert_int_equal(verify(fixture, "a.example", NOW_S), X509_V_OK);
+    const struct issuer_summary summary = issuer_summarize(buf_view(&fixture->issued));
+    assert_string_equal(summary.host, "fd00::1");
+    assert_string_equal(summary.former_host, "a.example");
+    assert_int_equal(issuer_summarize(buf_view(&fixture->ca_key)).expires_ms, 0);
 }
 
 static void test_bad_name_or_key_is_refused(void **state)
@@ -130,8 +144,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_node_certificate_names_only_its_host, setup, teardown),
         cmocka_unit_test_setup_teardown(test_user_named_like_a_host_cannot_serve, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_validity_spans_an_hour_ago_to_the_ttl, setup,
-                                        teardown),
+        cmocka_unit_test_setup_teardown(test_validity_spans_1970_to_the_ttl, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_moved_node_with_unset_clock_gets_a_usable_certificate,
+                                        setup, teardown),
         cmocka_unit_test_setup_teardown(test_bad_name_or_key_is_refused, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
