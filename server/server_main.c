@@ -10,6 +10,7 @@
 #include "base/rng.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/interpose/server_abseil.h"
+#include "base/interpose/server_verify.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "server/server_data.h"
@@ -560,6 +561,7 @@ static enum server_exit rpc_open(struct server *server)
     }
     rpc_take_core_log();
     server_abseil_disable_deadlock_detection();
+    server_verify_install();
     int error = rpc_create(&options, &server->rpc);
     if (error == 0) {
         struct rpc_server_options server_options = rpc_server_options_default(server->listen);

@@ -8,6 +8,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/log.h"
+#include "base/node/link.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "base/rpc/rpc.h"
@@ -290,10 +291,8 @@ static void handle_change_roles(void *context, struct rpc_call *call, struct byt
     if (error != 0) {
         reply_change(service, call, error, why);
     } else {
-        struct timespec now;
         struct buf stamped = {0};
-        clock_gettime(CLOCK_REALTIME, &now);
-        message->change.at_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / NS_PER_MS;
+        message->change.at_ms = node_link_time_ms(clock_system());
         message->change.foundation = foundation(service);
         auth_user_of(service->options.auth, caller, message->change.by);
         msg_change_roles_request_encode(message, &stamped);

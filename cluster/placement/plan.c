@@ -128,7 +128,8 @@ static bool is_silent(const struct node_state *state)
 static void remove_if_superseded(struct round *round, struct node_state *state)
 {
     for (size_t i = 0; i < round->topology->nodes.count; i++) {
-        if (round->nodes[i].is_up &&
+        if (round->nodes[i].is_up && !state->node->is_displaced &&
+            !round->nodes[i].node->is_displaced &&
             strcmp(round->nodes[i].node->address, state->node->address) == 0) {
             struct topology_node *successor = round->nodes[i].node;
             if (successor->mode == TOPOLOGY_REMOVING) {

@@ -127,7 +127,7 @@ static bool tidy_member(struct round *round, const struct group_state *group,
     topology_address(node->node->address,
                      topology_find_replica(round->topology, group_id, member->id)->port_offset,
                      address);
-    if (strcmp(address, member->address) != 0) {
+    if (strcmp(address, member->address) != 0 && !node->node->is_displaced) {
         job.kind = JOB_READDRESS;
         job.reason = JOB_ADDRESS_CHANGED;
     } else if (member->is_learner && member->caught_up) {

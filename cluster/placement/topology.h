@@ -55,6 +55,7 @@ struct topology_node {
     enum topology_mode mode;
     uint64_t drained_run_id; /* a drain ends when the node reports another process */
     bool dead;               /* silent for repair_after_ms; cleared when it reports again */
+    bool is_displaced;       /* another node has moved to its address; its own is not known yet */
 };
 
 struct topology_replica {
@@ -128,7 +129,8 @@ struct topology_settings {
 struct topology_token {
     uint8_t key[TOPOLOGY_TOKEN_KEY_BYTES]; /* derived from the token; a secret itself */
     uint64_t expires_ms;
-    bool is_initial; /* may also fetch the administrator's certificate */
+    bool is_initial;     /* may also fetch the administrator's certificate */
+    uint64_t created_ms; /* 0: not known */
 };
 
 /* State of other modules that is replicated with the topology. Each change of the topology repeats it. */

@@ -41,6 +41,9 @@ static void put_nodes(struct buf *out, const struct topology *topology)
         put_varint(out, node->mode);
         put_varint(out, node->drained_run_id);
         put_varint(out, node->dead);
+        if (topology->has_format_2) {
+            put_varint(out, node->is_displaced);
+        }
     }
     put_varint(out, topology->replicas.count);
     for (size_t i = 0; i < topology->replicas.count; i++) {
@@ -85,6 +88,9 @@ void topology_encode(const struct topology *topology, struct buf *out)
         buf_append(out, token->key, sizeof(token->key));
         put_varint(out, token->expires_ms);
         put_varint(out, token->is_initial);
+        if (topology->has_format_2) {
+            put_varint(out, token->created_ms);
+        }
     }
     put_sized(out, buf_view(&topology->ca_certificate));
     put_sized(out, buf_view(&topology->ca_key));
@@ -153,6 +159,7 @@ static void get_nodes(struct reader *reader, struct topology *out)
         node.mode = (enum topology_mode)get_between(reader, TOPOLOGY_ACTIVE, TOPOLOGY_REMOVING);
         node.drained_run_id = get_varint(reader);
         node.dead = get_bool(reader);
+        node.is_displaced = out->has_format_2 && get_bool(reader);
         fail_unless(reader,
                     parse_address(node.address) == 0 && topology_find_node(out, node.id) == NULL);
         if (reader->failed) {
@@ -218,6 +225,7 @@ int topology_decode(struct bytes bytes, struct topology *out)
         }
         token.expires_ms = get_varint(&reader);
         token.is_initial = get_bool(&reader);
+        token.created_ms = out->has_format_2 ? get_varint(&reader) : 0;
         ARRAY_PUSH(&out->tokens, token);
     }
     buf_append_bytes(&out->ca_certificate, get_sized(&reader, PEM_BYTES_MAX));

@@ -1,6 +1,7 @@
 /* shardkv-redis: serves Redis clients from a shardkv cluster. */
 #include "base/clock.h"
 #include "base/interpose/server_abseil.h"
+#include "base/interpose/server_verify.h"
 #include "base/log/log_stderr.h"
 #include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/import/import.h"
@@ -27,6 +28,7 @@ static int serve(const struct gateway_options *options)
         return EXIT_FAILURE;
     }
     server_abseil_disable_deadlock_detection();
+    server_verify_install();
     loop_init();
     tx_limit_total_memory(options->all_clients_bytes_max);
     script_configure(options->script_timeout_ns / NS_PER_MS, options->script_bytes_max);

@@ -87,8 +87,11 @@ enum auth_source {
     AUTH_FROM_CONTROLLERS, /* .. and these */
     AUTH_FROM_MEMBERS,     /* of the own group */
     AUTH_FROM_CONFIG,
+    AUTH_FROM_JOIN, /* --join of a controller's node */
     AUTH_SOURCES,
 };
+/* Whether `host` runs a server of the cluster. True while authorization is off. */
+bool auth_knows_host(struct auth *auth, const char *host);
 /* Does not wait for a disk. */
 void auth_know_servers(struct auth *auth, enum auth_source source, const char *const *addresses,
                        size_t count);

@@ -57,6 +57,7 @@ struct auth {
     /* The disk had no rules, and no peer has shown the same ones since. */
     atomic_bool provisional;
     uint32_t reviewed_number; /* these two belong to auth_review_streams */
+    bool waived_expiry; /* of nodes, at the last review */
     uint64_t reviewed_ms;
 
     pthread_mutex_t save_mutex; /* guards the files and the next three; taken before take_mutex */

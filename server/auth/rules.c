@@ -52,6 +52,7 @@ static void list_servers(const struct auth *auth, struct rules *rules)
     }
     servers_merge(&rules->servers, &auth->known[AUTH_FROM_MEMBERS], NULL);
     servers_merge(&rules->servers, &auth->known[AUTH_FROM_PEERS], &left);
+    servers_merge(&rules->servers, &auth->known[AUTH_FROM_JOIN], &left);
     if (hosts->count == 0) {
         servers_merge(&rules->servers, &auth->known[AUTH_FROM_CONTROLLERS], NULL);
         servers_merge(&rules->servers, &auth->known[AUTH_FROM_CONFIG], NULL);

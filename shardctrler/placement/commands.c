@@ -155,7 +155,8 @@ static int add_token(struct topology *topology, struct request *request)
     for (size_t i = topology->tokens.count; i-- > 0;) {
         const struct topology_token *token = &topology->tokens.items[i];
         if (memcmp(token->key, key.bytes, sizeof(key.bytes)) == 0 ||
-            (topology->tokens.count == TOPOLOGY_TOKENS_MAX && token->expires_ms <= now_ms)) {
+            (topology->tokens.count == TOPOLOGY_TOKENS_MAX &&
+             placement__token_has_expired(token))) {
             ARRAY_REMOVE(&topology->tokens, i);
         }
     }
@@ -165,7 +166,7 @@ static int add_token(struct topology *topology, struct request *request)
                                  "node revoke-tokens'",
                                  TOPOLOGY_TOKENS_MAX);
     }
-    struct topology_token token = {.expires_ms = now_ms + ttl_ms};
+    struct topology_token token = {.expires_ms = now_ms + ttl_ms, .created_ms = now_ms};
     memcpy(token.key, key.bytes, sizeof(token.key));
     ARRAY_PUSH(&topology->tokens, token);
     (void)json_object_set_new(request->reply, "expires_at_ms",

@@ -138,7 +138,8 @@ int placement__bootstrap(struct placement *placement, struct request *request,
         join_key_parse(json_text(bootstrap, "token_key"), &key)) {
         struct topology_token token = {.expires_ms = placement__wall_ms() +
                                                      json_uint(bootstrap, "token_ttl_ms"),
-                                       .is_initial = true};
+                                       .is_initial = true,
+                                       .created_ms = placement__wall_ms()};
         memcpy(token.key, key.bytes, sizeof(token.key));
         ARRAY_PUSH(&topology->tokens, token);
         buf_append_bytes(&topology->ca_key, bytes_of_string(json_text(bootstrap, "ca_key")));
@@ -204,10 +205,20 @@ static int check_host(const struct placement *placement, struct request *request
 int placement__certify_node(struct placement *placement, struct request *request,
                             const char *address)
 {
+    return placement__certify_move(placement, request, address, NULL);
+}
+
+int placement__certify_move(struct placement *placement, struct request *request,
+                            const char *address, const char *former)
+{
     char host[ADDRESS_BYTES_MAX];
+    char former_host[ADDRESS_BYTES_MAX];
     topology_host(address, host);
-    const struct issuer_subject subject = {
-        .host = host, .ttl_ms = placement->topology.settings.certificate_ttl_ms};
+    topology_host(former != NULL ? former : address, former_host);
+    const struct issuer_subject subject = {.host = host,
+                                           .former_host = former != NULL ? former_host : NULL,
+                                           .ttl_ms =
+                                               placement->topology.settings.certificate_ttl_ms};
     int error = check_host(placement, request, address);
     return error != 0 ? error : certify(placement, request, subject);
 }
@@ -222,12 +233,12 @@ static int check_token(struct placement *placement, struct request *request, boo
                               request->message.mac)) {
             continue;
         }
-        if (for_admin && (!token->is_initial || token->expires_ms <= placement__wall_ms())) {
+        if (for_admin && (!token->is_initial || placement__token_has_expired(token))) {
             return placement__refuse(request, ERR_EXISTS,
                                      "the cluster is already initialized, and this token no longer "
                                      "grants the administrator's certificate");
         }
-        if (token->expires_ms <= placement__wall_ms()) {
+        if (placement__token_has_expired(token)) {
             return placement__refuse(request, ERR_DENIED,
                                      "the join token has expired; create another one with "
                                      "'shardctl node token'");

@@ -46,6 +46,7 @@ static struct heartbeat *note_heartbeat(struct placement *placement, const json_
         placement->next_round_ns = 0;
     }
     last->heard_ns = now_ns;
+    last->certified_until_ms = json_uint(body, "certified_until_ms");
     last->run_id = json_uint(body, "run");
     last->disk_free_bytes = json_uint(body, "disk_free_bytes");
     last->disk_full = json_flag(body, "disk_full");
@@ -157,7 +158,7 @@ int placement__register(struct placement *placement, struct request *request)
                          known->drained_run_id != json_uint(request->body, "run");
     if (known != NULL && !bootstraps && !has_restarted && known->cores == node.cores &&
         known->memory_bytes == node.memory_bytes && strcmp(known->zone, node.zone) == 0 &&
-        strcmp(known->address, node.address) == 0) {
+        strcmp(known->address, node.address) == 0 && !known->is_displaced) {
         return 0;
     }
     placement->is_stale = true; /* until the commit */
@@ -317,6 +318,9 @@ int placement__heartbeat(struct placement *placement, struct request *request)
 {
     const struct topology *topology = &placement->topology;
     const char *address = json_text(request->body, "address");
+    if (json_object_get(request->body, "moved_from") != NULL) {
+        return placement__move(placement, request);
+    }
     if (!placement__caller_is(request, address)) {
         return placement__refuse(request, ERR_DENIED,
                                  "the certificate does not name the host of %.127s", address);
@@ -330,6 +334,7 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     error = error != 0 ? error : placement__register(placement, request);
     const struct heartbeat *last = error == 0 ? note_heartbeat(placement, request->body) : NULL;
     error = error != 0 ? error : reclaim_replicas(placement, last);
+    error = error != 0 ? error : placement__redate_ca(placement, request);
     if (error != 0) {
         return error;
     }
@@ -349,6 +354,7 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     if (request->reply == NULL) {
         return placement__refuse(request, ERR_INVALID, "the cluster's name is not valid UTF-8");
     }
+    placement__add_time(placement, request->reply);
     /* A node must stay alive even if its certificate cannot be renewed. */
     if (json_object_get(request->body, "public_key") != NULL &&
         placement__certify_node(placement, request, node->address) != 0) {

@@ -356,6 +356,22 @@ void observer_act(struct observer *observer, const struct topology *topology,
                                   &request);
 }
 
+void observer_set_address(struct observer *observer, uint64_t group_id, uint64_t recipient_id,
+                          uint64_t member_id, const char *address)
+{
+    struct watched_group *group = observer__find_group(observer, group_id);
+    struct watched_replica *recipient = observer__find_replica(group, recipient_id);
+    struct msg_change_member_request change = {
+        .cluster_id = observer->cluster_id, .kind = MSG_MEMBER_SET_ADDRESS, .id = member_id};
+    struct buf request = {0};
+    if (recipient != NULL) {
+        (void)snprintf(change.address, sizeof(change.address), "%s", address);
+        msg_change_member_request_encode(&change, &request);
+        (void)start_call((struct observation){.observer = observer}, group, recipient,
+                         METHOD_ADMIN_PLACE_MEMBER, &request);
+    }
+}
+
 /* ---- updates ---- */
 
 /* Returns the shortest interval. */

@@ -38,6 +38,9 @@ uint64_t observer_update(struct observer *observer, const struct observer_input 
 /* Sends a membership change or a transfer to the group's leader, unless one is in flight. */
 void observer_act(struct observer *observer, const struct topology *topology,
                   const struct action *action);
+/* Sends a member's address to one replica, which need not lead, and ignores the result. */
+void observer_set_address(struct observer *observer, uint64_t group_id, uint64_t recipient_id,
+                          uint64_t member_id, const char *address);
 
 /* These return data that lives until the next update. */
 /* The last status of a replica that responds, or NULL. */

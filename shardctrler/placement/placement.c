@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "shardctrler/placement/moved_peers.h"
 #include "shardctrler/watch.h"
 
 #include <semaphore.h>
@@ -301,6 +302,7 @@ int placement_create(const struct placement_options *options, struct rpc_server 
                        : rpc_server_add_unary(server, METHOD_##NAME, handle_##word, placement);
     METHODS_PLACEMENT(ADD)
 #undef ADD
+    error = error != 0 ? error : moved_peers_start(&placement->options, &placement->moved_peers);
     error = error != 0 ? error : thread_start(&placement->thread, "placement", run, placement);
     if (error != 0) {
         placement->stopping = true;
@@ -331,6 +333,7 @@ void placement_destroy(struct placement *placement)
 {
     if (placement != NULL) {
         placement_stop(placement);
+        ticker_destroy(placement->moved_peers);
         pthread_cond_destroy(&placement->wake);
         pthread_mutex_destroy(&placement->mutex);
         free(placement);

@@ -25,6 +25,7 @@ struct heartbeat {
     uint64_t run_id;
     uint64_t heard_ns;
     uint64_t up_since_ns;
+    uint64_t certified_until_ms; /* by the built-in CA; 0: not known */
     char version[VERSION_BYTES_MAX];
     uint64_t disk_free_bytes;
     bool disk_full;
@@ -68,6 +69,7 @@ struct request {
 struct placement {
     struct placement_options options;
     pthread_t thread;
+    struct ticker *moved_peers;
     pthread_mutex_t mutex; /* guards the next three */
     pthread_cond_t wake;
     ARRAY(struct request *) requests;
@@ -89,6 +91,7 @@ struct placement {
     uint64_t view_ns;
     uint64_t next_round_ns;
     uint64_t next_group_change_ns;
+    uint64_t next_assist_ns;
     uint64_t token_warned_ns;
 };
 
@@ -119,6 +122,20 @@ int placement__register(struct placement *placement, struct request *request) MU
 /* gives the addresses of the controllers. */
 json_t *placement__controllers_json(const struct placement *placement);
 
+/* moves.c */
+/* Handles a heartbeat with `moved_from`. May block for a second. */
+int placement__move(struct placement *placement, struct request *request) MUST_USE;
+/* After each round. Helps groups whose quorum has moved, or whose members swap addresses. */
+void placement__assist_moves(struct placement *placement);
+
+/* dates.c */
+/* Adds the cluster time to a heartbeat's reply, and whether all nodes have valid certificates. */
+void placement__add_time(const struct placement *placement, json_t *reply);
+/* If the heartbeat requests a renewal, corrects a CA that 0.3.0 has created with a wrong clock. */
+int placement__redate_ca(struct placement *placement, const struct request *request) MUST_USE;
+/* Also true if it was created in the future, because it would outlive its TTL. */
+bool placement__token_has_expired(const struct topology_token *token);
+
 /* node_claims.c */
 /* Accepts a heartbeat of a registered node only from the process that answers at the node's address.
  * ERR_BUSY while that is being checked. Never blocks. */
@@ -140,6 +157,9 @@ bool placement__authorizes(const struct placement *placement);
 /* Adds a certificate for the request's `public_key` to its reply. */
 int placement__certify_node(struct placement *placement, struct request *request,
                             const char *address) MUST_USE;
+/* The same, for the hosts of both addresses. `former` may be NULL. */
+int placement__certify_move(struct placement *placement, struct request *request,
+                            const char *address, const char *former) MUST_USE;
 /* Whether the caller's certificate names the host of `address`. True without TLS. */
 bool placement__caller_is(struct request *request, const char *address);
 

@@ -165,6 +165,7 @@ void placement__run_round(struct placement *placement)
         }
         change_groups(placement, ACTION_JOIN);
         change_groups(placement, ACTION_LEAVE);
+        placement__assist_moves(placement);
     }
     if (placement->next_round_ns < rested_ns) {
         placement->next_round_ns = rested_ns;

@@ -27,6 +27,8 @@ foreach(name UpgradeAndRollBack RevertToOldRelease)
     skv_test(nodes.${name} integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
         COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_${name})
 endforeach()
+skv_test(nodes.PostdatedByOldRelease full TIMEOUT 600 LABELS normal-priority ${with_0_3}
+    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_clocks.py ${build} Clocks.test_PostdatedByOldRelease)
 skv_test(redis.upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin PYTHONPATH=${here}/../support/python PYTHONDONTWRITEBYTECODE=1
     SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis PROPERTIES FIXTURES_REQUIRED v0_3
     COMMAND ${PYTHON3} ${here}/../integration/redis/recovery/upgrade_from_0_3.py)

@@ -117,6 +117,9 @@ nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks M
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
+nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange AddressesChangeWithoutOneMachine
+    InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove OldAddressIsNotDialed)
+nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+import address_faults
 import journal_faults
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
@@ -17,7 +18,7 @@ from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", "add-machine", "gateway-kill", "replication-factor",
-         "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
+         "repair-failover", "isolate", "drain", "swap-addresses", "destroy", "remove-machine"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -230,6 +231,9 @@ class NodeFaults:
             self.cluster.start(machine)
             self.settle()
             expect(stored <= set(machine.stored()), f"{machine} has lost replicas in a restart")
+
+    def swap_addresses(self, rng: random.Random) -> None:
+        address_faults.swap(self, rng)
 
     def clone(self, rng: random.Random) -> None:
         """A copy of a machine runs beside it, and then while it is off."""

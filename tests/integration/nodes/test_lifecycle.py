@@ -190,7 +190,6 @@ class Lifecycle(NodesTest):
             self.assertNotIn(cluster.token, open(f"/proc/{machine.process.pid}/cmdline").read())  # noqa: SIM115
             self.assert_fails(machine.refuses(*machine.flags), 4, "in use")
             machine.stop()
-            self.assert_fails(machine.refuses(*machine.flags, f"--listen={cluster[8].host}"), 5, "belongs to node")
             self.assert_fails(machine.refuses("--insecure"), 2, "uses TLS")
             self.assert_fails(machine.refuses(f"--data={machine.stored()[0]}"), 5, "run by hand")
             stored = machine.stored()

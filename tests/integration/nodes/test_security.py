@@ -146,9 +146,8 @@ class Security(NodesTest):
                 cluster[3].stop()
                 wait_for(lambda: time.sleep(0.5) or has_expired(files[2].read_text()), "a stopped node's expires")
                 cluster.ctl("node", "set", "--certificate-ttl=365d")
-                self.assert_fails(cluster[3].refuses(f"--join={cluster.join}"), 2, "expired", "shardctl node token")
                 stored = cluster[3].stored()
-                cluster[3].start()
+                cluster[3].start(f"--join={cluster.join}")
                 self.assert_placed(cluster, copies=3, up=3)
                 self.assertEqual(cluster[3].stored(), stored)
 
