@@ -240,7 +240,7 @@ static void test_certificate_is_not_saved_without_its_ca(void **state)
 
     assert_int_equal(rmdir(path_of("tls/ca.pem.tmp")), 0);
     assert_true(agent__certify_self(&agent, bootstrap));
-    assert_true(agent__certificate_left_ms(&agent) > 0);
+    assert_true(agent__read_certificate(&agent).expires_ms > 0);
     json_decref(bootstrap);
 }
 

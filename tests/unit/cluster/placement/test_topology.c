@@ -12,7 +12,7 @@ static void encode_sample(struct buf *out)
     topology.settings.adopts = true;
     topology.last_replica_id = 300;
     (void)topology_add_node(&topology, &(struct topology_node){9, "[::1]:7500", "b", 8, 1 << 30,
-                                                               TOPOLOGY_DRAINED, 77, true});
+                                                               TOPOLOGY_DRAINED, 77, true, false});
     (void)topology_add_node(&topology, &(struct topology_node){.id = 8, .address = "a:7400"});
     topology_add_replica(&topology, &(struct topology_replica){1, 300, 9, 49});
     topology_add_replica(&topology, &(struct topology_replica){0, 1, 8, 2});
@@ -25,7 +25,7 @@ static void encode_sample(struct buf *out)
     ARRAY_PUSH(&topology.retired, 7);
     ARRAY_PUSH(&topology.removed, 6);
     topology.instance_id = 5;
-    ARRAY_PUSH(&topology.tokens, (struct topology_token){{1, 2, 3}, 1000, true});
+    ARRAY_PUSH(&topology.tokens, (struct topology_token){{1, 2, 3}, 1000, true, 0});
     buf_printf(&topology.ca_certificate, "certificate");
     buf_printf(&topology.ca_key, "key");
     topology_encode(&topology, out);
