@@ -74,11 +74,8 @@ void placement__compare_clocks(struct placement *placement)
     }
     has_cluster_base = bases.count >= 2;
     if (has_cluster_base) {
-        if (bases.count % 2 == 0) { /* this machine breaks a tie */
-            ARRAY_PUSH(&bases, own_wall_ms() - monotonic_ms());
-        }
         qsort(bases.items, bases.count, sizeof(int64_t), compare_bases);
-        cluster_base_ms = bases.items[bases.count / 2];
+        cluster_base_ms = bases.items[(bases.count - 1) / 2]; /* the earlier expires nothing */
     }
     for (size_t i = 0; i < placement->heartbeats.count; i++) {
         struct heartbeat *last = &placement->heartbeats.items[i];

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import half_broken
 import health_promise
 import builtin_ca
+import address_faults
 import journal_faults
 import support_bundle
 from bulk import Bulk
@@ -21,7 +22,7 @@ from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
-         "repair-failover", "isolate", "drain", "destroy", "remove-machine", "rotate-ca"]
+         "repair-failover", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -241,6 +242,9 @@ class NodeFaults:
             self.cluster.start(machine)
             self.settle()
             expect(stored <= set(machine.stored()), f"{machine} has lost replicas in a restart")
+
+    def swap_addresses(self, rng: random.Random) -> None:
+        address_faults.swap(self, rng)
 
     def clone(self, rng: random.Random) -> None:
         """A copy of a machine runs beside it, and then while it is off."""
