@@ -72,8 +72,12 @@ void placement__compare_clocks(struct placement *placement)
             ARRAY_PUSH(&bases, clock_base_of(last));
         }
     }
+    bool had_base = has_cluster_base;
     has_cluster_base = bases.count >= 2;
     if (has_cluster_base) {
+        if (had_base && bases.count % 2 == 0) { /* in a tie, the clocks that have jumped lose */
+            ARRAY_PUSH(&bases, cluster_base_ms);
+        }
         qsort(bases.items, bases.count, sizeof(int64_t), compare_bases);
         cluster_base_ms = bases.items[(bases.count - 1) / 2]; /* the earlier expires nothing */
     }
