@@ -4,6 +4,7 @@
 #include "backup/files/journal.h"
 #include "backup/files/shard_file.h"
 #include "base/clock.h"
+#include "base/rng.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,7 +14,24 @@
 enum { ID_TEXT_BYTES = 17, TIME_TEXT_BYTES = 16 };
 #define UNFINISHED_KEPT_MS (7 * 24 * 3600 * (uint64_t)1000)
 
+enum { LEASED_TAG = 0x5c4ed, LEASED_TAG_BITS = 20 };
+
 /* ---- names ---- */
+
+uint64_t backup_new_id(const struct place *place)
+{
+    uint64_t id = rng_seed_from_system();
+    if (place->check_lease != NULL) {
+        id = (uint64_t)LEASED_TAG << (64 - LEASED_TAG_BITS) | id >> LEASED_TAG_BITS;
+    }
+    return id | 1; /* 0 stands for none */
+}
+
+static bool was_leased(const char *folder)
+{
+    const char *id = strchr(folder, '-');
+    return id != NULL && strtoul(id + 1, NULL, 16) >> (32 - LEASED_TAG_BITS) == LEASED_TAG;
+}
 
 void backup_name(uint64_t begun_ms, uint64_t id, char out[BACKUP_NAME_BYTES_MAX])
 {
@@ -323,8 +341,10 @@ bool catalog_is_abandoned(const struct catalog *catalog, const struct catalog_en
 {
     char limit[BACKUP_NAME_BYTES_MAX]; /* names begin with the time */
     backup_name(now_ms > UNFINISHED_KEPT_MS ? now_ms - UNFINISHED_KEPT_MS : 0, 0, limit);
-    return entry->error == ERR_NOT_FOUND &&
-           (!catalog->place->shared || strcmp(entry->folder, limit) <= 0);
+    /* Only one process has the lease. Others cannot count on its lock, which may be local to its machine. */
+    bool has_no_writer =
+        was_leased(entry->folder) ? catalog->place->check_lease != NULL : !catalog->place->shared;
+    return entry->error == ERR_NOT_FOUND && (has_no_writer || strcmp(entry->folder, limit) <= 0);
 }
 
 bool backup_list_files(struct place *place, const char *folder, struct place_names *out)

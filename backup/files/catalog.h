@@ -51,6 +51,8 @@ bool catalog_is_abandoned(const struct catalog *catalog, const struct catalog_en
 /* Whether new files would be encrypted like the existing ones. False, also if that is unknown: place->why. */
 bool catalog_check_key(const struct catalog *catalog);
 
+/* The ID for a new backup. It shows in the backup's name whether the writer has a lease on the place. */
+uint64_t backup_new_id(const struct place *place);
 void backup_name(uint64_t begun_ms, uint64_t id, char out[BACKUP_NAME_BYTES_MAX]);
 bool backup_is_folder_name(const char *name);
 /* A file that only a backup writes. */

@@ -8,7 +8,7 @@
 
 /* ---- names ---- */
 
-enum { NUMBER_DIGITS = 12, CHAIN_DIGITS = 8 };
+enum { NUMBER_DIGITS = 12, CHAIN_DIGITS = 8, TAKEOVER_JUMP = 50, TAKEOVER_EPOCHS = 1000 };
 
 bool journal_is_file_name(const char *name)
 {
@@ -27,6 +27,11 @@ static const char *chain_of(const char *path)
 uint64_t journal_number(const char *name)
 {
     return strtoull(strrchr(name, '/') + 1, NULL, 10);
+}
+
+uint64_t journal_takeover_number(uint64_t last, uint64_t epoch)
+{
+    return last + (1 + epoch % TAKEOVER_EPOCHS) * 2 * TAKEOVER_JUMP;
 }
 
 size_t journal_chain_end(const struct journal *journal, size_t first)
@@ -134,16 +139,51 @@ static bool joins(const struct journal_head *now, const struct journal_head *nex
     return same;
 }
 
+/* Whether the open file begins at or before the walk's position. If so, the walk will skip the difference. */
+static bool overlaps(struct journal_walk *walk)
+{
+    const struct journal_head *next = &walk->reader.head;
+    bool good = walk->now.chain == next->chain && walk->now.shard_count == next->shard_count;
+    free(walk->repeats);
+    walk->repeats = mem_calloc(walk->now.shard_count, sizeof(*walk->repeats));
+    walk->repeat_count = 0;
+    for (uint32_t i = 0; good && i < next->shard_count; i++) {
+        good = next->places[i].after <= walk->now.places[i].after;
+        walk->repeats[i] = good ? walk->now.places[i].after - next->places[i].after : 0;
+        walk->repeat_count += walk->repeats[i];
+    }
+    return good;
+}
+
+/* A point among repeated changes is skipped too, because it refers to an earlier position. */
+static bool skip_repeat(struct journal_walk *walk, const struct journal_item *item)
+{
+    if (walk->repeat_count == 0 || item->kind == JOURNAL_GROUP) {
+        return false;
+    }
+    if (!journal_is_change(item->kind)) {
+        return item->kind != JOURNAL_CLOCK || item->clock.latest_us / 1000 < walk->now.whole_ms;
+    }
+    uint64_t *left = &walk->repeats[item->shard];
+    bool is_repeat = *left > 0 && item->number + *left == walk->now.places[item->shard].after + 1;
+    *left -= is_repeat;
+    walk->repeat_count -= is_repeat;
+    return is_repeat;
+}
+
 /* False: it was the last, or what comes next cannot be joined. */
 static bool next_file(struct journal_walk *walk)
 {
     note_cut(walk);
     journal_reader_close(&walk->reader);
-    walk->at++;
+    size_t previous = walk->at++;
     if (!open_file(walk)) {
         return false;
     }
-    if (!joins(&walk->now, &walk->reader.head)) {
+    char *const *names = walk->journal->names;
+    bool may_overlap = walk->repeat_count > 0 || journal_number(names[walk->at]) >=
+                                                     journal_number(names[previous]) + TAKEOVER_JUMP;
+    if (may_overlap ? !overlaps(walk) : !joins(&walk->now, &walk->reader.head)) {
         if (walk->why[0] == '\0') {
             (void)snprintf(walk->why, sizeof(walk->why),
                            "%s: the file does not begin where the previous file ends",
@@ -182,8 +222,9 @@ static bool pass_item(struct journal_walk *walk, const struct journal_item *item
 bool journal_walk_next(struct journal_walk *walk, struct journal_item *item)
 {
     enum journal_step step;
-    while ((step = journal_reader_next(&walk->reader, item)) != JOURNAL_ITEM) {
-        if (!next_file(walk)) {
+    while ((step = journal_reader_next(&walk->reader, item)) != JOURNAL_ITEM ||
+           skip_repeat(walk, item)) {
+        if (step != JOURNAL_ITEM && !next_file(walk)) {
             return false;
         }
     }
@@ -194,6 +235,8 @@ void journal_walk_close(struct journal_walk *walk)
 {
     journal_reader_close(&walk->reader);
     journal_head_deinit(&walk->now);
+    free(walk->repeats);
+    walk->repeats = NULL;
 }
 
 /* ---- with backups ---- */
@@ -247,7 +290,7 @@ void journal_spans_find(const struct journal *journal, const struct catalog *cat
         journal_walk_close(&walk);
         for (size_t j = 0; j < catalog->count && span->first == NULL; j++) {
             const struct catalog_entry *entry = &catalog->entries[j];
-            bool usable = entry->error == 0 && entry->manifest.ended_ms <= span->to_ms &&
+            bool usable = entry->error == 0 && manifest_latest_ms(&entry->manifest) <= span->to_ms &&
                           journal_continues(&span->head, &entry->manifest);
             span->first = usable ? entry : NULL;
         }

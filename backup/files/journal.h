@@ -19,6 +19,9 @@ void journal_deinit(struct journal *journal); /* also of a zeroed one */
 bool journal_is_file_name(const char *name);  /* without the folder's */
 /* The number of the file: a new one takes a greater one than all. */
 uint64_t journal_number(const char *name);
+/* The first number for a follower that takes over after file `last`. It leaves space for files that its predecessors
+ * still have in flight. After such a jump, a walk accepts a file that repeats changes, and skips them. */
+uint64_t journal_takeover_number(uint64_t last, uint64_t epoch);
 /* Behind the last file of the chain that file `first` belongs to. */
 size_t journal_chain_end(const struct journal *journal, size_t first);
 
@@ -29,6 +32,8 @@ struct journal_walk {
     size_t end; /* of the chain */
     struct journal_reader reader;
     struct journal_head now; /* as a head that was written here would be */
+    uint64_t *repeats;       /* [shard_count], changes to skip after a takeover; or NULL */
+    uint64_t repeat_count;   /* their sum */
     enum journal_fault fault; /* the kind of `why` */
     char why
         [BACKUP_WHY_BYTES +

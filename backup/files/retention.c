@@ -9,6 +9,8 @@
 
 /* Bounds the clock skew between machines, and the time from choosing a parent to starting. */
 enum { PARENT_MARGIN_MS = 3600 * 1000 };
+/* Pruning and verification may delay the next backup by a multiple of a backup's duration. */
+enum { UPKEEP_TIMES = 10, UPKEEP_MS = 600 * 1000 };
 
 struct planner {
     const struct retention_policy *policy;
@@ -236,6 +238,23 @@ static bool plan_chain(struct planner *planner, size_t begin, size_t end)
 }
 
 /* ---- the plan ---- */
+
+uint64_t retention_count(const struct catalog *catalog, uint64_t period_ms, uint64_t every_ms)
+{
+    uint64_t count = 1;
+    /* A jump of the clock makes a backup due at once, so a long interval may have taken no time. */
+    for (uint64_t covered_ms = 0; covered_ms < period_ms && count < catalog->count; count++) {
+        const struct catalog_entry *newer = &catalog->entries[catalog->count - count];
+        uint64_t from_ms = manifest_time_ms(&(newer - 1)->manifest);
+        uint64_t to_ms = manifest_time_ms(&newer->manifest);
+        uint64_t busy_ms = (newer - 1)->manifest.ended_ms - (newer - 1)->manifest.begun_ms;
+        uint64_t interval_ms = to_ms > from_ms ? to_ms - from_ms : 0;
+        if (interval_ms <= 2 * every_ms + UPKEEP_TIMES * busy_ms + UPKEEP_MS) {
+            covered_ms += interval_ms < every_ms ? interval_ms : every_ms;
+        }
+    }
+    return count + 1; /* for a smaller jump */
+}
 
 bool retention_plan_make(struct place *place, const struct retention_policy *policy,
                          struct retention_plan *plan)

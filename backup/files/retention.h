@@ -27,6 +27,11 @@ struct retention_plan {
     char why[2 * BACKUP_WHY_BYTES];
 };
 
+/* How many of the newest backups keep the last `period_ms` restorable, if one is taken every
+ * `every_ms`. It does not read a clock, and counts no interval as longer than `every_ms`, so neither
+ * a jump of the clock nor an outage expires backups. */
+uint64_t retention_count(const struct catalog *catalog, uint64_t period_ms, uint64_t every_ms);
+
 /* The caller has claimed the place. Returns false, with plan->why, if nothing may be deleted. Call
  * retention_plan_deinit in any case. */
 bool retention_plan_make(struct place *place, const struct retention_policy *policy,

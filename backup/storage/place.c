@@ -25,7 +25,11 @@ static struct place *open_storage(const struct place_address *address, bool make
 struct place *place_open(const struct place_address *address, bool make, char *why, size_t why_size)
 {
     struct place *storage = open_storage(address, make, why, why_size);
-    return storage != NULL ? place_cipher_open(storage, address->key_file, why, why_size) : NULL;
+    if (storage == NULL) {
+        return NULL;
+    }
+    storage->check_lease = address->check_lease;
+    return place_cipher_open(storage, address->key_file, why, why_size);
 }
 
 void place_close(struct place *place)

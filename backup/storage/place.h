@@ -26,6 +26,7 @@ struct place {
     enum place_fault fault;
     bool absent; /* the last call failed since there is no such thing */
     bool shared; /* nobody can be kept out: another backup may be under way */
+    void (*check_lease)(void); /* as in place_address */
 };
 
 struct place_source { /* a file that is read from its beginning */
@@ -80,6 +81,9 @@ struct place_address {
     const char *path;     /* a folder, or "s3://bucket/prefix" */
     const char *endpoint; /* of the bucket's server; NULL: s3_access.h says where to look */
     const char *key_file; /* encrypts all files (backup_key.h); NULL: they are not encrypted */
+    /* For the runner of scheduled backups, else NULL. Called before every change, and exits the process if its lease
+     * has expired. The lease replaces locks, so the place is always `shared`. */
+    void (*check_lease)(void);
 };
 /* gives; NULL: there is no such place, or it cannot be read: `why` says so. `make`: it is for a new backup, and need
  * not be there yet. */

@@ -60,6 +60,13 @@ static bool relay(struct place *place, bool good)
     return good;
 }
 
+static void check_lease(const struct place *place)
+{
+    if (place->check_lease != NULL) {
+        place->check_lease();
+    }
+}
+
 /* ---- names ---- */
 
 static bool claim(struct place *place)
@@ -77,12 +84,14 @@ static bool list(struct place *place, const char *folder, struct place_names *ou
 static bool make_folder(struct place *place, const char *folder)
 {
     struct place *inner = self(place)->inner;
+    check_lease(place);
     return relay(place, inner->ops->make_folder(inner, folder));
 }
 
 static bool remove_name(struct place *place, const char *name)
 {
     struct place *inner = self(place)->inner;
+    check_lease(place);
     return relay(place, inner->ops->remove(inner, name));
 }
 
@@ -234,6 +243,7 @@ static int64_t read_some(struct place_source *base, void *out, size_t size)
 static struct place_sink *write_open(struct place *place, const char *name)
 {
     struct place *inner = self(place)->inner;
+    check_lease(place);
     struct place_sink *file = inner->ops->write_open(inner, name);
     if (!relay(place, file != NULL)) {
         return NULL;
@@ -248,6 +258,7 @@ static struct place_sink *write_open(struct place *place, const char *name)
 
 static bool write_inner(struct cipher_sink *sink, struct bytes bytes)
 {
+    check_lease(sink->base.place);
     return relay(sink->base.place, sink->inner->place->ops->write(sink->inner, bytes));
 }
 
@@ -290,6 +301,7 @@ static bool finish(struct place_sink *base, bool complete, bool leave)
     struct cipher_sink *sink = (struct cipher_sink *)(void *)base;
     const struct place_ops *ops = sink->inner->place->ops;
     bool good = !complete || sink->cipher == NULL || write_chunk(sink, true);
+    check_lease(base->place);
     bool closed = good && leave ? ops->write_leave(sink->inner)
                                 : ops->write_close(sink->inner, complete && good);
     good = good && relay(base->place, closed);
@@ -324,6 +336,7 @@ static bool seal(struct place *place, const char *name, struct bytes bytes)
         file_cipher_destroy(cipher);
         bytes = buf_view(&output);
     }
+    check_lease(place);
     bool good = relay(place, inner->ops->seal(inner, name, bytes));
     buf_deinit(&output);
     return good;
@@ -359,6 +372,7 @@ struct place *place_cipher_open(struct place *inner, const char *key_file, char 
         .seal = seal,
         .close = close_place,
     };
+    place->base.check_lease = inner->check_lease;
     place->inner = inner;
     place->encrypted = key_file != NULL;
     if (key_file != NULL && !backup_key_read(key_file, &place->key, why, why_size)) {

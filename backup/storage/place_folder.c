@@ -63,10 +63,11 @@ static bool claim(struct place *place)
     if (folder->fd < 0) {
         return place_fail(place, "cannot open the directory %s: %s", place->path, strerror(errno));
     }
+    place->shared = place->check_lease != NULL;
     if (flock(folder->fd, LOCK_EX | LOCK_NB) == 0) {
         return true;
     }
-    if (errno == EWOULDBLOCK) {
+    if (errno == EWOULDBLOCK && !place->shared) {
         return place_fail(place, "another backup is being written into %s", place->path);
     }
     place->shared = true; /* a disk that knows no locks, as some of networks */

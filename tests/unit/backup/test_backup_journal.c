@@ -653,6 +653,54 @@ static void test_backup_when_reads_what_people_write(void **state)
     }
 }
 
+/* A file with the items [from, to), each followed by a point. Both are multiples of SHARDS. */
+static void write_items(struct place *place, uint64_t number, uint32_t from, uint32_t to)
+{
+    struct watch_place places[SHARDS] = {{from / SHARDS, 1}, {from / SHARDS, 1}, {from / SHARDS, 1}};
+    const struct journal_head head = {.chain = 1, .shard_count = SHARDS, .places = places};
+    struct journal_writer writer;
+    char name[BACKUP_PATH_BYTES_MAX];
+    char key[16];
+    char value[300];
+    journal_file_name(number, head.chain, name);
+    journal_writer_open(&writer, place, name, &head);
+    for (uint32_t i = from; i < to; i++) {
+        const struct journal_item item = item_of(i, key, value);
+        journal_writer_put(&writer, &item);
+        journal_writer_put(&writer, &(struct journal_item){.kind = JOURNAL_POINT, .time_ms = i + 1});
+    }
+    assert_true(journal_writer_close(&writer));
+}
+
+static void test_backup_journal_late_writes_after_takeover_are_read_once(void **state)
+{
+    struct place *place = ((struct scene *)*state)->place;
+    uint64_t next = journal_takeover_number(1, 7);
+    assert_true(journal_takeover_number(1, 8) > next + 2);
+    write_items(place, 1, 0, 9); /* of which the successor saw 6 */
+    write_items(place, 2, 9, 15);
+    write_items(place, next, 6, 12);
+    write_items(place, next + 1, 12, 21);
+    write_items(place, journal_takeover_number(next + 1, 8), 24, 27); /* a gap stays a fault */
+    struct journal journal;
+    struct journal_walk walk;
+    struct journal_item item;
+    uint32_t count = 0;
+    assert_true(journal_list(place, &journal));
+    assert_true(journal_walk_open(&walk, &journal, 0, journal.count));
+    while (journal_walk_next(&walk, &item)) {
+        if (journal_is_change(item.kind)) {
+            check_item(&item, count++);
+        } else {
+            assert_int_equal(item.time_ms, count);
+        }
+    }
+    assert_int_equal(count, 21);
+    assert_int_equal(walk.at, journal.count - 1);
+    journal_walk_close(&walk);
+    journal_deinit(&journal);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -666,6 +714,8 @@ int main(void)
             test_backup_latest_point_with_a_failed_read_is_exact_or_refused, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_backup_policy_of_any_size_is_read_back, set_up,
                                         tear_down),
+        cmocka_unit_test_setup_teardown(
+            test_backup_journal_late_writes_after_takeover_are_read_once, set_up, tear_down),
         cmocka_unit_test(test_backup_when_reads_what_people_write),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -137,9 +137,48 @@ static void test_retention_with_a_missing_or_empty_first_file_keeps_the_rest(voi
     assert_deletes(place, (struct retention_policy){.keep_count = 1}, 1, 2);
 }
 
+/* For ten backups that were taken in these hours, with an hourly schedule that keeps three hours. */
+static uint64_t count_for(const uint64_t hours[10])
+{
+    const uint64_t hour_ms = 3600 * UINT64_C(1000);
+    struct catalog_entry entries[10] = {0};
+    for (size_t i = 0; i < 10; i++) {
+        entries[i].manifest.begun_ms = entries[i].manifest.ended_ms = hours[i] * hour_ms;
+    }
+    return retention_count(&(struct catalog){.count = 10, .entries = entries}, 3 * hour_ms,
+                           hour_ms);
+}
+
+static void test_retention_count_after_clock_jumps_keeps_the_period(void **state)
+{
+    (void)state;
+    assert_int_equal(count_for((uint64_t[]){1, 2, 3, 4, 5, 6, 7, 8, 9, 10}), 5);
+    assert_int_equal(count_for((uint64_t[]){1, 2, 3, 4, 5, 6, 7, 7, 7, 7}), 8);
+    assert_int_equal(count_for((uint64_t[]){1, 2, 3, 4, 5, 6, 7, 900, 7, 5000}), 8);
+}
+
+static void keep_lease(void)
+{
+}
+
+static void test_retention_unfinished_backup_with_lease_is_left_to_its_successor(void **state)
+{
+    (void)state;
+    struct place manual = {0};
+    struct place leased = {.shared = true, .check_lease = keep_lease};
+    struct catalog_entry entry = {.error = ERR_NOT_FOUND};
+    backup_name(5000, backup_new_id(&leased), entry.folder);
+    assert_true(catalog_is_abandoned(&(struct catalog){.place = &leased}, &entry, 6000));
+    assert_false(catalog_is_abandoned(&(struct catalog){.place = &manual}, &entry, 6000));
+    backup_name(5000, 1, entry.folder);
+    assert_false(catalog_is_abandoned(&(struct catalog){.place = &leased}, &entry, 6000));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_retention_count_after_clock_jumps_keeps_the_period),
+        cmocka_unit_test(test_retention_unfinished_backup_with_lease_is_left_to_its_successor),
 #define PLACE_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
         PLACE_TEST(test_retention_by_age_keeps_the_base_of_the_window),
         PLACE_TEST(test_retention_deletes_old_chains_but_not_the_current_one),
