@@ -108,7 +108,7 @@ static void become_child(pid_t parent, int log_fd, char **arguments, char **envi
 }
 
 /* takes the words */
-static pid_t spawn(struct words *arguments)
+static pid_t spawn(struct words *arguments, int log_fd)
 {
     static char supervised[] = "SHARDKV_SUPERVISED=1";
     ARRAY(char *) environment = {0};
@@ -121,7 +121,6 @@ static pid_t spawn(struct words *arguments)
     ARRAY_PUSH(&environment, NULL);
     ARRAY_PUSH(&arguments->list, NULL);
     pid_t parent = getpid();
-    int log_fd = log_stderr_fd();
     pid_t pid = _Fork(); /* without the fork handlers of gRPC and the client library */
     if (pid == 0) {
         become_child(parent, log_fd, arguments->list.items, environment.items);
@@ -186,6 +185,15 @@ static void add_gateway_arguments(const struct supervisor_options *options, cons
     }
 }
 
+static void add_tls_arguments(const struct supervisor_options *options, struct words *words)
+{
+    if (options->tls->ca != NULL) {
+        add(words, "--tls-ca=%s", options->tls->ca);
+        add(words, "--tls-cert=%s", options->tls->certificate);
+        add(words, "--tls-key=%s", options->tls->key);
+    }
+}
+
 /* `extra` is the text of the operator's settings file. */
 static void add_arguments(const struct child_common *common, const struct replica_spec *spec,
                           const struct buf *extra, struct words *words)
@@ -210,11 +218,7 @@ static void add_arguments(const struct child_common *common, const struct replic
         topology_address(options->address, spec->port_offset + TOPOLOGY_PORT_METRICS, address);
         add(words, "--metrics=127.0.0.1%s", strrchr(address, ':'));
     }
-    if (options->tls->ca != NULL) {
-        add(words, "--tls-ca=%s", options->tls->ca);
-        add(words, "--tls-cert=%s", options->tls->certificate);
-        add(words, "--tls-key=%s", options->tls->key);
-    }
+    add_tls_arguments(options, words);
 }
 
 pid_t child_start(const struct child_common *common, const struct replica_spec *spec)
@@ -224,7 +228,7 @@ pid_t child_start(const struct child_common *common, const struct replica_spec *
     add_arguments(common, spec, &common->extra_settings[child_kind_of(spec->name)], &words);
     child_path(common, spec->name, ".conf", path);
     add(&words, "--config=%s", path);
-    return spawn(&words);
+    return spawn(&words, log_stderr_fd());
 }
 
 /* ---- settings ---- */
@@ -242,11 +246,38 @@ static bool find_sibling(const char *self, const char *name, char out[VFS_PATH_B
     return true;
 }
 
+enum { SELF_BYTES_MAX = VFS_PATH_BYTES_MAX - sizeof("/shardkv-redis") };
+
+static void find_self(char out[SELF_BYTES_MAX])
+{
+    ssize_t size = readlink("/proc/self/exe", out, SELF_BYTES_MAX - 1);
+    out[size > 0 ? size : 0] = '\0';
+}
+
+/* A node without a backup schedule needs no shardctl, so it is looked up only now. */
+pid_t child_start_backups(const struct supervisor_options *options, const char *cluster, int socket)
+{
+    struct words words = {0};
+    char self[SELF_BYTES_MAX];
+    char program[VFS_PATH_BYTES_MAX];
+    find_self(self);
+    if (!find_sibling(self, "shardctl", program)) {
+        return -1;
+    }
+    add(&words, "%s", program);
+    add(&words, "backup");
+    add(&words, "schedule");
+    add(&words, "run");
+    add(&words, "--controllers=%s", options->address);
+    add(&words, "--cluster=%s", cluster);
+    add_tls_arguments(options, &words);
+    return spawn(&words, socket);
+}
+
 bool child_find_programs(struct child_common *common)
 {
-    char self[VFS_PATH_BYTES_MAX - sizeof("/shardkv-redis")];
-    ssize_t size = readlink("/proc/self/exe", self, sizeof(self) - 1);
-    self[size > 0 ? size : 0] = '\0';
+    char self[SELF_BYTES_MAX];
+    find_self(self);
     memcpy(common->programs[CHILD_SERVER], self, strlen(self) + 1);
     return find_sibling(self, "shardctrler", common->programs[CHILD_CONTROLLER]) &&
            (common->options.settings->redis_listen == NULL ||
@@ -263,7 +294,7 @@ static bool program_accepts(const struct child_common *common, enum child_kind k
     add(&words, "--config=%s", path);
     add(&words, "--check");
     int status = 0;
-    pid_t pid = spawn(&words);
+    pid_t pid = spawn(&words, log_stderr_fd());
     return pid > 0 && waitpid(pid, &status, 0) == pid && status == 0;
 }
 

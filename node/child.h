@@ -37,5 +37,8 @@ void child_path(const struct child_common *common, struct replica_name name, con
 int child_write_settings(const struct child_common *common, struct replica_name name) MUST_USE;
 /* Returns the process ID, or -1 with errno. */
 pid_t child_start(const struct child_common *common, const struct replica_spec *spec);
+/* The same for the runner of scheduled backups, with `socket` as its standard error. */
+pid_t child_start_backups(const struct supervisor_options *options, const char *cluster,
+                          int socket);
 
 #endif

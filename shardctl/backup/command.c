@@ -2,11 +2,14 @@
 #include "shardctl/backup/commands.h"
 
 #include "backup/when.h"
+#include "cluster/control/backup_schedule.h"
+#include "shardctl/backup/schedule/schedule.h"
 #include <stdlib.h>
 #include <string.h>
 
 static const char examples[] =
     "shardctl backup /backups/prod\n"
+    "shardctl backup schedule /backups/prod --every=1d --keep-within=30d\n"
     "shardctl backup /backups/prod --follow\n"
     "shardctl backup s3://backups/prod --full --endpoint=https://s3.example.com\n"
     "shardctl backup verify /backups/prod\n"
@@ -32,7 +35,11 @@ static const char details[] =
     "  ls DIR      List the backups and the periods that the journal covers.\n"
     "  prune DIR   Remove the backups and journal files that neither --keep nor\n"
     "              --keep-within needs. Always keeps the newest backup, and removes\n"
-    "              nothing if a read fails.";
+    "              nothing if a read fails.\n"
+    "  schedule DIR | show | off\n"
+    "              Let a cluster of nodes run backups, the journal, pruning and\n"
+    "              verification. All nodes must share DIR. The controllers store the\n"
+    "              encryption key and your S3 access key.";
 
 struct flags {
     const char *rate;
@@ -40,22 +47,61 @@ struct flags {
     const char *key_file;
     const char *keep_within;
     uint64_t keep;
+    uint64_t every_ns;
+    bool node_credentials;
     bool dry_run;
     bool whole;
     bool follow;
 };
 
 /* Accepts only ages: a bare number or a date could select far fewer backups than was meant. */
-static bool parse_age(const char *text, struct retention_policy *policy)
+static int parse_age(const struct ctl *ctl, const char *text, uint64_t *age_ms)
 {
     const uint64_t origin_ms = UINT64_MAX / 2;
     uint64_t time_ms = 0;
     if (!when_parse(text, origin_ms, &time_ms) || time_ms < origin_ms / 2 || time_ms >= origin_ms) {
-        return false;
+        return ctl_usage(ctl, "invalid --keep-within '%s': give an age such as 36h or 30d", text);
     }
-    uint64_t age_ms = origin_ms - time_ms;
-    policy->since_ms = age_ms < policy->now_ms ? policy->now_ms - age_ms : 1;
-    return true;
+    *age_ms = origin_ms - time_ms;
+    return CTL_DONE;
+}
+
+static int parse_rate(const struct ctl *ctl, const char *text, struct rate *rate)
+{
+    if (rate_parse(text, rate) != 0) {
+        return ctl_usage(
+            ctl, "invalid --rate=%s: give bytes per second, such as 50MB/s or 64MiB/s, or none", text);
+    }
+    return CTL_DONE;
+}
+
+static int run_schedule(struct ctl *ctl, const struct place_address *address,
+                        const struct flags *flags)
+{
+    struct schedule_options options = {.address = *address,
+                                       .every_ms = flags->every_ns / NS_PER_MS,
+                                       .rate = flags->rate,
+                                       .node_credentials = flags->node_credentials};
+    struct rate rate;
+    if (flags->keep != 0 || flags->dry_run || flags->whole || flags->follow) {
+        return ctl_usage(ctl, "--keep, --dry-run, --full and --follow do not apply to a schedule");
+    }
+    if (strcasecmp(address->path, "show") == 0) {
+        return schedule_show(ctl);
+    }
+    if (strcasecmp(address->path, "off") == 0) {
+        return schedule_off(ctl);
+    }
+    if (strcmp(address->path, "run") == 0) {
+        return schedule_run(ctl);
+    }
+    if (flags->every_ns == 0 || flags->keep_within == NULL) {
+        return ctl_usage(ctl, "backup schedule takes show, off, or a destination with --every and "
+                              "--keep-within, such as /backups --every=1d --keep-within=30d");
+    }
+    int code = parse_age(ctl, flags->keep_within, &options.retention_ms);
+    code = code == CTL_DONE ? parse_rate(ctl, flags->rate, &rate) : code;
+    return code == CTL_DONE ? schedule_set(ctl, &options) : code;
 }
 
 static int run_prune(struct ctl *ctl, const struct place_address *address,
@@ -66,9 +112,12 @@ static int run_prune(struct ctl *ctl, const struct place_address *address,
     if (flags->keep == 0 && flags->keep_within == NULL) {
         return ctl_usage(ctl, "backup prune requires --keep=N or --keep-within=AGE, or both");
     }
-    if (flags->keep_within != NULL && !parse_age(flags->keep_within, &policy)) {
-        return ctl_usage(ctl, "invalid --keep-within '%s': give an age such as 36h or 30d",
-                         flags->keep_within);
+    if (flags->keep_within != NULL) {
+        uint64_t age_ms = 0;
+        if (parse_age(ctl, flags->keep_within, &age_ms) != CTL_DONE) {
+            return CTL_USAGE;
+        }
+        policy.since_ms = age_ms < policy.now_ms ? policy.now_ms - age_ms : 1;
     }
     return backup_prune(ctl, address, &policy, flags->dry_run);
 }
@@ -77,7 +126,7 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
                    char **words, int count)
 {
     static const char *const verbs[] = {"verify", "ls", "prune"};
-    const struct place_address address = {words[count - 1], flags->endpoint, flags->key_file};
+    const struct place_address address = {words[count - 1], flags->endpoint, flags->key_file, NULL};
     struct backup_options options = {.whole = flags->whole};
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
         if (strcmp(words[0], verbs[i]) == 0 && count != 2) {
@@ -86,6 +135,17 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
                              "%s, use ./%s",
                              verbs[i], verbs[i], verbs[i]);
         }
+    }
+    bool schedules = strcmp(words[0], "schedule") == 0;
+    if (schedules && count == 2) {
+        return run_schedule(ctl, &address, flags);
+    }
+    if (flags->every_ns != 0 || flags->node_credentials) {
+        return ctl_usage(ctl, "--every and --node-credentials apply only to backup schedule DIR");
+    }
+    if (schedules) { /* version 0.3 accepted this name for a directory */
+        fprintf(stderr, "note: backing up into the directory ./schedule; to see the schedule, run "
+                        "'shardctl backup schedule show'\n");
     }
     bool prunes = strcmp(words[0], "prune") == 0;
     if (!prunes && (flags->keep != 0 || flags->keep_within != NULL || flags->dry_run)) {
@@ -98,15 +158,12 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
         return run_prune(ctl, &address, flags);
     }
     if (count == 2) {
-        return strcmp(words[0], "verify") == 0 ? backup_verify(ctl, &address)
+        return strcmp(words[0], "verify") == 0 ? backup_verify(ctl, &address, NULL)
                : strcmp(words[0], "ls") == 0   ? backup_list(ctl, &address)
                                                : ctl_want(ctl, spec);
     }
-    if (rate_parse(flags->rate, &options.rate) != 0) {
-        return ctl_usage(ctl,
-                         "invalid --rate=%s: give bytes per second, such as 50MB/s or 64MiB/s, "
-                         "or none",
-                         flags->rate);
+    if (parse_rate(ctl, flags->rate, &options.rate) != CTL_DONE) {
+        return CTL_USAGE;
     }
     return flags->follow ? backup_follow(ctl, &address, &options)
                          : backup_take(ctl, &address, &options);
@@ -128,7 +185,13 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
         {"keep", FLAG_UINT, &flags.keep, 1, UINT32_MAX, false, NULL, "N",
          "With prune: number of newest backups to keep."},
         {"keep-within", FLAG_STRING, &flags.keep_within, 0, 0, false, NULL, "AGE",
-         "With prune: keep everything needed to restore any time in this period, such as 30d."},
+         "With prune or schedule: keep everything needed to restore any time in this period, such "
+         "as 30d."},
+        {"every", FLAG_DURATION, &flags.every_ns, BACKUP_PERIOD_MS_MIN * NS_PER_MS,
+         BACKUP_PERIOD_MS_MAX * NS_PER_MS, false, NULL, "TIME",
+         "With schedule: the time between backups, such as 1d."},
+        {"node-credentials", FLAG_BOOL, &flags.node_credentials, 0, 0, false, NULL, NULL,
+         "With schedule: use each node's S3 credentials instead of storing yours."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
          "With prune: only show what would be removed."},
         {"key-file", FLAG_STRING, &flags.key_file, 0, 0, false, "SHARDKV_BACKUP_KEY_FILE", "FILE",
@@ -136,10 +199,10 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
     };
     const struct ctl_spec spec = {
         .name = "backup",
-        .subcommands = CTL_NAMES("verify", "ls", "prune"),
+        .subcommands = CTL_NAMES("verify", "ls", "prune", "schedule"),
         .subcommand_needs_argument = true,
-        .summary = "take, verify, list or prune full and incremental backups",
-        .usage = "DIR | verify DIR | ls DIR | prune DIR [--keep=N] [--keep-within=AGE]",
+        .summary = "take, schedule, verify, list or prune full and incremental backups",
+        .usage = "DIR | verify DIR | ls DIR | prune DIR | schedule DIR|show|off",
         .details = details,
         .examples = examples,
         .flags = rows,

@@ -21,7 +21,8 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
                   const struct backup_options *options);
 
 /* Those below need no cluster. */
-int backup_verify(struct ctl *ctl, const struct place_address *address);
+/* If it finds faults, it writes their number and the first one to `summary`, which has BACKUP_WHY_BYTES or is NULL. */
+int backup_verify(struct ctl *ctl, const struct place_address *address, char *summary);
 int backup_list(struct ctl *ctl, const struct place_address *address);
 int backup_prune(struct ctl *ctl, const struct place_address *address,
                  const struct retention_policy *policy, bool dry_run);

@@ -13,7 +13,7 @@
  * It goes on behind the last change that a journal there has; the servers keep the newest ones for those who were away.
  * When they do not have them any more, a new chain begins, and a new backup. Whatever ends the recorder ends the
  * process: a backup that is under way is then one that was interrupted. */
-#include "shardctl/backup/commands.h"
+#include "shardctl/backup/follow.h"
 
 #include "backup/restore/past.h"
 #include "backup/write/mark.h"
@@ -23,6 +23,7 @@
 #include <inttypes.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -44,7 +45,7 @@
 struct follower {
     struct ctl *ctl;
     const struct place_address *address;
-    const struct backup_options *options;
+    uint64_t epoch;
     struct skv_client *client;
     struct place *lock;  /* the journal's folder, so that nobody else writes there */
     struct place *place; /* the recorder's */
@@ -63,10 +64,13 @@ struct follower {
     /* The previous follower's last ones. The first file repeats them, so that it shows an outage in between. */
     struct clock_samples inherited_clocks;
     uint64_t clocks_written_ns;
+    _Atomic uint64_t item_count;
+    atomic_bool wants_chain;
 
     pthread_mutex_t mutex; /* guards the rest */
     pthread_cond_t changed;
     struct journal_head chain; /* as its first file has it; the backup has to be no older */
+    uint64_t durable_ms;
     bool wants_backup;
     struct mark mark;
     bool has_mark; /* false: the marker is to bring the next, and owns `mark` */
@@ -109,7 +113,9 @@ static void begin_chain(struct follower *follower)
     pthread_mutex_lock(&follower->mutex);
     journal_head_deinit(&follower->chain);
     journal_head_copy(&follower->now, &follower->chain);
+    follower->durable_ms = 0;
     follower->wants_backup = true;
+    atomic_store(&follower->wants_chain, false);
     pthread_cond_broadcast(&follower->changed);
     pthread_mutex_unlock(&follower->mutex);
 }
@@ -142,11 +148,21 @@ static void open_file(struct follower *follower)
     put_clocks(follower, &follower->clocks);
 }
 
+static void note_durable(struct follower *follower)
+{
+    if (follower->has_point && !follower->broken) {
+        pthread_mutex_lock(&follower->mutex);
+        follower->durable_ms = follower->now.whole_ms;
+        pthread_mutex_unlock(&follower->mutex);
+    }
+}
+
 static void close_file(struct follower *follower)
 {
     if (!journal_writer_close(&follower->writer)) {
         end(follower, CTL_DONE); /* which says why it is not */
     }
+    note_durable(follower);
 }
 
 /* Makes durable what is there, if it is time. */
@@ -164,11 +180,13 @@ static void sync_file(struct follower *follower)
             if (!journal_writer_sync(writer)) {
                 close_file(follower);
             }
+            note_durable(follower);
             follower->synced_ns = now_ns;
         }
         full = open_ns >= FILE_NS_MAX || writer->offset >= FILE_BYTES_MAX;
     }
-    if (full || writer->sink == NULL || writer->failed) {
+    follower->broken |= atomic_load(&follower->wants_chain);
+    if (full || follower->broken || writer->sink == NULL || writer->failed) {
         close_file(follower);
         open_file(follower);
     }
@@ -241,6 +259,7 @@ static void take_change(struct follower *follower, const struct skv_change *chan
                                .value = bytes_of(change->value, change->value_size)});
     place->after = change->version;
     follower->changes++;
+    atomic_fetch_add(&follower->item_count, 1);
 }
 
 static void put_groups(struct follower *follower)
@@ -284,6 +303,7 @@ static void write_point(struct follower *follower, const struct mark *mark)
     policy_tracker_write(follower->policy, &follower->writer, follower->now.places[0].group,
                          !follower->has_point);
     follower->has_point = true;
+    atomic_fetch_add(&follower->item_count, 1);
     const struct journal_item item = {.kind = mark->kind == MARK_POINT ? JOURNAL_POINT : JOURNAL_WHOLE,
                                       .time_ms = mark->time_ms,
                                       .ahead = ahead,
@@ -474,7 +494,8 @@ static int open_place(struct follower *follower)
         buf_printf(&path, "%s/" JOURNAL_FOLDER, follower->address->path);
         buf_append(&path, "", 1);
         const struct place_address folder = {.path = (const char *)path.data,
-                                             .endpoint = follower->address->endpoint};
+                                             .endpoint = follower->address->endpoint,
+                                             .check_lease = follower->address->check_lease};
         follower->lock = place_open(&folder, true, why, sizeof(why));
         code = follower->lock == NULL ? ctl_usage(ctl, "%s", why)
                : !follower->lock->ops->claim(follower->lock)
@@ -501,6 +522,9 @@ static bool find_end(struct follower *follower, const struct config *config)
         last = journal_number(journal.names[i]) > journal_number(journal.names[last]) ? i : last;
     }
     follower->number = journal.count > 0 ? journal_number(journal.names[last]) + 1 : 1;
+    if (follower->epoch != 0) {
+        follower->number = journal_takeover_number(follower->number - 1, follower->epoch);
+    }
     size_t begin = last; /* of its chain */
     while (begin > 0 && journal_chain_end(&journal, begin - 1) > last) {
         begin--;
@@ -596,7 +620,7 @@ static bool has_backup(struct follower *follower, const struct journal_head *cha
 }
 
 /* Never returns. */
-static void keep_backups(struct follower *follower)
+static void keep_backups(struct follower *follower, const struct backup_options *options)
 {
     const struct timespec pause = {.tv_sec = RETRY_S};
     for (;;) {
@@ -609,7 +633,7 @@ static void keep_backups(struct follower *follower)
         journal_head_copy(&follower->chain, &chain);
         pthread_mutex_unlock(&follower->mutex);
         while (!has_backup(follower, &chain) &&
-               backup_take(follower->ctl, follower->address, follower->options) != CTL_DONE) {
+               backup_take(follower->ctl, follower->address, options) != CTL_DONE) {
             (void)nanosleep(&pause, NULL); /* somebody else may be taking one */
         }
         (void)fflush(stdout);
@@ -617,41 +641,83 @@ static void keep_backups(struct follower *follower)
     }
 }
 
-int backup_follow(struct ctl *ctl, const struct place_address *address,
-                  const struct backup_options *options)
+int follower_start(struct ctl *ctl, const struct place_address *address, uint64_t epoch,
+                   struct follower **out)
 {
-    struct follower follower = {.ctl = ctl, .address = address, .options = options};
+    struct follower *follower = mem_alloc(sizeof(*follower));
     struct config *config = NULL;
     struct sigaction action = {.sa_handler = interrupt};
     pthread_t recorder;
     pthread_t marker;
+    *follower = (struct follower){.ctl = ctl, .address = address, .epoch = epoch};
     int code = ctl_connect(ctl);
     code = code == CTL_DONE ? ctl_query(ctl, UINT64_MAX, &config) : code;
-    code = code == CTL_DONE ? ctl_open(ctl, 0, &follower.client) : code;
-    code = code == CTL_DONE ? open_place(&follower) : code;
-    code = code == CTL_DONE ? open_watch(&follower, config) : code;
+    code = code == CTL_DONE ? ctl_open(ctl, 0, &follower->client) : code;
+    code = code == CTL_DONE ? open_place(follower) : code;
+    code = code == CTL_DONE ? open_watch(follower, config) : code;
     config_free(config);
     if (code == CTL_DONE) {
-        (void)pthread_mutex_init(&follower.mutex, NULL);
-        condition_init(&follower.changed);
+        (void)pthread_mutex_init(&follower->mutex, NULL);
+        condition_init(&follower->changed);
         (void)sigaction(SIGINT, &action, NULL);
         (void)sigaction(SIGTERM, &action, NULL);
-        if (follower.broken) {
-            begin_chain(&follower);
+        if (follower->broken) {
+            begin_chain(follower);
         }
-        follower.policy = policy_tracker_start(ctl, follower.now.whole_ms);
-        if (follower.policy != NULL && pthread_create(&recorder, NULL, record, &follower) == 0 &&
-            pthread_create(&marker, NULL, take_marks, &follower) == 0) {
-            keep_backups(&follower);
+        follower->policy = policy_tracker_start(ctl, follower->now.whole_ms);
+        if (follower->policy != NULL && pthread_create(&recorder, NULL, record, follower) == 0 &&
+            pthread_create(&marker, NULL, take_marks, follower) == 0) {
+            *out = follower;
+            return CTL_DONE;
         }
         code = ctl_fail(ctl, CTL_NOT_DONE, "cannot start a thread");
         (void)fflush(stdout);
         _exit(code); /* the threads that did start use the connections */
     }
-    ARRAY_DEINIT(&follower.inherited_clocks.list);
-    skv_watch_close(follower.watch);
-    skv_close(follower.client);
-    place_close(follower.place);
-    place_close(follower.lock);
+    ARRAY_DEINIT(&follower->inherited_clocks.list);
+    journal_head_deinit(&follower->now);
+    journal_head_deinit(&follower->chain);
+    skv_watch_close(follower->watch);
+    skv_close(follower->client);
+    place_close(follower->place);
+    place_close(follower->lock);
+    free(follower);
+    return code;
+}
+
+struct follower_progress follower_progress(struct follower *follower)
+{
+    pthread_mutex_lock(&follower->mutex);
+    const struct follower_progress progress = {follower->chain.chain, follower->durable_ms,
+                                               atomic_load(&follower->item_count)};
+    pthread_mutex_unlock(&follower->mutex);
+    return progress;
+}
+
+void follower_chain(struct follower *follower, struct journal_head *out)
+{
+    pthread_mutex_lock(&follower->mutex);
+    journal_head_copy(&follower->chain, out);
+    pthread_mutex_unlock(&follower->mutex);
+}
+
+void follower_restart_chain(struct follower *follower)
+{
+    pthread_mutex_lock(&follower->mutex);
+    atomic_store(&follower->wants_chain, true);
+    while (atomic_load(&follower->wants_chain)) {
+        pthread_cond_wait(&follower->changed, &follower->mutex);
+    }
+    pthread_mutex_unlock(&follower->mutex);
+}
+
+int backup_follow(struct ctl *ctl, const struct place_address *address,
+                  const struct backup_options *options)
+{
+    struct follower *follower = NULL;
+    int code = follower_start(ctl, address, 0, &follower);
+    if (code == CTL_DONE) {
+        keep_backups(follower, options);
+    }
     return code;
 }

@@ -565,7 +565,7 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         } else if (flags.until != NULL && flags.backup[0] != '\0') {
             code = ctl_usage(ctl, "--until selects the backup automatically; leave out --backup");
         } else {
-            code = restore_from(ctl, &(struct place_address){words[0], endpoint, key_file}, &flags);
+            code = restore_from(ctl, &(struct place_address){words[0], endpoint, key_file, NULL}, &flags);
         }
     }
     free(words);

@@ -18,7 +18,6 @@
 #include "backup/write/shard_copy.h"
 #include "backup/write/turns.h"
 #include "base/assert.h"
-#include "base/rng.h"
 #include "shardctl/backup/commands.h"
 #include "shardctl/backup/policy_fetch.h"
 #include "shardctl/backup/summary.h"
@@ -628,7 +627,7 @@ static int take_all(struct taker *taker, bool whole)
     struct ctl *ctl = taker->ctl;
     struct manifest *manifest = &taker->manifest;
     uint64_t start_ns = clock_now_ns(ctl->clock);
-    *manifest = (struct manifest){.id = rng_seed_from_system() | 1, /* 0 stands for none */
+    *manifest = (struct manifest){.id = backup_new_id(taker->place),
                                   .cluster = ctl->cluster != NULL ? mem_strdup(ctl->cluster) : NULL,
                                   .foundation = taker->config->foundation,
                                   .shard_count = taker->config->shard_count};

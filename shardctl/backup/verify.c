@@ -4,6 +4,7 @@
 #include "backup/files/folder_check.h"
 #include "backup/files/journal.h"
 #include "backup/restore/past.h"
+#include "cluster/control/json_call.h"
 #include "cluster/policy/roles.h"
 #include "shardctl/backup/summary.h"
 #include "shardctl/progress.h"
@@ -254,7 +255,7 @@ static int report(struct verifier *verifier, const struct manifest *manifest)
     return faults == 0 ? CTL_DONE : CTL_NOT_DONE;
 }
 
-int backup_verify(struct ctl *ctl, const struct place_address *address)
+int backup_verify(struct ctl *ctl, const struct place_address *address, char *summary)
 {
     struct verifier verifier = {.ctl = ctl, .path = address->path};
     char why[BACKUP_WHY_BYTES];
@@ -272,6 +273,12 @@ int backup_verify(struct ctl *ctl, const struct place_address *address)
             verifier.faults = json_array();
             check_all(&verifier, newest);
             code = report(&verifier, &newest->manifest);
+            const json_t *first = json_array_get(verifier.faults, 0);
+            if (summary != NULL && first != NULL) {
+                (void)snprintf(summary, BACKUP_WHY_BYTES, "fault 1 of %zu: %s: %s",
+                               json_array_size(verifier.faults), json_text(first, "file"),
+                               json_text(first, "what"));
+            }
             json_decref(verifier.faults);
             json_decref(verifier.journal);
             buf_deinit(&verifier.spans);
