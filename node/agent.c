@@ -159,6 +159,7 @@ static bool create_supervisor(struct agent *agent)
 {
     const struct supervisor_options options = {&agent->settings, agent->dir, agent->address,
                                                &agent->tls};
+    agent->backups = node_backups_create(&options);
     bool created = supervisor_create(&options, &agent->supervisor);
     agent->exit_code = created ? agent->exit_code : SERVER_EXIT_USAGE;
     return created;
@@ -190,6 +191,7 @@ static bool start(struct agent *agent)
 
 static void stop(struct agent *agent)
 {
+    node_backups_destroy(agent->backups);
     agent__close_observability(agent);
     agent__stop_frontend(agent);
     if (agent->enrollment_server != NULL) {

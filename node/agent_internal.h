@@ -14,6 +14,7 @@
 
 #include "cluster/control/json_call.h"
 #include "cluster/control/probe.h"
+#include "node/backups.h"
 #include "node/settings.h"
 #include "node/supervisor.h"
 
@@ -44,6 +45,7 @@ struct agent {
     json_t *state;
     json_t *saved_state;
     struct supervisor *supervisor;
+    struct node_backups *backups;
     struct rpc *plaintext_rpc; /* for enrollment */
     struct rpc_server *enrollment_server;
     struct rpc *rpc;

@@ -303,6 +303,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     struct json_call call = {.method = METHOD_CONTROLLER_HEARTBEAT,
                              .body = agent__describe(agent),
                              .deadline_ns = clock_now_ns(clock_system()) + HEARTBEAT_NS};
+    (void)json_object_set_new(call.body, "backups", node_backups_report(agent->backups));
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
     (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
     request_renewal(agent, call.body);
@@ -320,6 +321,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     follow(agent, call.reply);
     take_certificate(agent, call.reply);
     report_condition(agent, call.reply);
+    node_backups_follow(agent->backups, call.reply);
     (void)!agent__save_state(agent);
     uint64_t interval_ms = json_uint(call.reply, "interval_ms");
     pthread_mutex_lock(&agent->mutex);

@@ -222,6 +222,13 @@ bool ctl_number(const struct ctl *ctl, const char *text, const char *what, uint6
 
 /* ---- errors ---- */
 
+static _Thread_local char last_failure[1024];
+
+const char *ctl_last_failure(void)
+{
+    return last_failure;
+}
+
 static int say_failure(const struct ctl *ctl, int code, const char *text)
 {
     static const char *const outcomes[] = {
@@ -234,6 +241,7 @@ static int say_failure(const struct ctl *ctl, int code, const char *text)
         [CTL_UNREACHABLE] = "unreachable",
         [CTL_NOT_SETTLED] = "not_settled",
     };
+    (void)snprintf(last_failure, sizeof(last_failure), "%s", text);
     if (ctl->quiet) {
         return code;
     }

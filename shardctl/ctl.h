@@ -106,6 +106,8 @@ int ctl_fail(const struct ctl *ctl, int code, const char *format, ...)
 /* The same for an error of the house: exit code and words follow from it. `read_only`: nothing can
  * be unknown. */
 int ctl_fail_error(const struct ctl *ctl, int error, bool read_only, const char *text);
+/* The text of this thread's last failure. */
+const char *ctl_last_failure(void);
 /* The exit code that stands for how a command of the library ended. */
 int ctl_exit_of_result(enum skv_outcome outcome, int code);
 /* Why a command of the library was not done: skv_code_text, or which right is missing. `out` is

@@ -1,6 +1,7 @@
 /* See restore_policy.h. */
 #include "shardctl/backup/restore_policy.h"
 
+#include "cluster/control/backup_schedule.h"
 #include "cluster/control/issuer.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/backup/operator.h"
@@ -21,6 +22,26 @@ static struct roles without_quotas(const struct roles *roles)
     struct roles view = *roles;
     view.quotas = (struct quotas){0};
     return view;
+}
+
+/* The user of scheduled backups belongs to one process, and is neither compared nor restored. */
+static int decode_without_runners(struct bytes bytes, struct roles *roles)
+{
+    int error = roles_decode(bytes, roles);
+    bool enabled = roles->enabled;
+    roles->enabled = false; /* or roles_change requires an administrator */
+    for (uint32_t i = roles->user_count; error == 0 && i-- > 0;) {
+        char why[RPC_ERROR_TEXT_BYTES_MAX];
+        uint64_t version = roles->version;
+        struct roles_change change = {.kind = ROLES_USER_DELETE};
+        memcpy(change.user, roles->users[i].name, sizeof(change.user));
+        if (backup_is_runner_user(change.user)) {
+            error = roles_change(roles, &change, why, sizeof(why));
+            roles->version = version;
+        }
+    }
+    roles->enabled = enabled;
+    return error;
 }
 
 /* Leaves out what the controllers maintain by themselves. */
@@ -191,7 +212,7 @@ static struct decision decide(const struct ctl *ctl, const struct policy_request
                               const struct roles *present, struct roles *wanted)
 {
     bool forced = request->mode == POLICY_REPLACE;
-    if (roles_decode(buf_view(&request->saved->data), wanted) != 0) {
+    if (decode_without_runners(buf_view(&request->saved->data), wanted) != 0) {
         return (struct decision){POLICY_REFUSE, "the backup's users and roles have an unknown "
                                                 "format. Use a newer shardctl, " OR_SKIP};
     }
@@ -287,7 +308,7 @@ int policy_plan_init(struct policy_plan *plan, struct ctl *ctl,
     struct roles roles;
     roles_init(&roles);
     int code = policy_fetch(ctl, &target);
-    if (target.data.size > 0 && roles_decode(buf_view(&target.data), &roles) != 0) {
+    if (target.data.size > 0 && decode_without_runners(buf_view(&target.data), &roles) != 0) {
         code = ctl_fail(ctl, CTL_NOT_DONE,
                         "the cluster's users have an unknown format; use a newer shardctl");
     }

@@ -90,7 +90,7 @@ int report_await(struct ctl *ctl, report_goal_fn goal, const void *context, uint
 
 /* ---- printing ---- */
 
-static const char *duration_text(uint64_t ms, char out[32])
+const char *report_duration_text(uint64_t ms, char out[32])
 {
     static const struct {
         uint64_t ms;
@@ -185,8 +185,10 @@ void report_print_settings(const json_t *settings)
 {
     char text[32];
     printf("replicas         %" PRIu64 "\n", json_uint(settings, "replicas"));
-    printf("repair-after     %s\n", duration_text(json_uint(settings, "repair_after_ms"), text));
+    printf("repair-after     %s\n",
+           report_duration_text(json_uint(settings, "repair_after_ms"), text));
     printf("repair-rate      %s/s\n",
            ctl_size_text(json_uint(settings, "repair_bytes_per_s"), text));
-    printf("certificate-ttl  %s\n", duration_text(json_uint(settings, "certificate_ttl_ms"), text));
+    printf("certificate-ttl  %s\n",
+           report_duration_text(json_uint(settings, "certificate_ttl_ms"), text));
 }

@@ -19,6 +19,8 @@ int report_await(struct ctl *ctl, report_goal_fn goal, const void *context, uint
 /* What the cluster is doing or waiting for, in a few words. */
 void report_activity(const json_t *report, char *out, size_t size);
 
+/* "90m" in `out`, which is returned. */
+const char *report_duration_text(uint64_t ms, char out[32]);
 /* The health, followed by its reasons, the notes and the jobs in progress. */
 void report_print_health(const json_t *report);
 void report_print_nodes(const json_t *report);

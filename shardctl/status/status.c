@@ -1,5 +1,6 @@
 /* status: what the servers say of themselves. Thread: main. */
 #include "base/threads/thread.h"
+#include "shardctl/backup/schedule/schedule.h"
 #include "shardctl/node/report.h"
 #include "shardctl/status/judge.h"
 #include "shardctl/status/scrub.h"
@@ -144,12 +145,13 @@ static void print_json(const struct ctl *ctl, const struct view *view, const jso
     }
     struct settling settling = view_settling(view);
     ctl_print_json(json_pack(
-        "{s:s, s:O, s:s, s:I, s:I, s:b, s:I, s:o, s:o}", "health", json_text(verdict, "health"),
+        "{s:s, s:O, s:s, s:I, s:I, s:b, s:I, s:o, s:o, s:O*}", "health", json_text(verdict, "health"),
         "reasons", json_object_get(verdict, "reasons"), "cluster",
         ctl->cluster != NULL ? ctl->cluster : json_text(verdict, "cluster"),
         "config", (json_int_t)config->number, "shard_count", (json_int_t)config->shard_count,
         "settled", settling_is_over(&settling), "shards_moving", (json_int_t)settling.shards_moving,
-        "controllers", replicas_json(view, 0), "groups", groups));
+        "controllers", replicas_json(view, 0), "groups", groups, "backups",
+        json_object_get(verdict, "backups")));
 }
 
 /* ---- for people ---- */
@@ -234,6 +236,7 @@ static void print_tables(const struct ctl *ctl, const struct view *view, const j
     report_print_health(verdict);
     if (json_object_get(verdict, "nodes") != NULL) {
         report_print_nodes(verdict);
+        schedule_print(verdict);
     }
     printf("cluster %s, config %llu, %u shard%s, %u group%s: ",
            name[0] != '\0' ? name : "(unnamed)", (unsigned long long)config->number,

@@ -223,6 +223,9 @@ static int execute(struct placement *placement, struct request *request, const c
         const char *problem = settings_apply(&topology->settings, request->body);
         return problem == NULL ? 0 : placement__refuse(request, ERR_INVALID, "%s", problem);
     }
+    if (strcmp(action, "schedule-backups") == 0) {
+        return placement__schedule_backups(placement, request);
+    }
     if (strcmp(action, "token") == 0) {
         return add_token(topology, request);
     }

@@ -21,7 +21,7 @@ bool placement__caller_is(struct request *request, const char *address)
 
 /* ---- roles ---- */
 
-static void read_roles(const struct placement *placement, struct roles *out)
+void placement__read_roles(const struct placement *placement, struct roles *out)
 {
     struct buf bytes = {0};
     roles_init(out);
@@ -30,7 +30,7 @@ static void read_roles(const struct placement *placement, struct roles *out)
     buf_deinit(&bytes);
 }
 
-static int change_roles(struct placement *placement, const struct roles_change *change)
+int placement__change_roles(struct placement *placement, const struct roles_change *change)
 {
     struct msg_change_roles_request message = {.change = *change};
     struct buf request = {0};
@@ -46,10 +46,11 @@ int placement__update_hosts(struct placement *placement)
     struct roles roles;
     struct buf hosts = {0};
     int error = 0;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     if (roles.enabled) {
         host_tracker_list(placement->options.node, placement->options.machine, &hosts);
-        error = change_roles(placement, &(struct roles_change){.kind = ROLES_SET_HOSTS,
+        error = placement__change_roles(placement,
+                                        &(struct roles_change){.kind = ROLES_SET_HOSTS,
                                                                .hosts = buf_view(&hosts),
                                                                .secret = rng_seed_from_system()});
     }
@@ -63,16 +64,16 @@ static int add_user(struct placement *placement, const char *user, const char *r
     struct roles_change change = {.kind = ROLES_USER_ADD};
     (void)snprintf(change.user, sizeof(change.user), "%s", user);
     (void)snprintf(change.role, sizeof(change.role), "%s", role);
-    int error = change_roles(placement, &change);
+    int error = placement__change_roles(placement, &change);
     change.kind = ROLES_USER_GRANT;
-    return error != 0 ? error : change_roles(placement, &change);
+    return error != 0 ? error : placement__change_roles(placement, &change);
 }
 
 /* The hosts get the role `node`, because the list of hosts has only those that have joined. */
 static int enable_authorization(struct placement *placement, const char *admin, const json_t *hosts)
 {
     struct roles roles;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     bool is_enabled = roles.enabled;
     roles_deinit(&roles);
     if (is_enabled) {
@@ -85,7 +86,7 @@ static int enable_authorization(struct placement *placement, const char *admin, 
     }
     struct roles_change enable = {.kind = ROLES_ENABLE};
     (void)snprintf(enable.by, sizeof(enable.by), "%s", admin);
-    return error != 0 ? error : change_roles(placement, &enable);
+    return error != 0 ? error : placement__change_roles(placement, &enable);
 }
 
 /* ---- the first node ---- */
@@ -177,7 +178,7 @@ static int certify(struct placement *placement, struct request *request,
 bool placement__authorizes(const struct placement *placement)
 {
     struct roles roles;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     bool enabled = roles.enabled;
     roles_deinit(&roles);
     return enabled;
@@ -190,7 +191,7 @@ static int check_host(const struct placement *placement, struct request *request
     char host[ADDRESS_BYTES_MAX];
     struct roles roles;
     topology_host(address, host);
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     uint32_t rights = roles_rights(&roles, roles_find_user(&roles, host));
     roles_deinit(&roles);
     return (rights & ~(uint32_t)RIGHT_NODE) == 0
@@ -325,7 +326,7 @@ int placement__issue(struct placement *placement, struct request *request)
                                  host[0] != '\0' ? host : user);
     }
     struct roles roles;
-    read_roles(placement, &roles);
+    placement__read_roles(placement, &roles);
     bool exists = roles_find_user(&roles, user) != NULL;
     roles_deinit(&roles);
     if (!exists) {

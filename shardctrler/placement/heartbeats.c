@@ -349,6 +349,7 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     if (request->reply == NULL) {
         return placement__refuse(request, ERR_INVALID, "the cluster's name is not valid UTF-8");
     }
+    placement__tend_backups(placement, request);
     /* A node must stay alive even if its certificate cannot be renewed. */
     if (json_object_get(request->body, "public_key") != NULL &&
         placement__certify_node(placement, request, node->address) != 0) {

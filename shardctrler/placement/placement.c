@@ -123,6 +123,7 @@ static void forget_term(struct placement *placement)
     }
     ARRAY_DEINIT(&placement->heartbeats);
     placement__forget_claims(placement);
+    placement__forget_backups(placement);
     ARRAY_DEINIT(&placement->node_views);
     observer_destroy(placement->observer);
     config_free(placement->config);

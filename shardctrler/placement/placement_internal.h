@@ -8,6 +8,7 @@
 #include "cluster/placement/plan.h"
 #include "proto/methods.h"
 #include "proto/node_level.h"
+#include "shardctrler/placement/backups.h"
 #include "shardctrler/placement/observer.h"
 #include "shardctrler/placement/placement.h"
 
@@ -82,6 +83,7 @@ struct placement {
     struct plan plan;
     ARRAY(struct heartbeat) heartbeats; /* by ascending node_id */
     ARRAY(struct node_claim) claims;
+    struct backups_state *backups; /* NULL until a schedule needs it */
     struct observer *observer;
     struct config *config; /* of the last round, as the next two */
     ARRAY(struct node_view) node_views;
@@ -136,6 +138,9 @@ int placement__bootstrap(struct placement *placement, struct request *request,
                          const struct topology_node *node) MUST_USE;
 /* Publishes the list of hosts now, so that a new node is not refused in the meantime. */
 int placement__update_hosts(struct placement *placement) MUST_USE;
+void placement__read_roles(const struct placement *placement, struct roles *out); /* gives */
+int placement__change_roles(struct placement *placement,
+                            const struct roles_change *change) MUST_USE;
 bool placement__authorizes(const struct placement *placement);
 /* Adds a certificate for the request's `public_key` to its reply. */
 int placement__certify_node(struct placement *placement, struct request *request,

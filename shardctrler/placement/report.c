@@ -511,6 +511,7 @@ int placement__report(struct placement *placement, struct request *request)
         jobs_json(&report, topology->history.items, topology->history.count), "migrations",
         migrations_json(placement), "samples", samples_json(placement->observer));
     (void)json_object_set_new(request->reply, "waiting", json_string(placement->plan.waiting));
+    (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
     free(report.totals);
     return 0;
 }

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 import journal_faults
+import scheduled_backups
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
@@ -17,7 +18,7 @@ from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", "add-machine", "gateway-kill", "replication-factor",
-         "repair-failover", "isolate", "drain", "destroy", "remove-machine"]
+         "repair-failover", "scheduled-backups", "isolate", "drain", "destroy", "remove-machine"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -306,6 +307,9 @@ class NodeFaults:
 
     def journal_faults(self, rng: random.Random) -> None:
         journal_faults.run(self, rng)
+
+    def scheduled_backups(self, rng: random.Random) -> None:
+        scheduled_backups.run(self, rng)
 
     def replication_factor(self, _rng: random.Random) -> None:
         self.grow_to(5)
