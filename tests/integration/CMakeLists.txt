@@ -117,7 +117,8 @@ nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks M
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
-nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket)
+nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
+    BackupsLeaveWrongClock)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 

@@ -144,6 +144,22 @@ class Backups(NodesTest):
             cluster.ctl("backup", "schedule", destination, *DAILY)
             await_point(cluster)
 
+    def test_BackupsLeaveWrongClock(self):
+        with self.cluster() as cluster:
+            destination = f"{cluster.work}/backup"
+            for number in (1, 2, 3):
+                cluster[number].set_faults()
+            cluster.create(3, "--shards=4")
+            cluster.ctl("backup", "schedule", destination, *DAILY)
+            first = cluster.at(await_point(cluster)["node"])
+            if cluster.holders(0)[0] is first:
+                cluster.ctl("transfer", "controllers")
+            first.set_faults(clock_offset_s=60 * DAY_S)
+            await_state(cluster, lambda found: found["node"] not in ("", first.address), "another node takes over")
+            await_point(cluster)
+            (span,) = listing(cluster, destination)["journal"]
+            self.assertLess(span["to_unix_ms"], time.time() * 1000)
+
     def test_BackupsRetention(self):
         with self.cluster() as cluster:
             destination = f"{cluster.work}/backup"
