@@ -664,7 +664,9 @@ int follower_start(struct ctl *ctl, const struct place_address *address, uint64_
         if (follower->broken) {
             begin_chain(follower);
         }
-        follower->policy = policy_tracker_start(ctl, follower->now.whole_ms);
+        /* Every mark polls too. That suffices for scheduled backups, whose nodes should stay idle. */
+        uint64_t poll_every_ns = epoch != 0 ? 5 * NS_PER_S : 100 * NS_PER_MS;
+        follower->policy = policy_tracker_start(ctl, follower->now.whole_ms, poll_every_ns);
         if (follower->policy != NULL && pthread_create(&recorder, NULL, record, follower) == 0 &&
             pthread_create(&marker, NULL, take_marks, follower) == 0) {
             *out = follower;

@@ -2,12 +2,11 @@
 #include "shardctl/backup/policy_fetch.h"
 
 #include "base/containers/array.h"
+#include "base/threads/thread.h"
 #include "proto/methods.h"
 #include <pthread.h>
 #include <stdatomic.h>
-#include <time.h>
 
-#define POLL_EVERY_NS   (100 * NS_PER_MS)
 #define POLL_TIMEOUT_NS (2 * NS_PER_S)
 
 /* Appends the encoded policy to `out`. */
@@ -70,6 +69,7 @@ struct policy_changes {
 };
 
 struct policy_tracker {
+    uint64_t poll_every_ns;
     atomic_bool unreachable;
     struct saved_policy written; /* used by policy_tracker_write alone */
 
@@ -123,17 +123,20 @@ static void poll_once(struct policy_tracker *tracker)
 
 static void *poll_until_exit(void *context)
 {
+    struct policy_tracker *tracker = context;
     for (;;) {
-        poll_once(context);
-        (void)nanosleep(&(struct timespec){.tv_nsec = (long)POLL_EVERY_NS}, NULL);
+        poll_once(tracker);
+        thread_sleep_ns(tracker->poll_every_ns);
     }
     return NULL;
 }
 
-struct policy_tracker *policy_tracker_start(const struct ctl *ctl, uint64_t since_ms)
+struct policy_tracker *policy_tracker_start(const struct ctl *ctl, uint64_t since_ms,
+                                            uint64_t poll_every_ns)
 {
     struct policy_tracker *tracker = mem_calloc(1, sizeof(*tracker));
     pthread_t thread;
+    tracker->poll_every_ns = poll_every_ns;
     tracker->polled_ms = since_ms;
     tracker->ctl = *ctl;
     tracker->ctl.quiet = true;

@@ -16,7 +16,8 @@ struct policy_tracker;
 
 /* `ctl` is connected, and the journal has the changes up to `since_ms`. Returns NULL if the thread
  * cannot be started. */
-struct policy_tracker *policy_tracker_start(const struct ctl *ctl, uint64_t since_ms);
+struct policy_tracker *policy_tracker_start(const struct ctl *ctl, uint64_t since_ms,
+                                            uint64_t poll_every_ns);
 /* Waits until every change made before the call is known. Does not wait while the controllers are
  * unreachable, so that the journal of rows continues without them. Any thread. */
 void policy_tracker_sync(struct policy_tracker *tracker);
