@@ -96,16 +96,23 @@ static enum rank rank_of(const struct placement *placement, const struct candida
     return is_fit && node->mode == TOPOLOGY_ACTIVE ? RANK_FIT : RANK_UNFIT;
 }
 
-/* Among equals, the node whose failure is oldest comes first, so that all get their turn. */
+/* Among equals, the node whose failure is oldest comes first, so that all get their turn. This
+ * leader's own node comes last, because it is the busiest. */
 static const struct candidate *choose(const struct placement *placement, uint64_t now_ns)
 {
+    struct node_status status;
+    node_status(placement->options.node, &status);
+    const struct topology_replica *own =
+        topology_find_replica(&placement->topology, 0, status.raft.id);
     const struct candidate *best = NULL;
     enum rank best_rank = RANK_UNUSABLE;
     for (size_t i = 0; i < placement->backups->candidates.count; i++) {
         const struct candidate *candidate = &placement->backups->candidates.items[i];
         enum rank rank = rank_of(placement, candidate, now_ns);
-        if (rank > best_rank ||
-            (best != NULL && rank == best_rank && candidate->failed_ns < best->failed_ns)) {
+        bool wins_tie = best != NULL && (candidate->failed_ns != best->failed_ns
+                                             ? candidate->failed_ns < best->failed_ns
+                                             : own != NULL && own->node_id == best->node_id);
+        if (rank > best_rank || (rank == best_rank && wins_tie)) {
             best = candidate;
             best_rank = rank;
         }
