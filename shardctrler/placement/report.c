@@ -558,6 +558,7 @@ int placement__report(struct placement *placement, struct request *request)
                               json_integer((json_int_t)placement->view.now_ms));
     (void)json_object_set_new(request->reply, "certificates",
                               placement__certificates_json(placement));
+    (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
     free(report.totals);
     return 0;
 }

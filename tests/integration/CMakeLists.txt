@@ -127,6 +127,8 @@ nodes_tests(full test_monitoring.py Monitoring MetricsFollowFaults)
 nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange AddressesChangeWithoutOneMachine
     InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove OldAddressIsNotDialed)
 nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
+nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
+    BackupsLeaveWrongClock)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)

@@ -14,6 +14,7 @@ import builtin_ca
 import address_faults
 import journal_faults
 import support_bundle
+import scheduled_backups
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
@@ -22,7 +23,7 @@ from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
-         "repair-failover", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
+         "repair-failover", "scheduled-backups", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
 T = TypeVar("T")
 
@@ -324,6 +325,9 @@ class NodeFaults:
 
     def rotate_ca(self, rng: random.Random) -> None:
         builtin_ca.rotate(self, rng)
+
+    def scheduled_backups(self, rng: random.Random) -> None:
+        scheduled_backups.run(self, rng)
 
     def replication_factor(self, _rng: random.Random) -> None:
         self.grow_to(5)
