@@ -3,12 +3,15 @@
 #include "node/agent.h"
 
 #include "base/interpose/server_abseil.h"
+#include "base/interpose/server_verify.h"
 #include "base/log.h"
 #include "base/log/log_stderr.h"
 #include "base/rng.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"
+#include "node/discovery.h"
+#include "node/recent_logs.h"
 #include "node/recovery/recovery.h"
 #include "server/server_limits.h"
 #include "server/tls/trust.h"
@@ -123,13 +126,15 @@ static bool prepare_process(struct agent *agent)
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGCHLD, SIG_DFL); /* if it was ignored, there would be no exit codes */
     agent->has_terminal = isatty(STDERR_FILENO) != 0;
-    if (log_stderr_start() != 0) {
+    if (node_link_create() != 0 || log_stderr_start() != 0) {
         agent__fail(agent, SERVER_EXIT_FAILURE,
-                    "cannot start logging; check the limits on threads and open files");
+                    "cannot start; check the limits on threads and open files");
         return false;
     }
+    recent_logs_start();
     rpc_take_core_log();
     server_abseil_disable_deadlock_detection();
+    server_verify_install();
     return true;
 }
 
@@ -160,6 +165,7 @@ static bool create_supervisor(struct agent *agent)
 {
     const struct supervisor_options options = {&agent->settings, agent->dir, agent->address,
                                                &agent->tls};
+    agent->backups = node_backups_create(&options);
     bool created = supervisor_create(&options, &agent->supervisor);
     agent->exit_code = created ? agent->exit_code : SERVER_EXIT_USAGE;
     return created;
@@ -176,6 +182,9 @@ static bool start(struct agent *agent)
     if (!prepare_process(agent) || !agent__open_state(agent) || !create_supervisor(agent)) {
         return false;
     }
+    if (agent->security == AGENT_BUILTIN_CA) {
+        node_link_set_builtin_ca();
+    }
     agent->is_member = agent__has_cluster(agent);
     agent__set_problem(agent, NULL, "the node is starting");
     log_event(LOG_INFO, "node.starting", "address=%s data=%s tls=%s", agent->address, agent->dir,
@@ -187,13 +196,15 @@ static bool start(struct agent *agent)
         agent__resume_replicas(agent);
         recovery_start(agent);
     }
-    return has_joined && agent__connect(agent);
+    return has_joined && agent__move(agent) && agent__connect(agent);
 }
 
 static void stop(struct agent *agent)
 {
     recovery_stop(agent);
+    node_backups_destroy(agent->backups);
     agent__close_observability(agent);
+    agent__stop_fitness(agent);
     agent__stop_frontend(agent);
     if (agent->enrollment_server != NULL) {
         rpc_server_shutdown(agent->enrollment_server, 0);
@@ -201,6 +212,7 @@ static void stop(struct agent *agent)
     supervisor_destroy(agent->supervisor);
     controller_client_destroy(agent->controllers);
     agent__close_frontend(agent);
+    agent__close_fitness(agent);
     if (agent->enrollment_server != NULL) {
         rpc_server_destroy(agent->enrollment_server);
     }
@@ -256,9 +268,11 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes, recover_enc
     } else if (is_valid && start(&agent)) {
         for (uint64_t wait_ns = 0; agent__wait(&agent, wait_ns);) {
             wait_ns = agent__heartbeat(&agent);
+            agent__tend_fitness(&agent);
             agent__catch_up_rotation(&agent);
             agent__tend_frontend(&agent);
             recovery_tend(&agent);
+            discovery_tend(&agent);
             server_limits_trim();
         }
     }

@@ -31,11 +31,17 @@ bool child_find_programs(struct child_common *common) MUST_USE;
 bool child_read_settings(struct child_common *common) MUST_USE;
 void child_common_deinit(struct child_common *common);
 
+/* The --disk-reserve of the data replicas. */
+uint64_t child_disk_reserve(const struct child_common *common);
+
 /* DIR/replicas/GROUP-ID or DIR/gateway, followed by `suffix`. */
 void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
                 char out[VFS_PATH_BYTES_MAX]);
 int child_write_settings(const struct child_common *common, struct replica_name name) MUST_USE;
 /* Returns the process ID, or -1 with errno. */
 pid_t child_start(const struct child_common *common, const struct replica_spec *spec);
+/* The same for the runner of scheduled backups, with `socket` as its standard error. */
+pid_t child_start_backups(const struct supervisor_options *options, const char *cluster,
+                          int socket);
 
 #endif

@@ -2,6 +2,7 @@
  * contact, and deletes one only when the controllers name it. */
 #include "node/agent_internal.h"
 
+#include "base/backoff.h"
 #include "base/log.h"
 #include "base/rng.h"
 #include "proto/methods.h"
@@ -14,7 +15,8 @@
 #define RETRY_NS        (200 * NS_PER_MS)
 #define REFUSED_NS      (2 * NS_PER_S)
 #define INTERVAL_MAX_NS NS_PER_S
-#define DISK_RESERVE    ((uint64_t)2 << 30)
+#define RENEWAL_MAX_NS  (60 * NS_PER_S)
+#define RELOAD_NS       (10 * NS_PER_S) /* for all replicas to load a renewed certificate */
 enum { ADDRESSES_MAX = 32, CLOCK_SKEW_MS = 3600 * 1000 };
 
 static json_t *replicas_json(struct agent *agent, bool with_bytes)
@@ -39,14 +41,19 @@ json_t *agent__describe(struct agent *agent)
     struct statvfs disk = {0};
     (void)statvfs(agent->dir, &disk); /* a disk that fails counts as full */
     uint64_t free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
-    uint64_t reserve = server_room_reserve(DISK_RESERVE, (uint64_t)disk.f_blocks * disk.f_frsize);
-    return json_pack(
-        "{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o}", "id", (json_int_t)agent->id,
-        "run", (json_int_t)agent->run_id, "address", agent->address, "zone",
-        settings->zone != NULL ? settings->zone : "", "cores", (int)agent->cores, "memory_bytes",
-        (json_int_t)settings->memory_bytes, "version", SHARDKV_VERSION, "disk_free_bytes",
-        (json_int_t)(free_bytes & INT64_MAX), "disk_full", free_bytes <= reserve, "cluster_uid",
-        (json_int_t)json_uint(agent->state, "cluster_uid"), "replicas", replicas_json(agent, true));
+    uint64_t reserve = server_room_reserve(supervisor_disk_reserve(agent->supervisor),
+                                           (uint64_t)disk.f_blocks * disk.f_frsize);
+    /* With the margin that a replica needs to resume its writes. */
+    bool is_full = free_bytes == 0 ||
+                   server_room_judge(free_bytes, reserve, NODE_ROOM_LITTLE) != NODE_ROOM_ENOUGH;
+    return json_pack("{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o, s:o*}", "id",
+                     (json_int_t)agent->id, "run", (json_int_t)agent->run_id, "address",
+                     agent->address, "zone", settings->zone != NULL ? settings->zone : "", "cores",
+                     (int)agent->cores, "memory_bytes", (json_int_t)settings->memory_bytes,
+                     "version", SHARDKV_VERSION, "disk_free_bytes",
+                     (json_int_t)(free_bytes & INT64_MAX), "disk_full", is_full, "cluster_uid",
+                     (json_int_t)json_uint(agent->state, "cluster_uid"), "replicas",
+                     replicas_json(agent, true), "vitals", agent__vitals(agent, reserve));
 }
 
 /* ---- finding the controllers ---- */
@@ -167,24 +174,54 @@ static void follow(struct agent *agent, const json_t *reply)
 
 /* ---- certificates ---- */
 
-/* Renewal begins after a third of the lifetime, so a node may be off for two thirds of it. */
+/* A clock that is behind also makes a certificate look too long, and its replacement would be expired
+ * for the clients. So it is shortened only for a new setting, or if it is a decade too long. */
+static bool is_too_long(struct agent *agent, uint64_t left_ms, uint64_t now_ms)
+{
+    uint64_t ttl_ms = agent->certificate_ttl_ms;
+    if (ttl_ms == 0 || now_ms < ISSUER_CLOCK_SET_MS) {
+        return false;
+    }
+    if (left_ms <= ttl_ms + CLOCK_SKEW_MS) {
+        (void)json_object_set_new(agent->state, "certificate_ttl_ms",
+                                  json_integer((json_int_t)ttl_ms));
+        return false;
+    }
+    return json_uint(agent->state, "certificate_ttl_ms") != ttl_ms ||
+           left_ms > ttl_ms + ISSUER_TTL_MS_MAX;
+}
+
+/* Renewal begins after a third of the lifetime. The time may jump, so every heartbeat checks. */
 static void request_renewal(struct agent *agent, json_t *body)
 {
-    uint64_t now_ns = clock_now_ns(clock_system());
-    uint64_t ttl_ms = agent->certificate_ttl_ms;
-    if (agent->security != AGENT_BUILTIN_CA || now_ns < agent->certificate_due_ns) {
+    if (agent->security != AGENT_BUILTIN_CA) {
         return;
     }
-    uint64_t left_ms = agent__certificate_left_ms(agent);
-    uint64_t pause_ms = ttl_ms / 10 < 60000 ? ttl_ms / 10 : 60000;
-    if (left_ms == 0) {
-        agent__fail(agent, SERVER_EXIT_FAILURE,
-                    "this node's certificate is missing or has expired; restart the node with a "
-                    "token from 'shardctl node token'");
-    } else if (ttl_ms != 0 && (left_ms < ttl_ms / 3 * 2 || left_ms > ttl_ms + CLOCK_SKEW_MS)) {
+    const struct issuer_summary certificate = agent__read_certificate(agent);
+    uint64_t now_ms = node_link_time_ms(clock_system());
+    bool is_valid = certificate.starts_ms <= now_ms && now_ms < certificate.expires_ms;
+    uint64_t left_ms = is_valid ? certificate.expires_ms - now_ms : 0;
+    (void)json_object_set_new(body, "certified_until_ms",
+                              json_integer((json_int_t)certificate.expires_ms));
+    if (left_ms > agent->certificate_ttl_ms / 3 * 2 && !is_too_long(agent, left_ms, now_ms)) {
+        agent->renewal_count = 0;
+        agent->certificate_due_ns = 0;
+    } else if (clock_now_ns(clock_system()) >= agent->certificate_due_ns) {
         (void)json_object_set_new(body, "public_key", agent__public_key(agent));
     }
-    agent->certificate_due_ns = now_ns + pause_ms * NS_PER_MS;
+}
+
+static void take_time(struct agent *agent, const json_t *reply)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (!json_flag(reply, "all_certified") || agent->uncertified_ns == 0) {
+        agent->uncertified_ns = now_ns;
+    }
+    /* First, because the new time may make all certificates expire. */
+    node_link_set_all_certified(now_ns - agent->uncertified_ns >= RELOAD_NS);
+    if (json_uint(reply, "cluster_time_ms") != 0) {
+        node_link_set_time(json_uint(reply, "cluster_time_ms"));
+    }
 }
 
 static void take_certificate(struct agent *agent, const json_t *reply)
@@ -197,8 +234,10 @@ static void take_certificate(struct agent *agent, const json_t *reply)
     if (json_object_get(reply, "certificate") != NULL) {
         int error = agent__save_certificate(agent, reply);
         problem = error != 0 ? err_text(error) : "";
-        rpc_reload_tls(agent->rpc);
-        supervisor_reload(agent->supervisor);
+    }
+    if (json_object_get(reply, "certificate") != NULL || problem[0] != '\0') {
+        agent->certificate_due_ns = clock_now_ns(clock_system()) +
+                                    backoff_delay(NS_PER_S, RENEWAL_MAX_NS, agent->renewal_count++);
     }
     if (problem[0] != '\0') {
         log_event(LOG_ERROR, "node.certificate_not_renewed", "text=\"%s\"", problem);
@@ -307,6 +346,7 @@ uint64_t agent__heartbeat(struct agent *agent)
                              .body = agent__describe(agent),
                              .deadline_ns = clock_now_ns(clock_system()) + HEARTBEAT_NS};
     agent__describe_trust(agent, call.body);
+    (void)json_object_set_new(call.body, "backups", node_backups_report(agent->backups));
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
     (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
     request_renewal(agent, call.body);
@@ -321,9 +361,11 @@ uint64_t agent__heartbeat(struct agent *agent)
                   json_text(call.reply, "cluster"));
     }
     agent->was_in_contact = true;
+    take_time(agent, call.reply);
     follow(agent, call.reply);
     take_certificate(agent, call.reply);
     report_condition(agent, call.reply);
+    node_backups_follow(agent->backups, call.reply);
     (void)!agent__save_state(agent);
     uint64_t interval_ms = json_uint(call.reply, "interval_ms");
     pthread_mutex_lock(&agent->mutex);

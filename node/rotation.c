@@ -68,8 +68,6 @@ static void install(struct agent *agent, const struct tls_texts *present, json_t
         return;
     }
     log_event(LOG_INFO, "node.rotation_followed", "ca=%s", after.text);
-    rpc_reload_tls(agent->rpc);
-    supervisor_reload(agent->supervisor);
 }
 
 static void ask(struct agent *agent, const char *node, const struct tls_texts *present)

@@ -7,6 +7,7 @@
 #include "base/threads/thread.h"
 #include "base/threads/worker.h"
 #include "node/child.h"
+#include "node/recent_logs.h"
 
 #include <errno.h>
 #include <fts.h>
@@ -220,6 +221,7 @@ static bool move_to_trash(struct supervisor *supervisor, const struct child *chi
     child_path(&supervisor->common, child->status.name, ".conf", from);
     (void)vfs->remove(vfs->context, from);
     (void)!worker_add(supervisor->deleter, empty_trash, supervisor); /* else one is queued */
+    recent_logs_retire(child->status.name);
     log_child(LOG_INFO, "node.replica_deleted", child, "");
     return true;
 }
@@ -286,6 +288,20 @@ void supervisor_reload(struct supervisor *supervisor)
     }
     blob_unref(former);
     supervisor->must_reload = true;
+}
+
+void supervisor_yield_leadership(struct supervisor *supervisor)
+{
+    for (size_t i = 0; i < supervisor->children.count; i++) {
+        if (supervisor->children.items[i].pid != 0) {
+            (void)kill(supervisor->children.items[i].pid, SERVER_YIELD_SIGNAL);
+        }
+    }
+}
+
+uint64_t supervisor_disk_reserve(const struct supervisor *supervisor)
+{
+    return child_disk_reserve(&supervisor->common);
 }
 
 static void divide_memory(struct supervisor *supervisor)

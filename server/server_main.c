@@ -10,6 +10,7 @@
 #include "base/rng.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/interpose/server_abseil.h"
+#include "base/interpose/server_verify.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "server/server_data.h"
@@ -177,7 +178,7 @@ static void settings_default(struct server_settings *settings)
         .mailbox_bytes = node.mailbox_bytes_max,
         .log_cache_bytes = node.cache_bytes_max,
         .segment_bytes = node.segment_bytes,
-        .disk_reserve_bytes = 2ull * 1024 * 1024 * 1024,
+        .disk_reserve_bytes = SERVER_DISK_RESERVE_DEFAULT,
         .stop_grace_ns = 2 * NS_PER_S,
         .cpu_priority = 10,
     };
@@ -476,6 +477,7 @@ static void awaited_signals(sigset_t *set)
     sigaddset(set, SIGTERM);
     sigaddset(set, SIGINT);
     sigaddset(set, SIGHUP);
+    sigaddset(set, SERVER_YIELD_SIGNAL);
 }
 
 static void signals_block(void)
@@ -514,7 +516,11 @@ static int stop_wait(struct server *server, struct node *node)
     awaited_signals(&set);
     /* Whoever started it in a terminal, and closes that, wants it to end. */
     bool is_service = is_supervised() || isatty(log_stderr_fd()) == 0;
-    while ((number = sigtimedwait(&set, NULL, &interval)) < 0 || (number == SIGHUP && is_service)) {
+    while ((number = sigtimedwait(&set, NULL, &interval)) < 0 || (number == SIGHUP && is_service) ||
+           number == SERVER_YIELD_SIGNAL) {
+        if (number == SERVER_YIELD_SIGNAL && is_supervised()) {
+            node_yield_leadership(node, SERVER_YIELD_NS);
+        }
         if (number == SIGHUP) {
             struct flag rows[SERVER_FLAGS_MAX];
             server_reload(server, rows, rows_fill(server, rows));
@@ -560,6 +566,7 @@ static enum server_exit rpc_open(struct server *server)
     }
     rpc_take_core_log();
     server_abseil_disable_deadlock_detection();
+    server_verify_install();
     int error = rpc_create(&options, &server->rpc);
     if (error == 0) {
         struct rpc_server_options server_options = rpc_server_options_default(server->listen);

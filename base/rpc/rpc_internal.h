@@ -245,6 +245,7 @@ struct rpc_channel {
     struct rpc *rpc;
     struct rpc *owner; /* `rpc` or a delegate of it: counts the channel, and has its credentials */
     struct rpc__queue *queue;
+    char *tls_name; /* that the server's certificate must have; NULL: the target's host */
     char *target; /* what the core was given; its peers' names never look like it */
     struct rpc__route *route;    /* NULL without TLS */
     struct rpc__link route_link; /* under the lock of the routes */
@@ -279,7 +280,7 @@ void rpc__channel_check_stream_locked(struct rpc_stream *stream);
 void rpc__channel_ref(struct rpc_channel *channel);
 void rpc__channel_unref(struct rpc_channel *channel);
 /* True when the call, which failed with `text`, surely never reached a connection. */
-bool rpc__channel_call_not_sent(const struct rpc_channel *channel, grpc_call *call,
+bool rpc__channel_call_not_sent(const struct rpc__connection *connection, grpc_call *call,
                                 const char *text);
 
 /* Cancels; the channel's lock is held and the request is linked. */

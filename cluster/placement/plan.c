@@ -128,7 +128,8 @@ static bool is_silent(const struct node_state *state)
 static void remove_if_superseded(struct round *round, struct node_state *state)
 {
     for (size_t i = 0; i < round->topology->nodes.count; i++) {
-        if (round->nodes[i].is_up &&
+        if (round->nodes[i].is_up && !state->node->is_displaced &&
+            !round->nodes[i].node->is_displaced &&
             strcmp(round->nodes[i].node->address, state->node->address) == 0) {
             struct topology_node *successor = round->nodes[i].node;
             if (successor->mode == TOPOLOGY_REMOVING) {
@@ -349,6 +350,7 @@ void plan_round(struct topology *topology, const struct cluster_view *view, stru
     plan->actions.count = 0;
     plan->waiting[0] = '\0';
     assess_nodes(&round);
+    plan__judge_fitness(&round);
     for (size_t i = 0; i < view->group_count; i++) {
         round.groups[i].view = &view->groups[i];
         follow_membership(&round, &view->groups[i]);
@@ -369,9 +371,34 @@ void plan_round(struct topology *topology, const struct cluster_view *view, stru
     free(round.groups);
 }
 
+static void shift(uint64_t *time_ms, int64_t step_ms)
+{
+    if (*time_ms != 0) {
+        int64_t shifted_ms = (int64_t)(*time_ms + (uint64_t)step_ms);
+        *time_ms = shifted_ms > 0 ? (uint64_t)shifted_ms : 1;
+    }
+}
+
+void plan_shift_times(struct topology *topology, struct plan *plan, int64_t step_ms)
+{
+    shift(&plan->round_ms, step_ms);
+    shift(&plan->mass_failure_ms, step_ms);
+    for (size_t i = 0; i < plan->failures.count; i++) {
+        shift(&plan->failures.items[i].time_ms, step_ms);
+    }
+    for (size_t i = 0; i < plan->fitness.count; i++) {
+        shift(&plan->fitness.items[i].since_ms, step_ms);
+        shift(&plan->fitness.items[i].recovered_ms, step_ms);
+    }
+    for (size_t i = 0; i < topology->jobs.count; i++) {
+        shift(&topology->jobs.items[i].step_ms, step_ms);
+    }
+}
+
 void plan_deinit(struct plan *plan)
 {
     ARRAY_DEINIT(&plan->failures);
+    ARRAY_DEINIT(&plan->fitness);
     ARRAY_DEINIT(&plan->actions);
     *plan = (struct plan){0};
 }

@@ -69,6 +69,8 @@ int node_transfer(struct node *node, uint64_t target, node_change_fn done, void 
 /* 0: committed. Errors of raft_core_propose_change at once; ERR_LEADER_LOST: unknown. */
 int node_change_member(struct node *node, const struct raft_change *change, node_change_fn done,
                        void *context) MUST_USE;
+/* If the group has no leader, also looks for the member at `address`. Changes no membership. */
+void node_suggest_address(struct node *node, uint64_t id, const char *address);
 
 /* Lets the group's level rise to what all members read, whoever keeps it. ERR_NOT_LEADER. It is done
  * when a later status says so: this leader may lose its office before. Any thread. */
@@ -83,6 +85,8 @@ void node_status(struct node *node, struct node_status *out);
 bool node_is_leader(struct node *node);
 /* From whoever looks at the disk. Any thread. */
 void node_set_room(struct node *node, enum node_room room);
+/* For `ns`, avoids elections, and hands leadership to a voter that does not yield too. Any thread. */
+void node_yield_leadership(struct node *node, uint64_t ns);
 /* Lets the process add its own fields in node_fill_status. Set it before any RPC is served. */
 typedef void (*node_status_fn)(void *context, struct msg_status_response *out);
 void node_set_status_hook(struct node *node, node_status_fn hook, void *context);

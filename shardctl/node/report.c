@@ -90,7 +90,7 @@ int report_await(struct ctl *ctl, report_goal_fn goal, const void *context, uint
 
 /* ---- printing ---- */
 
-static const char *duration_text(uint64_t ms, char out[32])
+const char *report_duration_text(uint64_t ms, char out[32])
 {
     static const struct {
         uint64_t ms;
@@ -131,6 +131,14 @@ void report_print_health(const json_t *report)
     }
 }
 
+static const char *state_text(const json_t *node)
+{
+    const char *state = json_text(node, "state");
+    const char *fitness = json_text(node, "fitness");
+    return strcmp(state, "up") != 0 || fitness[0] == '\0' || strcmp(fitness, "fit") == 0 ? state
+                                                                                         : fitness;
+}
+
 void report_print_nodes(const json_t *report)
 {
     const json_t *nodes = json_object_get(report, "nodes");
@@ -145,8 +153,8 @@ void report_print_nodes(const json_t *report)
         char state[32];
         char data[32];
         char disk[32];
-        (void)snprintf(state, sizeof(state), "%s%s%s", json_text(node, "state"),
-                       is_active ? "" : ", ", is_active ? "" : json_text(node, "mode"));
+        (void)snprintf(state, sizeof(state), "%s%s%s", state_text(node), is_active ? "" : ", ",
+                       is_active ? "" : json_text(node, "mode"));
         printf("%-*s  %-*s  %-16s  %8" PRIu64 "  %7" PRIu64 "  %10s  %10s  %-10s  %s\n", name_width,
                json_text(node, "name"), zone_width, zone[0] != '\0' ? zone : "-", state,
                json_uint(node, "replicas"), json_uint(node, "leaders"),
@@ -166,6 +174,7 @@ void report_print_jobs(const json_t *jobs)
         const json_t *job = json_array_get(jobs, i);
         const char *from = json_text(job, "from");
         const char *to = json_text(job, "to");
+        const char *cause = json_text(job, "cancel_text");
         char group[24] = "controllers";
         char step[40];
         if (json_uint(job, "group") != 0) {
@@ -173,11 +182,11 @@ void report_print_jobs(const json_t *jobs)
         }
         (void)snprintf(step, sizeof(step), "%s%s", json_text(job, "step"),
                        json_flag(job, "paused") ? ", paused" : "");
-        printf("%-5" PRIu64 "  %-9s  %-11s  %-*s  %-*s  %-20s  %3.0f%%  %s\n", json_uint(job, "id"),
-               json_text(job, "kind"), group, from_width, from[0] != '\0' ? from : "-", to_width,
-               to[0] != '\0' ? to : "-", step,
+        printf("%-5" PRIu64 "  %-9s  %-11s  %-*s  %-*s  %-20s  %3.0f%%  %s%s%s\n",
+               json_uint(job, "id"), json_text(job, "kind"), group, from_width,
+               from[0] != '\0' ? from : "-", to_width, to[0] != '\0' ? to : "-", step,
                100 * json_number_value(json_object_get(job, "progress")),
-               json_text(job, "reason_text"));
+               json_text(job, "reason_text"), cause[0] != '\0' ? "; canceled: " : "", cause);
     }
 }
 
@@ -185,8 +194,10 @@ void report_print_settings(const json_t *settings)
 {
     char text[32];
     printf("replicas         %" PRIu64 "\n", json_uint(settings, "replicas"));
-    printf("repair-after     %s\n", duration_text(json_uint(settings, "repair_after_ms"), text));
+    printf("repair-after     %s\n",
+           report_duration_text(json_uint(settings, "repair_after_ms"), text));
     printf("repair-rate      %s/s\n",
            ctl_size_text(json_uint(settings, "repair_bytes_per_s"), text));
-    printf("certificate-ttl  %s\n", duration_text(json_uint(settings, "certificate_ttl_ms"), text));
+    printf("certificate-ttl  %s\n",
+           report_duration_text(json_uint(settings, "certificate_ttl_ms"), text));
 }

@@ -74,7 +74,4 @@ void authority_add_records(const struct placement *placement, const json_t *reco
 /* gives the certificates that applications may depend on, as in the report, but all of them. */
 json_t *authority_issued_json(const struct placement *placement);
 
-/* credentials.c */
-void placement__read_roles(const struct placement *placement, struct roles *out);
-
 #endif

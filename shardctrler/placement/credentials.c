@@ -30,7 +30,7 @@ void placement__read_roles(const struct placement *placement, struct roles *out)
     buf_deinit(&bytes);
 }
 
-static int change_roles(struct placement *placement, const struct roles_change *change)
+int placement__change_roles(struct placement *placement, const struct roles_change *change)
 {
     struct msg_change_roles_request message = {.change = *change};
     struct buf request = {0};
@@ -49,7 +49,8 @@ int placement__update_hosts(struct placement *placement)
     placement__read_roles(placement, &roles);
     if (roles.enabled) {
         host_tracker_list(placement->options.node, placement->options.machine, &hosts);
-        error = change_roles(placement, &(struct roles_change){.kind = ROLES_SET_HOSTS,
+        error = placement__change_roles(placement,
+                                        &(struct roles_change){.kind = ROLES_SET_HOSTS,
                                                                .hosts = buf_view(&hosts),
                                                                .secret = rng_seed_from_system()});
     }
@@ -63,9 +64,9 @@ static int add_user(struct placement *placement, const char *user, const char *r
     struct roles_change change = {.kind = ROLES_USER_ADD};
     (void)snprintf(change.user, sizeof(change.user), "%s", user);
     (void)snprintf(change.role, sizeof(change.role), "%s", role);
-    int error = change_roles(placement, &change);
+    int error = placement__change_roles(placement, &change);
     change.kind = ROLES_USER_GRANT;
-    return error != 0 ? error : change_roles(placement, &change);
+    return error != 0 ? error : placement__change_roles(placement, &change);
 }
 
 /* The hosts get the role `node`, because the list of hosts has only those that have joined. */
@@ -85,7 +86,7 @@ static int enable_authorization(struct placement *placement, const char *admin, 
     }
     struct roles_change enable = {.kind = ROLES_ENABLE};
     (void)snprintf(enable.by, sizeof(enable.by), "%s", admin);
-    return error != 0 ? error : change_roles(placement, &enable);
+    return error != 0 ? error : placement__change_roles(placement, &enable);
 }
 
 /* ---- the first node ---- */
@@ -138,7 +139,8 @@ int placement__bootstrap(struct placement *placement, struct request *request,
         join_key_parse(json_text(bootstrap, "token_key"), &key)) {
         struct topology_token token = {.expires_ms = placement__wall_ms() +
                                                      json_uint(bootstrap, "token_ttl_ms"),
-                                       .is_initial = true};
+                                       .is_initial = true,
+                                       .created_ms = placement__wall_ms()};
         memcpy(token.key, key.bytes, sizeof(token.key));
         ARRAY_PUSH(&topology->tokens, token);
         buf_append_bytes(&topology->ca_key, bytes_of_string(json_text(bootstrap, "ca_key")));
@@ -202,10 +204,20 @@ static int check_host(const struct placement *placement, struct request *request
 int placement__certify_node(struct placement *placement, struct request *request,
                             const char *address)
 {
+    return placement__certify_move(placement, request, address, NULL);
+}
+
+int placement__certify_move(struct placement *placement, struct request *request,
+                            const char *address, const char *former)
+{
     char host[ADDRESS_BYTES_MAX];
+    char former_host[ADDRESS_BYTES_MAX];
     topology_host(address, host);
-    const struct issuer_subject subject = {
-        .host = host, .ttl_ms = placement->topology.settings.certificate_ttl_ms};
+    topology_host(former != NULL ? former : address, former_host);
+    const struct issuer_subject subject = {.host = host,
+                                           .former_host = former != NULL ? former_host : NULL,
+                                           .ttl_ms =
+                                               placement->topology.settings.certificate_ttl_ms};
     int error = check_host(placement, request, address);
     return error != 0 ? error : certify(placement, request, subject);
 }
@@ -220,12 +232,12 @@ static int check_token(struct placement *placement, struct request *request, boo
                               request->message.mac)) {
             continue;
         }
-        if (for_admin && (!token->is_initial || token->expires_ms <= placement__wall_ms())) {
+        if (for_admin && (!token->is_initial || placement__token_has_expired(token))) {
             return placement__refuse(request, ERR_EXISTS,
                                      "the cluster is already initialized, and this token no longer "
                                      "grants the administrator's certificate");
         }
-        if (token->expires_ms <= placement__wall_ms()) {
+        if (placement__token_has_expired(token)) {
             return placement__refuse(request, ERR_DENIED,
                                      "the join token has expired; create another one with "
                                      "'shardctl node token'");

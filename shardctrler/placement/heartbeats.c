@@ -46,9 +46,11 @@ static struct heartbeat *note_heartbeat(struct placement *placement, const json_
         placement->next_round_ns = 0;
     }
     last->heard_ns = now_ns;
+    last->certified_until_ms = json_uint(body, "certified_until_ms");
     last->run_id = json_uint(body, "run");
     last->disk_free_bytes = json_uint(body, "disk_free_bytes");
     last->disk_full = json_flag(body, "disk_full");
+    placement__take_vitals(last, json_object_get(body, "vitals"));
     const char *version = json_text(body, "version");
     (void)snprintf(last->version, sizeof(last->version), "%s",
                    strlen(version) < sizeof(last->version) ? version : "");
@@ -157,7 +159,7 @@ int placement__register(struct placement *placement, struct request *request)
                          known->drained_run_id != json_uint(request->body, "run");
     if (known != NULL && !bootstraps && !has_restarted && known->cores == node.cores &&
         known->memory_bytes == node.memory_bytes && strcmp(known->zone, node.zone) == 0 &&
-        strcmp(known->address, node.address) == 0) {
+        strcmp(known->address, node.address) == 0 && !known->is_displaced) {
         return 0;
     }
     placement->is_stale = true; /* until the commit */
@@ -176,6 +178,7 @@ int placement__register(struct placement *placement, struct request *request)
         node.mode = has_restarted ? TOPOLOGY_ACTIVE : known->mode;
         node.drained_run_id = known->drained_run_id;
         node.dead = known->dead;
+        node.unfit_signals = known->unfit_signals;
         *known = node;
     }
     error = placement__commit(placement);
@@ -283,14 +286,18 @@ json_t *placement__controllers_json(const struct placement *placement)
     return array;
 }
 
-/* Nodes through which this one finds the controllers if they all move while it is down. */
+/* Nodes that check whether this one is reachable, and through which it finds the controllers if they
+ * all move while it is down. */
 static json_t *neighbors_json(const struct topology *topology, const struct topology_node *node)
 {
     json_t *array = json_array();
     size_t count = topology->nodes.count;
-    for (size_t i = 1; i < count && i <= PEERS_TOLD; i++) {
-        size_t index = ((size_t)(node - topology->nodes.items) + i) % count;
-        (void)json_array_append_new(array, json_string(topology->nodes.items[index].address));
+    for (size_t i = 1; i < count && json_array_size(array) < PEERS_TOLD; i++) {
+        const struct topology_node *other =
+            &topology->nodes.items[((size_t)(node - topology->nodes.items) + i) % count];
+        if (!other->dead) {
+            (void)json_array_append_new(array, json_string(other->address));
+        }
     }
     return array;
 }
@@ -317,6 +324,9 @@ int placement__heartbeat(struct placement *placement, struct request *request)
 {
     const struct topology *topology = &placement->topology;
     const char *address = json_text(request->body, "address");
+    if (json_object_get(request->body, "moved_from") != NULL) {
+        return placement__move(placement, request);
+    }
     if (!placement__caller_is(request, address)) {
         return placement__refuse(request, ERR_DENIED,
                                  "the certificate does not name the host of %.127s", address);
@@ -330,6 +340,7 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     error = error != 0 ? error : placement__register(placement, request);
     const struct heartbeat *last = error == 0 ? note_heartbeat(placement, request->body) : NULL;
     error = error != 0 ? error : reclaim_replicas(placement, last);
+    error = error != 0 ? error : placement__redate_ca(placement, request);
     if (error != 0) {
         return error;
     }
@@ -349,6 +360,10 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     if (request->reply == NULL) {
         return placement__refuse(request, ERR_INVALID, "the cluster's name is not valid UTF-8");
     }
+    (void)json_object_set_new(request->reply, "yield",
+                              json_boolean(placement__must_yield(placement, node)));
+    placement__add_time(placement, request->reply);
+    placement__tend_backups(placement, request);
     /* A node must stay alive even if its certificate cannot be renewed. */
     if (json_object_get(request->body, "public_key") != NULL &&
         placement__certify_node(placement, request, node->address) != 0) {

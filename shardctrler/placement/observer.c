@@ -69,6 +69,7 @@ static void disconnect(struct watched_replica *replica)
     }
     replica->poll_id = 0;
     drop_status(replica);
+    traffic_meter_deinit(&replica->traffic);
 }
 
 /* The first address that an update gives for a replica applies. */
@@ -221,10 +222,8 @@ static bool is_quiet(const struct watched_group *group, const struct watched_rep
         replica->status->applied < leader->status->commit) {
         return false;
     }
-    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
-        if (replica->traffic.reads[i] > 0) {
-            return false;
-        }
+    if (!traffic_meter_is_idle(&replica->traffic)) {
+        return false;
     }
     for (uint32_t i = 0; i < leader->status->member_count; i++) {
         if (leader->status->members[i].id == replica->id) {
@@ -266,6 +265,7 @@ static void take_poll(struct watched_group *group, struct watched_replica *repli
     int error =
         call->error != 0 ? call->error : msg_status_response_decode(buf_view(&call->reply), status);
     replica->poll_id = 0;
+    replica->poll_error = call->error;
     drop_status(replica);
     if (error == 0 && status->header.error == 0 && status->group_id == group->id &&
         status->replica_id == replica->id) {
@@ -356,6 +356,22 @@ void observer_act(struct observer *observer, const struct topology *topology,
                                   &request);
 }
 
+void observer_set_address(struct observer *observer, uint64_t group_id, uint64_t recipient_id,
+                          uint64_t member_id, const char *address)
+{
+    struct watched_group *group = observer__find_group(observer, group_id);
+    struct watched_replica *recipient = observer__find_replica(group, recipient_id);
+    struct msg_change_member_request change = {
+        .cluster_id = observer->cluster_id, .kind = MSG_MEMBER_SET_ADDRESS, .id = member_id};
+    struct buf request = {0};
+    if (recipient != NULL) {
+        (void)snprintf(change.address, sizeof(change.address), "%s", address);
+        msg_change_member_request_encode(&change, &request);
+        (void)start_call((struct observation){.observer = observer}, group, recipient,
+                         METHOD_ADMIN_PLACE_MEMBER, &request);
+    }
+}
+
 /* ---- updates ---- */
 
 /* Returns the shortest interval. */
@@ -410,7 +426,8 @@ struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id)
     struct observer *observer = mem_calloc(1, sizeof(*observer));
     observer->rpc = rpc;
     observer->cluster_id = cluster_id;
-    observer->sampled_ns = clock_now_ns(clock_system());
+    /* A rate needs two polls. An earlier sample would look like an outage. */
+    observer->sample_due_ns = clock_now_ns(clock_system()) + 2 * POLL_IDLE_NS;
     pthread_mutex_init(&observer->mutex, NULL);
     pthread_cond_init(&observer->idle, NULL);
     return observer;
@@ -430,7 +447,7 @@ void observer_destroy(struct observer *observer)
     take_results(observer);
     ARRAY_DEINIT(&observer->groups);
     ARRAY_DEINIT(&observer->views);
-    ARRAY_DEINIT(&observer->samples);
+    traffic_history_deinit(&observer->traffic);
     pthread_cond_destroy(&observer->idle);
     pthread_mutex_destroy(&observer->mutex);
     free(observer);

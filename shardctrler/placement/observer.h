@@ -8,6 +8,7 @@
 #include "cluster/placement/plan.h"
 #include "proto/messages/messages.h"
 #include "raft/core/types.h"
+#include "shardctrler/placement/traffic.h"
 
 struct observer;
 
@@ -16,16 +17,6 @@ struct observer_input {
     const struct config *config;
     const struct raft_membership *controllers;
     uint64_t now_ms; /* Unix time */
-};
-
-/* Operations of all groups, per second and latency bucket (OperationTimes of shardkv.proto). */
-struct traffic {
-    double reads[OPERATION_TIMES_COUNT];
-    double writes[OPERATION_TIMES_COUNT];
-};
-struct traffic_sample {
-    uint64_t at_ms;
-    struct traffic traffic;
 };
 
 struct observer *observer_create(struct rpc *rpc, uint64_t cluster_id); /* gives */
@@ -38,6 +29,9 @@ uint64_t observer_update(struct observer *observer, const struct observer_input 
 /* Sends a membership change or a transfer to the group's leader, unless one is in flight. */
 void observer_act(struct observer *observer, const struct topology *topology,
                   const struct action *action);
+/* Sends a member's address to one replica, which need not lead, and ignores the result. */
+void observer_set_address(struct observer *observer, uint64_t group_id, uint64_t recipient_id,
+                          uint64_t member_id, const char *address);
 
 /* These return data that lives until the next update. */
 /* The last status of a replica that responds, or NULL. */
@@ -46,11 +40,12 @@ const struct msg_status_response *observer_status(const struct observer *observe
 /* The estimated size of a shard at a group; all zero if it is not known. */
 struct msg_shard_status observer_shard(const struct observer *observer, uint64_t group_id,
                                        uint32_t shard);
+/* For how long the group's leader has not served *shard, which the config assigns to it; 0: it serves all. */
+uint64_t observer_unserved_ms(const struct observer *observer, uint64_t group_id, uint32_t *shard);
 uint64_t observer_keys(const struct observer *observer, uint64_t group_id);
 /* The address at which a replica is polled; "" if it is not. */
 const char *observer_address(const struct observer *observer, uint64_t group_id,
                              uint64_t replica_id);
-/* Oldest first. */
-const struct traffic_sample *observer_samples(const struct observer *observer, size_t *count);
+const struct traffic_history *observer_traffic(const struct observer *observer);
 
 #endif

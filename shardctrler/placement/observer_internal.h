@@ -13,11 +13,13 @@ struct watched_replica {
     struct rpc_channel *channel;
     uint64_t poll_id; /* of the poll in flight; 0: none */
     uint64_t polled_ns;
+    int poll_error;                     /* of the last call */
     struct msg_status_response *status; /* NULL: the last poll failed */
     uint64_t status_ns;                 /* when it was requested */
     uint64_t failed_since_ns;           /* 0: it has not failed */
-    struct msg_operation_counts counts; /* at the start of the next interval */
-    struct traffic traffic;             /* in the last one */
+    uint64_t unreachable_since_ns;
+    uint64_t lagging_since_ns;
+    struct traffic_meter traffic;
 };
 
 struct watched_group {
@@ -39,6 +41,8 @@ struct watched_group {
     uint64_t next_action_ns;
     ARRAY(struct msg_shard_status) sizes;
     uint64_t sizes_ns;
+    uint32_t unserved_shard;    /* which it owns, but has not served */
+    uint64_t unserved_since_ns; /* 0: there is none */
 };
 
 /* A call in flight, and then its result. */
@@ -59,8 +63,8 @@ struct observer {
     uint64_t last_call_id;
     ARRAY(struct watched_group) groups; /* by ascending id */
     ARRAY(struct group_view) views;     /* parallel to `groups` */
-    ARRAY(struct traffic_sample) samples;
-    uint64_t sampled_ns;
+    struct traffic_history traffic;
+    uint64_t sample_due_ns;
 
     pthread_mutex_t mutex; /* guards the next two */
     pthread_cond_t idle;

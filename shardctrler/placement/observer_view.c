@@ -6,40 +6,15 @@
 #define GOAL_NS         NS_PER_S
 #define STATUS_FRESH_NS (6 * NS_PER_S)
 #define SAMPLE_NS       (2 * NS_PER_S)
-#define RATE_SPAN_NS    (1500 * NS_PER_MS)
-enum { SAMPLES_MAX = 300 };
 
 /* ---- answers ---- */
-
-static void update_traffic(struct watched_replica *replica, const struct msg_operation_counts *now)
-{
-    const struct msg_operation_counts *before = &replica->counts;
-    bool continues = before->clock_ns != 0 && now->clock_ns > before->clock_ns;
-    if (continues && now->clock_ns - before->clock_ns < RATE_SPAN_NS) {
-        return;
-    }
-    double seconds = (double)(now->clock_ns - before->clock_ns) / (double)NS_PER_S;
-    replica->traffic = (struct traffic){0};
-    for (size_t i = 0; continues && i < OPERATION_TIMES_COUNT; i++) {
-        /* A restart resets the counts. */
-        if (now->reads.counts[i] > before->reads.counts[i]) {
-            replica->traffic.reads[i] =
-                (double)(now->reads.counts[i] - before->reads.counts[i]) / seconds;
-        }
-        if (now->writes.counts[i] > before->writes.counts[i]) {
-            replica->traffic.writes[i] =
-                (double)(now->writes.counts[i] - before->writes.counts[i]) / seconds;
-        }
-    }
-    replica->counts = *now;
-}
 
 void observer__take_status(struct watched_group *group, struct watched_replica *replica,
                            struct msg_status_response *status, const struct observation *call)
 {
     replica->status = status;
     replica->status_ns = call->sent_ns;
-    update_traffic(replica, &status->operations);
+    traffic_meter_update(&replica->traffic, status);
     if (call->has_sizes) {
         group->sizes.count = 0;
         for (uint32_t i = 0; i < status->shard_count; i++) {
@@ -83,6 +58,50 @@ static const struct watched_replica *leader_of(const struct watched_group *group
     return leader != NULL && leader->status != NULL ? leader : NULL;
 }
 
+/* For how long a condition has held. */
+static uint64_t track_ms(bool holds, uint64_t *since_ns, uint64_t now_ns)
+{
+    if (!holds || *since_ns == 0) {
+        *since_ns = holds ? now_ns : 0;
+    }
+    return holds ? (now_ns - *since_ns) / NS_PER_MS : 0;
+}
+
+static bool has_follower(const struct watched_group *group, uint64_t id)
+{
+    for (size_t i = 0; i < group->replicas.count; i++) {
+        const struct msg_status_response *status = group->replicas.items[i].status;
+        if (status != NULL && status->leader_id == id && status->term >= group->term) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Migrations interrupt one shard after another, so the time is that of a single shard. */
+static void track_unserved(struct watched_group *group, const struct config *config,
+                           uint64_t now_ns)
+{
+    const struct watched_replica *leader = leader_of(group);
+    bool is_served[SHARD_COUNT_MAX] = {0};
+    for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
+        const struct msg_shard_status *shard = &leader->status->shards[i];
+        is_served[shard->shard % SHARD_COUNT_MAX] = shard->state == SHARD_SERVING;
+    }
+    uint32_t shard = group->unserved_shard;
+    for (uint32_t i = 0; leader != NULL && group->id != 0 && i < config->shard_count;
+         i++, shard++) {
+        shard = shard < config->shard_count ? shard : 0;
+        if (config->owners[shard] == group->id && !is_served[shard]) {
+            bool continues = i == 0 && group->unserved_since_ns != 0;
+            group->unserved_since_ns = continues ? group->unserved_since_ns : now_ns;
+            group->unserved_shard = shard;
+            return;
+        }
+    }
+    group->unserved_since_ns = 0;
+}
+
 static void view_member(const struct watched_group *group, const struct config_group *listed,
                         struct watched_replica *replica, uint64_t now_ns, struct member_view *out)
 {
@@ -104,10 +123,15 @@ static void view_member(const struct watched_group *group, const struct config_g
         }
     }
     bool has_failed = leader != NULL && (out->is_member ? !out->is_active : !out->responds);
-    if (!has_failed || replica->failed_since_ns == 0) {
-        replica->failed_since_ns = has_failed ? now_ns : 0;
-    }
-    out->failed_ms = has_failed ? (now_ns - replica->failed_since_ns) / NS_PER_MS : 0;
+    bool is_alive = leader != NULL ? out->is_active : has_follower(group, replica->id);
+    /* The port of a new replica that has not started refuses connections at once. */
+    bool is_new = leader != NULL && !out->is_member;
+    bool is_blocked = (replica->poll_error == ERR_TIMEOUT && (is_alive || is_new)) ||
+                      (replica->poll_error == ERR_UNAVAILABLE && is_alive);
+    bool lags = out->is_active && !out->is_learner && out->responds && !out->caught_up;
+    out->failed_ms = track_ms(has_failed, &replica->failed_since_ns, now_ns);
+    out->unreachable_ms = track_ms(is_blocked, &replica->unreachable_since_ns, now_ns);
+    out->lagging_ms = track_ms(lags, &replica->lagging_since_ns, now_ns);
 }
 
 static void view_group(struct watched_group *group, const struct config *config, uint64_t now_ns,
@@ -133,6 +157,7 @@ static void view_group(struct watched_group *group, const struct config *config,
         out->is_migrating |=
             !out->is_joined || shard->state != SHARD_SERVING || shard->peer_group != 0;
     }
+    track_unserved(group, config, now_ns);
     out->member_count = 0;
     for (size_t i = 0; i < group->replicas.count && i < GROUP_REPLICAS_MAX; i++) {
         view_member(group, listed, &group->replicas.items[i], now_ns,
@@ -195,31 +220,25 @@ void observer__build_views(struct observer *observer, const struct config *confi
 
 void observer__sample(struct observer *observer, uint64_t now_ns, uint64_t now_ms)
 {
-    if (now_ns - observer->sampled_ns < SAMPLE_NS - 10 * NS_PER_MS) {
+    if (now_ns + 10 * NS_PER_MS < observer->sample_due_ns) {
         return;
     }
-    struct traffic_sample sample = {.at_ms = now_ms};
+    traffic_history_begin(&observer->traffic, now_ms);
     for (size_t i = 0; i < observer->groups.count; i++) {
         const struct watched_group *group = &observer->groups.items[i];
         for (size_t k = 0; k < group->replicas.count; k++) {
             const struct watched_replica *replica = &group->replicas.items[k];
-            for (size_t b = 0; replica->status != NULL && b < OPERATION_TIMES_COUNT; b++) {
-                sample.traffic.reads[b] += replica->traffic.reads[b];
-                sample.traffic.writes[b] += replica->traffic.writes[b];
+            if (replica->status != NULL) {
+                traffic_history_add(&observer->traffic, &replica->traffic);
             }
         }
     }
-    if (observer->samples.count == SAMPLES_MAX) {
-        ARRAY_REMOVE(&observer->samples, 0);
-    }
-    ARRAY_PUSH(&observer->samples, sample);
-    observer->sampled_ns = now_ns;
+    observer->sample_due_ns = now_ns + SAMPLE_NS;
 }
 
-const struct traffic_sample *observer_samples(const struct observer *observer, size_t *count)
+const struct traffic_history *observer_traffic(const struct observer *observer)
 {
-    *count = observer->samples.count;
-    return observer->samples.items;
+    return &observer->traffic;
 }
 
 const struct msg_status_response *observer_status(const struct observer *observer,
@@ -248,6 +267,18 @@ struct msg_shard_status observer_shard(const struct observer *observer, uint64_t
         }
     }
     return (struct msg_shard_status){0};
+}
+
+uint64_t observer_unserved_ms(const struct observer *observer, uint64_t group_id, uint32_t *shard)
+{
+    const struct watched_group *group = observer__find_group(observer, group_id);
+    const struct watched_replica *leader = group != NULL ? leader_of(group) : NULL;
+    if (leader == NULL || group->unserved_since_ns == 0 ||
+        leader->status_ns < group->unserved_since_ns) {
+        return 0;
+    }
+    *shard = group->unserved_shard;
+    return (leader->status_ns - group->unserved_since_ns) / NS_PER_MS;
 }
 
 uint64_t observer_keys(const struct observer *observer, uint64_t group_id)

@@ -5,17 +5,13 @@
 #include "base/log.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "shardctrler/placement/moved_peers.h"
 #include "shardctrler/watch.h"
 
 #include <semaphore.h>
 #include <stdarg.h>
 
 enum { REQUESTS_MAX = TOPOLOGY_NODES_MAX };
-
-uint64_t placement__wall_ms(void)
-{
-    return clock_wall_ns(clock_system()) / NS_PER_MS;
-}
 
 int placement__refuse(struct request *request, int error, const char *format, ...)
 {
@@ -122,7 +118,9 @@ static void forget_term(struct placement *placement)
         ARRAY_DEINIT(&placement->heartbeats.items[i].stored);
     }
     ARRAY_DEINIT(&placement->heartbeats);
+    placement__compare_clocks(placement);
     placement__forget_claims(placement);
+    placement__forget_backups(placement);
     ARRAY_DEINIT(&placement->node_views);
     placement__destroy_authority(placement->authority);
     placement->authority = NULL;
@@ -304,6 +302,7 @@ int placement_create(const struct placement_options *options, struct rpc_server 
                        : rpc_server_add_unary(server, METHOD_##NAME, handle_##word, placement);
     METHODS_PLACEMENT(ADD)
 #undef ADD
+    error = error != 0 ? error : moved_peers_start(&placement->options, &placement->moved_peers);
     error = error != 0 ? error : thread_start(&placement->thread, "placement", run, placement);
     if (error != 0) {
         placement->stopping = true;
@@ -334,6 +333,7 @@ void placement_destroy(struct placement *placement)
 {
     if (placement != NULL) {
         placement_stop(placement);
+        ticker_destroy(placement->moved_peers);
         pthread_cond_destroy(&placement->wake);
         pthread_mutex_destroy(&placement->mutex);
         free(placement);

@@ -8,6 +8,7 @@
 #include "cluster/placement/plan.h"
 #include "proto/methods.h"
 #include "proto/node_level.h"
+#include "shardctrler/placement/backups.h"
 #include "shardctrler/placement/observer.h"
 #include "shardctrler/placement/placement.h"
 
@@ -19,15 +20,25 @@ struct stored_replica {
     uint64_t disk_bytes;
 };
 
+enum { CLOCK_SAMPLES = 3 };
+
 /* What a node's last heartbeat said. */
 struct heartbeat {
     uint64_t node_id;
     uint64_t run_id;
     uint64_t heard_ns;
     uint64_t up_since_ns;
+    uint64_t certified_until_ms; /* by the built-in CA; 0: not known */
     char version[VERSION_BYTES_MAX];
     uint64_t disk_free_bytes;
     bool disk_full;
+    struct node_vitals vitals;
+    uint32_t logged_signals;
+    uint64_t cpu_percent;
+    uint64_t memory_used_bytes;
+    /* Its wall clock minus this leader's monotonic clock, at the last heartbeats; a ring. */
+    int64_t clock_bases_ms[CLOCK_SAMPLES];
+    uint64_t clock_sample_count;
     ARRAY(struct stored_replica) stored;
 };
 
@@ -68,6 +79,7 @@ struct request {
 struct placement {
     struct placement_options options;
     pthread_t thread;
+    struct ticker *moved_peers;
     pthread_mutex_t mutex; /* guards the next three */
     pthread_cond_t wake;
     ARRAY(struct request *) requests;
@@ -82,6 +94,7 @@ struct placement {
     struct plan plan;
     ARRAY(struct heartbeat) heartbeats; /* by ascending node_id */
     ARRAY(struct node_claim) claims;
+    struct backups_state *backups; /* NULL until a schedule needs it */
     struct observer *observer;
     struct authority *authority;
     struct config *config; /* of the last round, as the next two */
@@ -90,6 +103,7 @@ struct placement {
     uint64_t view_ns;
     uint64_t next_round_ns;
     uint64_t next_group_change_ns;
+    uint64_t next_assist_ns;
     uint64_t token_warned_ns;
 };
 
@@ -106,7 +120,17 @@ int placement__set_section(struct placement *placement, enum topology_section se
 /* Proposes a command and waits for its result. takes the memory of `request`. */
 int placement__propose(struct placement *placement, enum config_command kind,
                        struct buf *request) MUST_USE;
+
+/* vitals.c */
+/* The cluster's time: this machine's wall clock, unless most nodes disagree with it. */
 uint64_t placement__wall_ms(void);
+void placement__take_vitals(struct heartbeat *last, const json_t *vitals);
+/* Updates the cluster's time and each node's offset from it. */
+void placement__compare_clocks(struct placement *placement);
+/* gives the fields of a node in the report that describe its fitness. */
+json_t *placement__fitness_json(const struct placement *placement, size_t node_index);
+/* Whether the node's replicas must give up leadership themselves, because no action reaches them. */
+bool placement__must_yield(const struct placement *placement, const struct topology_node *node);
 
 /* rounds.c */
 void placement__run_round(struct placement *placement);
@@ -119,6 +143,20 @@ struct heartbeat *placement__find_heartbeat(const struct placement *placement, u
 int placement__register(struct placement *placement, struct request *request) MUST_USE;
 /* gives the addresses of the controllers. */
 json_t *placement__controllers_json(const struct placement *placement);
+
+/* moves.c */
+/* Handles a heartbeat with `moved_from`. May block for a second. */
+int placement__move(struct placement *placement, struct request *request) MUST_USE;
+/* After each round. Helps groups whose quorum has moved, or whose members swap addresses. */
+void placement__assist_moves(struct placement *placement);
+
+/* dates.c */
+/* Adds the cluster time to a heartbeat's reply, and whether all nodes have valid certificates. */
+void placement__add_time(const struct placement *placement, json_t *reply);
+/* If the heartbeat requests a renewal, corrects a CA that 0.3.0 has created with a wrong clock. */
+int placement__redate_ca(struct placement *placement, const struct request *request) MUST_USE;
+/* Also true if it was created in the future, because it would outlive its TTL. */
+bool placement__token_has_expired(const struct topology_token *token);
 
 /* node_claims.c */
 /* Accepts a heartbeat of a registered node only from the process that answers at the node's address.
@@ -137,10 +175,16 @@ int placement__bootstrap(struct placement *placement, struct request *request,
                          const struct topology_node *node) MUST_USE;
 /* Publishes the list of hosts now, so that a new node is not refused in the meantime. */
 int placement__update_hosts(struct placement *placement) MUST_USE;
+void placement__read_roles(const struct placement *placement, struct roles *out); /* gives */
+int placement__change_roles(struct placement *placement,
+                            const struct roles_change *change) MUST_USE;
 bool placement__authorizes(const struct placement *placement);
 /* Adds a certificate for the request's `public_key` to its reply. */
 int placement__certify_node(struct placement *placement, struct request *request,
                             const char *address) MUST_USE;
+/* The same, for the hosts of both addresses. `former` may be NULL. */
+int placement__certify_move(struct placement *placement, struct request *request,
+                            const char *address, const char *former) MUST_USE;
 /* Whether the caller's certificate names the host of `address`. True without TLS. */
 bool placement__caller_is(struct request *request, const char *address);
 

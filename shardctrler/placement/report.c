@@ -1,15 +1,13 @@
 /* Controller.Report: docs/reference/cluster-report.md. */
 #include "shardctrler/placement/placement_internal.h"
 
-#include "base/metrics.h"
-
 #include <inttypes.h>
 #include <stdarg.h>
 
 enum health { HEALTHY, DEGRADED, UNAVAILABLE };
 static const char *const health_names[] = {"healthy", "degraded", "unavailable"};
 
-enum { REASONS_MAX = 20, NAME_BYTES = 32 };
+enum { REASONS_MAX = 20, NAME_BYTES = 32, UNSERVED_MS = 3000 };
 #define FIRST_POLL_NS (2 * NS_PER_S)
 
 struct node_totals {
@@ -27,6 +25,8 @@ struct report {
     enum health health;
     json_t *reasons[UNAVAILABLE + 1];
     bool has_foreign_replicas;
+    bool has_faults;     /* other than too few nodes, which no waiting ends */
+    bool tolerates_loss; /* every group has a quorum without any one machine */
 };
 
 __attribute__((format(printf, 3, 4))) static void
@@ -155,6 +155,34 @@ static bool list_faults(struct report *report, const struct group_view *group, c
     return has_fault;
 }
 
+/* Whether the voter could commit writes and serve clients now. */
+static bool is_dependable(const struct report *report, const struct member_view *member,
+                          const struct topology_node *node)
+{
+    bool is_full = node != NULL &&
+                   report->placement->view.nodes[node - report->topology->nodes.items].disk_full;
+    return member->is_active && !member->is_learner && member->unreachable_ms == 0 &&
+           member->lagging_ms < FITNESS_LAG_MS && !is_full;
+}
+
+static bool tolerates_loss(const struct report *report, const struct group_view *group)
+{
+    uint32_t voters = quorum_of(group).voters;
+    for (uint32_t i = 0; i < group->member_count; i++) {
+        const struct topology_node *lost = node_of(report, group->id, group->members[i].id);
+        uint32_t others = 0;
+        for (uint32_t k = 0; k < group->member_count; k++) {
+            const struct topology_node *node = node_of(report, group->id, group->members[k].id);
+            others += k != i && (node == NULL || node != lost) &&
+                      is_dependable(report, &group->members[k], node);
+        }
+        if (others * 2 <= voters) {
+            return false;
+        }
+    }
+    return true;
+}
+
 static enum health judge_group(struct report *report, const struct group_view *group,
                                uint32_t shards)
 {
@@ -183,11 +211,25 @@ static enum health judge_group(struct report *report, const struct group_view *g
     size_t count = 0;
     (void)topology_group(report->topology, group->id, &count);
     uint32_t wanted = count > 0 ? plan_voters_wanted(report->topology, group->id) : quorum.voters;
+    bool tolerates = tolerates_loss(report, group);
+    report->tolerates_loss &= tolerates;
     if (quorum.active < wanted) {
         health = DEGRADED;
         add_reason(report, health, "%s has %u of %u replicas", name, quorum.active, wanted);
+    } else if (!tolerates && wanted > 2) {
+        health = DEGRADED;
+        add_reason(report, health, "%s would not survive the loss of a machine", name);
     }
-    return list_faults(report, group, name) ? DEGRADED : health;
+    health = list_faults(report, group, name) ? DEGRADED : health;
+    uint32_t shard = 0;
+    uint64_t unserved_ms = observer_unserved_ms(report->placement->observer, group->id, &shard);
+    if (unserved_ms >= UNSERVED_MS) {
+        health = UNAVAILABLE;
+        add_reason(report, health,
+                   "%s has not served shard %u for %" PRIu64 " s; see 'shardctl moves'", name,
+                   shard, unserved_ms / 1000);
+    }
+    return health;
 }
 
 static json_t *groups_json(struct report *report)
@@ -213,11 +255,32 @@ static json_t *groups_json(struct report *report)
 
 /* ---- nodes ---- */
 
+static void judge_fitness(struct report *report, size_t index)
+{
+    const struct topology_node *node = &report->topology->nodes.items[index];
+    bool is_used = report->totals[index].replicas > 0 || report->totals[index].has_controller;
+    json_t *fitness = placement__fitness_json(report->placement, index);
+    const json_t *problems = json_object_get(fitness, "problems");
+    for (size_t i = 0; i < json_array_size(problems); i++) {
+        add_reason(report, is_used ? DEGRADED : HEALTHY, "node %s is unfit%s: %s", node->address,
+                   is_used ? "" : " and has no replicas",
+                   json_text(json_array_get(problems, i), "text"));
+    }
+    if (json_array_size(problems) == 0) {
+        add_reason(report, HEALTHY, "node %s was unfit, and is used again once it has stayed fit",
+                   node->address);
+    }
+    json_decref(fitness);
+}
+
 static void judge_node(struct report *report, const struct topology_node *node,
                        const struct node_view *view)
 {
     const struct node_totals *totals = &report->totals[node - report->topology->nodes.items];
     if (view->silent_ms < PLAN_SILENT_MS && !node->dead) {
+        if (node->unfit_signals != 0) {
+            judge_fitness(report, (size_t)(node - report->topology->nodes.items));
+        }
         return;
     }
     if (totals->replicas > 0 || totals->has_controller) {
@@ -275,6 +338,7 @@ static json_t *nodes_json(struct report *report)
             "silent_ms", (json_int_t)view->silent_ms, "replicas", (int)totals->replicas, "leaders",
             (int)totals->leaders, "bytes", (json_int_t)totals->bytes, "controller",
             totals->has_controller, "stop_blocker", totals->stop_blocker);
+        (void)json_object_update_new(items[i], placement__fitness_json(report->placement, i));
     }
     qsort(items, count, sizeof(json_t *), compare_nodes);
     json_t *array = json_array();
@@ -333,14 +397,16 @@ static json_t *jobs_json(const struct report *report, const struct topology_job 
         const struct topology_job *job = &jobs[i];
         bool is_paused = job->step < JOB_STEP_DONE && !topology_job_runs(report->topology, job);
         (void)json_array_append_new(
-            array, json_pack("{s:I, s:I, s:s, s:s, s:s, s:s, s:s, s:s, s:b, s:f, s:I, s:I}", "id",
-                             (json_int_t)job->id, "group", (json_int_t)job->group_id, "kind",
-                             job_kind_name(job->kind), "step", job_step_name(job->step), "reason",
-                             job_reason_name(job->reason), "reason_text",
-                             job_reason_text(job->reason), "from", job->from, "to", job->to,
-                             "paused", is_paused, "progress", progress_of(report, job),
-                             "started_at_ms", (json_int_t)job->started_ms, "step_at_ms",
-                             (json_int_t)(job->step_ms != 0 ? job->step_ms : job->started_ms)));
+            array,
+            json_pack("{s:I, s:I, s:s, s:s, s:s, s:s, s:s, s:s, s:b, s:s, s:f, s:I, s:I}", "id",
+                      (json_int_t)job->id, "group", (json_int_t)job->group_id, "kind",
+                      job_kind_name(job->kind), "step", job_step_name(job->step), "reason",
+                      job_reason_name(job->reason), "reason_text", job_reason_text(job->reason),
+                      "from", job->from, "to", job->to, "paused", is_paused, "cancel_text",
+                      job->step == JOB_STEP_CANCELED ? job_cancel_text(job->cancel) : "",
+                      "progress", progress_of(report, job), "started_at_ms",
+                      (json_int_t)job->started_ms, "step_at_ms",
+                      (json_int_t)(job->step_ms != 0 ? job->step_ms : job->started_ms)));
     }
     return array;
 }
@@ -370,54 +436,6 @@ static json_t *migrations_json(const struct placement *placement)
     return array;
 }
 
-/* ---- traffic ---- */
-
-static double sum_of(const double buckets[OPERATION_TIMES_COUNT])
-{
-    double sum = 0;
-    for (size_t i = 0; i < OPERATION_TIMES_COUNT; i++) {
-        sum += buckets[i];
-    }
-    return sum;
-}
-
-static json_t *quantile_ms(const double buckets[OPERATION_TIMES_COUNT], double quantile)
-{
-    double left = sum_of(buckets) * quantile;
-    double low_ns = 0;
-    if (left <= 0) {
-        return json_null();
-    }
-    for (size_t i = 0; i < METRIC_TIMES_BOUNDS; i++) {
-        double high_ns = (double)metric_times_bound_ns(i);
-        if (buckets[i] >= left) {
-            return json_real((low_ns + (high_ns - low_ns) * left / buckets[i]) / (double)NS_PER_MS);
-        }
-        left -= buckets[i];
-        low_ns = high_ns;
-    }
-    return json_real(low_ns / (double)NS_PER_MS);
-}
-
-static json_t *samples_json(const struct observer *observer)
-{
-    size_t count = 0;
-    const struct traffic_sample *samples = observer_samples(observer, &count);
-    json_t *array = json_array();
-    for (size_t i = 0; i < count; i++) {
-        const struct traffic *traffic = &samples[i].traffic;
-        (void)json_array_append_new(
-            array,
-            json_pack("{s:I, s:f, s:f, s:o, s:o, s:o, s:o}", "at_ms", (json_int_t)samples[i].at_ms,
-                      "reads_per_s", sum_of(traffic->reads), "writes_per_s",
-                      sum_of(traffic->writes), "read_p50_ms", quantile_ms(traffic->reads, 0.5),
-                      "read_p99_ms", quantile_ms(traffic->reads, 0.99), "write_p50_ms",
-                      quantile_ms(traffic->writes, 0.5), "write_p99_ms",
-                      quantile_ms(traffic->writes, 0.99)));
-    }
-    return array;
-}
-
 /* ---- the cluster ---- */
 
 static void judge_cluster(struct report *report)
@@ -438,13 +456,20 @@ static void judge_cluster(struct report *report)
     if (settings->paused) {
         add_reason(report, HEALTHY, "jobs are paused until 'shardctl node resume'");
     }
+    report->has_faults = report->health != HEALTHY;
     if (report->has_foreign_replicas && !settings->adopts) {
         add_reason(report, HEALTHY,
                    "some replicas are run by hand, and are not repaired; 'shardctl node adopt' "
                    "moves them to the nodes");
     } else if (copies < settings->replicas && unowned == 0) {
-        add_reason(report, HEALTHY, "the data has %u cop%s instead of %u until more nodes join",
-                   copies, copies == 1 ? "y" : "ies", settings->replicas);
+        /* Only a cluster that was created on one machine promises no redundancy. */
+        bool is_single = copies == 1 && settings->initial_nodes <= 1;
+        add_reason(report, is_single ? HEALTHY : DEGRADED,
+                   "the data has %u cop%s instead of %u until more nodes join", copies,
+                   copies == 1 ? "y" : "ies", settings->replicas);
+    } else if (settings->replicas == 1) {
+        add_reason(report, HEALTHY,
+                   "the data has 1 copy, so it would not survive the loss of a machine");
     }
 }
 
@@ -453,7 +478,7 @@ static bool is_settled(const struct report *report)
 {
     const struct placement *placement = report->placement;
     bool settled = report->topology->jobs.count == 0 && placement->plan.waiting[0] == '\0' &&
-                   report->health == HEALTHY && placement->next_round_ns != 0;
+                   !report->has_faults && placement->next_round_ns != 0;
     for (size_t i = 0; i < report->topology->nodes.count; i++) {
         const struct node_view *view = &placement->view.nodes[i];
         settled = settled && report->topology->nodes.items[i].mode != TOPOLOGY_REMOVING &&
@@ -469,6 +494,13 @@ static bool is_settled(const struct report *report)
 
 static bool has_polled_all(const struct placement *placement)
 {
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct node_view *view = &placement->view.nodes[i];
+        if (placement->topology.nodes.items[i].unfit_signals != 0 && !view->heard &&
+            view->silent_ms < PLAN_SILENT_MS) {
+            return false; /* it would look as if it were recovering */
+        }
+    }
     for (size_t i = 0; i < placement->view.group_count; i++) {
         if (placement->view.groups[i].leader_id == 0 && placement->view.groups[i].is_joined) {
             return placement->view_ns - placement->leading_since_ns >= FIRST_POLL_NS;
@@ -494,26 +526,40 @@ int placement__report(struct placement *placement, struct request *request)
     struct report report = {
         .placement = placement,
         .topology = topology,
+        .tolerates_loss = true,
         .totals = mem_calloc(topology->nodes.count + 1, sizeof(struct node_totals)),
         .reasons = {json_array(), json_array(), json_array()},
     };
     list_copies(&report);
+    /* The reasons about machines come first, because they are the causes. */
+    json_t *of_machines = report.reasons[DEGRADED];
+    json_t *of_groups = report.reasons[DEGRADED] = json_array();
     json_t *groups = groups_json(&report);
+    report.reasons[DEGRADED] = of_machines;
     judge_cluster(&report);
+    (void)json_array_extend(of_machines, of_groups);
+    json_decref(of_groups);
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
     json_decref(report.reasons[DEGRADED]);
-    request->reply = json_pack(
-        "{s:s, s:b, s:s, s:o, s:o, s:b, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "cluster",
-        placement->options.cluster, "authorization", placement__authorizes(placement), "health",
-        health_names[report.health], "reasons", report.reasons[UNAVAILABLE], "notes",
-        report.reasons[HEALTHY], "settled", is_settled(&report), "settings",
-        settings_json(&topology->settings), "nodes", nodes_json(&report), "groups", groups, "jobs",
-        jobs_json(&report, topology->jobs.items, topology->jobs.count), "history",
-        jobs_json(&report, topology->history.items, topology->history.count), "migrations",
-        migrations_json(placement), "samples", samples_json(placement->observer));
+    request->reply =
+        json_pack("{s:s, s:b, s:s, s:o, s:o, s:b, s:o, s:o, s:o, s:o, s:o, s:o}", "cluster",
+                  placement->options.cluster, "authorization", placement__authorizes(placement),
+                  "health", health_names[report.health], "reasons", report.reasons[UNAVAILABLE],
+                  "notes", report.reasons[HEALTHY], "settled", is_settled(&report), "settings",
+                  settings_json(&topology->settings), "nodes", nodes_json(&report), "groups",
+                  groups, "jobs", jobs_json(&report, topology->jobs.items, topology->jobs.count),
+                  "history", jobs_json(&report, topology->history.items, topology->history.count),
+                  "migrations", migrations_json(placement));
+    traffic_history_report(observer_traffic(placement->observer), placement->config,
+                           request->reply);
     (void)json_object_set_new(request->reply, "waiting", json_string(placement->plan.waiting));
+    (void)json_object_set_new(request->reply, "tolerates_node_loss",
+                              json_boolean(report.tolerates_loss && report.health != UNAVAILABLE));
+    (void)json_object_set_new(request->reply, "at_ms",
+                              json_integer((json_int_t)placement->view.now_ms));
     (void)json_object_set_new(request->reply, "certificates",
                               placement__certificates_json(placement));
+    (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
     free(report.totals);
     return 0;
 }

@@ -122,6 +122,18 @@ nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns)
+nodes_tests(full test_fitness.py Fitness FullDisksWithOwnReserve TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
+nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
+nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)
+nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog
+    BundleWithoutNodes)
+skv_test(shardctl.MultiStep full COMMAND ${PYTHON3} ${here}/cluster/multi_step_test.py ${bin})
+nodes_tests(full test_monitoring.py Monitoring MetricsFollowFaults)
+nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange AddressesChangeWithoutOneMachine
+    InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove OldAddressIsNotDialed)
+nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
+nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
+    BackupsLeaveWrongClock)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)

@@ -8,9 +8,14 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+import half_broken
+import health_promise
 import builtin_ca
+import address_faults
 import journal_faults
 import lost_controllers
+import support_bundle
+import scheduled_backups
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
@@ -18,8 +23,8 @@ from repair_failover import RepairFailover
 from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
-NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", "add-machine", "gateway-kill", "replication-factor",
-         "repair-failover", "isolate", "drain", "destroy", "remove-machine", "rotate-ca"]
+NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
+         "repair-failover", "scheduled-backups", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
 OPTIONAL = [lost_controllers.NAME]  # only if --faults names them
 T = TypeVar("T")
@@ -47,11 +52,17 @@ class NodeFaults:
         deadline, rng = now() + seconds, self.round.random("schedule")
         self.settle()
         pending = [name for name in NAMES + OPTIONAL if name in names]
-        while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
-            if names:
-                name = pending.pop(0) if pending else rng.choice(names)
-                with self.round.disturbance():
-                    getattr(self, name.replace("-", "_"))(random.Random(rng.random()))
+        with health_promise.checked(self.round):
+            while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
+                if names:
+                    self.inject(pending.pop(0) if pending else rng.choice(names), random.Random(rng.random()))
+
+    def inject(self, name: str, rng: random.Random) -> None:
+        with self.round.disturbance():
+            if name in half_broken.NAMES:
+                half_broken.run(self, rng, name)
+            else:
+                getattr(self, name.replace("-", "_"))(rng)
 
     def lost_controllers(self, rng: random.Random) -> None:
         lost_controllers.run(self, rng)
@@ -233,9 +244,13 @@ class NodeFaults:
             node, stored = self.node(machine), set(machine.stored())
             expect(node["mode"] == "drained", f"after a drain, {machine} is {node}")
             self.cluster.stop(machine)
+            support_bundle.check(self.cluster, machine)
             self.cluster.start(machine)
             self.settle()
             expect(stored <= set(machine.stored()), f"{machine} has lost replicas in a restart")
+
+    def swap_addresses(self, rng: random.Random) -> None:
+        address_faults.swap(self, rng)
 
     def clone(self, rng: random.Random) -> None:
         """A copy of a machine runs beside it, and then while it is off."""
@@ -315,6 +330,9 @@ class NodeFaults:
 
     def rotate_ca(self, rng: random.Random) -> None:
         builtin_ca.rotate(self, rng)
+
+    def scheduled_backups(self, rng: random.Random) -> None:
+        scheduled_backups.run(self, rng)
 
     def replication_factor(self, _rng: random.Random) -> None:
         self.grow_to(5)

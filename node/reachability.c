@@ -1,0 +1,285 @@
+/* See reachability.h. */
+#include "node/reachability.h"
+
+#include "base/log.h"
+#include "base/threads/ticker.h"
+#include "cluster/placement/topology.h"
+#include "proto/methods.h"
+
+#include <pthread.h>
+#include <semaphore.h>
+
+#define INTERVAL_NS (2 * NS_PER_S)
+#define PROBE_NS    (1500 * NS_PER_MS)
+#define ASK_NS      (PROBE_NS + NS_PER_S)
+enum { NEIGHBORS_MAX = 5, TARGETS_MAX = 2 * NEIGHBORS_MAX };
+#define RECONNECT_NS (5 * NS_PER_S) /* a TLS handshake for each probe would take 0.5 % of a core */
+
+enum answer { ANSWER_NONE, ANSWER_REFUSED, ANSWER_FAILED, ANSWER_REACHED, ANSWER_COUNT };
+
+struct neighbor {
+    char address[ADDRESS_BYTES_MAX]; /* "": unused */
+    struct rpc_channel *channel;
+    enum answer answer;
+    sem_t *answered;
+};
+
+/* A node that this one probes. */
+struct target {
+    char address[ADDRESS_BYTES_MAX];
+    struct rpc_channel *channel; /* NULL: unused */
+    uint64_t opened_ns;
+};
+
+struct reachability {
+    struct rpc *rpc;
+    const char *address;
+    struct ticker *ticker;
+    struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as is the next */
+    size_t preferred;
+    _Atomic bool has_failed;
+
+    pthread_mutex_t mutex; /* guards the rest */
+    char addresses[NEIGHBORS_MAX][ADDRESS_BYTES_MAX];
+    struct target targets[TARGETS_MAX];
+    bool is_stopping;
+};
+
+static void disconnect(struct rpc_channel **channel)
+{
+    if (*channel != NULL) {
+        rpc_channel_destroy(*channel);
+        *channel = NULL;
+    }
+}
+
+static bool is_silence(int error)
+{
+    return error == ERR_UNAVAILABLE || error == ERR_TIMEOUT;
+}
+
+/* ---- answering ---- */
+
+static void probe_done(void *call, const struct rpc_result *result)
+{
+    json_reply(call, &(struct json_reply){
+                         .error = result->error == ERR_CANCELED ? ERR_BUSY : 0,
+                         .body = json_pack("{s:b}", "reached", !is_silence(result->error))});
+}
+
+/* The target with this address, or else the oldest. */
+static struct target *find_target(struct reachability *reachability, const char *address)
+{
+    struct target *oldest = reachability->targets;
+    for (struct target *target = oldest; target < reachability->targets + TARGETS_MAX; target++) {
+        if (strcmp(target->address, address) == 0) {
+            return target;
+        }
+        oldest = target->opened_ns < oldest->opened_ns ? target : oldest;
+    }
+    return oldest;
+}
+
+static int start_callback(struct reachability *reachability, struct rpc_call *call,
+                          const char *address)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    struct target *target = find_target(reachability, address);
+    struct buf request = {0};
+    int error = reachability->is_stopping ? ERR_BUSY : 0;
+    if (strcmp(target->address, address) != 0 || now_ns - target->opened_ns >= RECONNECT_NS) {
+        disconnect(&target->channel);
+    }
+    if (error == 0 && target->channel == NULL) {
+        (void)snprintf(target->address, sizeof(target->address), "%s", address);
+        target->opened_ns = now_ns;
+        error = rpc_channel_create(reachability->rpc, address, &target->channel);
+    }
+    return error != 0 ? error
+                      : rpc_call_start(target->channel, METHOD_NODE_PROBE, &request,
+                                       now_ns + PROBE_NS, probe_done, call, NULL);
+}
+
+static void handle_call_back(void *context, struct rpc_call *call, struct bytes request,
+                             struct blob *owner)
+{
+    (void)owner;
+    struct reachability *reachability = context;
+    struct msg_json_request message = {0};
+    json_t *body = NULL;
+    char address[ADDRESS_BYTES_MAX];
+    int error = json_request_parse(request, &message, &body);
+    error = error != 0
+                ? error
+                : topology_parse_address(bytes_of_string(json_text(body, "address")), address);
+    json_decref(body);
+    pthread_mutex_lock(&reachability->mutex);
+    error = error != 0 ? error : start_callback(reachability, call, address);
+    pthread_mutex_unlock(&reachability->mutex);
+    if (error != 0) {
+        json_reply(call, &(struct json_reply){.error = error});
+    }
+}
+
+static void close_targets(struct reachability *reachability, uint64_t age_ns)
+{
+    for (size_t i = 0; i < TARGETS_MAX; i++) {
+        if (clock_now_ns(clock_system()) - reachability->targets[i].opened_ns >= age_ns) {
+            disconnect(&reachability->targets[i].channel);
+        }
+    }
+}
+
+/* ---- asking ---- */
+
+/* A node of 0.3.0, or one without the access rules, refuses the call. */
+static void take_answer(void *context, const struct rpc_result *result)
+{
+    struct neighbor *neighbor = context;
+    struct msg_json_response response = {0};
+    neighbor->answer = is_silence(result->error) ? ANSWER_NONE : ANSWER_REFUSED;
+    if (result->error == 0 && msg_json_response_decode(result->reply, &response) == 0 &&
+        response.header.error == 0) {
+        json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
+        neighbor->answer = json_flag(body, "reached") ? ANSWER_REACHED : ANSWER_FAILED;
+        json_decref(body);
+    }
+    (void)sem_post(neighbor->answered);
+}
+
+static void ask(const struct reachability *reachability, struct neighbor *neighbors, size_t count)
+{
+    struct buf json = {0};
+    json_t *body = json_pack("{s:s}", "address", reachability->address);
+    json_append(body, &json);
+    json_decref(body);
+    sem_t answered;
+    (void)sem_init(&answered, 0, 0);
+    for (struct neighbor *neighbor = neighbors; neighbor < neighbors + count; neighbor++) {
+        struct buf request = {0};
+        msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &request);
+        neighbor->answered = &answered;
+        int error =
+            neighbor->channel != NULL
+                ? 0
+                : rpc_channel_create(reachability->rpc, neighbor->address, &neighbor->channel);
+        error = error != 0 ? error
+                           : rpc_call_start(neighbor->channel, METHOD_NODE_CALL_BACK, &request,
+                                            clock_now_ns(clock_system()) + ASK_NS, take_answer,
+                                            neighbor, NULL);
+        if (error != 0) {
+            take_answer(neighbor, &(struct rpc_result){.error = error});
+        }
+        buf_deinit(&request);
+    }
+    for (size_t i = 0; i < count; i++) {
+        while (sem_wait(&answered) != 0) {
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        neighbors[i].answered = NULL;
+        if (neighbors[i].answer == ANSWER_NONE) {
+            disconnect(&neighbors[i].channel); /* a new channel has no backoff */
+        }
+    }
+    (void)sem_destroy(&answered);
+    buf_deinit(&json);
+}
+
+static bool is_reachable(struct reachability *reachability, size_t count)
+{
+    struct neighbor *preferred = &reachability->neighbors[reachability->preferred % count];
+    if (!reachability->has_failed) {
+        ask(reachability, preferred, 1);
+        if (preferred->answer == ANSWER_REACHED) {
+            return true;
+        }
+    }
+    size_t answers[ANSWER_COUNT] = {0};
+    ask(reachability, reachability->neighbors, count);
+    for (size_t i = count; i-- > 0;) {
+        answers[reachability->neighbors[i].answer]++;
+        if (reachability->neighbors[i].answer == ANSWER_REACHED) {
+            reachability->preferred = i;
+        }
+    }
+    bool is_isolated = count >= 2 && answers[ANSWER_NONE] == count;
+    return !is_isolated && answers[ANSWER_FAILED] <= answers[ANSWER_REACHED];
+}
+
+static void check(void *context)
+{
+    struct reachability *reachability = context;
+    size_t count = 0;
+    pthread_mutex_lock(&reachability->mutex);
+    close_targets(reachability, 2 * RECONNECT_NS);
+    for (size_t i = 0; i < NEIGHBORS_MAX; i++) {
+        struct neighbor *neighbor = &reachability->neighbors[i];
+        if (strcmp(neighbor->address, reachability->addresses[i]) != 0) {
+            disconnect(&neighbor->channel);
+            memcpy(neighbor->address, reachability->addresses[i], ADDRESS_BYTES_MAX);
+        }
+        count += neighbor->address[0] != '\0';
+    }
+    pthread_mutex_unlock(&reachability->mutex);
+    bool has_failed = count > 0 && !is_reachable(reachability, count);
+    if (has_failed != reachability->has_failed) {
+        reachability->has_failed = has_failed;
+        log_event(has_failed ? LOG_WARN : LOG_INFO,
+                  has_failed ? "node.unreachable" : "node.reachable", "address=%s",
+                  reachability->address);
+    }
+}
+
+void reachability_set_neighbors(struct reachability *reachability, const json_t *neighbors)
+{
+    pthread_mutex_lock(&reachability->mutex);
+    for (size_t i = 0; i < NEIGHBORS_MAX; i++) {
+        const char *address = json_string_value(json_array_get(neighbors, i));
+        (void)snprintf(reachability->addresses[i], ADDRESS_BYTES_MAX, "%s",
+                       address != NULL ? address : "");
+    }
+    pthread_mutex_unlock(&reachability->mutex);
+}
+
+bool reachability_has_failed(struct reachability *reachability)
+{
+    return reachability->has_failed;
+}
+
+int reachability_create(struct rpc *rpc, struct rpc_server *server, const char *address,
+                        struct reachability **out)
+{
+    struct reachability *reachability = mem_calloc(1, sizeof(*reachability));
+    reachability->rpc = rpc;
+    reachability->address = address;
+    pthread_mutex_init(&reachability->mutex, NULL);
+    *out = reachability;
+    int error = rpc_server_add_unary(server, METHOD_NODE_CALL_BACK, handle_call_back, reachability);
+    return error != 0 ? error
+                      : ticker_create("reachability", INTERVAL_NS, check, reachability,
+                                      &reachability->ticker);
+}
+
+void reachability_stop(struct reachability *reachability)
+{
+    if (reachability == NULL) {
+        return;
+    }
+    ticker_destroy(reachability->ticker);
+    pthread_mutex_lock(&reachability->mutex);
+    reachability->is_stopping = true;
+    close_targets(reachability, 0);
+    pthread_mutex_unlock(&reachability->mutex);
+    for (size_t i = 0; i < NEIGHBORS_MAX; i++) {
+        disconnect(&reachability->neighbors[i].channel);
+    }
+}
+
+void reachability_destroy(struct reachability *reachability)
+{
+    if (reachability != NULL) {
+        pthread_mutex_destroy(&reachability->mutex);
+        free(reachability);
+    }
+}
