@@ -5,6 +5,7 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 if(SHARDKV_OTHER_BIN_DIR)  # Python's grpc module loads the system's libstdc++, which is too old for a current gRPC
     set(mixed_library --client-lib ${SHARDKV_OTHER_BIN_DIR}/../lib/libshardkv.so)
 endif()
+set(routine_faults scheduled-backups,swap-addresses,rotate-ca)
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick ${mixed_library})
 if(SHARDKV_SANITIZE STREQUAL "address")
@@ -12,16 +13,21 @@ if(SHARDKV_SANITIZE STREQUAL "address")
         COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes
             --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
     # Fewer workloads, so that sanitized nodes meet the deadlines of a timed run.
-    skv_test(mixed.SanitizedRecovery full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
-        COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes
-            --faults revert-to-alone,revert,journal-faults --workloads registers,transactions,chains,ttls,redis-large
-            --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
+    function(sanitized_mixed_test name faults workloads)
+        skv_test(mixed.Sanitized${name} full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+            COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${faults} --workloads ${workloads}
+                --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
+    endfunction()
+    sanitized_mixed_test(Recovery revert-to-alone,revert,journal-faults registers,transactions,chains,ttls,redis-large)
+    sanitized_mixed_test(Operations slow-disk,no-incoming,drain,${routine_faults} registers,transactions)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --skip ca-rotation ${mixed_library})
-skv_test(mixed.Nodes full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes)
+skv_test(mixed.Nodes full TIMEOUT 1200 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --skip ${routine_faults})
+skv_test(mixed.Routine full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${routine_faults})
 skv_test(mixed.LostControllers full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults lost-controllers
         --workloads registers,transactions)
