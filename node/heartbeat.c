@@ -15,6 +15,7 @@
 #define RETRY_NS        (200 * NS_PER_MS)
 #define REFUSED_NS      (2 * NS_PER_S)
 #define INTERVAL_MAX_NS NS_PER_S
+#define FREE_BYTES_MIN  ((uint64_t)4 << 20) /* also without a reserve */
 #define RENEWAL_MAX_NS  (60 * NS_PER_S)
 #define RELOAD_NS       (10 * NS_PER_S) /* for all replicas to load a renewed certificate */
 enum { ADDRESSES_MAX = 32, CLOCK_SKEW_MS = 3600 * 1000 };
@@ -44,7 +45,7 @@ json_t *agent__describe(struct agent *agent)
     uint64_t reserve = server_room_reserve(supervisor_disk_reserve(agent->supervisor),
                                            (uint64_t)disk.f_blocks * disk.f_frsize);
     /* With the margin that a replica needs to resume its writes. */
-    bool is_full = free_bytes == 0 ||
+    bool is_full = free_bytes < FREE_BYTES_MIN ||
                    server_room_judge(free_bytes, reserve, NODE_ROOM_LITTLE) != NODE_ROOM_ENOUGH;
     return json_pack("{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o, s:o*}", "id",
                      (json_int_t)agent->id, "run", (json_int_t)agent->run_id, "address",

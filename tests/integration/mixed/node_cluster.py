@@ -85,8 +85,8 @@ class NodeCluster(Cluster):
         self._issue_lock = threading.Lock()
 
     def create(self) -> None:
-        shared = [flag.removeprefix("--") for flag in SMALL_LOG if not flag.startswith("--cpu-priority")]
-        shared += ["flush-log-size=1MiB", *self.settings]
+        shared = [flag.removeprefix("--") for flag in SMALL_LOG if not flag.startswith(("--cpu-priority", "--disk-reserve"))]
+        shared += [f"disk-reserve={'64MiB' if self.faults_build else 0}", "flush-log-size=1MiB", *self.settings]
         (self.directory / "controller.conf").write_text("\n".join([*shared, ""]))
         (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", ""]))
         count = 1 if self.starts_alone else MACHINES_MIN
