@@ -226,21 +226,19 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
         list[i].value.integer = settings[i].value;
     }
     char name_key[] = GRPC_SSL_TARGET_NAME_OVERRIDE_ARG;
+    char authority_key[] = GRPC_ARG_DEFAULT_AUTHORITY;
+    const char *name = name_of_target(target);
     if (tls_name != NULL) {
         list[arguments.num_args++] = (grpc_arg){GRPC_ARG_STRING, name_key, {.string = tls_name}};
+    } else if (name != NULL) {
+        /* The server's certificate must match the name, not the address from the hosts file. */
+        list[arguments.num_args++] =
+            (grpc_arg){GRPC_ARG_STRING, authority_key, {.string = (char *)(uintptr_t)name}};
     }
     struct rpc__connection *connection = mem_calloc(1, sizeof(*connection));
     atomic_init(&connection->refs, 1);
     connection->target = resolve_target(target);
-    const char *name = name_of_target(target);
-    if (name != NULL) {
-        /* The server's certificate must match the name, not the address from the hosts file. */
-        list[arguments.num_args++] =
-            (grpc_arg){.type = GRPC_ARG_STRING,
-                       .key = (char *)(uintptr_t)GRPC_ARG_DEFAULT_AUTHORITY,
-                       .value.string = (char *)(uintptr_t)name};
-        connection->lookup_due_ns = next_lookup_ns();
-    }
+    connection->lookup_due_ns = name != NULL ? next_lookup_ns() : 0;
     rpc__handshake_prepare();
     connection->channel =
         rpc__tls_channel_create(rpc, connection->target, plan.plaintext, &arguments);

@@ -125,6 +125,10 @@ static void test_channel_by_name_and_by_v6_literal(void **state)
     assert_int_equal(call_text(channel, "/t.T/Echo", "by name", &reply, NULL, 0), 0);
     assert_memory_equal(reply.data, "by name", 7);
     rpc_channel_destroy(channel);
+    snprintf(address, sizeof(address), "a@localhost:%u", (unsigned)rpc_server_port(world->server));
+    assert_int_equal(rpc_channel_create(world->client_rpc, address, &channel), 0);
+    assert_int_equal(call_text(channel, "/t.T/Echo", "with a TLS name", &reply, NULL, 0), 0);
+    rpc_channel_destroy(channel);
     buf_deinit(&reply);
     /* Nothing listens there, or there is no v6 at all: either way an honest answer. */
     snprintf(address, sizeof(address), "[::1]:%u", (unsigned)rpc_server_port(world->server));
