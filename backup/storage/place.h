@@ -59,7 +59,8 @@ struct place_ops {
     int64_t (*read)(struct place_source *source, void *out, size_t size);
     void (*read_close)(struct place_source *source); /* takes */
 
-    /* Begins a new file under the name. One that is there is not changed but replaced, as it may have another name. */
+    /* Begins a new file under the name. One that is there is not changed but replaced, as it may have another name;
+     * but see place_is_write_once. */
     struct place_sink *(*write_open)(struct place *place, const char *name); /* gives; NULL: why */
     bool (*write)(struct place_sink *sink, struct bytes bytes);
     /* True: all that was written so far outlasts a loss of power, and the file goes on. NULL: no file of such a place
@@ -101,6 +102,9 @@ bool place_names_contain(const struct place_names *names, const char *name);
 /* For those who write a kind of place: appends a copy; sorts when all are there, and drops duplicates. */
 void place_names_add(struct place_names *names, const char *name, bool folder);
 void place_names_sort(struct place_names *names);
+/* Whether a write must fail if the file exists. A runner that was cloned with its memory has the original's lease, and
+ * gives its next journal file the same name. */
+bool place_is_write_once(const struct place *place, const char *name);
 /* For them, too: false, with why. */
 bool place_fail(struct place *place, const char *format, ...) __attribute__((format(printf, 2, 3)));
 

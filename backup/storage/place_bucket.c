@@ -38,6 +38,7 @@ struct bucket_source {
 struct bucket_sink {
     struct place_sink base;
     char *key;
+    bool is_write_once;
     char *upload; /* its id; NULL: no part was sent yet */
     struct buf part;
     uint32_t part_count; /* that were sent */
@@ -320,6 +321,7 @@ static struct place_sink *write_open(struct place *place, const char *name)
 {
     struct bucket_sink *sink = mem_calloc(1, sizeof(*sink));
     *sink = (struct bucket_sink){.base = {.place = place}, .key = key_of(bucket_of(place), name)};
+    sink->is_write_once = place_is_write_once(place, name);
     return &sink->base;
 }
 
@@ -352,6 +354,36 @@ static bool check_size(struct place *place, const struct bucket_sink *sink)
                       (unsigned long long)sink->bytes);
 }
 
+/* Whether the object has the sink's content. Of a multipart upload, only the size is still known. */
+static bool is_stored(struct place *place, const struct bucket_sink *sink)
+{
+    if (sink->upload != NULL) {
+        return check_size(place, sink);
+    }
+    const struct s3_request request = {
+        .method = "GET", .key = sink->key, .query = "", .range_bytes = sink->part.size + 1};
+    return call(place, &request) &&
+           (bytes_equal(buf_view(&bucket_of(place)->reply.body), buf_view(&sink->part)) ||
+            place_fail(place, "another process has written %s", sink->key));
+}
+
+/* Sends the request that creates the object. */
+static bool publish(struct place *place, const struct bucket_sink *sink, struct s3_request request)
+{
+    request.key = sink->key;
+    request.if_absent = sink->is_write_once;
+    bool good = call(place, &request);
+    if (good || !request.if_absent) {
+        return good;
+    }
+    long status = bucket_of(place)->reply.status;
+    if (status == 400 || status == 501) { /* the server may lack conditional writes */
+        request.if_absent = false;
+        return call(place, &request);
+    }
+    return status == 412 && is_stored(place, sink); /* by an attempt whose reply was lost */
+}
+
 static bool end_upload(struct place *place, struct bucket_sink *sink)
 {
     struct buf query = {0};
@@ -362,10 +394,10 @@ static bool end_upload(struct place *place, struct bucket_sink *sink)
     buf_printf(&body, "<CompleteMultipartUpload>");
     buf_append_bytes(&body, buf_view(&sink->parts));
     buf_printf(&body, "</CompleteMultipartUpload>");
-    bool good = call(place, &(struct s3_request){.method = "POST",
-                                                 .key = sink->key,
-                                                 .query = (const char *)query.data,
-                                                 .body = buf_view(&body)});
+    bool good = publish(place, sink,
+                        (struct s3_request){.method = "POST",
+                                            .query = (const char *)query.data,
+                                            .body = buf_view(&body)});
     /* Asked twice, a server that did it the first time does not know the upload any more. */
     good = (good || place->absent) && check_size(place, sink);
     buf_deinit(&query);
@@ -395,10 +427,9 @@ static bool write_close(struct place_sink *base, bool complete)
     struct place *place = base->place;
     bool good = true;
     if (complete && sink->upload == NULL) {
-        good = call(place, &(struct s3_request){.method = "PUT",
-                                                .key = sink->key,
-                                                .query = "",
-                                                .body = buf_view(&sink->part)});
+        good = publish(
+            place, sink,
+            (struct s3_request){.method = "PUT", .query = "", .body = buf_view(&sink->part)});
     } else if (complete) {
         good = (sink->part.size == 0 || send_part(place, sink)) && end_upload(place, sink);
     }

@@ -201,7 +201,8 @@ static void make_private(struct place *place, const char *folder)
 
 static struct place_sink *write_open(struct place *place, const char *name)
 {
-    if (unlinkat(fd_of(place), name, 0) != 0 && errno != ENOENT) {
+    if (!place_is_write_once(place, name) && unlinkat(fd_of(place), name, 0) != 0 &&
+        errno != ENOENT) {
         (void)fail_errno(place);
         return NULL;
     }

@@ -121,6 +121,9 @@ static enum s3_result send_signed(struct s3_client *client, const struct s3_requ
                                       .region = access->region,
                                       .time = (time_t)(wall_ms() / 1000)},
             &access->credentials, &headers);
+    if (request->if_absent) {
+        buf_printf(&headers, "If-None-Match: *\n");
+    }
     buf_append(&headers, "", 1);
     if (request->query[0] != '\0') {
         url.data[url.size - 1] = '?';

@@ -214,6 +214,8 @@ class Handler(BaseHTTPRequestHandler):
             return 200, list_objects(query).encode(), ()
         if self.command == "GET":
             return self.get(key)
+        if self.headers.get("If-None-Match") == "*" and os.path.exists(path_of(key)):
+            raise Refusal(412, "PreconditionFailed")
         return {"PUT": lambda: self.put(key, query, body), "POST": lambda: self.post(key, query, body),
                 "DELETE": lambda: self.delete(key, query)}[self.command]()
 
