@@ -1,6 +1,7 @@
 /* See journal.h. */
 #include "backup/files/journal.h"
 
+#include "base/rng.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -32,6 +33,17 @@ uint64_t journal_number(const char *name)
 uint64_t journal_takeover_number(uint64_t last, uint64_t epoch)
 {
     return last + (1 + epoch % TAKEOVER_EPOCHS) * 2 * TAKEOVER_JUMP;
+}
+
+/* Version 0.3 writes only odd IDs. */
+uint64_t journal_new_chain(bool is_scheduled)
+{
+    return rng_seed_from_system() << 2 | (is_scheduled ? 2 : 1);
+}
+
+bool journal_is_scheduled(uint64_t chain)
+{
+    return chain % 2 == 0;
 }
 
 size_t journal_chain_end(const struct journal *journal, size_t first)

@@ -22,6 +22,10 @@ uint64_t journal_number(const char *name);
 /* The first number for a follower that takes over after file `last`. It leaves space for files that its predecessors
  * still have in flight. After such a jump, a walk accepts a file that repeats changes, and skips them. */
 uint64_t journal_takeover_number(uint64_t last, uint64_t epoch);
+/* Locks may not keep a schedule's runner and an operator's follower apart, so neither continues the other's chain. The
+ * chain's ID shows which of them writes it. */
+uint64_t journal_new_chain(bool is_scheduled);
+bool journal_is_scheduled(uint64_t chain);
 /* Behind the last file of the chain that file `first` belongs to. */
 size_t journal_chain_end(const struct journal *journal, size_t first);
 

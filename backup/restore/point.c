@@ -182,6 +182,7 @@ void point_deinit(struct restore_point *point)
 /* What one chain of the journal adds to a backup. */
 struct chain_tail {
     bool continues;    /* it starts no later than the backup */
+    bool is_scheduled; /* see journal_new_chain */
     size_t begin, end; /* its files */
     bool goes_further; /* it has changes that the backup lacks */
     uint64_t end_ms;   /* of what is readable */
@@ -247,6 +248,7 @@ static struct chain_tail read_tail(const struct journal *journal, size_t begin, 
             note_point(&tail, &walk.now, &item);
         }
     }
+    tail.is_scheduled = journal_is_scheduled(walk.now.chain);
     tail.end_ms = walk.now.whole_ms;
     tail.goes_further =
         open && walk.now.foundation != 0 && walk.now.foundation == manifest->foundation &&
@@ -254,6 +256,21 @@ static struct chain_tail read_tail(const struct journal *journal, size_t begin, 
     note_fault(&tail, &walk);
     journal_walk_close(&walk);
     return tail;
+}
+
+/* A chain that began later normally ends later, whatever its clock says. But an operator's follower
+ * may have started and stopped while the schedule kept recording, or the reverse. */
+static bool supersedes(const struct chain_tail *later, const struct chain_tail *earlier)
+{
+    bool has_more = false;
+    bool has_less = false;
+    for (uint32_t i = 0; i < SHARD_COUNT_MAX; i++) {
+        has_more |= later->versions[i] > earlier->versions[i];
+        has_less |= later->versions[i] < earlier->versions[i];
+    }
+    bool was_outlived =
+        earlier->exact && !has_more && (has_less || later->is_scheduled != earlier->is_scheduled);
+    return later->point_ms >= earlier->point_ms || (later->exact && !was_outlived);
 }
 
 /* Returns the chain with the journal's last point after the backup. Sets point->why if the journal
@@ -268,7 +285,7 @@ static struct chain_tail find_journal_end(struct restore_point *point,
     for (size_t i = 0; i < journal->count; i = journal_chain_end(journal, i)) {
         const struct chain_tail tail =
             read_tail(journal, i, journal_chain_end(journal, i), manifest);
-        if (tail.continues && (tail.exact || tail.point_ms >= best.point_ms)) {
+        if (tail.continues && supersedes(&tail, &best)) {
             if (point->why[0] != '\0') { /* this chain supersedes the faulty one */
                 add_sentence(point->warning, "an older part of %s", point->why);
                 point->why[0] = '\0';

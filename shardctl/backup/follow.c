@@ -17,7 +17,6 @@
 
 #include "backup/restore/past.h"
 #include "backup/write/mark.h"
-#include "base/rng.h"
 #include "base/threads/condition.h"
 #include "shardctl/backup/policy_fetch.h"
 #include <inttypes.h>
@@ -108,7 +107,7 @@ static void end_old_server(struct follower *follower)
 /* A chain that begins here wants a backup from after this. */
 static void begin_chain(struct follower *follower)
 {
-    follower->now.chain = rng_seed_from_system() | 1;
+    follower->now.chain = journal_new_chain(follower->epoch != 0);
     follower->broken = false;
     pthread_mutex_lock(&follower->mutex);
     journal_head_deinit(&follower->chain);
@@ -303,6 +302,8 @@ static void write_point(struct follower *follower, const struct mark *mark)
     policy_tracker_write(follower->policy, &follower->writer, follower->now.places[0].group,
                          !follower->has_point);
     follower->has_point = true;
+    /* The previous file's last changes cannot be restored until this point is durable. */
+    follower->changes += mark->kind == MARK_POINT && !mark->idle;
     atomic_fetch_add(&follower->item_count, 1);
     const struct journal_item item = {.kind = mark->kind == MARK_POINT ? JOURNAL_POINT : JOURNAL_WHOLE,
                                       .time_ms = mark->time_ms,
@@ -554,7 +555,8 @@ static bool find_end(struct follower *follower, const struct config *config)
     }
     journal_deinit(&journal);
     return found && follower->now.shard_count == config->shard_count &&
-           follower->now.foundation == config->foundation;
+           follower->now.foundation == config->foundation &&
+           journal_is_scheduled(follower->now.chain) == (follower->epoch != 0);
 }
 
 static int open_watch(struct follower *follower, const struct config *config)
