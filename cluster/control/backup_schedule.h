@@ -8,8 +8,9 @@
  *     schedule  destination, endpoint, every_ms, retention_ms, rate, and secret_key, which has
  *               `encryption` (hexadecimal) and `environment` (the AWS variables)
  *     progress  marker, last_backup_at_ms, restorable_at_ms, verified_at_ms, verify_error, error
- *     grant     epoch, cluster_uid, now_ms, schedule, progress, token, cloned_at_ms. The node adds
- *               sent_ns and received_ns, the monotonic times of its heartbeat
+ *     grant     epoch, cluster_uid, now_ms, schedule, progress, token, cloned_at_ms, and ca_crc of
+ *               the built-in CA's certificate. The node adds sent_ns and received_ns, the monotonic
+ *               times of its heartbeat
  *     status    progress; and `failure` if the runner is about to exit
  *
  * The *marker* is a file that the first runner of a schedule creates. A machine that does not find
@@ -29,12 +30,14 @@
 #define BACKUP_PERIOD_MS_MAX (UINT64_C(36500) * 24 * 3600 * 1000)
 enum { BACKUP_SCHEDULE_BYTES_MAX = 8 * 1024, BACKUP_MESSAGE_BYTES_MAX = 32 * 1024 };
 
-/* The controllers create a user for each runner. Its name ends with a random number. */
+/* The controllers create a user for each runner. Its name ends with 16 random hexadecimal digits. */
 #define BACKUP_USER_PREFIX "shardkv-backup-runner-"
 
 static inline bool backup_is_runner_user(const char *name)
 {
-    return strncmp(name, BACKUP_USER_PREFIX, strlen(BACKUP_USER_PREFIX)) == 0;
+    size_t size = strlen(BACKUP_USER_PREFIX);
+    return strncmp(name, BACKUP_USER_PREFIX, size) == 0 &&
+           strspn(name + size, "0123456789abcdef") == 16 && name[size + 16] == '\0';
 }
 
 #endif

@@ -12,6 +12,7 @@
  * with its heartbeat's reply, and returns it to a new leader. */
 #include "shardctrler/placement/placement_internal.h"
 
+#include "base/crc32c.h"
 #include "base/log.h"
 #include "cluster/control/backup_schedule.h"
 
@@ -21,6 +22,7 @@
 #define COMMIT_EVERY_NS (300 * NS_PER_S)
 #define RETRY_NS        (30 * NS_PER_S)  /* until a node whose runner failed gets another one */
 #define SUSPECT_NS      (600 * NS_PER_S) /* for which other nodes are preferred to it */
+#define SWEEP_EVERY_NS  (10 * NS_PER_S)
 #define RESTORABLE      "restorable_at_ms"
 
 enum sight { SIGHT_UNKNOWN, SIGHT_FOUND, SIGHT_MISSING };
@@ -37,6 +39,7 @@ struct backups_state {
     ARRAY(struct candidate) candidates;
     uint64_t granted_ns;
     uint64_t committed_ns;
+    uint64_t swept_ns;
     uint64_t point_ms; /* the restorable point, if `point_epoch` is the section's */
     uint64_t point_epoch;
     bool has_heard_runner;
@@ -209,10 +212,9 @@ static void note_failure(struct exchange *exchange, const char *text)
 
 static void release(struct exchange *exchange)
 {
-    if (placement__delete_backup_users(exchange->placement) == 0) {
-        (void)json_object_del(exchange->section, "runner");
-        exchange->must_commit = true;
-    }
+    (void)!placement__delete_backup_users(exchange->placement); /* sweep_users tries again */
+    (void)json_object_del(exchange->section, "runner");
+    exchange->must_commit = true;
 }
 
 /* For a heartbeat of the runner's node. Returns whether its lease is renewed. */
@@ -240,7 +242,8 @@ static bool appoint_sender(struct exchange *exchange)
 {
     char token[TOKEN_TEXT_BYTES_MAX];
     uint64_t epoch = json_uint(exchange->section, "epoch") + 1;
-    if (placement__add_backup_user(exchange->placement, token) != 0) {
+    if (placement__delete_backup_users(exchange->placement) != 0 ||
+        placement__add_backup_user(exchange->placement, token) != 0) {
         note_failure(exchange, "the controllers cannot create a user for the backups");
         return false;
     }
@@ -296,30 +299,46 @@ static json_t *reply_json(const struct placement *placement, const json_t *secti
                       "token", json_text(json_object_get(section, "runner"), "token")));
         set_uint(json_object_get(reply, "grant"), "cloned_at_ms",
                  json_uint(section, "cloned_at_ms"));
+        const struct buf *ca = &placement->topology.ca_certificate;
+        set_uint(json_object_get(reply, "grant"), "ca_crc",
+                 ca->size > 0 ? crc32c_extend(0, ca->data, ca->size) : 0);
     }
     return reply;
 }
 
 static struct candidate *add_candidate(struct placement *placement, uint64_t node_id)
 {
-    if (placement->backups == NULL) {
-        placement->backups = mem_calloc(1, sizeof(*placement->backups));
-        placement->backups->granted_ns = placement->leading_since_ns;
-    }
     if (find_candidate(placement->backups, node_id) == NULL) {
         ARRAY_PUSH(&placement->backups->candidates, (struct candidate){.node_id = node_id});
     }
     return find_candidate(placement->backups, node_id);
 }
 
+/* A user without a runner remains after an interrupted appointment, and returns with restored
+ * access rules. A former node may still have its token. */
+static void sweep_users(const struct exchange *exchange)
+{
+    struct placement *placement = exchange->placement;
+    if (json_object_get(exchange->section, "runner") == NULL && !placement->is_stale &&
+        exchange->now_ns - placement->backups->swept_ns >= SWEEP_EVERY_NS) {
+        placement->backups->swept_ns = exchange->now_ns;
+        (void)!placement__delete_backup_users(placement);
+    }
+}
+
 void placement__tend_backups(struct placement *placement, struct request *request)
 {
+    if (placement->backups == NULL) {
+        placement->backups = mem_calloc(1, sizeof(*placement->backups));
+        placement->backups->granted_ns = placement->leading_since_ns;
+    }
     json_t *section = placement__section(placement, TOPOLOGY_SECTION_BACKUPS);
     struct exchange exchange = {.placement = placement,
                                 .section = section,
                                 .heartbeat = request->body,
                                 .report = json_object_get(request->body, "backups"),
                                 .now_ns = clock_now_ns(clock_system())};
+    sweep_users(&exchange);
     bool has_work =
         json_object_get(section, "schedule") != NULL || json_object_get(section, "runner") != NULL;
     if (has_work && exchange.report != NULL && !placement->is_stale) {

@@ -128,7 +128,7 @@ nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange
     InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove OldAddressIsNotDialed)
 nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
 nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
-    BackupsLeaveWrongClock)
+    BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)

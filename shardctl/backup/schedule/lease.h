@@ -13,6 +13,8 @@ void lease_keep(void);
 void lease_check(void);
 /* The Unix time by which the last known copy of a runner has stopped writing; long ago if none. */
 uint64_t lease_clone_end_ms(void);
+/* The checksum of the built-in CA's certificate; 0: the cluster has none. */
+uint64_t lease_ca_crc(void);
 /* Reports the reason, and exits the process. */
 _Noreturn void lease_fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
 

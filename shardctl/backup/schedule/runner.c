@@ -3,6 +3,7 @@
  * have, and the controllers then choose the next node. */
 #include "shardctl/backup/schedule/schedule.h"
 
+#include "base/crc32c.h"
 #include "base/threads/thread.h"
 #include "cluster/control/json_call.h"
 #include "shardctl/backup/schedule/lease.h"
@@ -39,6 +40,7 @@ struct survey {
     uint64_t chain;
     uint64_t wait_ms; /* until the next backup */
     bool needs_full;
+    uint64_t ca_crc; /* of the CA in the newest backup; 0: none */
     uint64_t keep_count;
     char manifest[BACKUP_PATH_BYTES_MAX]; /* of the newest backup */
 };
@@ -55,6 +57,21 @@ static uint64_t age_ms(uint64_t time_ms)
     return now_ms >= time_ms ? now_ms - time_ms : UINT64_MAX;
 }
 
+static uint64_t ca_crc_of(const struct manifest *manifest)
+{
+    json_t *saved = manifest->ca != NULL ? json_loads(manifest->ca, 0, NULL) : NULL;
+    const char *certificate = json_text(saved, "ca");
+    uint64_t crc = crc32c_extend(0, certificate, strlen(certificate));
+    json_decref(saved);
+    return crc;
+}
+
+/* The journal does not record the CA, so a restore would bring back the retired one. */
+static bool has_retired_ca(const struct survey *survey)
+{
+    return survey->ca_crc != 0 && survey->ca_crc != lease_ca_crc();
+}
+
 static struct survey take_survey(struct runner *runner)
 {
     struct place *place = marker_open_place(&runner->address, runner->marker);
@@ -66,7 +83,8 @@ static struct survey take_survey(struct runner *runner)
     follower_chain(runner->follower, &chain);
     const struct catalog_entry *newest = catalog_newest(&catalog);
     const struct catalog_entry *full = newest;
-    for (int i = 0; full != NULL && full->manifest.parent != 0 && i < BACKUP_CHAIN_MAX; i++) {
+    /* BACKUP_CHAIN_MAX limits each shard's chain, but not the number of ancestors. */
+    for (size_t i = 0; full != NULL && full->manifest.parent != 0 && i < catalog.count; i++) {
         full = catalog_parent(&catalog, full);
     }
     struct survey survey = {.chain = chain.chain, .needs_full = true};
@@ -80,6 +98,7 @@ static struct survey take_survey(struct runner *runner)
         lease_report_journal(runner->follower, is_continued ? chain.chain : 0, time_ms);
         survey.wait_ms = is_continued && age < runner->every_ms ? runner->every_ms - age : 0;
         survey.needs_full = age_ms(manifest_time_ms(&full->manifest)) >= runner->retention_ms / 2;
+        survey.ca_crc = ca_crc_of(&newest->manifest);
         survey.keep_count = retention_count(&catalog, runner->retention_ms, runner->every_ms);
         place_name(newest->folder, BACKUP_MANIFEST_NAME, survey.manifest);
     }
@@ -161,7 +180,7 @@ static void rest(const struct runner *runner, const struct survey *survey)
     uint64_t until_ns = now_ns + survey->wait_ms * NS_PER_MS;
     uint64_t checked_ns = now_ns;
     while (now_ns < until_ns && follower_progress(runner->follower).chain == survey->chain &&
-           !has_unchecked_clone(runner)) {
+           !has_unchecked_clone(runner) && !has_retired_ca(survey)) {
         thread_sleep_ns(until_ns - now_ns < NS_PER_S ? until_ns - now_ns : NS_PER_S);
         now_ns = clock_now_ns(clock_system());
         if (now_ns - checked_ns >= CHECK_EVERY_NS) {
@@ -175,7 +194,7 @@ _Noreturn static void work(struct runner *runner)
 {
     for (bool needs_upkeep = true;;) {
         struct survey survey = take_survey(runner);
-        if (survey.wait_ms == 0) {
+        if (survey.wait_ms == 0 || has_retired_ca(&survey)) {
             needs_upkeep = take_backup(runner, survey.needs_full);
             survey = take_survey(runner);
         }

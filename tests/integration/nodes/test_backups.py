@@ -6,7 +6,9 @@ import os
 import secrets
 import shutil
 import signal
+import subprocess
 import sys
+import tarfile
 import threading
 import time
 from http.server import ThreadingHTTPServer
@@ -14,11 +16,13 @@ from pathlib import Path
 
 from fixture import NodesTest, main
 from nodes import is_alive, wait_for
+from test_ca import create_key
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "backup"))
 import s3_server
 
 DAILY = ("--every=1d", "--keep-within=30d")
+CREDENTIALS = {"AWS_ACCESS_KEY_ID": "test-key", "AWS_SECRET_ACCESS_KEY": "test-secret"}
 DAY_S = 24 * 3600
 
 
@@ -55,10 +59,25 @@ class Backups(NodesTest):
         cluster.join = cluster[1].host
         cluster.create(1, "--shards=4", "--replicas=1")
 
+    def serve_bucket(self, cluster, handler=s3_server.Handler):
+        server = self.enterContext(ThreadingHTTPServer(("127.0.0.1", 0), handler))
+        s3_server.FOLDER = str(cluster.work / "bucket")
+        Path(s3_server.FOLDER).mkdir()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.shutdown)
+        cluster.environment = {name: value for name, value in cluster.environment.items() if not name.startswith("AWS_")}
+        cluster.environment |= {"HOME": str(cluster.work), "no_proxy": "*"}
+        return "s3://bucket/prod", f"--endpoint=http://127.0.0.1:{server.server_port}"
+
     def assert_secret(self, cluster, secret):
         runner = runner_of(cluster.at(state(cluster)["node"]))
         files = [*cluster.work.glob("*.log"), *cluster.work.glob("*/node.json"), Path(f"/proc/{runner}/cmdline")]
-        for text in (json.dumps(cluster.report()), *(path.read_text() for path in files)):
+        bundle = cluster.work / "bundle.tar.gz"
+        cluster.ctl("support-bundle", str(bundle))
+        with tarfile.open(bundle) as archive:
+            texts = [archive.extractfile(item).read().decode() for item in archive]
+        bundle.unlink()
+        for text in (json.dumps(cluster.report()), *texts, *(path.read_text() for path in files)):
             self.assertFalse(secret in text.lower())
 
     def test_BackupsFailOver(self):
@@ -208,14 +227,8 @@ class Backups(NodesTest):
             self.assertEqual(cluster[1].stop(), 0)
 
     def test_BackupsToBucket(self):
-        with self.cluster() as cluster, ThreadingHTTPServer(("127.0.0.1", 0), s3_server.Handler) as server:
-            s3_server.FOLDER = str(cluster.work / "bucket")
-            Path(s3_server.FOLDER).mkdir()
-            threading.Thread(target=server.serve_forever, daemon=True).start()
-            self.addCleanup(server.shutdown)
-            destination = ("s3://bucket/prod", f"--endpoint=http://127.0.0.1:{server.server_port}")
-            cluster.environment = {name: value for name, value in cluster.environment.items() if not name.startswith("AWS_")}
-            cluster.environment |= {"HOME": str(cluster.work), "no_proxy": "*"}
+        with self.cluster() as cluster:
+            destination = self.serve_bucket(cluster)
             audit, settings = cluster.work / "audit.log", cluster.work / "controller.conf"
             settings.write_text(f"audit-log = {audit}\n")
             cluster.common_flags.append(f"--controller-config={settings}")
@@ -234,6 +247,99 @@ class Backups(NodesTest):
             cluster.ctl("delete", "key")
             cluster.ctl("restore", *destination, until(point_ms))
             self.assertEqual(cluster.ctl("get", "key"), "value")
+
+    def test_BackupsFollowCa(self):
+        with self.cluster() as cluster, self.cluster() as new:
+            self.create_single(cluster)
+            orphan, namesake = "shardkv-backup-runner-0123456789abcdef", "shardkv-backup-runner-prod"
+            for user in (namesake, orphan):
+                cluster.ctl("user", "add", user)
+            wait_for(lambda: orphan not in cluster.ctl("user", "list"), "a user without a runner is deleted")
+
+            destination = (f"{cluster.work}/backup", create_key(cluster))
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            first = await_state(cluster, lambda found: found["verified_at_ms"], "a verification")
+            cluster.ctl("cert", "rotate", "begin")
+            cluster.ctl("cert", "rotate", "finish")
+            await_state(cluster, lambda found: found["last_backup_at_ms"] > first["last_backup_at_ms"], "a backup with the new CA")
+            await_point(cluster)
+            for secret in ("private key", (cluster.work / "backup.key").read_text()):
+                self.assert_secret(cluster, secret)
+            cluster[1].kill()
+            self.assertEqual([path for path in Path(destination[0]).rglob("*") if path.stat().st_mode & 0o077], [])
+            self.create_single(new)
+            self.assertEqual(json.loads(new.ctl("restore", *destination, "--json"))["ca"], "restored")
+            self.assertEqual((new.profile / "ca.pem").read_text(), (cluster.profile / "ca.pem").read_text())
+            self.assertIn(namesake, new.ctl("user", "list"))
+
+    def test_BackupsBesideFollower(self):
+        with self.cluster() as cluster:
+            destination = self.serve_bucket(cluster)
+            cluster.environment |= CREDENTIALS
+            self.create_single(cluster)
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            await_state(cluster, lambda found: found["restorable_at_ms"] > found["last_backup_at_ms"], "a journal file")
+            with subprocess.Popen([f"{cluster.bin}/shardctl", "backup", *destination, "--follow"], env=cluster.environment) as follower:
+                try:
+                    wait_for(lambda: len(listing(cluster, *destination)["journal"]) == 2, "the follower has its own chain")
+                finally:
+                    follower.terminate()
+
+            # This write ends a file, and its point is in the next one, which must not count as idle.
+            cluster.ctl("put", "key", "value")
+            idle_ms = (time.time() + 55) * 1000
+            point_ms = await_point(cluster)["restorable_at_ms"]
+            self.assertLess(point_ms, idle_ms)
+            cluster.ctl("backup", "verify", *destination)
+            cluster.ctl("backup", "schedule", "off")
+            wait_for(lambda: "backup-runner" not in cluster.ctl("user", "list"), "the runner exits")
+            for point in ("--until=latest", until(point_ms)):
+                cluster.ctl("delete", "key")
+                cluster.ctl("restore", *destination, point)
+                self.assertEqual(cluster.ctl("get", "key"), "value")
+
+    def test_BackupsKeepExistingObjects(self):
+        paths = []
+
+        class Handler(s3_server.Handler):
+            def run(self, body):
+                if "If-None-Match" in self.headers:
+                    paths.append(Path(s3_server.path_of(self.path.removeprefix("/bucket/"))))
+                    if len(paths) == 1:
+                        raise s3_server.Refusal(501, "NotImplemented")
+                    paths[-1].write_bytes(body if len(paths) == 2 else b"clone")  # 2: as after a lost reply
+                return super().run(body)
+
+        with self.cluster() as cluster:
+            destination = self.serve_bucket(cluster, Handler)
+            cluster.environment |= CREDENTIALS
+            self.create_single(cluster)
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+
+            def write_and_get_error():
+                cluster.ctl("put", "key", "value")
+                return state(cluster)["error"]
+            self.assertIn("another process", wait_for(write_and_get_error, "the runner meets the clone's file"))
+            self.assertEqual([path.read_bytes() == b"clone" for path in paths], [False, False, True])
+
+    def test_BackupsEndLongAncestry(self):
+        """The shards reach their limit of 60 files in different backups, so no backup becomes full by itself."""
+        with self.cluster() as cluster:
+            destination = f"{cluster.work}/backup"
+            self.create_single(cluster)
+            cluster.ctl("backup", destination)
+            first_s = time.time()
+            shard = Path(destination, "shard-00001.rows")
+            shard.rename(cluster.work / "shard")
+            time.sleep(20)  # only the first backup is older than half of the retention period
+            cluster.ctl("backup", destination)
+            (cluster.work / "shard").rename(shard)
+            for _ in range(61):
+                cluster.ctl("backup", destination)
+            cluster.ctl("backup", "schedule", destination, "--every=1s", f"--keep-within={2 * int(time.time() - first_s)}s")
+            await_state(cluster, lambda found: found["verified_at_ms"] and len(listing(cluster, destination)["backups"]) > 64, "backups")
+            complete = [item for item in listing(cluster, destination)["backups"] if item["complete"]]
+            self.assertEqual([i for i, item in enumerate(complete) if item["parent"] is None][:2], [0, 63])
 
 
 if __name__ == "__main__":
