@@ -394,10 +394,10 @@ static bool end_upload(struct place *place, struct bucket_sink *sink)
     buf_printf(&body, "<CompleteMultipartUpload>");
     buf_append_bytes(&body, buf_view(&sink->parts));
     buf_printf(&body, "</CompleteMultipartUpload>");
-    bool good = publish(place, sink,
-                        (struct s3_request){.method = "POST",
-                                            .query = (const char *)query.data,
-                                            .body = buf_view(&body)});
+    bool good =
+        publish(place, sink,
+                (struct s3_request){
+                    .method = "POST", .query = (const char *)query.data, .body = buf_view(&body)});
     /* Asked twice, a server that did it the first time does not know the upload any more. */
     good = (good || place->absent) && check_size(place, sink);
     buf_deinit(&query);
