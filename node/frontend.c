@@ -12,7 +12,7 @@
 
 #include "base/threads/worker.h"
 #include "node/diagnostics.h"
-#include "node/reachability.h"
+#include "node/fitness/reachability.h"
 #include "node/recovery/recovery.h"
 #include "proto/instance_id.h"
 #include "proto/methods.h"

@@ -481,6 +481,13 @@ static uint64_t answer_deadline(const struct batch *batch, uint32_t timeouts, ui
         patience_ns = ROUTER_PATIENCE_MAX_NS;
     }
     uint64_t deadline_ns = now_ns + patience_ns;
+    for (uint32_t i = 0; i < batch->count && timeouts > 0; i++) {
+        uint64_t end_ns = batch->commands[i]->deadline_ns;
+        if (end_ns >= now_ns + ROUTER_PATIENCE_MIN_NS + ROUTER_LAST_ATTEMPT_NS &&
+            end_ns - ROUTER_LAST_ATTEMPT_NS < deadline_ns) {
+            deadline_ns = end_ns - ROUTER_LAST_ATTEMPT_NS;
+        }
+    }
     for (const struct batch *at = batch->endpoint->batches; at != NULL; at = at->next) {
         deadline_ns = at->timer.at_ns > deadline_ns ? at->timer.at_ns : deadline_ns;
     }

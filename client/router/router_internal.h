@@ -56,6 +56,9 @@ enum {
 #define ROUTER_PATIENCE_MIN_NS (1500 * NS_PER_MS)
 #define ROUTER_PATIENCE_MAX_NS (6 * NS_PER_S)
 #define ROUTER_PATIENCE_FACTOR 4
+/* A retry ends this long before its command's deadline, because the group may have replaced an
+ * unreachable leader by then. */
+#define ROUTER_LAST_ATTEMPT_NS NS_PER_S
 #define ROUTER_QUERY_MIN_NS    (50 * NS_PER_MS) /* between two questions to the controllers */
 #define ROUTER_QUERY_MAX_NS    (1 * NS_PER_S)
 #define ROUTER_AGE_NS_MAX      ((COMMAND_AGE_MS_MAX - 60 * 1000) * NS_PER_MS)

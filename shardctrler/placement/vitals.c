@@ -1,4 +1,4 @@
-/* The measurements in heartbeats (node/vitals.h), the cluster's time, and fitness in words. */
+/* The measurements in heartbeats (node/fitness/vitals.h), the cluster's time, and fitness in words. */
 #include "shardctrler/placement/placement_internal.h"
 
 #include <inttypes.h>

@@ -489,6 +489,27 @@ static void test_slow_leader_gets_more_patience_until_it_is_quick_again(void **s
     router_destroy(fixture.router);
 }
 
+static void test_silent_leader_leaves_time_for_a_last_attempt(void **state)
+{
+    (void)state;
+    static const uint64_t waits_ms[] = {1500, 3000, 4500};
+    struct fixture fixture = fixture_make();
+    struct flight put;
+    uint64_t reset;
+    assert_int_equal(submit_for(&fixture, OP_PUT, 0, "v", 10 * NS_PER_S), 0);
+    for (size_t i = 0; i < 3; i++) {
+        take(&fixture, &put);
+        flight_end(&put);
+        advance(&fixture, waits_ms[i] * MS);
+        assert_true(router_next_reset(fixture.router, &reset));
+    }
+    advance(&fixture, 300 * MS); /* the backoff after all replicas have failed */
+    take(&fixture, &put);
+    answer_all(&fixture, &put, 0);
+    expect_completion(&fixture, 1, OUTCOME_DONE, 0);
+    router_destroy(fixture.router);
+}
+
 static void test_new_batch_does_not_cut_short_the_wait_for_an_older_one(void **state)
 {
     (void)state;
@@ -806,6 +827,7 @@ int main(void)
         cmocka_unit_test(test_busy_group_rests_and_keeps_its_leader),
         cmocka_unit_test(test_silent_leader_is_left_and_its_connection_reset),
         cmocka_unit_test(test_slow_leader_gets_more_patience_until_it_is_quick_again),
+        cmocka_unit_test(test_silent_leader_leaves_time_for_a_last_attempt),
         cmocka_unit_test(test_new_batch_does_not_cut_short_the_wait_for_an_older_one),
         cmocka_unit_test(test_nonsense_answer_resets_the_connection),
         cmocka_unit_test(test_dead_group_does_not_hold_up_the_other),

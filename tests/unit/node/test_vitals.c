@@ -2,7 +2,7 @@
 #include "unit/base/vfs_test.h"
 
 #include "cluster/control/json_call.h"
-#include "node/vitals.h"
+#include "node/fitness/vitals.h"
 
 #include <unistd.h>
 

@@ -1,5 +1,5 @@
 /* See vitals.h. */
-#include "node/vitals.h"
+#include "node/fitness/vitals.h"
 
 #include "base/clock.h"
 #include "base/threads/ticker.h"

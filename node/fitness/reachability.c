@@ -1,5 +1,5 @@
 /* See reachability.h. */
-#include "node/reachability.h"
+#include "node/fitness/reachability.h"
 
 #include "base/log.h"
 #include "base/threads/ticker.h"
@@ -34,6 +34,7 @@ struct target {
 struct reachability {
     struct rpc *rpc;
     const char *address;
+    void (*changed)(void);
     struct ticker *ticker;
     struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as is the next */
     size_t preferred;
@@ -225,6 +226,7 @@ static void check(void *context)
     bool has_failed = count > 0 && !is_reachable(reachability, count);
     if (has_failed != reachability->has_failed) {
         reachability->has_failed = has_failed;
+        reachability->changed();
         log_event(has_failed ? LOG_WARN : LOG_INFO,
                   has_failed ? "node.unreachable" : "node.reachable", "address=%s",
                   reachability->address);
@@ -248,10 +250,11 @@ bool reachability_has_failed(struct reachability *reachability)
 }
 
 int reachability_create(struct rpc *rpc, struct rpc_server *server, const char *address,
-                        struct reachability **out)
+                        void (*changed)(void), struct reachability **out)
 {
     struct reachability *reachability = mem_calloc(1, sizeof(*reachability));
     reachability->rpc = rpc;
+    reachability->changed = changed;
     reachability->address = address;
     pthread_mutex_init(&reachability->mutex, NULL);
     *out = reachability;

@@ -1,13 +1,14 @@
 /* The node's part in the fitness verdict: it supplies the evidence, and acts when nobody can reach it. */
 #include "node/agent_internal.h"
 
-#include "node/reachability.h"
-#include "node/vitals.h"
+#include "node/fitness/reachability.h"
+#include "node/fitness/vitals.h"
 
 int agent__open_fitness(struct agent *agent, struct rpc_server *server)
 {
     const struct vitals_options options = {agent->dir, agent->tls.certificate, ""};
-    int error = reachability_create(agent->rpc, server, agent->address, &agent->reachability);
+    int error =
+        reachability_create(agent->rpc, server, agent->address, agent__wake, &agent->reachability);
     return error != 0 ? error : vitals_create(&options, &agent->vitals);
 }
 

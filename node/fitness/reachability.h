@@ -12,9 +12,10 @@
 
 struct reachability;
 
-/* gives *out, also after an error. Adds Node.CallBack to `server`. `address` is borrowed. */
+/* gives *out, also after an error. Adds Node.CallBack to `server`. `address` is borrowed. `changed` is
+ * called on another thread when the result changes. */
 int reachability_create(struct rpc *rpc, struct rpc_server *server, const char *address,
-                        struct reachability **out) MUST_USE;
+                        void (*changed)(void), struct reachability **out) MUST_USE;
 /* Before the server shuts down. NULL is fine, as for the next function. */
 void reachability_stop(struct reachability *reachability);
 void reachability_destroy(struct reachability *reachability);
