@@ -69,6 +69,20 @@ bool __wrap_child_read_settings(struct child_common *common)
     return true;
 }
 
+json_t *__wrap_node_backups_report(struct node_backups *backups);
+json_t *__wrap_node_backups_report(struct node_backups *backups)
+{
+    (void)backups;
+    return json_object();
+}
+
+void __wrap_node_backups_follow(struct node_backups *backups, json_t *reply);
+void __wrap_node_backups_follow(struct node_backups *backups, json_t *reply)
+{
+    (void)backups;
+    (void)reply;
+}
+
 int __wrap_worker_create(struct worker **out);
 int __wrap_worker_create(struct worker **out)
 {

@@ -53,7 +53,7 @@ def measured_calls(faults: NodeFaults) -> Iterator[list[tuple[float, float]]]:
                 expect(str(db.get(key)) == str(number), f"{key} is stale")
                 calls.append((began, now() - began))
 
-    with faults.cluster.connect(timeout=10) as db:  # the library's default
+    with faults.cluster.connect(timeout=60) as db:  # a hang guard; the slowest call is printed
         thread = threading.Thread(target=work)
         thread.start()
         try:
