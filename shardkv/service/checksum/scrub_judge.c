@@ -127,3 +127,10 @@ int scrub_begin(const struct kv_table *table, uint64_t now_unix_ms, struct kv_co
     *out = (struct kv_command){.kind = KV_COMMAND_MARK, .shard = shard, .number = round};
     return 0;
 }
+
+uint64_t scrub_age_ms(const struct scrub_state *state, uint64_t now_unix_ms)
+{
+    /* round_ms never decreases, so it stays in the future after the clock is corrected. */
+    uint64_t last_ms = state->round_ms <= now_unix_ms ? state->round_ms : state->finished_ms;
+    return last_ms <= now_unix_ms ? now_unix_ms - last_ms : last_ms - now_unix_ms;
+}

@@ -270,9 +270,7 @@ static uint64_t due_ns(struct scrubber *scrubber, const struct scrub_state *stat
     }
     uint64_t unix_ms = clock_wall_ns(options->clock) / MS_NS;
     uint64_t every_ms = options->every_ns / MS_NS;
-    /* A round that a wrong clock dated in the future must not postpone the next one until then. */
-    uint64_t since_ms =
-        unix_ms > state->round_ms ? unix_ms - state->round_ms : state->round_ms - unix_ms;
+    uint64_t since_ms = scrub_age_ms(state, unix_ms);
     uint64_t due = now_ns + (since_ms < every_ms ? (every_ms - since_ms) * MS_NS : 0);
     uint64_t first_ns = options->every_ns / 24 < FIRST_NS ? options->every_ns / 24 : FIRST_NS;
     uint64_t earliest = scrubber->started_ns + first_ns;

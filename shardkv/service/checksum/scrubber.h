@@ -46,6 +46,9 @@ bool scrub_is_possible(struct node *node);
 /* The command that begins a round. ERR_EXISTS: one is running; ERR_NOT_FOUND: the group has no shards. */
 int scrub_begin(const struct kv_table *table, uint64_t now_unix_ms,
                 struct kv_command *out) MUST_USE;
+/* The time since the last round, by which the next one is scheduled. A round that a wrong clock has
+ * dated far in the future counts as old. Pure. */
+uint64_t scrub_age_ms(const struct scrub_state *state, uint64_t now_unix_ms);
 
 enum scrub_verdict {
     SCRUB_WAIT = 1, /* somebody is still counting, or may yet come */

@@ -365,9 +365,25 @@ static void test_kv_scrub_waits_for_who_may_answer(void **state)
     assert_int_equal(judge_of("A--", &clean, patient, &judgement), SCRUB_AGAIN);
 }
 
+static void test_scrub_round_dated_in_the_future_is_repeated_once(void **state)
+{
+    (void)state;
+    const uint64_t day_ms = SCRUB_EVERY_DEFAULT / NS_PER_MS;
+    const uint64_t now_ms = 1000 * day_ms;
+    struct scrub_state scrub = {.round_ms = now_ms - 20, .finished_ms = now_ms - 10};
+    assert_int_equal(scrub_age_ms(&scrub, now_ms), 20);
+    scrub.round_ms = scrub.finished_ms = 2 * now_ms;
+    assert_true(scrub_age_ms(&scrub, now_ms) >= day_ms);
+    scrub.round_ms++; /* as scrub_begin names the next round */
+    scrub.finished_ms = now_ms;
+    assert_int_equal(scrub_age_ms(&scrub, now_ms), 0);
+    assert_int_equal(scrub_age_ms(&scrub, now_ms + day_ms), day_ms);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_scrub_round_dated_in_the_future_is_repeated_once),
         cmocka_unit_test(test_kv_scrub_counts_many_rows_that_are_in_memory),
         cmocka_unit_test(test_kv_scrub_replicas_count_the_same_moment),
         cmocka_unit_test(test_kv_scrub_agreed_rows_are_those_that_clients_see),
