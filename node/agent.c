@@ -181,6 +181,7 @@ static bool start(struct agent *agent)
         return false;
     }
     if (agent->security == AGENT_BUILTIN_CA) {
+        agent__take_node_keys(agent, agent->state);
         node_link_set_builtin_ca();
     }
     agent->is_member = agent__has_cluster(agent);

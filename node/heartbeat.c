@@ -357,6 +357,7 @@ uint64_t agent__heartbeat(struct agent *agent)
                   json_text(call.reply, "cluster"));
     }
     agent->was_in_contact = true;
+    agent__take_node_keys(agent, call.reply);
     take_time(agent, call.reply);
     follow(agent, call.reply);
     take_certificate(agent, call.reply);

@@ -9,6 +9,8 @@
 #include "node/agent_internal.h"
 #include "proto/methods.h"
 
+#include <openssl/crypto.h>
+
 #define PAUSE_NS (3 * NS_PER_S)
 
 void agent__describe_trust(const struct agent *agent, json_t *body)
@@ -19,6 +21,20 @@ void agent__describe_trust(const struct agent *agent, json_t *body)
         (void)json_object_set_new(
             body, "ca_crc", json_integer(error == 0 ? crc32c_extend(0, ca.data, ca.size) : 0));
         buf_deinit(&ca);
+        const char *keys = json_text(agent->state, "node_keys");
+        (void)json_object_set_new(body, "node_keys_crc",
+                                  json_integer(crc32c_extend(0, keys, strlen(keys))));
+    }
+}
+
+void agent__take_node_keys(struct agent *agent, const json_t *source)
+{
+    const char *text = json_string_value(json_object_get(source, "node_keys"));
+    uint8_t hashes[NODE_LINK_KEYS_MAX * NODE_LINK_KEY_BYTES];
+    size_t size = 0;
+    if (text != NULL && OPENSSL_hexstr2buf_ex(hashes, sizeof(hashes), &size, text, '\0') == 1) {
+        node_link_set_keys(hashes, size / NODE_LINK_KEY_BYTES);
+        (void)json_object_set_new(agent->state, "node_keys", json_string(text));
     }
 }
 

@@ -19,4 +19,8 @@ void agent__describe_trust(const struct agent *agent, json_t *body);
  * works. It asks for new files at the other nodes' enrollment ports. Blocks for up to a second. */
 void agent__catch_up_rotation(struct agent *agent);
 
+/* Publishes the keys of the cluster's nodes (base/node/link.h). They come from a heartbeat's reply if
+ * they have changed, and from agent->state at a start. The caller saves the state. */
+void agent__take_node_keys(struct agent *agent, const json_t *source);
+
 #endif

@@ -1,6 +1,8 @@
 /* See link.h. */
 #include "base/node/link.h"
 
+#include "base/assert.h"
+
 #include <fcntl.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -13,11 +15,18 @@
 #define VARIABLE "SHARDKV_NODE_LINK"
 #define LEASE_NS (10 * NS_PER_S)
 
+struct key_list {
+    _Atomic size_t count;
+    _Atomic uint8_t hashes[NODE_LINK_KEYS_MAX * NODE_LINK_KEY_BYTES];
+};
+
 struct link {
     _Atomic uint64_t time_offset_ms; /* from the monotonic clock; may wrap */
     _Atomic uint64_t time_until_ns;
     _Atomic uint64_t all_certified_until_ns;
     _Atomic bool has_builtin_ca;
+    _Atomic uint32_t keys_version; /* selects the list that is not being written */
+    struct key_list keys[2];
     _Atomic uint32_t peers_version; /* odd during a write */
     _Atomic char peers[NODE_LINK_PEERS_BYTES_MAX];
 };
@@ -95,6 +104,44 @@ bool node_link_waives_expiry(const char *common_name)
     return shared->has_builtin_ca && common_name != NULL &&
            strncmp(common_name, NODE_LINK_NAME_PREFIX, strlen(NODE_LINK_NAME_PREFIX)) == 0 &&
            clock_now_ns(clock_system()) >= shared->all_certified_until_ns;
+}
+
+static bool has_key(const struct key_list *list, const uint8_t *hash)
+{
+    size_t count = list->count;
+    for (size_t i = 0; i < count; i++) {
+        const _Atomic uint8_t *known = &list->hashes[i * NODE_LINK_KEY_BYTES];
+        size_t size = 0;
+        while (size < NODE_LINK_KEY_BYTES && known[size] == hash[size]) {
+            size++;
+        }
+        if (size == NODE_LINK_KEY_BYTES) {
+            return true;
+        }
+    }
+    return count == 0;
+}
+
+bool node_link_knows_key(const uint8_t hash[NODE_LINK_KEY_BYTES])
+{
+    for (;;) {
+        uint32_t version = shared->keys_version;
+        bool is_known = has_key(&shared->keys[version % 2], hash);
+        if (version == shared->keys_version) {
+            return is_known;
+        }
+    }
+}
+
+void node_link_set_keys(const uint8_t *hashes, size_t count)
+{
+    ASSERT(count <= NODE_LINK_KEYS_MAX);
+    struct key_list *next = &shared->keys[(shared->keys_version + 1) % 2];
+    for (size_t i = 0; i < count * NODE_LINK_KEY_BYTES; i++) {
+        next->hashes[i] = hashes[i];
+    }
+    next->count = count;
+    shared->keys_version++;
 }
 
 void node_link_set_all_certified(bool all_certified)

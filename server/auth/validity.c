@@ -71,7 +71,8 @@ const char *auth__certificate_fault(const struct rules *rules, const struct rpc_
         return "is unreadable";
     }
     uint64_t expires_ms = certificate.expires_ms;
-    if (node_link_waives_expiry(caller->common_name)) {
+    if (node_link_waives_expiry(caller->common_name) &&
+        node_link_knows_key(certificate.id.key_hash)) {
         certificate.expires_ms = 0;
     }
     const char *fault = fault_of(rules, &certificate);

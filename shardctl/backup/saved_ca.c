@@ -63,10 +63,25 @@ static bool is_old_ca_needed(struct ctl *ctl, int *code)
     return is_needed;
 }
 
+/* The former machines' keys need a request of their own, because of its size limit. */
+static int import(struct ctl *ctl, json_t *ca, struct json_call *call)
+{
+    json_t *machines =
+        json_pack("{s:s, s:O*}", "ca", json_text(ca, "ca"), "nodes", json_object_get(ca, "nodes"));
+    int error = call_ca(ctl, "exclude", machines, call);
+    json_decref(machines);
+    if (error != 0) {
+        return error;
+    }
+    json_decref(call->reply);
+    (void)json_object_del(ca, "nodes");
+    return call_ca(ctl, "import", ca, call);
+}
+
 static int rotate_to(struct ctl *ctl, json_t *ca, bool may_finish, const char **outcome)
 {
     struct json_call call;
-    int error = call_ca(ctl, "import", ca, &call);
+    int error = import(ctl, ca, &call);
     bool is_rotating = json_flag(call.reply, "rotating");
     json_decref(call.reply);
     if (is_refusal(error)) {

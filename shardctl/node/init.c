@@ -7,6 +7,7 @@
 #include "cluster/control/probe.h"
 #include "cluster/control/settings.h"
 #include "proto/methods.h"
+#include "server/auth/certificate.h"
 #include "shardctl/node/profile.h"
 #include "shardctl/node/report.h"
 
@@ -163,6 +164,17 @@ static int find_target(struct init *init, char out[ADDRESS_BYTES_MAX])
     }
 }
 
+/* A certificate whose key is about to be overwritten must not hold up a CA rotation. */
+static void name_replaced_certificate(const struct init *init, json_t *body)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    struct certificate certificate;
+    if (init->token != NULL && vfs_path(path, init->profile, ISSUER_ADMIN ".pem") == 0 &&
+        certificate_read(path, &certificate) == 0) {
+        (void)json_object_set_new(body, "replaces", json_string(certificate.id.serial));
+    }
+}
+
 static int call_init(struct init *init, const char *target, json_t **reply)
 {
     struct ctl *ctl = init->ctl;
@@ -174,6 +186,7 @@ static int call_init(struct init *init, const char *target, json_t **reply)
                              .key = init->token != NULL ? &init->key : NULL,
                              .deadline_ns = ctl_deadline_ns(ctl)};
     topology_address(target, port_offset(init), address);
+    name_replaced_certificate(init, call.body);
     int error = issuer_public_key(buf_view(&init->private_key), &public_key);
     (void)json_object_update_new(
         call.body, json_pack("{s:b, s:o}", "admin", true, "public_key", json_of_buf(&public_key)));

@@ -14,6 +14,8 @@ static void unload(struct authority *authority)
 {
     json_decref(authority->section);
     json_decref(authority->ids);
+    json_decref(authority->node_keys);
+    authority->node_keys = NULL;
     buf_deinit(&authority->bundle);
 }
 

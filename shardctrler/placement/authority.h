@@ -14,9 +14,10 @@
  *     retired              the IDs of former CAs
  *     handovers            of the last rotations (ca_bundle.h)
  *     nodes                node ID -> [key hash, serial] of its certificate: its *pin*
- *     issued               [{user, serial, key, ca, expires_at_ms}], soonest first
+ *     issued               [{user, serial, key, ca, expires_at_ms, host?, renewed?}], soonest first
  *
- * A node that is off does not delay a rotation, because its pin lets it catch up. */
+ * A node that is off does not delay a rotation, because its pin lets it catch up. When a node
+ * leaves or changes its key, the pinned key is revoked, because its host may be a member again. */
 #ifndef SHARDCTRLER_PLACEMENT_AUTHORITY_H
 #define SHARDCTRLER_PLACEMENT_AUTHORITY_H
 
@@ -34,6 +35,7 @@ struct authority {
     json_t *ids; /* of the trusted and the retired CAs */
 
     json_t *seen; /* node ID -> {certificate, ca, pin, ca_crc, pushed_ns}, from its heartbeats */
+    json_t *node_keys; /* for heartbeat replies; NULL after the topology or `seen` has changed */
     uint64_t tended_ns;
     uint64_t ready_ns; /* since when the phase could end; 0: it cannot */
 };
@@ -49,7 +51,7 @@ struct issuer authority_signer(const struct placement *placement, bool for_user)
 int authority_check_in_use(const struct placement *placement, struct request *request) MUST_USE;
 
 /* authority_rotation.c */
-/* The `action` of a caller that may issue certificates: rotate, import, finish or export. */
+/* The `action` of a caller that may issue certificates: rotate, exclude, import, finish, export. */
 int authority_act(struct placement *placement, struct request *request) MUST_USE;
 /* Enters the next phase when it is time. Regularly. */
 void authority_advance(struct placement *placement, uint64_t now_ns);
@@ -60,16 +62,33 @@ const char *authority_lagging_node(const struct placement *placement);
 const char *authority_unmanaged_node(const struct placement *placement, bool foreign);
 /* Controller.Enroll, without a token, of a node that has missed a rotation. */
 int authority_catch_up(struct placement *placement, struct request *request) MUST_USE;
+/* Pins the certificate in the reply to a new node, which may never send a heartbeat. */
+int authority_pin_enrolled(struct placement *placement, const struct request *request) MUST_USE;
+/* Revokes the keys of `former` that `pins` does not have. Both map node IDs to pins. */
+int authority_revoke_former(struct placement *placement, json_t *former, json_t *pins) MUST_USE;
+
+/* dates.c */
+/* ERR_BUSY until a new leader has heard enough clocks to notice that its own is wrong. */
+int placement__check_time(struct placement *placement) MUST_USE;
 
 /* authority_issued.c */
-/* Replicates a record of the certificate, which replaces that of the same user and key. */
-int authority_record(struct placement *placement, const char *user, const char *pem) MUST_USE;
+/* Replicates a record of the reply's certificate. It replaces that of the same user and key, and
+ * that whose serial is the request's `replaces`. */
+int authority_record(struct placement *placement, const struct request *request,
+                     const char *user) MUST_USE;
 /* Adds an array of records to the section. The caller commits. */
 void authority_add_records(const struct placement *placement, const json_t *records);
+/* The record of a worker's certificate that is valid for the host of `address`, or NULL. */
+const json_t *authority_find_worker(const struct placement *placement, const json_t *records,
+                                    const char *address);
+/* Refuses a node's new address if there is such a record. */
+int authority_check_unreserved(const struct placement *placement, struct request *request,
+                               const char *address) MUST_USE;
 /* gives the certificates that applications may depend on, as in the report, but all of them. */
 json_t *authority_issued_json(const struct placement *placement);
 
 /* credentials.c */
 void placement__read_roles(const struct placement *placement, struct roles *out);
+int placement__revoke(struct placement *placement, const struct certificate_id *id) MUST_USE;
 
 #endif

@@ -1,9 +1,14 @@
-/* Remembers the certificates of users, for expiry warnings and to check a rotation. */
+/* Remembers the certificates of users, for expiry warnings and to check a rotation.
+ *
+ * Many TLS clients check only a server's host name, and none has the revocation list. So a worker's
+ * certificate *reserves* its host against nodes until it expires or its CA is retired. */
 #include "shardctrler/placement/authority.h"
+
+#include "server/auth/servers.h"
 
 #include <openssl/crypto.h>
 
-enum { RECORDS_MAX = 256, RECORD_BYTES_MAX = 384 };
+enum { RECORDS_MAX = 256, RECORD_BYTES_MAX = 448 };
 /* A restore sends all records in one request, together with two CAs. */
 enum { ALL_BYTES_MAX = JSON_REQUEST_BYTES_MAX - 8 * 1024 };
 #define EXPIRED_SHOWN_MS (7 * ISSUER_DAY_MS)
@@ -18,6 +23,44 @@ static uint64_t expiry(const json_t *record)
     return json_uint(record, "expires_at_ms");
 }
 
+static bool reserves_host(const struct placement *placement, const json_t *record)
+{
+    return json_text(record, "host")[0] != '\0' && expiry(record) > placement__wall_ms() &&
+           !ca_ids_contain(json_object_get(placement->authority->section, "retired"),
+                           json_text(record, "ca"));
+}
+
+const json_t *authority_find_worker(const struct placement *placement, const json_t *records,
+                                    const char *address)
+{
+    const json_t *found = NULL;
+    struct servers servers = {0};
+    servers_add(&servers, address);
+    for (size_t i = 0; i < json_array_size(records); i++) {
+        const json_t *record = json_array_get(records, i);
+        const struct rpc_caller worker = {.is_certified = true,
+                                          .common_name = json_text(record, "host")};
+        found =
+            reserves_host(placement, record) && servers_know(&servers, &worker) ? record : found;
+    }
+    servers_deinit(&servers);
+    return found;
+}
+
+int authority_check_unreserved(const struct placement *placement, struct request *request,
+                               const char *address)
+{
+    const json_t *records = json_object_get(authority_of(placement)->section, "issued");
+    const json_t *worker = authority_find_worker(placement, records, address);
+    if (worker == NULL || authority_unmanaged_node(placement, true) != NULL) {
+        return 0;
+    }
+    return placement__refuse(request, ERR_EXISTS,
+                             "worker '%.64s' has an unexpired certificate for this host; give the "
+                             "node another name or address with --listen, or rotate the CA",
+                             json_text(worker, "user"));
+}
+
 /* An expired certificate counts as renewed if its user has a later one, even for another key. */
 static bool is_needed(const json_t *records, size_t index, const struct roles *roles)
 {
@@ -29,7 +72,7 @@ static bool is_needed(const json_t *records, size_t index, const struct roles *r
             return false;
         }
     }
-    if (expiry(record) + EXPIRED_SHOWN_MS <= now_ms ||
+    if (json_flag(record, "renewed") || expiry(record) + EXPIRED_SHOWN_MS <= now_ms ||
         roles_find_user(roles, json_text(record, "user")) == NULL ||
         !certificate_id_of_serial(json_text(record, "serial"), &id)) {
         return false;
@@ -41,9 +84,15 @@ static bool is_needed(const json_t *records, size_t index, const struct roles *r
 
 static void insert(json_t *records, json_t *record)
 {
-    for (size_t i = json_array_size(records); i-- > 0;) {
-        const json_t *other = json_array_get(records, i);
-        if (same(record, other, "user") && same(record, other, "key")) {
+    for (size_t i = json_array_size(records); !json_flag(record, "renewed") && i-- > 0;) {
+        json_t *other = json_array_get(records, i);
+        if (!same(record, other, "user") || !same(record, other, "key")) {
+            continue;
+        }
+        if (json_text(other, "host")[0] != '\0' &&
+            !(same(record, other, "host") && expiry(record) >= expiry(other))) {
+            (void)json_object_set_new(other, "renewed", json_true());
+        } else {
             (void)json_array_remove(records, i);
         }
     }
@@ -52,6 +101,21 @@ static void insert(json_t *records, json_t *record)
         slot--;
     }
     (void)json_array_insert(records, slot, record);
+}
+
+static size_t least_needed(const struct placement *placement, const json_t *records,
+                           const struct roles *roles)
+{
+    size_t victim = json_array_size(records) - 1;
+    for (size_t i = 0; i < json_array_size(records); i++) {
+        if (!reserves_host(placement, json_array_get(records, i))) {
+            victim = i;
+            if (!is_needed(records, i, roles)) {
+                break;
+            }
+        }
+    }
+    return victim;
 }
 
 /* Records are deleted only for space, so a wrong clock or a mistaken revocation loses none. */
@@ -69,31 +133,44 @@ void authority_add_records(const struct placement *placement, const json_t *reco
     }
     while (json_array_size(issued) > RECORDS_MAX ||
            json_dumpb(issued, NULL, 0, JSON_COMPACT) > ALL_BYTES_MAX) {
-        size_t victim = 0;
-        while (victim + 1 < json_array_size(issued) && is_needed(issued, victim, &roles)) {
-            victim++;
-        }
-        (void)json_array_remove(issued, victim);
+        (void)json_array_remove(issued, least_needed(placement, issued, &roles));
     }
     roles_deinit(&roles);
 }
 
-int authority_record(struct placement *placement, const char *user, const char *pem)
+static void forget(const struct placement *placement, const char *serial)
+{
+    json_t *records = json_object_get(authority_of(placement)->section, "issued");
+    for (size_t i = json_array_size(records); i-- > 0;) {
+        if (strcmp(json_text(json_array_get(records, i), "serial"), serial) == 0) {
+            (void)json_array_remove(records, i);
+        }
+    }
+}
+
+int authority_record(struct placement *placement, const struct request *request, const char *user)
 {
     struct certificate certificate;
     char key[2 * CERTIFICATE_KEY_HASH_BYTES + 1];
-    if (!certificate_parse(bytes_of_string(pem), &certificate)) {
+    struct bytes pem = bytes_of_string(json_text(request->reply, "certificate"));
+    const struct issuer_summary summary = issuer_summarize(pem);
+    const char *host = summary.host[0] != '\0' ? summary.host : NULL;
+    if (!certificate_parse(pem, &certificate)) {
         return ERR_INVALID;
     }
     (void)OPENSSL_buf2hexstr_ex(key, sizeof(key), NULL, certificate.id.key_hash,
                                 CERTIFICATE_KEY_HASH_BYTES, '\0');
     json_t *records =
-        json_pack("[{s:s, s:s, s:s, s:s, s:I}]", "user", user, "serial", certificate.id.serial,
-                  "key", key, "ca", authority_of(placement)->user_ca.text, "expires_at_ms",
-                  (json_int_t)certificate.expires_ms);
+        json_pack("[{s:s, s:s, s:s, s:s, s:I, s:s*}]", "user", user, "serial",
+                  certificate.id.serial, "key", key, "ca", authority_of(placement)->user_ca.text,
+                  "expires_at_ms", (json_int_t)certificate.expires_ms, "host", host);
+    forget(placement, json_text(request->body, "replaces"));
     authority_add_records(placement, records);
     json_decref(records);
     int error = authority_commit(placement);
+    if (error == ERR_NO_SPACE && host != NULL) {
+        return error;
+    }
     /* Certificates are also needed during an upgrade and on a full disk. After a failover, the
      * caller repeats its request. */
     return error == 0 || error == ERR_UNSUPPORTED || error == ERR_NO_SPACE ? 0 : ERR_BUSY;

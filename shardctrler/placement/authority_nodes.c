@@ -10,7 +10,11 @@
 #define TEND_NS (500 * NS_PER_MS)
 #define PUSH_NS (3 * NS_PER_S)
 #define OFF_NS  (10 * NS_PER_S)
-enum { PINS_MAX = 512, PIN_HASH_BYTES = 16, ID_TEXT_BYTES = 17 };
+enum {
+    PINS_MAX = NODE_LINK_KEYS_MAX,
+    PIN_HASH_BYTES = CERTIFICATE_KEY_HASH_BYTES,
+    ID_TEXT_BYTES = 17
+};
 
 static const char *id_text(uint64_t node_id, char out[ID_TEXT_BYTES])
 {
@@ -96,6 +100,93 @@ const char *authority_lagging_node(const struct placement *placement)
     return NULL;
 }
 
+static bool has_key_of(json_t *pins, const json_t *pin)
+{
+    for (void *at = json_object_iter(pins); at != NULL; at = json_object_iter_next(pins, at)) {
+        if (json_equal(json_array_get(json_object_iter_value(at), 0), json_array_get(pin, 0))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static int revoke_pin(struct placement *placement, const json_t *pin)
+{
+    const char *hash = json_string_value(json_array_get(pin, 0));
+    const char *serial = json_string_value(json_array_get(pin, 1));
+    struct certificate_id id;
+    if (hash == NULL || serial == NULL || !certificate_id_of_serial(serial, &id)) {
+        return ERR_INVALID;
+    }
+    id.has_key = OPENSSL_hexstr2buf_ex(id.key_hash, sizeof(id.key_hash), NULL, hash, '\0') == 1;
+    return placement__revoke(placement, &id);
+}
+
+int authority_revoke_former(struct placement *placement, json_t *former, json_t *pins)
+{
+    int error = 0;
+    for (void *at = json_object_iter(former); at != NULL && error == 0;
+         at = json_object_iter_next(former, at)) {
+        uint64_t node_id = strtoull(json_object_iter_key(at), NULL, 16);
+        const json_t *pin = json_object_iter_value(at);
+        /* A node that now manages its own files may still use that key. */
+        bool is_unpinned = entry_of(pins, node_id) == NULL &&
+                           topology_find_node(&placement->topology, node_id) != NULL;
+        error = is_unpinned || has_key_of(pins, pin) ? 0 : revoke_pin(placement, pin);
+    }
+    return error;
+}
+
+int authority_pin_enrolled(struct placement *placement, const struct request *request)
+{
+    const struct authority *authority = authority_of(placement);
+    uint64_t node_id = json_uint(request->body, "id");
+    if (stored_pin(authority, node_id) != NULL || placement->topology.nodes.count > PINS_MAX ||
+        node_members_level(placement->options.node) < NODE_LEVEL_V0_4) {
+        return 0;
+    }
+    char id[ID_TEXT_BYTES];
+    struct certificate parsed;
+    struct bytes pem = bytes_of_string(json_text(request->reply, "certificate"));
+    (void)json_object_set_new(json_object_get(authority->section, "nodes"), id_text(node_id, id),
+                              create_pin(pem, &parsed));
+    return authority_commit(placement);
+}
+
+/* gives the reply's `node_keys`; NULL while a key is unknown, so that the nodes keep their lists. */
+static json_t *list_keys(const struct placement *placement)
+{
+    const struct authority *authority = authority_of(placement);
+    size_t count = placement->topology.nodes.count;
+    struct buf text = {0};
+    for (size_t i = 0; i < count && count <= PINS_MAX; i++) {
+        uint64_t node_id = placement->topology.nodes.items[i].id;
+        const json_t *pin = json_object_get(entry_of(authority->seen, node_id), "pin");
+        const json_t *hash = json_array_get(pin != NULL ? pin : stored_pin(authority, node_id), 0);
+        if (!json_is_string(hash)) {
+            buf_deinit(&text);
+            return NULL;
+        }
+        buf_printf(&text, "%.*s", 2 * NODE_LINK_KEY_BYTES, json_string_value(hash));
+    }
+    json_t *keys = text.size > 0 ? json_of_buf(&text) : json_string("");
+    buf_deinit(&text);
+    return keys;
+}
+
+static void add_keys(const struct placement *placement, struct request *request)
+{
+    struct authority *authority = authority_of(placement);
+    if (authority->node_keys == NULL) {
+        authority->node_keys = list_keys(placement);
+    }
+    json_t *keys = authority->node_keys;
+    if (keys != NULL && json_uint(request->body, "node_keys_crc") !=
+                            crc32c_extend(0, json_string_value(keys), json_string_length(keys))) {
+        (void)json_object_set(request->reply, "node_keys", keys);
+    }
+}
+
 static int update_pins(struct placement *placement)
 {
     const struct authority *authority = authority_of(placement);
@@ -112,9 +203,16 @@ static int update_pins(struct placement *placement)
             (void)json_object_set(pins, id_text(node_id, id), pin);
         }
     }
-    bool is_same = json_equal(pins, json_object_get(authority->section, "nodes"));
-    (void)json_object_set_new(authority->section, "nodes", pins);
-    return is_same ? 0 : authority_commit(placement);
+    json_t *stored = json_object_get(authority->section, "nodes");
+    bool is_same = json_equal(pins, stored);
+    /* First, so that the next leader repeats it. A full list must not block a CA rotation. */
+    int error = is_same ? 0 : authority_revoke_former(placement, stored, pins);
+    if (!is_same && (error == 0 || error == ERR_TABLE_FULL)) {
+        (void)json_object_set(authority->section, "nodes", pins);
+        error = authority_commit(placement);
+    }
+    json_decref(pins);
+    return error;
 }
 
 static json_t *note_files(struct authority *authority, struct request *request, uint64_t node_id)
@@ -128,6 +226,8 @@ static json_t *note_files(struct authority *authority, struct request *request, 
         seen = json_pack("{s:s, s:s, s:o*}", "certificate", pem, "ca", ca.text, "pin",
                          create_pin(bytes_of_string(pem), &parsed));
         (void)json_object_set_new(authority->seen, id_text(node_id, id), seen);
+        json_decref(authority->node_keys);
+        authority->node_keys = NULL;
     }
     json_t *crc = json_object_get(request->body, "ca_crc");
     (void)json_object_set(seen, "ca_crc", json_is_integer(crc) ? crc : json_null());
@@ -151,6 +251,9 @@ void placement__tend_authority(struct placement *placement, struct request *requ
     struct authority *authority = authority_of(placement);
     uint64_t now_ns = clock_now_ns(clock_system());
     json_t *seen = note_files(authority, request, node->id);
+    if (is_managed(seen)) {
+        add_keys(placement, request);
+    }
     if (is_managed(seen) && !is_in_step(authority, node->id) &&
         now_ns - json_uint(seen, "pushed_ns") >= PUSH_NS) {
         (void)json_object_set_new(seen, "pushed_ns", json_integer((json_int_t)now_ns));
@@ -184,7 +287,7 @@ int authority_catch_up(struct placement *placement, struct request *request)
     const char *serial = json_string_value(json_array_get(stored, 1));
     struct certificate parsed;
     json_t *pin = create_pin(pem, &parsed);
-    bool is_valid = node != NULL && serial != NULL &&
+    bool is_valid = node != NULL && node->mode != TOPOLOGY_REMOVING && serial != NULL &&
                     json_equal(json_array_get(pin, 0), json_array_get(stored, 0));
     json_decref(pin);
     if (is_valid) {

@@ -107,6 +107,32 @@ static int rotate(struct placement *placement, struct request *request)
     return error;
 }
 
+/* Before an import, which would make the certificates of the backup's machines valid here. */
+static int exclude(struct placement *placement, const struct request *request)
+{
+    const struct authority *authority = authority_of(placement);
+    const struct ca_id id = ca_issuer_id(bytes_of_string(json_text(request->body, "ca")));
+    if (ca_ids_contain(authority->ids, id.text)) {
+        return 0; /* the restore is repeated, or the backup is this cluster's */
+    }
+    return authority_revoke_former(placement, json_object_get(request->body, "nodes"),
+                                   json_object_get(authority->section, "nodes"));
+}
+
+static int check_imported_workers(const struct placement *placement, struct request *request)
+{
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const char *address = placement->topology.nodes.items[i].address;
+        if (authority_find_worker(placement, json_object_get(request->body, "issued"), address)) {
+            return placement__refuse(request, ERR_UNSUPPORTED,
+                                     "it has certified a worker at the host of node %.100s; move "
+                                     "that node, and repeat the restore",
+                                     address);
+        }
+    }
+    return 0;
+}
+
 /* Starts a rotation to the CA of a backup. The reply says whether one is in progress. */
 static int import(struct placement *placement, struct request *request)
 {
@@ -139,6 +165,11 @@ static int import(struct placement *placement, struct request *request)
             !ca_ids_contain(authority->ids, text)) {
             (void)json_array_append_new(retired, json_string(text));
         }
+    }
+    int error = check_imported_workers(placement, request);
+    if (error != 0) {
+        placement->authority->version = 0; /* discards the changes */
+        return error;
     }
     authority_add_records(placement, json_object_get(request->body, "issued"));
     return begin(placement, request, &next);
@@ -202,6 +233,7 @@ static int export_keys(const struct placement *placement, struct request *reques
                                            json_of_buf(&placement->topology.ca_certificate),
                                            "retired", json_object_get(section, "retired"), "issued",
                                            json_object_get(section, "issued"), "next", next));
+    (void)json_object_set(request->reply, "nodes", json_object_get(section, "nodes"));
     return 0;
 }
 
@@ -219,8 +251,9 @@ int authority_act(struct placement *placement, struct request *request)
                                  "--tls-ca or a version before 0.4.0",
                                  node);
     }
-    return strcmp(action, "rotate") == 0   ? rotate(placement, request)
-           : strcmp(action, "import") == 0 ? import(placement, request)
+    return strcmp(action, "rotate") == 0    ? rotate(placement, request)
+           : strcmp(action, "exclude") == 0 ? exclude(placement, request)
+           : strcmp(action, "import") == 0  ? import(placement, request)
            : strcmp(action, "finish") == 0
                ? finish(placement, request)
                : placement__refuse(request, ERR_INVALID, "unknown action '%.64s'", action);

@@ -1,5 +1,5 @@
 /* Controller.ChangeNodes: the operator's commands. Each changes the topology entirely or not at all. */
-#include "shardctrler/placement/placement_internal.h"
+#include "shardctrler/placement/authority.h"
 
 #include <inttypes.h>
 #include <strings.h>
@@ -225,7 +225,11 @@ static int execute(struct placement *placement, struct request *request, const c
         return problem == NULL ? 0 : placement__refuse(request, ERR_INVALID, "%s", problem);
     }
     if (strcmp(action, "token") == 0) {
-        return add_token(topology, request);
+        int error = placement__check_time(placement);
+        if (error == 0 && topology->ca_key.size > 0) {
+            error = authority_check_in_use(placement, request);
+        }
+        return error != 0 ? error : add_token(topology, request);
     }
     if (strcmp(action, "revoke-tokens") == 0) {
         topology->tokens.count = 0;

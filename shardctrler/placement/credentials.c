@@ -58,6 +58,28 @@ int placement__update_hosts(struct placement *placement)
     return error;
 }
 
+int placement__revoke(struct placement *placement, const struct certificate_id *id)
+{
+    struct roles roles;
+    struct buf encoded = {0};
+    certificate_id_encode(id, &encoded);
+    struct roles_change change = {.kind = ROLES_CERTIFICATE_REVOKE,
+                                  .certificate = buf_view(&encoded)};
+    placement__read_roles(placement, &roles);
+    /* The state machine accepts this change only in the name of an administrator. */
+    for (uint32_t i = 0; i < roles.user_count && change.by[0] == '\0'; i++) {
+        if ((roles_rights(&roles, &roles.users[i]) & RIGHT_ADMIN) != 0) {
+            (void)snprintf(change.by, sizeof(change.by), "%s", roles.users[i].name);
+        }
+    }
+    int error = change_roles(placement, &change);
+    log_event(error == 0 ? LOG_INFO : LOG_WARN, "certificate.revocation", "serial=%s result=%s",
+              id->serial, err_name(error));
+    roles_deinit(&roles);
+    buf_deinit(&encoded);
+    return error;
+}
+
 static int add_user(struct placement *placement, const char *user, const char *role)
 {
     struct roles_change change = {.kind = ROLES_USER_ADD};
@@ -156,6 +178,10 @@ static int certify(struct placement *placement, struct request *request,
     if (placement->topology.ca_key.size == 0) {
         return authority_check_in_use(placement, request);
     }
+    int error = placement__check_time(placement);
+    if (error != 0) {
+        return error;
+    }
     const struct issuer issuer = authority_signer(placement, subject.user != NULL);
     struct buf certificate = {0};
     subject.public_key = bytes_of_string(json_text(request->body, "public_key"));
@@ -200,6 +226,18 @@ static int check_host(const struct placement *placement, struct request *request
                                    host);
 }
 
+/* A certificate for a second key would survive the revocation of the node's pin. */
+static int check_own_key(struct request *request)
+{
+    json_t *own = ca_certified_key(bytes_of_string(rpc_call_caller(request->call)->certificate));
+    bool is_own = own == NULL || json_equal(own, json_object_get(request->body, "public_key"));
+    json_decref(own);
+    return is_own ? 0
+                  : placement__refuse(request, ERR_DENIED,
+                                      "a new key needs a join token; delete tls/node.pem, and "
+                                      "restart the node with --token");
+}
+
 int placement__certify_node(struct placement *placement, struct request *request,
                             const char *address)
 {
@@ -218,6 +256,7 @@ int placement__certify_move(struct placement *placement, struct request *request
                                            .ttl_ms =
                                                placement->topology.settings.certificate_ttl_ms};
     int error = check_host(placement, request, address);
+    error = error != 0 || request->handler == placement__enroll ? error : check_own_key(request);
     return error != 0 ? error : certify(placement, request, subject);
 }
 
@@ -257,17 +296,22 @@ int placement__enroll(struct placement *placement, struct request *request)
         return authority_catch_up(placement, request);
     }
     bool for_admin = json_flag(request->body, "admin");
-    int error = check_token(placement, request, for_admin);
+    int error = placement__check_time(placement);
+    error = error != 0 ? error : check_token(placement, request, for_admin);
     if (error == 0 && for_admin) {
         error = certify(placement, request,
                         (struct issuer_subject){.user = ISSUER_ADMIN, .ttl_ms = ISSUER_TTL_MS_MAX});
+        error = error != 0 ? error : authority_record(placement, request, ISSUER_ADMIN);
     } else if (error == 0) {
         char address[ADDRESS_BYTES_MAX];
         if (topology_parse_address(bytes_of_string(json_text(request->body, "address")), address)) {
             return placement__refuse(request, ERR_INVALID, "the node's address is invalid");
         }
-        error = placement__certify_node(placement, request, address);
+        error = authority_check_in_use(placement, request);
+        error = error != 0 ? error : authority_check_unreserved(placement, request, address);
+        error = error != 0 ? error : placement__certify_node(placement, request, address);
         error = error != 0 ? error : placement__register(placement, request);
+        error = error != 0 ? error : authority_pin_enrolled(placement, request);
     }
     if (error == 0) {
         (void)json_object_set_new(request->reply, "cluster",
@@ -351,6 +395,5 @@ int placement__issue(struct placement *placement, struct request *request)
     error = certify(placement, request,
                     (struct issuer_subject){
                         .user = user, .host = host[0] != '\0' ? host : NULL, .ttl_ms = ttl_ms});
-    return error != 0 ? error
-                      : authority_record(placement, user, json_text(request->reply, "certificate"));
+    return error != 0 ? error : authority_record(placement, request, user);
 }

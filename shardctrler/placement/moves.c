@@ -4,7 +4,7 @@
  *      servers with the old list of hosts and to those with the new one.
  *   2. It repeats the request with a certificate for the new host, and the topology changes.
  *   3. JOB_READDRESS updates each of its groups, with the help of placement__assist_moves. */
-#include "shardctrler/placement/placement_internal.h"
+#include "shardctrler/placement/authority.h"
 
 #include "base/log.h"
 #include "cluster/control/probe.h"
@@ -75,7 +75,10 @@ static int change_address(struct placement *placement, struct request *request,
         return placement__refuse(request, node_link_has_builtin_ca() ? ERR_BUSY : ERR_DENIED,
                                  "the certificate does not name the host of %s", address);
     }
-    int error = check_answers(placement, request, address, is_certified ? address : node->address);
+    int error = authority_check_unreserved(placement, request, address);
+    if (error == 0) {
+        error = check_answers(placement, request, address, is_certified ? address : node->address);
+    }
     if (error != 0) {
         return error;
     }

@@ -106,8 +106,8 @@ class Ca(NodesTest):
                 self.assertEqual(restore("full", key), "restored")
             self.assertEqual(new.ctl(*shop, "get", "a"), "b")
             self.assertEqual((new.profile / "ca.pem").read_text(), (old.profile / "ca.pem").read_text())
-            self.assertEqual([item["user"] for item in certificates(new)["issued"]], ["shop", "root"])
-            self.assert_fails(new.run(*tls_flags(old[1].data / "tls", "node"), "query"), 1, "no user")
+            self.assertEqual([item["user"] for item in certificates(new)["issued"]], ["shop", "root", "root"])
+            self.assert_fails(new.run(*tls_flags(old[1].data / "tls", "node"), "query"), 1, "revoked")
             self.assertFalse(new[1].logged("PRIVATE KEY") or old[1].logged("PRIVATE KEY"))
 
     def test_RestoreCaDuringRotation(self):
@@ -133,7 +133,7 @@ class Ca(NodesTest):
             create_alone(cluster)
 
             def users():
-                return [item["user"] for item in certificates(cluster)["issued"]]
+                return [item["user"] for item in certificates(cluster)["issued"] if item["user"] != "root"]
             for user, ttl in (("c", "3d"), ("a", "1d"), ("b", "2d")):
                 cluster.ctl("user", "add", user)
                 issue(cluster, user, f"--ttl={ttl}")
@@ -153,7 +153,14 @@ class Ca(NodesTest):
             create_alone(cluster)
             host = cluster[2].host
             cluster.ctl("user", "add", "worker")
+            # The cluster forgets this certificate, like one from version 0.3.0.
+            cluster[1].stop()
+            snapshot = shutil.copytree(cluster[1].data, cluster.work / "snapshot")
+            cluster[1].start()
             worker = issue(cluster, "worker", f"--host={host}")
+            cluster[1].destroy()
+            snapshot.rename(cluster[1].data)
+            cluster[1].start()
             cluster[2].start()
             cluster.settle(2)
             node = tls_flags(cluster[2].data / "tls", "node")

@@ -103,7 +103,8 @@ class Clocks(NodesTest):
             restart(members)
             wait_for(lambda: all(is_valid(machine, 2 * YEAR) for machine in members), "renewal")
             for machine in (removed, revoked):
-                wait_for(lambda machine=machine: machine.logged("node.refused"), "the cluster refuses it")
+                wait_for(lambda machine=machine: machine.logged("node.refused") or machine.logged("node.no_contact"),
+                         "the cluster refuses it")
                 self.assertFalse(is_valid(machine, 2 * YEAR))
                 machine.kill()
             self.assert_rows(cluster, plain.address)

@@ -230,6 +230,7 @@ class Security(NodesTest):
             restart_all(lambda number: tls_flags(certs, f"n{number}"))
             self.assertEqual(cluster.ctl("get", "a"), "b")
             self.assert_fails(cluster.run("cert", "issue", "root", f"--dir={cluster.work}/issued"), 1, "replaced", "own CA")
+            self.assert_fails(cluster.run("node", "token"), 1, "replaced", "own CA")
             self.assertIsNone(cluster.report()["certificates"])
             self.assertEqual(cluster.run(*old, "get", "a", "--timeout=1s").returncode, 6)
 

@@ -1,0 +1,175 @@
+"""Which certificates count after removals, moves, CA rotations and wrong clocks."""
+import json
+import shutil
+import time
+
+from fixture import NodesTest, main
+from nodes import wait_for
+from test_addresses import move_disks
+from test_ca import certificates, create_alone, create_key, issue
+from test_clocks import YEAR, is_valid, restart, set_clocks
+from test_security import tls_flags
+
+
+def copy_files(machine, name):
+    return tls_flags(shutil.copytree(machine.data / "tls", machine.cluster.work / name), "node")
+
+
+def query(cluster, flags):
+    return cluster.run(*flags, f"--controllers={cluster[1].address}", "query", "--timeout=3s")
+
+
+class Credentials(NodesTest):
+    def test_FormerKeysAreRevoked(self):
+        with self.cluster() as cluster:
+            create_alone(cluster)
+            cluster.ctl("node", "pause")  # all replicas stay on the first machine
+
+            def join(machine):
+                machine.log.unlink(missing_ok=True)
+                machine.start()
+                wait_for(lambda: machine.logged("node.ready"), "the node is a member")
+
+            def assert_revoked(flags):
+                wait_for(lambda: "revoked" in query(cluster, flags).stderr, "the former key is revoked")
+            join(cluster[2])
+            rekeyed = copy_files(cluster[2], "rekeyed")
+            cluster.ctl(*rekeyed, "query")
+            cluster[2].kill()
+            shutil.rmtree(cluster[2].data / "tls")
+            join(cluster[2])
+            assert_revoked(rekeyed)
+
+            cluster.ctl("node", "resume")
+            cluster.settle(2)
+            move_disks(cluster, {2: 3})
+            join(cluster[3])
+            moved = copy_files(cluster[3], "moved")
+            cluster.ctl("node", "remove", cluster[3].host)
+            cluster[3].kill()
+            cluster.ctl("node", "pause")
+            join(cluster[2])
+            assert_revoked(moved)
+
+            replaced = copy_files(cluster[2], "replaced")
+            cluster[2].destroy()
+            join(cluster[2])
+            cluster.ctl("node", "resume")
+            assert_revoked(replaced)
+            cluster.ctl(*tls_flags(cluster[2].data / "tls", "node"), "query")
+
+    def test_OnlyMembersOutliveExpiry(self):
+        with self.cluster() as cluster:
+            set_clocks(cluster.machines.values(), 0)
+            cluster.create(3, "--shards=4")
+            former = copy_files(cluster[3], "former")
+            cluster[3].destroy()
+            cluster[3].start()
+            wait_for(lambda: "revoked" in query(cluster, former).stderr, "the former key is revoked")
+            cluster.ctl("cert", "unrevoke", f"{cluster.work}/former/node.pem")  # as if 0.3.0 had replaced the disk
+            cluster.settle(3)
+            wait_for(lambda: query(cluster, former).returncode == 0, "it counts until it expires")
+            current = copy_files(cluster[3], "current")
+            cluster[3].kill()
+            set_clocks(cluster.machines.values(), 2 * YEAR)
+            restart([cluster[1], cluster[2]])
+            wait_for(lambda: query(cluster, current).returncode == 0, "a member's expired certificate counts")
+            self.assertNotEqual(query(cluster, former).returncode, 0)
+
+    def test_WorkerReservesItsHost(self):
+        with self.cluster() as cluster, self.cluster() as new:
+            cluster[1].set_faults(clock_offset_s=0)
+            create_alone(cluster)
+            cluster.ctl("user", "add", "worker")
+            issue(cluster, "worker", f"--host={cluster[2].host}", "--ttl=1h")
+            issue(cluster, "worker", f"--host={cluster[3].host}")
+            issue(cluster, "worker", f"--host={new[1].host}")
+            self.assertEqual([item["user"] for item in certificates(cluster)["issued"]], ["worker", "root"])
+            backup = (f"{cluster.work}/backup", create_key(cluster))
+            cluster.ctl("backup", *backup)
+            cluster.ctl("cert", "revoke", f"{cluster.work}/worker/worker.pem")  # clients do not see this
+            cluster[2].start()
+            wait_for(lambda: cluster[2].logged("node.not_enrolled", "worker"), "the enrollment is refused")
+            cluster[1].set_faults(clock_offset_s=7200)
+            wait_for(lambda: cluster[2].logged("node.ready"), "the host is free after the expiry")
+            move_disks(cluster, {2: 3})
+            cluster[3].start()
+            wait_for(lambda: cluster[3].logged("node.refused", "worker"), "the move is refused")
+            for machine in cluster.machines.values():
+                machine.kill()
+            create_alone(new)
+            done = new.run("restore", *backup, "--json")
+            self.assertEqual(json.loads(done.stdout)["ca"], "kept")
+            self.assertIn("certified a worker", done.stderr)
+
+    def test_ProfilesAreTracked(self):
+        with self.cluster() as cluster:
+            create_alone(cluster)
+            init = ("init", f"--join={cluster.join}", f"--token={cluster.token}")
+            cluster.ctl(*init)
+            self.assertEqual([item["user"] for item in certificates(cluster)["issued"]], ["root"])
+            first = cluster.environment
+            cluster.environment = first | {"SHARDKV_PROFILE": f"{cluster.work}/other"}
+            cluster.ctl(*init)
+            cluster.ctl("cert", "rotate", "begin")
+            self.assert_fails(cluster.run("cert", "rotate", "finish"), 1, "root", "old CA")
+            cluster.environment = first
+            self.assertNotIn("old CA", cluster.ctl("cert", "rotate", "begin"))
+
+    def test_MissedRotationExpiredAndMoved(self):
+        with self.cluster() as cluster:
+            set_clocks(cluster.machines.values(), 0)
+            cluster.create(3, "--shards=4")
+            self.put_rows(cluster)
+            move_disks(cluster, {3: 4})
+            cluster.ctl("cert", "rotate", "begin")
+            cluster.ctl("cert", "rotate", "finish")
+            set_clocks(cluster.machines.values(), 2 * YEAR)
+            wait_for(lambda: is_valid(cluster[1], 2 * YEAR) and is_valid(cluster[2], 2 * YEAR), "renewal")
+
+            # The disk of a node that is being removed may have been stolen.
+            cluster.ctl("node", "pause")
+            cluster.run("node", "remove", cluster[3].host, "--wait-timeout=1s")
+            cluster[4].start(f"--join={cluster.join}")
+            wait_for(lambda: cluster[4].logged("node.rotation_missed"), "it gets no certificate")
+            cluster.ctl("node", "activate", cluster[3].host)
+            cluster.ctl("node", "resume")
+            self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster, cluster[4].address)
+
+    def test_CaExpiresDuringRotation(self):
+        with self.cluster() as cluster:
+            machine = cluster[1]
+            set_clocks([machine], 0)
+            create_alone(cluster)
+            cluster.ctl("cert", "rotate", "begin")
+            set_clocks([machine], 150 * YEAR)
+            wait_for(lambda: is_valid(machine, 150 * YEAR), "the CA gets new dates")
+            set_clocks([machine], 0)
+            wait_for(lambda: cluster.run("query").returncode == 0, "the administrator's certificate is valid again")
+            cluster.ctl("cert", "rotate", "finish")
+            self.assertGreater(certificates(cluster)["ca_expires_at_ms"] / 1000, time.time() + 150 * YEAR)
+            cluster.ctl("put", "a", "b")
+
+    def test_LeaderClockWrong(self):
+        with self.cluster() as cluster:
+            set_clocks(cluster.machines.values(), 0)
+            cluster.create(3, "--shards=4")
+            for offset_s in (40 * YEAR, -YEAR):
+                group = next(item for item in cluster.report()["groups"] if item["id"] == 0)
+                replica = next(item for item in group["replicas"] if item["role"] != "leader")
+                machine = cluster.at(replica["node"])
+                cluster.ctl("node", "pause")  # or the leadership would move away at once
+                set_clocks([machine], offset_s)
+                cluster.ctl("transfer", "controllers", f"--to={replica['id']}")
+                token = json.loads(cluster.ctl("node", "token", "--ttl=1h", "--json"))
+                cluster.ctl(*issue(cluster, "root", "--ttl=1h"), "put", "a", "b")
+                for item in (token, certificates(cluster)["issued"][0]):
+                    self.assertAlmostEqual(item["expires_at_ms"] / 1000, time.time() + 3600, delta=1800)
+                set_clocks([machine], 0)
+                cluster.ctl("node", "resume")
+                cluster.settle(3)
+
+
+if __name__ == "__main__":
+    main()
