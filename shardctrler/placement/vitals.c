@@ -80,6 +80,9 @@ void placement__compare_clocks(struct placement *placement)
         }
         qsort(bases.items, bases.count, sizeof(int64_t), compare_bases);
         cluster_base_ms = bases.items[(bases.count - 1) / 2]; /* the earlier expires nothing */
+        if (monotonic_ms() + cluster_base_ms < (int64_t)ISSUER_CLOCK_SET_MS) {
+            cluster_base_ms = bases.items[bases.count / 2]; /* an unset clock loses a tie */
+        }
     }
     for (size_t i = 0; i < placement->heartbeats.count; i++) {
         struct heartbeat *last = &placement->heartbeats.items[i];

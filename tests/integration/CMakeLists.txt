@@ -129,7 +129,7 @@ nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange
 nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
 nodes_tests(full test_repair.py Repair FailoverInEachStep)
 nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMembersOutliveExpiry WorkerReservesItsHost
-    ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong)
+    ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 

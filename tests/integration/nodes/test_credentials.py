@@ -7,7 +7,7 @@ from fixture import NodesTest, main
 from nodes import wait_for
 from test_addresses import move_disks
 from test_ca import certificates, create_alone, create_key, issue
-from test_clocks import YEAR, is_valid, restart, set_clocks
+from test_clocks import YEAR, in_1970, is_valid, restart, set_clocks
 from test_security import tls_flags
 
 
@@ -169,6 +169,15 @@ class Credentials(NodesTest):
                 set_clocks([machine], 0)
                 cluster.ctl("node", "resume")
                 cluster.settle(3)
+
+    def test_UnsetClockLosesTie(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=4")
+            cluster[3].kill()
+            set_clocks([cluster[2]], in_1970())
+            restart([cluster[1], cluster[2]])
+            token = json.loads(cluster.ctl("node", "token", "--ttl=1h", "--json"))
+            self.assertGreater(token["expires_at_ms"] / 1000, time.time())
 
 
 if __name__ == "__main__":
