@@ -12,6 +12,7 @@
 #include "node/agent_internal.h"
 #include "node/discovery.h"
 #include "node/recent_logs.h"
+#include "node/recovery/recovery.h"
 #include "server/server_limits.h"
 #include "server/tls/trust.h"
 
@@ -164,6 +165,7 @@ static bool create_supervisor(struct agent *agent)
 {
     const struct supervisor_options options = {&agent->settings, agent->dir, agent->address,
                                                &agent->tls};
+    agent->backups = node_backups_create(&options);
     bool created = supervisor_create(&options, &agent->supervisor);
     agent->exit_code = created ? agent->exit_code : SERVER_EXIT_USAGE;
     return created;
@@ -193,12 +195,15 @@ static bool start(struct agent *agent)
                           : open_ports(agent) && agent__join(agent);
     if (has_joined) {
         agent__resume_replicas(agent);
+        recovery_start(agent);
     }
     return has_joined && agent__move(agent) && agent__connect(agent);
 }
 
 static void stop(struct agent *agent)
 {
+    recovery_stop(agent);
+    node_backups_destroy(agent->backups);
     agent__close_observability(agent);
     agent__stop_fitness(agent);
     agent__stop_frontend(agent);
@@ -218,6 +223,7 @@ static void stop(struct agent *agent)
             rpc_destroy(rpcs[i]);
         }
     }
+    recovery_destroy(agent);
     json_decref(agent->state);
     json_decref(agent->saved_state);
     json_decref(agent->contact);
@@ -240,8 +246,11 @@ static void check_settings(struct agent *agent)
     }
 }
 
-int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
+int agent_main(int argc, char **argv, uint64_t default_memory_bytes, recover_encode_fn encode)
 {
+    if (argc > 1 && strcmp(argv[1], "recover") == 0) {
+        return recovery_main(argc - 1, argv + 1);
+    }
     static struct agent agent = {
         .settings = {.log_level = "info", .log_format = "text", .cpu_priority = PRIORITY_DEFAULT},
         .mutex = PTHREAD_MUTEX_INITIALIZER,
@@ -253,6 +262,7 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
             default_memory_bytes > least_bytes ? default_memory_bytes : least_bytes;
     }
     agent.run_id = rng_seed_from_system() >> 1 | 1;
+    recovery_create(&agent, encode);
     agent.cores = cpu_count();
     if (is_valid && agent.settings.config.check) {
         check_settings(&agent);
@@ -262,6 +272,7 @@ int agent_main(int argc, char **argv, uint64_t default_memory_bytes)
             agent__tend_fitness(&agent);
             agent__catch_up_rotation(&agent);
             agent__tend_frontend(&agent);
+            recovery_tend(&agent);
             discovery_tend(&agent);
             server_limits_trim();
         }

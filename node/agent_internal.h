@@ -18,6 +18,7 @@
 #include "cluster/control/json_call.h"
 #include "cluster/control/probe.h"
 #include "node/rotation.h"
+#include "node/backups.h"
 #include "node/settings.h"
 #include "node/supervisor.h"
 
@@ -48,11 +49,14 @@ struct agent {
     json_t *state;
     json_t *saved_state;
     struct supervisor *supervisor;
+    struct node_backups *backups;
     struct rpc *plaintext_rpc; /* for enrollment */
     struct rpc_server *enrollment_server;
     struct rpc *rpc;
     struct frontend *frontend;
     struct observability *observability;
+    struct recovery_service *recovery;
+    struct fence *fence;
     struct reachability *reachability;
     struct vitals *vitals;
     bool is_stopping;
@@ -100,6 +104,8 @@ void agent__set_problem(struct agent *agent, const char *event, const char *form
 bool agent__open_state(struct agent *agent) MUST_USE;
 /* Writes agent->state if it has changed. False: agent__fail was called. */
 bool agent__save_state(struct agent *agent) MUST_USE;
+/* gives the state of a node that may be running; NULL: it is missing, unreadable or corrupt. */
+json_t *agent__read_state(const char *dir);
 bool agent__has_cluster(const struct agent *agent);
 
 /* certificates.c; only for AGENT_BUILTIN_CA */

@@ -12,7 +12,8 @@
 
 #include "base/threads/worker.h"
 #include "node/diagnostics.h"
-#include "node/reachability.h"
+#include "node/fitness/reachability.h"
+#include "node/recovery/recovery.h"
 #include "proto/instance_id.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -280,6 +281,7 @@ static int add_methods(struct frontend *frontend)
 #undef ADD
     error = error != 0 ? error
                        : rpc_server_add_unary(server, METHOD_ADMIN_STATUS, handle_status, agent);
+    error = error != 0 ? error : recovery_add_methods(agent, server);
     error = error != 0 ? error : agent__add_join_methods(agent, server);
     error = error != 0 ? error : diagnostics_create(agent, server, &frontend->diagnostics);
     error = error != 0 ? error

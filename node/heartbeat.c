@@ -15,6 +15,7 @@
 #define RETRY_NS        (200 * NS_PER_MS)
 #define REFUSED_NS      (2 * NS_PER_S)
 #define INTERVAL_MAX_NS NS_PER_S
+#define FREE_BYTES_MIN  ((uint64_t)4 << 20) /* also without a reserve */
 #define RENEWAL_MAX_NS  (60 * NS_PER_S)
 #define RELOAD_NS       (10 * NS_PER_S) /* for all replicas to load a renewed certificate */
 enum { ADDRESSES_MAX = 32, CLOCK_SKEW_MS = 3600 * 1000 };
@@ -44,7 +45,7 @@ json_t *agent__describe(struct agent *agent)
     uint64_t reserve = server_room_reserve(supervisor_disk_reserve(agent->supervisor),
                                            (uint64_t)disk.f_blocks * disk.f_frsize);
     /* With the margin that a replica needs to resume its writes. */
-    bool is_full = free_bytes == 0 ||
+    bool is_full = free_bytes < FREE_BYTES_MIN ||
                    server_room_judge(free_bytes, reserve, NODE_ROOM_LITTLE) != NODE_ROOM_ENOUGH;
     return json_pack("{s:I, s:I, s:s, s:s, s:i, s:I, s:s, s:I, s:b, s:I, s:o, s:o*}", "id",
                      (json_int_t)agent->id, "run", (json_int_t)agent->run_id, "address",
@@ -269,7 +270,10 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
     pthread_mutex_unlock(&agent->mutex);
     agent->was_in_contact = false;
     if (!is_refused) {
-        agent__set_problem(agent, "node.no_contact", "no contact with the controllers: %s", text);
+        bool is_new = json_uint(agent->state, "cluster_uid") == 0;
+        agent__set_problem(agent, "node.no_contact", "no contact with the controllers%s: %s",
+                           is_new ? "" : " (if their nodes are lost, run 'shardkv node recover')",
+                           text);
     } else if (json_uint(agent->state, "cluster_uid") != 0 || agent->security != AGENT_OWN_CA) {
         agent__set_problem(agent, "node.refused",
                            "the cluster refuses this node. If it was removed or is a copy, stop "
@@ -343,6 +347,7 @@ uint64_t agent__heartbeat(struct agent *agent)
                              .body = agent__describe(agent),
                              .deadline_ns = clock_now_ns(clock_system()) + HEARTBEAT_NS};
     agent__describe_trust(agent, call.body);
+    (void)json_object_set_new(call.body, "backups", node_backups_report(agent->backups));
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
     (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
     request_renewal(agent, call.body);
@@ -362,6 +367,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     follow(agent, call.reply);
     take_certificate(agent, call.reply);
     report_condition(agent, call.reply);
+    node_backups_follow(agent->backups, call.reply);
     (void)!agent__save_state(agent);
     uint64_t interval_ms = json_uint(call.reply, "interval_ms");
     pthread_mutex_lock(&agent->mutex);

@@ -30,7 +30,7 @@ void placement__read_roles(const struct placement *placement, struct roles *out)
     buf_deinit(&bytes);
 }
 
-static int change_roles(struct placement *placement, const struct roles_change *change)
+int placement__change_roles(struct placement *placement, const struct roles_change *change)
 {
     struct msg_change_roles_request message = {.change = *change};
     struct buf request = {0};
@@ -49,7 +49,8 @@ int placement__update_hosts(struct placement *placement)
     placement__read_roles(placement, &roles);
     if (roles.enabled) {
         host_tracker_list(placement->options.node, placement->options.machine, &hosts);
-        error = change_roles(placement, &(struct roles_change){.kind = ROLES_SET_HOSTS,
+        error = placement__change_roles(placement,
+                                        &(struct roles_change){.kind = ROLES_SET_HOSTS,
                                                                .hosts = buf_view(&hosts),
                                                                .secret = rng_seed_from_system()});
     }
@@ -72,7 +73,7 @@ int placement__revoke(struct placement *placement, const struct certificate_id *
             (void)snprintf(change.by, sizeof(change.by), "%s", roles.users[i].name);
         }
     }
-    int error = change_roles(placement, &change);
+    int error = placement__change_roles(placement, &change);
     log_event(error == 0 ? LOG_INFO : LOG_WARN, "certificate.revocation", "serial=%s result=%s",
               id->serial, err_name(error));
     roles_deinit(&roles);
@@ -85,9 +86,9 @@ static int add_user(struct placement *placement, const char *user, const char *r
     struct roles_change change = {.kind = ROLES_USER_ADD};
     (void)snprintf(change.user, sizeof(change.user), "%s", user);
     (void)snprintf(change.role, sizeof(change.role), "%s", role);
-    int error = change_roles(placement, &change);
+    int error = placement__change_roles(placement, &change);
     change.kind = ROLES_USER_GRANT;
-    return error != 0 ? error : change_roles(placement, &change);
+    return error != 0 ? error : placement__change_roles(placement, &change);
 }
 
 /* The hosts get the role `node`, because the list of hosts has only those that have joined. */
@@ -107,7 +108,7 @@ static int enable_authorization(struct placement *placement, const char *admin, 
     }
     struct roles_change enable = {.kind = ROLES_ENABLE};
     (void)snprintf(enable.by, sizeof(enable.by), "%s", admin);
-    return error != 0 ? error : change_roles(placement, &enable);
+    return error != 0 ? error : placement__change_roles(placement, &enable);
 }
 
 /* ---- the first node ---- */

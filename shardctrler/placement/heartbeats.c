@@ -363,6 +363,7 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     (void)json_object_set_new(request->reply, "yield",
                               json_boolean(placement__must_yield(placement, node)));
     placement__add_time(placement, request->reply);
+    placement__tend_backups(placement, request);
     /* A node must stay alive even if its certificate cannot be renewed. */
     if (json_object_get(request->body, "public_key") != NULL &&
         placement__certify_node(placement, request, node->address) != 0) {

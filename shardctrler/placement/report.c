@@ -201,7 +201,8 @@ static enum health judge_group(struct report *report, const struct group_view *g
                    responding, group->member_count,
                    responding * 2 > group->member_count
                        ? ""
-                       : "; start the others, or see 'shardkv recover --help' if they are lost");
+                       : "; start their nodes, or if those are lost, run 'shardkv node recover' "
+                         "on a surviving node");
         (void)list_faults(report, group, name);
         return health;
     }
@@ -558,6 +559,7 @@ int placement__report(struct placement *placement, struct request *request)
                               json_integer((json_int_t)placement->view.now_ms));
     (void)json_object_set_new(request->reply, "certificates",
                               placement__certificates_json(placement));
+    (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
     free(report.totals);
     return 0;
 }

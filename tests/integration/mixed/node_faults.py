@@ -13,7 +13,9 @@ import health_promise
 import builtin_ca
 import address_faults
 import journal_faults
+import lost_controllers
 import support_bundle
+import scheduled_backups
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
@@ -22,8 +24,9 @@ from workload import SLOW_STEP_S, Round, now
 
 # In the order of a round's first pass, which needs the fewest additional machines.
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
-         "repair-failover", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
+         "repair-failover", "scheduled-backups", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
+OPTIONAL = [lost_controllers.NAME]  # only if --faults names them
 T = TypeVar("T")
 
 
@@ -48,7 +51,7 @@ class NodeFaults:
     def run(self, names: list[str], seconds: float) -> None:
         deadline, rng = now() + seconds, self.round.random("schedule")
         self.settle()
-        pending = [name for name in NAMES if name in names]
+        pending = [name for name in NAMES + OPTIONAL if name in names]
         with health_promise.checked(self.round):
             while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
                 if names:
@@ -60,6 +63,9 @@ class NodeFaults:
                 half_broken.run(self, rng, name)
             else:
                 getattr(self, name.replace("-", "_"))(rng)
+
+    def lost_controllers(self, rng: random.Random) -> None:
+        lost_controllers.run(self, rng)
 
     def gateway_kill(self, rng: random.Random) -> None:
         self.round.kill_gateway(rng.uniform(0.2, 1.5))
@@ -324,6 +330,9 @@ class NodeFaults:
 
     def rotate_ca(self, rng: random.Random) -> None:
         builtin_ca.rotate(self, rng)
+
+    def scheduled_backups(self, rng: random.Random) -> None:
+        scheduled_backups.run(self, rng)
 
     def replication_factor(self, _rng: random.Random) -> None:
         self.grow_to(5)

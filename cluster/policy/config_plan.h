@@ -7,8 +7,8 @@
  * as anybody still needs them: groups take configs one at a time, and under the same numbers, so one
  * that is behind finds in the next ones what it would have found before, and a move that was under way
  * goes on. */
-#ifndef CLIENT_CTL_CONFIG_PLAN_H
-#define CLIENT_CTL_CONFIG_PLAN_H
+#ifndef POLICY_CONFIG_PLAN_H
+#define POLICY_CONFIG_PLAN_H
 
 #include "proto/config.h"
 #include "proto/messages/messages.h"
@@ -21,6 +21,8 @@ struct plan_group {
     uint32_t shard_count;
     const struct msg_shard_status *shards; /* borrowed */
 };
+/* The result borrows the shards of `leader`. */
+struct plan_group config_plan_group(const struct msg_status_response *leader);
 
 struct plan_input {
     const struct plan_group *groups;
