@@ -15,7 +15,14 @@
 enum { NEIGHBORS_MAX = 5, TARGETS_MAX = 2 * NEIGHBORS_MAX };
 #define RECONNECT_NS (5 * NS_PER_S) /* a TLS handshake for each probe would take 0.5 % of a core */
 
-enum answer { ANSWER_NONE, ANSWER_REFUSED, ANSWER_FAILED, ANSWER_REACHED, ANSWER_COUNT };
+enum answer {
+    ANSWER_NONE,
+    ANSWER_DOWN,
+    ANSWER_REFUSED,
+    ANSWER_FAILED,
+    ANSWER_REACHED,
+    ANSWER_COUNT
+};
 
 struct neighbor {
     char address[ADDRESS_BYTES_MAX]; /* "": unused */
@@ -36,8 +43,9 @@ struct reachability {
     const char *address;
     void (*changed)(void);
     struct ticker *ticker;
-    struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as is the next */
+    struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as are the next two */
     size_t preferred;
+    bool was_reached;
     _Atomic bool has_failed;
 
     pthread_mutex_t mutex; /* guards the rest */
@@ -138,7 +146,9 @@ static void take_answer(void *context, const struct rpc_result *result)
 {
     struct neighbor *neighbor = context;
     struct msg_json_response response = {0};
-    neighbor->answer = is_silence(result->error) ? ANSWER_NONE : ANSWER_REFUSED;
+    neighbor->answer = result->error == ERR_TIMEOUT       ? ANSWER_NONE
+                       : result->error == ERR_UNAVAILABLE ? ANSWER_DOWN
+                                                          : ANSWER_REFUSED;
     if (result->error == 0 && msg_json_response_decode(result->reply, &response) == 0 &&
         response.header.error == 0) {
         json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
@@ -179,7 +189,7 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
     }
     for (size_t i = 0; i < count; i++) {
         neighbors[i].answered = NULL;
-        if (neighbors[i].answer == ANSWER_NONE) {
+        if (neighbors[i].answer == ANSWER_NONE || neighbors[i].answer == ANSWER_DOWN) {
             disconnect(&neighbors[i].channel); /* a new channel has no backoff */
         }
     }
@@ -193,6 +203,7 @@ static bool is_reachable(struct reachability *reachability, size_t count)
     if (!reachability->has_failed) {
         ask(reachability, preferred, 1);
         if (preferred->answer == ANSWER_REACHED) {
+            reachability->was_reached = true;
             return true;
         }
     }
@@ -204,7 +215,8 @@ static bool is_reachable(struct reachability *reachability, size_t count)
             reachability->preferred = i;
         }
     }
-    bool is_isolated = count >= 2 && answers[ANSWER_NONE] == count;
+    /* Neighbors that are starting or stopped say nothing about this node. */
+    bool is_isolated = reachability->was_reached && count >= 2 && answers[ANSWER_NONE] == count;
     return !is_isolated && answers[ANSWER_FAILED] <= answers[ANSWER_REACHED];
 }
 

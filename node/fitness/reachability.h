@@ -4,7 +4,7 @@
  * new connection, because a firewall may spare the established ones.
  *
  * After a failure it asks all its neighbors. It is unreachable if most of those that
- * answer fail, or if none of several answers. This needs no controller, whose leader may be on this machine. */
+ * answer fail, or if its calls to all of several time out. This needs no controller, whose leader may be on this machine. */
 #ifndef NODE_REACHABILITY_H
 #define NODE_REACHABILITY_H
 

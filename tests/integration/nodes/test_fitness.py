@@ -48,7 +48,7 @@ class Fitness(NodesTest):
             cluster.create(3, "--shards=12")
             os.kill(cluster[3].process.pid, signal.SIGSTOP)
             wait_for(lambda: any(job["reason"] == "node_unfit" and job["step"] == "done" for job in cluster.history()), "a transfer")
-            self.assertEqual(cluster.node(cluster[3])["leaders"], 0)
+            wait_for(lambda: cluster.node(cluster[3])["leaders"] == 0, "its other groups follow")
             self.assertEqual(signals(cluster), [[], [], ["unreachable"]])
 
 
