@@ -302,6 +302,24 @@ static json_t *neighbors_json(const struct topology *topology, const struct topo
     return array;
 }
 
+/* After a recovery, each side misses the nodes of the other. So nodes need not ask for recoveries
+ * (node/recovery/fence.h) unless one is silent, has just returned, or is being removed. */
+static bool are_all_steady(const struct placement *placement)
+{
+    const uint64_t silent_ns = PLAN_SILENT_MS * NS_PER_MS;
+    uint64_t now_ns = clock_now_ns(clock_system());
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct topology_node *node = &placement->topology.nodes.items[i];
+        const struct heartbeat *last = placement__find_heartbeat(placement, node->id);
+        bool is_up = last != NULL && now_ns - last->heard_ns < silent_ns;
+        if (is_up ? now_ns - last->up_since_ns < 2 * silent_ns || node->mode == TOPOLOGY_REMOVING
+                  : !node->dead) {
+            return false;
+        }
+    }
+    return true;
+}
+
 /* A rolling restart must wait until this is empty. */
 static json_t *attention_json(const struct placement *placement, const struct heartbeat *last)
 {
@@ -362,6 +380,8 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     }
     (void)json_object_set_new(request->reply, "yield",
                               json_boolean(placement__must_yield(placement, node)));
+    (void)json_object_set_new(request->reply, "all_steady",
+                              json_boolean(are_all_steady(placement)));
     placement__add_time(placement, request->reply);
     placement__tend_backups(placement, request);
     /* A node must stay alive even if its certificate cannot be renewed. */
