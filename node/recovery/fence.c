@@ -12,13 +12,15 @@
 
 #define PREPARED_FILE "supersedes"
 #define POLL_NS       (3 * NS_PER_S)
+#define IDLE_POLL_NS  (600 * NS_PER_S)
 enum { SUPERSEDED_MAX = 16384 };
 
 struct fence {
     struct agent *agent;
     json_t *neighbors; /* that `channels` lead to */
     ARRAY(struct rpc_channel *) channels;
-    uint64_t poll_due_ns;
+    uint64_t polled_ns;
+    _Atomic uint64_t cluster_uid;
     atomic_uint call_count; /* in flight */
     atomic_bool has_news;
     pthread_mutex_t mutex; /* guards `superseded` */
@@ -134,8 +136,11 @@ static void handle_superseded(void *context, struct rpc_call *call, struct bytes
 {
     (void)request;
     (void)owner;
-    json_reply(call,
-               &(struct json_reply){.body = json_pack("{s:o}", "superseded", copy_list(context))});
+    struct fence *fence = context;
+    json_t *body =
+        json_pack("{s:I, s:o}", "cluster_uid", (json_int_t)atomic_load(&fence->cluster_uid),
+                  "superseded", copy_list(fence));
+    json_reply(call, &(struct json_reply){.body = body});
 }
 
 static void answered(void *context, const struct rpc_result *result)
@@ -143,7 +148,8 @@ static void answered(void *context, const struct rpc_result *result)
     struct fence *fence = context;
     char why[TEXT_BYTES_MAX];
     json_t *reply = NULL;
-    if (result->error == 0 && recovery__parse_reply(result->reply, &reply, why) == 0) {
+    if (result->error == 0 && recovery__parse_reply(result->reply, &reply, why) == 0 &&
+        json_uint(reply, "cluster_uid") == atomic_load(&fence->cluster_uid)) {
         add_all(fence, json_object_get(reply, "superseded"));
     }
     json_decref(reply);
@@ -153,12 +159,12 @@ static void answered(void *context, const struct rpc_result *result)
     atomic_fetch_sub(&fence->call_count, 1);
 }
 
-/* The channels stay open, because TLS handshakes would dominate an idle node. */
+/* The channels stay open between frequent polls, which saves the TLS handshakes. */
 static void poll_neighbors(struct fence *fence, uint64_t timeout_ns)
 {
     const json_t *neighbors = json_object_get(fence->agent->state, "neighbors");
     uint64_t now_ns = clock_now_ns(clock_system());
-    fence->poll_due_ns = now_ns + POLL_NS;
+    fence->polled_ns = now_ns;
     if (!json_equal(neighbors, fence->neighbors)) {
         fence_stop(fence);
         fence->neighbors = json_deep_copy(neighbors);
@@ -191,8 +197,14 @@ struct fence *fence_create(struct agent *agent)
     return fence;
 }
 
+static void publish_cluster(struct fence *fence)
+{
+    atomic_store(&fence->cluster_uid, json_uint(fence->agent->state, "cluster_uid"));
+}
+
 int fence_add_methods(struct fence *fence, struct rpc_server *server)
 {
+    publish_cluster(fence);
     add_all(fence, json_object_get(fence->agent->state, "superseded"));
     return rpc_server_add_unary(server, METHOD_NODE_SUPERSEDED, handle_superseded, fence);
 }
@@ -208,7 +220,12 @@ void fence_start(struct fence *fence)
 
 void fence_tend(struct fence *fence)
 {
-    bool is_due = clock_now_ns(clock_system()) >= fence->poll_due_ns;
+    const struct agent *agent = fence->agent;
+    bool is_idle = agent->was_in_contact && json_flag(agent->contact, "all_steady") &&
+                   json_text(agent->contact, "attention")[0] == '\0';
+    bool is_due =
+        clock_now_ns(clock_system()) - fence->polled_ns >= (is_idle ? IDLE_POLL_NS : POLL_NS);
+    publish_cluster(fence);
     /* An empty replica may have joined a superseded group since the last check. */
     if (atomic_load(&fence->has_news) ||
         (is_due && json_object_get(fence->agent->state, "superseded") != NULL)) {
@@ -216,6 +233,8 @@ void fence_tend(struct fence *fence)
     }
     if (is_due) {
         poll_neighbors(fence, POLL_NS);
+    } else if (is_idle && atomic_load(&fence->call_count) == 0) {
+        fence_stop(fence);
     }
 }
 

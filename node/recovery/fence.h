@@ -1,8 +1,9 @@
 /* Keeps machines that return after a recovery from forming their old majority again.
  *
  * A recovery gives a group a new instance ID, and the old one is then *superseded*. Each node stores the
- * superseded IDs in node.json, and fetches its neighbors' before it starts its replicas and every few
- * seconds. It stops a replica of a superseded instance, and moves it to DATA/superseded, because it may
+ * superseded IDs in node.json, and fetches its neighbors' before it starts its replicas. It repeats
+ * that every few seconds while it or another node lacks contact with its controllers, and otherwise
+ * rarely. It stops a replica of a superseded instance, and moves it to DATA/superseded, because it may
  * have writes that the recovery has discarded. Main thread. */
 #ifndef NODE_RECOVERY_FENCE_H
 #define NODE_RECOVERY_FENCE_H
