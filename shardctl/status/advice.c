@@ -14,7 +14,7 @@ static bool lacks_leader(const struct view *view)
     return false;
 }
 
-static bool reaches_node(struct ctl *ctl)
+bool advice_reaches_node(struct ctl *ctl)
 {
     ARRAY(struct view_replica) given = {0};
     for (const char *at = ctl->controllers; *at != '\0'; at += *at == ',') {
@@ -38,7 +38,7 @@ static bool reaches_node(struct ctl *ctl)
 void advice_print(struct ctl *ctl, const struct view *view)
 {
     if (ctl->rpc != NULL && (view == NULL || view->config == NULL || lacks_leader(view)) &&
-        reaches_node(ctl)) {
+        advice_reaches_node(ctl)) {
         (void)fflush(stdout);
         fprintf(stderr, "note: start the nodes that are down; if they are lost, run 'shardkv node "
                         "recover' on a surviving node\n");

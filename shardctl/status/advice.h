@@ -4,6 +4,8 @@
 
 #include "shardctl/view.h"
 
+/* Whether one of the given addresses is a node. Needs no controllers. */
+bool advice_reaches_node(struct ctl *ctl);
 /* Prints the advice on standard error if the controllers or a group have no leader, and one of the
  * given addresses is a node. `view` is NULL if the controllers did not answer. */
 void advice_print(struct ctl *ctl, const struct view *view);

@@ -82,6 +82,8 @@ static int look_at_all(struct ctl *ctl, uint64_t each_ns, struct goals *goals, s
             return ctl_query(ctl, UINT64_MAX, &view->config);
         }
     }
+    findings->is_on_nodes =
+        ctl->controller_members[0] != '\0' || (code != CTL_DONE && advice_reaches_node(ctl));
     judge_group(view, 0, goal_of(goals, view, 0), findings);
     judge_config(view, findings);
     for (uint32_t i = 0; view->config != NULL && i < view->config->group_count; i++) {

@@ -16,6 +16,8 @@ struct judgement {
     struct findings *findings;
 };
 
+#define NODE_ADVICE "if the cluster does not repair this, see 'shardctl status' and the node's log"
+
 enum weight { NOTE, PROBLEM, PASSING_PROBLEM };
 
 /* `replica` NULL: of the whole group. */
@@ -87,6 +89,10 @@ static bool is_stranger(struct judgement *judgement, const struct view_replica *
 static void add_replace(struct judgement *judgement, const struct view_replica *replica,
                         enum weight weight, const char *what)
 {
+    if (judgement->findings->is_on_nodes) {
+        add(judgement, replica, weight, "%s; " NODE_ADVICE, what);
+        return;
+    }
     char group[32];
     group_word(judgement->group_id, group);
     add(judgement, replica, weight,
@@ -102,7 +108,9 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
     char group[32];
     char what[160];
     group_word(judgement->group_id, group);
-    if (member == NULL) {
+    if (member == NULL && judgement->findings->is_on_nodes) {
+        add(judgement, replica, PROBLEM, "is not a member of its group; " NODE_ADVICE);
+    } else if (member == NULL) {
         add(judgement, replica, PROBLEM,
             "%sis not a member of its group according to the leader, replica %llu%s%s; stop it, or "
             "run 'shardctl member add %s %llu=%s' if that ID was never used",
@@ -136,6 +144,8 @@ static void judge_membership(struct judgement *judgement, const struct view_repl
                        (unsigned long long)status->applied, (unsigned long long)judgement->goal);
         add(judgement, replica, PASSING_PROBLEM,
             "%s; if it does not catch up, check its disk and its log", what);
+    } else if (member->learner && judgement->findings->is_on_nodes) {
+        add(judgement, replica, PASSING_PROBLEM, "is a learner and cannot vote; " NODE_ADVICE);
     } else if (member->learner) {
         add(judgement, replica, PASSING_PROBLEM,
             "is a learner and cannot vote; run 'shardctl member promote %s %llu'", group,
@@ -234,7 +244,10 @@ static void judge_silent(struct judgement *judgement, const struct view_replica 
     if (judgement->leader != NULL && (member == NULL || judge_rows(judgement, replica))) {
         return;
     }
-    if (member != NULL && member->active) {
+    if (judgement->findings->is_on_nodes) {
+        add(judgement, replica, PASSING_PROBLEM,
+            "does not answer (%s); check that its node is running and reachable", why);
+    } else if (member != NULL && member->active) {
         add(judgement, replica, PASSING_PROBLEM,
             "does not answer at this address (%s), but is in contact with its group; if it has "
             "moved, run 'shardctl member set-address %s %llu=HOST:PORT'",

@@ -32,6 +32,7 @@ struct finding {
 struct findings {
     struct finding *items;
     size_t count;
+    bool is_on_nodes; /* set by the caller: the cluster manages its replicas, not the operator */
 };
 
 /* Adds what is found of one group (0: the controllers). `goal`: the index that every replica must
