@@ -37,10 +37,40 @@ static bool check_named(const json_t *named, const struct survey *survey)
     return true;
 }
 
+static bool check_doubts(const struct command *command, const struct survey *survey)
+{
+    const char *address;
+    json_t *text;
+    json_object_foreach(survey->doubts, address, text)
+    {
+        server_main_complain("node %s %s", address, json_string_value(text));
+    }
+    if (json_object_size(survey->doubts) == 0 || command->lost != NULL ||
+        !procedure_is_needed(survey)) {
+        return true;
+    }
+    server_main_complain("a node that seems lost may still have its data; repair it, or give it up "
+                         "by naming all lost nodes in --lost");
+    return false;
+}
+
+static bool check_address(const json_t *state)
+{
+    const char *former = json_string_value(json_array_get(json_object_get(state, "moved_from"), 0));
+    if (former == NULL || strcmp(former, json_text(state, "address")) == 0) {
+        return true;
+    }
+    server_main_complain("the controllers have not registered this node's new address; start it at "
+                         "%s, and change the address after the recovery",
+                         former);
+    return false;
+}
+
 static bool take_survey(const struct command *command, struct survey *survey)
 {
-    return survey_nodes(survey, command->nodes) && check_named(command->lost, survey) &&
-           survey_groups(survey);
+    return check_address(survey->state) && survey_nodes(survey, command->nodes) &&
+           check_named(command->lost, survey) && survey_groups(survey) &&
+           check_doubts(command, survey);
 }
 
 /* Machines may return while the prompt waits. */

@@ -138,7 +138,7 @@ int recovery__create_controller(struct agent *agent, struct step *step)
     if (error == 0) {
         char address[ADDRESS_BYTES_MAX];
         topology_address(agent->address, rebuild.controller.port_offset, address);
-        controller_client_learn(agent->controllers, address);
+        recovery__learn_controller(agent, address);
         (void)json_object_update_new(step->reply, json_pack("{s:s, s:b}", "controller", address,
                                                             "new_ca", rebuild.has_new_ca));
         log_event(LOG_WARN, "node.controllers_recovered", "address=%s from=%" PRIu64 " new_ca=%d",

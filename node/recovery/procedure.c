@@ -2,6 +2,7 @@
 #include "node/recovery/procedure.h"
 
 #include "base/threads/thread.h"
+#include "node/recovery/handovers.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -19,16 +20,36 @@ static bool is_forced(const struct survey_group *group)
     return !survey_has_majority(group) && (group->best != NULL || group->id == 0);
 }
 
+/* A recovered group keeps its lost majority as learners until their nodes are removed. */
+static bool has_lost_learners(const struct survey *survey, const struct survey_group *group)
+{
+    const struct survey_replica *best = group->best;
+    return best != NULL && survey_was_recovered(survey, best) &&
+           group->surviving_count == group->voter_count &&
+           (best->status == NULL || group->replica_count * 2 <= best->status->member_count);
+}
+
+/* Silent nodes stay in the cluster unless a group has lost its majority. */
+static bool removes_lost(const struct survey *survey)
+{
+    bool has_lost_majority = false;
+    for (size_t i = 0; i < survey->groups.count; i++) {
+        const struct survey_group *group = &survey->groups.items[i];
+        has_lost_majority |= is_forced(group) || has_lost_learners(survey, group);
+    }
+    return has_lost_majority && json_array_size(survey->lost) > 0;
+}
+
 bool procedure_is_needed(const struct survey *survey)
 {
-    bool is_incomplete = json_array_size(survey->lost) > 0;
+    bool is_needed = removes_lost(survey) || handovers_are_pending(survey);
     const char *address;
     json_t *node;
     json_object_foreach(survey->nodes, address, node)
     {
-        is_incomplete |= !json_flag(node, "in_contact");
+        /* An interrupted command may not have connected it to the new controller. */
+        is_needed |= !json_flag(node, "in_contact") && json_array_size(survey->superseded) > 0;
     }
-    bool is_needed = is_incomplete && json_array_size(survey->superseded) > 0;
     for (size_t i = 0; i < survey->groups.count; i++) {
         is_needed |= is_forced(&survey->groups.items[i]);
     }
@@ -38,7 +59,8 @@ bool procedure_is_needed(const struct survey *survey)
 bool procedure_is_same(const struct survey *shown, const struct survey *survey)
 {
     bool is_same = json_array_size(shown->lost) == json_array_size(survey->lost) &&
-                   shown->groups.count == survey->groups.count;
+                   shown->groups.count == survey->groups.count &&
+                   removes_lost(shown) == removes_lost(survey);
     for (size_t i = 0; i < json_array_size(survey->lost) && is_same; i++) {
         is_same = survey_lists(shown->lost, json_string_value(json_array_get(survey->lost, i)));
     }
@@ -122,15 +144,16 @@ static void show_losses(const struct survey *survey)
         printf("Users, roles and quotas are kept, except for changes that have reached no\n"
                "survivor. Join tokens become invalid. %s\n",
                controllers->best != NULL
-                   ? "Recent changes of settings may be lost."
+                   ? "Recent changes of the settings and of\nthe backup schedule may be lost."
                    : "The settings of 'shardctl node set'\nand the backup schedule are lost.");
     }
     if (controllers->best == NULL && strcmp(json_text(survey->state, "tls"), "built-in-ca") == 0) {
         printf("%s", NEW_CA);
     }
-    if (json_array_size(survey->lost) > 0) {
+    if (removes_lost(survey)) {
         printf("The lost nodes are removed from the cluster. If you can start them with their\n"
-               "data, do that instead: it loses nothing.\n");
+               "data, do that instead: it loses nothing. A node with a new address counts as lost\n"
+               "until you start it at its old one.\n");
     }
 }
 
@@ -274,6 +297,10 @@ static json_t *recover_controllers(struct survey *survey, bool abandons_shards)
         printf("recovered the controllers on %s\n%s", host,
                json_flag(reply, "new_ca") ? NEW_CA : "");
     }
+    if (reply != NULL && best == NULL) {
+        printf("No backups are scheduled now, and the settings have their defaults. Repeat your\n"
+               "'shardctl backup schedule' and 'shardctl node set' commands.\n");
+    }
     return reply;
 }
 
@@ -323,6 +350,7 @@ static bool remove_lost(const struct survey *survey, const char *controller)
 bool procedure_run(struct survey *survey, bool abandons_shards)
 {
     const struct survey_group *controllers = &survey->groups.items[0];
+    bool removes = removes_lost(survey);
     if (!recover_groups(survey)) {
         return false;
     }
@@ -333,12 +361,8 @@ bool procedure_run(struct survey *survey, bool abandons_shards)
     const char *controller =
         created != NULL ? json_text(created, "controller") : controllers->best->address;
     /* The removal comes last, because it makes the controllers move replicas. */
-    bool is_done = connect_nodes(survey, controller);
-    if (is_done && created == NULL) {
-        json_t *leaders = await_groups(survey);
-        is_done = leaders != NULL && remove_lost(survey, controller);
-        json_decref(leaders);
-    }
+    bool is_done = connect_nodes(survey, controller) && handovers_finish(survey) &&
+                   (created != NULL || !removes || remove_lost(survey, controller));
     json_decref(created);
     return is_done;
 }

@@ -2,6 +2,7 @@
  *
  *   survey.h       finds the nodes and replicas, and chooses the best log of each group
  *   procedure.h    shows that plan, and has the nodes execute it
+ *   handovers.h    drops shards that a recovered group had already handed over
  *
  * The nodes do the work on their own disks:
  *
@@ -24,7 +25,7 @@ void recovery_create(struct agent *agent, recover_encode_fn encode);
 int recovery_add_methods(struct agent *agent, struct rpc_server *server) MUST_USE;
 /* After the stored replicas are assigned, and before they start. Blocks for up to a second. */
 void recovery_start(struct agent *agent);
-/* After each heartbeat. */
+/* After each heartbeat, or each attempt to undo an address change. */
 void recovery_tend(struct agent *agent);
 /* Before the server shuts down. */
 void recovery_stop(struct agent *agent);

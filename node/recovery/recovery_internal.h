@@ -29,6 +29,7 @@ int recovery__parse_reply(struct bytes reply, json_t **out, char why[TEXT_BYTES_
 /* service.c */
 void recovery__replica_dir(const struct agent *agent, struct replica_name name,
                            char out[VFS_PATH_BYTES_MAX]);
+void recovery__learn_controller(struct agent *agent, const char *address);
 /* Of the replica in `dir`, which may be running; 0: it has none. */
 uint64_t recovery__instance_of(const char *dir);
 

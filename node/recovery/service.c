@@ -36,6 +36,13 @@ uint64_t recovery__instance_of(const char *dir)
                                                                               : 0;
 }
 
+void recovery__learn_controller(struct agent *agent, const char *address)
+{
+    if (agent->controllers != NULL) { /* otherwise agent__move is searching for it */
+        controller_client_learn(agent->controllers, address);
+    }
+}
+
 /* ---- steps that change nothing ---- */
 
 /* Has the signature of auth_read_roles's callback. */
@@ -76,7 +83,8 @@ static int describe(struct agent *agent, struct step *step)
     return 0;
 }
 
-/* The enrollment port answers even if a certificate has expired. */
+/* The enrollment port answers even if a certificate has expired. Also reports the running nodes that
+ * have searched for the controllers here (node/discovery.h). */
 static int check_lost(struct agent *agent, struct step *step)
 {
     const json_t *lost = json_object_get(step->request, "lost");
@@ -84,7 +92,7 @@ static int check_lost(struct agent *agent, struct step *step)
     if (count > TOPOLOGY_NODES_MAX) {
         return ERR_INVALID;
     }
-    struct probe *probes = mem_calloc(count + 1, sizeof(*probes));
+    struct probe *probes = mem_calloc(count + PROBE_SEARCHERS, sizeof(*probes));
     int error = 0;
     for (size_t i = 0; i < count && error == 0; i++) {
         const char *address = json_string_value(json_array_get(lost, i));
@@ -92,11 +100,24 @@ static int check_lost(struct agent *agent, struct step *step)
                     ? topology_parse_address(bytes_of_string(address), probes[i].address)
                     : ERR_INVALID;
     }
+    size_t total = count;
+    pthread_mutex_lock(&agent->mutex);
+    for (size_t i = 0; i < PROBE_SEARCHERS && i < agent->searcher_count; i++) {
+        memcpy(probes[total++].address, agent->searchers[i], ADDRESS_BYTES_MAX);
+    }
+    pthread_mutex_unlock(&agent->mutex);
     bool enrolls = agent->security == AGENT_BUILTIN_CA;
     if (error == 0) {
         probe_nodes(enrolls ? agent->plaintext_rpc : agent->rpc, enrolls ? TOPOLOGY_PORT_ENROLL : 0,
-                    probes, count);
+                    probes, total);
     }
+    json_t *searchers = json_array();
+    for (size_t i = count; i < total; i++) {
+        if (probes[i].error == 0 && probes[i].is_member) {
+            (void)json_array_append_new(searchers, json_string(probes[i].node));
+        }
+    }
+    (void)json_object_set_new(step->reply, "searchers", searchers);
     for (size_t i = 0; i < count && error == 0; i++) {
         if (probes[i].error == 0 && probes[i].is_member) {
             error = ERR_EXISTS;
@@ -213,7 +234,7 @@ static int follow(struct agent *agent, struct step *step)
     if (strlen(address) >= ADDRESS_BYTES_MAX || parse_address(address) != 0) {
         return ERR_INVALID;
     }
-    controller_client_learn(agent->controllers, address);
+    recovery__learn_controller(agent, address);
     fence_enforce(agent->fence, json_object_get(step->request, "superseded"));
     (void)json_object_set_new(step->reply, "in_contact", json_boolean(agent->was_in_contact));
     return 0;

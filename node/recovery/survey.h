@@ -29,6 +29,7 @@ struct survey {
     const json_t *state;                   /* likewise: node.json of the node on this machine */
     json_t *nodes;                         /* by address: each survivor's reply to "describe" */
     json_t *lost;                          /* the addresses of the other nodes */
+    json_t *doubts;                        /* by address: why it may be a survivor */
     json_t *rules;                         /* the newest, as a field; points into `nodes` */
     json_t *superseded;                    /* the instance IDs that any survivor has reported */
     json_t *report;                        /* of the controllers; NULL: they do not answer */
@@ -51,6 +52,8 @@ bool survey_lists(const json_t *addresses, const char *address);
 /* Restarts the replicas of groups that seem to have lost their majority, to read their logs. */
 bool survey_groups(struct survey *survey) MUST_USE;
 bool survey_has_majority(const struct survey_group *group);
+/* Whether its group was ever recovered. */
+bool survey_was_recovered(const struct survey *survey, const struct survey_replica *replica);
 /* Waits until a replica leads, and has applied its log. Its status is then up to date. */
 const struct survey_replica *survey_await_leader(const struct survey *survey,
                                                  const struct survey_group *group);

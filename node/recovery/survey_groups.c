@@ -2,6 +2,7 @@
 #include "node/recovery/survey.h"
 
 #include "base/threads/thread.h"
+#include "proto/instance_id.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -100,6 +101,19 @@ static const struct survey_replica *find(const struct survey_group *group, uint6
 bool survey_has_majority(const struct survey_group *group)
 {
     return group->surviving_count * 2 > group->voter_count;
+}
+
+bool survey_was_recovered(const struct survey *survey, const struct survey_replica *replica)
+{
+    uint64_t id = replica->status != NULL ? replica->status->foundation
+                                          : recovery__id(replica->log, "instance");
+    for (size_t i = 0; i < json_array_size(survey->superseded); i++) {
+        uint64_t former = (uint64_t)json_integer_value(json_array_get(survey->superseded, i));
+        if (((former ^ id) & INSTANCE_ID_LINEAGE_MASK) == 0) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- running replicas ---- */
@@ -288,6 +302,7 @@ void survey_deinit(struct survey *survey)
     ARRAY_DEINIT(&survey->groups);
     json_decref(survey->nodes);
     json_decref(survey->lost);
+    json_decref(survey->doubts);
     json_decref(survey->superseded);
     json_decref(survey->report);
     *survey = (struct survey){.rpc = survey->rpc, .state = survey->state};

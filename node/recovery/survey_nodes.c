@@ -6,6 +6,11 @@
 #include "base/threads/thread.h"
 #include "proto/methods.h"
 
+#include <netdb.h>
+#include <sys/socket.h>
+#include <sys/time.h>
+#include <unistd.h>
+
 #define STEP_NS (120 * NS_PER_S) /* a replica may need a minute to stop */
 enum { BUSY_ATTEMPTS = 50, PROBE_ATTEMPTS = 3 };
 
@@ -158,6 +163,43 @@ static bool add_survivor(struct survey *survey, json_t *known, const char *addre
     return true;
 }
 
+/* gRPC reports a failed TLS handshake with the same code as a machine that is off. */
+static bool accepts_connections(const char *address)
+{
+    const struct timeval timeout = {.tv_sec = 1};
+    struct addrinfo *found = NULL;
+    char host[ADDRESS_BYTES_MAX];
+    topology_host(address, host);
+    if (getaddrinfo(host, strrchr(address, ':') + 1, &(struct addrinfo){.ai_socktype = SOCK_STREAM},
+                    &found) != 0) {
+        return false;
+    }
+    bool accepts = false;
+    for (const struct addrinfo *at = found; at != NULL && !accepts; at = at->ai_next) {
+        int fd = socket(at->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+        if (fd >= 0) {
+            accepts = setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof(timeout)) == 0 &&
+                      connect(fd, at->ai_addr, at->ai_addrlen) == 0;
+            (void)close(fd);
+        }
+    }
+    freeaddrinfo(found);
+    return accepts;
+}
+
+/* A node with a new address searches for the controllers, and cannot register without them. */
+static void note_searchers(struct survey *survey, const json_t *searchers)
+{
+    for (size_t i = 0; i < json_array_size(searchers); i++) {
+        const char *address = json_string_value(json_array_get(searchers, i));
+        if (address != NULL && json_object_get(survey->nodes, address) == NULL) {
+            (void)json_object_set_new(survey->doubts, address,
+                                      json_string("searches for this cluster; if it is a survivor "
+                                                  "with a new address, start it at its old one"));
+        }
+    }
+}
+
 /* Visits the addresses from `first` on. A node that has not joined has an empty disk, so it is lost. */
 static bool visit(struct survey *survey, json_t *known, size_t first)
 {
@@ -187,6 +229,10 @@ static bool visit(struct survey *survey, json_t *known, size_t first)
                                  "surviving nodes as usual, and repeat this command",
                                  probes[i].address, probes[i].text);
             is_usable = false;
+        } else if (probes[i].error != 0 && accepts_connections(probes[i].address)) {
+            (void)json_object_set_new(survey->doubts, probes[i].address,
+                                      json_string("accepts connections, but no calls; check its "
+                                                  "certificate, its clock and its log"));
         }
     }
     free(probes);
@@ -199,6 +245,7 @@ bool survey_nodes(struct survey *survey, const json_t *hints)
     bool is_usable = true;
     survey->nodes = json_object();
     survey->lost = json_array();
+    survey->doubts = json_object();
     survey->superseded = json_array();
     add_address(known, json_text(survey->state, "address"));
     add_addresses(known, hints);
@@ -219,6 +266,7 @@ bool survey_nodes(struct survey *survey, const json_t *hints)
             json_t *reply = survey_step(survey, address, "check-lost",
                                         json_pack("{s:O}", "lost", survey->lost));
             is_usable = reply != NULL;
+            note_searchers(survey, json_object_get(reply, "searchers"));
             json_decref(reply);
         }
     }

@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 /* A group that was recovered from a stale replica may still serve a shard that it had handed over.
- * The later claim wins, and the group repeats the handover when it reaches that config. */
+ * The later claim wins, and the command repeats the handover (node/recovery/handovers.h). */
 static void withdraw_stale_claims(struct msg_status_response *stale,
                                   const struct msg_status_response *other)
 {

@@ -121,7 +121,8 @@ nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa Own
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
-    AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns)
+    AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
+    SurvivorWithNewAddress)
 nodes_tests(full test_fitness.py Fitness FullDisksWithOwnReserve TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
 nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)

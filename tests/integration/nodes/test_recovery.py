@@ -113,6 +113,11 @@ class Recovery(NodesTest):
                 machine.start(f"--join={survivor.host}", f"--token={token}")
             self.assert_placed(cluster, copies=3, up=3)
             self.assert_rows(cluster)
+            # An ordinary failure after a recovery removes no node.
+            lost[0].kill()
+            self.assertIn("nothing to recover", self.recover(survivor))
+            self.assertEqual(cluster.node(lost[0])["mode"], "active")
+            self.assert_fails(cluster.run("health"), 1, "check that its node is running")
             self.assertEqual(survivor.stop(), 0)
 
     def test_Refusals(self):
@@ -238,7 +243,7 @@ class Recovery(NodesTest):
             lose_replicas([survivor], 0)
             use_only(cluster, survivor)
             self.assert_advice(cluster)
-            self.assertIn("new CA", self.recover(survivor))
+            self.assertRegex(self.recover(survivor), "(?s)new CA.*No backups are scheduled")
             self.assert_rows(cluster)
             self.assert_only_reads(cluster, reader)
             cluster.ctl("cert", "rotate", "begin")
@@ -265,6 +270,13 @@ class Recovery(NodesTest):
             cluster[1].destroy()
             lose_replicas([cluster[2], cluster[3]], 0)
             self.assert_fails(run(cluster[3]), 2, "--tls-ca")
+            # A survivor whose certificate is refused must not count as lost.
+            cluster[2].kill()
+            cluster[2].start(f"--join={cluster.join}", *tls_flags(certs, "n1"))
+            wait_for(lambda: "accepts connections" in run(cluster[3], "--dry-run", *tls_flags(certs, "n3")).stderr, "it listens")
+            self.assert_fails(run(cluster[3], "--confirm=recover", *tls_flags(certs, "n3")), 1, "may still have its data", "--lost")
+            cluster[2].kill()
+            cluster[2].start(f"--join={cluster.join}", *tls_flags(certs, "n2"))
             flags = [f"--lost={cluster[1].host}", *tls_flags(certs, "n3")]
             wait_for(lambda: run(cluster[3], "--dry-run", *flags).returncode == 0, "the nodes are back")
             self.assertNotIn("new CA", self.recover(cluster[3], *flags))
@@ -287,6 +299,63 @@ class Recovery(NodesTest):
             with cluster.connect() as db:
                 self.assertTrue(0 < sum(row is not None for row in db.get_many(ROWS)) < len(ROWS))
 
+    def check_stale_source(self, loses_controllers: bool) -> None:
+        """The only replica left of group 1 has missed the migration of a shard to group 2."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=8")
+            cluster.ctl("balance", "--auto=off")
+            cluster.ctl("node", "pause")
+            survivor, image = cluster[3], cluster.work / "image"
+            survivor.stop()
+            source = survivor.stored()[1]
+            shutil.copytree(source, image)
+            survivor.start()
+            cluster.ctl("config", "save", str(cluster.work / "configs"))
+            configs = [json.loads(line) for line in (cluster.work / "configs").read_text().splitlines() if '"owners"' in line]
+            shard = configs[-1]["owners"].index(1)
+            cluster.ctl("move", str(shard), "2")
+            wait_for(lambda: survivor.logged("shard.absent", f"shard={shard} "), "the source drops the shard")
+            cluster[1].destroy()
+            self.put_rows(cluster)  # each write now needs the survivor
+            cluster[2].destroy()
+            survivor.kill()
+            survivor.log.unlink()
+            shutil.rmtree(source)
+            image.rename(source)
+            lose_replicas([survivor], *([0] if loses_controllers else []))
+            use_only(cluster, survivor)
+            wait_for(lambda: run(survivor, "--dry-run").returncode == 0, "the node is back")
+            self.recover(survivor)
+            wait_for(lambda: survivor.logged("shard.absent", f"shard={shard} ") or survivor.logged("shard.stays"), "a decision")
+            self.assertFalse(survivor.logged("shard.stays"))
+            with cluster.connect() as db:  # five of the eight shards
+                self.assertGreater(sum(row is not None for row in db.get_many(ROWS)), len(ROWS) * 4.5 / 8)
+
+    def test_StaleSource(self):
+        self.check_stale_source(loses_controllers=False)
+
+    def test_StaleSourceWithoutControllers(self):
+        self.check_stale_source(loses_controllers=True)
+
+    def test_SurvivorWithNewAddress(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=4")
+            self.put_rows(cluster)
+            cluster[1].destroy()
+            cluster[2].kill()
+            lose_replicas([cluster[3]], 0)
+            cluster[2].data.rename(cluster[4].data)
+            cluster[4].start()
+            wait_for(lambda: "new address" in run(cluster[3], "--dry-run").stderr, "the command finds the node")
+            self.assert_fails(run(cluster[3], "--confirm=recover"), 1, "may still have its data", "--lost")
+            self.assert_fails(run(cluster[4]), 1, "start it at", cluster[2].address)
+            cluster[4].kill()
+            cluster[4].data.rename(cluster[2].data)
+            use_only(cluster, cluster[2].start(), cluster[3])
+            wait_for(lambda: run(cluster[3], "--dry-run", f"--lost={cluster[1].host}").returncode == 0, "the node is back")
+            self.assertNotRegex(self.recover(cluster[3]), "recovered group|new CA")
+            self.assert_rows(cluster)
+
     def test_RunningMajorityReturns(self):
         """The lost machines were only suspended."""
         with self.cluster() as cluster:
@@ -295,7 +364,7 @@ class Recovery(NodesTest):
             processes = [pid for machine in lost for pid in (machine.process.pid, *machine.replicas().values())]
             for pid in processes:
                 os.kill(pid, signal.SIGSTOP)
-            self.recover(cluster[3])
+            self.recover(cluster[3], f"--lost={lost[0].host},{lost[1].host}")
             cluster.ctl("put", "after", "recovery")
             for pid in processes:
                 os.kill(pid, signal.SIGCONT)
