@@ -6,6 +6,7 @@
 #include "node/discovery.h"
 
 #include "base/log.h"
+#include "node/recovery/recovery.h"
 #include "proto/methods.h"
 
 #include <unistd.h>
@@ -211,6 +212,12 @@ bool agent__move(struct agent *agent)
             agent__set_problem(agent, "node.waits",
                                "no controller leader has registered the new address yet; start "
                                "the other nodes, and list their current addresses in --join");
+        }
+        /* The controllers may be lost. Back at its old address, the node can help to recover them. */
+        if (!agent->is_stopping &&
+            json_equal(json_array_get(json_object_get(agent->state, "moved_from"), 0),
+                       json_object_get(agent->state, "address"))) {
+            recovery_tend(agent);
         }
     } while (agent__wait(agent, refusal[0] != '\0' ? REFUSED_NS : RETRY_NS));
     return false;
