@@ -67,13 +67,17 @@ static void freeze_and_drop(const struct survey *survey, struct rpc_channel *lea
 static bool visit(const struct survey *survey, const struct survey_group *group, bool drops)
 {
     const struct survey_replica *best = group->best;
-    if (best == NULL || best->status == NULL || !survey_was_recovered(survey, best)) {
+    if (best == NULL || best->status == NULL ||
+        (survey_has_majority(group) && !survey_was_recovered(survey, best))) {
         return false;
     }
     uint64_t *claims = other_claims(survey, group->id);
     struct rpc_channel *leader = NULL;
     bool has_stale = false;
-    drops = drops && rpc_channel_create(survey->rpc, best->address, &leader) == 0;
+    /* Since an earlier command, a stale group may have taken the shard back. It then has the later
+     * claim, and this group the better rows. */
+    bool is_certain = !survey_has_majority(group) || !survey_has_majority(&survey->groups.items[0]);
+    drops = drops && is_certain && rpc_channel_create(survey->rpc, best->address, &leader) == 0;
     for (uint32_t i = 0; i < best->status->shard_count; i++) {
         const struct msg_shard_status *shard = &best->status->shards[i];
         bool is_leaving = shard->peer_group != 0;
@@ -122,8 +126,8 @@ bool handovers_finish(struct survey *survey)
         }
         if (clock_now_ns(clock_system()) >= deadline_ns) {
             server_main_complain("group %" PRIu64
-                                 " still has old rows of a shard that it had handed over; keep the "
-                                 "applications stopped, and see 'shardctl status'",
+                                 " and another group both have a shard, and one copy is outdated; "
+                                 "keep the applications stopped, and see 'shardctl status'",
                                  stale);
             return false;
         }

@@ -287,12 +287,13 @@ static json_t *recover_controllers(struct survey *survey, bool abandons_shards)
     {
         (void)json_array_append(nodes, json_object_get(node, "node"));
     }
-    json_t *reply = survey_step(survey, host, "create-controller",
-                                json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b}", "id",
-                                          (json_int_t)(best != NULL ? best->name.id : 0),
-                                          "instance", (json_int_t)instance_id, "nodes", nodes,
-                                          "lost", survey->lost, "leaders", leaders, "rules",
-                                          survey->rules, "abandon_shards", abandons_shards));
+    json_t *reply =
+        survey_step(survey, host, "create-controller",
+                    json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b, s:b}", "id",
+                              (json_int_t)(best != NULL ? best->name.id : 0), "instance",
+                              (json_int_t)instance_id, "nodes", nodes, "lost", survey->lost,
+                              "leaders", leaders, "rules", survey->rules, "abandon_shards",
+                              abandons_shards, "pause", handovers_are_pending(survey)));
     if (reply != NULL) {
         printf("recovered the controllers on %s\n%s", host,
                json_flag(reply, "new_ca") ? NEW_CA : "");
@@ -334,24 +335,35 @@ static bool connect_nodes(struct survey *survey, const char *controller)
     }
 }
 
-static bool remove_lost(const struct survey *survey, const char *controller)
+/* takes `body` */
+static bool call_controllers(const struct survey *survey, const char *controller, json_t *body)
 {
     struct json_call call = {.method = METHOD_CONTROLLER_REMOVE_LOST,
-                             .body = json_pack("{s:O}", "nodes", survey->lost),
+                             .body = body,
                              .deadline_ns = clock_now_ns(clock_system()) + CONTACT_NS};
     int error = survey_call_controllers(survey, controller, &call);
     if (error != 0) {
-        server_main_complain("cannot remove the lost nodes: %s", call.text);
+        server_main_complain("cannot update the placement: %s", call.text);
     }
     json_decref(call.reply);
     return error == 0;
 }
 
+static bool set_paused(const struct survey *survey, const char *controller, bool is_paused)
+{
+    return call_controllers(survey, controller, json_pack("{s:b}", "paused", is_paused));
+}
+
 bool procedure_run(struct survey *survey, bool abandons_shards)
 {
     const struct survey_group *controllers = &survey->groups.items[0];
-    bool removes = removes_lost(survey);
-    if (!recover_groups(survey)) {
+    bool removes = removes_lost(survey) && !is_forced(controllers); /* a rebuild removes them */
+    /* A job that moves a stale shard back to its group would make the old rows current. */
+    bool pauses = !is_forced(controllers) && survey->report != NULL &&
+                  handovers_are_pending(survey) &&
+                  !json_flag(json_object_get(survey->report, "settings"), "paused");
+    if ((pauses && !set_paused(survey, controllers->best->address, true)) ||
+        !recover_groups(survey)) {
         return false;
     }
     json_t *created = is_forced(controllers) ? recover_controllers(survey, abandons_shards) : NULL;
@@ -360,9 +372,12 @@ bool procedure_run(struct survey *survey, bool abandons_shards)
     }
     const char *controller =
         created != NULL ? json_text(created, "controller") : controllers->best->address;
+    pauses |= json_flag(created, "paused");
     /* The removal comes last, because it makes the controllers move replicas. */
     bool is_done = connect_nodes(survey, controller) && handovers_finish(survey) &&
-                   (created != NULL || !removes || remove_lost(survey, controller));
+                   (!pauses || set_paused(survey, controller, false)) &&
+                   (!removes || call_controllers(survey, controller,
+                                                 json_pack("{s:O}", "nodes", survey->lost)));
     json_decref(created);
     return is_done;
 }

@@ -304,7 +304,6 @@ class Recovery(NodesTest):
         with self.cluster() as cluster:
             cluster.create(3, "--shards=8")
             cluster.ctl("balance", "--auto=off")
-            cluster.ctl("node", "pause")
             survivor, image = cluster[3], cluster.work / "image"
             survivor.stop()
             source = survivor.stored()[1]
@@ -328,6 +327,7 @@ class Recovery(NodesTest):
             self.recover(survivor)
             wait_for(lambda: survivor.logged("shard.absent", f"shard={shard} ") or survivor.logged("shard.stays"), "a decision")
             self.assertFalse(survivor.logged("shard.stays"))
+            self.assertFalse(cluster.report()["settings"]["paused"])
             with cluster.connect() as db:  # five of the eight shards
                 self.assertGreater(sum(row is not None for row in db.get_many(ROWS)), len(ROWS) * 4.5 / 8)
 
