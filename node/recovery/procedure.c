@@ -2,6 +2,7 @@
 #include "node/recovery/procedure.h"
 
 #include "base/threads/thread.h"
+#include "node/recovery/handovers.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -19,16 +20,36 @@ static bool is_forced(const struct survey_group *group)
     return !survey_has_majority(group) && (group->best != NULL || group->id == 0);
 }
 
+/* A recovered group keeps its lost majority as learners until their nodes are removed. */
+static bool has_lost_learners(const struct survey *survey, const struct survey_group *group)
+{
+    const struct survey_replica *best = group->best;
+    return best != NULL && survey_was_recovered(survey, best) &&
+           group->surviving_count == group->voter_count &&
+           (best->status == NULL || group->replica_count * 2 <= best->status->member_count);
+}
+
+/* Silent nodes stay in the cluster unless a group has lost its majority. */
+static bool removes_lost(const struct survey *survey)
+{
+    bool has_lost_majority = false;
+    for (size_t i = 0; i < survey->groups.count; i++) {
+        const struct survey_group *group = &survey->groups.items[i];
+        has_lost_majority |= is_forced(group) || has_lost_learners(survey, group);
+    }
+    return has_lost_majority && json_array_size(survey->lost) > 0;
+}
+
 bool procedure_is_needed(const struct survey *survey)
 {
-    bool is_incomplete = json_array_size(survey->lost) > 0;
+    bool is_needed = removes_lost(survey) || handovers_are_pending(survey);
     const char *address;
     json_t *node;
     json_object_foreach(survey->nodes, address, node)
     {
-        is_incomplete |= !json_flag(node, "in_contact");
+        /* An interrupted command may not have connected it to the new controller. */
+        is_needed |= !json_flag(node, "in_contact") && json_array_size(survey->superseded) > 0;
     }
-    bool is_needed = is_incomplete && json_array_size(survey->superseded) > 0;
     for (size_t i = 0; i < survey->groups.count; i++) {
         is_needed |= is_forced(&survey->groups.items[i]);
     }
@@ -38,7 +59,8 @@ bool procedure_is_needed(const struct survey *survey)
 bool procedure_is_same(const struct survey *shown, const struct survey *survey)
 {
     bool is_same = json_array_size(shown->lost) == json_array_size(survey->lost) &&
-                   shown->groups.count == survey->groups.count;
+                   shown->groups.count == survey->groups.count &&
+                   removes_lost(shown) == removes_lost(survey);
     for (size_t i = 0; i < json_array_size(survey->lost) && is_same; i++) {
         is_same = survey_lists(shown->lost, json_string_value(json_array_get(survey->lost, i)));
     }
@@ -122,15 +144,16 @@ static void show_losses(const struct survey *survey)
         printf("Users, roles and quotas are kept, except for changes that have reached no\n"
                "survivor. Join tokens become invalid. %s\n",
                controllers->best != NULL
-                   ? "Recent changes of settings may be lost."
+                   ? "Recent changes of the settings and of\nthe backup schedule may be lost."
                    : "The settings of 'shardctl node set'\nand the backup schedule are lost.");
     }
     if (controllers->best == NULL && strcmp(json_text(survey->state, "tls"), "built-in-ca") == 0) {
         printf("%s", NEW_CA);
     }
-    if (json_array_size(survey->lost) > 0) {
+    if (removes_lost(survey)) {
         printf("The lost nodes are removed from the cluster. If you can start them with their\n"
-               "data, do that instead: it loses nothing.\n");
+               "data, do that instead: it loses nothing. A node with a new address counts as lost\n"
+               "until you start it at its old one.\n");
     }
 }
 
@@ -264,15 +287,20 @@ static json_t *recover_controllers(struct survey *survey, bool abandons_shards)
     {
         (void)json_array_append(nodes, json_object_get(node, "node"));
     }
-    json_t *reply = survey_step(survey, host, "create-controller",
-                                json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b}", "id",
-                                          (json_int_t)(best != NULL ? best->name.id : 0),
-                                          "instance", (json_int_t)instance_id, "nodes", nodes,
-                                          "lost", survey->lost, "leaders", leaders, "rules",
-                                          survey->rules, "abandon_shards", abandons_shards));
+    json_t *reply =
+        survey_step(survey, host, "create-controller",
+                    json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b, s:b}", "id",
+                              (json_int_t)(best != NULL ? best->name.id : 0), "instance",
+                              (json_int_t)instance_id, "nodes", nodes, "lost", survey->lost,
+                              "leaders", leaders, "rules", survey->rules, "abandon_shards",
+                              abandons_shards, "pause", handovers_are_pending(survey)));
     if (reply != NULL) {
         printf("recovered the controllers on %s\n%s", host,
                json_flag(reply, "new_ca") ? NEW_CA : "");
+    }
+    if (reply != NULL && best == NULL) {
+        printf("No backups are scheduled now, and the settings have their defaults. Repeat your\n"
+               "'shardctl backup schedule' and 'shardctl node set' commands.\n");
     }
     return reply;
 }
@@ -307,23 +335,35 @@ static bool connect_nodes(struct survey *survey, const char *controller)
     }
 }
 
-static bool remove_lost(const struct survey *survey, const char *controller)
+/* takes `body` */
+static bool call_controllers(const struct survey *survey, const char *controller, json_t *body)
 {
     struct json_call call = {.method = METHOD_CONTROLLER_REMOVE_LOST,
-                             .body = json_pack("{s:O}", "nodes", survey->lost),
+                             .body = body,
                              .deadline_ns = clock_now_ns(clock_system()) + CONTACT_NS};
     int error = survey_call_controllers(survey, controller, &call);
     if (error != 0) {
-        server_main_complain("cannot remove the lost nodes: %s", call.text);
+        server_main_complain("cannot update the placement: %s", call.text);
     }
     json_decref(call.reply);
     return error == 0;
 }
 
+static bool set_paused(const struct survey *survey, const char *controller, bool is_paused)
+{
+    return call_controllers(survey, controller, json_pack("{s:b}", "paused", is_paused));
+}
+
 bool procedure_run(struct survey *survey, bool abandons_shards)
 {
     const struct survey_group *controllers = &survey->groups.items[0];
-    if (!recover_groups(survey)) {
+    bool removes = removes_lost(survey) && !is_forced(controllers); /* a rebuild removes them */
+    /* A job that moves a stale shard back to its group would make the old rows current. */
+    bool pauses = !is_forced(controllers) && survey->report != NULL &&
+                  handovers_are_pending(survey) &&
+                  !json_flag(json_object_get(survey->report, "settings"), "paused");
+    if ((pauses && !set_paused(survey, controllers->best->address, true)) ||
+        !recover_groups(survey)) {
         return false;
     }
     json_t *created = is_forced(controllers) ? recover_controllers(survey, abandons_shards) : NULL;
@@ -332,13 +372,12 @@ bool procedure_run(struct survey *survey, bool abandons_shards)
     }
     const char *controller =
         created != NULL ? json_text(created, "controller") : controllers->best->address;
+    pauses |= json_flag(created, "paused");
     /* The removal comes last, because it makes the controllers move replicas. */
-    bool is_done = connect_nodes(survey, controller);
-    if (is_done && created == NULL) {
-        json_t *leaders = await_groups(survey);
-        is_done = leaders != NULL && remove_lost(survey, controller);
-        json_decref(leaders);
-    }
+    bool is_done = connect_nodes(survey, controller) && handovers_finish(survey) &&
+                   (!pauses || set_paused(survey, controller, false)) &&
+                   (!removes || call_controllers(survey, controller,
+                                                 json_pack("{s:O}", "nodes", survey->lost)));
     json_decref(created);
     return is_done;
 }
