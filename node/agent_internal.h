@@ -17,8 +17,8 @@
 #include "cluster/control/issuer.h"
 #include "cluster/control/json_call.h"
 #include "cluster/control/probe.h"
-#include "node/rotation.h"
 #include "node/backups.h"
+#include "node/rotation.h"
 #include "node/settings.h"
 #include "node/supervisor.h"
 

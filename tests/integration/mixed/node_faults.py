@@ -8,14 +8,14 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+import address_faults
+import builtin_ca
 import half_broken
 import health_promise
-import builtin_ca
-import address_faults
 import journal_faults
 import lost_controllers
-import support_bundle
 import scheduled_backups
+import support_bundle
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
 from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
