@@ -115,7 +115,7 @@ bool rpc__channel_call_not_sent(const struct rpc__connection *connection, grpc_c
                                 const char *text)
 {
     /* What the core says when it found no connection for the call. It says nothing else that would
-     * prove it (a deadline that passes while it still connects does not tell), so only these words
+     * prove it (a deadline that passes while it still connects proves nothing), so only these words
      * count. */
     if (strncmp(text, "failed to connect to all addresses", 34) != 0 &&
         strncmp(text, "errors resolving ", 17) != 0 &&

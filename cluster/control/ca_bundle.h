@@ -1,4 +1,4 @@
-/* Tells the generations of the built-in CA apart, which all have the same name. A *bundle* is a PEM
+/* Distinguishes the generations of the built-in CA, which all have the same name. A *bundle* is a PEM
  * text with one or more CA certificates. Thread-safe. */
 #ifndef CONTROL_CA_BUNDLE_H
 #define CONTROL_CA_BUNDLE_H

@@ -22,7 +22,7 @@ struct monitor {
 };
 
 /* exporter_tell_fn */
-static void tell(void *context, struct buf *out)
+static void collect(void *context, struct buf *out)
 {
     static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER; /* HTTP and gRPC both call this */
     const struct monitor *monitor = context;
@@ -61,7 +61,7 @@ static enum server_exit open_services(struct monitor *monitor)
     int error = health_create(server->rpc, server->rpc_server, options->node, options->kind,
                               &monitor->health);
     error = error != 0 ? error : reflection_add_methods(server->rpc_server, options->kind);
-    monitor->metrics_call = (struct metrics_call){.collect = tell, .context = monitor};
+    monitor->metrics_call = (struct metrics_call){.collect = collect, .context = monitor};
     error = error != 0 ? error : metrics_call_open(&monitor->metrics_call, server->rpc_server);
     if (error != 0) {
         server_main_complain("cannot add the health service: %s", err_text(error));
@@ -81,7 +81,7 @@ static enum server_exit open_metrics(struct monitor *monitor)
     const struct server_settings *settings = &monitor->options.server->settings;
     const struct exporter_tls tls = {.certificate = settings->tls_certificate,
                                      .key = settings->tls_key};
-    int error = exporter_open(address, settings->metrics_tls ? &tls : NULL, tell, monitor,
+    int error = exporter_open(address, settings->metrics_tls ? &tls : NULL, collect, monitor,
                               &monitor->exporter);
     if (error == ERR_UNSUPPORTED) {
         server_main_complain("--metrics-tls: cannot serve with the certificate in %s",

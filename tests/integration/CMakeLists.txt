@@ -119,17 +119,18 @@ function(nodes_tests tier file class)
             COMMAND ${PYTHON3} ${here}/nodes/${file} ${build} ${class}.test_${name})
     endforeach()
 endfunction()
-nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks ReplicationFactorAndZones
+nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndShrinks
     DrainAndRestart InitCreatesOneCluster Mistakes MemoryAndMetrics OwnTiming MemoryCloneIsRefused)
-nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks MassFailureWaits
+nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks
     LostMajorityNeedsTheOperator OldControllersReturn FormerOnlyNodeStops AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
+nodes_tests(integration test_fitness.py Fitness FullDisksWithOwnReserve)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
-nodes_tests(full test_lifecycle.py Lifecycle ManyShards ClientOutlivesItsAddresses)
+nodes_tests(full test_lifecycle.py Lifecycle ReplicationFactorAndZones ManyShards ClientOutlivesItsAddresses)
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
     SurvivorWithNewAddress)
-nodes_tests(full test_fitness.py Fitness FullDisksWithOwnReserve TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
+nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
 nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)
 nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog
@@ -141,7 +142,7 @@ nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange
 nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
 nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
     BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)
-nodes_tests(full test_repair.py Repair FailoverInEachStep)
+nodes_tests(full test_repair.py Repair MassFailureWaits FailoverInEachStep)
 nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMembersOutliveExpiry WorkerReservesItsHost
     ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)

@@ -34,9 +34,13 @@ def use_only(cluster: Nodes, *machines: Machine) -> None:
 
 
 def instances(cluster: Nodes) -> dict[int, set[str]]:
-    status = json.loads(cluster.ctl("status", "--json"))
-    return {group["id"]: {replica["foundation"] for replica in group["replicas"] if "foundation" in replica}
-            for group in [{"id": 0, "replicas": status["controllers"]}, *status["groups"]]}
+    """`status` omits the instance ID of a replica that answers late."""
+    def ask():
+        status = json.loads(cluster.ctl("status", "--json"))
+        groups = [{"id": 0, "replicas": status["controllers"]}, *(group for group in status["groups"] if not group["departed"])]
+        found = {group["id"]: {replica["foundation"] for replica in group["replicas"] if "foundation" in replica} for group in groups}
+        return all(found.values()) and found
+    return wait_for(ask, "a replica of each group answers")
 
 
 def placement(cluster: Nodes) -> dict[int, set[Machine]]:
