@@ -23,7 +23,7 @@ def find_flaws(db: shardkv.Client, status: dict[str, Any]) -> set[str]:
     flaws = set()
     try:
         db.put_many(dict.fromkeys(KEYS, ""))
-    except shardkv.Error:
+    except (shardkv.Incomplete, shardkv.NotDone, shardkv.Unknown):
         flaws.add("some shard takes no writes")
     for group in [{"id": 0, "replicas": status["controllers"]}, *(group for group in status["groups"] if group["shards"])]:
         hosts = {replica["address"].split(":")[0] for replica in group["replicas"] if replica.get("role") in ("leader", "follower")}
@@ -32,15 +32,21 @@ def find_flaws(db: shardkv.Client, status: dict[str, Any]) -> set[str]:
     return flaws
 
 
+def claims_health(round_: Round) -> bool:
+    report = round_.cluster.ctl("node", "list", "--json")
+    return report.code == 0 and json.loads(report.out)["health"] == "healthy"
+
+
 def watch(round_: Round, stop: threading.Event) -> None:
     since: dict[str, float] = {}  # of each flaw, while the cluster has called itself healthy
     with round_.reporting("the promise of `healthy`"), round_.cluster.connect(timeout=GRACE_S) as db:
         while not stop.wait(2):
-            report = round_.cluster.ctl("node", "list", "--json")
-            is_healthy = report.code == 0 and json.loads(report.out)["health"] == "healthy" and not round_.lull
+            is_healthy = claims_health(round_)
             status = round_.cluster.ctl("status", "--json").out if is_healthy else ""
             flaws = find_flaws(db, json.loads(status)) if '"groups"' in status else set()
             round_.count("healthy reports" if is_healthy else "other reports")
+            if flaws and not claims_health(round_):  # a fault began during the check
+                flaws = set()
             since = {flaw: since.get(flaw, now()) for flaw in flaws}
             overdue = [flaw for flaw, began in since.items() if now() - began >= GRACE_S]
             expect(not overdue, f"the cluster stays healthy although {overdue}")
