@@ -45,7 +45,8 @@ struct agent {
     uint32_t cores;
     bool has_terminal;
     /* node.json: id, address, tls, cluster, cluster_uid, controllers, neighbors, replicas,
-     * repair_bytes_per_s, certificate_ttl_ms, moved_from (move.c), and `bootstrap` until the controller has applied it. */
+     * repair_bytes_per_s, certificate_ttl_ms, moved_from (move.c), and `bootstrap` until the
+     * controller has applied it. */
     json_t *state;
     json_t *saved_state;
     struct supervisor *supervisor;
@@ -60,16 +61,16 @@ struct agent {
     struct reachability *reachability;
     struct vitals *vitals;
     bool is_stopping;
+    bool has_searched;           /* since the last contact */
+    _Atomic bool was_in_contact; /* the metrics endpoint reads it */
     enum server_exit exit_code;
     uint64_t certificate_ttl_ms; /* as the controllers last said; 0: not known */
     uint64_t certificate_due_ns; /* for the next request of a renewal */
     uint32_t renewal_count;      /* since the certificate was last found in order */
     uint64_t uncertified_ns;     /* when some node last lacked a valid certificate */
     uint64_t search_due_ns;
-    bool has_searched; /* since the last contact */
     const char *warned_event;
     uint64_t warned_ns;
-    _Atomic bool was_in_contact; /* the metrics endpoint reads it */
     struct rotation rotation;
 
     pthread_mutex_t mutex;                 /* guards the rest, which RPC handlers use */
