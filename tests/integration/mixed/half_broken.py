@@ -91,6 +91,7 @@ def run(faults: NodeFaults, rng: random.Random, name: str) -> None:
     groups = [group["id"] for group in cluster.report()["groups"]]
     with measured_calls(faults) as calls:
         time.sleep(WINDOW_S)
+        normal_ms = p99_ms(calls, now())
         with faults.round.injecting(name, detail), injected(faults, machine, name, rng):
             began = now()
             faults.wait(leads_nothing, f"{machine} loses its leaders")
@@ -100,7 +101,7 @@ def run(faults: NodeFaults, rng: random.Random, name: str) -> None:
             last_job = max(job["id"] for job in report["history"] + report["jobs"])
             time.sleep(max(0.0, began + RECOVERED_S - now()))
             faults.round.note(f"{name}: no leaders after {moved_s:.1f} s; slowest call {max(seconds for _, seconds in calls):.1f} s; p99 "
-                              f"{p99_ms(calls, began):.1f} ms before, {p99_ms(calls, began + RECOVERED_S):.1f} ms at {RECOVERED_S} s", show=True)
+                              f"{normal_ms:.1f} ms before, {p99_ms(calls, began + RECOVERED_S):.1f} ms at {RECOVERED_S} s", show=True)
             faults.ctl.until_done("node", "set", "--repair-after=20s")
             faults.wait(is_empty, f"{machine} loses its replicas")
             faults.ctl.until_done("node", "set", "--repair-after=5m")
