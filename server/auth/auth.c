@@ -125,6 +125,7 @@ static void identify(const struct rules *rules, const struct rpc_caller *caller,
         identify_sender(rules, caller, out);
     }
     out->is_forwarded = true;
+    out->bad_forwarder |= out->certificate_fault != NULL; /* so far, that is the sender's */
     if (out->certificate_fault == NULL) {
         out->certificate_fault = auth__forwarded_fault(rules, caller);
         out->user = out->certificate_fault == NULL ? out->user : NULL;
@@ -225,7 +226,7 @@ static void key_text(struct bytes key, char out[100])
 
 static void who_text(const struct who *who, char out[120])
 {
-    if (who->certificate_fault != NULL) {
+    if (who->certificate_fault != NULL && !who->bad_forwarder) {
         snprintf(out, 120, "the certificate of '%.80s' %s", who->name, who->certificate_fault);
     } else if (who->bad_forwarder) {
         snprintf(out, 120, "'%.50s" BAD_FORWARDER, who->name);

@@ -224,6 +224,10 @@ class StaleRules(Case):
             self.walk(kv, b"k/", "UNAUTHENTICATED")
         self.cluster.issue("short", user="root", lifetime_s=10)
         self.fails("UNAUTHENTICATED", "expired", list, self.watch(self.connect(stale, "short"), prefix=b"k/"))
+        self.ctl(f"cert revoke {stale.name}.pem")  # as for a removed node; the caller should try another server
+        root = self.connect(stale)
+        eventually(lambda: status_of(root, "Get", key=b"k/row") != "OK")
+        self.assertEqual(status_of(root, "Get", key=b"k/row"), "UNAVAILABLE")
 
 
 class OldLeader(Case):
