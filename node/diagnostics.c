@@ -16,7 +16,7 @@ struct diagnostics {
     struct agent *agent;
     struct rpc_server *server;
     struct worker *worker;
-    json_t *stored; /* stands in for agent->contact until the controllers answer; same mutex */
+    json_t *stored; /* replaces agent->contact until the controllers answer; same mutex */
 };
 
 struct job {

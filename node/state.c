@@ -200,7 +200,7 @@ static bool has_new_entry(const struct agent_settings *settings, const char *sto
     return false;
 }
 
-/* Only the flags change an address, so a clone that boots with those of its original never moves. */
+/* The address changes with --listen, or if this machine is now another entry of --join. */
 static bool choose_address(struct agent *agent)
 {
     const struct agent_settings *settings = &agent->settings;

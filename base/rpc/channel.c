@@ -122,7 +122,7 @@ bool rpc__channel_call_not_sent(const struct rpc__connection *connection, grpc_c
         strncmp(text, "DNS resolution failed", 21) != 0) {
         return false;
     }
-    /* And nobody else said it: once a server has answered, its name stands in place of the
+    /* The text must not be from a server: once a server has answered, its name replaces the
      * connection's target. */
     char *peer = grpc_call_get_peer(call);
     bool unanswered = strcmp(peer, connection->target) == 0;
