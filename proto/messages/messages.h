@@ -723,6 +723,8 @@ struct msg_frame {
     uint64_t committed_index;
     uint32_t committed_checksum;
     uint64_t committed_members_index;
+    uint64_t only_voter;
+    uint64_t only_voter_since;
     uint64_t last_term;
     uint64_t last_index;
     uint32_t last_checksum;

@@ -50,6 +50,8 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.committed_index = message->committed_index;
     pb.committed_checksum = message->committed_checksum;
     pb.committed_members_index = message->committed_members_index;
+    pb.only_voter = message->only_voter;
+    pb.only_voter_since = message->only_voter_since;
     pb.last_term = message->last_term;
     pb.last_index = message->last_index;
     pb.last_checksum = message->last_checksum;
@@ -170,6 +172,8 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->committed_index = pb.committed_index;
     out->committed_checksum = pb.committed_checksum;
     out->committed_members_index = pb.committed_members_index;
+    out->only_voter = pb.only_voter;
+    out->only_voter_since = pb.only_voter_since;
     out->last_term = pb.last_term;
     out->last_index = pb.last_index;
     out->last_checksum = pb.last_checksum;

@@ -132,6 +132,8 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.committed_index = sender->committed.index;
         about.committed_checksum = sender->committed_checksum;
         about.committed_members_index = sender->committed_members_index;
+        about.only_voter = sender->only_voter;
+        about.only_voter_since = sender->only_voter_since;
         about.last_term = sender->last.term;
         about.last_index = sender->last.index;
         about.last_checksum = sender->last_checksum;

@@ -37,6 +37,8 @@ struct outbox_sender {
     struct raft_position committed;       /* see replica_loss.c, as for the next four */
     uint32_t committed_checksum;
     uint64_t committed_members_index;
+    uint64_t only_voter;
+    uint64_t only_voter_since;
     struct raft_position last;
     uint32_t last_checksum;
     uint64_t loss_id;

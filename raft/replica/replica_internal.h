@@ -148,6 +148,16 @@ struct entry_loss {
     bool has_ever_known_leader; /* since the start of this process */
 };
 
+/* See replica_only_voter.c. Loop. */
+struct voter_span {
+    struct raft_position last; /* of the newest committed membership */
+    uint64_t voter;            /* its only voter; 0: it has several */
+    uint64_t first;            /* the index of the span's first membership */
+    uint64_t stored_first;     /* the marker's contents */
+    uint64_t stored_last;
+    uint64_t stored_instance_id;
+};
+
 /* See replica_lag.c. Loop. */
 struct apply_lag {
     uint64_t goal; /* an index; 0: no leader was heard yet */
@@ -250,6 +260,7 @@ struct replica {
     uint64_t heal_commit;                 /* what was committed then */
     atomic_bool finishes_upgrade;         /* nobody keeps the level any more; any thread */
 
+    struct voter_span span;
     struct entry_loss loss;
     struct apply_lag lag;
 
@@ -410,6 +421,16 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
 /* Puts the current evidence into `sender`. */
 void replica__loss_stamp(struct replica *replica);
 void replica__loss_tick(struct replica *replica);
+/* Writes a loss marker in the background. `name` is static. */
+void replica__store_marker(struct replica *replica, const char *name, struct raft_position position);
+
+/* replica_only_voter.c */
+int replica__only_voter_recover(struct replica *replica);
+void replica__only_voter_stamp(struct replica *replica); /* in every poll */
+/* Whether this replica is the only voter, and lacks an entry that the sender has committed. */
+bool replica__only_voter_lacks_commit(const struct replica *replica, const struct msg_frame *frame);
+/* Whether the sender has committed past a membership that is committed here, without having it. */
+bool replica__skipped_membership(const struct replica *replica, const struct msg_frame *frame);
 
 /* replica_lag.c */
 uint64_t replica__group_commit(const struct replica *replica);

@@ -69,19 +69,6 @@ static struct raft_position committed_up_to(const struct replica *replica, uint6
     return position_at(replica, index < replica->status.commit ? index : replica->status.commit);
 }
 
-/* The position of the newest committed membership; zero if there is none. */
-static struct raft_position committed_members(const struct replica *replica)
-{
-    const struct raft_status *status = &replica->status;
-    struct raft_membership members;
-    if (status->membership.position.index <= status->commit) {
-        return status->membership.position;
-    }
-    return raft_core_membership_at(replica->core, status->commit, &members)
-               ? members.position
-               : (struct raft_position){0};
-}
-
 /* The clock makes the IDs differ when a machine resumes twice from one snapshot of its memory. */
 static uint64_t new_loss_id(struct replica *replica)
 {
@@ -103,39 +90,50 @@ int replica__loss_recover(struct replica *replica)
                                  &replica->identity, &led);
         replica->loss.led_before_start = led.term;
     }
-    return error == ERR_NOT_FOUND ? 0 : error;
+    return error == 0 || error == ERR_NOT_FOUND ? replica__only_voter_recover(replica) : error;
 }
 
-struct led_job {
+struct marker_job {
     struct replica_job base;
+    const char *name;
     struct identity identity;
-    struct raft_position last;
+    struct raft_position position;
 };
 
 /* The vfs logs a failure. It must not stop a leader whose disk is full. */
-static void led_run(struct replica_job *base)
+static void marker_run(struct replica_job *base)
 {
-    const struct led_job *job = (const struct led_job *)base;
+    const struct marker_job *job = (const struct marker_job *)base;
     const struct replica *replica = base->replica;
-    int error = loss_marker_store(replica->env.vfs, replica->dir, LOSS_MARKER_LED, &job->identity,
-                                  job->last);
+    int error =
+        loss_marker_store(replica->env.vfs, replica->dir, job->name, &job->identity, job->position);
     (void)error;
 }
 
-static void led_done(struct replica_job *job)
+static void marker_done(struct replica_job *job)
 {
     (void)job;
 }
 
-static void led_release(struct replica_job *job)
+static void marker_release(struct replica_job *job)
 {
     free(job);
 }
 
-void replica__loss_note_role(struct replica *replica)
+void replica__store_marker(struct replica *replica, const char *name, struct raft_position position)
 {
     static const struct replica_job_ops ops = {
-        .run = led_run, .done = led_done, .release = led_release};
+        .run = marker_run, .done = marker_done, .release = marker_release};
+    struct marker_job *job = mem_alloc(sizeof(*job));
+    replica__job_init(&job->base, replica, REPLICA_BACKGROUND, name, &ops);
+    job->name = name;
+    job->identity = replica->identity;
+    job->position = position;
+    replica__submit(replica, &job->base);
+}
+
+void replica__loss_note_role(struct replica *replica)
+{
     struct entry_loss *loss = &replica->loss;
     const struct raft_status *status = &replica->status;
     if (status->leader != 0) {
@@ -144,11 +142,7 @@ void replica__loss_note_role(struct replica *replica)
     }
     if (status->state == RAFT_LEADER && loss->led_term != status->term) {
         loss->led_term = status->term;
-        struct led_job *job = mem_alloc(sizeof(*job));
-        replica__job_init(&job->base, replica, REPLICA_BACKGROUND, "led-term", &ops);
-        job->identity = replica->identity;
-        job->last = status->last;
-        replica__submit(replica, &job->base);
+        replica__store_marker(replica, LOSS_MARKER_LED, status->last);
     }
 }
 
@@ -171,7 +165,7 @@ void replica__loss_stamp(struct replica *replica)
     size_t progress_count = raft_core_progress(replica->core, progress);
     sender->committed = committed_up_to(replica, replica->status.durable);
     sender->committed_checksum = raft_core_checksum_at(replica->core, sender->committed.index);
-    sender->committed_members_index = committed_members(replica).index;
+    replica__only_voter_stamp(replica);
     sender->last = replica->status.last;
     /* An append may have replaced that entry since the last poll. */
     bool has_last = raft_core_term_at(replica->core, sender->last.index) == sender->last.term;
@@ -329,36 +323,6 @@ static void note_contact(struct replica *replica, struct peer_seen *seen)
     }
 }
 
-/* No entry is committed without the only voter, whatever its term. A follower's membership may be an
- * old one, from the part of the log that it has received so far. */
-static bool only_voter_lacks_commit(const struct replica *replica, const struct msg_frame *frame)
-{
-    const struct raft_position committed = {frame->committed_index, frame->committed_term};
-    if (raft_membership_voter_count(&replica->status.membership) != 1 || committed.index == 0 ||
-        replica->install_pending) {
-        return false;
-    }
-    struct raft_status now;
-    raft_core_status(replica->core, &now);
-    if (raft_membership_voter_count(&now.membership) != 1 || !now.votes ||
-        (now.leader != 0 && now.leader != now.id)) {
-        return false;
-    }
-    if (replica__is_other_instance(replica, frame->foundation)) {
-        return true;
-    }
-    uint64_t members_term = raft_core_term_at(replica->core, frame->members_index);
-    if (frame->members_index < now.membership.position.index &&
-        (members_term == 0 || members_term == frame->members_term)) {
-        return false; /* the sender has an earlier membership of this log, so any fork is its own */
-    }
-    if (committed.index < now.log_start.index) {
-        return frame->committed_members_index > now.membership.position.index;
-    }
-    return raft_core_term_at(replica->core, committed.index) != committed.term ||
-           raft_core_forks_at(replica->core, committed, frame->committed_checksum);
-}
-
 /* Whether the sender's group has had this disk as a member. Their instance IDs may differ: a disk of 0.1.0
  * has none, or draws its own after the revert. Only a forced recovery leaves a group on purpose. */
 static bool is_own_group(const struct replica *replica, const struct msg_frame *frame)
@@ -371,7 +335,7 @@ static bool is_own_group(const struct replica *replica, const struct msg_frame *
 void replica__loss_check_split(struct replica *replica, const struct msg_frame *frame)
 {
     if (replica->loss.is_split || !is_own_group(replica, frame) ||
-        !only_voter_lacks_commit(replica, frame)) {
+        !replica__only_voter_lacks_commit(replica, frame)) {
         return;
     }
     log_event(LOG_ERROR, "replica.split",
@@ -384,14 +348,6 @@ void replica__loss_check_split(struct replica *replica, const struct msg_frame *
     replica->loss.id = new_loss_id(replica);
     replica->loss.lost = LOST_BY_SPLIT;
     replica__identity_changed(replica);
-}
-
-/* Whether the sender has committed past a membership that is committed here, without having it. */
-static bool skipped_membership(const struct replica *replica, const struct msg_frame *frame)
-{
-    const struct raft_position committed = {frame->committed_index, frame->committed_term};
-    const struct raft_position members = committed_members(replica);
-    return frame->members_index < members.index && !raft_position_before(committed, members);
 }
 
 /* Withdraws what a split peer has reported before it noticed. */
@@ -431,7 +387,7 @@ void replica__loss_receive(struct replica *replica, const struct msg_frame *fram
         return;
     }
     note_contact(replica, seen);
-    if (skipped_membership(replica, frame)) {
+    if (replica__skipped_membership(replica, frame)) {
         return; /* its positions are not of this log */
     }
     if (frame->loss_id != 0 && frame->last_index == 0 && frame->members_index != 0) {
@@ -612,7 +568,7 @@ bool replica__loss_admits(struct replica *replica, const struct msg_frame *frame
     if (MUTANT(wiped_replica_campaigns)) {
         return true; /* these checks would hide that mutant */
     }
-    if (loss->is_split || skipped_membership(replica, frame) ||
+    if (loss->is_split || replica__skipped_membership(replica, frame) ||
         (message->term == loss->diverged_term && message->from == loss->diverged_leader)) {
         return false;
     }

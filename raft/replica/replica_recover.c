@@ -4,6 +4,7 @@
  *     <dir>/identity       written last on the first start: where it is, the log was complete once
  *     <dir>/lost-entries   see loss_marker.h, also for the next
  *     <dir>/led-term
+ *     <dir>/only-voter
  *     <dir>/wal/           the log
  *     <dir>/snapshot/      see snapshot_store.h
  *
@@ -323,7 +324,7 @@ static int recover_loss(struct recovery *r)
 {
     int error = replica__loss_recover(r->replica);
     return error == 0 ? 0
-                      : complain(r, error, "cannot read the file `lost-entries` or `led-term`", err_text(error));
+                      : complain(r, error, "cannot read the file `lost-entries`, `led-term` or `only-voter`", err_text(error));
 }
 
 static int sweep_attachments(struct recovery *r)

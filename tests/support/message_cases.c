@@ -743,6 +743,8 @@ static void fill_frame(void *message, struct rng *rng)
     frame->committed_index = number(rng);
     frame->committed_checksum = (uint32_t)number(rng);
     frame->committed_members_index = number(rng);
+    frame->only_voter = number(rng);
+    frame->only_voter_since = number(rng);
     frame->last_term = number(rng);
     frame->last_index = number(rng);
     frame->last_checksum = (uint32_t)number(rng);

@@ -1,4 +1,4 @@
-/* Two files that keep what replica_loss.c must know after a restart. Each has one position:
+/* Files that keep what replica_loss.c must know after a restart. Each has one position:
  *
  *     u64 incarnation, u64 foundation, u64 index, u64 term, u32 crc32c of these
  *
@@ -13,6 +13,8 @@
 #define LOSS_MARKER_LOST "lost-entries"
 /* An entry of the last term in which the replica was the leader. */
 #define LOSS_MARKER_LED "led-term"
+/* The span of replica_only_voter.c: `index` is its last index, and `term` holds its first. */
+#define LOSS_MARKER_SPAN "only-voter"
 
 /* Atomic and durable. */
 int loss_marker_store(const struct vfs *vfs, const char *dir, const char *name,

@@ -65,6 +65,16 @@ static void revert_and_fork(struct group *group, uint64_t seed)
     harness_forget_entries(group->harness);
 }
 
+/* The fork's newest membership then follows the group's, as if the peers had been removed. */
+static void change_members_and_compact(struct group *group, uint64_t seed)
+{
+    change_member(group, seed % 2 == 1 ? RAFT_REMOVE : RAFT_ADD_LEARNER, group->follower);
+    assert_true(kv_put_many(group->harness, "fork", 20 * GROWN_WRITES, 1000, LIMIT_NS));
+    const struct raft_status status = status_of(group, FIRST).raft;
+    assert_true(status.log_start.index > status.membership.position.index);
+    harness_forget_entries(group->harness);
+}
+
 static void greet(struct group *group, uint32_t from, uint32_t to)
 {
     struct buf frame = {0};
@@ -127,9 +137,12 @@ static void test_former_only_voter_stops_until_its_disk_is_emptied(void **state)
 static void test_commit_of_a_former_only_voter_blocks_no_election(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+    for (uint64_t seed = 1; seed <= 2ULL * SEEDS; seed++) {
         struct group group = grow_group(seed);
         revert_and_fork(&group, seed);
+        if (seed > SEEDS) {
+            change_members_and_compact(&group, seed);
+        }
         for (uint32_t slot = 1; slot < MEMBERS; slot++) {
             greet(&group, FIRST, slot);
             harness_connect(group.harness, slot, true);
@@ -225,10 +238,26 @@ static void test_image_that_draws_its_own_instance_id_stops(void **state)
     (void)state;
     for (uint64_t seed = 2; seed <= SEEDS; seed += 2) { /* silent learners would prevent it */
         revert_to_first_release(seed, true, true);
+        revert_to_first_release(seed, false, true);
     }
-    /* After a compaction, peers without an instance ID would look like removed members. */
-    revert_to_first_release(2, false, true);
-    revert_to_first_release(4, false, true);
+}
+
+static void test_fork_with_a_compacted_membership_change_stops(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+        struct group group = grow_group(seed);
+        revert_and_fork(&group, 4);
+        change_members_and_compact(&group, seed);
+        if (seed > SEEDS / 2) {
+            crash(&group, FIRST);
+            start(&group, FIRST);
+            harness_run_for(group.harness, 10 * SIM_S);
+            harness_forget_entries(group.harness);
+        }
+        assert_stops_when_connected(&group);
+        end_group(&group);
+    }
 }
 
 /* After their restart, the peers may not know that their newest membership is committed. */
@@ -284,6 +313,7 @@ int main(void)
         cmocka_unit_test(test_former_only_voter_does_not_stop_the_current_one),
         cmocka_unit_test(test_image_without_an_instance_id_stops),
         cmocka_unit_test(test_image_that_draws_its_own_instance_id_stops),
+        cmocka_unit_test(test_fork_with_a_compacted_membership_change_stops),
         cmocka_unit_test(test_image_of_a_replaced_disk_stops),
         cmocka_unit_test(test_peers_ignore_a_leader_that_skipped_their_membership),
     };
