@@ -41,12 +41,13 @@ struct agent {
     struct rpc_tls_files tls; /* all NULL in plaintext */
     char tls_paths[3][VFS_PATH_BYTES_MAX];
     uint64_t id;
-    uint64_t run_id; /* of this process */
+    uint64_t run_id;      /* of this process */
+    uint32_t fingerprint; /* base/node/fingerprint.h */
     uint32_t cores;
     bool has_terminal;
     /* node.json: id, address, tls, cluster, cluster_uid, controllers, neighbors, replicas,
-     * repair_bytes_per_s, certificate_ttl_ms, moved_from (move.c), and `bootstrap` until the
-     * controller has applied it. */
+     * repair_bytes_per_s, certificate_ttl_ms, moved_from and fingerprint (move.c), and
+     * `bootstrap` until the controller has applied it. */
     json_t *state;
     json_t *saved_state;
     struct supervisor *supervisor;
@@ -135,6 +136,10 @@ bool agent__join(struct agent *agent) MUST_USE;
 void agent__enroll_again(struct agent *agent);
 
 /* move.c */
+/* Refuses a new address for a possible clone. False: agent__fail was called. */
+bool agent__check_fingerprint(struct agent *agent) MUST_USE;
+/* Records in agent->state that this directory is the original. */
+void agent__record_fingerprint(struct agent *agent);
 /* Returns when the controllers know this node's address. False: it is to stop. */
 bool agent__move(struct agent *agent) MUST_USE;
 

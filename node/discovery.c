@@ -122,6 +122,19 @@ static bool choose_name(const struct agent *agent, const struct probe *probe, bo
     return is_given || auth_knows_host(agent__auth(agent), out);
 }
 
+/* This verdict stops the node, so it must not rest on a plaintext answer. */
+static bool is_original(const struct agent *agent, const struct probe *hint, const char *name)
+{
+    struct probe probe = {0};
+    if (hint->id != agent->id || hint->run_id == agent->run_id ||
+        snprintf(probe.address, sizeof(probe.address), "%s@%s", name, hint->address) >=
+            (int)sizeof(probe.address)) {
+        return false;
+    }
+    probe_search(agent->rpc, 0, "", &probe, 1);
+    return probe.error == 0 && probe.id == agent->id && probe.run_id != agent->run_id;
+}
+
 /* With the operator's own CA, only --join says that a new host belongs to the cluster. */
 static void publish(const struct agent *agent, const struct found_node *nodes, size_t count)
 {
@@ -166,7 +179,7 @@ void discovery_run(struct agent *agent, struct discovery *out)
             !choose_name(agent, probe, i < search->given_count, node->name)) {
             continue;
         }
-        out->found_original |= probe->id == agent->id && probe->run_id != agent->run_id;
+        out->found_original |= is_original(agent, probe, node->name);
         memcpy(node->address, probe->address, sizeof(node->address));
         /* Under an alias, a controller would seem to have moved. */
         node->controller_id = strcmp(probe->node, probe->address) == 0 ? probe->controller_id : 0;

@@ -363,6 +363,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     }
     agent->was_in_contact = true;
     agent__take_node_keys(agent, call.reply);
+    agent__record_fingerprint(agent);
     take_time(agent, call.reply);
     follow(agent, call.reply);
     take_certificate(agent, call.reply);

@@ -2,10 +2,16 @@
  * shardctrler/placement/moves.c is the other side, and describes the steps.
  *
  * A response may be lost, so `moved_from` in node.json lists every address that the controllers may
- * have for this node, until they confirm the new one. */
+ * have for this node, until they confirm the new one.
+ *
+ * To the other nodes, a clone whose original is off looks like a node that has moved. So node.json has
+ * the fingerprint of the directory whose heartbeat the controllers last accepted. Any other directory
+ * moves only with --moved-from. */
 #include "node/discovery.h"
 
+#include "base/host.h"
 #include "base/log.h"
+#include "base/node/fingerprint.h"
 #include "node/recovery/recovery.h"
 #include "proto/methods.h"
 
@@ -23,6 +29,40 @@ struct move {
     char leader[ADDRESS_BYTES_MAX]; /* from the last response */
     char text[RPC_ERROR_TEXT_BYTES_MAX];
 };
+
+void agent__record_fingerprint(struct agent *agent)
+{
+    (void)json_object_set_new(agent->state, "fingerprint", json_integer(agent->fingerprint));
+}
+
+static bool is_confirmed(const struct agent *agent, const char *stored)
+{
+    const char *flag = agent->settings.moved_from;
+    char address[ADDRESS_BYTES_MAX];
+    return flag != NULL && topology_parse_address(bytes_of_string(flag), address) == 0 &&
+           strcmp(address, stored) == 0;
+}
+
+bool agent__check_fingerprint(struct agent *agent)
+{
+    const char *stored = json_text(agent->state, "address");
+    char host[ADDRESS_BYTES_MAX];
+    topology_host(agent->address, host);
+    agent->fingerprint =
+        node_fingerprint(agent->dir, host_scope_of(agent->address) != HOST_LOOPBACK ? host : NULL);
+    bool is_original =
+        agent->fingerprint != 0 && agent->fingerprint == json_uint(agent->state, "fingerprint");
+    if (is_original || strcmp(stored, agent->address) == 0 || is_confirmed(agent, stored)) {
+        return true;
+    }
+    agent__fail(
+        agent, SERVER_EXIT_IDENTITY,
+        "--data=%s belongs to node %s, and may be a clone, because its disk or machine has "
+        "changed. Empty the directory to join as the new node %s. If the node has moved and "
+        "no other copy will start again, add --moved-from=%s",
+        agent->settings.data, stored, agent->address, stored);
+    return false;
+}
 
 /* The marker keeps a copy from taking over later, while its original is off. */
 static void stop_as_copy(struct agent *agent)

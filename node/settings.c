@@ -10,7 +10,7 @@
 #include <netdb.h>
 #include <unistd.h>
 
-enum { FLAG_COUNT = 22, WHY_BYTES = 2048 };
+enum { FLAG_COUNT = 23, WHY_BYTES = 2048 };
 #define MEMORY_BYTES_MIN (TOPOLOGY_NODE_OVERHEAD_BYTES + TOPOLOGY_REPLICA_BYTES_MIN)
 
 static const char EXAMPLES[] =
@@ -45,6 +45,9 @@ static void describe_flags(struct agent_settings *s, struct texts *texts,
         {"listen", FLAG_STRING, &s->listen, 0, 0, false, "SHARDKV_LISTEN", "ADDR",
          "this node's address, HOST[:PORT]; defaults to its entry in --join, or to the IP address "
          "through which it reaches the others"},
+        {"moved-from", FLAG_STRING, &s->moved_from, 0, 0, false, "SHARDKV_MOVED_FROM", "ADDR",
+         "this node's previous address, if its disk or machine has changed too. Confirms that "
+         "--data is not a clone whose original may still start"},
         {"memory", FLAG_BYTES, &s->memory_bytes, 0, (uint64_t)4 << 40, false, "SHARDKV_MEMORY",
          "SIZE",
          "memory budget, divided among the replicas; 0: half of the machine's memory, and at most "
@@ -177,6 +180,10 @@ static const char *find_problem(const struct agent_settings *s)
     if (s->listen != NULL && is_wildcard(address)) {
         return "--listen: other machines connect to this address, so use this machine's name or "
                "IP address; with a name, the node listens on all interfaces";
+    }
+    if (s->moved_from != NULL &&
+        topology_parse_address(bytes_of_string(s->moved_from), address) != 0) {
+        return "--moved-from: expected HOST or HOST:PORT with a port up to 65436";
     }
     if (s->web != NULL && parse_listen_address(s->web) != 0) {
         return "--web: expected HOST:PORT";

@@ -16,6 +16,7 @@ struct agent_settings {
     struct flag_file config; /* some of the texts point into it */
     const char *data;
     const char *listen; /* NULL: chosen by agent_choose_address */
+    const char *moved_from;
     const char *zone;
     uint64_t memory_bytes;
     const char *web;

@@ -255,7 +255,7 @@ static bool secure_single_node(struct agent *agent)
 bool agent__open_state(struct agent *agent)
 {
     if (!lock_directory(agent) || !load(agent) || !choose_security(agent) ||
-        !choose_address(agent)) {
+        !choose_address(agent) || !agent__check_fingerprint(agent)) {
         return false;
     }
     agent->id = json_uint(agent->state, "id");

@@ -138,7 +138,7 @@ nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleO
 skv_test(shardctl.MultiStep full COMMAND ${PYTHON3} ${here}/cluster/multi_step_test.py ${bin})
 nodes_tests(full test_monitoring.py Monitoring MetricsFollowFaults)
 nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange AddressesChangeWithoutOneMachine
-    InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove OldAddressIsNotDialed)
+    InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove CopiesMoveOnlyWithConsent OldAddressIsNotDialed)
 nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
 nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
     BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)

@@ -2,9 +2,10 @@
 from __future__ import annotations
 
 import random
+import subprocess
 from typing import TYPE_CHECKING
 
-from cluster import expect
+from cluster import PATIENCE_S, expect, plain_environment
 
 if TYPE_CHECKING:
     from node_faults import NodeFaults
@@ -21,7 +22,11 @@ def swap(faults: NodeFaults, rng: random.Random) -> None:
         first.host, second.host = second.host, first.host
         first.address, second.address = second.address, first.address
         first.metrics, second.metrics = second.metrics, first.metrics
-        for machine in pair:
-            cluster.start(machine)
+        for machine, other in (pair, pair[::-1]):
+            # With another MAC address, it looks like a clone of the whole disk.
+            refused = subprocess.run(cluster.command(machine), env=plain_environment("mixed", ""), capture_output=True,
+                                     timeout=PATIENCE_S, check=False)
+            expect(refused.returncode == 5, f"{machine} was not refused as a clone: {refused}")
+            cluster.start(machine, f"--moved-from={other.address}")
         faults.settle()
         expect(stored <= {*first.stored(), *second.stored()}, "replicas were lost with the addresses")

@@ -154,11 +154,14 @@ class NodeCluster(Cluster):
         faults = server.faults.environment
         return stalls | faults | {"LD_PRELOAD": f"{faults['LD_PRELOAD']} {stalls.get('LD_PRELOAD', '')}"}
 
-    def start(self, machine: Machine) -> None:
-        command = [*self.network.command_prefix(machine.namespace), str(self.bin_dir / "shardkv"), "node",
-                   f"--data={machine.data}", f"--listen={machine.host}", f"--metrics={machine.metrics}", "--cpu-priority=0",
-                   "--memory=1GiB", f"--server-config={self.directory / 'server.conf'}",
-                   f"--controller-config={self.directory / 'controller.conf'}", *machine.flags]
+    def command(self, machine: Machine) -> list[str]:
+        return [*self.network.command_prefix(machine.namespace), str(self.bin_dir / "shardkv"), "node",
+                f"--data={machine.data}", f"--listen={machine.host}", f"--metrics={machine.metrics}", "--cpu-priority=0",
+                "--memory=1GiB", f"--server-config={self.directory / 'server.conf'}",
+                f"--controller-config={self.directory / 'controller.conf'}", *machine.flags]
+
+    def start(self, machine: Machine, *flags: str) -> None:
+        command = [*self.command(machine), *flags]
         with open(machine.log, "ab") as log:
             machine.process = spawn(command, plain_environment("mixed", "") | self._preload(machine), log, log)
 

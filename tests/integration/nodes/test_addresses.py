@@ -119,9 +119,10 @@ class Addresses(NodesTest):
             shutil.copytree(original.data, clone.data)
             original.start()
             cluster.settle(3)
-            self.assert_fails(clone.refuses(*original.flags), 5, "is a copy")
+            clone.flags = [*original.flags, f"--moved-from={original.host}"]
+            self.assert_fails(clone.refuses(*clone.flags), 5, "is a copy")
             original.stop()
-            self.assert_fails(clone.refuses(*original.flags), 5, "is a copy")
+            self.assert_fails(clone.refuses(*clone.flags), 5, "is a copy")
 
             # With the first machine, the clone would be a quorum that the other two know nothing of.
             cluster[2].stop()
@@ -132,6 +133,29 @@ class Addresses(NodesTest):
             original.start()
             self.assertEqual(clone.process.wait(90), 5)
             clone.process = None
+
+    def test_CopiesMoveOnlyWithConsent(self):
+        """All originals are off, so no peer can expose the copies."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=4")
+            self.put_rows(cluster)
+            use_addresses(cluster, [4, 5, 6])
+            join = f"--join={cluster.join}"
+            for number in (1, 2, 3):
+                cluster[number].kill()
+                shutil.copytree(cluster[number].data, cluster[number + 3].data)
+            cluster[4].start(join, f"--listen={cluster[1].host}")  # running without contact proves nothing
+            wait_for(lambda: cluster[4].logged("node.no_contact"), "the copy runs at the old address")
+            cluster[4].kill()
+            for number in (1, 2, 3):
+                copy, consent = cluster[number + 3], f"--moved-from={cluster[number].address}"
+                self.assert_fails(copy.refuses(join), 5, consent)
+                self.assert_fails(copy.refuses(join, f"--moved-from={cluster[9].host}"), 5, consent)
+                copy.start(join, consent)
+            wait_for(lambda: all(cluster[number].logged("node.ready") for number in (4, 5, 6)), "all have moved")
+            cluster.settle(3)
+            self.assert_moves(cluster, {6: 7}, [4, 5, 7])
+            self.assert_rows(cluster)
 
     def test_OldAddressIsNotDialed(self):
         with self.cluster() as cluster:
