@@ -15,7 +15,7 @@
 static const char FILE_NAME[] = "vouchers";
 #define SAVE_RETRY_NS (5 * NS_PER_S)
 enum { KEY_BYTES = SHA256_DIGEST_LENGTH, HELD_MAX = 64, FILE_BYTES_MAX = 4096 };
-enum { GENERATION_AT = 8, SIGNATURE_AT = 16, VOUCHER_BYTES = 32 };
+enum { GENERATION_AT = 8, SIGNATURE_AT = 16, VOUCHER_BYTES = 32, INDEX_SHIFT = 16 };
 
 struct signing_key {
     uint8_t secret[KEY_BYTES];
@@ -38,9 +38,10 @@ struct vouchers {
     uint8_t own[VOUCHER_BYTES];
     uint8_t derived[VOUCHER_BYTES];
     struct signing_key derived_key; /* ID 0: none */
-    /* Of the newest membership with other members, or else of the one that the file began with. A
-     * reverted replica that changes its membership alone thus does not overtake its vouchers. */
+    uint32_t secret_crc;            /* of what it is derived from */
+    /* Of the newest membership with other members, or else of the one that the file began with. */
     uint64_t members_index;
+    uint64_t first_generation; /* counts before it is stored, because the disk may be full */
     bool has_one_voter;
     bool is_saved;
     size_t held_count;
@@ -50,6 +51,12 @@ struct vouchers {
 static uint64_t generation_of(const uint8_t *voucher)
 {
     return load_u64(voucher + GENERATION_AT);
+}
+
+static uint64_t current_generation(const struct vouchers *vouchers)
+{
+    uint64_t stored = generation_of(vouchers->own);
+    return stored > vouchers->first_generation ? stored : vouchers->first_generation;
 }
 
 static void sign(const struct signing_key *key, uint64_t generation, uint8_t out[VOUCHER_BYTES])
@@ -146,25 +153,42 @@ int vouchers_remove_file(const struct vfs *vfs, const char *dir)
     return error == 0 || error == ERR_NOT_FOUND ? vfs->sync_dir(vfs->context, dir) : error;
 }
 
+/* Hashing on every call would take 0.1 % of an idle node's core. */
+static void update_derived(struct vouchers *vouchers, struct vouchers_membership membership)
+{
+    struct bytes secret = vouchers->members_index > 0 ? membership.secret : BYTES_EMPTY;
+    uint32_t crc = secret.size > 0 ? crc32c_extend(0, secret.data, secret.size) : 0;
+    if (crc != vouchers->secret_crc) {
+        vouchers->secret_crc = crc;
+        vouchers->derived_key = derive_key(secret);
+    }
+    uint64_t generation = generation_of(vouchers->own);
+    uint64_t committed = membership.index << INDEX_SHIFT;
+    generation = generation < committed ? generation : committed;
+    bool is_signed = load_u64(vouchers->derived) == vouchers->derived_key.id &&
+                     generation_of(vouchers->derived) == generation;
+    if (vouchers->derived_key.id != 0 && membership.is_committed && !is_signed) {
+        sign(&vouchers->derived_key, generation, vouchers->derived);
+    }
+}
+
 void vouchers_save(struct vouchers *vouchers, struct vouchers_membership membership)
 {
     uint64_t now_ns = clock_now_ns(vouchers->clock);
     struct buf file = {0};
     pthread_mutex_lock(&vouchers->mutex);
-    bool is_new = membership.index > vouchers->members_index && membership.member_count > 1;
-    if (vouchers->members_index == 0 && membership.member_count == 1) {
+    if (vouchers->members_index == 0 && membership.index > 0 && membership.voter_count == 1) {
         vouchers->members_index = membership.index;
+        vouchers->first_generation = membership.index << INDEX_SHIFT;
         vouchers->is_saved = false;
     }
+    bool is_new = membership.index > vouchers->members_index && membership.member_count > 1;
     uint64_t index = is_new ? membership.index : vouchers->members_index;
-    uint64_t generation = generation_of(vouchers->own) + is_new;
+    uint64_t generation = is_new && membership.voter_count > 1
+                              ? index << INDEX_SHIFT
+                              : current_generation(vouchers) + is_new;
     vouchers->has_one_voter = membership.voter_count == 1;
-    vouchers->derived_key =
-        derive_key(vouchers->members_index > 0 ? membership.secret : BYTES_EMPTY);
-    if (vouchers->derived_key.id != 0 && membership.is_committed &&
-        membership.index <= vouchers->members_index) {
-        sign(&vouchers->derived_key, membership.index, vouchers->derived);
-    }
+    update_derived(vouchers, membership);
     if ((is_new || !vouchers->is_saved) && now_ns >= vouchers->retry_ns) {
         encode(vouchers, generation, index, &file);
         vouchers->is_saved = true;
@@ -262,10 +286,11 @@ static bool has_later_voucher(struct bytes presented, const struct signing_key *
 bool vouchers_prove_revert(struct vouchers *vouchers, struct bytes presented)
 {
     pthread_mutex_lock(&vouchers->mutex);
-    bool proves = vouchers->has_one_voter &&
-                  (has_later_voucher(presented, &vouchers->key, generation_of(vouchers->own)) ||
-                   (vouchers->derived_key.id != 0 &&
-                    has_later_voucher(presented, &vouchers->derived_key, vouchers->members_index)));
+    bool proves =
+        vouchers->has_one_voter &&
+        (has_later_voucher(presented, &vouchers->key, current_generation(vouchers)) ||
+         (vouchers->derived_key.id != 0 &&
+          has_later_voucher(presented, &vouchers->derived_key, current_generation(vouchers))));
     pthread_mutex_unlock(&vouchers->mutex);
     return proves;
 }

@@ -3,15 +3,19 @@
  * A replica that is reverted to when it was the only voter serves alone until a peer's Raft traffic
  * shows the revert. Its access rules may be older than all those peers, so they need another credential.
  *
- * Each replica has a key that never leaves its disk, and a *generation*, which it increments for each
- * new membership with other members. Its frames carry a *voucher*: the generation, signed with the key.
+ * Each replica has a key that never leaves its disk, and a *generation*, which rises with each new
+ * membership that has other members. Its frames carry a *voucher*: the generation, signed with the key.
  * A peer stores the newest voucher, and presents it whenever it connects. A generation is stored before
  * it is sent. So only a reverted replica can meet a voucher that is ahead of its own generation, and
  * no other voucher grants anything.
  *
  * A snapshot from before 0.4.0 lacks that key. So a voter issues a second voucher, which needs no file.
- * Its key is derived from the current TLS private key, and its generation is the index of a committed
- * membership. It cannot replace the first, because the TLS key may change before the group grows.
+ * Its key is derived from the current TLS private key, and it covers only committed memberships. It
+ * cannot replace the first, because the TLS key may change before the group grows.
+ *
+ * The file's first membership, and any with several voters, set the generation to their index times
+ * 65536. Others add one. So an only voter that changes its learners after a revert does not overtake its
+ * vouchers, whereas one that has only lost the file starts above all of them.
  *
  *   voucher          u64 key ID, u64 generation, HMAC-SHA-256 of both (the first 16 bytes)
  *   file `vouchers`  key, u64 key ID, u64 generation, u64 index of that membership,

@@ -15,10 +15,10 @@ static const char *secret;
 static bool is_committed;
 static struct buf snapshot; /* of the issuer's file, while it was alone */
 
-static void set_members(uint64_t index, uint32_t count)
+static void set_voters(uint64_t index, uint32_t count, uint32_t voter_count)
 {
     struct buf voucher = {0};
-    const struct vouchers_membership membership = {index, count, count, is_committed,
+    const struct vouchers_membership membership = {index, count, voter_count, is_committed,
                                                    bytes_of_string(secret)};
     vouchers_save(auth_vouchers(issuer), membership);
     vouchers_save(auth_vouchers(issuer), membership); /* signs the index that is now stored */
@@ -26,6 +26,11 @@ static void set_members(uint64_t index, uint32_t count)
     vouchers_keep(peer, ISSUER, buf_view(&voucher));
     vouchers_save(peer, membership);
     buf_deinit(&voucher);
+}
+
+static void set_members(uint64_t index, uint32_t count)
+{
+    set_voters(index, count, count);
 }
 
 /* Restarts both, with the issuer as the only member. */
@@ -239,6 +244,38 @@ static void test_uncommitted_membership_proves_no_revert(void **state)
     assert_int_equal(connect_as_peer(), ERR_DENIED);
 }
 
+static void assert_learners_hide_no_revert(void)
+{
+    for (uint64_t index = 100; index < 110; index++) {
+        set_voters(index, 2, 1);
+    }
+    assert_int_equal(connect_as_peer(), 0);
+}
+
+static void test_fork_with_learners_does_not_overtake_its_vouchers(void **state)
+{
+    (void)state;
+    revert();
+    assert_learners_hide_no_revert();
+}
+
+static void test_fork_without_the_file_does_not_overtake_its_vouchers(void **state)
+{
+    (void)state;
+    grow_and_lose_the_file();
+    assert_learners_hide_no_revert();
+}
+
+static void test_learner_proves_a_revert(void **state)
+{
+    (void)state;
+    take_snapshot();
+    set_voters(20, 2, 1);
+    assert_int_equal(connect_as_peer(), ERR_DENIED);
+    revert();
+    assert_int_equal(connect_as_peer(), 0);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -255,6 +292,9 @@ int main(void)
         TEST(test_intact_log_admits_no_removed_peer),
         TEST(test_replaced_secret_grants_nothing),
         TEST(test_uncommitted_membership_proves_no_revert),
+        TEST(test_fork_with_learners_does_not_overtake_its_vouchers),
+        TEST(test_fork_without_the_file_does_not_overtake_its_vouchers),
+        TEST(test_learner_proves_a_revert),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
