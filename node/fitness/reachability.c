@@ -12,6 +12,7 @@
 #define INTERVAL_NS (2 * NS_PER_S)
 #define PROBE_NS    (1500 * NS_PER_MS)
 #define ASK_NS      (PROBE_NS + NS_PER_S)
+#define HEDGE_NS    (400 * NS_PER_MS) /* the verdict then precedes a client's second retry, at 4.5 s */
 enum { NEIGHBORS_MAX = 5, TARGETS_MAX = 2 * NEIGHBORS_MAX };
 #define RECONNECT_NS (5 * NS_PER_S) /* a TLS handshake for each probe would take 0.5 % of a core */
 
@@ -158,7 +159,8 @@ static void take_answer(void *context, const struct rpc_result *result)
     (void)sem_post(neighbor->answered);
 }
 
-static void ask(const struct reachability *reachability, struct neighbor *neighbors, size_t count)
+static void ask(const struct reachability *reachability, struct neighbor *neighbors, size_t count,
+                uint64_t timeout_ns)
 {
     struct buf json = {0};
     json_t *body = json_pack("{s:s}", "address", reachability->address);
@@ -176,7 +178,7 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
                 : rpc_channel_create(reachability->rpc, neighbor->address, &neighbor->channel);
         error = error != 0 ? error
                            : rpc_call_start(neighbor->channel, METHOD_NODE_CALL_BACK, &request,
-                                            clock_now_ns(clock_system()) + ASK_NS, take_answer,
+                                            clock_now_ns(clock_system()) + timeout_ns, take_answer,
                                             neighbor, NULL);
         if (error != 0) {
             take_answer(neighbor, &(struct rpc_result){.error = error});
@@ -189,9 +191,6 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
     }
     for (size_t i = 0; i < count; i++) {
         neighbors[i].answered = NULL;
-        if (neighbors[i].answer == ANSWER_NONE || neighbors[i].answer == ANSWER_DOWN) {
-            disconnect(&neighbors[i].channel); /* a new channel has no backoff */
-        }
     }
     (void)sem_destroy(&answered);
     buf_deinit(&json);
@@ -201,18 +200,21 @@ static bool is_reachable(struct reachability *reachability, size_t count)
 {
     struct neighbor *preferred = &reachability->neighbors[reachability->preferred % count];
     if (!reachability->has_failed) {
-        ask(reachability, preferred, 1);
+        ask(reachability, preferred, 1, HEDGE_NS);
         if (preferred->answer == ANSWER_REACHED) {
             reachability->was_reached = true;
             return true;
         }
     }
     size_t answers[ANSWER_COUNT] = {0};
-    ask(reachability, reachability->neighbors, count);
+    ask(reachability, reachability->neighbors, count, ASK_NS);
     for (size_t i = count; i-- > 0;) {
-        answers[reachability->neighbors[i].answer]++;
-        if (reachability->neighbors[i].answer == ANSWER_REACHED) {
+        struct neighbor *neighbor = &reachability->neighbors[i];
+        answers[neighbor->answer]++;
+        if (neighbor->answer == ANSWER_REACHED) {
             reachability->preferred = i;
+        } else if (neighbor->answer == ANSWER_NONE || neighbor->answer == ANSWER_DOWN) {
+            disconnect(&neighbor->channel); /* a new channel has no backoff */
         }
     }
     /* Neighbors that are starting or stopped say nothing about this node. */
