@@ -2,6 +2,7 @@
 #include "cluster/control/issuer.h"
 
 #include "base/assert.h"
+#include "base/crc32c.h"
 #include "base/vfs/vfs.h"
 
 #include <arpa/inet.h>
@@ -240,7 +241,7 @@ static void read_host(const GENERAL_NAME *name, char out[ADDRESS_BYTES_MAX])
     }
 }
 
-struct issuer_summary issuer_summarize(struct bytes pem)
+static struct issuer_summary parse_summary(struct bytes pem)
 {
     struct issuer_summary summary = {0};
     BIO *bio = bio_of(pem);
@@ -257,6 +258,19 @@ struct issuer_summary issuer_summarize(struct bytes pem)
     BIO_free(bio);
     ERR_clear_error();
     return summary;
+}
+
+/* Every heartbeat needs the node's certificate, and OpenSSL takes a millisecond to parse it. */
+struct issuer_summary issuer_summarize(struct bytes pem)
+{
+    static _Thread_local uint32_t last_crc;
+    static _Thread_local struct issuer_summary last;
+    uint32_t crc = pem.size > 0 ? crc32c_extend(0, pem.data, pem.size) : 0;
+    if (crc != last_crc) {
+        last_crc = crc;
+        last = parse_summary(pem);
+    }
+    return last;
 }
 
 int issuer_save(const char *dir, const char *name, struct bytes pem)

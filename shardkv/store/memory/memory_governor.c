@@ -19,6 +19,7 @@
 
 enum {
     IDLE_TICKS = 10,         /* between adjustments while the resident set does not grow */
+    QUIET_TICKS = 50,        /* the same while the process is idle */
     IDLE_CPU_SHARE = 50,     /* a process that uses less of one core is idle */
     GROWTH_BYTES = 1 << 20,  /* that cause an adjustment at once */
     PEAK_DECAY_TICKS = 512,  /* slow, so that each flush does not evict rows again */
@@ -92,7 +93,8 @@ static void *run(void *context)
         governor->usage.other_bytes -= governor->usage.other_bytes / PEAK_DECAY_TICKS * ticks;
         uint64_t resident = system_memory_resident_bytes();
         bool grew = resident > governor->resident_bytes + GROWTH_BYTES;
-        if (grew || governor->tick_count % IDLE_TICKS < ticks) {
+        uint64_t interval = quiet_ticks < QUIET_TICKS ? IDLE_TICKS : QUIET_TICKS;
+        if (grew || governor->tick_count % interval < ticks) {
             adjust(governor);
         }
         uint64_t budget = governor->plan.sizes.budget_bytes;
