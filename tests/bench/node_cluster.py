@@ -86,7 +86,7 @@ def idle(build, _mib):
         cluster.create(3)
         cluster.ctl("put", "a", "b")
         machines = cluster.holders(0)
-        time.sleep(15)
+        time.sleep(45)  # the balancer opens its connections after 30 seconds
         before, began = [cpu_seconds(machine) for machine in machines], time.monotonic()
         time.sleep(30)
         used = [100 * (cpu_seconds(machine) - first) / (time.monotonic() - began) for machine, first in zip(machines, before, strict=True)]

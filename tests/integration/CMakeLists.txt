@@ -6,6 +6,7 @@ if(SHARDKV_OTHER_BIN_DIR)  # Python's grpc module loads the system's libstdc++, 
     set(mixed_library --client-lib ${SHARDKV_OTHER_BIN_DIR}/../lib/libshardkv.so)
 endif()
 set(routine_faults scheduled-backups,swap-addresses,rotate-ca)
+set(copy_faults revert-to-alone,clone,revert,journal-faults)
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick ${mixed_library})
 if(SHARDKV_SANITIZE STREQUAL "address")
@@ -19,13 +20,16 @@ if(SHARDKV_SANITIZE STREQUAL "address")
                 --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
     endfunction()
     sanitized_mixed_test(Recovery revert-to-alone,revert,journal-faults registers,transactions,chains,ttls,redis-large)
-    sanitized_mixed_test(Operations slow-disk,no-incoming,drain,${routine_faults} registers,transactions)
+    sanitized_mixed_test(Operations drain,${routine_faults} registers,transactions)
+    sanitized_mixed_test(Fitness full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock registers,transactions)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --skip ca-rotation ${mixed_library})
 skv_test(mixed.Nodes full TIMEOUT 1200 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --skip ${routine_faults})
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --skip ${routine_faults},${copy_faults})
+skv_test(mixed.CopiedDisks full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${copy_faults})
 skv_test(mixed.Routine full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${routine_faults})
 skv_test(mixed.LostControllers full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
