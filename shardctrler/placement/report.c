@@ -300,7 +300,13 @@ static void list_copies(struct report *report)
     for (size_t i = 0; i < report->topology->nodes.count; i++) {
         const struct topology_node *node = &report->topology->nodes.items[i];
         const char *claimant = placement__refused_claim(report->placement, node->id);
-        if (claimant != NULL) {
+        if (claimant != NULL && !node_view_is_up(&report->placement->view.nodes[i])) {
+            add_reason(report, DEGRADED,
+                       "a process, at %s, claims to be node %s, but other nodes cannot connect to "
+                       "it at that address; check its firewall and DNS record, or stop it if it "
+                       "runs on a copied disk",
+                       claimant, node->address);
+        } else if (claimant != NULL) {
             add_reason(report, DEGRADED,
                        "a second process, at %s, claims to be node %s, and is refused. Stop it "
                        "if it runs on a copied disk; otherwise make the node's address lead to it",
