@@ -24,12 +24,29 @@ json_t *agent__vitals(struct agent *agent, uint64_t disk_reserve_bytes)
     return vitals;
 }
 
+static uint64_t running_ports(struct supervisor *supervisor)
+{
+    struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
+    size_t count = supervisor_list(supervisor, replicas);
+    uint64_t ports = 0;
+    for (size_t i = 0; i < count; i++) {
+        ports |= (uint64_t)replicas[i].is_running << replicas[i].port_offset;
+    }
+    return ports;
+}
+
 void agent__tend_fitness(struct agent *agent)
 {
+    if (agent->was_in_contact) {
+        reachability_note_contact(agent->reachability);
+    }
+    reachability_set_ports(agent->reachability, running_ports(agent->supervisor));
     reachability_set_neighbors(agent->reachability,
                                agent->is_refused ? NULL
                                                  : json_object_get(agent->contact, "neighbors"));
+    /* The controllers cannot repair a group whose leader they do not reach. */
     if (reachability_has_failed(agent->reachability) ||
+        reachability_is_cut_off(agent->reachability) ||
         (agent->was_in_contact && json_flag(agent->contact, "yield"))) {
         supervisor_yield_leadership(agent->supervisor);
     }

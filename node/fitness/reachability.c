@@ -4,6 +4,7 @@
 #include "base/log.h"
 #include "base/threads/ticker.h"
 #include "cluster/placement/topology.h"
+#include "node/fitness/own_port.h"
 #include "proto/methods.h"
 
 #include <pthread.h>
@@ -15,6 +16,8 @@
 #define HEDGE_NS    (400 * NS_PER_MS) /* the verdict then precedes a client's second retry, at 4.5 s */
 enum { NEIGHBORS_MAX = 5, TARGETS_MAX = 2 * NEIGHBORS_MAX };
 #define RECONNECT_NS (5 * NS_PER_S) /* a TLS handshake for each probe would take 0.5 % of a core */
+#define CONTACT_NS   (3 * NS_PER_S)
+enum { CHECKS_PER_PORT = RECONNECT_NS / INTERVAL_NS + 1, CUT_OFF_CHECKS = 3 };
 
 enum answer {
     ANSWER_NONE,
@@ -29,6 +32,7 @@ struct neighbor {
     char address[ADDRESS_BYTES_MAX]; /* "": unused */
     struct rpc_channel *channel;
     enum answer answer;
+    bool has_contact; /* with the controller leader */
     sem_t *answered;
 };
 
@@ -44,10 +48,15 @@ struct reachability {
     const char *address;
     void (*changed)(void);
     struct ticker *ticker;
-    struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as are the next two */
+    struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as are the next four */
     size_t preferred;
     bool was_reached;
+    uint32_t port_offset; /* that is being probed */
+    uint32_t port_checks;
     _Atomic bool has_failed;
+    _Atomic uint64_t cut_off_checks; /* in a row */
+    _Atomic uint64_t contact_ns;
+    _Atomic uint64_t replica_ports;
 
     pthread_mutex_t mutex; /* guards the rest */
     char addresses[NEIGHBORS_MAX][ADDRESS_BYTES_MAX];
@@ -68,13 +77,27 @@ static bool is_silence(int error)
     return error == ERR_UNAVAILABLE || error == ERR_TIMEOUT;
 }
 
+static bool has_contact(const struct reachability *reachability)
+{
+    return clock_now_ns(clock_system()) < reachability->contact_ns + CONTACT_NS;
+}
+
 /* ---- answering ---- */
 
-static void probe_done(void *call, const struct rpc_result *result)
+struct callback {
+    struct rpc_call *call;
+    bool has_contact;
+};
+
+static void probe_done(void *context, const struct rpc_result *result)
 {
-    json_reply(call, &(struct json_reply){
-                         .error = result->error == ERR_CANCELED ? ERR_BUSY : 0,
-                         .body = json_pack("{s:b}", "reached", !is_silence(result->error))});
+    struct callback *callback = context;
+    json_t *body = json_pack("{s:b, s:b}", "reached", !is_silence(result->error), "has_contact",
+                             callback->has_contact);
+    json_reply(
+        callback->call,
+        &(struct json_reply){.error = result->error == ERR_CANCELED ? ERR_BUSY : 0, .body = body});
+    free(callback);
 }
 
 /* The target with this address, or else the oldest. */
@@ -105,9 +128,15 @@ static int start_callback(struct reachability *reachability, struct rpc_call *ca
         target->opened_ns = now_ns;
         error = rpc_channel_create(reachability->rpc, address, &target->channel);
     }
-    return error != 0 ? error
-                      : rpc_call_start(target->channel, METHOD_NODE_PROBE, &request,
-                                       now_ns + PROBE_NS, probe_done, call, NULL);
+    struct callback *callback = mem_alloc(sizeof(*callback));
+    *callback = (struct callback){call, has_contact(reachability)};
+    error = error != 0 ? error
+                       : rpc_call_start(target->channel, METHOD_HEALTH_CHECK, &request,
+                                        now_ns + PROBE_NS, probe_done, callback, NULL);
+    if (error != 0) {
+        free(callback);
+    }
+    return error;
 }
 
 static void handle_call_back(void *context, struct rpc_call *call, struct bytes request,
@@ -154,6 +183,7 @@ static void take_answer(void *context, const struct rpc_result *result)
         response.header.error == 0) {
         json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
         neighbor->answer = json_flag(body, "reached") ? ANSWER_REACHED : ANSWER_FAILED;
+        neighbor->has_contact = json_flag(body, "has_contact");
         json_decref(body);
     }
     (void)sem_post(neighbor->answered);
@@ -163,7 +193,9 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
                 uint64_t timeout_ns)
 {
     struct buf json = {0};
-    json_t *body = json_pack("{s:s}", "address", reachability->address);
+    char address[ADDRESS_BYTES_MAX];
+    topology_address(reachability->address, reachability->port_offset, address);
+    json_t *body = json_pack("{s:s}", "address", address);
     json_append(body, &json);
     json_decref(body);
     sem_t answered;
@@ -196,16 +228,29 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
     buf_deinit(&json);
 }
 
-static bool is_reachable(struct reachability *reachability, size_t count)
+static bool should_answer(const struct reachability *reachability)
 {
-    struct neighbor *preferred = &reachability->neighbors[reachability->preferred % count];
-    if (!reachability->has_failed) {
-        ask(reachability, preferred, 1, HEDGE_NS);
-        if (preferred->answer == ANSWER_REACHED) {
-            reachability->was_reached = true;
-            return true;
-        }
+    return reachability->port_offset == 0 ||
+           own_port_should_answer(reachability->rpc, reachability->address,
+                                  reachability->port_offset);
+}
+
+/* Clients depend on the replicas' ports, so the node's own gets only one check in its turn. */
+static void choose_port(struct reachability *reachability)
+{
+    uint64_t ports = reachability->replica_ports | 1;
+    if (reachability->has_failed ||
+        (reachability->port_offset != 0 && ++reachability->port_checks < CHECKS_PER_PORT)) {
+        return;
     }
+    reachability->port_checks = 0;
+    do {
+        reachability->port_offset = (reachability->port_offset + 1) % TOPOLOGY_PORT_METRICS;
+    } while ((ports >> reachability->port_offset & 1) == 0);
+}
+
+static bool is_reached_by_most(struct reachability *reachability, size_t count)
+{
     size_t answers[ANSWER_COUNT] = {0};
     ask(reachability, reachability->neighbors, count, ASK_NS);
     for (size_t i = count; i-- > 0;) {
@@ -220,6 +265,42 @@ static bool is_reachable(struct reachability *reachability, size_t count)
     /* Neighbors that are starting or stopped say nothing about this node. */
     bool is_isolated = reachability->was_reached && count >= 2 && answers[ANSWER_NONE] == count;
     return !is_isolated && answers[ANSWER_FAILED] <= answers[ANSWER_REACHED];
+}
+
+static bool is_reachable(struct reachability *reachability, size_t count)
+{
+    struct neighbor *preferred = &reachability->neighbors[reachability->preferred % count];
+    choose_port(reachability);
+    if (!reachability->has_failed) {
+        ask(reachability, preferred, 1, HEDGE_NS);
+        if (preferred->answer == ANSWER_REACHED) {
+            reachability->was_reached = true;
+            return true;
+        }
+    }
+    /* A replica's port counts only if the replica ran both before and after the probes. */
+    if (should_answer(reachability)) {
+        bool is_reached = is_reached_by_most(reachability, count);
+        if (is_reached || should_answer(reachability)) {
+            return is_reached;
+        }
+    }
+    uint32_t skipped = reachability->port_offset;
+    reachability->port_offset = 0;
+    bool is_reached = is_reached_by_most(reachability, count);
+    reachability->port_offset = is_reached ? skipped : 0;
+    reachability->port_checks = CHECKS_PER_PORT;
+    return is_reached;
+}
+
+static void check_contact(struct reachability *reachability, size_t count)
+{
+    bool is_cut_off = false;
+    for (size_t i = 0; i < count; i++) {
+        is_cut_off |= reachability->neighbors[i].has_contact && !has_contact(reachability);
+        reachability->neighbors[i].has_contact = false;
+    }
+    reachability->cut_off_checks = is_cut_off ? reachability->cut_off_checks + 1 : 0;
 }
 
 static void check(void *context)
@@ -238,12 +319,14 @@ static void check(void *context)
     }
     pthread_mutex_unlock(&reachability->mutex);
     bool has_failed = count > 0 && !is_reachable(reachability, count);
+    check_contact(reachability, count);
     if (has_failed != reachability->has_failed) {
+        char address[ADDRESS_BYTES_MAX];
+        topology_address(reachability->address, reachability->port_offset, address);
         reachability->has_failed = has_failed;
         reachability->changed();
         log_event(has_failed ? LOG_WARN : LOG_INFO,
-                  has_failed ? "node.unreachable" : "node.reachable", "address=%s",
-                  reachability->address);
+                  has_failed ? "node.unreachable" : "node.reachable", "address=%s", address);
     }
 }
 
@@ -256,6 +339,21 @@ void reachability_set_neighbors(struct reachability *reachability, const json_t 
                        address != NULL ? address : "");
     }
     pthread_mutex_unlock(&reachability->mutex);
+}
+
+void reachability_set_ports(struct reachability *reachability, uint64_t replica_ports)
+{
+    reachability->replica_ports = replica_ports;
+}
+
+void reachability_note_contact(struct reachability *reachability)
+{
+    reachability->contact_ns = clock_now_ns(clock_system());
+}
+
+bool reachability_is_cut_off(struct reachability *reachability)
+{
+    return reachability->cut_off_checks >= CUT_OFF_CHECKS && !has_contact(reachability);
 }
 
 bool reachability_has_failed(struct reachability *reachability)

@@ -1,7 +1,8 @@
 /* Finds out whether other machines can connect to this node.
  *
  * Every two seconds, the node asks a neighbor to probe it (Node.CallBack). Every third probe opens a
- * new connection, because a firewall may spare the established ones.
+ * new connection, because a firewall may spare the established ones. Each connection goes to the next
+ * of the ports in use, because a firewall may also spare some ports.
  *
  * After a failure it asks all its neighbors. It is unreachable if most of those that
  * answer fail, or if its calls to all of several time out. This needs no controller, whose leader may be on this machine. */
@@ -22,6 +23,13 @@ void reachability_destroy(struct reachability *reachability);
 
 /* Copies an array of addresses. Without any, the node counts as reachable. */
 void reachability_set_neighbors(struct reachability *reachability, const json_t *neighbors);
+/* A bit for the port offset of each running replica. */
+void reachability_set_ports(struct reachability *reachability, uint64_t replica_ports);
 bool reachability_has_failed(struct reachability *reachability);
+
+/* After each heartbeat that the controller leader has answered. */
+void reachability_note_contact(struct reachability *reachability);
+/* Whether this node's heartbeats keep failing while those of a neighbor succeed. */
+bool reachability_is_cut_off(struct reachability *reachability);
 
 #endif
