@@ -57,10 +57,10 @@ bool agent__check_fingerprint(struct agent *agent)
     }
     agent__fail(
         agent, SERVER_EXIT_IDENTITY,
-        "--data=%s belongs to node %s, and may be a clone, because its disk or machine has "
-        "changed. Empty the directory to join as the new node %s. If the node has moved and "
-        "no other copy will start again, add --moved-from=%s",
-        agent->settings.data, stored, agent->address, stored);
+        "--data=%s belongs to node %s, but its disk or machine has changed. If the node has "
+        "moved and no other copy will start again, add --moved-from=%s. If this is a clone, "
+        "use an empty directory to join as the new node %s",
+        agent->settings.data, stored, stored, agent->address);
     return false;
 }
 

@@ -15,8 +15,22 @@
 #define CALL_NS (400 * NS_PER_MS)
 enum { CONNECT_US = 50000 };
 
-/* Without a firewall, the kernel accepts or refuses a local connection at once. */
-static bool is_dropped(const char *address)
+/* With SO_REUSEADDR, only a listener conflicts, and a replica that starts meanwhile is not hindered. */
+static bool has_listener(const struct addrinfo *address)
+{
+    const int on = 1;
+    int fd = socket(address->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) {
+        return false;
+    }
+    bool is_used = setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) == 0 &&
+                   bind(fd, address->ai_addr, address->ai_addrlen) != 0 && errno == EADDRINUSE;
+    (void)close(fd);
+    return is_used;
+}
+
+/* Without a firewall, the kernel accepts a local connection to a listener at once. */
+static bool is_blocked(const char *address)
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST};
     const struct timeval timeout = {.tv_usec = CONNECT_US};
@@ -26,15 +40,16 @@ static bool is_dropped(const char *address)
     if (getaddrinfo(host, strrchr(address, ':') + 1, &hints, &found) != 0) {
         return false;
     }
-    bool timed_out = false;
+    bool has_failed = false;
     int fd = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (fd >= 0) {
-        timed_out = setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof(timeout)) == 0 &&
-                    connect(fd, found->ai_addr, found->ai_addrlen) != 0 && errno == EINPROGRESS;
+        has_failed = has_listener(found) &&
+                     setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof(timeout)) == 0 &&
+                     connect(fd, found->ai_addr, found->ai_addrlen) != 0;
         (void)close(fd);
     }
     freeaddrinfo(found);
-    return timed_out;
+    return has_failed;
 }
 
 static bool answers(struct rpc *rpc, const char *address)
@@ -59,5 +74,5 @@ bool own_port_should_answer(struct rpc *rpc, const char *address, uint32_t port_
     char named[ADDRESS_BYTES_MAX];
     agent_listen_address(address, port_offset, bound);
     topology_address(address, port_offset, named);
-    return is_dropped(bound) || answers(rpc, named);
+    return is_blocked(bound) || answers(rpc, named);
 }

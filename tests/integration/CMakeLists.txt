@@ -136,7 +136,7 @@ nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors
     SurvivorWithNewAddress)
 nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
 nodes_tests(full test_firewalls.py Firewalls BlockedReplicaPortsOfControllerLeader BlockedNewConnectionsToReplicas
-    CutLinkToControllerLeader)
+    CutLinkToControllerLeader RejectedReplicaPorts)
 nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)
 nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog

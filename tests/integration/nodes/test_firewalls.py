@@ -21,9 +21,9 @@ def inside(machine):
     return f"nsenter --net=/run/netns/{machine.host}"
 
 
-def drop(machine, match):
+def drop(machine, match, verdict="drop"):
     run(f"{inside(machine)} nft 'add table inet wall; add chain inet wall in {{ type filter hook input priority 0; }};"
-        f"add rule inet wall in {match} drop'")
+        f"add rule inet wall in {match} {verdict}'")
 
 
 def leaders(cluster):
@@ -56,6 +56,12 @@ class Firewalls(NodesTest):
             drop(victim, "tcp dport 7402-7449")
             wait_for(lambda: cluster.run("count", "row").returncode == 0, "all shards are served")
             wait_for(lambda: "firewall" in cluster.run("status").stdout.split("\n")[0], "status names the cause")
+
+    def test_RejectedReplicaPorts(self):
+        with self.cluster() as cluster:
+            victim, _ = self.create(cluster)
+            drop(victim, "tcp dport 7402-7449", "reject")
+            wait_for(lambda: cluster.run("count", "row").returncode == 0, "all shards are served")
 
     def test_BlockedNewConnectionsToReplicas(self):
         with self.cluster() as cluster:

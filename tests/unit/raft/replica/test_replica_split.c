@@ -175,12 +175,15 @@ static void test_shrunk_group_serves_beside_its_removed_members(void **state)
 static void test_former_only_voter_does_not_stop_the_current_one(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
+    for (uint64_t seed = 1; seed <= 2ULL * SEEDS; seed++) {
         struct group group = grow_group(seed);
         change_member(&group, RAFT_REMOVE, group.other);
         change_member(&group, RAFT_REMOVE, FIRST);
         crash(&group, group.follower);
         revert_and_fork(&group, seed);
+        if (seed > SEEDS) {
+            change_members_and_compact(&group, seed);
+        }
         start(&group, group.follower);
         harness_run_for(group.harness, SIM_S); /* its disk does not have its last commit index */
         greet(&group, FIRST, group.follower);

@@ -99,8 +99,14 @@ bool replica__only_voter_lacks_commit(const struct replica *replica, const struc
         (now.leader != 0 && now.leader != now.id)) {
         return false;
     }
-    if (replica__is_other_instance(replica, frame->foundation) ||
-        contradicts_span(replica, frame)) {
+    if (replica__is_other_instance(replica, frame->foundation)) {
+        return true;
+    }
+    if (frame->only_voter != 0 && frame->only_voter != now.id &&
+        frame->only_voter_since < replica->span.first) {
+        return false; /* this replica has succeeded that voter, so any fork is the sender's */
+    }
+    if (contradicts_span(replica, frame)) {
         return true;
     }
     uint64_t members_term = raft_core_term_at(replica->core, frame->members_index);
