@@ -96,10 +96,11 @@ static void delay_restart(struct child *child, uint64_t now_ns)
 static void reap(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
     int status = 0;
+    pthread_mutex_lock(&supervisor->mutex); /* so that no other thread signals a reaped process */
     if (child->pid == 0 || waitpid(child->pid, &status, WNOHANG) != child->pid) {
+        pthread_mutex_unlock(&supervisor->mutex);
         return;
     }
-    pthread_mutex_lock(&supervisor->mutex);
     child->status.is_running = false;
     child->status.exit_code =
         WIFEXITED(status) ? WEXITSTATUS(status) : SIGNAL_EXIT_BASE + WTERMSIG(status);
@@ -292,11 +293,13 @@ void supervisor_reload(struct supervisor *supervisor)
 
 void supervisor_yield_leadership(struct supervisor *supervisor)
 {
+    pthread_mutex_lock(&supervisor->mutex);
     for (size_t i = 0; i < supervisor->children.count; i++) {
-        if (supervisor->children.items[i].pid != 0) {
+        if (supervisor->children.items[i].status.is_running) {
             (void)kill(supervisor->children.items[i].pid, SERVER_YIELD_SIGNAL);
         }
     }
+    pthread_mutex_unlock(&supervisor->mutex);
 }
 
 uint64_t supervisor_disk_reserve(const struct supervisor *supervisor)

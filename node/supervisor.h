@@ -56,7 +56,7 @@ void supervisor_reload(struct supervisor *supervisor);
 /* Reaps, starts and reconfigures processes. Returns the time until it must be called again, unless
  * SIGCHLD comes first. */
 uint64_t supervisor_tend(struct supervisor *supervisor);
-/* Makes all replicas give up leadership for SERVER_YIELD_NS. */
+/* Makes all replicas give up leadership for SERVER_YIELD_NS. Any thread. */
 void supervisor_yield_leadership(struct supervisor *supervisor);
 uint64_t supervisor_disk_reserve(const struct supervisor *supervisor); /* as it is configured */
 /* Updates disk_bytes, if that has not been done lately. */

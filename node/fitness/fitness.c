@@ -4,11 +4,21 @@
 #include "node/fitness/reachability.h"
 #include "node/fitness/vitals.h"
 
+/* The main thread may be waiting for a heartbeat that the same fault blocks. */
+static void reachability_changed(void *context)
+{
+    struct agent *agent = context;
+    if (reachability_has_failed(agent->reachability)) {
+        supervisor_yield_leadership(agent->supervisor);
+    }
+    agent__wake();
+}
+
 int agent__open_fitness(struct agent *agent, struct rpc_server *server)
 {
     const struct vitals_options options = {agent->dir, agent->tls.certificate, ""};
-    int error =
-        reachability_create(agent->rpc, server, agent->address, agent__wake, &agent->reachability);
+    int error = reachability_create(agent->rpc, server, agent->address, reachability_changed, agent,
+                                    &agent->reachability);
     return error != 0 ? error : vitals_create(&options, &agent->vitals);
 }
 

@@ -10,14 +10,14 @@
 #include <pthread.h>
 #include <semaphore.h>
 
-#define INTERVAL_NS (2 * NS_PER_S)
-#define PROBE_NS    (1500 * NS_PER_MS)
+#define INTERVAL_NS (1500 * NS_PER_MS)
+#define PROBE_NS    (1200 * NS_PER_MS)
 #define ASK_NS      (PROBE_NS + NS_PER_S)
-#define HEDGE_NS    (400 * NS_PER_MS) /* the verdict then precedes a client's second retry, at 4.5 s */
+#define HEDGE_NS    (300 * NS_PER_MS) /* the verdict then comes within shardctl's default timeout */
 enum { NEIGHBORS_MAX = 5, TARGETS_MAX = 2 * NEIGHBORS_MAX };
 #define RECONNECT_NS (5 * NS_PER_S) /* a TLS handshake for each probe would take 0.5 % of a core */
 #define CONTACT_NS   (3 * NS_PER_S)
-enum { CHECKS_PER_PORT = RECONNECT_NS / INTERVAL_NS + 1, CUT_OFF_CHECKS = 3 };
+enum { CHECKS_PER_PORT = RECONNECT_NS / INTERVAL_NS + 1, CUT_OFF_CHECKS = 4 };
 
 enum answer {
     ANSWER_NONE,
@@ -46,7 +46,8 @@ struct target {
 struct reachability {
     struct rpc *rpc;
     const char *address;
-    void (*changed)(void);
+    void (*changed)(void *context);
+    void *context;
     struct ticker *ticker;
     struct neighbor neighbors[NEIGHBORS_MAX]; /* the ticker's, as are the next four */
     size_t preferred;
@@ -324,7 +325,7 @@ static void check(void *context)
         char address[ADDRESS_BYTES_MAX];
         topology_address(reachability->address, reachability->port_offset, address);
         reachability->has_failed = has_failed;
-        reachability->changed();
+        reachability->changed(reachability->context);
         log_event(has_failed ? LOG_WARN : LOG_INFO,
                   has_failed ? "node.unreachable" : "node.reachable", "address=%s", address);
     }
@@ -362,11 +363,12 @@ bool reachability_has_failed(struct reachability *reachability)
 }
 
 int reachability_create(struct rpc *rpc, struct rpc_server *server, const char *address,
-                        void (*changed)(void), struct reachability **out)
+                        void (*changed)(void *context), void *context, struct reachability **out)
 {
     struct reachability *reachability = mem_calloc(1, sizeof(*reachability));
     reachability->rpc = rpc;
     reachability->changed = changed;
+    reachability->context = context;
     reachability->address = address;
     pthread_mutex_init(&reachability->mutex, NULL);
     *out = reachability;

@@ -1,6 +1,6 @@
 /* Finds out whether other machines can connect to this node.
  *
- * Every two seconds, the node asks a neighbor to probe it (Node.CallBack). Every third probe opens a
+ * Every 1.5 seconds, the node asks a neighbor to probe it (Node.CallBack). Every fourth probe opens a
  * new connection, because a firewall may spare the established ones. Each connection goes to the next
  * of the ports in use, because a firewall may also spare some ports.
  *
@@ -16,7 +16,8 @@ struct reachability;
 /* gives *out, also after an error. Adds Node.CallBack to `server`. `address` is borrowed. `changed` is
  * called on another thread when the result changes. */
 int reachability_create(struct rpc *rpc, struct rpc_server *server, const char *address,
-                        void (*changed)(void), struct reachability **out) MUST_USE;
+                        void (*changed)(void *context), void *context,
+                        struct reachability **out) MUST_USE;
 /* Before the server shuts down. NULL is fine, as for the next function. */
 void reachability_stop(struct reachability *reachability);
 void reachability_destroy(struct reachability *reachability);
