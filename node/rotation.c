@@ -24,6 +24,8 @@ void agent__describe_trust(const struct agent *agent, json_t *body)
         const char *keys = json_text(agent->state, "node_keys");
         (void)json_object_set_new(body, "node_keys_crc",
                                   json_integer(crc32c_extend(0, keys, strlen(keys))));
+        (void)json_object_set(body, "node_keys_epoch",
+                              json_object_get(agent->state, "node_keys_epoch"));
     }
 }
 
@@ -33,7 +35,9 @@ void agent__take_node_keys(struct agent *agent, const json_t *source)
     uint8_t hashes[NODE_LINK_KEYS_MAX * NODE_LINK_KEY_BYTES];
     size_t size = 0;
     if (text != NULL && OPENSSL_hexstr2buf_ex(hashes, sizeof(hashes), &size, text, '\0') == 1) {
-        node_link_set_keys(hashes, size / NODE_LINK_KEY_BYTES);
+        uint64_t epoch = json_uint(source, "node_keys_epoch");
+        node_link_set_keys(epoch, hashes, size / NODE_LINK_KEY_BYTES);
+        (void)json_object_set_new(agent->state, "node_keys_epoch", json_integer((json_int_t)epoch));
         (void)json_object_set_new(agent->state, "node_keys", json_string(text));
     }
 }

@@ -5,6 +5,7 @@
 #include "base/node/link.h"
 
 #include <dlfcn.h>
+#include <openssl/sha.h>
 #include <openssl/x509.h>
 #include <string.h>
 
@@ -13,11 +14,12 @@ void server_verify_install(void)
     node_link_attach();
 }
 
-static bool has_known_key(const X509 *certificate)
+static bool has_known_key(const X509 *certificate, const char *name)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
-    return X509_pubkey_digest(certificate, EVP_sha256(), hash, NULL) == 1 &&
-           node_link_knows_key(hash);
+    return (X509_pubkey_digest(certificate, EVP_sha256(), hash, NULL) == 1 &&
+            node_link_knows_key(hash)) ||
+           node_link_knows_key(SHA256((const uint8_t *)name, strlen(name), hash));
 }
 
 /* The built-in CA never postdates a certificate on purpose, and is replaced by rotation, not by
@@ -37,7 +39,7 @@ static bool needs_no_date_check(const X509 *certificate, time_t now)
     (void)X509_NAME_get_text_by_NID(X509_get_subject_name(certificate), NID_commonName, name,
                                     sizeof(name));
     return X509_cmp_time(X509_get0_notAfter(certificate), &now) > 0 ||
-           (node_link_waives_expiry(name) && has_known_key(certificate));
+           (node_link_waives_expiry(name) && has_known_key(certificate, name));
 }
 
 __attribute__((visibility("default"))) int X509_verify_cert(X509_STORE_CTX *ctx)

@@ -16,6 +16,7 @@
 #define LEASE_NS (10 * NS_PER_S)
 
 struct key_list {
+    _Atomic uint64_t epoch;
     _Atomic size_t count;
     _Atomic uint8_t hashes[NODE_LINK_KEYS_MAX * NODE_LINK_KEY_BYTES];
 };
@@ -133,7 +134,17 @@ bool node_link_knows_key(const uint8_t hash[NODE_LINK_KEY_BYTES])
     }
 }
 
-void node_link_set_keys(const uint8_t *hashes, size_t count)
+uint64_t node_link_keys_epoch(void)
+{
+    return shared->keys[shared->keys_version % 2].epoch;
+}
+
+uint32_t node_link_keys_version(void)
+{
+    return shared->keys_version;
+}
+
+void node_link_set_keys(uint64_t epoch, const uint8_t *hashes, size_t count)
 {
     ASSERT(count <= NODE_LINK_KEYS_MAX);
     struct key_list *next = &shared->keys[(shared->keys_version + 1) % 2];
@@ -141,6 +152,7 @@ void node_link_set_keys(const uint8_t *hashes, size_t count)
         next->hashes[i] = hashes[i];
     }
     next->count = count;
+    next->epoch = epoch;
     shared->keys_version++;
 }
 

@@ -17,7 +17,7 @@
 /* Begins the common name of a node. A user's name has no spaces, so that never selects a user. */
 #define NODE_LINK_NAME_PREFIX "node "
 
-enum { NODE_LINK_PEERS_BYTES_MAX = 16 * 1024, NODE_LINK_KEYS_MAX = 512, NODE_LINK_KEY_BYTES = 16 };
+enum { NODE_LINK_PEERS_BYTES_MAX = 16 * 1024, NODE_LINK_KEYS_MAX = 5120, NODE_LINK_KEY_BYTES = 16 };
 
 /* In the node, before it starts any thread. Its children find the link in their environment. */
 int node_link_create(void) MUST_USE;
@@ -36,10 +36,14 @@ void node_link_set_builtin_ca(void);
  * need each other to renew theirs, so that is true of a node's certificate from the built-in CA,
  * except while all nodes are known to have valid ones. It must also pass node_link_knows_key. */
 bool node_link_waives_expiry(const char *common_name);
-/* Whether a current node has the public key with this SHA-256. True while there is no list. */
+/* Whether the key list (server/auth/node_keys.h) has this SHA-256. True while there is no list. */
 bool node_link_knows_key(const uint8_t hash[NODE_LINK_KEY_BYTES]);
+/* Read it before the keys, which are then at least as new. 0: the list refuses no certificate. */
+uint64_t node_link_keys_epoch(void);
+/* Changes with each node_link_set_keys. */
+uint32_t node_link_keys_version(void);
 /* The first NODE_LINK_KEY_BYTES of each hash. A count of 0 removes the list. */
-void node_link_set_keys(const uint8_t *hashes, size_t count);
+void node_link_set_keys(uint64_t epoch, const uint8_t *hashes, size_t count);
 /* True lapses after ten seconds. */
 void node_link_set_all_certified(bool all_certified);
 

@@ -10,11 +10,12 @@
 #include <limits.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
+#include <openssl/rand.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
 #include <unistd.h>
 
-enum { SERIAL_BITS = 127, COMMON_NAME_BYTES_MAX = 64 };
+enum { SERIAL_BITS = 127 };
 
 static void check(bool succeeded)
 {
@@ -186,12 +187,28 @@ int issuer_redate_ca(const struct issuer *issuer, uint64_t now_ms, struct buf *o
     return usable ? 0 : ERR_INVALID;
 }
 
+void issuer_node_name(const char *host, char out[ISSUER_NAME_BYTES_MAX])
+{
+    (void)snprintf(out, ISSUER_NAME_BYTES_MAX, ISSUER_NODE_PREFIX "%s", host);
+}
+
+static void set_epoch(X509 *certificate, uint64_t epoch)
+{
+    enum { EPOCH_BYTES = 7, RANDOM_BYTES = 8 };
+    ASSERT(epoch <= ISSUER_EPOCH_MAX);
+    uint8_t serial[EPOCH_BYTES + RANDOM_BYTES];
+    for (size_t i = 0; i < EPOCH_BYTES; i++) {
+        serial[EPOCH_BYTES - 1 - i] = (uint8_t)((ISSUER_EPOCH_MAX + 1 + epoch) >> (8 * i));
+    }
+    check(RAND_bytes(serial + EPOCH_BYTES, RANDOM_BYTES) == 1);
+    check(ASN1_STRING_set(X509_get_serialNumber(certificate), serial, sizeof(serial)) == 1);
+}
+
 int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subject, uint64_t now_ms,
                 struct buf *out)
 {
-    char node_name[COMMON_NAME_BYTES_MAX + 1];
-    (void)snprintf(node_name, sizeof(node_name), ISSUER_NODE_PREFIX "%s",
-                   subject->host != NULL ? subject->host : "");
+    char node_name[ISSUER_NAME_BYTES_MAX];
+    issuer_node_name(subject->host != NULL ? subject->host : "", node_name);
     BIO *bio = bio_of(issuer->certificate);
     X509 *ca = PEM_read_bio_X509(bio, NULL, NULL, NULL);
     EVP_PKEY *ca_key = read_key(issuer->key, true);
@@ -210,6 +227,9 @@ int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subjec
                subject->host != NULL ? "serverAuth,clientAuth" : "clientAuth");
         if (subject->host != NULL) {
             add_hosts(certificate, subject);
+        }
+        if (subject->user == NULL && subject->epoch != 0) {
+            set_epoch(certificate, subject->epoch);
         }
         finish_certificate(certificate, ca, ca_key, out);
     }

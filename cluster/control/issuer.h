@@ -15,6 +15,9 @@
 #define ISSUER_NODE_PREFIX NODE_LINK_NAME_PREFIX
 /* 2025-01-01. A clock that shows an earlier date has not been set. */
 #define ISSUER_CLOCK_SET_MS UINT64_C(1735689600000)
+#define ISSUER_EPOCH_MAX    ((UINT64_C(1) << 52) - 1)
+
+enum { ISSUER_NAME_BYTES_MAX = 64 + 1 };
 
 struct issuer {
     struct bytes certificate;
@@ -27,6 +30,9 @@ struct issuer_subject {
     struct bytes public_key;
     uint64_t ttl_ms;
     const char *former_host; /* a second one, for a node whose address changes; or NULL */
+    /* Of a node (server/auth/node_keys.h); 0: none. In hexadecimal, the serial number is then a 1,
+     * 13 digits of the epoch and 16 random digits. Any other serial number has 32 random digits. */
+    uint64_t epoch;
 };
 
 struct issuer_summary {
@@ -36,6 +42,8 @@ struct issuer_summary {
     char former_host[ADDRESS_BYTES_MAX];
 };
 
+/* The common name in the certificate of a node. */
+void issuer_node_name(const char *host, char out[ISSUER_NAME_BYTES_MAX]);
 void issuer_create_key(struct buf *out);
 /* ERR_INVALID: `key` is not a private key. */
 int issuer_public_key(struct bytes key, struct buf *out) MUST_USE;

@@ -34,12 +34,21 @@ struct who {
     const char *certificate_fault; /* NULL: none */
 };
 
+static bool proves_revert(const struct rules *rules, const struct rpc_caller *caller)
+{
+    return caller->vouchers.size > 0 && caller->forwarded.size == 0 && !servers_exclude(caller) &&
+           vouchers_prove_revert(rules->auth->vouchers, caller->vouchers);
+}
+
 static void identify_sender(const struct rules *rules, const struct rpc_caller *caller,
                             struct who *out)
 {
     *out = (struct who){.certificate_fault = auth__certificate_fault(rules, caller)};
     if (out->certificate_fault != NULL) {
         snprintf(out->name, sizeof(out->name), "%s", caller->common_name);
+        /* A reverted controller may create a key list with a new epoch and outdated keys. */
+        out->proves_revert = strcmp(out->certificate_fault, AUTH_FAULT_FORMER_NODE) == 0 &&
+                             proves_revert(rules, caller);
         return;
     }
     if (caller == NULL || !caller->is_certified) {
@@ -69,9 +78,7 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
     out->has_left = !out->is_server && auth__has_left(rules, caller, out->user);
     out->is_excluded |=
         (roles_rights(&rules->roles, out->user) & RIGHT_NODE) != 0 && servers_exclude(caller);
-    out->proves_revert = caller->vouchers.size > 0 && caller->forwarded.size == 0 &&
-                         !servers_exclude(caller) &&
-                         vouchers_prove_revert(rules->auth->vouchers, caller->vouchers);
+    out->proves_revert = proves_revert(rules, caller);
 }
 
 static uint32_t rights_of(const struct rules *rules, const struct who *who)

@@ -56,8 +56,9 @@ struct auth {
     _Atomic uint64_t defers_until_ns; /* see auth_defer_denials */
     /* The disk had no rules, and no peer has shown the same ones since. */
     atomic_bool provisional;
-    uint32_t reviewed_number; /* these two belong to auth_review_streams */
+    uint32_t reviewed_number; /* these four belong to auth_review_streams */
     bool waived_expiry;       /* of nodes, at the last review */
+    uint32_t keys_version;
     uint64_t reviewed_ms;
 
     pthread_mutex_t save_mutex; /* guards the files and the next three; taken before take_mutex */
@@ -109,6 +110,7 @@ void auth__renumber(struct auth *auth);
 bool auth__sender_lacks_rules(const struct rules *rules, struct bytes request);
 
 /* validity.c */
+#define AUTH_FAULT_FORMER_NODE "is a former node's"
 /* If the time is still ahead, auth_review_streams acts on it later. 0 never expires. */
 bool auth__has_expired(struct auth *auth, uint64_t expires_ms);
 /* NULL, or why the certificate is no longer valid: "is revoked", "has expired". */

@@ -4,6 +4,7 @@
 #include "base/node/link.h"
 #include "proto/methods.h"
 #include "server/auth/forwarded.h"
+#include "server/auth/node_keys.h"
 #include <string.h>
 
 /* A client that has renewed its certificate may still have streams under the old one. They are
@@ -61,6 +62,23 @@ const char *auth__forwarded_fault(const struct rules *rules, const struct rpc_ca
                : NULL;
 }
 
+/* The key list says nothing about other hosts. Controllers that were recovered from an old disk may
+ * not know a node whose replicas are still members of their groups. */
+static bool names_a_node(const struct rules *rules, const struct rpc_caller *caller)
+{
+    bool names = false;
+    for (uint32_t i = 0; i < rules->roles.hosts.count && !names; i++) {
+        const struct host *host = &rules->roles.hosts.items[i];
+        if (host->group_id == HOSTS_GROUP_NODES && host->left_version == 0) {
+            struct servers node = {0};
+            servers_add_host(&node, host->name);
+            names = servers_know(&node, caller);
+            servers_deinit(&node);
+        }
+    }
+    return names;
+}
+
 const char *auth__certificate_fault(const struct rules *rules, const struct rpc_caller *caller)
 {
     struct certificate certificate;
@@ -72,10 +90,14 @@ const char *auth__certificate_fault(const struct rules *rules, const struct rpc_
     }
     uint64_t expires_ms = certificate.expires_ms;
     if (node_link_waives_expiry(caller->common_name) &&
-        node_link_knows_key(certificate.id.key_hash)) {
+        node_keys_contain(&certificate.id, caller->common_name)) {
         certificate.expires_ms = 0;
     }
     const char *fault = fault_of(rules, &certificate);
+    if (fault == NULL && node_keys_refuse(&certificate.id, caller->common_name) &&
+        names_a_node(rules, caller)) {
+        return AUTH_FAULT_FORMER_NODE;
+    }
     if (fault == NULL) {
         (void)auth__has_expired(rules->auth, expires_ms - RECONNECT_AHEAD_MS);
     }
@@ -138,9 +160,11 @@ bool auth_review_streams(struct auth *auth, struct rpc_server *server)
     struct review review = {.auth = auth, .since_ms = auth->reviewed_ms, .until_ms = now_ms(auth)};
     expire(auth, review.until_ms);
     bool waives_expiry = node_link_waives_expiry(NODE_LINK_NAME_PREFIX);
-    if (auth->waived_expiry && !waives_expiry) {
+    uint32_t keys_version = node_link_keys_version();
+    if ((auth->waived_expiry && !waives_expiry) || auth->keys_version != keys_version) {
         auth__renumber(auth);
     }
+    auth->keys_version = keys_version;
     auth->waived_expiry = waives_expiry;
     uint32_t number = atomic_load(&auth->guard.rules);
     bool changed = number != auth->reviewed_number;

@@ -52,8 +52,8 @@ struct authority *authority_of(const struct placement *placement)
     }
     unload(authority);
     authority->version = placement->is_stale ? 0 : placement->version;
-    json_t *section =
-        json_pack("{s:[], s:[], s:{}, s:[]}", "retired", "handovers", "nodes", "issued");
+    json_t *section = json_pack("{s:[], s:[], s:{}, s:[], s:{}, s:{}}", "retired", "handovers",
+                                "nodes", "issued", "enrolled", "unconfirmed");
     (void)json_object_update_new(section,
                                  placement__section(placement, TOPOLOGY_SECTION_CERTIFICATES));
     authority->section = section;

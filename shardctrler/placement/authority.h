@@ -14,13 +14,17 @@
  *     retired              the IDs of former CAs
  *     handovers            of the last rotations (ca_bundle.h)
  *     nodes                node ID -> [key hash, serial] of its certificate: its *pin*
+ *     enrolled             node ID -> hash of a certified key that has not sent a heartbeat yet
+ *     instance             of the controllers that stored the pins; a recovery changes it
+ *     unconfirmed          node ID -> true, if its pin is from before a recovery and may be outdated
  *     issued               [{user, serial, key, ca, expires_at_ms, host?, renewed?}], soonest first
  *
  * A recovery that has lost the CA's key starts in `reissue`, with the new CA as the topology's. Nodes keep
  * their certificates until `switch` or their next renewal, so that applications can get the bundle.
  *
  * A node that is off does not delay a rotation, because its pin lets it catch up. When a node
- * leaves or changes its key, the pinned key is revoked, because its host may be a member again. */
+ * leaves or changes its key, the pinned key is revoked. That also reaches servers without the key
+ * list (server/auth/node_keys.h), such as nodes with --tls-ca. */
 #ifndef SHARDCTRLER_PLACEMENT_AUTHORITY_H
 #define SHARDCTRLER_PLACEMENT_AUTHORITY_H
 
@@ -67,7 +71,11 @@ const char *authority_lagging_node(const struct placement *placement);
 const char *authority_unmanaged_node(const struct placement *placement, bool foreign);
 /* Controller.Enroll, without a token, of a node that has missed a rotation. */
 int authority_catch_up(struct placement *placement, struct request *request) MUST_USE;
-/* Pins the certificate in the reply to a new node, which may never send a heartbeat. */
+/* The epoch (server/auth/node_keys.h) of a certificate or key list that is created now. */
+uint64_t authority_epoch(const struct placement *placement);
+/* Refuses the enrollment of a node whose key could not be stored. */
+int authority_check_capacity(const struct placement *placement, struct request *request) MUST_USE;
+/* Stores the key of the reply's certificate, so that the key list has it before any heartbeat. */
 int authority_pin_enrolled(struct placement *placement, const struct request *request) MUST_USE;
 /* Revokes the keys of `former` that `pins` does not have. Both map node IDs to pins. */
 int authority_revoke_former(struct placement *placement, json_t *former, json_t *pins) MUST_USE;
@@ -79,10 +87,12 @@ int placement__check_time(struct placement *placement) MUST_USE;
 /* authority_issued.c */
 /* Replicates a record of the reply's certificate. It replaces that of the same user and key, and
  * that whose serial is the request's `replaces`. */
-int authority_record(struct placement *placement, const struct request *request,
+int authority_record(struct placement *placement, struct request *request,
                      const char *user) MUST_USE;
-/* Adds an array of records to the section. The caller commits. */
-void authority_add_records(const struct placement *placement, const json_t *records);
+/* Adds an array of records to the section. The caller commits. If the workers' records do not fit,
+ * it refuses the request and discards all changes to the section. */
+int authority_add_records(const struct placement *placement, struct request *request,
+                          const json_t *records) MUST_USE;
 /* The record of a worker's certificate that is valid for the host of `address`, or NULL. */
 const json_t *authority_find_worker(const struct placement *placement, const json_t *records,
                                     const char *address);

@@ -8,7 +8,7 @@
 
 #include <openssl/crypto.h>
 
-enum { RECORDS_MAX = 256, RECORD_BYTES_MAX = 448 };
+enum { RECORDS_MAX = 256, RECORD_BYTES_MAX = 512 };
 /* A restore sends all records in one request, together with two CAs. */
 enum { ALL_BYTES_MAX = JSON_REQUEST_BYTES_MAX - 8 * 1024 };
 #define EXPIRED_SHOWN_MS (7 * ISSUER_DAY_MS)
@@ -103,10 +103,11 @@ static void insert(json_t *records, json_t *record)
     (void)json_array_insert(records, slot, record);
 }
 
+/* SIZE_MAX: every record reserves a host. */
 static size_t least_needed(const struct placement *placement, const json_t *records,
                            const struct roles *roles)
 {
-    size_t victim = json_array_size(records) - 1;
+    size_t victim = SIZE_MAX;
     for (size_t i = 0; i < json_array_size(records); i++) {
         if (!reserves_host(placement, json_array_get(records, i))) {
             victim = i;
@@ -119,7 +120,8 @@ static size_t least_needed(const struct placement *placement, const json_t *reco
 }
 
 /* Records are deleted only for space, so a wrong clock or a mistaken revocation loses none. */
-void authority_add_records(const struct placement *placement, const json_t *records)
+int authority_add_records(const struct placement *placement, struct request *request,
+                          const json_t *records)
 {
     json_t *issued = json_object_get(authority_of(placement)->section, "issued");
     struct roles roles;
@@ -131,24 +133,34 @@ void authority_add_records(const struct placement *placement, const json_t *reco
             insert(issued, record);
         }
     }
-    while (json_array_size(issued) > RECORDS_MAX ||
-           json_dumpb(issued, NULL, 0, JSON_COMPACT) > ALL_BYTES_MAX) {
-        (void)json_array_remove(issued, least_needed(placement, issued, &roles));
+    bool fits = true;
+    while (fits && (json_array_size(issued) > RECORDS_MAX ||
+                    json_dumpb(issued, NULL, 0, JSON_COMPACT) > ALL_BYTES_MAX)) {
+        fits = json_array_remove(issued, least_needed(placement, issued, &roles)) == 0;
     }
     roles_deinit(&roles);
+    if (fits) {
+        return 0;
+    }
+    placement->authority->version = 0;
+    return placement__refuse(
+        request, ERR_TABLE_FULL,
+        "the list of workers' certificates is full; renew a certificate in its "
+        "directory, wait until one expires, or rotate the CA");
 }
 
 static void forget(const struct placement *placement, const char *serial)
 {
     json_t *records = json_object_get(authority_of(placement)->section, "issued");
     for (size_t i = json_array_size(records); i-- > 0;) {
-        if (strcmp(json_text(json_array_get(records, i), "serial"), serial) == 0) {
+        const json_t *record = json_array_get(records, i);
+        if (strcmp(json_text(record, "serial"), serial) == 0 && !reserves_host(placement, record)) {
             (void)json_array_remove(records, i);
         }
     }
 }
 
-int authority_record(struct placement *placement, const struct request *request, const char *user)
+int authority_record(struct placement *placement, struct request *request, const char *user)
 {
     struct certificate certificate;
     char key[2 * CERTIFICATE_KEY_HASH_BYTES + 1];
@@ -165,9 +177,12 @@ int authority_record(struct placement *placement, const struct request *request,
                   certificate.id.serial, "key", key, "ca", authority_of(placement)->user_ca.text,
                   "expires_at_ms", (json_int_t)certificate.expires_ms, "host", host);
     forget(placement, json_text(request->body, "replaces"));
-    authority_add_records(placement, records);
+    int error = authority_add_records(placement, request, records);
     json_decref(records);
-    int error = authority_commit(placement);
+    if (error != 0) {
+        return error;
+    }
+    error = authority_commit(placement);
     if (error == ERR_NO_SPACE && host != NULL) {
         return error;
     }

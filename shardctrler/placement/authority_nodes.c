@@ -6,15 +6,14 @@
 
 #include <inttypes.h>
 #include <openssl/crypto.h>
+#include <openssl/sha.h>
 
 #define TEND_NS (500 * NS_PER_MS)
 #define PUSH_NS (3 * NS_PER_S)
 #define OFF_NS  (10 * NS_PER_S)
-enum {
-    PINS_MAX = NODE_LINK_KEYS_MAX,
-    PIN_HASH_BYTES = CERTIFICATE_KEY_HASH_BYTES,
-    ID_TEXT_BYTES = 17
-};
+enum { PINS_MAX = 512, PIN_HASH_BYTES = CERTIFICATE_KEY_HASH_BYTES, ID_TEXT_BYTES = 17 };
+static_assert(TOPOLOGY_NODES_MAX + 2 * PINS_MAX <= NODE_LINK_KEYS_MAX,
+              "a node with a pin has up to three entries in the key list");
 
 static const char *id_text(uint64_t node_id, char out[ID_TEXT_BYTES])
 {
@@ -139,40 +138,110 @@ int authority_revoke_former(struct placement *placement, json_t *former, json_t 
     return error;
 }
 
+static bool is_finalized(const struct placement *placement)
+{
+    return node_members_level(placement->options.node) >= NODE_LEVEL_V0_4;
+}
+
+uint64_t authority_epoch(const struct placement *placement)
+{
+    uint64_t version = config_machine_roles_version(placement->options.machine);
+    return version < ISSUER_EPOCH_MAX ? version : ISSUER_EPOCH_MAX;
+}
+
+int authority_check_capacity(const struct placement *placement, struct request *request)
+{
+    if (placement->topology.nodes.count < PINS_MAX ||
+        topology_find_node(&placement->topology, json_uint(request->body, "id")) != NULL) {
+        return 0;
+    }
+    return placement__refuse(
+        request, ERR_TABLE_FULL,
+        "the built-in CA supports %d nodes; run 'shardctl node remove' for one, "
+        "or use your own CA",
+        PINS_MAX);
+}
+
 int authority_pin_enrolled(struct placement *placement, const struct request *request)
 {
     const struct authority *authority = authority_of(placement);
     uint64_t node_id = json_uint(request->body, "id");
-    if (stored_pin(authority, node_id) != NULL || placement->topology.nodes.count > PINS_MAX ||
-        node_members_level(placement->options.node) < NODE_LEVEL_V0_4) {
-        return 0;
-    }
     char id[ID_TEXT_BYTES];
     struct certificate parsed;
-    struct bytes pem = bytes_of_string(json_text(request->reply, "certificate"));
-    (void)json_object_set_new(json_object_get(authority->section, "nodes"), id_text(node_id, id),
-                              create_pin(pem, &parsed));
-    return authority_commit(placement);
+    const json_t *stored = stored_pin(authority, node_id);
+    json_t *pin = create_pin(bytes_of_string(json_text(request->reply, "certificate")), &parsed);
+    json_t *hash = json_array_get(pin, 0);
+    int error = 0;
+    if (is_finalized(placement) && !json_equal(hash, json_array_get(stored, 0))) {
+        /* The request may be a clone's, so only a heartbeat replaces a pin. */
+        bool is_first = stored == NULL && entry_of(authority->seen, node_id) == NULL &&
+                        placement->topology.nodes.count <= PINS_MAX;
+        (void)json_object_set(json_object_get(authority->section, is_first ? "nodes" : "enrolled"),
+                              id_text(node_id, id), is_first ? pin : hash);
+        error = authority_commit(placement);
+    }
+    json_decref(pin);
+    return error;
 }
 
-/* gives the reply's `node_keys`; NULL while a key is unknown, so that the nodes keep their lists. */
+/* ---- the key list (server/auth/node_keys.h) ---- */
+
+static json_int_t instance_of(const struct placement *placement)
+{
+    return (json_int_t)node_foundation(placement->options.node);
+}
+
+/* Whether the node may have enrolled with another key in the part of the log that a recovery lost. */
+static bool is_unconfirmed(const struct placement *placement, uint64_t node_id)
+{
+    const struct authority *authority = authority_of(placement);
+    const json_t *instance = json_object_get(authority->section, "instance");
+    return entry_of(authority->seen, node_id) == NULL && stored_pin(authority, node_id) != NULL &&
+           (json_integer_value(instance) != instance_of(placement) ||
+            entry_of(json_object_get(authority->section, "unconfirmed"), node_id) != NULL);
+}
+
+static void append_key(struct buf *list, const json_t *hash)
+{
+    if (json_is_string(hash)) {
+        buf_printf(list, "%.*s", 2 * NODE_LINK_KEY_BYTES, json_string_value(hash));
+    }
+}
+
+static void append_name(struct buf *list, const char *address)
+{
+    char host[ADDRESS_BYTES_MAX];
+    char name[ISSUER_NAME_BYTES_MAX];
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    topology_host(address, host);
+    issuer_node_name(host, name);
+    (void)SHA256((const uint8_t *)name, strlen(name), hash);
+    for (size_t i = 0; i < NODE_LINK_KEY_BYTES; i++) {
+        buf_printf(list, "%02X", hash[i]);
+    }
+}
+
+/* gives the reply's `node_keys`; NULL: the nodes keep their lists. */
 static json_t *list_keys(const struct placement *placement)
 {
     const struct authority *authority = authority_of(placement);
-    size_t count = placement->topology.nodes.count;
-    struct buf text = {0};
-    for (size_t i = 0; i < count && count <= PINS_MAX; i++) {
-        uint64_t node_id = placement->topology.nodes.items[i].id;
-        const json_t *pin = json_object_get(entry_of(authority->seen, node_id), "pin");
-        const json_t *hash = json_array_get(pin != NULL ? pin : stored_pin(authority, node_id), 0);
-        if (!json_is_string(hash)) {
-            buf_deinit(&text);
+    struct buf list = {0};
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct topology_node *node = &placement->topology.nodes.items[i];
+        const json_t *pin = json_object_get(entry_of(authority->seen, node->id), "pin");
+        pin = pin != NULL ? pin : stored_pin(authority, node->id);
+        if (pin == NULL && !is_finalized(placement)) {
+            buf_deinit(&list);
             return NULL;
         }
-        buf_printf(&text, "%.*s", 2 * NODE_LINK_KEY_BYTES, json_string_value(hash));
+        append_key(&list, json_array_get(pin, 0));
+        append_key(&list, entry_of(json_object_get(authority->section, "enrolled"), node->id));
+        if (pin == NULL || is_unconfirmed(placement, node->id)) {
+            append_name(&list, node->address);
+        }
     }
-    json_t *keys = text.size > 0 ? json_of_buf(&text) : json_string("");
-    buf_deinit(&text);
+    json_t *keys = json_of_buf(&list);
+    buf_deinit(&list);
     return keys;
 }
 
@@ -183,16 +252,24 @@ static void add_keys(const struct placement *placement, struct request *request)
         authority->node_keys = list_keys(placement);
     }
     json_t *keys = authority->node_keys;
-    if (keys != NULL && json_uint(request->body, "node_keys_crc") !=
-                            crc32c_extend(0, json_string_value(keys), json_string_length(keys))) {
-        (void)json_object_set(request->reply, "node_keys", keys);
+    uint64_t epoch = is_finalized(placement) ? authority_epoch(placement) : 0;
+    if (keys != NULL && (json_uint(request->body, "node_keys_epoch") != epoch ||
+                         json_uint(request->body, "node_keys_crc") !=
+                             crc32c_extend(0, json_string_value(keys), json_string_length(keys)))) {
+        (void)json_object_update_new(
+            request->reply,
+            json_pack("{s:O, s:I}", "node_keys", keys, "node_keys_epoch", (json_int_t)epoch));
     }
 }
+
+/* ---- heartbeats ---- */
 
 static int update_pins(struct placement *placement)
 {
     const struct authority *authority = authority_of(placement);
     json_t *pins = json_object();
+    json_t *enrolled = json_object();
+    json_t *unconfirmed = json_object();
     for (size_t i = 0; i < placement->topology.nodes.count; i++) {
         char id[ID_TEXT_BYTES];
         uint64_t node_id = placement->topology.nodes.items[i].id;
@@ -204,16 +281,26 @@ static int update_pins(struct placement *placement)
         if (pin != NULL && fits) {
             (void)json_object_set(pins, id_text(node_id, id), pin);
         }
+        json_t *hash = entry_of(json_object_get(authority->section, "enrolled"), node_id);
+        if (hash != NULL && !json_equal(hash, json_array_get(pin, 0))) {
+            (void)json_object_set(enrolled, id_text(node_id, id), hash);
+        }
+        if (is_unconfirmed(placement, node_id)) {
+            (void)json_object_set_new(unconfirmed, id_text(node_id, id), json_true());
+        }
     }
     json_t *stored = json_object_get(authority->section, "nodes");
-    bool is_same = json_equal(pins, stored);
+    json_t *next = json_pack("{s:o, s:o, s:o, s:I}", "nodes", pins, "enrolled", enrolled,
+                             "unconfirmed", unconfirmed, "instance", instance_of(placement));
+    (void)json_object_update_missing(next, authority->section);
+    bool is_same = json_equal(next, authority->section);
     /* First, so that the next leader repeats it. A full list must not block a CA rotation. */
     int error = is_same ? 0 : authority_revoke_former(placement, stored, pins);
     if (!is_same && (error == 0 || error == ERR_TABLE_FULL)) {
-        (void)json_object_set(authority->section, "nodes", pins);
+        (void)json_object_update(authority->section, next);
         error = authority_commit(placement);
     }
-    json_decref(pins);
+    json_decref(next);
     return error;
 }
 
@@ -270,8 +357,7 @@ void placement__tend_authority(struct placement *placement, struct request *requ
             (void)json_object_set_new(request->reply, "renewal_error", json_string(request->text));
         }
     }
-    if (now_ns - authority->tended_ns >= TEND_NS &&
-        node_members_level(placement->options.node) >= NODE_LEVEL_V0_4) {
+    if (now_ns - authority->tended_ns >= TEND_NS && is_finalized(placement)) {
         authority->tended_ns = now_ns;
         if (update_pins(placement) == 0) {
             authority_advance(placement, now_ns);

@@ -177,8 +177,8 @@ static int import(struct placement *placement, struct request *request)
         placement->authority->version = 0; /* discards the changes */
         return error;
     }
-    authority_add_records(placement, json_object_get(request->body, "issued"));
-    return begin(placement, request, &next);
+    error = authority_add_records(placement, request, json_object_get(request->body, "issued"));
+    return error != 0 ? error : begin(placement, request, &next);
 }
 
 static int check_reissued(const struct placement *placement, struct request *request)

@@ -254,11 +254,14 @@ int placement__certify_move(struct placement *placement, struct request *request
     topology_host(former != NULL ? former : address, former_host);
     const struct issuer_subject subject = {.host = host,
                                            .former_host = former != NULL ? former_host : NULL,
+                                           .epoch = authority_epoch(placement),
                                            .ttl_ms =
                                                placement->topology.settings.certificate_ttl_ms};
     int error = check_host(placement, request, address);
     error = error != 0 || request->handler == placement__enroll ? error : check_own_key(request);
-    return error != 0 ? error : certify(placement, request, subject);
+    error = error != 0 ? error : certify(placement, request, subject);
+    /* The key list may have only the node's common name, which a move changes. */
+    return error != 0 || former == NULL ? error : authority_pin_enrolled(placement, request);
 }
 
 static int check_token(struct placement *placement, struct request *request, bool for_admin)
@@ -309,6 +312,7 @@ int placement__enroll(struct placement *placement, struct request *request)
             return placement__refuse(request, ERR_INVALID, "the node's address is invalid");
         }
         error = authority_check_in_use(placement, request);
+        error = error != 0 ? error : authority_check_capacity(placement, request);
         error = error != 0 ? error : authority_check_unreserved(placement, request, address);
         error = error != 0 ? error : placement__certify_node(placement, request, address);
         error = error != 0 ? error : placement__register(placement, request);

@@ -1,6 +1,7 @@
 """Which certificates count after removals, moves, CA rotations and wrong clocks."""
 import json
 import shutil
+import subprocess
 import time
 
 from fixture import NodesTest, main
@@ -68,13 +69,102 @@ class Credentials(NodesTest):
             wait_for(lambda: "revoked" in query(cluster, former).stderr, "the former key is revoked")
             cluster.ctl("cert", "unrevoke", f"{cluster.work}/former/node.pem")  # as if 0.3.0 had replaced the disk
             cluster.settle(3)
-            wait_for(lambda: query(cluster, former).returncode == 0, "it counts until it expires")
+            wait_for(lambda: "former node" in query(cluster, former).stderr, "the key list refuses it")
             current = copy_files(cluster[3], "current")
             cluster[3].kill()
             set_clocks(cluster.machines.values(), 2 * YEAR)
             restart([cluster[1], cluster[2]])
             wait_for(lambda: query(cluster, current).returncode == 0, "a member's expired certificate counts")
             self.assertNotEqual(query(cluster, former).returncode, 0)
+
+    def test_OutdatedKeyList(self):
+        """A node that was off needs a peer whose key is newer than its list."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=4")
+            self.put_rows(cluster)
+            cluster[1].kill()
+            snapshot = shutil.copytree(cluster[1].data, cluster.work / "snapshot")
+            restart([cluster[1]])
+            cluster[3].kill()
+            shutil.rmtree(cluster[3].data / "tls")
+            cluster[3].log.unlink()
+            cluster[3].start()
+            wait_for(lambda: cluster[3].logged("node.ready"), "the node has enrolled with a new key")
+            cluster.settle(3)
+            for number in (1, 2, 3):
+                cluster[number].kill()
+            shutil.copy(snapshot / "node.json", cluster[1].data)
+            restart([cluster[1], cluster[3]])
+            self.assert_rows(cluster)
+
+    def test_RecoveryLosesNewKey(self):
+        with self.cluster() as cluster:
+            create_alone(cluster)
+            cluster.ctl("node", "pause")
+            cluster[2].start()
+            wait_for(lambda: cluster[2].logged("node.ready"), "the node is a member")
+            former, controller = copy_files(cluster[2], "former"), cluster[1].stored()[0]
+            cluster[2].kill()
+            cluster[1].kill()
+            snapshot = shutil.copytree(cluster[1].data, cluster.work / "snapshot")
+            restart([cluster[1]])
+            shutil.rmtree(cluster[2].data / "tls")
+            cluster[2].start()
+            wait_for(lambda: "revoked" in query(cluster, former).stderr, "the node has a new key")
+            cluster[2].kill()
+            cluster[1].destroy()
+            snapshot.rename(cluster[1].data)
+            subprocess.run([cluster.bin / "shardctrler", "recover", f"--data={controller}", "--confirm=recover"], check=True, timeout=60)
+            restart([cluster[1]])
+            cluster.ctl("user", "add", "ann")  # the key list becomes newer than the certificate
+            restart([cluster[1]])
+            restart([cluster[2]])
+            wait_for(lambda: "certificate of" in query(cluster, former).stderr, "the former key is refused again")
+
+    def test_RevertedKeyListAdmitsVouchers(self):
+        """The reverted machine knows the other hosts with former keys, and changes its rules while it is alone."""
+        with self.cluster() as cluster:
+            first, others = cluster[1], [cluster[2], cluster[3]]
+            cluster.join = first.host
+            cluster.create(1, "--shards=4")
+            cluster.ctl("node", "pause")
+            for machine in others:
+                machine.start()
+                wait_for(lambda machine=machine: machine.logged("node.ready"), "the node is a member")
+                machine.kill()
+                shutil.rmtree(machine.data / "tls")
+            first.kill()
+            snapshot = shutil.copytree(first.data, cluster.work / "snapshot")
+            for machine in (first, *others):
+                machine.start()
+            cluster.ctl("node", "resume")
+            self.assert_placed(cluster, copies=3, up=3)
+            for machine in (first, *others):
+                machine.kill()
+            first.destroy()
+            snapshot.rename(first.data)
+            restart([first])
+            cluster.ctl("user", "add", "ann")
+            later = copy_files(cluster[2], "later")
+            wait_for(lambda: "former node" in query(cluster, later).stderr, "its key list is newer than the certificates")
+            for machine in others:
+                machine.start()
+            for group in (0, 1):
+                wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
+
+    def test_NodeThatBackupLacks(self):
+        with self.cluster() as cluster, self.cluster() as new:
+            create_alone(cluster)
+            backup = (f"{cluster.work}/backup", create_key(cluster))
+            cluster.ctl("backup", *backup)
+            cluster[2].start(f"--join={cluster.join}", f"--token={cluster.token}", f"--listen={new[1].host}")
+            wait_for(lambda: cluster[2].logged("node.ready"), "a node joins after the backup")
+            for machine in cluster.machines.values():
+                machine.kill()
+            create_alone(new)
+            self.assertEqual(json.loads(new.ctl("restore", *backup, "--json"))["ca"], "restored")
+            self.assert_fails(query(new, copy_files(cluster[2], "former")), 1, "former node")
+            new.ctl("put", "a", "b")
 
     def test_WorkerReservesItsHost(self):
         with self.cluster() as cluster, self.cluster() as new:

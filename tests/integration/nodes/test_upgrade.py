@@ -7,6 +7,7 @@ from pathlib import Path
 from fixture import NodesTest, main
 from nodes import wait_for
 from test_ca import create_key, issue
+from test_credentials import copy_files, query
 
 OLD = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
 OLD_LEVEL = 10
@@ -60,6 +61,35 @@ class Upgrade(NodesTest):
             cluster.ctl("cert", "rotate", "begin")
             cluster.ctl("cert", "rotate", "finish")
             cluster.ctl("put", "a", "b")
+
+    def test_UpgradeKeys(self):
+        """Release 0.3.0 records no keys: neither a former one, nor that of a node that is off during the upgrade."""
+        with self.cluster() as cluster:
+            def join(number, bin_dir):
+                cluster[number].kill()
+                cluster[number].log.unlink(missing_ok=True)
+                self.start(cluster, number, bin_dir)
+                wait_for(lambda: cluster[number].logged("node.ready"), "the node is a member")
+            cluster.join = cluster[1].host
+            self.start(cluster, 1, OLD)
+            cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", "--shards=4", "--replicas=1")
+            cluster.settle(1)
+            cluster.ctl("node", "pause")  # all replicas stay on the first machine
+            join(2, OLD)
+            former = copy_files(cluster[2], "former")
+            cluster[2].kill()
+            shutil.rmtree(cluster[2].data / "tls")
+            join(2, OLD)
+            join(3, OLD)
+            cluster[3].kill()
+            join(1, cluster.bin)
+            join(2, cluster.bin)
+            cluster.ctl("user", "add", "ann", "--role=admin", "--token", "--ttl=1h")  # in several changes
+            self.assertRegex(cluster.ctl("user", "list"), r"ann +admin \(has a token\) \(expires")
+            cluster.ctl("upgrade", "finish")
+            wait_for(lambda: "former node" in query(cluster, former).stderr, "the former key is refused")
+            cluster.ctl("node", "revoke-tokens")
+            join(3, cluster.bin)
 
     def test_UpgradeAndRollBack(self):
         with self.cluster() as cluster:
