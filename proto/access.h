@@ -54,6 +54,8 @@ enum roles_change_kind {
     ROLES_CERTIFICATE_REVOKE = 21,   /* certificate */
     ROLES_CERTIFICATE_UNREVOKE = 22, /* certificate */
     ROLES_SET_HOSTS = 23,            /* hosts; only the leading controller proposes it */
+    /* Needs NODE_LEVEL_V0_4. The leader proposes it for a ROLES_USER_ADD with a role or ttl_ms. */
+    ROLES_USER_CREATE = 24,
 };
 struct roles_change {
     enum roles_change_kind kind;

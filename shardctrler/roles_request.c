@@ -65,6 +65,15 @@ int roles_request_prepare(const struct roles_request *request, struct roles_chan
         *why = "only the controllers change the list of hosts";
         return ERR_INVALID;
     }
+    /* An older leader would replicate this kind, and only the newer controllers would apply it. */
+    if (change->kind == ROLES_USER_CREATE) {
+        *why = "only the controllers use USER_CREATE; send USER_ADD";
+        return ERR_INVALID;
+    }
+    if (change->kind == ROLES_USER_ADD && (change->role[0] != '\0' || change->ttl_ms != 0) &&
+        node_members_level(request->node) >= NODE_LEVEL_V0_4) {
+        change->kind = ROLES_USER_CREATE;
+    }
     if (!upgraded && needs_v0_3(change)) {
         *why = "token expiry and certificate revocation need version 0.3.0: upgrade all servers, "
                "then run 'shardctl upgrade finish'";

@@ -352,6 +352,23 @@ static int change_user(struct roles *roles, const struct roles_change *change, c
     return 0;
 }
 
+static int create_user(struct roles *roles, const struct roles_change *change, char *why,
+                       size_t why_size)
+{
+    struct roles_change step = *change;
+    step.kind = ROLES_USER_ADD;
+    int error = change_user(roles, &step, why, why_size);
+    if (error == 0 && change->ttl_ms != 0) {
+        step.kind = ROLES_USER_TOKEN_TTL;
+        error = change_user(roles, &step, why, why_size);
+    }
+    if (error == 0 && change->role[0] != '\0') {
+        step.kind = ROLES_USER_GRANT;
+        error = change_user(roles, &step, why, why_size);
+    }
+    return error;
+}
+
 static struct roles_permission *find_permission(const struct roles_role *role, struct bytes prefix)
 {
     for (uint32_t i = 0; i < role->permission_count; i++) {
@@ -414,8 +431,7 @@ static int change_role(struct roles *roles, const struct roles_change *change, c
 {
     struct roles_role *role = find_role(roles, change->role);
     if (is_fixed(change->role)) {
-        return FAIL(ERR_INVALID, "the role '%s' is built in and cannot be changed",
-                    change->role);
+        return FAIL(ERR_INVALID, "the role '%s' is built in and cannot be changed", change->role);
     }
     if (change->kind == ROLES_ROLE_ADD) {
         if (!is_name(change->role)) {
@@ -551,6 +567,8 @@ static int make(struct roles *roles, const struct roles_change *change, char *wh
     case ROLES_USER_GRANT:
     case ROLES_USER_REVOKE:
         return change_user(roles, change, why, why_size);
+    case ROLES_USER_CREATE:
+        return create_user(roles, change, why, why_size);
     case ROLES_ROLE_ADD:
     case ROLES_ROLE_DELETE:
     case ROLES_ROLE_GRANT:

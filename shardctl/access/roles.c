@@ -348,24 +348,26 @@ static int set_token(struct ctl *ctl, const char *user, struct bytes hash, uint6
     return ctl_change_roles(ctl, &change);
 }
 
-/* This takes up to three changes. If a later one fails, it deletes the user, so that the command can
- * be repeated. `hash` is empty without a token. */
-static int add_user(struct ctl *ctl, const char *user, struct bytes hash,
-                    const struct user_flags *flags)
+/* Until the upgrade to 0.4.0 is finalized, the controllers ignore the role and the TTL of `add`. This
+ * sets them. If that fails, it deletes the user, so that the command can be repeated. */
+static int complete_user(struct ctl *ctl, const struct roles_change *add)
 {
-    struct roles_change change = user_change(ROLES_USER_ADD, user);
-    change.token = flags->ttl_ns == 0 ? hash : BYTES_EMPTY;
-    int code = flags->role != NULL ? check_role_exists(ctl, flags->role) : CTL_DONE;
-    code = code == CTL_DONE ? ctl_change_roles(ctl, &change) : code;
-    if (code != CTL_DONE) {
-        return code;
+    const char *user = add->user;
+    struct roles roles;
+    roles_init(&roles);
+    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    const struct roles_user *added = roles_find_user(&roles, user);
+    if (added != NULL && add->ttl_ms != 0 && added->token_expires_ms == 0) {
+        code = set_token(ctl, user, add->token, add->ttl_ms * NS_PER_MS);
     }
-    code = flags->ttl_ns != 0 ? set_token(ctl, user, hash, flags->ttl_ns) : CTL_DONE;
-    if (code == CTL_DONE && flags->role != NULL) {
-        change = user_change(ROLES_USER_GRANT, user);
-        (void)snprintf(change.role, sizeof(change.role), "%s", flags->role);
-        code = ctl_change_roles(ctl, &change);
+    bool lacks_role = added != NULL && add->role[0] != '\0';
+    for (uint32_t i = 0; lacks_role && i < added->role_count; i++) {
+        lacks_role = strcmp(added->roles[i], add->role) != 0;
     }
+    roles_deinit(&roles);
+    struct roles_change change = user_change(ROLES_USER_GRANT, user);
+    memcpy(change.role, add->role, sizeof(change.role));
+    code = code == CTL_DONE && lacks_role ? ctl_change_roles(ctl, &change) : code;
     if (code != CTL_DONE) {
         change = user_change(ROLES_USER_DELETE, user);
         ctl->quiet = true;
@@ -378,6 +380,20 @@ static int add_user(struct ctl *ctl, const char *user, struct bytes hash,
         ctl->quiet = false;
     }
     return code;
+}
+
+/* `hash` is empty without a token. */
+static int add_user(struct ctl *ctl, const char *user, struct bytes hash,
+                    const struct user_flags *flags)
+{
+    struct roles_change change = user_change(ROLES_USER_ADD, user);
+    change.token = hash;
+    change.ttl_ms = flags->ttl_ns / NS_PER_MS;
+    (void)snprintf(change.role, sizeof(change.role), "%s", flags->role != NULL ? flags->role : "");
+    int code = flags->role != NULL ? check_role_exists(ctl, flags->role) : CTL_DONE;
+    code = code == CTL_DONE ? ctl_change_roles(ctl, &change) : code;
+    bool has_more = flags->role != NULL || flags->ttl_ns != 0;
+    return code == CTL_DONE && has_more ? complete_user(ctl, &change) : code;
 }
 
 static int change_user(struct ctl *ctl, const struct roles_change *change,

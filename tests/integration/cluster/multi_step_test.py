@@ -61,6 +61,18 @@ class MultiStep(unittest.TestCase):
         self.ctl("user add shop --role=admin", 1)
         self.assertRegex(self.ctl("user list"), r"^shop +orders \(has a token\) \(expires")
 
+    def test_UserAddIsOneChange(self):
+        """Killing the command before any of its requests leaves no user, or a complete one."""
+        self.ctl("upgrade finish")
+        states = set()
+        channel = self.enterContext(grpc.insecure_channel(self.cluster.controllers, OPTIONS))
+        proxy = grpc.server(ThreadPoolExecutor(2), [Proxy(channel, lambda _: states.add(self.ctl("user list")))])
+        port = proxy.add_insecure_port("127.0.0.1:0")
+        proxy.start()
+        self.addCleanup(proxy.stop, 0)
+        self.ctl(f"--controllers=127.0.0.1:{port} user add shop --role=admin --token --ttl=1h")
+        self.assertEqual(states, {"", self.ctl("user list")})
+
     def test_AddVoter(self):
         def learners(group):
             return [member["learner"] for member in json.loads(self.ctl(f"member list {group} --json"))]
