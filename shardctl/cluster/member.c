@@ -497,7 +497,8 @@ static bool can_add_directly(const struct msg_status_response *leader, const voi
 
 /* If the new quorum depends on the new replica and that cannot join, the group loses its leader, and
  * cannot even remove the replica. So this adds it as a learner, and turns `change` into a promotion,
- * which the leader accepts only once the replica has caught up. */
+ * which the leader accepts only once the replica has caught up. The server has no such guard,
+ * because callers of released versions add a second voter with one request. */
 static int prepare_voter(struct ctl *ctl, uint64_t group_id,
                          struct msg_change_member_request *change)
 {
