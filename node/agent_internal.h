@@ -109,7 +109,10 @@ bool agent__save_state(struct agent *agent) MUST_USE;
 json_t *agent__read_state(const char *dir);
 bool agent__has_cluster(const struct agent *agent);
 
-/* certificates.c; only for AGENT_BUILTIN_CA */
+/* certificates.c */
+/* If the time is outside the dates of the operator's certificate, sets `problem` and returns true. */
+bool agent__report_dates(struct agent *agent);
+/* The rest is only for AGENT_BUILTIN_CA. */
 /* All zero if there is none. Any thread. */
 struct issuer_summary agent__read_certificate(const struct agent *agent);
 /* gives; creates the private key if there is none. NULL: agent__fail was called. */

@@ -269,6 +269,9 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
     agent->is_refused = is_refused;
     pthread_mutex_unlock(&agent->mutex);
     agent->was_in_contact = false;
+    if (agent__report_dates(agent)) {
+        return INTERVAL_MAX_NS;
+    }
     if (!is_refused) {
         bool is_new = json_uint(agent->state, "cluster_uid") == 0;
         agent__set_problem(agent, "node.no_contact", "no contact with the controllers%s: %s",

@@ -208,7 +208,7 @@ bool agent__move(struct agent *agent)
                                    ? " (a new host needs 'shardctl user add HOST --role=node')"
                                    : "",
                                refusal);
-        } else {
+        } else if (!agent__report_dates(agent)) {
             agent__set_problem(agent, "node.waits",
                                "no controller leader has registered the new address yet; start "
                                "the other nodes, and list their current addresses in --join");
