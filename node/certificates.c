@@ -1,25 +1,60 @@
-/* This node's key and certificate, in a cluster with the built-in CA. The key never leaves the node. */
+/* This node's key and certificate. The key never leaves the node. */
 #include "node/agent_internal.h"
 
 #include "cluster/control/issuer.h"
 
-enum { PEM_BYTES_MAX = 64 * 1024 };
+#include <time.h>
+
+enum { PEM_BYTES_MAX = 64 * 1024, DATE_BYTES = 32 };
 
 static uint64_t wall_ms(void)
 {
     return clock_wall_ns(clock_system()) / NS_PER_MS;
 }
 
-struct issuer_summary agent__read_certificate(const struct agent *agent)
+static struct issuer_summary summarize_file(const char *path)
 {
     struct issuer_summary summary = {0};
     struct buf pem = {0};
-    if (agent->security == AGENT_BUILTIN_CA &&
-        vfs_read_all(vfs_system(), agent->tls.certificate, PEM_BYTES_MAX, &pem) == 0) {
+    if (vfs_read_all(vfs_system(), path, PEM_BYTES_MAX, &pem) == 0) {
         summary = issuer_summarize(buf_view(&pem));
     }
     buf_deinit(&pem);
     return summary;
+}
+
+struct issuer_summary agent__read_certificate(const struct agent *agent)
+{
+    return agent->security == AGENT_BUILTIN_CA ? summarize_file(agent->tls.certificate)
+                                               : (struct issuer_summary){0};
+}
+
+static const char *date_text(uint64_t unix_ms, char out[DATE_BYTES])
+{
+    time_t seconds = (time_t)(unix_ms / 1000);
+    struct tm utc;
+    return gmtime_r(&seconds, &utc) != NULL && strftime(out, DATE_BYTES, "%FT%TZ", &utc) > 0 ? out
+                                                                                             : "?";
+}
+
+bool agent__report_dates(struct agent *agent)
+{
+    if (agent->security != AGENT_OWN_CA) {
+        return false;
+    }
+    const struct issuer_summary own = summarize_file(agent->tls.certificate);
+    uint64_t now_ms = node_link_time_ms(clock_system());
+    if (own.expires_ms == 0 || (own.starts_ms <= now_ms && now_ms < own.expires_ms)) {
+        return false;
+    }
+    char dates[3][DATE_BYTES];
+    agent__set_problem(
+        agent, "node.certificate_not_valid",
+        "the clock shows %s, but this node's certificate is valid from %s to %s; "
+        "correct the clock or renew the certificate, and the node continues by itself",
+        date_text(now_ms, dates[0]), date_text(own.starts_ms, dates[1]),
+        date_text(own.expires_ms, dates[2]));
+    return true;
 }
 
 static int save(const struct agent *agent, const char *name, struct bytes pem)

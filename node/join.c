@@ -137,7 +137,7 @@ static bool try_to_join(struct agent *agent)
         new_count += probes[i].error == 0 && !is_member;
         silent = probes[i].error != 0 ? &probes[i] : silent;
     }
-    if (has_member || agent->is_stopping) {
+    if (has_member || agent->is_stopping || agent__report_dates(agent)) {
         return false;
     }
     if (agent__has_cluster(agent) || (silent != NULL && new_count * 2 <= count + 1)) {

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from fixture import NodesTest, main
 from nodes import wait_for
+from test_security import make_certificates, tls_flags
 
 YEAR = 365 * 86400
 
@@ -80,6 +81,38 @@ class Clocks(NodesTest):
                 self.assertTrue(is_valid(machine))
             set_clocks([machine], 0)
             self.assert_recovers(cluster, 3)
+
+    def test_OwnCaWaitsForClock(self):
+        with self.cluster() as cluster:
+            certs, machines = make_certificates(cluster, ["root"], 3), [cluster[number] for number in (1, 2, 3)]
+            cluster.ctl_flags = [f"--controllers={cluster.addresses}", *tls_flags(certs, "root")]
+
+            def boot(chosen, offset_s):
+                for machine in chosen:
+                    machine.kill()
+                set_clocks(chosen, offset_s)
+                for machine in chosen:
+                    machine.log.unlink(missing_ok=True)
+                    machine.start(f"--join={cluster.join}", *tls_flags(certs, f"n{machines.index(machine) + 1}"))
+                wait_for(lambda: all(machine.logged("node.certificate_not_valid", "clock") for machine in chosen),
+                         "the nodes say why they wait")
+
+            def is_health(word):
+                return word in cluster.run("status", "--timeout=5s").stdout.partition("\n")[0]
+            boot(machines, in_1970())
+            set_clocks(machines, 0)
+            cluster.ctl("init", "--shards=4")
+            cluster.settle(3)
+            for chosen, offset_s in ((machines[:1], 40 * YEAR), (machines[2:], in_1970()), (machines, 40 * YEAR)):
+                boot(chosen, offset_s)
+                if chosen == machines:
+                    self.assertFalse(is_health("healthy"))
+                else:
+                    wait_for(lambda: is_health("degraded"), "status notices the missing node")
+                    cluster.ctl("append", "a", "x")
+                set_clocks(chosen, 0)
+                wait_for(lambda: is_health("healthy"), "the nodes continue without a restart")
+            self.assertEqual(cluster.ctl("get", "a"), "xx")
 
     def test_OffForYears(self):
         with self.cluster() as cluster:
