@@ -22,7 +22,7 @@ static int add_survivor(struct topology *topology, const json_t *survivor)
                                  .cores = (uint16_t)json_uint(survivor, "cores"),
                                  .memory_bytes = json_uint(survivor, "memory_bytes")};
     (void)snprintf(node.zone, sizeof(node.zone), "%s", json_text(survivor, "zone"));
-    if (node.id == 0 ||
+    if (node.id == 0 || strlen(json_text(survivor, "zone")) >= sizeof(node.zone) ||
         topology_parse_address(bytes_of_string(json_text(survivor, "address")), node.address)) {
         return ERR_INVALID;
     }
