@@ -139,12 +139,15 @@ skv_test(shardctl.MultiStep full COMMAND ${PYTHON3} ${here}/cluster/multi_step_t
 nodes_tests(full test_monitoring.py Monitoring MetricsFollowFaults)
 nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange AddressesChangeWithoutOneMachine
     InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove OldAddressIsNotDialed)
-nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
+nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears OwnCaWaitsForClock)
 nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
     BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)
 nodes_tests(full test_repair.py Repair MassFailureWaits FailoverInEachStep)
 nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMembersOutliveExpiry WorkerReservesItsHost
-    ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie)
+    ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie
+    OutdatedKeyList RecoveryLosesNewKey RevertedKeyListAdmitsVouchers NodeThatBackupLacks)
+nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControllerRequests MalformedCaRequests
+    MalformedNodeRequests MalformedBackupProgress MalformedSurvey WorkerLimit NodeLimit)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
