@@ -42,6 +42,8 @@
 
 #include <stdint.h>
 
+#define JOURNAL_FOLDER "journal"
+
 enum {
     BACKUP_FORMAT = 1,
     BACKUP_FORMAT_CHANGES = 2, /* of a backup with a parent, and of its files with changes */

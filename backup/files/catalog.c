@@ -3,6 +3,7 @@
 
 #include "backup/files/journal.h"
 #include "backup/files/shard_file.h"
+#include "backup/storage/fence.h"
 #include "base/clock.h"
 #include "base/rng.h"
 #include <inttypes.h>
@@ -21,13 +22,13 @@ enum { LEASED_TAG = 0x5c4ed, LEASED_TAG_BITS = 20 };
 uint64_t backup_new_id(const struct place *place)
 {
     uint64_t id = rng_seed_from_system();
-    if (place->check_lease != NULL) {
+    if (place->fence != NULL) {
         id = (uint64_t)LEASED_TAG << (64 - LEASED_TAG_BITS) | id >> LEASED_TAG_BITS;
     }
     return id | 1; /* 0 stands for none */
 }
 
-static bool was_leased(const char *folder)
+bool backup_is_scheduled(const char *folder)
 {
     const char *id = strchr(folder, '-');
     return id != NULL && strtoul(id + 1, NULL, 16) >> (32 - LEASED_TAG_BITS) == LEASED_TAG;
@@ -96,6 +97,7 @@ static int read_manifest(struct place *place, struct catalog_entry *entry)
             manifest_read(place, entry->folder, &entry->manifest, entry->why, sizeof(entry->why));
         problem = error == ERR_NOT_FOUND ? "the file is listed, but cannot be opened" : NULL;
     }
+    entry->file_count = names.count;
     place_names_deinit(&names);
     entry->fault = place->fault;
     if (problem != NULL) {
@@ -336,14 +338,23 @@ const struct catalog_entry *catalog_unreadable(const struct catalog *catalog)
 
 /* ---- removing ---- */
 
+/* In a bucket, the one change that a former runner can still make (fence.h) may be the manifest. */
+static bool may_be_sealed(const struct catalog *catalog, const struct catalog_entry *entry)
+{
+    const struct catalog_entry *newest = catalog_newest(catalog);
+    return entry->file_count > 0 && catalog->place->ops->sync == NULL &&
+           (newest == NULL || entry->file_count >= newest->manifest.shard_count);
+}
+
 bool catalog_is_abandoned(const struct catalog *catalog, const struct catalog_entry *entry,
                           uint64_t now_ms)
 {
     char limit[BACKUP_NAME_BYTES_MAX]; /* names begin with the time */
     backup_name(now_ms > UNFINISHED_KEPT_MS ? now_ms - UNFINISHED_KEPT_MS : 0, 0, limit);
-    /* Only one process has the lease. Others cannot count on its lock, which may be local to its machine. */
-    bool has_no_writer =
-        was_leased(entry->folder) ? catalog->place->check_lease != NULL : !catalog->place->shared;
+    /* Only one process holds the fence. Others cannot count on its lock, which may be local to its machine. */
+    bool has_no_writer = backup_is_scheduled(entry->folder)
+                             ? catalog->place->fence != NULL && !may_be_sealed(catalog, entry)
+                             : !catalog->place->shared;
     return entry->error == ERR_NOT_FOUND && (has_no_writer || strcmp(entry->folder, limit) <= 0);
 }
 
@@ -372,7 +383,7 @@ bool backup_list_files(struct place *place, const char *folder, struct place_nam
 bool backup_remove(struct place *place, const char *folder)
 {
     struct place_names names = {0};
-    bool good = backup_list_files(place, folder, &names);
+    bool good = backup_list_files(place, folder, &names) && fence_advance(place);
     for (size_t i = 0; good && i < names.count; i++) {
         good = place->ops->remove(place, names.items[i]);
     }

@@ -11,6 +11,7 @@ struct catalog_entry {
     char name[BACKUP_NAME_BYTES_MAX];   /* for people: when it began, and whose id it has */
     char folder[BACKUP_NAME_BYTES_MAX]; /* the same, or "" for the first one of a folder */
     int error; /* of manifest_read: ERR_NOT_FOUND for one that did not get to its end; then there is no manifest */
+    size_t file_count;      /* if `error` is ERR_NOT_FOUND */
     enum place_fault fault; /* if `error` is ERR_IO */
     char why[BACKUP_WHY_BYTES];
     struct manifest manifest;
@@ -51,8 +52,9 @@ bool catalog_is_abandoned(const struct catalog *catalog, const struct catalog_en
 /* Whether new files would be encrypted like the existing ones. False, also if that is unknown: place->why. */
 bool catalog_check_key(const struct catalog *catalog);
 
-/* The ID for a new backup. It shows in the backup's name whether the writer has a lease on the place. */
+/* The ID for a new backup. It shows in the backup's name whether a schedule took it. */
 uint64_t backup_new_id(const struct place *place);
+bool backup_is_scheduled(const char *folder);
 void backup_name(uint64_t begun_ms, uint64_t id, char out[BACKUP_NAME_BYTES_MAX]);
 bool backup_is_folder_name(const char *name);
 /* A file that only a backup writes. */

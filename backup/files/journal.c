@@ -1,6 +1,7 @@
 /* See journal.h. */
 #include "backup/files/journal.h"
 
+#include "backup/storage/fence.h"
 #include "base/rng.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -17,7 +18,7 @@ bool journal_is_file_name(const char *name)
     size_t digits = strspn(name, "0123456789");
     return digits == NUMBER_DIGITS && name[digits] == '-' &&
            strspn(name + digits + 1, "0123456789abcdef") == CHAIN_DIGITS &&
-           strcmp(name + digits + 1 + CHAIN_DIGITS, tail) == 0;
+           strcmp(name + digits + 1 + CHAIN_DIGITS, tail) == 0 && strcmp(name, FENCE_OBJECT) != 0;
 }
 
 static const char *chain_of(const char *path)

@@ -46,7 +46,6 @@
 #include "backup/storage/place.h"
 #include "client/watch/watch_internal.h"
 
-#define JOURNAL_FOLDER "journal"
 enum { JOURNAL_FORMAT = 1, JOURNAL_BLOCK_BYTES = 1024 * 1024 };
 
 enum journal_kind {

@@ -28,14 +28,8 @@ struct place *place_open(const struct place_address *address, bool make, char *w
     if (storage == NULL) {
         return NULL;
     }
-    storage->check_lease = address->check_lease;
+    storage->fence = address->fence;
     return place_cipher_open(storage, address->key_file, why, why_size);
-}
-
-bool place_is_write_once(const struct place *place, const char *name)
-{
-    const char *extension = strrchr(name, '.');
-    return place->check_lease != NULL && extension != NULL && strcmp(extension, ".log") == 0;
 }
 
 void place_close(struct place *place)

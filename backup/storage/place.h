@@ -27,7 +27,7 @@ struct place {
     enum place_fault fault;
     bool absent; /* the last call failed since there is no such thing */
     bool shared; /* nobody can be kept out: another backup may be under way */
-    void (*check_lease)(void); /* as in place_address */
+    struct fence *fence; /* as in place_address */
 };
 
 struct place_source { /* a file that is read from its beginning */
@@ -51,7 +51,8 @@ struct place_ops {
     /* What is in `folder`, or with "" in the place itself. Replaces *out. */
     bool (*list)(struct place *place, const char *folder, struct place_names *out);
     bool (*make_folder)(struct place *place, const char *folder);
-    /* A file, or a folder without anything in it. What is not there is removed. */
+    /* A file, or a folder without anything in it. What is not there is removed. The caller decides what to remove,
+     * and then calls fence_advance. */
     bool (*remove)(struct place *place, const char *name);
 
     struct place_source *(*read_open)(struct place *place, const char *name); /* gives; NULL: why */
@@ -59,8 +60,7 @@ struct place_ops {
     int64_t (*read)(struct place_source *source, void *out, size_t size);
     void (*read_close)(struct place_source *source); /* takes */
 
-    /* Begins a new file under the name. One that is there is not changed but replaced, as it may have another name;
-     * but see place_is_write_once. */
+    /* Begins a new file under the name. One that is there is not changed but replaced, as it may have another name. */
     struct place_sink *(*write_open)(struct place *place, const char *name); /* gives; NULL: why */
     bool (*write)(struct place_sink *sink, struct bytes bytes);
     /* True: all that was written so far outlasts a loss of power, and the file goes on. NULL: no file of such a place
@@ -75,6 +75,8 @@ struct place_ops {
     /* The last file of a backup: after all that was written, and either all of it or nothing. False also when a file that
      * was left to it did not get to the disk. */
     bool (*seal)(struct place *place, const char *name, struct bytes bytes);
+    /* Replaces the fence's token if it is `from`, or in any case if `from` is NULL. */
+    bool (*swap_token)(struct place *place, const char *from, const char *to);
 
     void (*close)(struct place *place); /* takes */
 };
@@ -83,9 +85,8 @@ struct place_address {
     const char *path;     /* a folder, or "s3://bucket/prefix" */
     const char *endpoint; /* of the bucket's server; NULL: s3_access.h says where to look */
     const char *key_file; /* encrypts all files (backup_key.h); NULL: they are not encrypted */
-    /* For the runner of scheduled backups, else NULL. Called before every change, and exits the process if its lease
-     * has expired. The lease replaces locks, so the place is always `shared`. */
-    void (*check_lease)(void);
+    /* Of the runner of scheduled backups (fence.h), else NULL. It replaces locks, so the place is always `shared`. */
+    struct fence *fence;
 };
 /* gives; NULL: there is no such place, or it cannot be read: `why` says so. `make`: it is for a new backup, and need
  * not be there yet. */
@@ -102,9 +103,6 @@ bool place_names_contain(const struct place_names *names, const char *name);
 /* For those who write a kind of place: appends a copy; sorts when all are there, and drops duplicates. */
 void place_names_add(struct place_names *names, const char *name, bool folder);
 void place_names_sort(struct place_names *names);
-/* Whether a write must fail if the file exists. A runner that was cloned with its memory has the original's lease, and
- * gives its next journal file the same name. */
-bool place_is_write_once(const struct place *place, const char *name);
 /* For them, too: false, with why. */
 bool place_fail(struct place *place, const char *format, ...) __attribute__((format(printf, 2, 3)));
 

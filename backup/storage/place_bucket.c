@@ -5,6 +5,7 @@
 #include "backup/storage/place.h"
 
 #include "base/assert.h"
+#include "backup/storage/fence.h"
 #include "backup/storage/s3_client.h"
 #include "backup/storage/s3_xml.h"
 #include <stdio.h>
@@ -38,7 +39,6 @@ struct bucket_source {
 struct bucket_sink {
     struct place_sink base;
     char *key;
-    bool is_write_once;
     char *upload; /* its id; NULL: no part was sent yet */
     struct buf part;
     uint32_t part_count; /* that were sent */
@@ -321,7 +321,6 @@ static struct place_sink *write_open(struct place *place, const char *name)
 {
     struct bucket_sink *sink = mem_calloc(1, sizeof(*sink));
     *sink = (struct bucket_sink){.base = {.place = place}, .key = key_of(bucket_of(place), name)};
-    sink->is_write_once = place_is_write_once(place, name);
     return &sink->base;
 }
 
@@ -354,34 +353,76 @@ static bool check_size(struct place *place, const struct bucket_sink *sink)
                       (unsigned long long)sink->bytes);
 }
 
-/* Whether the object has the sink's content. Of a multipart upload, only the size is still known. */
-static bool is_stored(struct place *place, const struct bucket_sink *sink)
+/* ---- conditional writes, for the fence ---- */
+
+struct object_state {
+    char etag[sizeof(((struct s3_reply *)NULL)->etag)]; /* "": the object is absent */
+    bool has_content;                                   /* the given one */
+};
+
+static bool inspect(struct place *place, const char *key, struct bytes content,
+                    struct object_state *out)
 {
-    if (sink->upload != NULL) {
-        return check_size(place, sink);
-    }
+    const struct s3_reply *reply = &bucket_of(place)->reply;
     const struct s3_request request = {
-        .method = "GET", .key = sink->key, .query = "", .range_bytes = sink->part.size + 1};
-    return call(place, &request) &&
-           (bytes_equal(buf_view(&bucket_of(place)->reply.body), buf_view(&sink->part)) ||
-            place_fail(place, "another process has written %s", sink->key));
+        .method = "GET", .key = key, .query = "", .range_bytes = content.size + 1};
+    *out = (struct object_state){0};
+    if (!call(place, &request)) {
+        return place->absent;
+    }
+    memcpy(out->etag, reply->etag, sizeof(out->etag));
+    out->has_content = bytes_equal(buf_view(&reply->body), content);
+    return true;
 }
 
-/* Sends the request that creates the object. */
-static bool publish(struct place *place, const struct bucket_sink *sink, struct s3_request request)
+/* Sends the request that creates an object, provided that the object is still as `before`. */
+static bool replace(struct place *place, struct s3_request request,
+                    const struct object_state *before)
 {
-    request.key = sink->key;
-    request.if_absent = sink->is_write_once;
-    bool good = call(place, &request);
-    if (good || !request.if_absent) {
-        return good;
+    struct object_state now;
+    request.if_etag = before->etag;
+    if (call(place, &request)) {
+        return true;
     }
     long status = bucket_of(place)->reply.status;
-    if (status == 400 || status == 501) { /* the server may lack conditional writes */
-        request.if_absent = false;
+    if ((status != 400 && status != 412 && status != 501) ||
+        !inspect(place, request.key, request.body, &now)) {
+        return false;
+    }
+    if (strcmp(now.etag, before->etag) == 0) { /* the server lacks conditional writes */
+        request.if_etag = NULL;
         return call(place, &request);
     }
-    return status == 412 && is_stored(place, sink); /* by an attempt whose reply was lost */
+    /* An attempt whose reply was lost may have stored it. end_upload checks a multipart upload. */
+    return now.has_content || strcmp(request.method, "POST") == 0 || fence_fail_lost(place);
+}
+
+static bool swap_token(struct place *place, const char *from, const char *to)
+{
+    char *key = key_of(bucket_of(place), JOURNAL_FOLDER "/" FENCE_OBJECT);
+    const struct s3_request request = {
+        .method = "PUT", .key = key, .query = "", .body = bytes_of_string(to)};
+    struct object_state before;
+    bool good = from == NULL ? call(place, &request)
+                             : inspect(place, key, bytes_of_string(from), &before) &&
+                                   (before.has_content || fence_fail_lost(place)) &&
+                                   replace(place, request, &before);
+    free(key);
+    return good;
+}
+
+/* ---- completing a file ---- */
+
+/* Sends the request that creates the object. */
+static bool publish(struct place *place, const char *key, struct s3_request request)
+{
+    struct object_state before;
+    request.key = key;
+    if (place->fence == NULL) {
+        return call(place, &request);
+    }
+    return inspect(place, key, BYTES_EMPTY, &before) && fence_advance(place) &&
+           replace(place, request, &before);
 }
 
 static bool end_upload(struct place *place, struct bucket_sink *sink)
@@ -395,7 +436,7 @@ static bool end_upload(struct place *place, struct bucket_sink *sink)
     buf_append_bytes(&body, buf_view(&sink->parts));
     buf_printf(&body, "</CompleteMultipartUpload>");
     bool good =
-        publish(place, sink,
+        publish(place, sink->key,
                 (struct s3_request){
                     .method = "POST", .query = (const char *)query.data, .body = buf_view(&body)});
     /* Asked twice, a server that did it the first time does not know the upload any more. */
@@ -428,7 +469,7 @@ static bool write_close(struct place_sink *base, bool complete)
     bool good = true;
     if (complete && sink->upload == NULL) {
         good = publish(
-            place, sink,
+            place, sink->key,
             (struct s3_request){.method = "PUT", .query = "", .body = buf_view(&sink->part)});
     } else if (complete) {
         good = (sink->part.size == 0 || send_part(place, sink)) && end_upload(place, sink);
@@ -448,7 +489,7 @@ static bool seal(struct place *place, const char *name, struct bytes bytes)
 {
     char *key = key_of(bucket_of(place), name);
     bool good =
-        call(place, &(struct s3_request){.method = "PUT", .key = key, .query = "", .body = bytes});
+        publish(place, key, (struct s3_request){.method = "PUT", .query = "", .body = bytes});
     free(key);
     return good;
 }
@@ -490,6 +531,7 @@ struct place *place_bucket_open(const char *path, const char *endpoint, char *wh
         .write = write_bytes,
         .write_close = write_close,
         .seal = seal,
+        .swap_token = swap_token,
         .close = close_place,
     };
     struct s3_access access = {0};

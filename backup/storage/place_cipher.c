@@ -59,13 +59,6 @@ static bool relay(struct place *place, bool good)
     return good;
 }
 
-static void check_lease(const struct place *place)
-{
-    if (place->check_lease != NULL) {
-        place->check_lease();
-    }
-}
-
 /* ---- names ---- */
 
 static bool claim(struct place *place)
@@ -83,15 +76,19 @@ static bool list(struct place *place, const char *folder, struct place_names *ou
 static bool make_folder(struct place *place, const char *folder)
 {
     struct place *inner = self(place)->inner;
-    check_lease(place);
     return relay(place, inner->ops->make_folder(inner, folder));
 }
 
 static bool remove_name(struct place *place, const char *name)
 {
     struct place *inner = self(place)->inner;
-    check_lease(place);
     return relay(place, inner->ops->remove(inner, name));
+}
+
+static bool swap_token(struct place *place, const char *from, const char *to)
+{
+    struct place *inner = self(place)->inner;
+    return relay(place, inner->ops->swap_token(inner, from, to));
 }
 
 /* ---- reading ---- */
@@ -242,7 +239,6 @@ static int64_t read_some(struct place_source *base, void *out, size_t size)
 static struct place_sink *write_open(struct place *place, const char *name)
 {
     struct place *inner = self(place)->inner;
-    check_lease(place);
     struct place_sink *file = inner->ops->write_open(inner, name);
     if (!relay(place, file != NULL)) {
         return NULL;
@@ -257,7 +253,6 @@ static struct place_sink *write_open(struct place *place, const char *name)
 
 static bool write_inner(struct cipher_sink *sink, struct bytes bytes)
 {
-    check_lease(sink->base.place);
     return relay(sink->base.place, sink->inner->place->ops->write(sink->inner, bytes));
 }
 
@@ -300,7 +295,6 @@ static bool finish(struct place_sink *base, bool complete, bool leave)
     struct cipher_sink *sink = (struct cipher_sink *)(void *)base;
     const struct place_ops *ops = sink->inner->place->ops;
     bool good = !complete || sink->cipher == NULL || write_chunk(sink, true);
-    check_lease(base->place);
     bool closed = good && leave ? ops->write_leave(sink->inner)
                                 : ops->write_close(sink->inner, complete && good);
     good = good && relay(base->place, closed);
@@ -335,7 +329,6 @@ static bool seal(struct place *place, const char *name, struct bytes bytes)
         file_cipher_destroy(cipher);
         bytes = buf_view(&output);
     }
-    check_lease(place);
     bool good = relay(place, inner->ops->seal(inner, name, bytes));
     buf_deinit(&output);
     return good;
@@ -369,9 +362,10 @@ struct place *place_cipher_open(struct place *inner, const char *key_file, char 
         .write_close = write_close,
         .write_leave = inner->ops->write_leave != NULL ? write_leave : NULL,
         .seal = seal,
+        .swap_token = swap_token,
         .close = close_place,
     };
-    place->base.check_lease = inner->check_lease;
+    place->base.fence = inner->fence;
     place->inner = inner;
     place->base.encrypted = key_file != NULL;
     if (key_file != NULL && !backup_key_read(key_file, &place->key, why, why_size)) {

@@ -1,6 +1,7 @@
 /* A folder of this machine as a place for backups: see place.h. */
 #include "backup/storage/place.h"
 
+#include "backup/storage/fence.h"
 #include "base/assert.h"
 #include "base/threads/worker.h"
 #include <dirent.h>
@@ -36,6 +37,7 @@ struct folder_sink {
     char folder[BACKUP_PATH_BYTES_MAX]; /* "": the place itself */
     bool named;                         /* the file's name outlasts a loss of power, too */
     uint64_t size, begun;               /* bytes written, and of these on their way to the disk */
+    struct buf pending;                 /* with a fence: not written yet */
 };
 
 static int fd_of(const struct place *place)
@@ -63,7 +65,7 @@ static bool claim(struct place *place)
     if (folder->fd < 0) {
         return place_fail(place, "cannot open the directory %s: %s", place->path, strerror(errno));
     }
-    place->shared = place->check_lease != NULL;
+    place->shared = place->fence != NULL;
     if (flock(folder->fd, LOCK_EX | LOCK_NB) == 0) {
         return true;
     }
@@ -117,6 +119,11 @@ static bool remove_name(struct place *place, const char *name)
 {
     int flags = is_folder(fd_of(place), name) ? AT_REMOVEDIR : 0;
     return unlinkat(fd_of(place), name, flags) == 0 || errno == ENOENT || fail_errno(place);
+}
+
+static bool swap_token(struct place *place, const char *from, const char *to)
+{
+    return fence_folder_swap(place, fd_of(place), from, to);
 }
 
 static void close_place(struct place *place)
@@ -199,16 +206,42 @@ static void make_private(struct place *place, const char *folder)
     }
 }
 
-static struct place_sink *write_open(struct place *place, const char *name)
+static bool rename_file(struct place *place, const char *from, const char *to)
 {
-    if (!place_is_write_once(place, name) && unlinkat(fd_of(place), name, 0) != 0 &&
-        errno != ENOENT) {
-        (void)fail_errno(place);
-        return NULL;
-    }
-    int fd = openat(fd_of(place), name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    return fence_advance(place) &&
+           (renameat(fd_of(place), from, fd_of(place), to) == 0 || fail_errno(place));
+}
+
+/* Returns a descriptor, or -1 with place->why. */
+static int create_file(struct place *place, const char *name)
+{
+    int fd = unlinkat(fd_of(place), name, 0) == 0 || errno == ENOENT
+                 ? openat(fd_of(place), name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600)
+                 : -1;
     if (fd < 0) {
         (void)fail_errno(place);
+    }
+    return fd;
+}
+
+static int create_fenced_file(struct place *place, const char *name)
+{
+    char temporary[BACKUP_PATH_BYTES_MAX];
+    fence_folder_temporary(place->fence, temporary);
+    int fd = create_file(place, temporary);
+    if (fd < 0 && place->absent) {
+        (void)fence_fail_lost(place);
+    } else if (fd >= 0 && !rename_file(place, temporary, name)) {
+        (void)close(fd);
+        return -1;
+    }
+    return fd;
+}
+
+static struct place_sink *write_open(struct place *place, const char *name)
+{
+    int fd = place->fence != NULL ? create_fenced_file(place, name) : create_file(place, name);
+    if (fd < 0) {
         return NULL;
     }
     struct folder_sink *sink = mem_alloc(sizeof(*sink));
@@ -235,15 +268,14 @@ static void begin_writing_out(struct folder_sink *sink, size_t more)
     }
 }
 
-static bool write_bytes(struct place_sink *base, struct bytes bytes)
+static bool write_all(struct folder_sink *sink, struct bytes bytes)
 {
-    struct folder_sink *sink = (struct folder_sink *)(void *)base;
     size_t size = bytes.size;
     while (bytes.size > 0) {
         ssize_t done = write(sink->fd, bytes.data, bytes.size);
         if (done == 0 || (done < 0 && errno != EINTR)) {
             errno = done == 0 ? EIO : errno;
-            return fail_errno(base->place);
+            return fail_errno(sink->base.place);
         }
         bytes = done > 0 ? bytes_of(bytes.data + done, bytes.size - (size_t)done) : bytes;
     }
@@ -251,10 +283,30 @@ static bool write_bytes(struct place_sink *base, struct bytes bytes)
     return true;
 }
 
+static bool flush(struct folder_sink *sink)
+{
+    bool good = sink->pending.size == 0 ||
+                (fence_advance(sink->base.place) && write_all(sink, buf_view(&sink->pending)));
+    buf_deinit(&sink->pending);
+    return good;
+}
+
+static bool write_bytes(struct place_sink *base, struct bytes bytes)
+{
+    enum { PENDING_BYTES_MAX = 1024 * 1024 }; /* the fence costs a round trip to a file server */
+    struct folder_sink *sink = (struct folder_sink *)(void *)base;
+    if (base->place->fence == NULL) {
+        return write_all(sink, bytes);
+    }
+    buf_append_bytes(&sink->pending, bytes);
+    return sink->pending.size < PENDING_BYTES_MAX || flush(sink);
+}
+
 static bool write_close(struct place_sink *base, bool complete)
 {
     struct folder_sink *sink = (struct folder_sink *)(void *)base;
-    bool good = !complete || fsync(sink->fd) == 0 || fail_errno(base->place);
+    bool good = !complete || (flush(sink) && (fsync(sink->fd) == 0 || fail_errno(base->place)));
+    buf_deinit(&sink->pending);
     good = (close(sink->fd) == 0 || fail_errno(base->place)) && good;
     free(sink);
     return good;
@@ -286,6 +338,10 @@ static bool sync_left(void *context, bool stopping)
 static bool write_leave(struct place_sink *base)
 {
     struct folder_place *place = (struct folder_place *)(void *)base->place;
+    if (!flush((struct folder_sink *)(void *)base)) {
+        (void)write_close(base, false);
+        return false;
+    }
     if (atomic_load(&place->unsynced) >= UNSYNCED_MAX ||
         (place->syncer == NULL && worker_create(&place->syncer) != 0)) {
         return write_close(base, true);
@@ -323,7 +379,7 @@ static bool sync_names(struct place *place, const char *name)
 static bool sync_file(struct place_sink *base)
 {
     struct folder_sink *sink = (struct folder_sink *)(void *)base;
-    bool good = fdatasync(sink->fd) == 0 || fail_errno(base->place);
+    bool good = flush(sink) && (fdatasync(sink->fd) == 0 || fail_errno(base->place));
     if (good && !sink->named) {
         good = sync_names(base->place, sink->folder) && sync_names(base->place, "");
         sink->named = good;
@@ -336,7 +392,11 @@ static bool seal(struct place *place, const char *name, struct bytes bytes)
     char folder[BACKUP_PATH_BYTES_MAX];
     char other[BACKUP_PATH_BYTES_MAX];
     folder_of(name, folder);
-    place_name(folder, new_name, other);
+    if (place->fence != NULL) {
+        fence_folder_temporary(place->fence, other);
+    } else {
+        place_name(folder, new_name, other);
+    }
     /* The names are synced before, too: with this file, all others have theirs. */
     if (!settle_left(place) || !sync_names(place, folder) ||
         (folder[0] != '\0' && !sync_names(place, ""))) {
@@ -345,17 +405,14 @@ static bool seal(struct place *place, const char *name, struct bytes bytes)
     struct place_sink *sink = write_open(place, other);
     bool good = sink != NULL && write_bytes(sink, bytes);
     good = sink != NULL && write_close(sink, good) && good;
-    if (!good) {
+    if (!good || !rename_file(place, other, name)) {
         return false;
     }
-    if (renameat(fd_of(place), other, fd_of(place), name) != 0) {
-        return fail_errno(place);
+    good = sync_names(place, folder);
+    if (!good && fence_advance(place)) {
+        (void)unlinkat(fd_of(place), name, 0); /* it may not survive a power loss */
     }
-    if (!sync_names(place, folder)) {
-        (void)unlinkat(fd_of(place), name, 0); /* nobody knows whether it will be there */
-        return false;
-    }
-    return true;
+    return good;
 }
 
 struct place *place_folder_open(const char *path, bool make, char *why, size_t why_size)
@@ -374,6 +431,7 @@ struct place *place_folder_open(const char *path, bool make, char *why, size_t w
         .write_close = write_close,
         .write_leave = write_leave,
         .seal = seal,
+        .swap_token = swap_token,
         .close = close_place,
     };
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);

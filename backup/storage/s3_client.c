@@ -121,7 +121,9 @@ static enum s3_result send_signed(struct s3_client *client, const struct s3_requ
                                       .region = access->region,
                                       .time = (time_t)(wall_ms() / 1000)},
             &access->credentials, &headers);
-    if (request->if_absent) {
+    if (request->if_etag != NULL && request->if_etag[0] != '\0') {
+        buf_printf(&headers, "If-Match: %s\n", request->if_etag);
+    } else if (request->if_etag != NULL) {
         buf_printf(&headers, "If-None-Match: *\n");
     }
     buf_append(&headers, "", 1);

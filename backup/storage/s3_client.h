@@ -14,7 +14,8 @@ struct s3_request {
     const char *key;   /* of an object; "": the bucket itself */
     const char *query; /* "a=1&b=2": sorted, and encoded by s3_encode; "": none */
     struct bytes body;
-    bool if_absent; /* fails with status 412 if the object exists */
+    /* Fails with status 412 unless the object has this ETag. "": it must be absent; NULL: any. */
+    const char *if_etag;
     uint64_t range_from,
         range_bytes; /* only these of an object; range_bytes 0: all that there is */
 };

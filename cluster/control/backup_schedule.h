@@ -8,9 +8,9 @@
  *     schedule  destination, endpoint, every_ms, retention_ms, rate, and secret_key, which has
  *               `encryption` (hexadecimal) and `environment` (the AWS variables)
  *     progress  marker, last_backup_at_ms, restorable_at_ms, verified_at_ms, verify_error, error
- *     grant     epoch, cluster_uid, now_ms, schedule, progress, token, cloned_at_ms, and ca_crc of
- *               the built-in CA's certificate. The node adds sent_ns and received_ns, the monotonic
- *               times of its heartbeat
+ *     grant     epoch, cluster_uid, now_ms, schedule, progress, token, and ca_crc of the CAs that a
+ *               backup would save. The node adds sent_ns and received_ns, the monotonic times of
+ *               its heartbeat
  *     status    progress; and `failure` if the runner is about to exit
  *
  * The *marker* is a file that the first runner of a schedule creates. A machine that does not find

@@ -496,7 +496,7 @@ static int open_place(struct follower *follower)
         buf_append(&path, "", 1);
         const struct place_address folder = {.path = (const char *)path.data,
                                              .endpoint = follower->address->endpoint,
-                                             .check_lease = follower->address->check_lease};
+                                             .fence = follower->address->fence};
         follower->lock = place_open(&folder, true, why, sizeof(why));
         code = follower->lock == NULL ? ctl_usage(ctl, "%s", why)
                : !follower->lock->ops->claim(follower->lock)

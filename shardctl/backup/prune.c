@@ -2,6 +2,7 @@
 #include "shardctl/backup/commands.h"
 
 #include "backup/files/retention.h"
+#include "backup/storage/fence.h"
 #include <inttypes.h>
 
 static json_t *json_of(const struct place_names *names)
@@ -52,6 +53,8 @@ int backup_prune(struct ctl *ctl, const struct place_address *address,
         code = ctl_usage(ctl, "%s", place->why);
     } else if (!retention_plan_make(place, policy, &plan)) {
         code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s. Nothing was removed", address->path, plan.why);
+    } else if (plan.files.count > 0 && !fence_advance(place)) {
+        code = ctl_fail(ctl, CTL_NOT_DONE, "%s: %s", address->path, place->why);
     }
     for (size_t i = 0; code == CTL_DONE && !dry_run && i < plan.files.count; i++) {
         if (!place->ops->remove(place, plan.files.items[i])) {

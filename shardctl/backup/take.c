@@ -598,10 +598,12 @@ static int fail_manifest(struct taker *taker)
     if (error == 0) {
         return CTL_DONE;
     }
-    return ctl_fail(taker->ctl, error == ERR_NOT_FOUND ? CTL_NOT_DONE : CTL_UNKNOWN,
+    /* The write may also still be in flight. A runner leaves the files to catalog_is_abandoned. */
+    bool is_absent = error == ERR_NOT_FOUND && taker->place->fence == NULL;
+    return ctl_fail(taker->ctl, is_absent ? CTL_NOT_DONE : CTL_UNKNOWN,
                     "cannot write %s/%s%s%s: %s%s", taker->path, taker->folder,
                     taker->folder[0] != '\0' ? "/" : "", BACKUP_MANIFEST_NAME, write_why,
-                    error == ERR_NOT_FOUND ? "" : "; 'shardctl backup ls' shows whether it exists");
+                    is_absent ? "" : "; 'shardctl backup ls' shows whether it exists");
 }
 
 static int seal(struct taker *taker)

@@ -3,7 +3,6 @@
  *     schedule, progress   as in backup_schedule.h
  *     epoch                of the last runner; a change of the schedule also raises it
  *     runner               node, run, epoch and token, while a process may hold the lease
- *     cloned_at_ms         when a copy of a node last appeared
  *     failure              of the last runner, until another one makes progress
  *
  * A runner is appointed only after its predecessor has exited, or its lease has expired.
@@ -43,7 +42,6 @@ struct backups_state {
     uint64_t point_ms; /* the restorable point, if `point_epoch` is the section's */
     uint64_t point_epoch;
     bool has_heard_runner;
-    uint64_t clone_count;
 };
 
 static void set_uint(json_t *object, const char *name, uint64_t value)
@@ -163,24 +161,6 @@ static void take_report(struct exchange *exchange)
     set_uint(json_object_get(exchange->section, "progress"), RESTORABLE, state->point_ms);
 }
 
-/* A machine that was cloned with its memory may have a copy of a runner, with the rest of its
- * lease. The real runner then verifies the destination. */
-static void note_clones(struct exchange *exchange)
-{
-    const struct placement *placement = exchange->placement;
-    uint64_t count = 0;
-    for (size_t i = 0; i < placement->claims.count; i++) {
-        const struct node_claim *claim = &placement->claims.items[i];
-        count += claim->claimant.run_id != 0 &&
-                 placement__refused_claim(placement, claim->node_id) != NULL;
-    }
-    if (count > placement->backups->clone_count) {
-        set_uint(exchange->section, "cloned_at_ms", placement__wall_ms());
-        exchange->must_commit = true;
-    }
-    placement->backups->clone_count = count;
-}
-
 static void take_progress(struct exchange *exchange, const json_t *progress)
 {
     struct backups_state *state = exchange->placement->backups;
@@ -297,8 +277,6 @@ static json_t *reply_json(const struct placement *placement, const json_t *secti
                       (json_int_t)placement->topology.cluster_uid, "now_ms",
                       (json_int_t)placement__wall_ms(), "schedule", schedule, "progress", progress,
                       "token", json_text(json_object_get(section, "runner"), "token")));
-        set_uint(json_object_get(reply, "grant"), "cloned_at_ms",
-                 json_uint(section, "cloned_at_ms"));
         const struct buf *ca = &placement->topology.ca_certificate;
         set_uint(json_object_get(reply, "grant"), "ca_crc",
                  ca->size > 0 ? crc32c_extend(0, ca->data, ca->size) : 0);
@@ -344,7 +322,6 @@ void placement__tend_backups(struct placement *placement, struct request *reques
     if (has_work && exchange.report != NULL && !placement->is_stale) {
         exchange.sender = add_candidate(placement, json_uint(request->body, "id"));
         take_report(&exchange);
-        note_clones(&exchange);
         bool grants = decide(&exchange);
         int error = 0;
         if (exchange.must_commit) {

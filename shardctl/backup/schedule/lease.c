@@ -19,7 +19,6 @@ enum { SKEW_MS_MAX = 5000, POLL_MS = 900, TEXT_MAX = 1024 };
 
 static struct {
     _Atomic uint64_t end_ns;
-    _Atomic uint64_t cloned_ms;
     _Atomic uint64_t ca_crc;
     _Atomic int64_t origin_ms; /* the cluster's time at the monotonic time 0 */
 
@@ -80,11 +79,6 @@ void lease_check(void)
     }
 }
 
-uint64_t lease_clone_end_ms(void)
-{
-    return atomic_load(&lease.cloned_ms) + BACKUP_LEASE_NS / NS_PER_MS + SKEW_MS_MAX;
-}
-
 uint64_t lease_ca_crc(void)
 {
     return atomic_load(&lease.ca_crc);
@@ -97,7 +91,6 @@ static json_t *receive_grant(void)
     json_t *grant = size > 0 ? json_loadb(text, (size_t)size, 0, NULL) : NULL;
     if (grant != NULL) {
         atomic_store(&lease.end_ns, json_uint(grant, "sent_ns") + BACKUP_LEASE_NS);
-        atomic_store(&lease.cloned_ms, json_uint(grant, "cloned_at_ms"));
         atomic_store(&lease.ca_crc, json_uint(grant, "ca_crc"));
         atomic_store(&lease.origin_ms, (int64_t)json_uint(grant, "now_ms") -
                                            (int64_t)(json_uint(grant, "received_ns") / NS_PER_MS));

@@ -11,8 +11,6 @@ json_t *lease_open(void);
 void lease_keep(void);
 /* Exits the process if the lease has expired, or if this machine's clock is wrong. */
 void lease_check(void);
-/* The Unix time by which the last known copy of a runner has stopped writing; long ago if none. */
-uint64_t lease_clone_end_ms(void);
 /* The checksum of the built-in CA's certificate; 0: the cluster has none. */
 uint64_t lease_ca_crc(void);
 /* Reports the reason, and exits the process. */

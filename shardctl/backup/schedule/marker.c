@@ -1,6 +1,7 @@
 /* See marker.h. */
 #include "shardctl/backup/schedule/marker.h"
 
+#include "backup/storage/fence.h"
 #include "base/rng.h"
 #include "shardctl/backup/schedule/lease.h"
 
@@ -81,6 +82,7 @@ void marker_create(struct ctl *ctl, const struct place_address *address, uint64_
     require(place, place->ops->list(place, JOURNAL_FOLDER, &names) || place->absent);
     check_owner(ctl, place, &names, prefix);
     check_no_follower(place, address);
+    require(place, fence_acquire(place));
     require(place,
             place->ops->seal(place, out, bytes_of_string("Scheduled backups need this file.\n")));
     for (size_t i = 0; i < names.count; i++) {
@@ -89,6 +91,13 @@ void marker_create(struct ctl *ctl, const struct place_address *address, uint64_
         require(place, !starts_with(names.items[i], prefix) || place->ops->remove(place, path));
     }
     place_names_deinit(&names);
+    place_close(place);
+}
+
+void marker_take_over(const struct place_address *address, const char *marker)
+{
+    struct place *place = marker_open_place(address, marker);
+    require(place, fence_acquire(place));
     place_close(place);
 }
 

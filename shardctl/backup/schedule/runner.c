@@ -3,6 +3,7 @@
  * have, and the controllers then choose the next node. */
 #include "shardctl/backup/schedule/schedule.h"
 
+#include "backup/storage/fence.h"
 #include "base/crc32c.h"
 #include "base/threads/thread.h"
 #include "cluster/control/json_call.h"
@@ -22,6 +23,7 @@ enum { FAILURES_MAX = 3, FD_PATH_BYTES = 32, TEXT_MAX = 1024 };
 struct runner {
     struct ctl ctl; /* a copy, because the follower's threads use the original */
     struct place_address address;
+    struct fence fence;
     struct rate rate;
     uint64_t every_ms;
     uint64_t retention_ms;
@@ -168,19 +170,14 @@ static bool has_file(const struct runner *runner, const char *name)
     return exists;
 }
 
-static bool has_unchecked_clone(const struct runner *runner)
-{
-    return runner->verified_ms < lease_clone_end_ms() && lease_clone_end_ms() <= wall_ms();
-}
-
-/* Returns when a backup or a verification is due, or the survey is outdated. */
+/* Returns when a backup is due, or the survey is outdated. */
 static void rest(const struct runner *runner, const struct survey *survey)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
     uint64_t until_ns = now_ns + survey->wait_ms * NS_PER_MS;
     uint64_t checked_ns = now_ns;
     while (now_ns < until_ns && follower_progress(runner->follower).chain == survey->chain &&
-           !has_unchecked_clone(runner) && !has_retired_ca(survey)) {
+           !has_retired_ca(survey)) {
         thread_sleep_ns(until_ns - now_ns < NS_PER_S ? until_ns - now_ns : NS_PER_S);
         now_ns = clock_now_ns(clock_system());
         if (now_ns - checked_ns >= CHECK_EVERY_NS) {
@@ -198,9 +195,9 @@ _Noreturn static void work(struct runner *runner)
             needs_upkeep = take_backup(runner, survey.needs_full);
             survey = take_survey(runner);
         }
-        if ((needs_upkeep || has_unchecked_clone(runner)) && survey.keep_count > 0) {
+        if (needs_upkeep && survey.keep_count > 0) {
             prune(runner, survey.keep_count);
-            if (age_ms(runner->verified_ms) >= VERIFY_EVERY_MS || has_unchecked_clone(runner)) {
+            if (age_ms(runner->verified_ms) >= VERIFY_EVERY_MS) {
                 verify(runner);
             }
             needs_upkeep = false;
@@ -249,7 +246,7 @@ static void configure(struct runner *runner, struct ctl *ctl, const json_t *gran
         .path = json_text(schedule, "destination"),
         .endpoint = json_string_value(json_object_get(schedule, "endpoint")),
         .key_file = secret_file(json_text(secrets, "encryption"), runner->key_path),
-        .check_lease = lease_check};
+        .fence = &runner->fence};
     runner->every_ms = json_uint(schedule, "every_ms");
     runner->retention_ms = json_uint(schedule, "retention_ms");
     runner->verified_ms = json_uint(progress, "verified_at_ms");
@@ -285,7 +282,8 @@ static void await_access(struct ctl *ctl)
 
 int schedule_run(struct ctl *ctl)
 {
-    struct runner runner = {0};
+    struct runner runner = {
+        .fence = {.check_lease = lease_check, .mutex = PTHREAD_MUTEX_INITIALIZER}};
     const json_t *grant = lease_open();
     if (grant == NULL) {
         return ctl_usage(ctl, "only a node starts 'backup schedule run'; to take a backup now, run "
@@ -300,8 +298,9 @@ int schedule_run(struct ctl *ctl)
     if (runner.marker[0] == '\0') {
         marker_create(ctl, &runner.address, json_uint(grant, "cluster_uid"), runner.marker);
         lease_report_text("marker", runner.marker);
+    } else {
+        marker_take_over(&runner.address, runner.marker);
     }
-    place_close(marker_open_place(&runner.address, runner.marker));
     if (follower_start(ctl, &runner.address, json_uint(grant, "epoch"), &runner.follower) !=
         CTL_DONE) {
         lease_fail("%s", ctl_last_failure());

@@ -37,9 +37,8 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
         await_new("restorable_at_ms", now_ms())
         cluster.start(machine)
         faults.settle()
-    cloned_ms = now_ms()
     faults.clone(rng)
-    await_new("verified_at_ms", cloned_ms)
+    await_new("restorable_at_ms", now_ms())
     faults.ctl.until_done("backup", "schedule", "off")
     faults.wait(lambda: "backup-runner" not in faults.ctl.until_done("user", "list").out, "the runner exits")
 

@@ -185,22 +185,6 @@ static void test_cipher_newer_format_is_not_reported_as_corruption(void **state)
     assert_non_null(strstr(place->why, "newer format"));
 }
 
-static void keep_lease(void)
-{
-}
-
-static void test_place_with_lease_keeps_existing_journal_file(void **state)
-{
-    (void)state;
-    char why[BACKUP_WHY_BYTES];
-    const struct place_address address = {.path = ".", .check_lease = keep_lease};
-    struct place *leased = place_open(&address, false, why, sizeof(why));
-    store("1.log", bytes_of(content, 1));
-    assert_null(leased->ops->write_open(leased, "1.log"));
-    assert_int_equal(unlink("1.log"), 0);
-    place_close(leased);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -209,7 +193,6 @@ int main(void)
         cmocka_unit_test(test_cipher_moved_chunk_or_renamed_file_fails),
         cmocka_unit_test(test_cipher_format_1_is_readable),
         cmocka_unit_test(test_cipher_newer_format_is_not_reported_as_corruption),
-        cmocka_unit_test(test_place_with_lease_keeps_existing_journal_file),
     };
     return cmocka_run_group_tests(tests, set_up, tear_down);
 }

@@ -7,6 +7,7 @@
 
 #include "backup/files/journal.h"
 #include "backup/files/retention.h"
+#include "backup/storage/fence.h"
 #include "backup/files/shard_file.h"
 #include <ftw.h>
 #include <stdio.h>
@@ -157,19 +158,18 @@ static void test_retention_count_after_clock_jumps_keeps_the_period(void **state
     assert_int_equal(count_for((uint64_t[]){1, 2, 3, 4, 5, 6, 7, 900, 7, 5000}), 8);
 }
 
-static void keep_lease(void)
-{
-}
-
 static void test_retention_unfinished_backup_with_lease_is_left_to_its_successor(void **state)
 {
     (void)state;
     struct place manual = {0};
-    struct place leased = {.shared = true, .check_lease = keep_lease};
+    struct place leased = {.shared = true, .fence = &(struct fence){0}};
     struct catalog_entry entry = {.error = ERR_NOT_FOUND};
     backup_name(5000, backup_new_id(&leased), entry.folder);
     assert_true(catalog_is_abandoned(&(struct catalog){.place = &leased}, &entry, 6000));
     assert_false(catalog_is_abandoned(&(struct catalog){.place = &manual}, &entry, 6000));
+    leased.ops = &(struct place_ops){0}; /* a bucket, where its manifest may be in flight */
+    entry.file_count = 1;
+    assert_false(catalog_is_abandoned(&(struct catalog){.place = &leased}, &entry, 6000));
     backup_name(5000, 1, entry.folder);
     assert_false(catalog_is_abandoned(&(struct catalog){.place = &leased}, &entry, 6000));
 }
