@@ -20,24 +20,11 @@
 
 #include "base/clock.h"
 
-#include <stdbool.h>
-#include <string.h>
-
 /* A runner may write for this long after its node has sent a heartbeat that returned a grant. */
 #define BACKUP_LEASE_NS (10 * NS_PER_S)
 
 #define BACKUP_PERIOD_MS_MIN UINT64_C(1000)
 #define BACKUP_PERIOD_MS_MAX (UINT64_C(36500) * 24 * 3600 * 1000)
 enum { BACKUP_SCHEDULE_BYTES_MAX = 8 * 1024, BACKUP_MESSAGE_BYTES_MAX = 32 * 1024 };
-
-/* The controllers create a user for each runner. Its name ends with 16 random hexadecimal digits. */
-#define BACKUP_USER_PREFIX "shardkv-backup-runner-"
-
-static inline bool backup_is_runner_user(const char *name)
-{
-    size_t size = strlen(BACKUP_USER_PREFIX);
-    return strncmp(name, BACKUP_USER_PREFIX, size) == 0 &&
-           strspn(name + size, "0123456789abcdef") == 16 && name[size + 16] == '\0';
-}
 
 #endif

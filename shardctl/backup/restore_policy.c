@@ -1,7 +1,7 @@
 /* See restore_policy.h. */
 #include "shardctl/backup/restore_policy.h"
 
-#include "cluster/control/backup_schedule.h"
+#include "cluster/policy/backup_user.h"
 #include "cluster/control/issuer.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/backup/operator.h"

@@ -33,7 +33,9 @@ int saved_ca_fetch(struct ctl *ctl, const struct place *place, struct manifest *
     free(manifest->ca);
     manifest->ca = error == 0 ? json_dumps(call.reply, JSON_COMPACT) : NULL;
     json_decref(call.reply);
-    return error == 0 || is_refusal(error) ? CTL_DONE : ctl_fail_error(ctl, error, true, call.text);
+    /* A runner that has just lost its access must not complete a backup without the CA. */
+    bool may_omit = is_refusal(error) && (error != ERR_DENIED || place->fence == NULL);
+    return error == 0 || may_omit ? CTL_DONE : ctl_fail_error(ctl, error, true, call.text);
 }
 
 const char *saved_ca_find(const struct catalog *catalog, const struct catalog_entry *backup)

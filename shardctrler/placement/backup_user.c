@@ -3,14 +3,14 @@
 #include "shardctrler/placement/placement_internal.h"
 
 #include "base/rng.h"
-#include "cluster/control/backup_schedule.h"
+#include "cluster/policy/backup_user.h"
 
 #include <inttypes.h>
 
 /* The state machine accepts a change only in the name of an administrator that remains one. */
 static struct roles_change change_by_admin(const struct roles *roles)
 {
-    struct roles_change change = {.role = ROLES_ADMIN};
+    struct roles_change change = {0};
     for (uint32_t i = 0; i < roles->user_count; i++) {
         const struct roles_user *user = &roles->users[i];
         if ((roles_rights(roles, user) & RIGHT_ADMIN) != 0 && !backup_is_runner_user(user->name)) {
@@ -37,10 +37,26 @@ int placement__delete_backup_users(struct placement *placement)
     return error;
 }
 
+/* The CA's key is worth an administrator's certificate, so the token alone does not yield it. The
+ * runner's machine could read it from any encrypted backup. */
+bool placement__is_backup_export(const struct placement *placement, struct request *request)
+{
+    char user[ROLES_NAME_BYTES_MAX];
+    auth_user_of(placement->options.auth, rpc_call_caller(request->call), user);
+    json_t *section = placement__section(placement, TOPOLOGY_SECTION_BACKUPS);
+    const json_t *secrets = json_object_get(json_object_get(section, "schedule"), "secret_key");
+    const struct topology_node *node = topology_find_node(
+        &placement->topology, json_uint(json_object_get(section, "runner"), "node"));
+    bool is_encrypted = json_text(secrets, "encryption")[0] != '\0';
+    json_decref(section);
+    return backup_is_runner_user(user) && is_encrypted && node != NULL &&
+           placement__caller_is(request, node->address) &&
+           strcmp(json_text(request->body, "action"), "export") == 0;
+}
+
 int placement__add_backup_user(struct placement *placement, char token[TOKEN_TEXT_BYTES_MAX])
 {
-    static const enum roles_change_kind steps[] = {ROLES_USER_ADD, ROLES_USER_TOKEN,
-                                                   ROLES_USER_GRANT};
+    static const enum roles_change_kind steps[] = {ROLES_USER_ADD, ROLES_USER_TOKEN};
     struct roles roles;
     uint8_t hash[ROLES_TOKEN_BYTES];
     int error = 0;

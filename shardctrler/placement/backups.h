@@ -23,5 +23,7 @@ void placement__forget_backups(struct placement *placement);
 int placement__add_backup_user(struct placement *placement,
                                char token[TOKEN_TEXT_BYTES_MAX]) MUST_USE;
 int placement__delete_backup_users(struct placement *placement) MUST_USE;
+/* Whether the request is the runner's export of the CA for an encrypted backup. */
+bool placement__is_backup_export(const struct placement *placement, struct request *request);
 
 #endif
