@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "cluster/policy/backup_user.h"
 #include "proto/limits.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -112,6 +113,9 @@ uint32_t roles_rights(const struct roles *roles, const struct roles_user *user)
     if (has_role(user, ROLES_NODE)) {
         rights |= RIGHT_NODE;
     }
+    if (backup_is_runner_user(user->name)) {
+        rights |= RIGHT_READ;
+    }
     for (uint32_t i = 0; i < user->role_count; i++) {
         const struct roles_role *role = find_role(roles, user->roles[i]);
         for (uint32_t k = 0; role != NULL && k < role->permission_count; k++) {
@@ -178,7 +182,7 @@ bool roles_may_range(const struct roles *roles, const struct roles_user *user, e
     if (user == NULL) {
         return false;
     }
-    if (has_role(user, ROLES_ADMIN)) {
+    if (has_role(user, ROLES_ADMIN) || (right == RIGHT_READ && backup_is_runner_user(user->name))) {
         return true;
     }
     for (uint32_t i = 0; i < user->role_count; i++) {

@@ -10,6 +10,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "cluster/policy/backup_user.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -368,6 +369,14 @@ static bool has_right(const struct rules *rules, const struct who *who, enum met
     UNREACHABLE();
 }
 
+/* The handler of IssueCertificate limits the runner further (placement__is_backup_export). */
+static bool is_backup_call(const struct who *who, const struct request_method *method)
+{
+    return who->user != NULL && !who->is_forwarded && backup_is_runner_user(who->user->name) &&
+           (strcmp(method->name, METHOD_CONTROLLER_QUERY_ROLES) == 0 ||
+            strcmp(method->name, METHOD_CONTROLLER_ISSUE_CERTIFICATE) == 0);
+}
+
 /* What a server allows before its rules are confirmed: health checks, the Raft traffic that brings
  * the rules, and the status of a replica that has neither rows nor members. */
 static bool needs_no_rules(const struct rules *rules, const struct who *who,
@@ -416,7 +425,7 @@ static int judge(const struct rules *rules, const struct who *who,
         return 0;
     }
     if (method->whom != METHOD_FOR_KEYS) {
-        if (has_right(rules, who, method->whom)) {
+        if (has_right(rules, who, method->whom) || is_backup_call(who, method)) {
             return 0;
         }
         refuse_right(who, method->whom, method->name, text);
