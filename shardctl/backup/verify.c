@@ -78,6 +78,15 @@ static void check_backup(struct verifier *verifier, const struct catalog_entry *
     char path[BACKUP_PATH_BYTES_MAX];
     place_name(entry->folder, BACKUP_MANIFEST_NAME, path);
     check_policy(verifier, path, &entry->manifest.policy);
+    /* A schedule and an operator do not know when the other one is taking a backup. If a needed
+     * manifest was lost, check_chains reports that. */
+    if (entry->error == ERR_NOT_FOUND &&
+        (place->fence != NULL || backup_is_scheduled(entry->folder))) {
+        progress_end(&verifier->progress);
+        fprintf(stderr, "note: skipping the unfinished backup in %s/%s\n", verifier->path,
+                entry->folder);
+        return;
+    }
     if (entry->error != 0) {
         tell_fault(verifier, path, entry->error == ERR_NOT_FOUND ? no_manifest : entry->why);
         return;
