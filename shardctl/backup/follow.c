@@ -507,6 +507,17 @@ static int open_place(struct follower *follower)
     return code;
 }
 
+/* Whether an operator's follower wrote the chain and this is a schedule's, or the reverse. */
+static bool is_other_kind(const struct follower *follower, const struct journal *journal,
+                          size_t begin)
+{
+    struct journal_walk walk;
+    bool is_other = journal_walk_open(&walk, journal, begin, journal_chain_end(journal, begin)) &&
+                    journal_is_scheduled(walk.now.chain) != (follower->epoch != 0);
+    journal_walk_close(&walk);
+    return is_other;
+}
+
 /* Where the journal that is there ends, into `now`; and its chain's beginning into `chain`. False: there is none to go
  * on from. */
 static bool find_end(struct follower *follower, const struct config *config)
@@ -514,23 +525,28 @@ static bool find_end(struct follower *follower, const struct config *config)
     struct journal journal;
     struct journal_item item;
     bool found = false;
+    size_t begin = 0; /* of the chain to continue */
     size_t last = 0;
+    uint64_t last_number = 0;
     if (!journal_list(follower->place, &journal)) {
         end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read the journal in %s: %s",
                                follower->address->path, follower->place->why));
     }
-    for (size_t i = 0; i < journal.count; i++) {
-        last = journal_number(journal.names[i]) > journal_number(journal.names[last]) ? i : last;
+    follower->number = 1;
+    for (size_t i = 0; i < journal.count; i = journal_chain_end(&journal, i)) {
+        size_t tail = journal_chain_end(&journal, i) - 1;
+        uint64_t number = journal_number(journal.names[tail]);
+        follower->number = number >= follower->number ? number + 1 : follower->number;
+        if (number > last_number && !is_other_kind(follower, &journal, i)) {
+            begin = i;
+            last = tail;
+            last_number = number;
+        }
     }
-    follower->number = journal.count > 0 ? journal_number(journal.names[last]) + 1 : 1;
     if (follower->epoch != 0) {
         follower->number = journal_takeover_number(follower->number - 1, follower->epoch);
     }
-    size_t begin = last; /* of its chain */
-    while (begin > 0 && journal_chain_end(&journal, begin - 1) > last) {
-        begin--;
-    }
-    for (size_t i = last + 1; journal.count > 0 && i-- > begin && !found;) {
+    for (size_t i = last + 1; last_number > 0 && i-- > begin && !found;) {
         struct journal_walk walk;
         found = journal_walk_open(&walk, &journal, i, last + 1);
         while (found && journal_walk_next(&walk, &item)) {
