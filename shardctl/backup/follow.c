@@ -442,6 +442,15 @@ static void *record(void *context)
 
 /* ---- where the groups are -------------------------------------------------------------------- */
 
+/* With the mutex held. Returns early if the follower is stopping. */
+static void wait_a_second(struct follower *follower)
+{
+    uint64_t until_ns = clock_now_ns(clock_system()) + NS_PER_S;
+    while (follower->last_marks == 0 &&
+           condition_wait_until(&follower->changed, &follower->mutex, until_ns)) {
+    }
+}
+
 static void *take_marks(void *context)
 {
     struct follower *follower = context;
@@ -451,6 +460,7 @@ static void *take_marks(void *context)
     pthread_mutex_lock(&follower->mutex);
     for (;;) { /* as long as the process */
         pthread_mutex_unlock(&follower->mutex);
+        uint64_t item_count = atomic_load(&follower->item_count);
         mark_take(&source, &follower->mark);
         policy_tracker_sync(follower->policy);
         pthread_mutex_lock(&follower->mutex);
@@ -458,9 +468,11 @@ static void *take_marks(void *context)
         while (follower->has_mark) {
             pthread_cond_wait(&follower->changed, &follower->mutex);
         }
-        uint64_t until_ns = clock_now_ns(clock_system()) + NS_PER_S;
-        while (follower->last_marks == 0 &&
-               condition_wait_until(&follower->changed, &follower->mutex, until_ns)) {
+        wait_a_second(follower);
+        /* Idle nodes skip one mark. Skipping more would exceed CLOCK_SAMPLE_LATE_POINT_MS. */
+        bool has_only_point = atomic_load(&follower->item_count) == item_count + 1;
+        if (follower->epoch != 0 && follower->mark.idle && has_only_point) {
+            wait_a_second(follower);
         }
     }
     return NULL;
