@@ -14,6 +14,7 @@
 #include "base/crc32c.h"
 #include "base/log.h"
 #include "cluster/control/backup_schedule.h"
+#include "shardctrler/placement/authority.h"
 
 #include <inttypes.h>
 
@@ -258,6 +259,17 @@ static bool decide(struct exchange *exchange)
     return false;
 }
 
+/* Of the certificates that an export of the CA returns (authority_rotation.c). */
+static uint32_t ca_crc(const struct placement *placement)
+{
+    const struct authority *authority = authority_of(placement);
+    const struct buf *ca = &placement->topology.ca_certificate;
+    bool has_next = authority_is_in(authority, "reissue") && !authority_has_lost_key(authority);
+    const char *next = has_next ? json_text(authority->section, "other") : "";
+    uint32_t crc = ca->size > 0 ? crc32c_extend(0, ca->data, ca->size) : 0;
+    return crc32c_extend(crc, next, strlen(next));
+}
+
 static json_t *reply_json(const struct placement *placement, const json_t *section, bool grants)
 {
     json_t *schedule = json_object_get(section, "schedule");
@@ -277,9 +289,7 @@ static json_t *reply_json(const struct placement *placement, const json_t *secti
                       (json_int_t)placement->topology.cluster_uid, "now_ms",
                       (json_int_t)placement__wall_ms(), "schedule", schedule, "progress", progress,
                       "token", json_text(json_object_get(section, "runner"), "token")));
-        const struct buf *ca = &placement->topology.ca_certificate;
-        set_uint(json_object_get(reply, "grant"), "ca_crc",
-                 ca->size > 0 ? crc32c_extend(0, ca->data, ca->size) : 0);
+        set_uint(json_object_get(reply, "grant"), "ca_crc", ca_crc(placement));
     }
     return reply;
 }
@@ -436,7 +446,10 @@ json_t *placement__backups_json(const struct placement *placement)
         set_uint(json, "retention_ms", json_uint(schedule, "retention_ms"));
         set_uint(json, "last_backup_at_ms", json_uint(progress, "last_backup_at_ms"));
         set_uint(json, "verified_at_ms", json_uint(progress, "verified_at_ms"));
-        set_uint(json, RESTORABLE, restorable_ms(placement, section));
+        /* A runner withdraws the point too, but may not start for RETRY_NS. */
+        bool is_gone = is_checked && find_sight(placement, SIGHT_MISSING) != NULL &&
+                       find_sight(placement, SIGHT_FOUND) == NULL && node == NULL;
+        set_uint(json, RESTORABLE, is_gone ? 0 : restorable_ms(placement, section));
     }
     json_decref(section);
     return json;

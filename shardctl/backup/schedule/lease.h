@@ -11,7 +11,7 @@ json_t *lease_open(void);
 void lease_keep(void);
 /* Exits the process if the lease has expired, or if this machine's clock is wrong. */
 void lease_check(void);
-/* The checksum of the built-in CA's certificate; 0: the cluster has none. */
+/* The checksum of the built-in CAs' certificates; 0: the cluster has none. */
 uint64_t lease_ca_crc(void);
 /* Reports the reason, and exits the process. */
 _Noreturn void lease_fail(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -63,13 +63,15 @@ static uint64_t ca_crc_of(const struct manifest *manifest)
 {
     json_t *saved = manifest->ca != NULL ? json_loads(manifest->ca, 0, NULL) : NULL;
     const char *certificate = json_text(saved, "ca");
-    uint64_t crc = crc32c_extend(0, certificate, strlen(certificate));
+    uint32_t crc = crc32c_extend(0, certificate, strlen(certificate));
+    const char *next = json_text(json_object_get(saved, "next"), "ca");
+    crc = crc32c_extend(crc, next, strlen(next));
     json_decref(saved);
     return crc;
 }
 
-/* The journal does not record the CA, so a restore would bring back the retired one. */
-static bool has_retired_ca(const struct survey *survey)
+/* The journal does not record the CA, so a restore would lack a new one or revive a retired one. */
+static bool has_outdated_ca(const struct survey *survey)
 {
     return survey->ca_crc != 0 && survey->ca_crc != lease_ca_crc();
 }
@@ -99,6 +101,9 @@ static struct survey take_survey(struct runner *runner)
         lease_report_time("last_backup_at_ms", time_ms);
         lease_report_journal(runner->follower, is_continued ? chain.chain : 0, time_ms);
         survey.wait_ms = is_continued && age < runner->every_ms ? runner->every_ms - age : 0;
+        if (saved_policy_is_denied(&newest->manifest.policy)) {
+            survey.wait_ms = 0; /* a manual backup without the users and the CA */
+        }
         survey.needs_full = age_ms(manifest_time_ms(&full->manifest)) >= runner->retention_ms / 2;
         survey.ca_crc = ca_crc_of(&newest->manifest);
         survey.keep_count = retention_count(&catalog, runner->retention_ms, runner->every_ms);
@@ -177,7 +182,7 @@ static void rest(const struct runner *runner, const struct survey *survey)
     uint64_t until_ns = now_ns + survey->wait_ms * NS_PER_MS;
     uint64_t checked_ns = now_ns;
     while (now_ns < until_ns && follower_progress(runner->follower).chain == survey->chain &&
-           !has_retired_ca(survey)) {
+           !has_outdated_ca(survey)) {
         thread_sleep_ns(until_ns - now_ns < NS_PER_S ? until_ns - now_ns : NS_PER_S);
         now_ns = clock_now_ns(clock_system());
         if (now_ns - checked_ns >= CHECK_EVERY_NS) {
@@ -191,7 +196,7 @@ _Noreturn static void work(struct runner *runner)
 {
     for (bool needs_upkeep = true;;) {
         struct survey survey = take_survey(runner);
-        if (survey.wait_ms == 0 || has_retired_ca(&survey)) {
+        if (survey.wait_ms == 0 || has_outdated_ca(&survey)) {
             needs_upkeep = take_backup(runner, survey.needs_full);
             survey = take_survey(runner);
         }
@@ -280,6 +285,16 @@ static void await_access(struct ctl *ctl)
     ctl->quiet = false;
 }
 
+/* A predecessor's unfinished backup may have left no space for the journal. */
+static void remove_unfinished(struct ctl *ctl, const struct runner *runner)
+{
+    struct place *place = marker_open_place(&runner->address, runner->marker);
+    struct catalog catalog = {0};
+    (void)backup_prepare(ctl, place, &catalog); /* the next backup reports an error */
+    catalog_deinit(&catalog);
+    place_close(place);
+}
+
 int schedule_run(struct ctl *ctl)
 {
     struct runner runner = {
@@ -301,6 +316,7 @@ int schedule_run(struct ctl *ctl)
     } else {
         marker_take_over(&runner.address, runner.marker);
     }
+    remove_unfinished(ctl, &runner);
     if (follower_start(ctl, &runner.address, json_uint(grant, "epoch"), &runner.follower) !=
         CTL_DONE) {
         lease_fail("%s", ctl_last_failure());
