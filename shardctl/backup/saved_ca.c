@@ -1,6 +1,7 @@
 /* See saved_ca.h. */
 #include "shardctl/backup/saved_ca.h"
 
+#include "cluster/control/ca_bundle.h"
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 #include "shardctl/node/rotate.h"
@@ -102,10 +103,29 @@ static int rotate_to(struct ctl *ctl, json_t *ca, bool may_finish, const char **
     return code;
 }
 
+/* The next CA's certificates are imported with it. Before that, they would count as the target
+ * cluster's own, and block the rotation to the first CA. */
+static void defer_records(json_t *ca, json_t *next)
+{
+    const struct ca_id id = ca_issuer_id(bytes_of_string(json_text(next, "ca")));
+    json_t *records = json_object_get(ca, "issued");
+    json_t *deferred = json_array();
+    for (size_t i = json_array_size(records); i-- > 0;) {
+        if (strcmp(json_text(json_array_get(records, i), "ca"), id.text) == 0) {
+            (void)json_array_insert(deferred, 0, json_array_get(records, i));
+            (void)json_array_remove(records, i);
+        }
+    }
+    (void)json_object_set_new(next, "issued", deferred);
+}
+
 int saved_ca_restore(struct ctl *ctl, const char *saved, bool is_unused, const char **outcome)
 {
     json_t *ca = json_loads(saved, 0, NULL);
     json_t *next = json_object_get(ca, "next");
+    if (next != NULL) {
+        defer_records(ca, next);
+    }
     *outcome = "kept";
     int code = rotate_to(ctl, ca, is_unused, outcome);
     if (code == CTL_DONE && strcmp(*outcome, "rotating") == 0) {
