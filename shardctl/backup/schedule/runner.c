@@ -18,6 +18,7 @@
 #define CHECK_EVERY_NS  (10 * NS_PER_S)
 #define RETRY_NS        (10 * NS_PER_S)
 #define VERIFY_EVERY_MS (UINT64_C(23) * 3600 * 1000) /* so that a daily backup is never too early */
+enum { UNFINISHED_CHECK_MS = 60 * 1000 }; /* the listing does not show when a backup finishes */
 enum { FAILURES_MAX = 3, FD_PATH_BYTES = 32, TEXT_MAX = 1024 };
 
 struct runner {
@@ -44,6 +45,8 @@ struct survey {
     bool needs_full;
     uint64_t ca_crc; /* of the CA in the newest backup; 0: none */
     uint64_t keep_count;
+    uint64_t listing_crc;
+    bool has_unfinished;
     char manifest[BACKUP_PATH_BYTES_MAX]; /* of the newest backup */
 };
 
@@ -76,11 +79,25 @@ static bool has_outdated_ca(const struct survey *survey)
     return survey->ca_crc != 0 && survey->ca_crc != lease_ca_crc();
 }
 
+/* Of the names in the destination; 0: they cannot be listed. */
+static uint32_t listing_crc(struct place *place)
+{
+    struct place_names names = {0};
+    uint32_t crc = 0;
+    bool is_listed = place->ops->list(place, "", &names);
+    for (size_t i = 0; is_listed && i < names.count; i++) {
+        crc = crc32c_extend(crc, names.items[i], strlen(names.items[i]));
+    }
+    place_names_deinit(&names);
+    return crc;
+}
+
 static struct survey take_survey(struct runner *runner)
 {
     struct place *place = marker_open_place(&runner->address, runner->marker);
     struct catalog catalog = {0};
     struct journal_head chain;
+    uint32_t crc = listing_crc(place);
     if (!catalog_read(place, &catalog)) {
         lease_fail("cannot read %s: %s", place->path, place->why);
     }
@@ -91,7 +108,8 @@ static struct survey take_survey(struct runner *runner)
     for (size_t i = 0; full != NULL && full->manifest.parent != 0 && i < catalog.count; i++) {
         full = catalog_parent(&catalog, full);
     }
-    struct survey survey = {.chain = chain.chain, .needs_full = true};
+    struct survey survey = {.chain = chain.chain, .needs_full = true, .listing_crc = crc};
+    survey.has_unfinished = catalog.count > 0 && catalog.entries[0].error == ERR_NOT_FOUND;
     if (full == NULL || runner->distrusts_backups) {
         lease_withdraw_point();
     } else {
@@ -162,24 +180,26 @@ static void prune(struct runner *runner, uint64_t keep_count)
     runner->verified_ms = is_done ? runner->verified_ms : 0;
 }
 
-/* Writes to an open journal file succeed even after the directory was emptied. */
-static bool has_file(const struct runner *runner, const char *name)
+/* Whether no backup has appeared or disappeared. */
+static bool is_current(const struct runner *runner, const struct survey *survey)
 {
     struct place *place = marker_open_place(&runner->address, runner->marker);
-    struct place_source *source = place->ops->read_open(place, name);
-    bool exists = source != NULL;
-    if (exists) {
+    struct place_source *source = place->ops->read_open(place, survey->manifest);
+    bool is_same = source != NULL;
+    if (is_same) {
         place->ops->read_close(source);
+        is_same = listing_crc(place) == survey->listing_crc;
     }
     place_close(place);
-    return exists;
+    return is_same;
 }
 
 /* Returns when a backup is due, or the survey is outdated. */
 static void rest(const struct runner *runner, const struct survey *survey)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
-    uint64_t until_ns = now_ns + survey->wait_ms * NS_PER_MS;
+    bool is_brief = survey->has_unfinished && survey->wait_ms > UNFINISHED_CHECK_MS;
+    uint64_t until_ns = now_ns + (is_brief ? UNFINISHED_CHECK_MS : survey->wait_ms) * NS_PER_MS;
     uint64_t checked_ns = now_ns;
     while (now_ns < until_ns && follower_progress(runner->follower).chain == survey->chain &&
            !has_outdated_ca(survey)) {
@@ -187,7 +207,7 @@ static void rest(const struct runner *runner, const struct survey *survey)
         now_ns = clock_now_ns(clock_system());
         if (now_ns - checked_ns >= CHECK_EVERY_NS) {
             checked_ns = now_ns;
-            until_ns = has_file(runner, survey->manifest) ? until_ns : 0;
+            until_ns = is_current(runner, survey) ? until_ns : 0;
         }
     }
 }
