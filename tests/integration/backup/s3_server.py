@@ -119,6 +119,16 @@ def list_objects(query):
     return f"<ListBucketResult><IsTruncated>{str(len(names) > PAGE).lower()}</IsTruncated>{text}</ListBucketResult>"
 
 
+def etag_of(key):
+    """From the first block, the size and the time, because every range of a large object needs it."""
+    try:
+        with open(path_of(key), "rb") as file:
+            status = os.fstat(file.fileno())
+            return f'"{hashlib.md5(file.read(4096)).hexdigest()}-{status.st_size}-{status.st_mtime_ns}"'
+    except FileNotFoundError:
+        raise Refusal(404, "NoSuchKey") from None
+
+
 def write(key, content):
     with open(path_of(key) + ".new", "wb") as file:
         file.write(content)
@@ -171,7 +181,7 @@ class Handler(BaseHTTPRequestHandler):
         if first >= len(content):
             raise Refusal(416, "InvalidRange")
         part = content[first:last + 1]
-        return 206, part, [("Content-Range", f"bytes {first}-{first + len(part) - 1}/{len(content)}")]
+        return 206, part, [("Content-Range", f"bytes {first}-{first + len(part) - 1}/{len(content)}"), ("ETag", etag_of(key))]
 
     def put(self, key, query, body):
         if self.headers.get("Content-MD5") != base64.b64encode(hashlib.md5(body).digest()).decode():
@@ -215,6 +225,8 @@ class Handler(BaseHTTPRequestHandler):
         if self.command == "GET":
             return self.get(key)
         if self.headers.get("If-None-Match") == "*" and os.path.exists(path_of(key)):
+            raise Refusal(412, "PreconditionFailed")
+        if "If-Match" in self.headers and self.headers["If-Match"] != etag_of(key):
             raise Refusal(412, "PreconditionFailed")
         return {"PUT": lambda: self.put(key, query, body), "POST": lambda: self.post(key, query, body),
                 "DELETE": lambda: self.delete(key, query)}[self.command]()

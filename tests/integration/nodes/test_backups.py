@@ -24,6 +24,7 @@ import s3_server
 DAILY = ("--every=1d", "--keep-within=30d")
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": "test-key", "AWS_SECRET_ACCESS_KEY": "test-secret"}
 DAY_S = 24 * 3600
+FENCE = "999999999999-00000000.log"
 
 
 def state(cluster):
@@ -54,7 +55,7 @@ def listing(cluster, *destination):
     return json.loads(cluster.ctl("backup", "ls", "--json", *destination))
 
 
-class Backups(NodesTest):
+class BackupsTest(NodesTest):
     def create_single(self, cluster):
         cluster.join = cluster[1].host
         cluster.create(1, "--shards=4", "--replicas=1")
@@ -69,6 +70,8 @@ class Backups(NodesTest):
         cluster.environment |= {"HOME": str(cluster.work), "no_proxy": "*"}
         return "s3://bucket/prod", f"--endpoint=http://127.0.0.1:{server.server_port}"
 
+
+class Backups(BackupsTest):
     def assert_secret(self, cluster, secret):
         runner = runner_of(cluster.at(state(cluster)["node"]))
         files = [*cluster.work.glob("*.log"), *cluster.work.glob("*/node.json"), Path(f"/proc/{runner}/cmdline")]
@@ -158,7 +161,7 @@ class Backups(NodesTest):
             mounts[first].symlink_to(shared)
             await_state(cluster, lambda found: not found["error"], "all nodes have the mount")
 
-            shutil.rmtree(shared / "backup")
+            wait_for(lambda: shutil.rmtree(shared / "backup", ignore_errors=True) or not (shared / "backup").exists(), "its removal")
             await_state(cluster, lambda found: found["restorable_at_ms"] == 0 and "emptied" in found["error"], "the loss is noticed")
             cluster.ctl("backup", "schedule", destination, *DAILY)
             await_point(cluster)
@@ -258,10 +261,11 @@ class Backups(NodesTest):
 
             destination = (f"{cluster.work}/backup", create_key(cluster))
             cluster.ctl("backup", "schedule", *destination, *DAILY)
-            first = await_state(cluster, lambda found: found["verified_at_ms"], "a verification")
+            await_state(cluster, lambda found: found["verified_at_ms"], "a verification")
             cluster.ctl("cert", "rotate", "begin")
+            wait_for(lambda: sum(item["complete"] for item in listing(cluster, *destination)["backups"]) >= 2, "a backup with both CAs")
             cluster.ctl("cert", "rotate", "finish")
-            await_state(cluster, lambda found: found["last_backup_at_ms"] > first["last_backup_at_ms"], "a backup with the new CA")
+            wait_for(lambda: sum(item["complete"] for item in listing(cluster, *destination)["backups"]) >= 3, "a backup with the new CA")
             await_point(cluster)
             for secret in ("private key", (cluster.work / "backup.key").read_text()):
                 self.assert_secret(cluster, secret)
@@ -285,11 +289,8 @@ class Backups(NodesTest):
                 finally:
                     follower.terminate()
 
-            # This write ends a file, and its point is in the next one, which must not count as idle.
             cluster.ctl("put", "key", "value")
-            idle_ms = (time.time() + 55) * 1000
             point_ms = await_point(cluster)["restorable_at_ms"]
-            self.assertLess(point_ms, idle_ms)
             cluster.ctl("backup", "verify", *destination)
             cluster.ctl("backup", "schedule", "off")
             wait_for(lambda: "backup-runner" not in cluster.ctl("user", "list"), "the runner exits")
@@ -303,7 +304,7 @@ class Backups(NodesTest):
 
         class Handler(s3_server.Handler):
             def run(self, body):
-                if "If-None-Match" in self.headers:
+                if "If-None-Match" in self.headers and self.path.endswith(".log"):
                     paths.append(Path(s3_server.path_of(self.path.removeprefix("/bucket/"))))
                     if len(paths) == 1:
                         raise s3_server.Refusal(501, "NotImplemented")

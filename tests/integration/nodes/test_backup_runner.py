@@ -1,0 +1,174 @@
+"""The runner of scheduled backups: its permissions, and other writers in its destination."""
+import contextlib
+import os
+import subprocess
+import time
+from pathlib import Path
+
+from fixture import main
+from nodes import is_alive, wait_for
+from test_backups import CREDENTIALS, DAILY, FENCE, BackupsTest, await_point, await_state, listing, runner_of, s3_server, until
+from test_ca import add_shop, create_key, issue
+
+
+def await_verification(cluster):
+    return await_state(cluster, lambda found: found["verified_at_ms"] or found["error"], "a verification")
+
+
+def runner_flags(cluster):
+    """The flags for the runner's certificate, and the one for its token."""
+    process = Path(f"/proc/{runner_of(cluster[1])}")
+    token = cluster.work / "token"
+    token.touch(0o600)
+    for path in (process / "fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            if "memfd:secret" in str(path.readlink()) and "backup-runner" in path.read_text():
+                token.write_text(path.read_text())
+    return [word for word in (process / "cmdline").read_text().split("\0") if word.startswith("--tls")], f"--token-file={token}"
+
+
+@contextlib.contextmanager
+def follower(cluster, programs, *arguments):
+    """Yields its first line when it is recording. It then stops at a consistent point."""
+    with subprocess.Popen([f"{programs}/shardctl", "backup", *arguments, "--follow"], env=cluster.environment,
+                          stderr=subprocess.PIPE, text=True) as process:
+        try:
+            yield next(line for line in process.stderr if "is recorded" in line)
+        finally:
+            process.terminate()
+            process.communicate()
+
+
+class Runner(BackupsTest):
+    def schedule_to_bucket(self, cluster, handler=s3_server.Handler):
+        destination = self.serve_bucket(cluster, handler)
+        cluster.environment |= CREDENTIALS
+        self.create_single(cluster)
+        cluster.ctl("backup", "schedule", *destination, *DAILY)
+        return destination
+
+    def test_RunnerPermissions(self):
+        with self.cluster() as cluster:
+            self.create_single(cluster)
+            shop, key = add_shop(cluster), create_key(cluster)
+
+            def exports_ca(name, *flags):
+                cluster.ctl(*flags, "backup", f"{cluster.work}/{name}", key)
+                return (cluster.work / name / "manifest").stat().st_size > plain_bytes + 500
+
+            cluster.ctl("backup", "schedule", f"{cluster.work}/plain", *DAILY)
+            self.assertEqual(await_verification(cluster)["error"], "")
+            self.assertTrue(listing(cluster, f"{cluster.work}/plain")["backups"][0]["has_users"])
+            plain_bytes = next(cluster.work.glob("plain/*/manifest")).stat().st_size
+            node, token = runner_flags(cluster)
+            self.assertFalse(exports_ca("unneeded", *node, token))
+
+            cluster.ctl("backup", "schedule", f"{cluster.work}/encrypted", key, *DAILY)
+            self.assertEqual(await_verification(cluster)["error"], "")
+            node, token = runner_flags(cluster)
+            self.assertTrue(exports_ca("needed", *node, token))
+            self.assertFalse(exports_ca("elsewhere", *shop, token))
+            self.assertEqual(cluster.ctl(*node, token, "get", "a"), "b")
+            for command in ("put a c", "delete a", "user add other", "auth disable", "backup schedule off", "cert rotate begin",
+                            "node token", f"cert issue shop --dir={cluster.work}/other", f"node drain {cluster[1].address}"):
+                with self.subTest(command):
+                    done = cluster.run(*node, token, *command.split())
+                    self.assertEqual(done.returncode, 1, done.stderr)
+                    self.assertRegex(done.stderr, "permission|administrator")
+
+    def test_RunnerBesideManualBackups(self):
+        with self.cluster() as cluster:
+            destination = f"{cluster.work}/backup"
+            self.create_single(cluster)
+            shop = add_shop(cluster)
+            now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+            manual = Path(destination, f"{now}-00000001")
+            manual.mkdir(parents=True)
+            cluster.ctl("backup", "schedule", destination, *DAILY)
+            self.assertEqual(await_verification(cluster)["error"], "")
+            manual.rename(Path(destination, f"{now}-5c4ed001"))  # as if the runner were taking it
+            cluster.ctl("backup", "verify", destination)
+
+            cluster.ctl(*shop, "backup", destination)
+            wait_for(lambda: listing(cluster, destination)["backups"][-1].get("has_users"), "a backup with the users follows")
+
+    def test_RunnerSavesNextCa(self):
+        with self.cluster() as cluster, self.cluster() as new:
+            self.create_single(cluster)
+            add_shop(cluster)
+            destination = (f"{cluster.work}/backup", create_key(cluster))
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            first_ms = await_verification(cluster)["last_backup_at_ms"]
+            cluster.ctl("cert", "rotate", "begin")
+            shop = issue(cluster, "shop")
+            await_state(cluster, lambda found: found["last_backup_at_ms"] > first_ms, "a backup with both CAs")
+            await_point(cluster)
+            self.assertLess(len(listing(cluster, *destination)["backups"]), 4)
+            cluster[1].kill()
+            self.create_single(new)
+            new.ctl("restore", *destination)
+            self.assertEqual(new.ctl(*shop, "get", "a"), "b")
+
+    def test_RunnerLosesBucket(self):
+        """A clone advances the fence between the runner's read and write of it, during a backup."""
+        objects = []
+
+        def stored():
+            return sorted(Path(s3_server.FOLDER).iterdir())
+
+        class Handler(s3_server.Handler):
+            def run(self, body):
+                if self.command == "PUT" and self.path.endswith(FENCE) and not objects and any(".rows" in path.name for path in stored()):
+                    s3_server.write(self.path.removeprefix("/bucket/"), b"clone")
+                    objects.extend(stored())
+                return super().run(body)
+
+        with self.cluster() as cluster:
+            destination = self.serve_bucket(cluster, Handler)
+            cluster.environment |= CREDENTIALS
+            self.create_single(cluster)
+            cluster.run("backup", "schedule", *destination, *DAILY)
+            found = await_state(cluster, lambda found: found["verified_at_ms"] or (found["error"] and not found["node"]), "the runner exits")
+            self.assertIn("another process", found["error"])
+            self.assertEqual((found["restorable_at_ms"], stored()), (0, objects))
+            await_state(cluster, lambda found: found["verified_at_ms"] and not found["error"], "the next runner succeeds")
+
+    def test_RunnerOutlivesFollower(self):
+        class Handler(s3_server.Handler):
+            def run(self, body):
+                if self.command == "PUT" and self.path.endswith(".rows") and "-5c4ed" not in self.path:
+                    raise s3_server.Refusal(403, "AccessDenied")  # the follower completes no backup
+                return super().run(body)
+
+        with self.cluster() as cluster:
+            destination = self.schedule_to_bucket(cluster, Handler)
+            await_verification(cluster)
+            cluster.ctl("put", "key", "first")
+            runner = runner_of(cluster[1])
+            cluster.ctl("backup", "schedule", "off")
+            wait_for(lambda: not is_alive(runner), "the runner exits")
+            with follower(cluster, cluster.bin, *destination):
+                cluster.ctl("put", "key", "second")
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            await_point(cluster)
+            self.assertEqual(len(listing(cluster, *destination)["backups"]), 1, "the journal has a gap")
+            cluster.ctl("restore", *destination, "--dry-run")
+
+    def test_RunnerBesideOldFollower(self):
+        """SHARDKV_OLD_BIN_DIR has the programs of release 0.3.0."""
+        with self.cluster() as cluster:
+            destination = self.schedule_to_bucket(cluster)
+            await_state(cluster, lambda found: found["restorable_at_ms"] > found["last_backup_at_ms"], "a journal file")
+            with follower(cluster, os.environ["SHARDKV_OLD_BIN_DIR"], *destination) as line:
+                self.assertIn("from now on", line)
+                cluster.ctl("put", "key", "value")
+                point_ms = await_point(cluster)["restorable_at_ms"]
+            cluster.ctl("backup", "verify", *destination)
+            cluster.ctl("restore", *destination, "--dry-run")
+            cluster.ctl("delete", "key")
+            cluster.ctl("restore", *destination, until(point_ms))
+            self.assertEqual(cluster.ctl("get", "key"), "value")
+
+
+if __name__ == "__main__":
+    main()
