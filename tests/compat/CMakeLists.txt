@@ -25,6 +25,8 @@ skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh 
 skv_test(cluster.ReleasedNode integration COMMAND ${here}/released_node_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(nodes.UpgradeCa full TIMEOUT 600 LABELS normal-priority ${with_0_3}
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_UpgradeCa)
+skv_test(nodes.RunnerBesideOldFollower full TIMEOUT 600 LABELS normal-priority ${with_0_3}
+    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_backup_runner.py ${build} Runner.test_RunnerBesideOldFollower)
 foreach(name UpgradeAndRollBack RevertToOldRelease)
     skv_test(nodes.${name} integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
         COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_${name})

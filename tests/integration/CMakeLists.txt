@@ -142,6 +142,8 @@ nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange
 nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears)
 nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
     BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)
+nodes_tests(full test_backup_runner.py Runner RunnerPermissions RunnerBesideManualBackups RunnerSavesNextCa
+    RunnerLosesBucket RunnerOutlivesFollower)
 nodes_tests(full test_repair.py Repair MassFailureWaits FailoverInEachStep)
 nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMembersOutliveExpiry WorkerReservesItsHost
     ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie)
