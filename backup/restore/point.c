@@ -302,7 +302,8 @@ static struct chain_tail find_journal_end(struct restore_point *point,
         }
         /* A second follower that stopped before its first backup shows no gap in the first one's chain. */
         bool is_covered = tail.is_scheduled != best.is_scheduled && tail.end_ms <= best.point_ms;
-        has_later_chain = !tail.continues && (has_later_chain || (tail.goes_further && !is_covered));
+        has_later_chain =
+            !tail.continues && (has_later_chain || (tail.goes_further && !is_covered));
         end_ms = !tail.continues && tail.end_ms > end_ms ? tail.end_ms : end_ms;
     }
     if (point->why[0] == '\0' &&

@@ -4,10 +4,10 @@
  * each backup has a folder of its own. */
 #include "backup/storage/place.h"
 
-#include "base/assert.h"
 #include "backup/storage/fence.h"
 #include "backup/storage/s3_client.h"
 #include "backup/storage/s3_xml.h"
+#include "base/assert.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -1,8 +1,8 @@
 /* See restore_policy.h. */
 #include "shardctl/backup/restore_policy.h"
 
-#include "cluster/policy/backup_user.h"
 #include "cluster/control/issuer.h"
+#include "cluster/policy/backup_user.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/backup/operator.h"
 #include "shardctl/backup/policy_fetch.h"

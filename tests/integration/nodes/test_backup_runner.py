@@ -7,7 +7,18 @@ from pathlib import Path
 
 from fixture import main
 from nodes import is_alive, wait_for
-from test_backups import CREDENTIALS, DAILY, FENCE, BackupsTest, await_point, await_state, listing, runner_of, s3_server, until
+from test_backups import (
+    CREDENTIALS,
+    DAILY,
+    FENCE,
+    BackupsTest,
+    await_point,
+    await_state,
+    listing,
+    runner_of,
+    s3_server,
+    until,
+)
 from test_ca import add_shop, create_key, issue
 
 
@@ -108,6 +119,23 @@ class Runner(BackupsTest):
             self.create_single(new)
             new.ctl("restore", *destination)
             self.assertEqual(new.ctl(*shop, "get", "a"), "b")
+
+    def test_RunnerFreesFullDestination(self):
+        """Needs its own mount namespace."""
+        with self.cluster() as cluster, contextlib.ExitStack() as stack:
+            destination = cluster.work / "backup"
+            destination.mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "backup", destination], check=True)
+            stack.callback(subprocess.run, ["umount", "--lazy", destination], check=True)
+            self.create_single(cluster)
+            cluster.ctl("backup", "schedule", str(destination), *DAILY)
+            await_verification(cluster)
+            unfinished = destination / time.strftime("%Y%m%dT%H%M%SZ-5c4ed001", time.gmtime())
+            unfinished.mkdir()
+            self.assertRaises(OSError, (unfinished / "shard-00000.rows").write_bytes, bytes(3 << 20))
+            self.put_rows(cluster, cluster[1].address)
+            await_state(cluster, lambda found: "No space" in found["error"], "the journal fails")
+            cluster.ctl("restore", str(destination), "--dry-run", until(await_point(cluster)["restorable_at_ms"]))
 
     def test_RunnerLosesBucket(self):
         """A clone advances the fence between the runner's read and write of it, during a backup."""

@@ -7,8 +7,8 @@
 
 #include "backup/files/journal.h"
 #include "backup/files/retention.h"
-#include "backup/storage/fence.h"
 #include "backup/files/shard_file.h"
+#include "backup/storage/fence.h"
 #include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
