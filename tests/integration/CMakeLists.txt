@@ -144,6 +144,8 @@ nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirect
     BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)
 nodes_tests(full test_backup_runner.py Runner RunnerPermissions RunnerBesideManualBackups RunnerSavesNextCa
     RunnerLosesBucket RunnerOutlivesFollower)
+skv_test(nodes.RunnerFreesFullDestination full TIMEOUT 600 LABELS normal-priority
+    COMMAND unshare -rm ${PYTHON3} ${here}/nodes/test_backup_runner.py ${build} Runner.test_RunnerFreesFullDestination)
 nodes_tests(full test_repair.py Repair MassFailureWaits FailoverInEachStep)
 nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMembersOutliveExpiry WorkerReservesItsHost
     ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie)
