@@ -47,11 +47,15 @@ bool journal_is_scheduled(uint64_t chain)
     return chain % 2 == 0;
 }
 
+bool journal_same_chain(const struct journal *journal, size_t one, size_t other)
+{
+    return strcmp(chain_of(journal->names[one]), chain_of(journal->names[other])) == 0;
+}
+
 size_t journal_chain_end(const struct journal *journal, size_t first)
 {
     size_t end = first + 1;
-    while (end < journal->count &&
-           strcmp(chain_of(journal->names[first]), chain_of(journal->names[end])) == 0) {
+    while (end < journal->count && journal_same_chain(journal, first, end)) {
         end++;
     }
     return end;

@@ -26,6 +26,7 @@ uint64_t journal_takeover_number(uint64_t last, uint64_t epoch);
  * chain's ID shows which of them writes it. */
 uint64_t journal_new_chain(bool is_scheduled);
 bool journal_is_scheduled(uint64_t chain);
+bool journal_same_chain(const struct journal *journal, size_t one, size_t other);
 /* Behind the last file of the chain that file `first` belongs to. */
 size_t journal_chain_end(const struct journal *journal, size_t first);
 

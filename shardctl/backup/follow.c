@@ -519,13 +519,22 @@ static int open_place(struct follower *follower)
     return code;
 }
 
-/* Whether an operator's follower wrote the chain and this is a schedule's, or the reverse. */
-static bool is_other_kind(const struct follower *follower, const struct journal *journal,
-                          size_t begin)
+/* Resuming too early would break the chain. */
+static void end_if_unreadable(struct follower *follower, const struct journal_walk *walk)
+{
+    if (walk->fault == JOURNAL_FAULT_UNREADABLE) {
+        end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read %s/%s",
+                               follower->address->path, walk->why));
+    }
+}
+
+/* Whether an operator's follower wrote the file and this is a schedule's, or the reverse. */
+static bool is_other_kind(struct follower *follower, const struct journal *journal, size_t file)
 {
     struct journal_walk walk;
-    bool is_other = journal_walk_open(&walk, journal, begin, journal_chain_end(journal, begin)) &&
+    bool is_other = journal_walk_open(&walk, journal, file, file + 1) &&
                     journal_is_scheduled(walk.now.chain) != (follower->epoch != 0);
+    end_if_unreadable(follower, &walk);
     journal_walk_close(&walk);
     return is_other;
 }
@@ -537,7 +546,6 @@ static bool find_end(struct follower *follower, const struct config *config)
     struct journal journal;
     struct journal_item item;
     bool found = false;
-    size_t begin = 0; /* of the chain to continue */
     size_t last = 0;
     uint64_t last_number = 0;
     if (!journal_list(follower->place, &journal)) {
@@ -545,18 +553,21 @@ static bool find_end(struct follower *follower, const struct config *config)
                                follower->address->path, follower->place->why));
     }
     follower->number = 1;
-    for (size_t i = 0; i < journal.count; i = journal_chain_end(&journal, i)) {
-        size_t tail = journal_chain_end(&journal, i) - 1;
-        uint64_t number = journal_number(journal.names[tail]);
+    for (size_t i = journal.count; i-- > 0;) { /* backwards, so that old chains are not read */
+        uint64_t number = journal_number(journal.names[i]);
+        bool ends_chain = i + 1 == journal.count || !journal_same_chain(&journal, i, i + 1);
         follower->number = number >= follower->number ? number + 1 : follower->number;
-        if (number > last_number && !is_other_kind(follower, &journal, i)) {
-            begin = i;
-            last = tail;
+        if (ends_chain && number > last_number && !is_other_kind(follower, &journal, i)) {
+            last = i;
             last_number = number;
         }
     }
     if (follower->epoch != 0) {
         follower->number = journal_takeover_number(follower->number - 1, follower->epoch);
+    }
+    size_t begin = last; /* of its chain */
+    while (begin > 0 && journal_same_chain(&journal, begin - 1, last)) {
+        begin--;
     }
     for (size_t i = last + 1; last_number > 0 && i-- > begin && !found;) {
         struct journal_walk walk;
@@ -566,10 +577,7 @@ static bool find_end(struct follower *follower, const struct config *config)
                 clock_samples_set(&follower->inherited_clocks, &item.clock);
             }
         }
-        if (walk.fault == JOURNAL_FAULT_UNREADABLE) { /* resuming too early would break the chain */
-            end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read %s/%s",
-                                   follower->address->path, walk.why));
-        }
+        end_if_unreadable(follower, &walk);
         if (found) {
             journal_head_copy(&walk.now, &follower->now);
         }
