@@ -1,6 +1,7 @@
 /* See journal.h. */
 #include "backup/files/journal.h"
 
+#include "backup/storage/fence.h"
 #include "base/rng.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -17,7 +18,7 @@ bool journal_is_file_name(const char *name)
     size_t digits = strspn(name, "0123456789");
     return digits == NUMBER_DIGITS && name[digits] == '-' &&
            strspn(name + digits + 1, "0123456789abcdef") == CHAIN_DIGITS &&
-           strcmp(name + digits + 1 + CHAIN_DIGITS, tail) == 0;
+           strcmp(name + digits + 1 + CHAIN_DIGITS, tail) == 0 && strcmp(name, FENCE_OBJECT) != 0;
 }
 
 static const char *chain_of(const char *path)
@@ -46,11 +47,15 @@ bool journal_is_scheduled(uint64_t chain)
     return chain % 2 == 0;
 }
 
+bool journal_same_chain(const struct journal *journal, size_t one, size_t other)
+{
+    return strcmp(chain_of(journal->names[one]), chain_of(journal->names[other])) == 0;
+}
+
 size_t journal_chain_end(const struct journal *journal, size_t first)
 {
     size_t end = first + 1;
-    while (end < journal->count &&
-           strcmp(chain_of(journal->names[first]), chain_of(journal->names[end])) == 0) {
+    while (end < journal->count && journal_same_chain(journal, first, end)) {
         end++;
     }
     return end;

@@ -442,6 +442,15 @@ static void *record(void *context)
 
 /* ---- where the groups are -------------------------------------------------------------------- */
 
+/* With the mutex held. Returns early if the follower is stopping. */
+static void wait_a_second(struct follower *follower)
+{
+    uint64_t until_ns = clock_now_ns(clock_system()) + NS_PER_S;
+    while (follower->last_marks == 0 &&
+           condition_wait_until(&follower->changed, &follower->mutex, until_ns)) {
+    }
+}
+
 static void *take_marks(void *context)
 {
     struct follower *follower = context;
@@ -451,6 +460,7 @@ static void *take_marks(void *context)
     pthread_mutex_lock(&follower->mutex);
     for (;;) { /* as long as the process */
         pthread_mutex_unlock(&follower->mutex);
+        uint64_t item_count = atomic_load(&follower->item_count);
         mark_take(&source, &follower->mark);
         policy_tracker_sync(follower->policy);
         pthread_mutex_lock(&follower->mutex);
@@ -458,9 +468,11 @@ static void *take_marks(void *context)
         while (follower->has_mark) {
             pthread_cond_wait(&follower->changed, &follower->mutex);
         }
-        uint64_t until_ns = clock_now_ns(clock_system()) + NS_PER_S;
-        while (follower->last_marks == 0 &&
-               condition_wait_until(&follower->changed, &follower->mutex, until_ns)) {
+        wait_a_second(follower);
+        /* Idle nodes skip one mark. Skipping more would exceed CLOCK_SAMPLE_LATE_POINT_MS. */
+        bool has_only_point = atomic_load(&follower->item_count) == item_count + 1;
+        if (follower->epoch != 0 && follower->mark.idle && has_only_point) {
+            wait_a_second(follower);
         }
     }
     return NULL;
@@ -496,7 +508,7 @@ static int open_place(struct follower *follower)
         buf_append(&path, "", 1);
         const struct place_address folder = {.path = (const char *)path.data,
                                              .endpoint = follower->address->endpoint,
-                                             .check_lease = follower->address->check_lease};
+                                             .fence = follower->address->fence};
         follower->lock = place_open(&folder, true, why, sizeof(why));
         code = follower->lock == NULL ? ctl_usage(ctl, "%s", why)
                : !follower->lock->ops->claim(follower->lock)
@@ -507,6 +519,26 @@ static int open_place(struct follower *follower)
     return code;
 }
 
+/* Resuming too early would break the chain. */
+static void end_if_unreadable(struct follower *follower, const struct journal_walk *walk)
+{
+    if (walk->fault == JOURNAL_FAULT_UNREADABLE) {
+        end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read %s/%s",
+                               follower->address->path, walk->why));
+    }
+}
+
+/* Whether an operator's follower wrote the file and this is a schedule's, or the reverse. */
+static bool is_other_kind(struct follower *follower, const struct journal *journal, size_t file)
+{
+    struct journal_walk walk;
+    bool is_other = journal_walk_open(&walk, journal, file, file + 1) &&
+                    journal_is_scheduled(walk.now.chain) != (follower->epoch != 0);
+    end_if_unreadable(follower, &walk);
+    journal_walk_close(&walk);
+    return is_other;
+}
+
 /* Where the journal that is there ends, into `now`; and its chain's beginning into `chain`. False: there is none to go
  * on from. */
 static bool find_end(struct follower *follower, const struct config *config)
@@ -515,22 +547,29 @@ static bool find_end(struct follower *follower, const struct config *config)
     struct journal_item item;
     bool found = false;
     size_t last = 0;
+    uint64_t last_number = 0;
     if (!journal_list(follower->place, &journal)) {
         end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read the journal in %s: %s",
                                follower->address->path, follower->place->why));
     }
-    for (size_t i = 0; i < journal.count; i++) {
-        last = journal_number(journal.names[i]) > journal_number(journal.names[last]) ? i : last;
+    follower->number = 1;
+    for (size_t i = journal.count; i-- > 0;) { /* backwards, so that old chains are not read */
+        uint64_t number = journal_number(journal.names[i]);
+        bool ends_chain = i + 1 == journal.count || !journal_same_chain(&journal, i, i + 1);
+        follower->number = number >= follower->number ? number + 1 : follower->number;
+        if (ends_chain && number > last_number && !is_other_kind(follower, &journal, i)) {
+            last = i;
+            last_number = number;
+        }
     }
-    follower->number = journal.count > 0 ? journal_number(journal.names[last]) + 1 : 1;
     if (follower->epoch != 0) {
         follower->number = journal_takeover_number(follower->number - 1, follower->epoch);
     }
     size_t begin = last; /* of its chain */
-    while (begin > 0 && journal_chain_end(&journal, begin - 1) > last) {
+    while (begin > 0 && journal_same_chain(&journal, begin - 1, last)) {
         begin--;
     }
-    for (size_t i = last + 1; journal.count > 0 && i-- > begin && !found;) {
+    for (size_t i = last + 1; last_number > 0 && i-- > begin && !found;) {
         struct journal_walk walk;
         found = journal_walk_open(&walk, &journal, i, last + 1);
         while (found && journal_walk_next(&walk, &item)) {
@@ -538,10 +577,7 @@ static bool find_end(struct follower *follower, const struct config *config)
                 clock_samples_set(&follower->inherited_clocks, &item.clock);
             }
         }
-        if (walk.fault == JOURNAL_FAULT_UNREADABLE) { /* resuming too early would break the chain */
-            end(follower, ctl_fail(follower->ctl, CTL_NOT_DONE, "cannot read %s/%s",
-                                   follower->address->path, walk.why));
-        }
+        end_if_unreadable(follower, &walk);
         if (found) {
             journal_head_copy(&walk.now, &follower->now);
         }

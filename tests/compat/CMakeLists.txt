@@ -27,6 +27,8 @@ skv_test(nodes.UpgradeCa full TIMEOUT 600 LABELS normal-priority ${with_0_3}
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_UpgradeCa)
 skv_test(nodes.UpgradeKeys full TIMEOUT 600 LABELS normal-priority ${with_0_3}
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_UpgradeKeys)
+skv_test(nodes.RunnerBesideOldFollower full TIMEOUT 600 LABELS normal-priority ${with_0_3}
+    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_backup_runner.py ${build} Runner.test_RunnerBesideOldFollower)
 foreach(name UpgradeAndRollBack RevertToOldRelease)
     skv_test(nodes.${name} integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
         COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_${name})

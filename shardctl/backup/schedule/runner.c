@@ -3,6 +3,7 @@
  * have, and the controllers then choose the next node. */
 #include "shardctl/backup/schedule/schedule.h"
 
+#include "backup/storage/fence.h"
 #include "base/crc32c.h"
 #include "base/threads/thread.h"
 #include "cluster/control/json_call.h"
@@ -17,11 +18,13 @@
 #define CHECK_EVERY_NS  (10 * NS_PER_S)
 #define RETRY_NS        (10 * NS_PER_S)
 #define VERIFY_EVERY_MS (UINT64_C(23) * 3600 * 1000) /* so that a daily backup is never too early */
+enum { UNFINISHED_CHECK_MS = 60 * 1000 }; /* the listing does not show when a backup finishes */
 enum { FAILURES_MAX = 3, FD_PATH_BYTES = 32, TEXT_MAX = 1024 };
 
 struct runner {
     struct ctl ctl; /* a copy, because the follower's threads use the original */
     struct place_address address;
+    struct fence fence;
     struct rate rate;
     uint64_t every_ms;
     uint64_t retention_ms;
@@ -42,6 +45,8 @@ struct survey {
     bool needs_full;
     uint64_t ca_crc; /* of the CA in the newest backup; 0: none */
     uint64_t keep_count;
+    uint64_t listing_crc;
+    bool has_unfinished;
     char manifest[BACKUP_PATH_BYTES_MAX]; /* of the newest backup */
 };
 
@@ -61,15 +66,30 @@ static uint64_t ca_crc_of(const struct manifest *manifest)
 {
     json_t *saved = manifest->ca != NULL ? json_loads(manifest->ca, 0, NULL) : NULL;
     const char *certificate = json_text(saved, "ca");
-    uint64_t crc = crc32c_extend(0, certificate, strlen(certificate));
+    uint32_t crc = crc32c_extend(0, certificate, strlen(certificate));
+    const char *next = json_text(json_object_get(saved, "next"), "ca");
+    crc = crc32c_extend(crc, next, strlen(next));
     json_decref(saved);
     return crc;
 }
 
-/* The journal does not record the CA, so a restore would bring back the retired one. */
-static bool has_retired_ca(const struct survey *survey)
+/* The journal does not record the CA, so a restore would lack a new one or revive a retired one. */
+static bool has_outdated_ca(const struct survey *survey)
 {
     return survey->ca_crc != 0 && survey->ca_crc != lease_ca_crc();
+}
+
+/* Of the names in the destination; 0: they cannot be listed. */
+static uint32_t listing_crc(struct place *place)
+{
+    struct place_names names = {0};
+    uint32_t crc = 0;
+    bool is_listed = place->ops->list(place, "", &names);
+    for (size_t i = 0; is_listed && i < names.count; i++) {
+        crc = crc32c_extend(crc, names.items[i], strlen(names.items[i]));
+    }
+    place_names_deinit(&names);
+    return crc;
 }
 
 static struct survey take_survey(struct runner *runner)
@@ -77,6 +97,7 @@ static struct survey take_survey(struct runner *runner)
     struct place *place = marker_open_place(&runner->address, runner->marker);
     struct catalog catalog = {0};
     struct journal_head chain;
+    uint32_t crc = listing_crc(place);
     if (!catalog_read(place, &catalog)) {
         lease_fail("cannot read %s: %s", place->path, place->why);
     }
@@ -87,7 +108,8 @@ static struct survey take_survey(struct runner *runner)
     for (size_t i = 0; full != NULL && full->manifest.parent != 0 && i < catalog.count; i++) {
         full = catalog_parent(&catalog, full);
     }
-    struct survey survey = {.chain = chain.chain, .needs_full = true};
+    struct survey survey = {.chain = chain.chain, .needs_full = true, .listing_crc = crc};
+    survey.has_unfinished = catalog.count > 0 && catalog.entries[0].error == ERR_NOT_FOUND;
     if (full == NULL || runner->distrusts_backups) {
         lease_withdraw_point();
     } else {
@@ -97,6 +119,9 @@ static struct survey take_survey(struct runner *runner)
         lease_report_time("last_backup_at_ms", time_ms);
         lease_report_journal(runner->follower, is_continued ? chain.chain : 0, time_ms);
         survey.wait_ms = is_continued && age < runner->every_ms ? runner->every_ms - age : 0;
+        if (saved_policy_is_denied(&newest->manifest.policy)) {
+            survey.wait_ms = 0; /* a manual backup without the users and the CA */
+        }
         survey.needs_full = age_ms(manifest_time_ms(&full->manifest)) >= runner->retention_ms / 2;
         survey.ca_crc = ca_crc_of(&newest->manifest);
         survey.keep_count = retention_count(&catalog, runner->retention_ms, runner->every_ms);
@@ -155,37 +180,34 @@ static void prune(struct runner *runner, uint64_t keep_count)
     runner->verified_ms = is_done ? runner->verified_ms : 0;
 }
 
-/* Writes to an open journal file succeed even after the directory was emptied. */
-static bool has_file(const struct runner *runner, const char *name)
+/* Whether no backup has appeared or disappeared. */
+static bool is_current(const struct runner *runner, const struct survey *survey)
 {
     struct place *place = marker_open_place(&runner->address, runner->marker);
-    struct place_source *source = place->ops->read_open(place, name);
-    bool exists = source != NULL;
-    if (exists) {
+    struct place_source *source = place->ops->read_open(place, survey->manifest);
+    bool is_same = source != NULL;
+    if (is_same) {
         place->ops->read_close(source);
+        is_same = listing_crc(place) == survey->listing_crc;
     }
     place_close(place);
-    return exists;
+    return is_same;
 }
 
-static bool has_unchecked_clone(const struct runner *runner)
-{
-    return runner->verified_ms < lease_clone_end_ms() && lease_clone_end_ms() <= wall_ms();
-}
-
-/* Returns when a backup or a verification is due, or the survey is outdated. */
+/* Returns when a backup is due, or the survey is outdated. */
 static void rest(const struct runner *runner, const struct survey *survey)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
-    uint64_t until_ns = now_ns + survey->wait_ms * NS_PER_MS;
+    bool is_brief = survey->has_unfinished && survey->wait_ms > UNFINISHED_CHECK_MS;
+    uint64_t until_ns = now_ns + (is_brief ? UNFINISHED_CHECK_MS : survey->wait_ms) * NS_PER_MS;
     uint64_t checked_ns = now_ns;
     while (now_ns < until_ns && follower_progress(runner->follower).chain == survey->chain &&
-           !has_unchecked_clone(runner) && !has_retired_ca(survey)) {
+           !has_outdated_ca(survey)) {
         thread_sleep_ns(until_ns - now_ns < NS_PER_S ? until_ns - now_ns : NS_PER_S);
         now_ns = clock_now_ns(clock_system());
         if (now_ns - checked_ns >= CHECK_EVERY_NS) {
             checked_ns = now_ns;
-            until_ns = has_file(runner, survey->manifest) ? until_ns : 0;
+            until_ns = is_current(runner, survey) ? until_ns : 0;
         }
     }
 }
@@ -194,13 +216,13 @@ _Noreturn static void work(struct runner *runner)
 {
     for (bool needs_upkeep = true;;) {
         struct survey survey = take_survey(runner);
-        if (survey.wait_ms == 0 || has_retired_ca(&survey)) {
+        if (survey.wait_ms == 0 || has_outdated_ca(&survey)) {
             needs_upkeep = take_backup(runner, survey.needs_full);
             survey = take_survey(runner);
         }
-        if ((needs_upkeep || has_unchecked_clone(runner)) && survey.keep_count > 0) {
+        if (needs_upkeep && survey.keep_count > 0) {
             prune(runner, survey.keep_count);
-            if (age_ms(runner->verified_ms) >= VERIFY_EVERY_MS || has_unchecked_clone(runner)) {
+            if (age_ms(runner->verified_ms) >= VERIFY_EVERY_MS) {
                 verify(runner);
             }
             needs_upkeep = false;
@@ -249,7 +271,7 @@ static void configure(struct runner *runner, struct ctl *ctl, const json_t *gran
         .path = json_text(schedule, "destination"),
         .endpoint = json_string_value(json_object_get(schedule, "endpoint")),
         .key_file = secret_file(json_text(secrets, "encryption"), runner->key_path),
-        .check_lease = lease_check};
+        .fence = &runner->fence};
     runner->every_ms = json_uint(schedule, "every_ms");
     runner->retention_ms = json_uint(schedule, "retention_ms");
     runner->verified_ms = json_uint(progress, "verified_at_ms");
@@ -283,9 +305,20 @@ static void await_access(struct ctl *ctl)
     ctl->quiet = false;
 }
 
+/* A predecessor's unfinished backup may have left no space for the journal. */
+static void remove_unfinished(struct ctl *ctl, const struct runner *runner)
+{
+    struct place *place = marker_open_place(&runner->address, runner->marker);
+    struct catalog catalog = {0};
+    (void)backup_prepare(ctl, place, &catalog); /* the next backup reports an error */
+    catalog_deinit(&catalog);
+    place_close(place);
+}
+
 int schedule_run(struct ctl *ctl)
 {
-    struct runner runner = {0};
+    struct runner runner = {
+        .fence = {.check_lease = lease_check, .mutex = PTHREAD_MUTEX_INITIALIZER}};
     const json_t *grant = lease_open();
     if (grant == NULL) {
         return ctl_usage(ctl, "only a node starts 'backup schedule run'; to take a backup now, run "
@@ -300,8 +333,10 @@ int schedule_run(struct ctl *ctl)
     if (runner.marker[0] == '\0') {
         marker_create(ctl, &runner.address, json_uint(grant, "cluster_uid"), runner.marker);
         lease_report_text("marker", runner.marker);
+    } else {
+        marker_take_over(&runner.address, runner.marker);
     }
-    place_close(marker_open_place(&runner.address, runner.marker));
+    remove_unfinished(ctl, &runner);
     if (follower_start(ctl, &runner.address, json_uint(grant, "epoch"), &runner.follower) !=
         CTL_DONE) {
         lease_fail("%s", ctl_last_failure());
