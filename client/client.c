@@ -548,8 +548,11 @@ static int learn_config(struct skv_client *client, uint64_t deadline_ns, char *w
             error = ERR_PROTOCOL;
         }
         if (error == 0) {
+            char silent[ADDRESS_BYTES_MAX];
+            controller_client_silent_address(client->controllers, silent);
             pthread_mutex_lock(&client->mutex);
             error = router_config(client->router, response.config, clock_now_ns(client->clock));
+            router_avoid_host(client->router, silent);
             pthread_mutex_unlock(&client->mutex);
         }
         if (error != 0) {

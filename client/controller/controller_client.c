@@ -27,6 +27,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { DETOURS_MAX = 3 };
+
 static int add_endpoint(struct controller_client *client, const char *address, size_t size)
 {
     char copy[ADDRESS_BYTES_MAX];
@@ -82,6 +84,7 @@ void controller__learn_addresses(struct controller_client *client,
     for (uint32_t i = 0; i < client->endpoint_count && header->error == 0; i++) {
         close_if_failed(client, i);
     }
+    client->detour_count = header->error == 0 ? 0 : client->detour_count;
     if (client->is_group || !header->has_route || route->address_count == 0) {
         return;
     }
@@ -91,6 +94,10 @@ void controller__learn_addresses(struct controller_client *client,
     }
     for (uint32_t i = 0; i < route->address_count; i++) {
         (void)add_endpoint(client, route->addresses[i], strlen(route->addresses[i]));
+        for (uint32_t k = 0; k < client->endpoint_count; k++) {
+            client->endpoints[k].is_member |=
+                strcmp(client->endpoints[k].address, route->addresses[i]) == 0;
+        }
     }
 }
 
@@ -98,6 +105,13 @@ void controller_client_learn(struct controller_client *client, const char *addre
 {
     pthread_mutex_lock(&client->mutex);
     (void)add_endpoint(client, address, strlen(address));
+    pthread_mutex_unlock(&client->mutex);
+}
+
+void controller_client_silent_address(struct controller_client *client, char out[ADDRESS_BYTES_MAX])
+{
+    pthread_mutex_lock(&client->mutex);
+    memcpy(out, client->silent, ADDRESS_BYTES_MAX);
     pthread_mutex_unlock(&client->mutex);
 }
 
@@ -410,6 +424,25 @@ static enum verdict judge_answer(struct controller_call *call, struct bytes repl
     }
 }
 
+/* After a timeout, the next address may be a node, which would redirect to the same silent leader. A
+ * controller learns of a successor first. The limit gives the other addresses their turn. */
+static void ask_a_member(struct controller_client *client, uint32_t silent)
+{
+    memcpy(client->silent, client->endpoints[silent].address, ADDRESS_BYTES_MAX);
+    if (client->target != silent || client->detour_count == DETOURS_MAX) {
+        return;
+    }
+    for (uint32_t i = 0; i < client->endpoint_count; i++) {
+        const struct controller_endpoint *endpoint = &client->endpoints[i];
+        if (endpoint->is_member && !endpoint->has_failed && !endpoint->obsolete) {
+            client->after_hint = silent == client->hinted ? client->after_hint : silent + 1;
+            client->target = client->hinted = i;
+            client->detour_count++;
+            return;
+        }
+    }
+}
+
 /* What a failed transport means. */
 static enum verdict judge_failure(struct controller_call *call, const struct rpc_result *result)
 {
@@ -436,6 +469,9 @@ static enum verdict judge_failure(struct controller_call *call, const struct rpc
         call->maybe_executed = true;
     } else {
         call->last_error = ERR_UNAVAILABLE;
+    }
+    if (result->error == ERR_TIMEOUT) {
+        ask_a_member(client, call->endpoint);
     }
     (void)controller__redirect(client, call->endpoint, "");
     return VERDICT_NEXT;

@@ -32,6 +32,9 @@ int controller_client_create(struct rpc *rpc, const struct clock *clock, const c
 int controller_addresses_check(const char *addresses, char *why, size_t why_size) MUST_USE;
 /* Adds a controller that no known address may lead to. Ignores an invalid address. */
 void controller_client_learn(struct controller_client *client, const char *address);
+/* The address at which an attempt last timed out; "": none. */
+void controller_client_silent_address(struct controller_client *client,
+                                      char out[ADDRESS_BYTES_MAX]);
 /* True if no call, callback or watch is in progress, so that destroying it would not wait. */
 bool controller_client_is_idle(struct controller_client *client);
 /* Waits: ends watches and calls under way. Never from a callback. NULL is fine. */

@@ -38,6 +38,7 @@ struct controller_endpoint {
     struct controller_report report; /* the latest; only while the client is unconfirmed */
     enum endpoint_state state;
     bool has_failed; /* on this channel */
+    bool is_member; /* a response has listed it as a controller */
     bool obsolete; /* learned from the controllers, which no longer list it */
     char address[ADDRESS_BYTES_MAX];
     struct rpc_channel *channel; /* made when first used */
@@ -130,6 +131,8 @@ struct controller_client {
      * one that gives a hint to a dead address would never be asked. */
     uint32_t hinted;
     uint32_t after_hint;
+    uint32_t detour_count; /* since the last success; see ask_a_member */
+    char silent[ADDRESS_BYTES_MAX]; /* where the last attempt timed out */
     struct controller_call *calls;
     uint32_t call_count; /* until their `done` has returned */
     bool closing;

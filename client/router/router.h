@@ -48,6 +48,10 @@ void router_destroy(
 enum router_read_policy { ROUTER_READ_AUTO = 0, ROUTER_READ_LEADER, ROUTER_READ_FOLLOWERS };
 void router_set_read_policy(struct router *router, enum router_read_policy policy);
 
+/* Before the first command: each group's first attempt goes to another host than that of `address`,
+ * if possible. "" changes nothing. */
+void router_avoid_host(struct router *router, const char *address);
+
 struct msg_route; /* proto/messages/messages.h */
 struct router_command {
     enum op_kind kind;

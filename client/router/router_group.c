@@ -153,6 +153,17 @@ void router__group_addresses(struct router *router, struct group *group, uint64_
     }
 }
 
+void router_avoid_host(struct router *router, const char *address)
+{
+    const char *colon = strrchr(address, ':');
+    for (uint32_t i = 0; colon != NULL && i < router->group_count; i++) {
+        struct group *group = router->groups[i];
+        if (group->leader != NULL && strncmp(group->leader->address, address, (size_t)(colon + 1 - address)) == 0) {
+            next_in_turn(router, group);
+        }
+    }
+}
+
 void router__group_rest(struct router *router, struct group *group, uint64_t now_ns)
 {
     uint64_t limit_ns = backoff_delay(2 * ROUTER_HOLD_MIN_NS, ROUTER_BACKOFF_MAX_NS, group->rests);

@@ -70,6 +70,10 @@ static void fill_header(const struct fake_server *server, int error,
     if (error == ERR_NOT_LEADER && server->hint[0] != '\0') {
         header->has_route = true;
         (void)snprintf(header->route.leader_address, ADDRESS_BYTES_MAX, "%s", server->hint);
+        if (server->member != NULL) {
+            (void)snprintf(header->route.addresses[header->route.address_count++],
+                           ADDRESS_BYTES_MAX, "%s", server->member);
+        }
     }
 }
 

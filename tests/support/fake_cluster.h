@@ -34,6 +34,7 @@ struct fake_server {
     char address[ADDRESS_BYTES_MAX];
     enum fake_mode mode;
     char hint[ADDRESS_BYTES_MAX];
+    const char *_Atomic member; /* listed with the hint; or NULL */
     int error;
     uint32_t refuse_count; /* so many times NOT_LEADER before it leads */
     uint32_t calls;        /* unary ones */

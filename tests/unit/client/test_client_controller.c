@@ -150,6 +150,26 @@ static void test_call_finds_a_leader_that_is_not_where_the_hint_says(void **stat
     setup_end(&setup);
 }
 
+static void test_call_asks_a_controller_after_a_timeout(void **state)
+{
+    (void)state;
+        struct setup setup = setup_make();
+        uint64_t number;
+        char text[200], addresses[300];
+        struct fake_server *silent = fake_server_start(setup.cluster, FAKE_SILENT);
+        struct fake_server *leader = fake_server_start(setup.cluster, FAKE_LEADER);
+        struct fake_server *node = fake_server_start(setup.cluster, FAKE_FOLLOWER);
+        node->member = leader->address;
+        fake_server_mode(node, FAKE_FOLLOWER, silent->address);
+        setup_client(&setup, node->address);
+        controller_client_learn(setup.client, silent->address); /* it is next in turn */
+        assert_int_equal(change(&setup, in_ms(HANG_MS), &number, text, sizeof(text)), 0);
+        assert_int_equal(fake_calls(silent), 1);
+        controller_client_silent_address(setup.client, addresses);
+        assert_string_equal(addresses, silent->address);
+        setup_end(&setup);
+}
+
 static void test_call_retries_the_same_bytes_until_somebody_leads(void **state)
 {
     (void)state;
@@ -469,6 +489,7 @@ int main(void)
         cmocka_unit_test(test_create_with_a_bad_address_names_it),
         cmocka_unit_test(test_call_follows_the_hint_to_the_leader),
         cmocka_unit_test(test_call_finds_a_leader_that_is_not_where_the_hint_says),
+        cmocka_unit_test(test_call_asks_a_controller_after_a_timeout),
         cmocka_unit_test(test_call_retries_the_same_bytes_until_somebody_leads),
         cmocka_unit_test(test_call_goes_on_from_a_dead_controller_to_the_next),
         cmocka_unit_test(test_call_without_controllers_is_not_done_and_keeps_its_deadline),

@@ -47,6 +47,26 @@ static void test_not_leader_without_hint_tries_each_then_rests(void **state)
     fixture_end(&fixture);
 }
 
+static void test_first_attempt_avoids_a_silent_host(void **state)
+{
+    (void)state;
+    const char *const silent[] = {"", "127.0.0.11:7402", "127.0.0.1:7402"};
+    char first[3][ADDRESS_BYTES_MAX];
+    for (size_t i = 0; i < 3; i++) {
+        struct fixture fixture = fixture_make();
+        struct flight flight;
+        router_avoid_host(fixture.router, silent[i]);
+        submit(&fixture, OP_PUT, 0);
+        take(&fixture, &flight);
+        memcpy(first[i], flight.batch.address, ADDRESS_BYTES_MAX);
+        answer_all(&fixture, &flight, 0);
+        expect_completion(&fixture, 1, OUTCOME_DONE, 0);
+        fixture_end(&fixture);
+    }
+    assert_string_equal(first[1], first[0]);
+    assert_string_not_equal(first[2], first[0]);
+}
+
 static void test_hints_in_a_circle_make_no_loop(void **state)
 {
     (void)state;
@@ -811,6 +831,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_not_leader_with_hint_takes_one_round_trip),
         cmocka_unit_test(test_not_leader_without_hint_tries_each_then_rests),
+        cmocka_unit_test(test_first_attempt_avoids_a_silent_host),
         cmocka_unit_test(test_hints_in_a_circle_make_no_loop),
         cmocka_unit_test(test_leader_that_comes_back_has_its_connection),
         cmocka_unit_test(test_wrong_group_with_route_takes_one_round_trip),
