@@ -5,6 +5,7 @@
 #include "base/backoff.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "node/recovery/fence.h"
 #include "proto/methods.h"
 #include "server/server_room.h"
 
@@ -163,6 +164,14 @@ static void follow(struct agent *agent, const json_t *reply)
     for (size_t i = 0; i < sizeof(kept) / sizeof(kept[0]); i++) {
         (void)json_object_set_new(agent->state, kept[i],
                                   json_deep_copy(json_object_get(reply, kept[i])));
+    }
+    /* The reply has `nodes` only if they have changed. Version 0.3.0 sends neither field. */
+    if (json_uint(reply, "nodes_crc") != json_uint(agent->state, "nodes_crc")) {
+        (void)json_object_del(agent->state, "nodes");
+        (void)json_object_update_new(agent->state,
+                                     json_pack("{s:I, s:o*}", "nodes_crc",
+                                               (json_int_t)json_uint(reply, "nodes_crc"), "nodes",
+                                               json_deep_copy(json_object_get(reply, "nodes"))));
     }
     (void)json_object_del(agent->state, "bootstrap");
     assign(agent, json_object_get(reply, "replicas"));
@@ -326,6 +335,7 @@ static int check_instance(struct agent *agent, struct json_call *call)
     json_decref(call->reply);
     (void)snprintf(call->text, sizeof(call->text),
                    "the controllers from before a recovery answer; switch off their machines");
+    controller_client_skip(agent->controllers);
     return ERR_UNAVAILABLE;
 }
 
@@ -350,8 +360,15 @@ uint64_t agent__heartbeat(struct agent *agent)
     (void)json_object_set_new(call.body, "backups", node_backups_report(agent->backups));
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
     (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
+    (void)json_object_set_new(call.body, "nodes_crc",
+                              json_integer((json_int_t)json_uint(agent->state, "nodes_crc")));
     request_renewal(agent, call.body);
+    fence_describe(agent->fence, call.body);
+    bool was_recovered = json_object_get(call.body, "record_keys") != NULL;
     int error = json_call(agent->controllers, &call);
+    if (was_recovered && (error == ERR_DENIED || error == ERR_NOT_FOUND)) {
+        controller_client_skip(agent->controllers); /* --join may have led to the lost machines */
+    }
     error = error != 0 ? error : check_complete(&call);
     error = error != 0 ? error : check_instance(agent, &call);
     if (error != 0) {

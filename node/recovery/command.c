@@ -1,9 +1,11 @@
 /* The command line of `shardkv node recover`. It reads the node's directory, and writes no file. */
 #include "node/recovery/procedure.h"
 
+#include "base/interpose/server_verify.h"
 #include "base/log.h"
 #include "base/rpc/tls/file_watch.h"
 
+#include <inttypes.h>
 #include <signal.h>
 
 struct command {
@@ -11,6 +13,7 @@ struct command {
     const char *confirm;
     bool dry_run;
     bool abandons_shards;
+    bool uses_superseded;
     struct rpc_tls_files tls;
     json_t *lost; /* addresses; NULL without the flag, as the next */
     json_t *nodes;
@@ -29,7 +32,7 @@ static bool check_named(const json_t *named, const struct survey *survey)
     }
     for (size_t i = 0; named != NULL && i < json_array_size(survey->lost); i++) {
         const char *address = json_string_value(json_array_get(survey->lost, i));
-        if (!survey_lists(named, address)) {
+        if (!recovery__has_text(named, address)) {
             server_main_complain("node %s does not answer; start it, or add it to --lost", address);
             return false;
         }
@@ -56,8 +59,8 @@ static bool check_doubts(const struct command *command, const struct survey *sur
 
 static bool check_address(const json_t *state)
 {
-    const char *former = json_string_value(json_array_get(json_object_get(state, "moved_from"), 0));
-    if (former == NULL || strcmp(former, json_text(state, "address")) == 0) {
+    const char *former = recovery__registered_address(state);
+    if (strcmp(former, json_text(state, "address")) == 0) {
         return true;
     }
     server_main_complain("the controllers have not registered this node's new address; start it at "
@@ -66,11 +69,28 @@ static bool check_address(const json_t *state)
     return false;
 }
 
+/* A stale controller needs no consent, because the rebuild updates it from the groups. */
+static bool check_superseded(const struct command *command, const struct survey *survey)
+{
+    for (size_t i = 1; i < survey->groups.count && !command->uses_superseded; i++) {
+        const struct survey_replica *best = survey->groups.items[i].best;
+        if (best != NULL && best->aside != NULL) {
+            server_main_complain(
+                "the best copy of group %" PRIu64 " is superseded/%s on %s, which "
+                "lacks all writes since an earlier recovery; add --use-superseded, "
+                "or move that directory away",
+                best->name.group_id, best->aside, best->node);
+            return false;
+        }
+    }
+    return true;
+}
+
 static bool take_survey(const struct command *command, struct survey *survey)
 {
     return check_address(survey->state) && survey_nodes(survey, command->nodes) &&
            check_named(command->lost, survey) && survey_groups(survey) &&
-           check_doubts(command, survey);
+           check_doubts(command, survey) && check_superseded(command, survey);
 }
 
 /* Machines may return while the prompt waits. */
@@ -153,6 +173,16 @@ static bool open_rpc(const struct command *command, const char *security, struct
     return error == 0;
 }
 
+/* Only the controllers can renew certificates, so the command accepts an expired one as a node does. */
+static void accept_expired_nodes(json_t *state)
+{
+    if (strcmp(json_text(state, "tls"), "built-in-ca") == 0 && node_link_create() == 0) {
+        agent__take_node_keys(&(struct agent){.state = state}, state);
+        node_link_set_builtin_ca();
+        server_verify_install();
+    }
+}
+
 static enum server_exit run(const struct command *command)
 {
     json_t *state = agent__read_state(command->data);
@@ -162,6 +192,7 @@ static enum server_exit run(const struct command *command)
     (void)signal(SIGPIPE, SIG_IGN);
     log_set_level(LOG_ERROR);
     rpc_take_core_log();
+    accept_expired_nodes(state);
     if (json_uint(state, "cluster_uid") == 0) {
         server_main_complain("--data=%s has no readable node.json of a cluster; use the --data of "
                              "a surviving node, as its user or as root",
@@ -215,6 +246,8 @@ int recovery_main(int argc, char **argv)
          "surviving nodes that the command does not find by itself"},
         {"abandon-shards", FLAG_BOOL, &command.abandons_shards, 0, 0, false, NULL, NULL,
          "rebuild the shard map even if some shards have no surviving replica; they restart empty"},
+        {"use-superseded", FLAG_BOOL, &command.uses_superseded, 0, 0, false, NULL, NULL,
+         "if a group has no other copy, use one that an earlier recovery has set aside"},
         {"tls-ca", FLAG_STRING, &command.tls.ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",
          "with your own CA: as for this machine's node"},
         {"tls-cert", FLAG_STRING, &command.tls.certificate, 0, 0, false, "SHARDKV_TLS_CERT", "FILE",

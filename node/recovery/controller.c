@@ -31,7 +31,7 @@ static int read_leaders(const json_t *statuses, struct rebuild *rebuild)
 }
 
 /* Concurrent commands choose the same node, so this check leaves one winner. */
-static int check_unchanged(struct agent *agent, struct rebuild *rebuild)
+static int check_unchanged(struct agent *agent, struct rebuild *rebuild, const json_t *surveyed)
 {
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     size_t count = supervisor_list(agent->supervisor, replicas);
@@ -40,7 +40,7 @@ static int check_unchanged(struct agent *agent, struct rebuild *rebuild)
         char dir[VFS_PATH_BYTES_MAX];
         recovery__replica_dir(agent, replicas[i].name, dir);
         uint64_t instance_id = replicas[i].name.group_id == 0 ? recovery__instance_of(dir) : 0;
-        has_changed |= instance_id != 0 && instance_id != rebuild->former_instance_id;
+        has_changed |= instance_id != 0 && !recovery__has_id(surveyed, replicas[i].name.id);
     }
     if (has_changed) {
         (void)snprintf(rebuild->why, sizeof(rebuild->why),
@@ -67,44 +67,34 @@ static int choose_port(struct agent *agent, struct rebuild *rebuild)
     return ERR_TABLE_FULL;
 }
 
-/* node.json lists the replica first. After a crash it starts empty, and is deleted later. */
-static int install(struct agent *agent, const struct rebuild *rebuild)
+static int install(struct agent *agent, const struct rebuild *rebuild, const json_t *request)
 {
-    const struct vfs *vfs = vfs_system();
     const struct replica_spec spec = {.name = {0, rebuild->controller.id},
                                       .port_offset = rebuild->controller.port_offset};
-    char dir[VFS_PATH_BYTES_MAX];
-    recovery__replica_dir(agent, spec.name, dir);
-    supervisor_assign(agent->supervisor, &spec);
-    (void)json_array_append_new(json_object_get(agent->state, "replicas"),
-                                json_pack("{s:i, s:I, s:i}", "group", 0, "id",
-                                          (json_int_t)spec.name.id, "port", (int)spec.port_offset));
-    if (!agent__save_state(agent) || !json_equal(agent->state, agent->saved_state)) {
-        return ERR_IO;
-    }
-    int error = fence_prepare(rebuild->to, rebuild->former_instance_id);
-    error = error != 0 ? error : vfs->rename(vfs->context, rebuild->to, dir);
-    error = error != 0 ? error : vfs_path(dir, agent->dir, "replicas");
-    return error != 0 ? error : vfs->sync_dir(vfs->context, dir);
+    int error = fence_prepare(rebuild->to, rebuild->former_instance_id, request);
+    return error != 0 ? error : recovery__install(agent, &spec, rebuild->to);
 }
 
-static int build(struct agent *agent, struct rebuild *rebuild, struct replica_name survivor)
+static int build(struct agent *agent, struct rebuild *rebuild, const json_t *request)
 {
+    const struct replica_name survivor = {0, json_uint(request, "id")};
+    bool is_aside = json_object_get(request, "aside") != NULL;
     const struct vfs *vfs = vfs_system();
     struct buf trusted = {0};
-    int error = check_unchanged(agent, rebuild);
+    int error = check_unchanged(agent, rebuild, json_object_get(request, "surveyed"));
     error = error != 0 ? error : choose_port(agent, rebuild);
     if (error == 0 && agent->security == AGENT_BUILTIN_CA) {
         error = vfs_read_all(vfs, agent->tls.ca, BUNDLE_BYTES_MAX, &trusted);
         buf_append(&trusted, "", 1);
         rebuild->trusted = (const char *)trusted.data;
     }
-    if (error == 0 && survivor.id != 0 && !supervisor_interrupt(agent->supervisor, survivor)) {
+    if (error == 0 && survivor.id != 0 && !is_aside &&
+        !supervisor_interrupt(agent->supervisor, survivor)) {
         error = ERR_NOT_FOUND;
     }
     (void)vfs->remove_tree(vfs->context, rebuild->to);
     error = error != 0 ? error : rebuild_controller(rebuild);
-    error = error != 0 ? error : install(agent, rebuild);
+    error = error != 0 ? error : install(agent, rebuild, request);
     (void)vfs->remove_tree(vfs->context, rebuild->to);
     buf_deinit(&trusted);
     return error;
@@ -132,10 +122,13 @@ int recovery__create_controller(struct agent *agent, struct step *step)
         .abandons_shards = json_flag(step->request, "abandon_shards"),
     };
     recovery__replica_dir(agent, survivor, from);
+    if (recovery__parse_aside(json_text(step->request, "aside"), &(struct replica_spec){0})) {
+        recovery__aside_dir(agent, json_text(step->request, "aside"), from);
+    }
     int error = recovery__rules(step->request, &rules);
     error = error != 0 ? error : vfs_path(to, agent->dir, "replicas/recovering");
     error = error != 0 ? error : read_leaders(json_object_get(step->request, "leaders"), &rebuild);
-    error = error != 0 ? error : build(agent, &rebuild, survivor);
+    error = error != 0 ? error : build(agent, &rebuild, step->request);
     if (error == 0) {
         char address[ADDRESS_BYTES_MAX];
         topology_address(agent->address, rebuild.controller.port_offset, address);

@@ -1,189 +1,187 @@
 /* See fence.h. */
-#include "node/recovery/fence.h"
+#include "node/recovery/fence_internal.h"
 
-#include "base/log.h"
-#include "base/threads/thread.h"
-#include "node/recovery/recovery_internal.h"
-#include "proto/methods.h"
-
-#include <inttypes.h>
-#include <stdatomic.h>
-#include <sys/stat.h>
+#include "base/threads/ticker.h"
 
 #define PREPARED_FILE "supersedes"
-#define POLL_NS       (3 * NS_PER_S)
-#define IDLE_POLL_NS  (600 * NS_PER_S)
-enum { SUPERSEDED_MAX = 16384 };
+#define RECORDS_FILE  "recoveries.json"
+#define ENFORCE_NS    (3 * NS_PER_S)
+enum { UNFENCED_REPORTED_MAX = 8 };
 
-struct fence {
-    struct agent *agent;
-    json_t *neighbors; /* that `channels` lead to */
-    ARRAY(struct rpc_channel *) channels;
-    uint64_t polled_ns;
-    _Atomic uint64_t cluster_uid;
-    atomic_uint call_count; /* in flight */
-    atomic_bool has_news;
-    pthread_mutex_t mutex; /* guards `superseded` */
-    json_t *superseded;
-};
-
-/* Any thread. */
-static void add(struct fence *fence, uint64_t id)
+/* gives; NULL: the file is missing or corrupt. */
+static json_t *load(const char *dir, const char *name)
 {
-    pthread_mutex_lock(&fence->mutex);
-    if (id != 0 && !recovery__has_id(fence->superseded, id) &&
-        json_array_size(fence->superseded) < SUPERSEDED_MAX) {
-        (void)json_array_append_new(fence->superseded, json_integer((json_int_t)id));
-        atomic_store(&fence->has_news, true);
-    }
-    pthread_mutex_unlock(&fence->mutex);
+    char path[VFS_PATH_BYTES_MAX];
+    return vfs_path(path, dir, name) == 0 ? json_load_file(path, 0, NULL) : NULL;
 }
 
-static void add_all(struct fence *fence, const json_t *ids)
+static int save(const char *dir, const char *name, const json_t *json)
 {
-    for (size_t i = 0; i < json_array_size(ids); i++) {
-        add(fence, (uint64_t)json_integer_value(json_array_get(ids, i)));
-    }
+    struct buf text = {0};
+    json_append(json, &text);
+    int error = vfs_write_atomic(vfs_system(), dir, name, buf_view(&text));
+    buf_deinit(&text);
+    return error;
 }
 
-static json_t *copy_list(struct fence *fence)
+/* ---- records ---- */
+
+json_t *fence_records(struct fence *fence)
 {
     pthread_mutex_lock(&fence->mutex);
-    json_t *copy = json_deep_copy(fence->superseded);
+    json_t *copy = json_deep_copy(fence->records);
     pthread_mutex_unlock(&fence->mutex);
     return copy;
 }
 
-/* ---- this node's replicas ---- */
-
-int fence_prepare(const char *dir, uint64_t instance_id)
+/* Returns the number of records. */
+static size_t add_trusted(struct fence *fence, json_t *records)
 {
-    uint8_t bytes[sizeof(instance_id)];
-    store_u64(bytes, instance_id);
-    return vfs_write_atomic(vfs_system(), dir, PREPARED_FILE, bytes_of(bytes, sizeof(bytes)));
+    const char *key;
+    json_t *record;
+    pthread_mutex_lock(&fence->mutex);
+    json_object_foreach(records, key, record)
+    {
+        (void)records_add(fence->records, record);
+    }
+    size_t count = json_object_size(fence->records);
+    pthread_mutex_unlock(&fence->mutex);
+    return count;
+}
+
+int fence_prepare(const char *dir, uint64_t instance_id, const json_t *request)
+{
+    json_t *plan =
+        json_pack("{s:I, s:O*, s:O*}", "from", (json_int_t)instance_id, "lost",
+                  json_object_get(request, "lost"), "kept", json_object_get(request, "kept"));
+    int error = save(dir, PREPARED_FILE, plan);
+    json_decref(plan);
+    return error;
 }
 
 static void add_prepared(struct fence *fence, const char *dir)
 {
-    char path[VFS_PATH_BYTES_MAX];
-    struct buf bytes = {0};
-    if (vfs_path(path, dir, PREPARED_FILE) == 0 &&
-        vfs_read_all(vfs_system(), path, sizeof(uint64_t), &bytes) == 0 &&
-        bytes.size == sizeof(uint64_t)) {
-        uint64_t present = recovery__instance_of(dir);
-        add(fence, present != 0 && present != load_u64(bytes.data) ? load_u64(bytes.data) : 0);
+    json_t *plan = load(dir, PREPARED_FILE);
+    uint64_t present = plan != NULL ? recovery__instance_of(dir) : 0;
+    pthread_mutex_lock(&fence->mutex);
+    if (present != 0 && present != recovery__id(plan, "from") &&
+        !records_have(fence->records, present)) {
+        (void)records_create(fence->records, fence->agent, plan, present); /* or the next time */
     }
-    buf_deinit(&bytes);
+    pthread_mutex_unlock(&fence->mutex);
+    json_decref(plan);
 }
 
-static void set_aside(struct agent *agent, struct replica_name name, const char *dir)
+/* No survivor knows the instance ID of a group that was lost entirely, and whose shards have restarted
+ * empty. Only new records count, and only on a machine that has followed the former controllers. */
+static bool was_abandoned(const struct fence *fence, json_t *records, uint64_t group_id)
 {
-    const struct vfs *vfs = vfs_system();
-    char parent[VFS_PATH_BYTES_MAX];
-    char to[VFS_PATH_BYTES_MAX];
-    (void)supervisor_interrupt(agent->supervisor, name);
-    (void)snprintf(parent, sizeof(parent), "%.3900s/superseded", agent->dir);
-    (void)snprintf(to, sizeof(to), "%.3950s/%" PRIu64 "-%" PRIu64 "-%" PRIu64, parent,
-                   name.group_id, name.id, (uint64_t)(clock_wall_ns(clock_system()) / NS_PER_S));
-    int error = vfs_make_dirs(vfs, parent);
-    /* A controller's directory holds the CA's key. */
-    error = error == 0 && chmod(parent, S_IRWXU) != 0 ? ERR_IO : error;
-    error = error != 0 ? error : vfs->rename(vfs->context, dir, to);
-    if (error != 0) {
-        agent__fail(agent, SERVER_EXIT_DISK,
-                    "%s must not run, because its group was recovered without it, but it cannot be "
-                    "moved to %s: %s",
-                    dir, parent, err_text(error));
-        return;
+    const json_t *followed = json_object_get(fence->agent->state, "instances");
+    size_t index = 0;
+    const char *key;
+    json_t *record;
+    json_object_foreach(records, key, record)
+    {
+        const json_t *body = record_body(record);
+        const json_t *kept = json_object_get(body, "kept");
+        if (index++ >= fence->enforced_count && kept != NULL && !recovery__has_id(kept, group_id) &&
+            record_lists_lost(record, recovery__registered_address(fence->agent->state)) &&
+            recovery__has_id(followed, recovery__id(body, "from")) &&
+            !recovery__has_id(fence->superseded, recovery__id(body, "to"))) {
+            return true;
+        }
     }
-    supervisor_delete(agent->supervisor, name);
-    log_event(LOG_WARN, "node.replica_superseded",
-              "group=%" PRIu64 " replica=%" PRIu64 " moved_to=%s text=\"'shardkv node recover' has "
-              "replaced this group; delete the directory when you no longer need it\"",
-              name.group_id, name.id, to);
+    return false;
 }
 
-void fence_enforce(struct fence *fence, const json_t *instance_ids)
+void fence_enforce(struct fence *fence, json_t *records)
 {
     struct agent *agent = fence->agent;
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     size_t count = supervisor_list(agent->supervisor, replicas);
     char dir[VFS_PATH_BYTES_MAX];
-    add_all(fence, instance_ids);
+    fence->enforced_ns = clock_now_ns(clock_system());
     for (size_t i = 0; i < count; i++) {
         recovery__replica_dir(agent, replicas[i].name, dir);
         add_prepared(fence, dir);
     }
-    if (!atomic_exchange(&fence->has_news, false) &&
-        json_object_get(agent->state, "superseded") == NULL) {
+    json_t *unsaved =
+        add_trusted(fence, records) != fence->saved_count ? fence_records(fence) : NULL;
+    if (unsaved != NULL) {
+        json_decref(fence->superseded);
+        fence->superseded = records_superseded(unsaved);
+    }
+    for (size_t i = 0; i < count && fence->superseded != NULL; i++) {
+        recovery__replica_dir(agent, replicas[i].name, dir);
+        uint64_t instance_id = recovery__instance_of(dir);
+        if (instance_id != 0 && (recovery__has_id(fence->superseded, instance_id) ||
+                                 was_abandoned(fence, unsaved, replicas[i].name.group_id))) {
+            recovery__set_aside(agent, &replicas[i]);
+        }
+    }
+    if (unsaved != NULL) {
+        fence->enforced_count = json_object_size(unsaved);
+        fence->saved_count =
+            save(agent->dir, RECORDS_FILE, unsaved) == 0 ? fence->enforced_count : 0;
+    }
+    json_decref(unsaved);
+}
+
+/* ---- heartbeats ---- */
+
+void fence_describe(struct fence *fence, json_t *body)
+{
+    if (fence == NULL || fence->enforced_count == 0) {
         return;
     }
-    json_t *superseded = copy_list(fence);
-    (void)json_object_set_new(agent->state, "superseded", superseded);
-    (void)!agent__save_state(agent);
-    for (size_t i = 0; i < count; i++) {
-        recovery__replica_dir(agent, replicas[i].name, dir);
-        if (recovery__has_id(superseded, recovery__instance_of(dir))) {
-            set_aside(agent, replicas[i].name, dir);
-        }
+    pthread_mutex_lock(&fence->mutex);
+    json_t *unfenced = fence__keys(fence->unfenced);
+    while (json_array_remove(unfenced, UNFENCED_REPORTED_MAX) == 0) {
     }
+    (void)json_object_set_new(body, "unfenced", unfenced);
+    (void)json_object_set_new(body, "record_keys", fence__keys(fence->records));
+    const char *key = json_text(fence->agent->contact, "wanted_record");
+    const json_t *record = json_object_get(fence->records, key);
+    if (record != NULL && json_dumpb(body, NULL, 0, 0) + json_dumpb(record, NULL, 0, 0) <
+                              JSON_REQUEST_BYTES_MAX - TEXT_BYTES_MAX) {
+        (void)json_object_set_new(body, "records", json_pack("{s:o}", key, json_deep_copy(record)));
+    }
+    pthread_mutex_unlock(&fence->mutex);
 }
 
-/* ---- Node.Superseded ---- */
-
-static void handle_superseded(void *context, struct rpc_call *call, struct bytes request,
-                              struct blob *owner)
+/* gives. A node that sends heartbeats to the same controllers delivers its records there. */
+static json_t *list_polled(const struct agent *agent)
 {
-    (void)request;
-    (void)owner;
-    struct fence *fence = context;
-    json_t *body =
-        json_pack("{s:I, s:o}", "cluster_uid", (json_int_t)atomic_load(&fence->cluster_uid),
-                  "superseded", copy_list(fence));
-    json_reply(call, &(struct json_reply){.body = body});
+    const json_t *silent = json_object_get(agent->contact, "silent");
+    if (agent->was_in_contact && silent != NULL) {
+        return json_deep_copy(silent);
+    }
+    json_t *known = json_array();
+    (void)json_array_extend(known, json_object_get(agent->state, "nodes"));
+    (void)json_array_extend(known, json_object_get(agent->state, "neighbors"));
+    for (uint32_t i = 0; i < agent->settings.join_count; i++) {
+        (void)json_array_append_new(known, json_string(agent->settings.join[i]));
+    }
+    json_t *copy = json_deep_copy(known);
+    json_decref(known);
+    return copy;
 }
 
-static void answered(void *context, const struct rpc_result *result)
+static void publish_state(struct fence *fence, bool is_running)
 {
-    struct fence *fence = context;
-    char why[TEXT_BYTES_MAX];
-    json_t *reply = NULL;
-    if (result->error == 0 && recovery__parse_reply(result->reply, &reply, why) == 0 &&
-        json_uint(reply, "cluster_uid") == atomic_load(&fence->cluster_uid)) {
-        add_all(fence, json_object_get(reply, "superseded"));
+    const struct agent *agent = fence->agent;
+    const json_t *members = json_object_get(agent->state, "nodes");
+    pthread_mutex_lock(&fence->mutex);
+    fence->cluster_uid = json_uint(agent->state, "cluster_uid");
+    fence->is_running = is_running;
+    fence->has_moved = strcmp(recovery__registered_address(agent->state), agent->address) != 0;
+    if (!json_equal(members, fence->members)) {
+        json_decref(fence->members);
+        fence->members = json_deep_copy(members);
     }
-    json_decref(reply);
-    if (atomic_load(&fence->has_news)) {
-        agent__wake();
-    }
-    atomic_fetch_sub(&fence->call_count, 1);
-}
-
-/* The channels stay open between frequent polls, which saves the TLS handshakes. */
-static void poll_neighbors(struct fence *fence, uint64_t timeout_ns)
-{
-    const json_t *neighbors = json_object_get(fence->agent->state, "neighbors");
-    uint64_t now_ns = clock_now_ns(clock_system());
-    fence->polled_ns = now_ns;
-    if (!json_equal(neighbors, fence->neighbors)) {
-        fence_stop(fence);
-        fence->neighbors = json_deep_copy(neighbors);
-        for (size_t i = 0; i < json_array_size(neighbors); i++) {
-            const char *address = json_string_value(json_array_get(neighbors, i));
-            struct rpc_channel *channel = NULL;
-            if (address != NULL && rpc_channel_create(fence->agent->rpc, address, &channel) == 0) {
-                ARRAY_PUSH(&fence->channels, channel);
-            }
-        }
-    }
-    for (size_t i = 0; i < fence->channels.count; i++) {
-        struct buf request = {0};
-        atomic_fetch_add(&fence->call_count, 1);
-        if (rpc_call_start(fence->channels.items[i], METHOD_NODE_SUPERSEDED, &request,
-                           now_ns + timeout_ns, answered, fence, NULL) != 0) {
-            atomic_fetch_sub(&fence->call_count, 1);
-        }
-    }
+    json_decref(fence->polled);
+    fence->polled = list_polled(agent);
+    pthread_mutex_unlock(&fence->mutex);
 }
 
 /* ---- life cycle ---- */
@@ -192,65 +190,60 @@ struct fence *fence_create(struct agent *agent)
 {
     struct fence *fence = mem_calloc(1, sizeof(*fence));
     fence->agent = agent;
-    fence->superseded = json_array();
+    fence->due_ns = json_object();
+    fence->records = json_object();
+    fence->moved = json_array();
+    fence->unfenced = json_object();
     pthread_mutex_init(&fence->mutex, NULL);
     return fence;
 }
 
-static void publish_cluster(struct fence *fence)
-{
-    atomic_store(&fence->cluster_uid, json_uint(fence->agent->state, "cluster_uid"));
-}
-
-int fence_add_methods(struct fence *fence, struct rpc_server *server)
-{
-    publish_cluster(fence);
-    add_all(fence, json_object_get(fence->agent->state, "superseded"));
-    return rpc_server_add_unary(server, METHOD_NODE_SUPERSEDED, handle_superseded, fence);
-}
-
 void fence_start(struct fence *fence)
 {
-    poll_neighbors(fence, NS_PER_S);
-    while (atomic_load(&fence->call_count) > 0) { /* agent__wait would start the replicas */
-        thread_sleep_ns(5 * NS_PER_MS);
-    }
+    struct agent *agent = fence->agent;
+    json_t *stored = load(agent->dir, RECORDS_FILE);
+    fence->enforced_count = add_trusted(fence, stored);
+    json_decref(stored);
     fence_enforce(fence, NULL);
+    publish_state(fence, false);
+    if (json_array_size(json_object_get(agent->state, "neighbors")) > 0) {
+        fence__exchange_at_start(fence);
+        fence_enforce(fence, NULL);
+    }
+    publish_state(fence, true);
+    if (fence__start_exchanges(fence) != 0) {
+        agent__fail(agent, SERVER_EXIT_FAILURE, "cannot start; check the limit on threads");
+    }
 }
 
 void fence_tend(struct fence *fence)
 {
-    const struct agent *agent = fence->agent;
-    bool is_idle = agent->was_in_contact && json_flag(agent->contact, "all_steady") &&
-                   json_text(agent->contact, "attention")[0] == '\0';
-    bool is_due =
-        clock_now_ns(clock_system()) - fence->polled_ns >= (is_idle ? IDLE_POLL_NS : POLL_NS);
-    publish_cluster(fence);
+    size_t count = add_trusted(fence, json_object_get(fence->agent->contact, "records"));
+    publish_state(fence, true);
     /* An empty replica may have joined a superseded group since the last check. */
-    if (atomic_load(&fence->has_news) ||
-        (is_due && json_object_get(fence->agent->state, "superseded") != NULL)) {
+    if (count != fence->enforced_count ||
+        clock_now_ns(clock_system()) - fence->enforced_ns >= ENFORCE_NS) {
         fence_enforce(fence, NULL);
-    }
-    if (is_due) {
-        poll_neighbors(fence, POLL_NS);
-    } else if (is_idle && atomic_load(&fence->call_count) == 0) {
-        fence_stop(fence);
     }
 }
 
 void fence_stop(struct fence *fence)
 {
-    for (size_t i = 0; i < fence->channels.count; i++) {
-        rpc_channel_destroy(fence->channels.items[i]);
+    ticker_destroy(fence->ticker);
+    if (fence->plaintext_rpc != NULL) {
+        rpc_destroy(fence->plaintext_rpc);
     }
-    ARRAY_DEINIT(&fence->channels);
-    json_decref(fence->neighbors);
-    fence->neighbors = NULL;
 }
 
 void fence_destroy(struct fence *fence)
 {
     json_decref(fence->superseded);
+    json_decref(fence->due_ns);
+    json_decref(fence->records);
+    json_decref(fence->members);
+    json_decref(fence->polled);
+    json_decref(fence->moved);
+    json_decref(fence->unfenced);
     pthread_mutex_destroy(&fence->mutex);
     free(fence);
 }

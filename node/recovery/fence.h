@@ -1,10 +1,9 @@
 /* Keeps machines that return after a recovery from forming their old majority again.
  *
- * A recovery gives a group a new instance ID, and the old one is then *superseded*. Each node stores the
- * superseded IDs in node.json, and fetches its neighbors' before it starts its replicas. It repeats
- * that every few seconds while it or another node lacks contact with its controllers, and otherwise
- * rarely. It stops a replica of a superseded instance, and moves it to DATA/superseded, because it may
- * have writes that the recovery has discarded. Main thread. */
+ * A recovery gives a group a new instance ID, and the old one is then *superseded*. Each node stores
+ * the records of all recoveries (record.h) in DATA/recoveries.json, and sets the replicas of superseded
+ * instances aside. Within the cluster, heartbeats and Node.Recover carry the records, and TLS
+ * authenticates them. Lost machines get them from exchange.c, and verify the signatures. Main thread. */
 #ifndef NODE_RECOVERY_FENCE_H
 #define NODE_RECOVERY_FENCE_H
 
@@ -18,10 +17,15 @@ void fence_tend(struct fence *fence);
 void fence_stop(struct fence *fence);
 void fence_destroy(struct fence *fence);
 
-/* Before a replica is recovered. `instance_id` counts as superseded once the replica in `dir` has
- * another one, so a crash cannot separate the two. */
-int fence_prepare(const char *dir, uint64_t instance_id) MUST_USE;
-/* Adds the array `instance_ids`, which may be NULL, and the prepared IDs. Sets their replicas aside. */
-void fence_enforce(struct fence *fence, const json_t *instance_ids);
+/* Before a replica is recovered by the step `request`. The record is created once the replica
+ * in `dir` no longer has `instance_id`, so a crash cannot separate the two. */
+int fence_prepare(const char *dir, uint64_t instance_id, const json_t *request) MUST_USE;
+/* Adds the prepared records, and the trusted `records`, which may be NULL. Sets replicas aside. */
+void fence_enforce(struct fence *fence, json_t *records);
+json_t *fence_records(struct fence *fence); /* gives */
+/* gives the addresses of the nodes that have called with an unregistered address. Not authenticated. */
+json_t *fence_moved_nodes(struct fence *fence);
+/* Completes a heartbeat's request. `fence` may be NULL. */
+void fence_describe(struct fence *fence, json_t *body);
 
 #endif

@@ -49,6 +49,23 @@ bool recovery__has_id(const json_t *array, uint64_t id)
     return false;
 }
 
+bool recovery__has_text(const json_t *array, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(array); i++) {
+        const char *item = json_string_value(json_array_get(array, i));
+        if (item != NULL && strcmp(item, text) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+const char *recovery__registered_address(const json_t *state)
+{
+    const char *former = json_string_value(json_array_get(json_object_get(state, "moved_from"), 0));
+    return former != NULL ? former : json_text(state, "address");
+}
+
 int recovery__parse_reply(struct bytes reply, json_t **out, char why[TEXT_BYTES_MAX])
 {
     struct msg_json_response response = {0};

@@ -9,6 +9,8 @@
  *   service.c      Node.Recover
  *   controller.c   creates the new controller
  *   fence.c        stops replicas of the groups that a recovery has replaced
+ *   aside.c        keeps their data
+ *   exchange.c     notifies the lost machines
  *
  * The command keeps no state. Each step is atomic and shows in the next survey, so it can be repeated.
  * All functions are for the main thread. */
@@ -23,9 +25,9 @@ int recovery_main(int argc, char **argv);
 
 void recovery_create(struct agent *agent, recover_encode_fn encode);
 int recovery_add_methods(struct agent *agent, struct rpc_server *server) MUST_USE;
-/* After the stored replicas are assigned, and before they start. Blocks for up to a second. */
+/* After the stored replicas are assigned, and before they start. Blocks for a few seconds at most. */
 void recovery_start(struct agent *agent);
-/* After each heartbeat, or each attempt to undo an address change. */
+/* After each heartbeat, or each attempt to register a new address. */
 void recovery_tend(struct agent *agent);
 /* Before the server shuts down. */
 void recovery_stop(struct agent *agent);

@@ -36,6 +36,25 @@ uint64_t recovery__instance_of(const char *dir)
                                                                               : 0;
 }
 
+/* node.json lists the replica first. After a crash it starts empty. */
+int recovery__install(struct agent *agent, const struct replica_spec *spec, const char *from)
+{
+    const struct vfs *vfs = vfs_system();
+    char dir[VFS_PATH_BYTES_MAX];
+    recovery__replica_dir(agent, spec->name, dir);
+    supervisor_assign(agent->supervisor, spec);
+    (void)json_array_append_new(
+        json_object_get(agent->state, "replicas"),
+        json_pack("{s:I, s:I, s:i}", "group", (json_int_t)spec->name.group_id, "id",
+                  (json_int_t)spec->name.id, "port", (int)spec->port_offset));
+    if (!agent__save_state(agent) || !json_equal(agent->state, agent->saved_state)) {
+        return ERR_IO;
+    }
+    int error = vfs->rename(vfs->context, from, dir);
+    error = error != 0 ? error : vfs_path(dir, agent->dir, "replicas");
+    return error != 0 ? error : vfs->sync_dir(vfs->context, dir);
+}
+
 void recovery__learn_controller(struct agent *agent, const char *address)
 {
     if (agent->controllers != NULL) { /* otherwise agent__move is searching for it */
@@ -60,10 +79,11 @@ static void keep_newer_rules(void *reply, const struct roles *rules)
 
 static int describe(struct agent *agent, struct step *step)
 {
-    static const char *const copied[] = {"neighbors", "controllers", "instances"};
+    static const char *const copied[] = {"nodes", "neighbors", "controllers", "instances"};
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     size_t count = supervisor_list(agent->supervisor, replicas);
     (void)json_object_set_new(step->reply, "node", agent__describe(agent));
+    (void)json_object_set_new(step->reply, "aside", recovery__list_aside(agent));
     (void)json_object_set_new(step->reply, "in_contact", json_boolean(agent->was_in_contact));
     for (size_t i = 0; i < sizeof(copied) / sizeof(copied[0]); i++) {
         (void)json_object_set(step->reply, copied[i], json_object_get(agent->state, copied[i]));
@@ -84,7 +104,7 @@ static int describe(struct agent *agent, struct step *step)
 }
 
 /* The enrollment port answers even if a certificate has expired. Also reports the running nodes that
- * have searched for the controllers here (node/discovery.h). */
+ * have a new address, which they cannot register without the controllers. */
 static int check_lost(struct agent *agent, struct step *step)
 {
     const json_t *lost = json_object_get(step->request, "lost");
@@ -92,32 +112,29 @@ static int check_lost(struct agent *agent, struct step *step)
     if (count > TOPOLOGY_NODES_MAX) {
         return ERR_INVALID;
     }
-    struct probe *probes = mem_calloc(count + PROBE_SEARCHERS, sizeof(*probes));
+    json_t *moved = fence_moved_nodes(agent->fence);
+    size_t total = count + json_array_size(moved);
+    struct probe *probes = mem_calloc(total + 1, sizeof(*probes));
     int error = 0;
-    for (size_t i = 0; i < count && error == 0; i++) {
-        const char *address = json_string_value(json_array_get(lost, i));
+    for (size_t i = 0; i < total && error == 0; i++) {
+        const char *address = json_string_value(i < count ? json_array_get(lost, i)
+                                                          : json_array_get(moved, i - count));
         error = address != NULL
                     ? topology_parse_address(bytes_of_string(address), probes[i].address)
                     : ERR_INVALID;
     }
-    size_t total = count;
-    pthread_mutex_lock(&agent->mutex);
-    for (size_t i = 0; i < PROBE_SEARCHERS && i < agent->searcher_count; i++) {
-        memcpy(probes[total++].address, agent->searchers[i], ADDRESS_BYTES_MAX);
-    }
-    pthread_mutex_unlock(&agent->mutex);
     bool enrolls = agent->security == AGENT_BUILTIN_CA;
     if (error == 0) {
-        probe_nodes(enrolls ? agent->plaintext_rpc : agent->rpc, enrolls ? TOPOLOGY_PORT_ENROLL : 0,
-                    probes, total);
+        recovery__probe(enrolls ? agent->plaintext_rpc : agent->rpc,
+                        enrolls ? TOPOLOGY_PORT_ENROLL : 0, agent->state, probes, total);
     }
-    json_t *searchers = json_array();
+    (void)json_array_clear(moved);
     for (size_t i = count; i < total; i++) {
         if (probes[i].error == 0 && probes[i].is_member) {
-            (void)json_array_append_new(searchers, json_string(probes[i].node));
+            (void)json_array_append_new(moved, json_string(probes[i].node));
         }
     }
-    (void)json_object_set_new(step->reply, "searchers", searchers);
+    (void)json_object_set_new(step->reply, "moved", moved);
     for (size_t i = 0; i < count && error == 0; i++) {
         if (probes[i].error == 0 && probes[i].is_member) {
             error = ERR_EXISTS;
@@ -137,6 +154,12 @@ static int stop_and_read(struct agent *agent, struct step *step, char dir[VFS_PA
 {
     const struct replica_name name = {json_uint(step->request, "group"),
                                       json_uint(step->request, "id")};
+    const char *aside = json_text(step->request, "aside");
+    if (recovery__parse_aside(aside, &(struct replica_spec){0})) {
+        recovery__aside_dir(agent, aside, dir);
+        (void)json_object_set_new(step->reply, "aside", json_string(aside));
+        return recover_survey(vfs_system(), dir, out, step->why, sizeof(step->why));
+    }
     recovery__replica_dir(agent, name, dir);
     return supervisor_interrupt(agent->supervisor, name)
                ? recover_survey(vfs_system(), dir, out, step->why, sizeof(step->why))
@@ -194,7 +217,9 @@ static int force(struct agent *agent, struct step *step)
                        "group %" PRIu64 " has changed since it was inspected", log.group_id);
         return ERR_VERSION_MISMATCH;
     }
-    error = fence_prepare(dir, log.foundation);
+    error =
+        json_object_get(step->request, "aside") != NULL ? recovery__take_back(agent, step, dir) : 0;
+    error = error != 0 ? error : fence_prepare(dir, log.foundation, step->request);
     error = error != 0
                 ? error
                 : recover_replica(dir, agent->recovery->encode, step->why, sizeof(step->why));
@@ -235,7 +260,6 @@ static int follow(struct agent *agent, struct step *step)
         return ERR_INVALID;
     }
     recovery__learn_controller(agent, address);
-    fence_enforce(agent->fence, json_object_get(step->request, "superseded"));
     (void)json_object_set_new(step->reply, "in_contact", json_boolean(agent->was_in_contact));
     return 0;
 }
@@ -260,12 +284,17 @@ static int execute(struct agent *agent, struct step *step)
     if (cluster_uid == 0 || cluster_uid != json_uint(step->request, "cluster_uid")) {
         return ERR_WRONG_CLUSTER;
     }
+    if (strcmp(recovery__registered_address(agent->state), agent->address) != 0) {
+        (void)snprintf(step->why, sizeof(step->why), "it has a new address; start it at %.127s",
+                       recovery__registered_address(agent->state));
+        return ERR_INVALID;
+    }
+    fence_enforce(agent->fence, json_object_get(step->request, "records"));
     for (size_t i = 0; i < sizeof(steps) / sizeof(steps[0]); i++) {
         if (strcmp(steps[i].name, json_text(step->request, "step")) == 0) {
             int error = steps[i].run(agent, step);
             fence_enforce(agent->fence, NULL);
-            (void)json_object_set(step->reply, "superseded",
-                                  json_object_get(agent->state, "superseded"));
+            (void)json_object_set_new(step->reply, "records", fence_records(agent->fence));
             return error;
         }
     }

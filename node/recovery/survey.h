@@ -10,6 +10,7 @@
 struct survey_replica {
     struct replica_name name;
     const char *node;
+    const char *aside; /* its entry in the directory `superseded`; NULL: it is in use */
     char address[ADDRESS_BYTES_MAX];
     struct msg_status_response *status; /* NULL: it does not answer */
     json_t *log;                        /* the reply to "inspect"; NULL: that was not needed */
@@ -30,10 +31,11 @@ struct survey {
     json_t *nodes;                         /* by address: each survivor's reply to "describe" */
     json_t *lost;                          /* the addresses of the other nodes */
     json_t *doubts;                        /* by address: why it may be a survivor */
-    json_t *rules;                         /* the newest, as a field; points into `nodes` */
-    json_t *superseded;                    /* the instance IDs that any survivor has reported */
+    json_t *rules;                         /* the newest, as a field */
+    json_t *records;                       /* of recoveries, from all survivors */
+    json_t *superseded;                    /* the instance IDs that those have replaced */
     json_t *report;                        /* of the controllers; NULL: they do not answer */
-    ARRAY(struct survey_replica) replicas; /* by group, then ID */
+    ARRAY(struct survey_replica) replicas; /* by group; those set aside come last */
     ARRAY(struct survey_group) groups;     /* by ID; the first is the controllers */
 };
 
@@ -46,11 +48,12 @@ json_t *survey_step(struct survey *survey, const char *node, const char *step, j
 /* json_call, through `address`. Prints nothing. */
 int survey_call_controllers(const struct survey *survey, const char *address,
                             struct json_call *call) MUST_USE;
-bool survey_lists(const json_t *addresses, const char *address);
 
 /* survey_groups.c */
 /* Restarts the replicas of groups that seem to have lost their majority, to read their logs. */
 bool survey_groups(struct survey *survey) MUST_USE;
+/* survey_step for "create-controller". Adds which controllers and groups the survey has found. */
+json_t *survey_create_controller(struct survey *survey, const char *node, json_t *request);
 bool survey_has_majority(const struct survey_group *group);
 /* Whether its group was ever recovered. */
 bool survey_was_recovered(const struct survey *survey, const struct survey_replica *replica);

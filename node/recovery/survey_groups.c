@@ -57,7 +57,9 @@ static const struct survey_replica *refresh(const struct survey *survey,
     for (size_t i = 0; i < group->replica_count; i++) {
         struct survey_replica *replica = &group->replicas[i];
         free_status(replica->status);
-        replica->status = fetch_status(survey, replica->address, replica->name);
+        replica->status = replica->aside == NULL || replica == group->best
+                              ? fetch_status(survey, replica->address, replica->name)
+                              : NULL;
         if (replica->status != NULL &&
             !recovery__has_id(survey->superseded, replica->status->foundation) &&
             (best == NULL || leads(replica) > leads(best) ||
@@ -91,7 +93,7 @@ const struct survey_replica *survey_await_leader(const struct survey *survey,
 static const struct survey_replica *find(const struct survey_group *group, uint64_t id)
 {
     for (size_t i = 0; i < group->replica_count; i++) {
-        if (group->replicas[i].name.id == id) {
+        if (group->replicas[i].name.id == id && group->replicas[i].aside == NULL) {
             return &group->replicas[i];
         }
     }
@@ -182,6 +184,17 @@ static bool is_better(const json_t *log, const json_t *other)
         (struct raft_position){.index = json_uint(log, "index"), .term = json_uint(log, "term")});
 }
 
+/* Replicas in use are compared first. One loses to a copy that was set aside only if it was still
+ * receiving the log from before the recovery. */
+static bool replaces(const struct survey_replica *replica, const struct survey_replica *best)
+{
+    if (replica->aside == NULL || best->aside != NULL) {
+        return is_better(replica->log, best->log);
+    }
+    return recovery__id(best->log, "former") == recovery__id(replica->log, "former") &&
+           json_uint(best->log, "index") < json_uint(replica->log, "index");
+}
+
 static void count_stored(struct survey_group *group)
 {
     const json_t *best = group->best != NULL ? group->best->log : NULL;
@@ -204,17 +217,19 @@ static bool inspect_logs(struct survey *survey, struct survey_group *group)
     group->best = NULL;
     for (size_t i = 0; i < group->replica_count; i++) {
         struct survey_replica *replica = &group->replicas[i];
-        replica->log = survey_step(survey, replica->node, "inspect",
-                                   json_pack("{s:I, s:I}", "group", (json_int_t)group->id, "id",
-                                             (json_int_t)replica->name.id));
+        replica->log =
+            survey_step(survey, replica->node, "inspect",
+                        json_pack("{s:s*, s:I, s:I}", "aside", replica->aside, "group",
+                                  (json_int_t)group->id, "id", (json_int_t)replica->name.id));
         if (replica->log == NULL) {
             return false;
         }
-        if (recovery__has_id(survey->superseded, recovery__id(replica->log, "instance"))) {
+        if (replica->aside == NULL &&
+            recovery__has_id(survey->superseded, recovery__id(replica->log, "instance"))) {
             (void)json_object_set_new(replica->log, "flaw", json_string("is superseded"));
         }
         if (json_object_get(replica->log, "flaw") == NULL &&
-            (group->best == NULL || is_better(replica->log, group->best->log))) {
+            (group->best == NULL || replaces(replica, group->best))) {
             group->best = replica;
         }
     }
@@ -224,12 +239,15 @@ static bool inspect_logs(struct survey *survey, struct survey_group *group)
 
 /* ---- groups ---- */
 
-static int compare_names(const void *a, const void *b)
+static int compare_replicas(const void *a, const void *b)
 {
-    const struct replica_name *x = &((const struct survey_replica *)a)->name;
-    const struct replica_name *y = &((const struct survey_replica *)b)->name;
-    return x->group_id != y->group_id ? (x->group_id > y->group_id) - (x->group_id < y->group_id)
-                                      : (x->id > y->id) - (x->id < y->id);
+    const struct survey_replica *x = a;
+    const struct survey_replica *y = b;
+    if (x->name.group_id != y->name.group_id) {
+        return x->name.group_id > y->name.group_id ? 1 : -1;
+    }
+    int by_use = (x->aside != NULL) - (y->aside != NULL);
+    return by_use != 0 ? by_use : (x->name.id > y->name.id) - (x->name.id < y->name.id);
 }
 
 /* A node may still store a replica of a group that was retired. */
@@ -243,26 +261,49 @@ static bool is_in_use(const struct survey *survey, uint64_t group_id)
     return is_listed;
 }
 
+/* A copy that was set aside may have outlived its group by years. */
+static bool has_left(const struct survey *survey, uint64_t group_id)
+{
+    struct roles rules;
+    json_t *fields = json_pack("{s:O*}", "rules", survey->rules);
+    bool is_absent = recovery__rules(fields, &rules) == 0 && rules.hosts.count > 0;
+    for (uint32_t i = 0; is_absent && i < rules.hosts.count; i++) {
+        is_absent =
+            rules.hosts.items[i].group_id != group_id || rules.hosts.items[i].left_version != 0;
+    }
+    roles_deinit(&rules);
+    json_decref(fields);
+    return is_absent;
+}
+
+static void add_replicas(struct survey *survey, const char *node, const json_t *stored)
+{
+    for (size_t i = 0; i < json_array_size(stored); i++) {
+        const json_t *item = json_array_get(stored, i);
+        struct survey_replica replica = {.name = {json_uint(item, "group"), json_uint(item, "id")},
+                                         .node = node,
+                                         .aside =
+                                             json_string_value(json_object_get(item, "aside"))};
+        topology_address(node, (uint32_t)json_uint(item, "port"), replica.address);
+        if (is_in_use(survey, replica.name.group_id) &&
+            (replica.aside == NULL || !has_left(survey, replica.name.group_id))) {
+            ARRAY_PUSH(&survey->replicas, replica);
+        }
+    }
+}
+
 static void list_replicas(struct survey *survey)
 {
     const char *address;
     json_t *node;
     json_object_foreach(survey->nodes, address, node)
     {
-        const json_t *stored = json_object_get(json_object_get(node, "node"), "replicas");
-        for (size_t i = 0; i < json_array_size(stored); i++) {
-            const json_t *item = json_array_get(stored, i);
-            struct survey_replica replica = {
-                .name = {json_uint(item, "group"), json_uint(item, "id")}, .node = address};
-            topology_address(address, (uint32_t)json_uint(item, "port"), replica.address);
-            if (is_in_use(survey, replica.name.group_id)) {
-                ARRAY_PUSH(&survey->replicas, replica);
-            }
-        }
+        add_replicas(survey, address, json_object_get(json_object_get(node, "node"), "replicas"));
+        add_replicas(survey, address, json_object_get(node, "aside"));
     }
     if (survey->replicas.count > 0) {
         qsort(survey->replicas.items, survey->replicas.count, sizeof(struct survey_replica),
-              compare_names);
+              compare_replicas);
     }
 }
 
@@ -288,8 +329,37 @@ bool survey_groups(struct survey *survey)
             (!check_others_gone(survey, group) || !inspect_logs(survey, group))) {
             return false;
         }
+        while (survey_has_majority(group) &&
+               group->replicas[group->replica_count - 1].aside != NULL) {
+            group->replica_count--;
+        }
     }
     return true;
+}
+
+json_t *survey_create_controller(struct survey *survey, const char *node, json_t *request)
+{
+    const struct survey_group *group = &survey->groups.items[0];
+    json_t *ids = json_array();
+    for (size_t i = 0; i < group->replica_count; i++) {
+        if (group->replicas[i].aside == NULL) {
+            (void)json_array_append_new(ids, json_integer((json_int_t)group->replicas[i].name.id));
+        }
+    }
+    (void)json_object_update_new(request,
+                                 json_pack("{s:o, s:s*}", "surveyed", ids, "aside",
+                                           group->best != NULL ? group->best->aside : NULL));
+    if (json_flag(request, "abandon_shards")) {
+        json_t *kept = json_array();
+        for (size_t i = 1; i < survey->groups.count; i++) {
+            if (survey->groups.items[i].best != NULL) {
+                (void)json_array_append_new(kept,
+                                            json_integer((json_int_t)survey->groups.items[i].id));
+            }
+        }
+        (void)json_object_set_new(request, "kept", kept);
+    }
+    return survey_step(survey, node, "create-controller", request);
 }
 
 void survey_deinit(struct survey *survey)
@@ -303,6 +373,8 @@ void survey_deinit(struct survey *survey)
     json_decref(survey->nodes);
     json_decref(survey->lost);
     json_decref(survey->doubts);
+    json_decref(survey->rules);
+    json_decref(survey->records);
     json_decref(survey->superseded);
     json_decref(survey->report);
     *survey = (struct survey){.rpc = survey->rpc, .state = survey->state};

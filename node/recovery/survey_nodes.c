@@ -1,9 +1,10 @@
-/* Finds the surviving nodes, and calls them. No node knows all others, so the survey follows their
- * neighbors, and then tries the hosts in the access rules. */
+/* Finds the surviving nodes, and calls them. A node's list may be stale, so the survey follows those
+ * of all survivors, and then tries the hosts in the access rules. */
 #include "node/recovery/survey.h"
 
 #include "base/rng.h"
 #include "base/threads/thread.h"
+#include "node/recovery/record.h"
 #include "proto/methods.h"
 
 #include <netdb.h>
@@ -22,6 +23,10 @@ json_t *survey_step(struct survey *survey, const char *node, const char *step, j
     json_t *reply = NULL;
     (void)json_object_set_new(request, "step", json_string(step));
     (void)json_object_set(request, "cluster_uid", json_object_get(survey->state, "cluster_uid"));
+    (void)json_object_set(request, "lost", survey->lost);
+    if (strcmp(step, "describe") != 0) { /* check_one_cluster comes first */
+        (void)json_object_set(request, "records", survey->records);
+    }
     json_append(request, &json);
     json_decref(request);
     int error = rpc_channel_create(survey->rpc, node, &channel);
@@ -47,13 +52,9 @@ json_t *survey_step(struct survey *survey, const char *node, const char *step, j
                              : why[0] != '\0'         ? why
                                                       : err_text(error));
     }
-    const json_t *ids = json_object_get(reply, "superseded");
-    for (size_t i = 0; i < json_array_size(ids); i++) {
-        json_t *id = json_array_get(ids, i);
-        if (!recovery__has_id(survey->superseded, (uint64_t)json_integer_value(id))) {
-            (void)json_array_append(survey->superseded, id);
-        }
-    }
+    (void)json_object_update_missing(survey->records, json_object_get(reply, "records"));
+    json_decref(survey->superseded);
+    survey->superseded = records_superseded(survey->records);
     return reply;
 }
 
@@ -70,23 +71,13 @@ int survey_call_controllers(const struct survey *survey, const char *address,
     return error;
 }
 
-bool survey_lists(const json_t *addresses, const char *address)
-{
-    for (size_t i = 0; i < json_array_size(addresses); i++) {
-        if (strcmp(json_string_value(json_array_get(addresses, i)), address) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* ---- addresses to try ---- */
 
 static void add_address(json_t *known, const char *text)
 {
     char address[ADDRESS_BYTES_MAX];
     if (text != NULL && topology_parse_address(bytes_of_string(text), address) == 0 &&
-        !survey_lists(known, address) && json_array_size(known) < TOPOLOGY_NODES_MAX) {
+        !recovery__has_text(known, address) && json_array_size(known) < TOPOLOGY_NODES_MAX) {
         (void)json_array_append_new(known, json_string(address));
     }
 }
@@ -141,7 +132,8 @@ static void take_newest_rules(struct survey *survey, json_t *known)
     }
     struct roles rules;
     if (recovery__rules(newest, &rules) == 0) {
-        survey->rules = json_object_get(newest, "rules");
+        json_decref(survey->rules);
+        survey->rules = json_incref(json_object_get(newest, "rules"));
         add_hosts(survey, known, &rules.hosts);
     }
     roles_deinit(&rules);
@@ -156,6 +148,7 @@ static bool add_survivor(struct survey *survey, json_t *known, const char *addre
         return false;
     }
     (void)json_object_set_new(survey->nodes, address, node);
+    add_addresses(known, json_object_get(node, "nodes"));
     add_addresses(known, json_object_get(node, "neighbors"));
     if (survey->report == NULL && json_flag(node, "in_contact")) {
         add_reported(survey, known, address);
@@ -187,15 +180,14 @@ static bool accepts_connections(const char *address)
     return accepts;
 }
 
-/* A node with a new address searches for the controllers, and cannot register without them. */
-static void note_searchers(struct survey *survey, const json_t *searchers)
+static void note_moved(struct survey *survey, const json_t *moved)
 {
-    for (size_t i = 0; i < json_array_size(searchers); i++) {
-        const char *address = json_string_value(json_array_get(searchers, i));
+    for (size_t i = 0; i < json_array_size(moved); i++) {
+        const char *address = json_string_value(json_array_get(moved, i));
         if (address != NULL && json_object_get(survey->nodes, address) == NULL) {
-            (void)json_object_set_new(survey->doubts, address,
-                                      json_string("searches for this cluster; if it is a survivor "
-                                                  "with a new address, start it at its old one"));
+            (void)json_object_set_new(
+                survey->doubts, address,
+                json_string("is a survivor with a new address; start it at its old one"));
         }
     }
 }
@@ -212,7 +204,7 @@ static bool visit(struct survey *survey, json_t *known, size_t first)
     }
     for (int attempt = 0; attempt < PROBE_ATTEMPTS && is_usable; attempt++) {
         size_t silent = 0;
-        probe_nodes(survey->rpc, 0, probes, count);
+        recovery__probe(survey->rpc, 0, survey->state, probes, count);
         for (size_t i = 0; i < count && is_usable; i++) {
             if (probes[i].error == 0 && probes[i].is_member) {
                 is_usable = add_survivor(survey, known, probes[i].node);
@@ -239,6 +231,43 @@ static bool visit(struct survey *survey, json_t *known, size_t first)
     return is_usable;
 }
 
+/* Each side's records would stop the groups that the other side did not have to recover. */
+static bool check_one_cluster(const struct survey *survey)
+{
+    const char *keys[2];
+    json_t *a;
+    json_t *b;
+    json_object_foreach(survey->records, keys[0], a)
+    {
+        json_object_foreach(survey->records, keys[1], b)
+        {
+            const char *first = json_text(record_body(a), "node");
+            const char *second = json_text(record_body(b), "node");
+            if (record_ignores(a, b) && record_ignores(b, a) &&
+                json_object_get(survey->nodes, first) != NULL &&
+                json_object_get(survey->nodes, second) != NULL) {
+                server_main_complain("nodes %s and %s were recovered separately, and are now two "
+                                     "clusters; switch off the nodes of one",
+                                     first, second);
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+/* A survivor that learns of a recovery in this step sets replicas aside, so it is described again. */
+static bool check_lost(struct survey *survey, const char *address, json_t *node)
+{
+    json_t *reply = survey_step(survey, address, "check-lost", json_object());
+    bool is_usable = reply != NULL;
+    note_moved(survey, json_object_get(reply, "moved"));
+    json_decref(reply);
+    return is_usable && (json_object_size(survey->records) == 0 ||
+                         json_object_update_new(
+                             node, survey_step(survey, address, "describe", json_object())) == 0);
+}
+
 bool survey_nodes(struct survey *survey, const json_t *hints)
 {
     json_t *known = json_array();
@@ -246,7 +275,7 @@ bool survey_nodes(struct survey *survey, const json_t *hints)
     survey->nodes = json_object();
     survey->lost = json_array();
     survey->doubts = json_object();
-    survey->superseded = json_array();
+    survey->records = json_object();
     add_address(known, json_text(survey->state, "address"));
     add_addresses(known, hints);
     for (size_t visited = 0; is_usable && visited < json_array_size(known);) {
@@ -258,17 +287,12 @@ bool survey_nodes(struct survey *survey, const json_t *hints)
         }
     }
     json_decref(known);
+    is_usable = is_usable && check_one_cluster(survey);
     const char *address;
     json_t *node;
     json_object_foreach(survey->nodes, address, node)
     {
-        if (is_usable && json_array_size(survey->lost) > 0) {
-            json_t *reply = survey_step(survey, address, "check-lost",
-                                        json_pack("{s:O}", "lost", survey->lost));
-            is_usable = reply != NULL;
-            note_searchers(survey, json_object_get(reply, "searchers"));
-            json_decref(reply);
-        }
+        is_usable = is_usable && check_lost(survey, address, node);
     }
     return is_usable;
 }

@@ -6,7 +6,7 @@
 
 #include <inttypes.h>
 
-enum { INTERVAL_MS = 1000, INTERVAL_STARTING_MS = 50, PEERS_TOLD = 5 };
+enum { INTERVAL_MS = 1000, INTERVAL_STARTING_MS = 50, NEIGHBORS_MAX = 5 };
 #define VIEW_FRESH_NS (3 * NS_PER_S)
 
 static size_t heartbeat_slot(const struct placement *placement, uint64_t node_id)
@@ -286,38 +286,29 @@ json_t *placement__controllers_json(const struct placement *placement)
     return array;
 }
 
-/* Nodes that check whether this one is reachable, and through which it finds the controllers if they
- * all move while it is down. */
-static json_t *neighbors_json(const struct topology *topology, const struct topology_node *node)
+static void add_neighbors(const struct topology *topology, const struct topology_node *node,
+                          bool dead, json_t *array)
 {
-    json_t *array = json_array();
     size_t count = topology->nodes.count;
-    for (size_t i = 1; i < count && json_array_size(array) < PEERS_TOLD; i++) {
+    for (size_t i = 1; i < count && json_array_size(array) < NEIGHBORS_MAX; i++) {
         const struct topology_node *other =
             &topology->nodes.items[((size_t)(node - topology->nodes.items) + i) % count];
-        if (!other->dead) {
+        if (other->dead == dead) {
             (void)json_array_append_new(array, json_string(other->address));
         }
     }
-    return array;
 }
 
-/* After a recovery, each side misses the nodes of the other. So nodes need not ask for recoveries
- * (node/recovery/fence.h) unless one is silent, has just returned, or is being removed. */
-static bool are_all_steady(const struct placement *placement)
+/* A node finds the controllers through its neighbors, if they all move while it is down. The list is
+ * empty only in a cluster of one node. The live neighbors check whether the node is reachable. */
+static void set_neighbors(const struct topology *topology, const struct topology_node *node,
+                          json_t *reply)
 {
-    const uint64_t silent_ns = PLAN_SILENT_MS * NS_PER_MS;
-    uint64_t now_ns = clock_now_ns(clock_system());
-    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
-        const struct topology_node *node = &placement->topology.nodes.items[i];
-        const struct heartbeat *last = placement__find_heartbeat(placement, node->id);
-        bool is_up = last != NULL && now_ns - last->heard_ns < silent_ns;
-        if (is_up ? now_ns - last->up_since_ns < 2 * silent_ns || node->mode == TOPOLOGY_REMOVING
-                  : !node->dead) {
-            return false;
-        }
-    }
-    return true;
+    json_t *array = json_array();
+    add_neighbors(topology, node, false, array);
+    (void)json_object_set_new(reply, "live_neighbors", json_copy(array));
+    add_neighbors(topology, node, true, array);
+    (void)json_object_set_new(reply, "neighbors", array);
 }
 
 /* A rolling restart must wait until this is empty. */
@@ -355,6 +346,7 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     int error = known != NULL && strcmp(known->address, address) == 0
                     ? placement__check_claim(placement, request, known)
                     : 0;
+    error = error != 0 ? error : placement__check_records(placement, request, known);
     error = error != 0 ? error : placement__register(placement, request);
     const struct heartbeat *last = error == 0 ? note_heartbeat(placement, request->body) : NULL;
     error = error != 0 ? error : reclaim_replicas(placement, last);
@@ -366,22 +358,21 @@ int placement__heartbeat(struct placement *placement, struct request *request)
     bool is_starting = clock_now_ns(clock_system()) - last->up_since_ns < 10 * NS_PER_S &&
                        config_machine_latest_number(placement->options.machine) == 0;
     request->reply = json_pack(
-        "{s:s, s:I, s:I, s:o, s:o, s:o, s:o, s:o, s:I, s:I, s:i}", "cluster",
-        placement->options.cluster, "cluster_uid", (json_int_t)topology->cluster_uid, "instance_id",
+        "{s:s, s:I, s:I, s:o, s:o, s:o, s:o, s:I, s:I, s:i}", "cluster", placement->options.cluster,
+        "cluster_uid", (json_int_t)topology->cluster_uid, "instance_id",
         (json_int_t)node_foundation(placement->options.node), "controllers",
-        placement__controllers_json(placement), "neighbors", neighbors_json(topology, node),
-        "replicas", assignments_json(topology, node->id), "delete", deletions_json(placement, last),
-        "attention", attention_json(placement, last), "repair_bytes_per_s",
-        (json_int_t)topology->settings.repair_bytes_per_s, "certificate_ttl_ms",
-        (json_int_t)topology->settings.certificate_ttl_ms, "interval_ms",
+        placement__controllers_json(placement), "replicas", assignments_json(topology, node->id),
+        "delete", deletions_json(placement, last), "attention", attention_json(placement, last),
+        "repair_bytes_per_s", (json_int_t)topology->settings.repair_bytes_per_s,
+        "certificate_ttl_ms", (json_int_t)topology->settings.certificate_ttl_ms, "interval_ms",
         is_starting ? INTERVAL_STARTING_MS : INTERVAL_MS);
     if (request->reply == NULL) {
         return placement__refuse(request, ERR_INVALID, "the cluster's name is not valid UTF-8");
     }
     (void)json_object_set_new(request->reply, "yield",
                               json_boolean(placement__must_yield(placement, node)));
-    (void)json_object_set_new(request->reply, "all_steady",
-                              json_boolean(are_all_steady(placement)));
+    set_neighbors(topology, node, request->reply);
+    placement__relay_records(placement, request);
     placement__add_time(placement, request->reply);
     placement__tend_backups(placement, request);
     /* A node must stay alive even if its certificate cannot be renewed. */

@@ -1,0 +1,379 @@
+/* Node.Superseded: exchanges records with machines that do not follow this node's controllers.
+ *
+ * Calls go both ways, because either side may have new addresses. A node asks the nodes that it
+ * misses, and notifies those that a record lists as lost. With the built-in CA, it uses the plaintext
+ * port, because the two may no longer trust the same CA. So only signatures authenticate records. */
+#include "node/recovery/fence_internal.h"
+
+#include "base/rng.h"
+#include "base/threads/thread.h"
+#include "base/threads/ticker.h"
+#include "proto/methods.h"
+
+#include <inttypes.h>
+#include <semaphore.h>
+
+#define ROUND_NS  NS_PER_S
+#define CALL_NS   NS_PER_S
+#define POLL_NS   (2 * NS_PER_S)
+#define RARE_NS   (30 * NS_PER_S)
+#define START_NS  (ROUND_NS + 2 * CALL_NS) /* a notification arrives within this time */
+#define RECENT_MS (30 * ISSUER_DAY_MS)
+enum { ROUND_CALLS_MAX = 8, START_CALLS_MAX = 256, MOVED_MAX = 16 };
+enum { REQUEST_BYTES_MAX = 4 << 20, REFUSALS_MAX = 64 };
+
+json_t *fence__keys(json_t *object)
+{
+    json_t *keys = json_array();
+    for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at)) {
+        (void)json_array_append_new(keys, json_string(json_object_iter_key(at)));
+    }
+    return keys;
+}
+
+/* ---- receiving records ---- */
+
+/* Under the mutex. If both sides of a partition were recovered, neither may stop the other's groups. */
+static bool is_from_member(const struct fence *fence, const json_t *record)
+{
+    const char *key;
+    json_t *own;
+    json_object_foreach(fence->records, key, own)
+    {
+        if (record_ignores(record, own) && !record_lists_lost(own, fence->agent->address)) {
+            return false;
+        }
+    }
+    const json_t *body = record_body(record);
+    return json_uint(body, "cluster_uid") == fence->cluster_uid &&
+           (fence->members == NULL || recovery__has_text(fence->members, json_text(body, "node")));
+}
+
+/* False: it has refused a record. */
+static bool add_verified(struct fence *fence, json_t *records)
+{
+    uint32_t refusal_count = 0;
+    bool has_news = false;
+    for (void *at = json_object_iter(records); at != NULL && refusal_count < REFUSALS_MAX;
+         at = json_object_iter_next(records, at)) {
+        const json_t *record = json_object_iter_value(at);
+        pthread_mutex_lock(&fence->mutex);
+        bool is_new = !records_have(fence->records, recovery__id(record_body(record), "to"));
+        bool is_plausible = is_new && is_from_member(fence, record);
+        pthread_mutex_unlock(&fence->mutex);
+        if (is_plausible && record_is_authentic(fence->agent, record)) {
+            pthread_mutex_lock(&fence->mutex);
+            has_news |= records_add(fence->records, record);
+            pthread_mutex_unlock(&fence->mutex);
+        } else {
+            refusal_count += is_new;
+        }
+    }
+    if (has_news) {
+        agent__wake();
+    }
+    return refusal_count == 0;
+}
+
+/* ---- the server ---- */
+
+json_t *fence_moved_nodes(struct fence *fence)
+{
+    pthread_mutex_lock(&fence->mutex);
+    json_t *copy = json_deep_copy(fence->moved);
+    pthread_mutex_unlock(&fence->mutex);
+    return copy;
+}
+
+/* gives */
+static json_t *answer(struct fence *fence, const json_t *request)
+{
+    bool accepts = add_verified(fence, json_object_get(request, "records"));
+    const json_t *known = json_object_get(request, "record_keys");
+    json_t *records = fence_records(fence);
+    for (size_t i = 0; i < json_array_size(known); i++) {
+        (void)json_object_del(records, json_string_value(json_array_get(known, i)));
+    }
+    const char *moved = json_text(request, "moved_to");
+    char address[ADDRESS_BYTES_MAX];
+    pthread_mutex_lock(&fence->mutex);
+    if (moved[0] != '\0' && topology_parse_address(bytes_of_string(moved), address) == 0 &&
+        !recovery__has_text(fence->moved, address)) {
+        (void)json_array_insert_new(fence->moved, 0, json_string(address));
+        (void)json_array_remove(fence->moved, MOVED_MAX);
+    }
+    bool is_running = fence->is_running;
+    pthread_mutex_unlock(&fence->mutex);
+    return json_pack("{s:o, s:b, s:b}", "records", records, "refused", !accepts, "running",
+                     is_running);
+}
+
+static void handle_superseded(void *context, struct rpc_call *call, struct bytes bytes,
+                              struct blob *owner)
+{
+    (void)owner;
+    struct fence *fence = context;
+    struct msg_json_request message;
+    json_t *request = msg_json_request_decode_up_to(bytes, REQUEST_BYTES_MAX, &message) == 0
+                          ? json_loadb((const char *)message.json.data, message.json.size, 0, NULL)
+                          : NULL;
+    pthread_mutex_lock(&fence->mutex);
+    int error = request == NULL                                           ? ERR_PROTOCOL
+                : fence->cluster_uid == 0                                 ? ERR_BUSY
+                : fence->cluster_uid != json_uint(request, "cluster_uid") ? ERR_WRONG_CLUSTER
+                                                                          : 0;
+    pthread_mutex_unlock(&fence->mutex);
+    json_reply(call, &(struct json_reply){.error = error,
+                                          .body = error == 0 ? answer(fence, request) : NULL});
+    json_decref(request);
+}
+
+int fence_add_methods(struct fence *fence, struct rpc_server *server)
+{
+    return rpc_server_add_unary(server, METHOD_NODE_SUPERSEDED, handle_superseded, fence);
+}
+
+/* ---- the client ---- */
+
+static bool is_foreign(struct rpc *rpc, const char *address, uint64_t cluster_uid)
+{
+    struct rpc_channel *channel = NULL;
+    struct buf request = {0};
+    struct buf reply = {0};
+    struct msg_json_response response = {0};
+    char json[64];
+    (void)snprintf(json, sizeof(json), "{\"cluster_uid\":%" PRIu64 "}", cluster_uid);
+    msg_json_request_encode(&(struct msg_json_request){.json = bytes_of_string(json)}, &request);
+    bool has_answered =
+        rpc_channel_create(rpc, address, &channel) == 0 &&
+        rpc_call_wait(channel, METHOD_NODE_SUPERSEDED, &request,
+                      clock_now_ns(clock_system()) + CALL_NS, &reply, NULL, 0) == 0 &&
+        msg_json_response_decode(buf_view(&reply), &response) == 0;
+    rpc_channel_destroy(channel);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    return has_answered && response.header.error == ERR_WRONG_CLUSTER;
+}
+
+void recovery__probe(struct rpc *rpc, uint32_t port_offset, const json_t *state,
+                     struct probe *probes, size_t count)
+{
+    probe_nodes(rpc, port_offset, probes, count);
+    for (size_t i = 0; i < count; i++) {
+        char address[ADDRESS_BYTES_MAX];
+        topology_address(probes[i].address, port_offset, address);
+        probes[i].is_member = probes[i].error == 0 && probes[i].is_member &&
+                              !is_foreign(rpc, address, json_uint(state, "cluster_uid"));
+    }
+}
+
+struct exchange {
+    char address[ADDRESS_BYTES_MAX];
+    bool is_lost;
+    bool is_recent; /* it was lost within RECENT_MS */
+    uint32_t port_offset;
+    struct rpc *rpc;
+    struct rpc_channel *channel;
+    sem_t *done;
+    int error;
+    json_t *reply;
+};
+
+static void answered(void *context, const struct rpc_result *result)
+{
+    struct exchange *exchange = context;
+    char why[TEXT_BYTES_MAX];
+    exchange->error = result->error != 0
+                          ? result->error
+                          : recovery__parse_reply(result->reply, &exchange->reply, why);
+    (void)sem_post(exchange->done);
+}
+
+/* Also sets what the records say about the machine. */
+static void encode_request(struct fence *fence, struct exchange *exchange, struct buf *out)
+{
+    uint64_t now_ms = node_link_time_ms(clock_system());
+    bool is_builtin = fence->agent->security == AGENT_BUILTIN_CA;
+    struct buf json = {0};
+    json_t *records = json_object();
+    const char *key;
+    json_t *record;
+    pthread_mutex_lock(&fence->mutex);
+    json_object_foreach(fence->records, key, record)
+    {
+        if (record_lists_lost(record, exchange->address)) {
+            (void)json_object_set(records, key, record);
+            exchange->is_lost = true;
+            exchange->is_recent |= now_ms < json_uint(record_body(record), "at_ms") + RECENT_MS;
+            is_builtin = strcmp(json_text(record_body(record), "tls"), "built-in-ca") == 0;
+        }
+    }
+    json_t *body = json_pack("{s:I, s:o, s:o, s:s*}", "cluster_uid", (json_int_t)fence->cluster_uid,
+                             "records", records, "record_keys", fence__keys(fence->records),
+                             "moved_to", fence->has_moved ? fence->agent->address : NULL);
+    json_append(body, &json);
+    json_decref(body);
+    pthread_mutex_unlock(&fence->mutex);
+    exchange->port_offset = is_builtin ? TOPOLOGY_PORT_ENROLL : 0;
+    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, out);
+    buf_deinit(&json);
+}
+
+/* NULL: it cannot be created. The cluster may have switched to the operator's CA since the recovery. */
+static struct rpc *plaintext_rpc(struct fence *fence)
+{
+    const struct rpc_options options = rpc_options_default();
+    if (fence->agent->plaintext_rpc != NULL) {
+        return fence->agent->plaintext_rpc;
+    }
+    return fence->plaintext_rpc != NULL || rpc_create(&options, &fence->plaintext_rpc) == 0
+               ? fence->plaintext_rpc
+               : NULL;
+}
+
+/* A new channel resolves the name again, and has no backoff. */
+static void begin(struct fence *fence, struct exchange *exchange)
+{
+    struct buf request = {0};
+    char address[ADDRESS_BYTES_MAX];
+    encode_request(fence, exchange, &request);
+    topology_address(exchange->address, exchange->port_offset, address);
+    exchange->rpc = exchange->port_offset != 0 ? plaintext_rpc(fence) : fence->agent->rpc;
+    int error = exchange->rpc != NULL
+                    ? rpc_channel_create(exchange->rpc, address, &exchange->channel)
+                    : ERR_UNAVAILABLE;
+    error = error != 0
+                ? error
+                : rpc_call_start(exchange->channel, METHOD_NODE_SUPERSEDED, &request,
+                                 clock_now_ns(clock_system()) + CALL_NS, answered, exchange, NULL);
+    if (error != 0) {
+        answered(exchange, &(struct rpc_result){.error = error});
+    }
+    buf_deinit(&request);
+}
+
+static bool is_unfenced(const struct exchange *exchange)
+{
+    if (!exchange->is_lost || exchange->error != ERR_UNSUPPORTED) {
+        return exchange->is_lost && json_flag(exchange->reply, "refused");
+    }
+    struct probe probe = {0}; /* version 0.3.0, or not a node at all */
+    memcpy(probe.address, exchange->address, sizeof(probe.address));
+    probe_nodes(exchange->rpc, exchange->port_offset, &probe, 1);
+    return probe.error == 0 && probe.is_member;
+}
+
+static void finish(struct fence *fence, struct exchange *exchange)
+{
+    (void)add_verified(fence, json_object_get(exchange->reply, "records"));
+    bool is_reported = is_unfenced(exchange);
+    pthread_mutex_lock(&fence->mutex);
+    (void)(is_reported ? json_object_set_new(fence->unfenced, exchange->address, json_true())
+                       : json_object_del(fence->unfenced, exchange->address));
+    bool is_polled = recovery__has_text(fence->polled, exchange->address);
+    pthread_mutex_unlock(&fence->mutex);
+    uint64_t pause_ns = exchange->is_recent && exchange->error != 0 ? 0
+                        : is_polled || is_reported                  ? POLL_NS
+                                                                    : RARE_NS;
+    (void)json_object_set_new(fence->due_ns, exchange->address,
+                              json_integer((json_int_t)(clock_now_ns(clock_system()) + pause_ns)));
+    rpc_channel_destroy(exchange->channel);
+    json_decref(exchange->reply);
+}
+
+struct outcome {
+    bool has_silent;
+    bool has_running;
+};
+
+/* Calls up to `most` random addresses at once, and removes them from the array. */
+static void call_some(struct fence *fence, json_t *addresses, size_t most, struct outcome *outcome)
+{
+    size_t count = json_array_size(addresses) < most ? json_array_size(addresses) : most;
+    struct exchange *exchanges = mem_calloc(count + 1, sizeof(*exchanges));
+    sem_t done;
+    (void)sem_init(&done, 0, 0);
+    for (size_t i = 0; i < count; i++) {
+        size_t index = rng_seed_from_system() % json_array_size(addresses);
+        (void)snprintf(exchanges[i].address, ADDRESS_BYTES_MAX, "%s",
+                       json_string_value(json_array_get(addresses, index)));
+        (void)json_array_remove(addresses, index);
+        exchanges[i].done = &done;
+        begin(fence, &exchanges[i]);
+    }
+    for (size_t waiting = count; waiting > 0;) {
+        waiting -= sem_wait(&done) == 0;
+    }
+    for (size_t i = 0; i < count; i++) {
+        outcome->has_silent |= exchanges[i].error != 0 && exchanges[i].error != ERR_UNSUPPORTED;
+        outcome->has_running |= json_flag(exchanges[i].reply, "running");
+        finish(fence, &exchanges[i]);
+    }
+    (void)sem_destroy(&done);
+    free(exchanges);
+}
+
+static void add_due(const struct fence *fence, const json_t *addresses, json_t *due)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    for (size_t i = 0; i < json_array_size(addresses); i++) {
+        const char *text = json_string_value(json_array_get(addresses, i));
+        char address[ADDRESS_BYTES_MAX];
+        if (text != NULL && topology_parse_address(bytes_of_string(text), address) == 0 &&
+            strcmp(address, fence->agent->address) != 0 && fence->cluster_uid != 0 &&
+            (!fence->is_running || json_uint(fence->due_ns, address) <= now_ns)) {
+            (void)json_object_set_new(due, address, json_true());
+        }
+    }
+}
+
+/* gives */
+static json_t *list_due(struct fence *fence)
+{
+    json_t *due = json_object();
+    const char *key;
+    json_t *record;
+    pthread_mutex_lock(&fence->mutex);
+    add_due(fence, fence->polled, due);
+    json_object_foreach(fence->records, key, record)
+    {
+        add_due(fence, fence->is_running ? json_object_get(record_body(record), "lost") : NULL,
+                due);
+    }
+    pthread_mutex_unlock(&fence->mutex);
+    json_t *addresses = fence__keys(due);
+    json_decref(due);
+    return addresses;
+}
+
+/* A silent node may have recovered the cluster, and have been replaced since. So this waits for a
+ * notification, unless another node has already done so. */
+void fence__exchange_at_start(struct fence *fence)
+{
+    uint64_t until_ns = clock_now_ns(clock_system()) + START_NS;
+    for (;;) {
+        struct outcome outcome = {0};
+        json_t *addresses = list_due(fence);
+        while (json_array_size(addresses) > 0) {
+            call_some(fence, addresses, START_CALLS_MAX, &outcome);
+        }
+        json_decref(addresses);
+        if (!outcome.has_silent || outcome.has_running ||
+            clock_now_ns(clock_system()) >= until_ns) {
+            return;
+        }
+        thread_sleep_ns(200 * NS_PER_MS); /* agent__wait would start the replicas */
+    }
+}
+
+static void run_round(void *context)
+{
+    json_t *addresses = list_due(context);
+    call_some(context, addresses, ROUND_CALLS_MAX, &(struct outcome){0});
+    json_decref(addresses);
+}
+
+int fence__start_exchanges(struct fence *fence)
+{
+    return ticker_create("fence", ROUND_NS, run_round, fence, &fence->ticker);
+}
