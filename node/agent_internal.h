@@ -9,6 +9,8 @@
  *     gateway.conf        the --config of the Redis gateway, generated
  *     sync-probe          rewritten to measure the disk
  *     copy                empty; the directory is a clone, and may not change its address
+ *     recoveries.json     the records of recoveries (recovery/fence.h)
+ *     superseded/         replicas that those have replaced
  *     trash/              replicas that are being deleted
  *     roles*              the access rules (server/auth/rules_file.h) */
 #ifndef AGENT_AGENT_INTERNAL_H

@@ -5,6 +5,7 @@
 
 #include "cluster/control/settings.h"
 #include "node/discovery.h"
+#include "node/recovery/fence.h"
 #include "proto/methods.h"
 
 enum { FORWARDED_MAX = 8, ENROLLMENT_CALLS_MAX = 64 };
@@ -226,6 +227,7 @@ bool agent__open_enrollment(struct agent *agent)
     error = error != 0 ? error
                        : rpc_server_add_unary(agent->enrollment_server, METHOD_CONTROLLER_ENROLL,
                                               handle_enroll, agent);
+    error = error != 0 ? error : fence_add_methods(agent->fence, agent->enrollment_server);
     error = error != 0 ? error : rpc_server_start(agent->enrollment_server);
     return agent__check_listening(agent, address, error);
 }

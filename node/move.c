@@ -213,10 +213,7 @@ bool agent__move(struct agent *agent)
                                "no controller leader has registered the new address yet; start "
                                "the other nodes, and list their current addresses in --join");
         }
-        /* The controllers may be lost. Back at its old address, the node can help to recover them. */
-        if (!agent->is_stopping &&
-            json_equal(json_array_get(json_object_get(agent->state, "moved_from"), 0),
-                       json_object_get(agent->state, "address"))) {
+        if (!agent->is_stopping) { /* the controllers may be lost, or superseded */
             recovery_tend(agent);
         }
     } while (agent__wait(agent, refusal[0] != '\0' ? REFUSED_NS : RETRY_NS));

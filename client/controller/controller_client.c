@@ -101,6 +101,15 @@ void controller_client_learn(struct controller_client *client, const char *addre
     pthread_mutex_unlock(&client->mutex);
 }
 
+void controller_client_skip(struct controller_client *client)
+{
+    if (client != NULL) {
+        pthread_mutex_lock(&client->mutex);
+        (void)controller__redirect(client, client->target, "");
+        pthread_mutex_unlock(&client->mutex);
+    }
+}
+
 static int parse_addresses(struct controller_client *client, const char *addresses, char *why,
                            size_t why_size)
 {

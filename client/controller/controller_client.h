@@ -32,6 +32,8 @@ int controller_client_create(struct rpc *rpc, const struct clock *clock, const c
 int controller_addresses_check(const char *addresses, char *why, size_t why_size) MUST_USE;
 /* Adds a controller that no known address may lead to. Ignores an invalid address. */
 void controller_client_learn(struct controller_client *client, const char *address);
+/* Makes the next call start at another address. NULL is fine. */
+void controller_client_skip(struct controller_client *client);
 /* True if no call, callback or watch is in progress, so that destroying it would not wait. */
 bool controller_client_is_idle(struct controller_client *client);
 /* Waits: ends watches and calls under way. Never from a callback. NULL is fine. */

@@ -26,9 +26,9 @@ json_t *agent__vitals(struct agent *agent, uint64_t disk_reserve_bytes)
 
 void agent__tend_fitness(struct agent *agent)
 {
-    reachability_set_neighbors(agent->reachability,
-                               agent->is_refused ? NULL
-                                                 : json_object_get(agent->contact, "neighbors"));
+    const json_t *live = json_object_get(agent->contact, "live_neighbors");
+    live = live != NULL ? live : json_object_get(agent->contact, "neighbors"); /* from 0.3.0 */
+    reachability_set_neighbors(agent->reachability, agent->is_refused ? NULL : live);
     if (reachability_has_failed(agent->reachability) ||
         (agent->was_in_contact && json_flag(agent->contact, "yield"))) {
         supervisor_yield_leadership(agent->supervisor);

@@ -62,14 +62,17 @@ bool procedure_is_same(const struct survey *shown, const struct survey *survey)
                    shown->groups.count == survey->groups.count &&
                    removes_lost(shown) == removes_lost(survey);
     for (size_t i = 0; i < json_array_size(survey->lost) && is_same; i++) {
-        is_same = survey_lists(shown->lost, json_string_value(json_array_get(survey->lost, i)));
+        is_same =
+            recovery__has_text(shown->lost, json_string_value(json_array_get(survey->lost, i)));
     }
     for (size_t i = 0; i < survey->groups.count && is_same; i++) {
         const struct survey_group *a = &shown->groups.items[i];
         const struct survey_group *b = &survey->groups.items[i];
         is_same = a->id == b->id && is_forced(a) == is_forced(b) &&
                   (a->best == NULL) == (b->best == NULL) &&
-                  (!is_forced(a) || a->best == NULL || a->best->name.id == b->best->name.id);
+                  (!is_forced(a) || a->best == NULL ||
+                   (a->best->name.id == b->best->name.id &&
+                    (a->best->aside == NULL) == (b->best->aside == NULL)));
     }
     return is_same;
 }
@@ -94,6 +97,9 @@ static void show_group(const struct survey_group *group)
     for (size_t i = 0; i < group->replica_count && !survey_has_majority(group); i++) {
         const struct survey_replica *replica = &group->replicas[i];
         printf("  replica %" PRIu64 " on %s ", replica->name.id, replica->node);
+        if (replica->aside != NULL) {
+            printf("(in superseded/%s) ", replica->aside);
+        }
         if (json_object_get(replica->log, "flaw") != NULL) {
             printf("%s\n", json_text(replica->log, "flaw"));
         } else {
@@ -287,13 +293,13 @@ static json_t *recover_controllers(struct survey *survey, bool abandons_shards)
     {
         (void)json_array_append(nodes, json_object_get(node, "node"));
     }
-    json_t *reply =
-        survey_step(survey, host, "create-controller",
-                    json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b, s:b}", "id",
-                              (json_int_t)(best != NULL ? best->name.id : 0), "instance",
-                              (json_int_t)instance_id, "nodes", nodes, "lost", survey->lost,
-                              "leaders", leaders, "rules", survey->rules, "abandon_shards",
-                              abandons_shards, "pause", handovers_are_pending(survey)));
+    json_t *reply = survey_create_controller(
+        survey, host,
+        json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b, s:b}", "id",
+                  (json_int_t)(best != NULL ? best->name.id : 0), "instance",
+                  (json_int_t)instance_id, "nodes", nodes, "lost", survey->lost, "leaders", leaders,
+                  "rules", survey->rules, "abandon_shards", abandons_shards, "pause",
+                  handovers_are_pending(survey)));
     if (reply != NULL) {
         printf("recovered the controllers on %s\n%s", host,
                json_flag(reply, "new_ca") ? NEW_CA : "");
@@ -315,8 +321,7 @@ static bool connect_nodes(struct survey *survey, const char *controller)
         json_object_foreach(survey->nodes, address, node)
         {
             json_t *reply = survey_step(survey, address, "follow",
-                                        json_pack("{s:s, s:O}", "controller", controller,
-                                                  "superseded", survey->superseded));
+                                        json_pack("{s:s}", "controller", controller));
             if (reply == NULL) {
                 return false;
             }

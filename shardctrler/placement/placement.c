@@ -120,6 +120,7 @@ static void forget_term(struct placement *placement)
     ARRAY_DEINIT(&placement->heartbeats);
     placement__compare_clocks(placement);
     placement__forget_claims(placement);
+    placement__forget_records(placement);
     placement__forget_backups(placement);
     ARRAY_DEINIT(&placement->node_views);
     placement__destroy_authority(placement->authority);

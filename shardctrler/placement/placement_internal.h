@@ -94,6 +94,8 @@ struct placement {
     struct plan plan;
     ARRAY(struct heartbeat) heartbeats; /* by ascending node_id */
     ARRAY(struct node_claim) claims;
+    json_t *records;               /* of recoveries; may be NULL, as the next */
+    json_t *unfenced;              /* by address: when a lost machine was last reported to run */
     struct backups_state *backups; /* NULL until a schedule needs it */
     struct observer *observer;
     struct authority *authority;
@@ -143,6 +145,16 @@ struct heartbeat *placement__find_heartbeat(const struct placement *placement, u
 int placement__register(struct placement *placement, struct request *request) MUST_USE;
 /* gives the addresses of the controllers. */
 json_t *placement__controllers_json(const struct placement *placement);
+
+/* lost_nodes.c */
+/* Refuses the heartbeat of a lost node that has recovered the cluster too. `node` may be NULL. */
+int placement__check_records(const struct placement *placement, struct request *request,
+                             const struct topology_node *node) MUST_USE;
+void placement__relay_records(struct placement *placement, struct request *request);
+/* After each round. A recovered group registers its new instance ID itself only if the config lists
+ * the one that it was recovered from, which may not be so after a second recovery. */
+void placement__register_recovered(struct placement *placement);
+void placement__forget_records(struct placement *placement);
 
 /* moves.c */
 /* Handles a heartbeat with `moved_from`. May block for a second. */

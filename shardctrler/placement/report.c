@@ -309,6 +309,17 @@ static void list_copies(struct report *report)
     }
 }
 
+static void list_unfenced(struct report *report)
+{
+    json_t *lost = report->placement->unfenced;
+    for (void *at = json_object_iter(lost); at != NULL; at = json_object_iter_next(lost, at)) {
+        add_reason(report, DEGRADED,
+                   "node %s was lost in a recovery, but runs again with its old replicas; switch "
+                   "it off, because writes to it are lost",
+                   json_object_iter_key(at));
+    }
+}
+
 static int compare_nodes(const void *a, const void *b)
 {
     return strverscmp(json_text(*(json_t *const *)a, "name"),
@@ -531,6 +542,7 @@ int placement__report(struct placement *placement, struct request *request)
         .reasons = {json_array(), json_array(), json_array()},
     };
     list_copies(&report);
+    list_unfenced(&report);
     /* The reasons about machines come first, because they are the causes. */
     json_t *of_machines = report.reasons[DEGRADED];
     json_t *of_groups = report.reasons[DEGRADED] = json_array();

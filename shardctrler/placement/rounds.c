@@ -200,6 +200,7 @@ void placement__run_round(struct placement *placement)
         change_groups(placement, ACTION_JOIN);
         change_groups(placement, ACTION_LEAVE);
         placement__assist_moves(placement);
+        placement__register_recovered(placement);
     }
     if (placement->next_round_ns < rested_ns) {
         placement->next_round_ns = rested_ns;

@@ -29,6 +29,8 @@ foreach(name UpgradeAndRollBack RevertToOldRelease)
     skv_test(nodes.${name} integration TIMEOUT 600 LABELS normal-priority ${with_0_3}
         COMMAND ${PYTHON3} ${here}/../integration/nodes/test_upgrade.py ${build} Upgrade.test_${name})
 endforeach()
+skv_test(nodes.OldReleaseReturns full TIMEOUT 600 LABELS normal-priority ${with_0_3}
+    COMMAND ${PYTHON3} ${here}/../integration/nodes/test_fencing.py ${build} Fencing.test_OldReleaseReturns)
 skv_test(nodes.PostdatedByOldRelease full TIMEOUT 600 LABELS normal-priority ${with_0_3}
     COMMAND ${PYTHON3} ${here}/../integration/nodes/test_clocks.py ${build} Clocks.test_PostdatedByOldRelease)
 skv_test(redis.upgrade integration ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin PYTHONPATH=${here}/../support/python PYTHONDONTWRITEBYTECODE=1

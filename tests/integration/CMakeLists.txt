@@ -131,6 +131,10 @@ nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
     SurvivorWithNewAddress)
 nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
+nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorWasDeclaredDead SurvivorIsNoNeighbor FencingWithOwnCa
+    OnlyAuthenticRecords BothSidesRecovered ChosenSurvivorDies UnreportedRecoveryIsRepeated OnlyFencedMachinesRemain
+    SupersededCopyWithLiveControllers MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
+    LostAddressInAnotherCluster)
 nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)
 nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog
