@@ -14,6 +14,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "proto/instance_id.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -37,14 +38,31 @@ void mover_set_group(struct mover *mover, uint64_t foundation, uint32_t level)
     mover->level = level;
 }
 
+/* Whether this group was recovered, and `group` is another instance with the same origin. */
+static bool shares_origin(const struct mover *mover, const struct config_group *group)
+{
+    return mover->members.former != 0 &&
+           ((group->foundation ^ mover->foundation) & INSTANCE_ID_LINEAGE_MASK) == 0;
+}
+
+static bool is_listed(const struct mover *mover)
+{
+    const struct config_group *group =
+        mover->newest != NULL
+            ? config_find_group(config_share_get(mover->newest), mover->options.group_id)
+            : NULL;
+    return group != NULL && group->foundation == mover->foundation;
+}
+
 /* A group with our id that is not this one; NULL: it is, as far as is known, or is not listed. */
 static const struct config_group *find_namesake(const struct mover *mover,
                                                 const struct config *config)
 {
     const struct config_group *group = config_find_group(config, mover->options.group_id);
-    bool other = group != NULL && group->foundation != 0 && mover->foundation != 0 &&
-                 group->foundation != mover->foundation &&
-                 group->foundation != mover->members.former;
+    bool other =
+        group != NULL && group->foundation != 0 && mover->foundation != 0 &&
+        group->foundation != mover->foundation && group->foundation != mover->members.former &&
+        !(config->number < mover->latest && shares_origin(mover, group) && is_listed(mover));
     return other ? group : NULL;
 }
 
@@ -154,7 +172,7 @@ bool mover__follows(struct mover *mover, struct config *config)
                     (listed != NULL && listed->foundation == 0 && mover->newest != NULL &&
                      find_namesake(mover, config_share_get(mover->newest)) != NULL);
     char what[TEXT_BYTES_MAX];
-    if (namesake && count_held(table) > 0) {
+    if (namesake && (count_held(table) > 0 || shares_origin(mover, listed))) {
         return refuse(mover, config, "it lists another group under this group's id");
     }
     if (namesake && !MUTANT(recreated_group_claims_shards)) {
