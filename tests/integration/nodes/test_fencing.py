@@ -303,6 +303,7 @@ class Fencing(NodesTest):
             cluster.bin = new
             use_only(cluster, cluster[3].start())
             self.recover(cluster[3], [cluster[1], cluster[2]])
+            wait_for(lambda: not cluster.node(cluster[1]), "the node is removed")
             cluster.bin = old
             cluster[1].start()
             cluster.bin = new
