@@ -546,10 +546,10 @@ static int check_flags(const void *context, char *why, size_t why_size)
 
 static_assert((int)STORE_FAILURE_EXIT == (int)SERVER_EXIT_DISK, "one table of exit codes");
 
-/* recover_encode_fn: the versions of the discarded entries must not be issued again. */
+/* recover_encode_fn: the discarded entries may have issued versions and handed over shards. */
 static void encode_recovered(struct buf *command)
 {
-    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RECOVERED,
+    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RECOVERY_BEGIN,
                                            .number = clock_wall_ns(clock_system()) / NS_PER_US},
                       command);
 }

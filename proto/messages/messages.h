@@ -535,6 +535,7 @@ enum msg_delay {
     MSG_DELAY_OUTRUN = 4,
     MSG_DELAY_UPGRADE = 8,
     MSG_DELAY_UNCONFIRMED = 16,
+    MSG_DELAY_SUSPECT = 32,
 };
 struct msg_shard_status {
     uint32_t shard;

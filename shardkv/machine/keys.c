@@ -42,6 +42,11 @@ struct bytes key_recovered(void)
     return bytes_of("mr", 2);
 }
 
+struct bytes key_recovering(void)
+{
+    return bytes_of("mq", 2);
+}
+
 struct bytes key_config(void)
 {
     return bytes_of("mc", 2);

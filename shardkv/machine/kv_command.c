@@ -58,7 +58,7 @@ static bool has_until(enum kv_command_kind kind)
 static bool has_only_rows(enum kv_command_kind kind)
 {
     return kind == KV_COMMAND_JUDGE || kind == KV_COMMAND_HISTORY ||
-           kind == KV_COMMAND_DROP_STALE_ENDS;
+           kind == KV_COMMAND_DROP_STALE_ENDS || kind == KV_COMMAND_RECOVERY_VERDICTS;
 }
 
 static void put_sums(struct buf *out, const struct kv_sums *sums)
@@ -141,6 +141,26 @@ int kv_judgement_decode(struct bytes bytes, struct kv_judgement *out)
     }
     out->sample = get_last_sample(&reader);
     return reader_done(&reader) ? 0 : ERR_PROTOCOL;
+}
+
+void kv_verdict_encode(const struct kv_verdict *verdict, struct buf *out)
+{
+    put_u8(out, (uint8_t)verdict->kind);
+    put_u32(out, verdict->shard);
+    put_varint(out, verdict->number);
+    put_varint(out, verdict->peer_group);
+    put_varint(out, verdict->until);
+}
+
+bool kv_verdict_next(struct reader *reader, struct kv_verdict *out)
+{
+    uint8_t kind = get_u8(reader);
+    out->kind = (enum kv_verdict_kind)kind;
+    out->shard = get_u32(reader);
+    out->number = get_varint(reader);
+    out->peer_group = get_varint(reader);
+    out->until = get_varint(reader);
+    return !reader->failed && kind >= KV_VERDICT_CURRENT && kind <= KV_VERDICT_RETURN;
 }
 
 static void put_chunk(struct buf *out, const struct kv_command *command)
@@ -238,11 +258,12 @@ static bool is_known(uint8_t kind)
            (kind >= KV_COMMAND_NUMBER_DELETES && kind <= KV_COMMAND_HAND_OVER_ENDS) ||
            (kind >= KV_COMMAND_INSTALL_CLOCK && kind <= KV_COMMAND_DROP_STALE_ENDS) ||
            kind == KV_COMMAND_RAISE_VERSIONS || kind == KV_COMMAND_RECOVERED ||
+           kind == KV_COMMAND_RECOVERY_BEGIN || kind == KV_COMMAND_RECOVERY_VERDICTS ||
            kind == KV_COMMAND_EXPIRE_REQUESTS || kind == KV_COMMAND_HAND_OVER_REQUESTS ||
-           kind == KV_COMMAND_HAND_OVER_LARGE ||
-           kind == KV_COMMAND_KEEP || kind == KV_COMMAND_HAND_OVER_PARTS ||
-           kind == KV_COMMAND_CONFIG_ON || kind == KV_COMMAND_SHORT_STEP ||
-           kind == KV_COMMAND_FILL || kind == KV_COMMAND_CHUNK_SST ||
+           kind == KV_COMMAND_HAND_OVER_LARGE || kind == KV_COMMAND_KEEP ||
+           kind == KV_COMMAND_HAND_OVER_PARTS || kind == KV_COMMAND_CONFIG_ON ||
+           kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
+           kind == KV_COMMAND_CHUNK_SST ||
            (kind >= KV_COMMAND_SAMPLE_ENABLE && kind <= KV_COMMAND_FILL_SAMPLED) ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }

@@ -11,6 +11,7 @@
 #define SHARDKV_MACHINE_KV_COMMAND_H
 
 #include "base/bytes.h"
+#include "base/codec.h"
 #include "base/error.h"
 #include "proto/keys/key_sample.h"
 #include "shardkv/machine/checksum/kv_sums.h"
@@ -111,6 +112,10 @@ enum kv_command_kind {
     /* ---- NODE_LEVEL_V0_4 ---- */
     /* As HAND_OVER_REQUESTS, which is refused while the shard has a large transaction. */
     KV_COMMAND_HAND_OVER_LARGE = 0xea,
+    /* kv_recovery.c. */
+    KV_COMMAND_RECOVERY_BEGIN = 0xeb, /* as RECOVERED, and all copies become suspect */
+    /* shard 0, number: the controllers' newest config, rows: struct kv_verdict, repeated */
+    KV_COMMAND_RECOVERY_VERDICTS = 0xec,
 };
 
 /* From NODE_LEVEL_V0_3 on, this byte and a varint `clock_us` may precede a config command. */
@@ -147,6 +152,25 @@ struct kv_judgement {
      * their stores match the shard's sample, or do not. OFF: nothing is known. */
     struct key_sample sample;
 };
+
+/* What becomes of a suspect copy. After the last three it is still suspect. */
+enum kv_verdict_kind {
+    KV_VERDICT_CURRENT = 1, /* no newer copy exists */
+    KV_VERDICT_STALE = 2,   /* drop it */
+    KV_VERDICT_RELEASE = 3, /* freeze it, and let its destination install it */
+    KV_VERDICT_HOLD = 4,    /* undo the release: no group will install it */
+    KV_VERDICT_RETURN = 5,  /* as TAKE_BACK */
+};
+struct kv_verdict {
+    enum kv_verdict_kind kind;
+    uint32_t shard;
+    uint64_t number; /* these two must match the shard's record */
+    uint64_t peer_group;
+    uint64_t until; /* RETURN */
+};
+void kv_verdict_encode(const struct kv_verdict *verdict, struct buf *out);
+/* False at the end, or at an invalid verdict. */
+bool kv_verdict_next(struct reader *reader, struct kv_verdict *out) MUST_USE;
 
 struct kv_command {
     enum kv_command_kind kind;

@@ -2,7 +2,7 @@
  *
  *   restore                 RAISE_VERSIONS, before the first restored row; below NODE_LEVEL_V0_3,
  *                           one FILL for each shard (kv_fill_make_floor)
- *   recover                 RECOVERED, which `recover` appends to the surviving log
+ *   recover                 RECOVERY_BEGIN (0.3.0: RECOVERED), appended to the surviving log
  *   a lost shard restarts   a config other than the first gives a shard that has no source
  *
  * A raise leaves a gap in the shard's change numbers. The change log cannot cover a gap, so every

@@ -117,6 +117,10 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
         error = kv__load_floor(machine);
     }
     if (error == 0) {
+        what = "the recovery flag (mq)";
+        error = load_mark(machine, key_recovering(), &machine->is_recovering);
+    }
+    if (error == 0) {
         what = "the delete versioning flag (mn)";
         error = load_mark(machine, key_deletes_numbered(), &machine->deletes_numbered);
     }

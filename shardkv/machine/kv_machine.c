@@ -170,6 +170,7 @@ void kv__publish(struct kv_machine *machine)
         kv_table_create(machine->options.group_id, machine->config, machine->shards,
                         machine->pending, machine->pending_count);
     table->serves_from = machine->serves_from;
+    table->is_recovering = machine->is_recovering;
     table->scrub = machine->scrub;
     table->deletes_numbered = machine->deletes_numbered;
     table->rows_end = machine->rows_end;
@@ -416,6 +417,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_HAND_OVER_ENDS:
     case KV_COMMAND_HAND_OVER: /* end, or look at, sums that follow from rows written */
     case KV_COMMAND_TAKE_BACK:
+    case KV_COMMAND_RECOVERY_VERDICTS:
     case KV_COMMAND_INSTALL_CLOCK:
     case KV_COMMAND_INSTALL:
         return machine->overlay.count > 0 && !MUTANT(handover_skips_barrier);
@@ -428,6 +430,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_PULL_ANEW:
     case KV_COMMAND_RAISE_VERSIONS:
     case KV_COMMAND_RECOVERED:
+    case KV_COMMAND_RECOVERY_BEGIN:
     case KV_COMMAND_GIVE_UP:
     case KV_COMMAND_NUMBER_DELETES:
     case KV_COMMAND_TIME:
@@ -478,6 +481,10 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_raise_versions(machine, command);
     case KV_COMMAND_RECOVERED:
         return kv__apply_recovered(machine, command);
+    case KV_COMMAND_RECOVERY_BEGIN:
+        return kv__apply_recovery_begin(machine, command);
+    case KV_COMMAND_RECOVERY_VERDICTS:
+        return kv__apply_recovery_verdicts(machine, command);
     case KV_COMMAND_TAKE_BACK:
         return kv__apply_take_back(machine, command, answer);
     case KV_COMMAND_GIVE_UP:

@@ -94,6 +94,7 @@ struct kv_machine {
      * log may have reached (0: not known yet). */
     uint64_t recovered_us;
     uint64_t recovered_config;
+    bool is_recovering; /* kv_recovery.c */
     /* The log has said that deletes take change numbers: see kv__change_row. */
     bool deletes_numbered;
     bool rows_end;      /* rows may expire: see kv_command.h */
@@ -339,6 +340,7 @@ int kv__source_check(const struct shard_record *record, uint64_t config_number, 
 int kv__apply_config(struct kv_machine *machine, const struct kv_command *command, uint64_t time_ms,
                      int *answer);
 int kv__apply_drop(struct kv_machine *machine, const struct kv_command *command, int *answer);
+void kv__drop_shard(struct kv_machine *machine, uint32_t shard); /* unfenced */
 int kv__apply_step(struct kv_machine *machine, const struct kv_command *command, int *answer);
 /* Of a shard whose rows are deleted in steps: [from, to) is what is left of that space; false: nothing is. Deleted keys
  * leave tombstones, and whoever began before `from` would read all of them. */
@@ -395,7 +397,14 @@ int kv__apply_chunk_sst(struct kv_machine *machine, const struct kv_command *com
 int kv__apply_install(struct kv_machine *machine, const struct kv_command *command, int *answer);
 int kv__apply_pull_anew(struct kv_machine *machine, const struct kv_command *command, int *answer);
 
+/* kv_recovery.c */
+int kv__apply_recovery_begin(struct kv_machine *machine, const struct kv_command *command);
+int kv__apply_recovery_verdicts(struct kv_machine *machine, const struct kv_command *command);
+/* For a copy that has just arrived. Does nothing unless the group is recovering. */
+void kv__suspect_shard(struct kv_machine *machine, uint32_t shard);
+
 /* kv_return.c */
+void kv__take_back(struct kv_machine *machine, const struct kv_command *command); /* unfenced */
 int kv__apply_release(struct kv_machine *machine, const struct kv_command *command, int *answer);
 int kv__apply_take_back(struct kv_machine *machine, const struct kv_command *command, int *answer);
 int kv__apply_give_up(struct kv_machine *machine, const struct kv_command *command, int *answer);

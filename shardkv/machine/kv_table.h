@@ -16,6 +16,7 @@ struct kv_table {
     bool deletes_numbered; /* since KV_COMMAND_NUMBER_DELETES */
     bool rows_end;         /* all members can read rows that expire, and the log has said so */
     bool keeps_changes;    /* of keys, for those who watch: kv_watch.c */
+    bool is_recovering;    /* copies may be suspect: kv_recovery.c */
     uint32_t shard_count;  /* 0 before the first config */
     struct shard_record *shards;
     uint64_t *ttl_prepared_ms; /* by shard: txn_table_ttl_prepared_ms if it is PULLING, else 0 */

@@ -20,6 +20,7 @@ enum extension_tag {
     TAG_REQUESTS_LAST,
     TAG_REQUESTS_REPLACED,
     TAG_REQUESTS_DUE_MS,
+    TAG_SUSPECT,
     TAG_COUNT,
 };
 
@@ -32,6 +33,7 @@ static void extensions_from_record(const struct shard_record *record, uint64_t v
     values[TAG_REQUESTS_LAST] = record->requests.last;
     values[TAG_REQUESTS_REPLACED] = record->requests.replaced;
     values[TAG_REQUESTS_DUE_MS] = record->requests.due_ms;
+    values[TAG_SUSPECT] = record->is_suspect;
 }
 
 /* False if a value is out of range. */
@@ -44,6 +46,7 @@ static bool extensions_to_record(const uint64_t values[TAG_COUNT], struct shard_
     record->requests.last = values[TAG_REQUESTS_LAST];
     record->requests.replaced = values[TAG_REQUESTS_REPLACED];
     record->requests.due_ms = values[TAG_REQUESTS_DUE_MS];
+    record->is_suspect = values[TAG_SUSPECT] != 0;
     return values[TAG_SAMPLE_STATE] <= KEY_SAMPLE_MISMATCH;
 }
 
@@ -239,7 +242,7 @@ int shard_record_serves(const struct shard_record *record)
 {
     switch (record->state) {
     case SHARD_SERVING:
-        return 0;
+        return record->is_suspect ? ERR_SHARD_MOVING : 0;
     case SHARD_PULLING:
         if (MUTANT(serves_before_install)) {
             return 0;

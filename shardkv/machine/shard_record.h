@@ -72,6 +72,8 @@ struct shard_record {
      * NODE_LEVEL_V0_3, because older versions cannot read a record that has one. */
     struct key_sample sample; /* kv_sample.c */
     struct request_queue requests;
+    /* SERVING, FROZEN: another group may have a newer copy (kv_recovery.c). NODE_LEVEL_V0_4. */
+    bool is_suspect;
 };
 
 void shard_record_encode(const struct shard_record *record, struct buf *out);
@@ -145,6 +147,17 @@ static inline bool shard_record_keeps_sums(const struct shard_record *record)
 static inline bool shard_record_is_held(const struct shard_record *record)
 {
     return record->state == SHARD_FROZEN && record->peer_group != 0 && record->clearing;
+}
+/* FROZEN, and its destination may have installed it. */
+static inline bool shard_record_is_released(const struct shard_record *record)
+{
+    return record->state == SHARD_FROZEN && record->peer_group != 0 && !record->clearing;
+}
+/* Suspect, or will be once it has arrived. */
+static inline bool shard_record_delays_recovery(const struct shard_record *record)
+{
+    return record->is_suspect || (record->state == SHARD_PULLING && record->peer_group != 0 &&
+                                  !shard_record_is_ahead(record));
 }
 /* Taken back: configs before the one that gives it back say nothing about it. */
 static inline bool shard_record_ignores(const struct shard_record *record, uint64_t config_number)

@@ -51,6 +51,7 @@ void mover__task_end(struct task *task)
 {
     mover__ahead_end(&task->ahead);
     buf_deinit(&task->after_row);
+    mover__recovery_round_destroy(task->round);
     *task = (struct task){.kind = TASK_FREE};
 }
 
@@ -129,7 +130,7 @@ static void run_expire(struct mover *mover, struct task *task, uint64_t now_ns)
     const struct kv_table *table = mover->table;
     while (mover->expire_shard < table->shard_count) {
         const struct shard_record *record = &table->shards[mover->expire_shard];
-        if (record->state == SHARD_SERVING && record->session_count > 0) {
+        if (shard_record_serves(record) == 0 && record->session_count > 0) {
             task->shard = mover->expire_shard;
             mover__propose(mover, task,
                            &(struct kv_command){.kind = KV_COMMAND_EXPIRE, .shard = task->shard});
@@ -452,6 +453,9 @@ static void task_run(struct mover *mover, struct task *task, uint64_t now_ns)
     case TASK_ENDED:
         run_ended(mover, task, now_ns);
         return;
+    case TASK_RECOVERY:
+        mover__run_recovery(mover, task);
+        return;
     case TASK_BACK:
         mover__run_back(mover, task);
         return;
@@ -579,6 +583,9 @@ static void find_work(struct mover *mover, uint64_t now_ns)
     if (mover__count_tasks(mover, TASK_MEMBERS) == 0) {
         (void)mover__task_begin(mover, TASK_MEMBERS, 0, 0, 0);
     }
+    if (table->is_recovering && mover__count_tasks(mover, TASK_RECOVERY) == 0) {
+        (void)mover__task_begin(mover, TASK_RECOVERY, 0, 0, 0);
+    }
     bool unnumbered = mover->level >= NODE_LEVEL_V0_2 && !table->deletes_numbered;
     bool endless = mover->level >= NODE_LEVEL_V0_2 && !table->rows_end;
     if ((unnumbered || endless) && mover__count_tasks(mover, TASK_NUMBERS) == 0) {
@@ -673,6 +680,7 @@ static void forget(struct mover *mover)
         mover_action_deinit(&action);
     }
     mover->peer_count = 0;
+    mover->recovery = (struct recovery_state){0};
     mover->next_poll_ns = 0;
     mover->pace.next_ns = 0;
     mover__yield_begin(mover);

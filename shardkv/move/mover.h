@@ -28,6 +28,7 @@
  *   more notes for a destination than a     FORGET ...
  *   shard may have
  *   a live copy whose notes are given up    PULL_ANEW, STEP ..., PULL_BEHIND, and on as above
+ *   a recovery in progress                  fetch configs and statuses -> RECOVERY_VERDICTS
  *   sessions                                EXPIRE, round after round
  *   deletes without change numbers, and     NUMBER_DELETES, once
  *   members that can all read of them
@@ -49,6 +50,7 @@
 #include "shardkv/machine/kv_machine.h"
 
 struct mover;
+struct msg_status_response;
 
 struct mover_options {
     uint64_t group_id;
@@ -80,13 +82,14 @@ enum {
     MOVER_DROPS_MAX = 4,
     MOVER_STEPS_MAX = 2,
     MOVER_BACKS_MAX = 4,
-    MOVER_TASKS_MAX = MOVER_PULLS_MAX + MOVER_DROPS_MAX + MOVER_STEPS_MAX + MOVER_BACKS_MAX + 5,
+    MOVER_TASKS_MAX = MOVER_PULLS_MAX + MOVER_DROPS_MAX + MOVER_STEPS_MAX + MOVER_BACKS_MAX + 6,
 };
 
 enum mover_action_kind {
     MOVER_PROPOSE = 1,
     MOVER_CALL,
     MOVER_FETCH_CONFIG,
+    MOVER_FETCH_STATUS, /* address, from_group, from_instance_id, timeout_ns */
     MOVER_UPDATE_MEMBERS,
     /* What the controllers are asked for or told, as mover_encode_change says it: */
     MOVER_HAND_OVER_JOBS,  /* the config that gives us their shards */
@@ -201,6 +204,9 @@ void mover_set_members(struct mover *mover, const struct raft_membership *member
  * answered with. */
 void mover_fetched(struct mover *mover, uint64_t id, int error, struct bytes config,
                    uint64_t now_ns);
+/* `status` NULL: the call failed. */
+void mover_status_fetched(struct mover *mover, uint64_t id,
+                          const struct msg_status_response *status);
 /* To UPDATE_MEMBERS, HAND_OVER_JOBS and the two behind it. `config_number`: of the answer. */
 void mover_updated(struct mover *mover, uint64_t id, int error, uint64_t config_number,
                    uint64_t now_ns);

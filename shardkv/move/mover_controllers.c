@@ -57,7 +57,7 @@ bool mover__wants_back(const struct mover *mover, uint32_t shard)
 {
     const struct shard_record *record = &mover->table->shards[shard];
     bool may_stay = shard_record_is_held(record) || shard_record_is_leaving(record);
-    if (!may_stay || mover->latest <= record->number) {
+    if (!may_stay || record->is_suspect || mover->latest <= record->number) {
         return false;
     }
     const struct config *newest = config_share_get(mover->newest);
@@ -227,7 +227,7 @@ void mover_attention(const struct mover *mover, char *out, size_t size)
     uint32_t first = 0;
     uint32_t lost = 0;
     out[0] = '\0';
-    if (mover->newest == NULL || table == NULL) {
+    if (table == NULL || mover__recovery_attention(mover, out, size) || mover->newest == NULL) {
         return;
     }
     const struct config *newest = config_share_get(mover->newest);

@@ -41,6 +41,7 @@ enum task_kind {
     TASK_MEMBERS,
     TASK_NUMBERS,
     TASK_ENDED,
+    TASK_RECOVERY,
     TASK_BACK, /* a shard that nobody takes comes back */
 };
 
@@ -121,6 +122,7 @@ struct task {
     struct totals_ahead totals;
     struct history_copy history;
     struct take_over times;
+    struct recovery_round *round; /* RECOVERY; NULL between rounds */
     uint64_t proposed_ns; /* the last command */
     uint64_t waiting_id;  /* 0: not waiting */
     uint64_t piece_id;    /* waiting_id when that is a piece on its way into the log, */
@@ -171,6 +173,23 @@ struct waited {
 };
 enum { WAITED_KEPT = 16 };
 
+/* The result of the last round of mover_recovery.c. */
+enum recovery_wait {
+    RECOVERY_WAIT_NONE,
+    RECOVERY_WAIT_CONTROLLERS,
+    RECOVERY_WAIT_REBUILD,
+    RECOVERY_WAIT_GROUP,
+};
+struct recovery_state {
+    /* Otherwise no config is applied: one from outdated controllers would make a stale copy look new. */
+    bool trusts_configs;
+    /* The shard's owner has lost it in another recovery, so this group has the only copy. */
+    bool needs_return[SHARD_COUNT_MAX];
+    enum recovery_wait wait;
+    uint32_t shard; /* WAIT_GROUP */
+    uint64_t group;
+};
+
 struct mover {
     struct mover_options options;
     struct rng rng;
@@ -207,6 +226,7 @@ struct mover {
     struct copy_pace pace; /* of all that is copied to here */
     struct copy_yield yield;
     struct copy_ingest ingest;
+    struct recovery_state recovery;
     bool strained; /* see mover_set_strained */
     bool unlisted; /* we have left, and are to be listed again, to take a shard back */
     struct waited waited[WAITED_KEPT];
@@ -260,6 +280,13 @@ bool mover__has_namesake(const struct mover *mover, const struct config *config)
 bool mover__wants_back(const struct mover *mover, uint32_t shard);
 /* The newest config says that nobody ever had a shard which we are pulling: a person has given it up. */
 bool mover__is_lost(const struct mover *mover, uint32_t shard);
+
+/* mover_recovery.c */
+void mover__run_recovery(struct mover *mover, struct task *task);
+void mover__recovery_fetched(struct mover *mover, struct task *task, int error, struct bytes bytes);
+void mover__recovery_round_destroy(struct recovery_round *round); /* NULL is fine */
+/* As mover_attention. False: the recovery is not blocked. */
+bool mover__recovery_attention(const struct mover *mover, char *out, size_t size);
 
 /* mover_members.c */
 void mover__run_members(struct mover *mover, struct task *task);

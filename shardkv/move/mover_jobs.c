@@ -25,6 +25,9 @@
 bool mover__may_go_on(const struct mover *mover)
 {
     const struct kv_table *table = mover->table;
+    if (table->is_recovering && !mover->recovery.trusts_configs) {
+        return false;
+    }
     if (kv_table_is_settled(table)) {
         return true;
     }
@@ -253,6 +256,9 @@ static bool may_come_back(const struct mover *mover, uint32_t shard)
         newest->owners[shard] == 0 || newest->owners[shard] == mover->options.group_id) {
         return false;
     }
+    if (record->is_suspect) {
+        return mover->recovery.needs_return[shard];
+    }
     return (held && record->noted_from != 0) || (leaving && record->ahead_number != 0) ||
            is_asked_back(mover, newest, shard);
 }
@@ -265,7 +271,9 @@ static uint64_t steps_of(const struct mover *mover, uint32_t shard)
 
 void mover__find_backs(struct mover *mover, uint64_t now_ns)
 {
-    if (mover->level < NODE_LEVEL_V0_2 || mover->newest == NULL || mover__is_of_others(mover) ||
+    bool trusts_configs =
+        mover->table->is_recovering ? mover->recovery.trusts_configs : !mover__is_of_others(mover);
+    if (mover->level < NODE_LEVEL_V0_2 || mover->newest == NULL || !trusts_configs ||
         mover__has_namesake(mover, config_share_get(mover->newest))) {
         return;
     }

@@ -88,6 +88,10 @@ void mover_fetched(struct mover *mover, uint64_t id, int error, struct bytes con
     if (task == NULL) {
         return;
     }
+    if (task->kind == TASK_RECOVERY) {
+        mover__recovery_fetched(mover, task, error, config);
+        return;
+    }
     /* Without a watch nobody says whether there are more: behind a config the next may be there. */
     mover->next_poll_ns = error == 0 ? 0 : now_ns + mover->options.poll_interval_ns;
     if (error == 0) {

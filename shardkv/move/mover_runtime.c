@@ -30,7 +30,14 @@
 
 #define FETCH_TIMEOUT_NS (5 * NS_PER_S)
 
-enum event_kind { EVENT_PROPOSED = 1, EVENT_REPLIED, EVENT_FETCHED, EVENT_UPDATED, EVENT_TICKED };
+enum event_kind {
+    EVENT_PROPOSED = 1,
+    EVENT_REPLIED,
+    EVENT_FETCHED,
+    EVENT_STATUS,
+    EVENT_UPDATED,
+    EVENT_TICKED,
+};
 
 struct event {
     enum event_kind kind;
@@ -40,7 +47,7 @@ struct event {
     int answer;           /* PROPOSED */
     uint64_t number;      /* UPDATED */
     enum mover_verb verb; /* REPLIED */
-    struct buf bytes;     /* REPLIED: the response; FETCHED: the config */
+    struct buf bytes;     /* REPLIED, STATUS: the response; FETCHED: the config */
     struct blob *sst;     /* PROPOSED: the command, if it is a CHUNK_SST */
     struct event *next;
 };
@@ -388,6 +395,12 @@ static struct rpc_channel *channel_to(struct mover_runtime *runtime, const char 
 static const char *encode_call(const struct mover_runtime *runtime,
                                const struct mover_action *action, struct buf *out)
 {
+    if (action->kind == MOVER_FETCH_STATUS) {
+        const struct msg_status_request status = {.cluster_id = runtime->options.cluster_id,
+                                                  .without_sizes = true};
+        msg_status_request_encode(&status, out);
+        return METHOD_ADMIN_STATUS;
+    }
     struct msg_peer_move_request move = {
         .cluster_id = runtime->options.cluster_id,
         .shard = action->shard,
@@ -447,7 +460,8 @@ static void call_done(void *context, const struct rpc_result *result)
 static void do_call(struct mover_runtime *runtime, const struct mover_action *action,
                     uint64_t now_ns)
 {
-    struct event *event = event_begin(runtime, EVENT_REPLIED, action->id);
+    enum event_kind kind = action->kind == MOVER_CALL ? EVENT_REPLIED : EVENT_STATUS;
+    struct event *event = event_begin(runtime, kind, action->id);
     event->verb = action->verb;
     struct buf request = {0};
     const char *method = encode_call(runtime, action, &request);
@@ -479,6 +493,7 @@ static void carry_out(struct mover_runtime *runtime, uint64_t now_ns)
             propose(runtime, event_begin(runtime, EVENT_PROPOSED, action.id), &action.payload);
             break;
         case MOVER_CALL:
+        case MOVER_FETCH_STATUS:
             do_call(runtime, &action, now_ns);
             break;
         case MOVER_FETCH_CONFIG:
@@ -544,6 +559,17 @@ static void replied(struct mover_runtime *runtime, const struct event *event, ui
     mover_replied(runtime->mover, event->id, &reply, now_ns);
 }
 
+static void status_fetched(struct mover_runtime *runtime, const struct event *event)
+{
+    struct msg_status_response *status = mem_calloc(1, sizeof(*status));
+    bool is_valid = event->error == 0 &&
+                    msg_status_response_decode(buf_view(&event->bytes), status) == 0 &&
+                    status->header.error == 0;
+    mover_status_fetched(runtime->mover, event->id, is_valid ? status : NULL);
+    msg_status_response_deinit(status);
+    free(status);
+}
+
 static void feed(struct mover_runtime *runtime, struct event *event, uint64_t now_ns)
 {
     while (event != NULL) {
@@ -560,6 +586,9 @@ static void feed(struct mover_runtime *runtime, struct event *event, uint64_t no
             break;
         case EVENT_FETCHED:
             mover_fetched(runtime->mover, event->id, event->error, buf_view(&event->bytes), now_ns);
+            break;
+        case EVENT_STATUS:
+            status_fetched(runtime, event);
             break;
         case EVENT_UPDATED:
             mover_updated(runtime->mover, event->id, event->error, event->number, now_ns);

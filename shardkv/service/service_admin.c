@@ -181,6 +181,9 @@ static void fill_delays(struct kv_service *service, const struct kv_table *table
         if (service->delays != NULL && is_in_move(record, service->delays[shard->shard].number)) {
             shard->delays = service->delays[shard->shard].bits;
         }
+        if (record->is_suspect) {
+            shard->delays |= MSG_DELAY_SUSPECT;
+        }
         if (record->state == SHARD_PULLING && full) {
             shard->delays |= MSG_DELAY_FULL;
         }

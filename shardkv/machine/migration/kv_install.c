@@ -359,6 +359,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
               record->bytes);
     shard_record_clear(record);
     *record = serving;
+    kv__suspect_shard(machine, command->shard);
     kv__sample_start_if_unwritten(machine, command->shard);
     if (!MUTANT(migrated_shard_reuses_versions)) {
         kv__floor_shard_served(machine, command->shard);

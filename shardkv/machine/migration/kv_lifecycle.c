@@ -110,6 +110,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     if (ours && record->state != SHARD_FROZEN) {
         change_log_forget_shard(machine->changes, shard); /* it starts empty, without a history */
         kv__sample_start_empty(machine, shard);
+        kv__suspect_shard(machine, shard);
     }
     bool thaws = record->state == SHARD_FROZEN;
     record->generation = ours ? 0 : record->generation;
@@ -241,6 +242,9 @@ int kv__source_check(const struct shard_record *record, uint64_t number_here, ui
     if (shard_record_ignores(record, number)) {
         return ERR_NOT_FOUND; /* taken back */
     }
+    if (record->is_suspect && record->number == number && !shard_record_is_released(record)) {
+        return ERR_BUSY;
+    }
     if (shard_record_is_leaving(record) && record->number == number) {
         return record->peer_group == to_group ? ERR_CONFIG_BEHIND
                                               : ERR_INVALID; /* not frozen yet */
@@ -263,6 +267,18 @@ int kv__source_check(const struct shard_record *record, uint64_t number_here, ui
                                                                             : ERR_INVALID;
 }
 
+void kv__drop_shard(struct kv_machine *machine, uint32_t shard)
+{
+    struct shard_record *record = &machine->shards[shard];
+    record->state = SHARD_DROPPING;
+    record->clearing = false;
+    record->is_suspect = false;
+    kv__mark_drop_live(machine, shard);
+    kv__shard_touch(machine, shard);
+    machine->table_dirty = true;
+    trace(machine, shard, "shard.dropping");
+}
+
 int kv__apply_drop(struct kv_machine *machine, const struct kv_command *command, int *answer)
 {
     struct shard_record *record = kv__shard(machine, command->shard);
@@ -274,12 +290,7 @@ int kv__apply_drop(struct kv_machine *machine, const struct kv_command *command,
     if (*answer == ERR_NOT_FOUND) {
         *answer = 0; /* done before: a repeated or late drop changes nothing */
     } else if (*answer == 0) {
-        record->state = SHARD_DROPPING;
-        record->clearing = false;
-        kv__mark_drop_live(machine, command->shard);
-        kv__shard_touch(machine, command->shard);
-        machine->table_dirty = true;
-        trace(machine, command->shard, "shard.dropping");
+        kv__drop_shard(machine, command->shard);
     }
     return 0;
 }

@@ -122,10 +122,11 @@ int kv__live_check(const struct shard_record *record, uint64_t config_number, ui
                    uint64_t to_group)
 {
     if (number >= KV_JOB_NAMES) {
-        return kv__ahead_check(record, config_number, number, to_group);
+        return record->is_suspect ? ERR_BUSY
+                                  : kv__ahead_check(record, config_number, number, to_group);
     }
     bool leaving = shard_record_is_leaving(record) && record->number == number;
-    if (leaving && config_number >= number) {
+    if (leaving && config_number >= number && !record->is_suspect) {
         return record->peer_group == to_group ? 0 : ERR_INVALID;
     }
     return kv__source_check(record, config_number, number, to_group);
@@ -475,7 +476,8 @@ int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number,
     error = error != 0 ? error : load_record(machine, view, shard, &record);
     error = error != 0 ? error : kv__live_check(&record, number, number, to_group);
     if (error == 0 && record.noted_from == 0) {
-        error = ERR_INVALID; /* nobody asked for notes */
+        /* A recovery may have discarded the notes. A frozen shard gets no new ones. */
+        error = record.state == SHARD_FROZEN ? ERR_SEQUENCE_STALE : ERR_INVALID;
     }
     if (error == 0 && record.noted_to > after) {
         error = ERR_SEQUENCE_STALE; /* some that it needs are given up */

@@ -65,24 +65,30 @@ static void serve_on(struct kv_machine *machine, const struct kv_command *comman
     tell(machine, "shard.stays", command->shard);
 }
 
+void kv__take_back(struct kv_machine *machine, const struct kv_command *command)
+{
+    struct shard_record *record = &machine->shards[command->shard];
+    if (record->state == SHARD_SERVING) {
+        serve_on(machine, command);
+        return;
+    }
+    record->peer_group = 0;
+    record->clearing = false;
+    record->generation = command->until;
+    changed(machine, command->shard);
+    tell(machine, "shard.taken_back", command->shard);
+}
+
 int kv__apply_take_back(struct kv_machine *machine, const struct kv_command *command, int *answer)
 {
     struct shard_record *record = kv__shard(machine, command->shard);
-    bool held = record != NULL && record->number == command->number &&
+    bool held = record != NULL && !record->is_suspect && record->number == command->number &&
                 (shard_record_is_held(record) || shard_record_is_leaving(record) ||
                  MUTANT(shard_taken_back_after_release)) &&
                 command->until > command->number;
     *answer = held ? 0 : ERR_EXISTS; /* released meanwhile, or done before */
-    if (held && record->state == SHARD_SERVING) {
-        serve_on(machine, command);
-        return 0;
-    }
     if (held) {
-        record->peer_group = 0;
-        record->clearing = false;
-        record->generation = command->until;
-        changed(machine, command->shard);
-        tell(machine, "shard.taken_back", command->shard);
+        kv__take_back(machine, command);
     }
     return 0;
 }

@@ -390,7 +390,7 @@ bool kv_machine_txns_due(struct kv_machine *machine, uint64_t time_ms, struct kv
     const struct txn_table *txns = &machine->txns;
     bool any = txns->prepared_count + txns->decided_count > 0;
     for (uint32_t i = 0; any && i < txns->shard_count; i++) {
-        if (machine->shards[i].state == SHARD_SERVING) {
+        if (shard_record_serves(&machine->shards[i]) == 0) {
             add_due(txns->shards[i].prepared, time_ms, &pass, out);
             add_due(txns->shards[i].decided, time_ms, &pass, out);
             add_due(txns->shards[i].open, time_ms, &pass, out);

@@ -64,6 +64,8 @@ static const struct {
     {KV_COMMAND_EXPIRE_REQUESTS, 0xe8},
     {KV_COMMAND_HAND_OVER_REQUESTS, 0xe9},
     {KV_COMMAND_HAND_OVER_LARGE, 0xea},
+    {KV_COMMAND_RECOVERY_BEGIN, 0xeb},
+    {KV_COMMAND_RECOVERY_VERDICTS, 0xec},
 };
 
 static void test_levels_keep_their_numbers(void **state)

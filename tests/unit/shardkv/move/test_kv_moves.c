@@ -35,6 +35,7 @@ enum event_kind {
     EVENT_COMMAND, /* of a driver, gets into its group's log */
     EVENT_ANSWER,
     EVENT_FETCHED,
+    EVENT_STATUS,
     EVENT_UPDATED, /* the controller was told something, or asked */
     EVENT_CLIENT,  /* a client's command arrives at a group */
     EVENT_TICK,
@@ -63,6 +64,8 @@ struct group {
     struct mover *mover;
     uint32_t epoch; /* of the driver: a new leader is a new driver */
     bool leader;
+    bool is_down;             /* it neither acts nor answers */
+    uint32_t recovered_epoch; /* commands of earlier drivers went to the discarded log */
     uint32_t leader_replica; /* 1 or 2: which of its addresses answers */
     uint32_t level;          /* what its members read; 0: as the first release */
 };
@@ -200,6 +203,9 @@ static void into_log(struct world *world, uint32_t group, struct bytes payload)
 static void run_mover(struct world *world, uint32_t group)
 {
     struct group *g = &world->groups[group];
+    if (g->is_down) {
+        return;
+    }
     struct kv_table *table = kv_machine_table(g->single.replica.machine);
     mover_set_table(g->mover, table);
     kv_table_unref(table);
@@ -217,6 +223,7 @@ static void run_mover(struct world *world, uint32_t group)
         enum event_kind kind = action.kind == MOVER_PROPOSE        ? EVENT_COMMAND
                                : action.kind == MOVER_CALL         ? EVENT_REQUEST
                                : action.kind == MOVER_FETCH_CONFIG ? EVENT_FETCHED
+                               : action.kind == MOVER_FETCH_STATUS ? EVENT_STATUS
                                                                    : EVENT_UPDATED;
         post(world, delay(world), kind, group)->action = action;
     }
@@ -255,6 +262,9 @@ static bool is_current(const struct world *world, const struct event *event)
 
 static void on_command(struct world *world, struct event *event)
 {
+    if (event->epoch < world->groups[event->group].recovered_epoch) {
+        return;
+    }
     /* The entry of a deposed leader may get in or not; the driver that proposed it may be gone. */
     bool lost = fault(world, 15);
     bool applied = !lost || fault(world, 2);
@@ -424,7 +434,7 @@ static void on_request(struct world *world, struct event *event)
     struct group *g = &world->groups[source];
     char leader[ADDRESS_BYTES_MAX];
     snprintf(leader, sizeof(leader), "g%u-%u:1", (unsigned)source + 1, (unsigned)g->leader_replica);
-    if (fault(world, 10)) {
+    if (g->is_down || fault(world, 10)) {
         reply.error = ERR_UNAVAILABLE;
     } else if (strcmp(leader, event->action.address) != 0) {
         reply.error = ERR_NOT_LEADER;
@@ -491,6 +501,34 @@ static void on_fetched(struct world *world, struct event *event)
     mover_fetched(world->groups[event->group].mover, event->action.id, error, buf_view(&bytes),
                   world->now_ns);
     buf_deinit(&bytes);
+    run_mover(world, event->group);
+}
+
+static void on_status(struct world *world, const struct event *event)
+{
+    if (!is_current(world, event)) {
+        return;
+    }
+    const struct group *asked = &world->groups[event->action.from_group - 1];
+    struct kv_table *table = kv_machine_table(asked->single.replica.machine);
+    struct msg_shard_status shards[SHARDS] = {0};
+    const struct msg_status_response status = {.group_id = table->group_id,
+                                               .role = "leader",
+                                               .config_number = table->config_number,
+                                               .shard_count = table->shard_count,
+                                               .shards = shards};
+    for (uint32_t s = 0; s < table->shard_count; s++) {
+        const struct shard_record *record = &table->shards[s];
+        if (record->number < KV_JOB_NAMES) {
+            shards[s] = (struct msg_shard_status){.shard = s,
+                                                  .state = record->state,
+                                                  .config_number = record->number,
+                                                  .peer_group = record->peer_group};
+        }
+    }
+    kv_table_unref(table);
+    mover_status_fetched(world->groups[event->group].mover, event->action.id,
+                         asked->is_down || fault(world, 10) ? NULL : &status);
     run_mover(world, event->group);
 }
 
@@ -719,6 +757,9 @@ static void on_event(struct world *world, struct event *event)
     case EVENT_FETCHED:
         on_fetched(world, event);
         return;
+    case EVENT_STATUS:
+        on_status(world, event);
+        return;
     case EVENT_UPDATED:
         on_updated(world, event);
         return;
@@ -766,7 +807,7 @@ static bool is_at_rest(struct world *world)
     for (uint32_t g = 0; g < GROUPS; g++) {
         struct kv_table *table = kv_machine_table(world->groups[g].single.replica.machine);
         rest = rest && table->config_number == world->config_count && kv_table_is_settled(table) &&
-               table->pending_count == 0;
+               table->pending_count == 0 && !table->is_recovering;
         kv_table_unref(table);
     }
     for (uint32_t c = 0; c < CLIENTS; c++) {
@@ -952,10 +993,269 @@ static void test_kv_moves_random_faults_lose_and_double_nothing(void **state)
     }
 }
 
+/* ---- forced recoveries ---- */
+
+static struct world *open_without_clients(uint64_t seed, struct seen *seen)
+{
+    struct world *world = test_calloc(1, sizeof(*world));
+    rng_init(&world->rng, seed);
+    world->seen = seen;
+    world->honest = true;
+    for (uint32_t c = 0; c < CLIENTS; c++) {
+        world->clients[c].acknowledged = APPENDS_MAX;
+    }
+    for (uint32_t g = 0; g < GROUPS; g++) {
+        world->groups[g].level = NODE_LEVEL_V0_2;
+        kv_single_open(&world->groups[g].single, g + 1);
+        new_leader(world, g);
+    }
+    return world;
+}
+
+/* From a replica that has only the first `kept` commands. */
+static void recover(struct world *world, uint32_t group, size_t kept)
+{
+    struct group *g = &world->groups[group];
+    struct kv_log *log = &g->single.log;
+    while (log->count > kept) {
+        blob_unref(log->commands[--log->count].payload);
+    }
+    kv_replica_close(&g->single.replica);
+    kv_replica_open(&g->single.replica, group + 1);
+    kv_replica_apply_random(&g->single.replica, log, &world->rng);
+    const struct kv_command begin = {.kind = KV_COMMAND_RECOVERY_BEGIN};
+    assert_int_equal(kv_single_run(&g->single, &begin), 0);
+    g->is_down = false;
+    g->recovered_epoch = g->epoch + 1;
+    crash(world, group);
+}
+
+static void run_for(struct world *world, uint64_t span_ms)
+{
+    for (uint32_t g = 0; g < GROUPS; g++) {
+        run_mover(world, g);
+    }
+    run_until(world, world->now_ns + ms(span_ms));
+}
+
+/* Only shard 0 ever moves. */
+static void assign(struct world *world, uint64_t owner, bool ahead)
+{
+    make_jobs(world, (const uint64_t[SHARDS]){owner, 1, 2, 3, 1, 2}, ahead);
+    run_for(world, 5000);
+}
+
+static int put(struct world *world, uint32_t group, uint32_t shard, const char *value)
+{
+    return kv_single_put(&world->groups[group].single, shard, "key", value).error;
+}
+
+/* Group 1 has shard 0 with the value "old". `kept` gets the length of each log. */
+static struct world *open_with_old_value(size_t kept[GROUPS])
+{
+    struct world *world = open_without_clients(1, test_calloc(1, sizeof(struct seen)));
+    world->quiet = true;
+    assign(world, 1, false);
+    assert_int_equal(put(world, 0, 0, "old"), 0);
+    for (uint32_t g = 0; g < GROUPS; g++) {
+        kept[g] = world->groups[g].single.log.count;
+    }
+    return world;
+}
+
+static void close_with_value(struct world *world, uint32_t group, const char *wanted)
+{
+    struct buf value = {0};
+    run_for(world, 60000);
+    assert_true(is_at_rest(world));
+    assert_int_equal(kv_single_get(&world->groups[group].single, 0, "key", &value).error, 0);
+    assert_string_equal(value.data, wanted);
+    check_nothing_left(world);
+    buf_deinit(&value);
+    test_free(world->seen);
+    world_close(world);
+}
+
+static void expect_attention(const struct world *world, const char *words)
+{
+    char text[TEXT_BYTES_MAX];
+    mover_attention(world->groups[0].mover, text, sizeof(text));
+    assert_non_null(strstr(text, words));
+}
+
+static void test_recovery_with_silent_owner_withholds_only_its_shard(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    assign(world, 2, true);
+    assert_int_equal(put(world, 1, 0, "new"), 0);
+    world->groups[1].is_down = true;
+    recover(world, 0, kept[0]);
+    run_for(world, 30000);
+    assert_int_equal(put(world, 0, 0, "lost"), ERR_SHARD_MOVING);
+    assert_int_equal(put(world, 0, 1, "served"), 0);
+    expect_attention(world, "--without=2");
+    world->groups[1].is_down = false;
+    close_with_value(world, 1, "new");
+}
+
+static void test_recovery_with_pending_return_fetches_the_newer_copy(void **state)
+{
+    (void)state;
+    for (int ahead = 0; ahead < 2; ahead++) {
+        size_t kept[GROUPS];
+        struct world *world = open_with_old_value(kept);
+        assign(world, 2, true);
+        assert_int_equal(put(world, 1, 0, "new"), 0);
+        world->groups[0].is_down = true;
+        assign(world, 1, ahead);
+        recover(world, 0, kept[0]);
+        close_with_value(world, 0, "new");
+    }
+}
+
+static void test_recovery_after_completed_return_serves_the_only_copy(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    assign(world, 2, true);
+    assign(world, 1, true);
+    recover(world, 0, kept[0]);
+    close_with_value(world, 0, "old");
+}
+
+static void test_recovery_of_both_groups_repeats_the_migration(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    assign(world, 2, true);
+    recover(world, 0, kept[0]);
+    recover(world, 1, kept[1]);
+    close_with_value(world, 1, "old");
+}
+
+static void test_recovery_after_chain_of_moves_keeps_the_last_copy(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    assign(world, 2, true);
+    assign(world, 3, true);
+    assert_int_equal(put(world, 2, 0, "new"), 0);
+    recover(world, 0, 0); /* it creates the shard again, empty */
+    recover(world, 1, kept[1]);
+    close_with_value(world, 2, "new");
+}
+
+static void test_recovery_of_first_and_last_owner_passes_the_only_copy_on(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    assign(world, 2, false);
+    assign(world, 3, false);
+    recover(world, 0, kept[0]);
+    recover(world, 2, kept[2]);
+    close_with_value(world, 2, "old");
+}
+
+static void test_recovery_with_outdated_controllers_waits_for_their_repair(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    assign(world, 2, true);
+    assert_int_equal(put(world, 1, 0, "new"), 0);
+    uint32_t config_count = world->config_count;
+    world->config_count = 1;
+    for (uint32_t i = 0; i < config_count; i++) {
+        world->configs[i]->foundation = 7;
+    }
+    recover(world, 0, kept[0]);
+    run_for(world, 30000);
+    expect_attention(world, "lost configs");
+    assert_int_equal(put(world, 0, 1, "served"), 0);
+    world->config_count = config_count;
+    close_with_value(world, 1, "new");
+}
+
+static void run_with_writes(struct world *world, uint64_t span_ms)
+{
+    for (uint64_t end_ns = world->now_ns + ms(span_ms); world->now_ns < end_ns;) {
+        pass_by(world, (uint32_t)rng_below(&world->rng, GROUPS));
+        run_until(world, world->now_ns + ms(20));
+    }
+}
+
+/* Shards that an intact group serves lose nothing, and every recovery ends. */
+static void run_recovery_seed(uint64_t seed)
+{
+    struct seen seen = {0};
+    struct world *world = open_without_clients(seed, &seen);
+    uint32_t recovered_count = 1 + (uint32_t)(seed % 2);
+    bool is_safe[SHARDS] = {0};
+    post(world, ms(500), EVENT_LEADER, 0);
+    for (int i = 0; i < 5; i++) {
+        make_config(world);
+        run_with_writes(world, rng_between(&world->rng, 100, 20000));
+    }
+    for (uint32_t g = 0; g < GROUPS; g++) {
+        struct kv_single *single = &world->groups[g].single;
+        for (uint32_t s = 0; s < SHARDS && g >= recovered_count; s++) {
+            is_safe[s] |= kv_single_state(single, s) == SHARD_SERVING;
+        }
+        if (g < recovered_count) {
+            recover(world, g, rng_below(&world->rng, single->log.count + 1));
+        }
+    }
+    run_with_writes(world, 20000);
+    world->quiet = true;
+    make_last_config(world);
+    run_for(world, 120000);
+    for (uint32_t g = 0; g < GROUPS; g++) {
+        struct kv_table *table = kv_machine_table(world->groups[g].single.replica.machine);
+        assert_false(table->is_recovering);
+        kv_table_unref(table);
+    }
+    for (uint32_t s = 0; s < SHARDS; s++) {
+        if (is_safe[s]) {
+            check_passing(world, s);
+        }
+    }
+    world_close(world);
+}
+
+static void test_recovery_at_random_points_loses_no_write_of_other_groups(void **state)
+{
+    (void)state;
+    const char *only = getenv("KV_MOVES_SEED");
+    uint64_t first = only != NULL ? strtoull(only, NULL, 10) : 1;
+    for (uint64_t seed = first; seed <= (only != NULL ? first : 20); seed++) {
+        print_message("seed %u\n", (unsigned)seed);
+        run_recovery_seed(seed);
+    }
+    if (only == NULL) {
+        /* Two recovered groups each have a pending hop that waits for the other. */
+        run_recovery_seed(733);
+        run_recovery_seed(1857);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_kv_moves_random_faults_lose_and_double_nothing),
+        cmocka_unit_test(test_recovery_with_silent_owner_withholds_only_its_shard),
+        cmocka_unit_test(test_recovery_with_pending_return_fetches_the_newer_copy),
+        cmocka_unit_test(test_recovery_after_completed_return_serves_the_only_copy),
+        cmocka_unit_test(test_recovery_of_both_groups_repeats_the_migration),
+        cmocka_unit_test(test_recovery_after_chain_of_moves_keeps_the_last_copy),
+        cmocka_unit_test(test_recovery_of_first_and_last_owner_passes_the_only_copy_on),
+        cmocka_unit_test(test_recovery_with_outdated_controllers_waits_for_their_repair),
+        cmocka_unit_test(test_recovery_at_random_points_loses_no_write_of_other_groups),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,0 +1,419 @@
+/* Decides whether the suspect copies of a recovered group are current (kv_recovery.c). A round has
+ * three steps, and rounds repeat until the recovery ends:
+ *
+ *   1. Read the configs up to the newest. Each assignment of a suspect shard to another group is a
+ *      "hop". A shard without hops cannot have left.
+ *   2. Get the status of each hop's group from its leader. If the controllers were recovered too, they
+ *      may have forgotten hops, so ask all groups.
+ *   3. Propose a verdict for each shard that can be decided.
+ *
+ * A hop is pending while its group may still install the shard. The statuses are not simultaneous, but
+ * a source drops its copy only after the destination has installed it. So a copy in transit shows at
+ * least as a pending hop. Step 2 is then repeated. If no hop has changed, no copy is in transit. */
+#include "base/containers/array.h"
+#include "proto/messages/messages.h"
+#include "shardkv/move/mover_internal.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define STATUS_TIMEOUT_NS  (2 * NS_PER_S)
+#define SECOND_PASS_NS     (500 * NS_PER_MS)
+#define REST_PER_CONFIG_NS (2 * NS_PER_MS) /* limits the load on the controllers */
+
+struct hop {
+    uint32_t shard;
+    uint64_t number;
+    uint64_t group;
+    bool is_first;
+    bool was_pending; /* in the first pass */
+};
+
+/* What a round has learned about one suspect shard. */
+struct evidence {
+    uint64_t owner;      /* in the last config read */
+    uint64_t returns_in; /* the first config that assigns it to this group again; 0: none */
+    bool has_hops;
+    uint64_t silent_group; /* of a hop, and without a leader that answers */
+    bool has_newer_copy;
+    bool has_newer_claim; /* another group has, expects or deletes a newer copy */
+    bool is_awaited;      /* the first hop is pending */
+    bool is_in_transit;   /* the two passes may have missed a copy */
+};
+
+struct asked_group {
+    struct config_group listed;
+    uint32_t attempts;
+    uint64_t log_last; /* in the first pass */
+    char hint[ADDRESS_BYTES_MAX];
+};
+
+struct recovery_round {
+    struct kv_table *table; /* when the round began */
+    struct evidence *shards;
+    uint64_t first_config;
+    uint64_t next_config;
+    bool has_all_configs;
+    ARRAY(struct hop) hops;
+    ARRAY(struct asked_group) groups;
+    size_t next_group;
+    bool needs_second_pass;
+    bool is_second_pass;
+};
+
+void mover__recovery_round_destroy(struct recovery_round *round)
+{
+    if (round != NULL) {
+        kv_table_unref(round->table);
+        ARRAY_DEINIT(&round->hops);
+        ARRAY_DEINIT(&round->groups);
+        free(round->shards);
+        free(round);
+    }
+}
+
+/* The first config under which another group can have received a newer copy. */
+static uint64_t newer_from(const struct kv_table *table, uint32_t shard)
+{
+    const struct shard_record *record = &table->shards[shard];
+    if (record->peer_group != 0) {
+        return record->number;
+    }
+    return (shard_record_ignores(record, table->config_number) ? record->generation
+                                                               : table->config_number) +
+           1;
+}
+
+static struct recovery_round *round_create(struct kv_table *table)
+{
+    struct recovery_round *round = mem_calloc(1, sizeof(*round));
+    round->table = kv_table_ref(table);
+    round->shards = mem_calloc(table->shard_count + 1, sizeof(*round->shards));
+    round->first_config = table->config_number > 0 ? table->config_number : 1;
+    for (uint32_t i = 0; i < table->shard_count; i++) {
+        if (table->shards[i].is_suspect && newer_from(table, i) < round->first_config) {
+            round->first_config = newer_from(table, i);
+        }
+    }
+    round->next_config = round->first_config;
+    return round;
+}
+
+static void round_end(struct mover *mover, struct task *task)
+{
+    mover__task_back_off(mover, task, mover->now_ns);
+    task->not_before_ns +=
+        (task->round->next_config - task->round->first_config) * REST_PER_CONFIG_NS;
+    mover__recovery_round_destroy(task->round);
+    task->round = NULL;
+}
+
+/* ---- 1. configs ---- */
+
+/* Updates the addresses of a group that will be asked. With `adds`, it will be. */
+static void list_group(struct recovery_round *round, const struct config_group *listed, bool adds)
+{
+    for (size_t i = 0; i < round->groups.count; i++) {
+        if (round->groups.items[i].listed.id == listed->id) {
+            config_copy_group(&round->groups.items[i].listed, listed);
+            return;
+        }
+    }
+    if (adds && listed->id != round->table->group_id) {
+        struct asked_group group = {0};
+        config_copy_group(&group.listed, listed);
+        ARRAY_PUSH(&round->groups, group);
+    }
+}
+
+static void read_owner(struct recovery_round *round, const struct config *config, uint32_t shard)
+{
+    struct evidence *evidence = &round->shards[shard];
+    uint64_t owner = config->owners[shard];
+    if (owner == round->table->group_id) {
+        if (evidence->returns_in == 0 && config->number > round->table->config_number) {
+            evidence->returns_in = config->number;
+        }
+    } else if (owner != 0 && owner != evidence->owner) {
+        const struct hop hop = {.shard = shard,
+                                .number = config->number,
+                                .group = owner,
+                                .is_first = !evidence->has_hops};
+        ARRAY_PUSH(&round->hops, hop);
+        evidence->has_hops = true;
+        list_group(round, config_find_group(config, owner), true);
+    }
+    evidence->owner = owner;
+}
+
+static void read_config(struct recovery_round *round, const struct config *config)
+{
+    const struct kv_table *table = round->table;
+    for (uint32_t i = 0; i < table->shard_count && i < config->shard_count; i++) {
+        if (table->shards[i].is_suspect && config->number >= newer_from(table, i)) {
+            read_owner(round, config, i);
+        }
+    }
+    bool asks_all =
+        table->config != NULL && config_share_get(table->config)->foundation != config->foundation;
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        list_group(round, &config->groups[i], asks_all);
+    }
+}
+
+void mover__recovery_fetched(struct mover *mover, struct task *task, int error, struct bytes bytes)
+{
+    struct recovery_round *round = task->round;
+    struct config *config = NULL;
+    error = error != 0 ? error : config_decode(bytes, &config);
+    if (error == 0) {
+        read_config(round, config);
+        config_free(config);
+        round->next_config++;
+    } else if (error == ERR_CONFIG_UNKNOWN && round->next_config > round->table->config_number) {
+        round->has_all_configs = true; /* queries are linearizable */
+    } else {
+        mover->recovery.wait =
+            error == ERR_CONFIG_UNKNOWN ? RECOVERY_WAIT_REBUILD : RECOVERY_WAIT_CONTROLLERS;
+        round_end(mover, task); /* the history may be replaced meanwhile */
+    }
+}
+
+/* ---- 2. statuses ---- */
+
+static void ask_group(struct mover *mover, struct task *task, struct asked_group *group)
+{
+    const struct config_group *listed = &group->listed;
+    struct mover_action *action = mover__action_add(mover, task, MOVER_FETCH_STATUS);
+    (void)snprintf(action->address, sizeof(action->address), "%s",
+                   group->hint[0] != '\0' ? group->hint
+                                          : listed->replicas[group->attempts++].address);
+    action->from_group = listed->id;
+    action->from_instance_id = listed->foundation;
+    action->timeout_ns = STATUS_TIMEOUT_NS;
+}
+
+static void read_claims(struct recovery_round *round, const struct msg_status_response *status)
+{
+    for (uint32_t i = 0; i < status->shard_count; i++) {
+        const struct msg_shard_status *claim = &status->shards[i];
+        bool is_given_up = claim->state == SHARD_PULLING && claim->peer_group == 0;
+        if (!is_given_up && claim->shard < round->table->shard_count &&
+            claim->config_number >= newer_from(round->table, claim->shard)) {
+            struct evidence *evidence = &round->shards[claim->shard];
+            evidence->has_newer_claim = true;
+            evidence->has_newer_copy |=
+                claim->state == SHARD_SERVING || claim->state == SHARD_FROZEN;
+        }
+    }
+}
+
+/* Whether the hop's group may still install the shard. */
+static bool is_pending(const struct hop *hop, const struct msg_status_response *status)
+{
+    for (uint32_t i = 0; i < status->shard_count; i++) {
+        const struct msg_shard_status *claim = &status->shards[i];
+        if (claim->shard == hop->shard && claim->state == SHARD_PULLING && claim->peer_group != 0 &&
+            claim->config_number <= hop->number) {
+            return true;
+        }
+    }
+    return status->config_number < hop->number;
+}
+
+static void read_hops(struct recovery_round *round, const struct asked_group *group,
+                      const struct msg_status_response *status)
+{
+    for (size_t i = 0; i < round->hops.count; i++) {
+        struct hop *hop = &round->hops.items[i];
+        struct evidence *evidence = &round->shards[hop->shard];
+        if (hop->group != group->listed.id) {
+            continue;
+        }
+        if (status == NULL) {
+            evidence->silent_group = hop->group;
+            continue;
+        }
+        bool pending = is_pending(hop, status);
+        /* The shard may have moved on under an unread config, or a new leader may be applying its log. */
+        evidence->is_in_transit |= status->config_number >= round->next_config ||
+                                   status->applied < group->log_last ||
+                                   (round->is_second_pass && pending != hop->was_pending);
+        evidence->is_awaited |= pending && hop->is_first;
+        round->needs_second_pass |= pending;
+        hop->was_pending = pending;
+    }
+}
+
+/* False: the pass is complete. */
+static bool ask_next_group(struct mover *mover, struct task *task)
+{
+    struct recovery_round *round = task->round;
+    for (; round->next_group < round->groups.count; round->next_group++) {
+        struct asked_group *group = &round->groups.items[round->next_group];
+        if (group->hint[0] != '\0' || group->attempts < group->listed.replica_count) {
+            ask_group(mover, task, group);
+            return true;
+        }
+        read_hops(round, group, NULL);
+    }
+    return false;
+}
+
+void mover_status_fetched(struct mover *mover, uint64_t id,
+                          const struct msg_status_response *status)
+{
+    struct task *task = mover__task_waiting_for(mover, id);
+    if (task == NULL) {
+        return;
+    }
+    task->waiting_id = 0;
+    struct recovery_round *round = task->round;
+    struct asked_group *group = &round->groups.items[round->next_group];
+    bool is_member = status != NULL && status->group_id == group->listed.id;
+    if (is_member && strcmp(status->role, "leader") == 0) {
+        read_claims(round, status);
+        read_hops(round, group, status);
+        group->log_last = status->log_last;
+        round->next_group++;
+        return;
+    }
+    bool follows_hint = is_member && group->hint[0] == '\0';
+    (void)snprintf(group->hint, sizeof(group->hint), "%s",
+                   follows_hint ? status->leader_address : "");
+}
+
+/* ---- 3. verdicts ---- */
+
+/* False: there is no verdict yet. With RETURN, that is because no config returns the shard. */
+static bool decide(const struct shard_record *record, const struct evidence *evidence,
+                   enum kv_verdict_kind *out)
+{
+    bool is_released = shard_record_is_released(record);
+    *out = KV_VERDICT_CURRENT;
+    if (record->peer_group == 0) { /* with hops, the group must first apply their config */
+        return !evidence->has_hops && !evidence->has_newer_claim;
+    }
+    if (evidence->has_newer_copy) {
+        *out = KV_VERDICT_STALE;
+        return true;
+    }
+    if (evidence->silent_group != 0 || evidence->is_in_transit) {
+        return false;
+    }
+    if (evidence->is_awaited) {
+        /* The destination may have the totals from the discarded log, and install at any time. */
+        *out = KV_VERDICT_RELEASE;
+        return !is_released;
+    }
+    /* No newer copy survives. */
+    if (is_released && evidence->has_hops) {
+        *out = KV_VERDICT_HOLD;
+    } else if (!is_released) {
+        *out = KV_VERDICT_RETURN;
+        return evidence->returns_in != 0;
+    }
+    return true;
+}
+
+static void conclude(struct mover *mover, struct task *task)
+{
+    const struct recovery_round *round = task->round;
+    const struct kv_table *table = round->table;
+    uint64_t newest = round->next_config - 1;
+    bool is_done = newest != 0 && table->config_number == newest;
+    struct recovery_state state = {.trusts_configs = true};
+    struct buf verdicts = {0};
+    for (uint32_t i = 0; i < table->shard_count; i++) {
+        const struct shard_record *record = &table->shards[i];
+        const struct evidence *evidence = &round->shards[i];
+        struct kv_verdict verdict = {.shard = i,
+                                     .number = record->number,
+                                     .peer_group = record->peer_group,
+                                     .until = evidence->returns_in};
+        is_done = is_done && !shard_record_delays_recovery(record);
+        if (!record->is_suspect) {
+            continue;
+        }
+        if (decide(record, evidence, &verdict.kind)) {
+            kv_verdict_encode(&verdict, &verdicts);
+        } else if (verdict.kind == KV_VERDICT_RETURN) {
+            state.needs_return[i] = true;
+        } else if (!evidence->has_hops) {
+            state.trusts_configs = false;
+            state.wait = RECOVERY_WAIT_REBUILD;
+        } else if (evidence->silent_group != 0 && !evidence->has_newer_copy &&
+                   state.trusts_configs) {
+            state.wait = RECOVERY_WAIT_GROUP;
+            state.shard = i;
+            state.group = evidence->silent_group;
+        }
+    }
+    mover->recovery = state;
+    if (verdicts.size > 0 || is_done) {
+        mover__propose(mover, task,
+                       &(struct kv_command){.kind = KV_COMMAND_RECOVERY_VERDICTS,
+                                            .number = newest,
+                                            .rows = buf_view(&verdicts)});
+    }
+    buf_deinit(&verdicts);
+    round_end(mover, task);
+}
+
+void mover__run_recovery(struct mover *mover, struct task *task)
+{
+    if (!mover->table->is_recovering) {
+        mover__task_end(task);
+        return;
+    }
+    if (task->round == NULL) {
+        task->round = round_create(mover->table);
+    }
+    struct recovery_round *round = task->round;
+    if (!round->has_all_configs) {
+        mover__action_add(mover, task, MOVER_FETCH_CONFIG)->number = round->next_config;
+        return;
+    }
+    if (ask_next_group(mover, task)) {
+        return;
+    }
+    if (round->needs_second_pass && !round->is_second_pass) {
+        round->is_second_pass = true;
+        round->next_group = 0;
+        for (size_t i = 0; i < round->groups.count; i++) {
+            round->groups.items[i].attempts = 0;
+        }
+        task->not_before_ns = mover->now_ns + SECOND_PASS_NS;
+        return;
+    }
+    conclude(mover, task);
+}
+
+bool mover__recovery_attention(const struct mover *mover, char *out, size_t size)
+{
+    const struct recovery_state *state = &mover->recovery;
+    switch (mover->table->is_recovering ? state->wait : RECOVERY_WAIT_NONE) {
+    case RECOVERY_WAIT_NONE:
+        return false;
+    case RECOVERY_WAIT_CONTROLLERS:
+        (void)snprintf(out, size,
+                       "the recovered group needs the controllers to check its shards before it "
+                       "serves them; start or recover the controllers");
+        break;
+    case RECOVERY_WAIT_REBUILD:
+        (void)snprintf(out, size,
+                       "the recovered group cannot check its shards, because the controllers have "
+                       "lost configs; see shardctl config rebuild --force --dry-run");
+        break;
+    case RECOVERY_WAIT_GROUP:
+        (void)snprintf(out, size,
+                       "shard %" PRIu32 " is unavailable, because group %" PRIu64
+                       " may have a newer copy; start or recover that group. If it is permanently "
+                       "lost, see shardctl config rebuild --force --without=%" PRIu64 " --dry-run",
+                       state->shard, state->group, state->group);
+        break;
+    }
+    return true;
+}
