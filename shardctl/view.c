@@ -347,7 +347,7 @@ bool view_shard_is_settled(const struct config *config, uint64_t group_id,
     case SHARD_ABSENT:
         return !owner;
     case SHARD_SERVING:
-        return owner;
+        return owner && (shard->delays & MSG_DELAY_SUSPECT) == 0;
     case SHARD_FROZEN:
         /* Kept for whoever comes: when nobody owns it there is nothing to wait for. */
         return shard->shard < config->shard_count && config->owners[shard->shard] == 0;

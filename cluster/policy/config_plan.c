@@ -327,7 +327,9 @@ static void check_claims(struct planner *planner, uint32_t shard)
     for (size_t i = 0; i < planner->input->group_count; i++) {
         const struct plan_group *group = &planner->input->groups[i];
         const struct msg_shard_status *status = find_status(planner, group, shard);
-        if (status == NULL || status->state != SHARD_SERVING) {
+        /* A recovered group drops its suspect copy if another group has a newer one. */
+        if (status == NULL || status->state != SHARD_SERVING ||
+            (status->delays & MSG_DELAY_SUSPECT) != 0) {
             continue;
         }
         if (serves != NULL) {

@@ -86,7 +86,8 @@ static void track_unserved(struct watched_group *group, const struct config *con
     bool is_served[SHARD_COUNT_MAX] = {0};
     for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
         const struct msg_shard_status *shard = &leader->status->shards[i];
-        is_served[shard->shard % SHARD_COUNT_MAX] = shard->state == SHARD_SERVING;
+        is_served[shard->shard % SHARD_COUNT_MAX] =
+            shard->state == SHARD_SERVING && (shard->delays & MSG_DELAY_SUSPECT) == 0;
     }
     uint32_t shard = group->unserved_shard;
     for (uint32_t i = 0; leader != NULL && group->id != 0 && i < config->shard_count;

@@ -6,27 +6,6 @@
 
 #include <stdio.h>
 
-/* A group that was recovered from a stale replica may still serve a shard that it had handed over.
- * The later claim wins, and the command repeats the handover (node/recovery/handovers.h). */
-static void withdraw_stale_claims(struct msg_status_response *stale,
-                                  const struct msg_status_response *other)
-{
-    for (uint32_t i = 0; i < stale->shard_count; i++) {
-        struct msg_shard_status *own = &stale->shards[i];
-        for (uint32_t k = 0; k < other->shard_count && own->state == SHARD_SERVING; k++) {
-            const struct msg_shard_status *claim = &other->shards[k];
-            if (claim->shard == own->shard && claim->state == SHARD_SERVING &&
-                (claim->config_number > stale->config_number ||
-                 (own->peer_group == other->group_id &&
-                  claim->config_number == own->config_number))) {
-                own->state = SHARD_FROZEN;
-                own->peer_group = other->group_id;
-                own->config_number = claim->config_number;
-            }
-        }
-    }
-}
-
 static bool has_survived(const struct rebuild *rebuild, uint64_t group_id)
 {
     for (size_t i = 0; i < rebuild->leaders.count; i++) {
@@ -43,12 +22,7 @@ static void make_plan(struct rebuild *rebuild, const struct config *present,
     ARRAY(struct plan_group) groups = {0};
     ARRAY(uint64_t) gone = {0};
     for (size_t i = 0; i < rebuild->leaders.count; i++) {
-        struct msg_status_response *leader = &rebuild->leaders.items[i];
-        for (size_t k = 0; k < rebuild->leaders.count; k++) {
-            if (k != i) {
-                withdraw_stale_claims(leader, &rebuild->leaders.items[k]);
-            }
-        }
+        const struct msg_status_response *leader = &rebuild->leaders.items[i];
         for (uint32_t k = 0; k < leader->shard_count; k++) {
             uint64_t peer = leader->shards[k].peer_group;
             if (peer != 0 && !has_survived(rebuild, peer)) {
