@@ -2,7 +2,6 @@
 #include "node/recovery/procedure.h"
 
 #include "base/threads/thread.h"
-#include "node/recovery/handovers.h"
 #include "proto/methods.h"
 
 #include <inttypes.h>
@@ -42,7 +41,7 @@ static bool removes_lost(const struct survey *survey)
 
 bool procedure_is_needed(const struct survey *survey)
 {
-    bool is_needed = removes_lost(survey) || handovers_are_pending(survey);
+    bool is_needed = removes_lost(survey);
     const char *address;
     json_t *node;
     json_object_foreach(survey->nodes, address, node)
@@ -287,13 +286,12 @@ static json_t *recover_controllers(struct survey *survey, bool abandons_shards)
     {
         (void)json_array_append(nodes, json_object_get(node, "node"));
     }
-    json_t *reply =
-        survey_step(survey, host, "create-controller",
-                    json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b, s:b}", "id",
-                              (json_int_t)(best != NULL ? best->name.id : 0), "instance",
-                              (json_int_t)instance_id, "nodes", nodes, "lost", survey->lost,
-                              "leaders", leaders, "rules", survey->rules, "abandon_shards",
-                              abandons_shards, "pause", handovers_are_pending(survey)));
+    json_t *reply = survey_step(survey, host, "create-controller",
+                                json_pack("{s:I, s:I, s:o, s:O, s:o, s:O?, s:b}", "id",
+                                          (json_int_t)(best != NULL ? best->name.id : 0),
+                                          "instance", (json_int_t)instance_id, "nodes", nodes,
+                                          "lost", survey->lost, "leaders", leaders, "rules",
+                                          survey->rules, "abandon_shards", abandons_shards));
     if (reply != NULL) {
         printf("recovered the controllers on %s\n%s", host,
                json_flag(reply, "new_ca") ? NEW_CA : "");
@@ -335,11 +333,10 @@ static bool connect_nodes(struct survey *survey, const char *controller)
     }
 }
 
-/* takes `body` */
-static bool call_controllers(const struct survey *survey, const char *controller, json_t *body)
+static bool remove_lost(const struct survey *survey, const char *controller)
 {
     struct json_call call = {.method = METHOD_CONTROLLER_REMOVE_LOST,
-                             .body = body,
+                             .body = json_pack("{s:O}", "nodes", survey->lost),
                              .deadline_ns = clock_now_ns(clock_system()) + CONTACT_NS};
     int error = survey_call_controllers(survey, controller, &call);
     if (error != 0) {
@@ -349,21 +346,19 @@ static bool call_controllers(const struct survey *survey, const char *controller
     return error == 0;
 }
 
-static bool set_paused(const struct survey *survey, const char *controller, bool is_paused)
+static bool have_leaders(const struct survey *survey)
 {
-    return call_controllers(survey, controller, json_pack("{s:b}", "paused", is_paused));
+    json_t *statuses = await_groups(survey);
+    bool have = statuses != NULL;
+    json_decref(statuses);
+    return have;
 }
 
 bool procedure_run(struct survey *survey, bool abandons_shards)
 {
     const struct survey_group *controllers = &survey->groups.items[0];
     bool removes = removes_lost(survey) && !is_forced(controllers); /* a rebuild removes them */
-    /* A job that moves a stale shard back to its group would make the old rows current. */
-    bool pauses = !is_forced(controllers) && survey->report != NULL &&
-                  handovers_are_pending(survey) &&
-                  !json_flag(json_object_get(survey->report, "settings"), "paused");
-    if ((pauses && !set_paused(survey, controllers->best->address, true)) ||
-        !recover_groups(survey)) {
+    if (!recover_groups(survey)) {
         return false;
     }
     json_t *created = is_forced(controllers) ? recover_controllers(survey, abandons_shards) : NULL;
@@ -372,12 +367,9 @@ bool procedure_run(struct survey *survey, bool abandons_shards)
     }
     const char *controller =
         created != NULL ? json_text(created, "controller") : controllers->best->address;
-    pauses |= json_flag(created, "paused");
     /* The removal comes last, because it makes the controllers move replicas. */
-    bool is_done = connect_nodes(survey, controller) && handovers_finish(survey) &&
-                   (!pauses || set_paused(survey, controller, false)) &&
-                   (!removes || call_controllers(survey, controller,
-                                                 json_pack("{s:O}", "nodes", survey->lost)));
+    bool is_done = connect_nodes(survey, controller) && have_leaders(survey) &&
+                   (!removes || remove_lost(survey, controller));
     json_decref(created);
     return is_done;
 }
