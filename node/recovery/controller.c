@@ -128,7 +128,6 @@ int recovery__create_controller(struct agent *agent, struct step *step)
         .nodes = json_object_get(step->request, "nodes"),
         .lost = json_object_get(step->request, "lost"),
         .rules = &rules,
-        .pauses_jobs = json_flag(step->request, "pause"),
         .abandons_shards = json_flag(step->request, "abandon_shards"),
     };
     recovery__replica_dir(agent, survivor, from);
@@ -140,9 +139,8 @@ int recovery__create_controller(struct agent *agent, struct step *step)
         char address[ADDRESS_BYTES_MAX];
         topology_address(agent->address, rebuild.controller.port_offset, address);
         recovery__learn_controller(agent, address);
-        (void)json_object_update_new(step->reply,
-                                     json_pack("{s:s, s:b, s:b}", "controller", address, "new_ca",
-                                               rebuild.has_new_ca, "paused", rebuild.has_paused));
+        (void)json_object_update_new(step->reply, json_pack("{s:s, s:b}", "controller", address,
+                                                            "new_ca", rebuild.has_new_ca));
         log_event(LOG_WARN, "node.controllers_recovered", "address=%s from=%" PRIu64 " new_ca=%d",
                   address, survivor.id, rebuild.has_new_ca);
     }

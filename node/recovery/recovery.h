@@ -2,7 +2,6 @@
  *
  *   survey.h       finds the nodes and replicas, and chooses the best log of each group
  *   procedure.h    shows that plan, and has the nodes execute it
- *   handovers.h    drops shards that a recovered group had already handed over
  *
  * The nodes do the work on their own disks:
  *

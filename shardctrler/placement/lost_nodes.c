@@ -1,6 +1,5 @@
 /* Controller.RemoveLostNodes: the last step of `shardkv node recover`. Its caller has only a node's
- * certificate, so unlike `shardctl node remove` it cannot remove a node that is up. The command also
- * pauses the jobs with it while it drops stale shards. */
+ * certificate, so unlike `shardctl node remove` it cannot remove a node that is up. */
 #include "shardctrler/placement/placement_internal.h"
 
 #include "base/log.h"
@@ -22,9 +21,6 @@ int placement__remove_lost(struct placement *placement, struct request *request)
     bool has_survivor = false;
     placement__observe(placement);
     placement->is_stale = true; /* a refusal discards partial changes */
-    if (json_is_boolean(json_object_get(request->body, "paused"))) {
-        topology->settings.paused = json_flag(request->body, "paused");
-    }
     for (size_t i = 0; i < topology->nodes.count; i++) {
         struct topology_node *node = &topology->nodes.items[i];
         if (node->mode == TOPOLOGY_REMOVING) {

@@ -207,8 +207,6 @@ int rebuild__topology(struct rebuild *rebuild, const struct config *config,
         topology->settings.replicas = infer_replication_factor(rebuild, topology->nodes.count);
     }
     topology->cluster_uid = rebuild->cluster_uid;
-    rebuild->has_paused = rebuild->pauses_jobs && !topology->settings.paused;
-    topology->settings.paused |= rebuild->pauses_jobs;
     topology->jobs.count = 0;   /* the planner starts those again that are still needed */
     topology->tokens.count = 0; /* they may have been revoked since */
     forget_replicas(rebuild, config, topology);

@@ -24,9 +24,7 @@ struct rebuild {
     const struct roles *rules;                 /* the newest that a survivor has */
     const char *trusted;                       /* the nodes' ca.pem; NULL without a built-in CA */
     bool abandons_shards;                      /* that no group has; otherwise they are an error */
-    bool pauses_jobs;
     /* Results: */
-    bool has_paused; /* the jobs were not paused before */
     bool has_new_ca;
     char why[TEXT_BYTES_MAX];
 };
