@@ -275,8 +275,8 @@ static void finish(struct fence *fence, struct exchange *exchange)
     uint64_t pause_ns = exchange->is_recent && exchange->error != 0 ? 0
                         : is_polled || is_reported                  ? POLL_NS
                                                                     : RARE_NS;
-    (void)json_object_set_new(fence->due_ns, exchange->address,
-                              json_integer((json_int_t)(clock_now_ns(clock_system()) + pause_ns)));
+    uint64_t due_ns = clock_now_ns(clock_system()) + pause_ns;
+    (void)json_object_set_new(fence->due_ns, exchange->address, json_integer((json_int_t)due_ns));
     rpc_channel_destroy(exchange->channel);
     json_decref(exchange->reply);
 }

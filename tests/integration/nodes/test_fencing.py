@@ -9,7 +9,7 @@ from pathlib import Path
 
 import grpc
 from fixture import NodesTest, main
-from google.protobuf.any_pb2 import Any as Envelope  # like JsonRequest and JsonResponse, it has bytes in field 2
+from google.protobuf.any_pb2 import Any as Envelope
 from nodes import Machine, Nodes, wait_for
 from test_recovery import command, lose_replicas, read_until, run, use_only
 from test_security import make_certificates, tls_flags
@@ -38,6 +38,7 @@ def signed(body: dict, files: Path) -> dict:
 
 
 def accepts(machine: Machine, record: object) -> bool:
+    """Like JsonRequest and JsonResponse, Envelope has bytes in field 2."""
     request = json.dumps({"cluster_uid": state(machine)["cluster_uid"], "records": {"key": record}})
     with grpc.insecure_channel(f"{machine.host}:7401", options=[("grpc.enable_http_proxy", 0)]) as channel:
         call = channel.unary_unary("/shardkv.v1.Node/Superseded", Envelope.SerializeToString, Envelope.FromString)
