@@ -469,6 +469,37 @@ static void check_silent_groups(struct planner *planner)
     }
 }
 
+/* Returns a group that the plan would omit although it may have a newer copy; 0: there is none. */
+static uint64_t find_omitted(const struct planner *planner, const struct msg_shard_status *suspect)
+{
+    const struct config *present = planner->input->present;
+    for (uint32_t i = 0; present != NULL && i < present->group_count; i++) {
+        uint64_t id = present->groups[i].id;
+        if (find_group(planner, id) == NULL && !is_gone(planner, id)) {
+            return id;
+        }
+    }
+    uint64_t peer = suspect->peer_group;
+    return find_group(planner, peer) == NULL && !is_gone(planner, peer) ? peer : 0;
+}
+
+/* A recovered group stops waiting for a group that the configs omit, so that needs consent. */
+static void check_suspects(struct planner *planner, const struct plan_group *group)
+{
+    for (uint32_t i = 0; i < group->shard_count; i++) {
+        const struct msg_shard_status *shard = &group->shards[i];
+        uint64_t id = (shard->delays & MSG_DELAY_SUSPECT) != 0 ? find_omitted(planner, shard) : 0;
+        if (id != 0) {
+            complain(planner, PLAN_CLAIMED_TWICE,
+                     "group %" PRIu64 " did not answer, and may have a newer copy of shard %" PRIu32
+                     " than the recovered group %" PRIu64 "; start it, or use 'config rebuild "
+                     "--without=%" PRIu64 "' if it is permanently lost",
+                     id, shard->shard, group->group.id, id);
+            return;
+        }
+    }
+}
+
 /* ---- configs --------------------------------------------------------------------------------- */
 
 static bool owns_any(const struct config *config, uint64_t id)
@@ -514,7 +545,7 @@ static void consider_group(const struct planner *planner, struct config *config,
     }
     config->groups[place] = *group;
     config->groups[place].departed = !active;
-    config->groups[place].members_index = 0; /* whoever leads it says which they are */
+    config->groups[place].members_index = 0; /* its leader reports it; see mover_recovery.c too */
     config->group_count++;
 }
 
@@ -607,6 +638,7 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
     }
     for (size_t i = 0; i < input->group_count; i++) {
         add_facts(&planner, &input->groups[i]);
+        check_suspects(&planner, &input->groups[i]);
     }
     sort_facts(&planner);
     if (input->present != NULL && planner.newest <= input->present->number) {

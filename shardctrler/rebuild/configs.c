@@ -21,6 +21,11 @@ static void make_plan(struct rebuild *rebuild, const struct config *present,
 {
     ARRAY(struct plan_group) groups = {0};
     ARRAY(uint64_t) gone = {0};
+    for (uint32_t i = 0; present != NULL && i < present->group_count; i++) {
+        if (!has_survived(rebuild, present->groups[i].id)) {
+            ARRAY_PUSH(&gone, present->groups[i].id);
+        }
+    }
     for (size_t i = 0; i < rebuild->leaders.count; i++) {
         const struct msg_status_response *leader = &rebuild->leaders.items[i];
         for (uint32_t k = 0; k < leader->shard_count; k++) {
@@ -68,6 +73,10 @@ int rebuild__configs(struct rebuild *rebuild, struct history **history)
     bool is_current = present != NULL;
     for (size_t i = 0; i < rebuild->leaders.count && is_current; i++) {
         is_current = rebuild->leaders.items[i].config_number <= present->number;
+    }
+    /* Recovered groups wait for every group that the configs list. */
+    for (uint32_t i = 0; is_current && rebuild->abandons_shards && i < present->group_count; i++) {
+        is_current = has_survived(rebuild, present->groups[i].id);
     }
     if (is_current) {
         return 0;

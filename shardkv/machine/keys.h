@@ -8,7 +8,7 @@
  *     m p <shard u16> <number u64>     a drop to be confirmed by the source of an installed shard
  *     m f                              u64: no shard is served before this config (kv_lifecycle.c)
  *     m r                              u64 time, u64 config: the last `recover` (kv_floor.c)
- *     m q                              empty; there: a recovery is in progress (kv_recovery.c)
+ *     m q                              u64 controllers' instance ID: a recovery is in progress (kv_recovery.c)
  *     m n                              empty; there: deletes take change numbers (kv_rows.c)
  *     m e                              empty; there: rows may have an end (kv_expiry.c)
  *     m w                              empty; there: changes of keys are kept for those who watch (kv_watch.c)
@@ -82,7 +82,7 @@ struct bytes key_applied(void); /* static storage */
 struct bytes key_config(void);
 struct bytes key_serves_from(void); /* u64: see kv_machine_internal.h */
 struct bytes key_recovered(void);
-struct bytes key_recovering(void); /* empty; present until the recovery ends */
+struct bytes key_recovering(void); /* present until the recovery ends */
 struct bytes key_scrub(void);
 void key_of_agreed(uint32_t shard, struct store_key *out);
 struct bytes key_deletes_numbered(void);

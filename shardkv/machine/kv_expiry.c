@@ -170,7 +170,7 @@ int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *
 {
     struct shard_record *record = kv__shard(machine, command->shard);
     *answer = record == NULL ? ERR_SHARD_RANGE : 0;
-    if (record == NULL || record->state != SHARD_SERVING || record->first_end_ms == 0) {
+    if (record == NULL || !shard_record_expires_rows(record)) {
         return 0; /* it has left meanwhile */
     }
     /* The overlay borrows the keys until it is written, which is before the next command of this kind. */

@@ -118,7 +118,7 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
     }
     if (error == 0) {
         what = "the recovery flag (mq)";
-        error = load_mark(machine, key_recovering(), &machine->is_recovering);
+        error = kv__load_recovery(machine);
     }
     if (error == 0) {
         what = "the delete versioning flag (mn)";

@@ -171,6 +171,7 @@ void kv__publish(struct kv_machine *machine)
                         machine->pending, machine->pending_count);
     table->serves_from = machine->serves_from;
     table->is_recovering = machine->is_recovering;
+    table->former_controllers = machine->former_controllers;
     table->scrub = machine->scrub;
     table->deletes_numbered = machine->deletes_numbered;
     table->rows_end = machine->rows_end;
@@ -558,8 +559,8 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
         return 0; /* in the store already: a barrier was durable before the crash */
     }
     machine->time_ms = command->time_ms > machine->time_ms ? command->time_ms : machine->time_ms;
-    machine->stamp = (struct entry_stamp){.term = command->time_us != 0 ? command->position.term : 0,
-                                          .time_us = command->time_us};
+    machine->stamp = (struct entry_stamp){
+        .term = command->time_us != 0 ? command->position.term : 0, .time_us = command->time_us};
     machine->unix_ms = command->unix_ms;
     struct kv_command decoded;
     int answer = kv_command_decode(command->payload, &decoded);

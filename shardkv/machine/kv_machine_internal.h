@@ -2,7 +2,6 @@
 #ifndef SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 #define SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 
-#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/data_row.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_command.h"
@@ -13,6 +12,7 @@
 #include "shardkv/machine/session_cache.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/machine/transaction/txn_table.h"
+#include "shardkv/machine/watch/change_log.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -94,15 +94,16 @@ struct kv_machine {
      * log may have reached (0: not known yet). */
     uint64_t recovered_us;
     uint64_t recovered_config;
-    bool is_recovering; /* kv_recovery.c */
+    bool is_recovering; /* these two: as in kv_table.h */
+    uint64_t former_controllers;
     /* The log has said that deletes take change numbers: see kv__change_row. */
     bool deletes_numbered;
     bool rows_end;      /* rows may expire: see kv_command.h */
     bool keeps_changes; /* KV_COMMAND_KEEP */
     struct change_log *changes;
     uint64_t time_ms; /* the largest log time that was applied. Written with apply_mutex held */
-    struct entry_stamp stamp; /* of the command that is being applied */
-    uint64_t unix_ms;         /* the same */
+    struct entry_stamp stamp;         /* of the command that is being applied */
+    uint64_t unix_ms;                 /* the same */
     _Atomic uint64_t applied_time_ms; /* time_ms after the last batch, for any thread */
     _Atomic uint64_t written_bytes;   /* see kv_machine_written_bytes */
     _Atomic uint64_t keep_requests;   /* see kv_machine_keep_requests */
@@ -113,7 +114,8 @@ struct kv_machine {
     /* Written with apply_mutex held. */
     struct txn_table txns;
     struct kv_renewals renewals;
-    _Atomic uint64_t promised_bytes; /* txns.chunk_step_bytes after the last batch, for any thread */
+    _Atomic uint64_t
+        promised_bytes; /* txns.chunk_step_bytes after the last batch, for any thread */
     _Atomic uint64_t finished_bytes; /* see kv_machine_finished_bytes */
     atomic_bool txns_told; /* `changed` was called for them since kv_machine_txns_due found none */
     /* not 0: rows have ended by this time of their shard, and not by the present one */
@@ -398,6 +400,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
 int kv__apply_pull_anew(struct kv_machine *machine, const struct kv_command *command, int *answer);
 
 /* kv_recovery.c */
+int kv__load_recovery(struct kv_machine *machine) MUST_USE;
 int kv__apply_recovery_begin(struct kv_machine *machine, const struct kv_command *command);
 int kv__apply_recovery_verdicts(struct kv_machine *machine, const struct kv_command *command);
 /* For a copy that has just arrived. Does nothing unless the group is recovering. */

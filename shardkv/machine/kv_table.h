@@ -18,9 +18,11 @@ struct kv_table {
     bool keeps_changes;    /* of keys, for those who watch: kv_watch.c */
     bool is_recovering;    /* copies may be suspect: kv_recovery.c */
     uint32_t shard_count;  /* 0 before the first config */
+    /* The controllers' instance ID in the config that the recovery began with; 0: unknown. */
+    uint64_t former_controllers;
     struct shard_record *shards;
     uint64_t *ttl_prepared_ms; /* by shard: txn_table_ttl_prepared_ms if it is PULLING, else 0 */
-    uint32_t pending_count; /* by shard, then number */
+    uint32_t pending_count;    /* by shard, then number */
     struct pending_drop *pending;
     struct scrub_state scrub;
 };

@@ -130,11 +130,16 @@ static inline bool shard_record_is_leaving(const struct shard_record *record)
 {
     return record->state == SHARD_SERVING && record->peer_group != 0;
 }
+/* A suspect copy keeps its expired rows: watchers must not see deletes that the owner never made. */
+static inline bool shard_record_expires_rows(const struct shard_record *record)
+{
+    return record->state == SHARD_SERVING && !record->is_suspect && record->first_end_ms != 0;
+}
 /* At this log time there are rows to be removed. */
 static inline bool shard_record_has_ended_rows(const struct shard_record *record,
                                                uint64_t log_time_ms)
 {
-    return record->state == SHARD_SERVING && record->first_end_ms != 0 &&
+    return shard_record_expires_rows(record) &&
            record->first_end_ms <= log_time_ms + record->clock_ahead_ms;
 }
 /* Each change of a row also changes the record's sums. */

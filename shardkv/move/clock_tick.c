@@ -35,7 +35,7 @@ static struct kv_command choose_command(struct clock_tick *tick, const struct kv
     for (uint32_t i = 0; checks && i < table->shard_count; i++) {
         tick->shard = (tick->shard + 1) % table->shard_count;
         const struct shard_record *record = &table->shards[tick->shard];
-        if (record->state == SHARD_SERVING && record->first_end_ms != 0) {
+        if (shard_record_expires_rows(record)) {
             tick->checked_ms = now_ms;
             return (struct kv_command){.kind = tick->may_prune ? KV_COMMAND_PRUNE_ENDS
                                                                : KV_COMMAND_REMOVE_ENDED,

@@ -558,7 +558,7 @@ static uint64_t next_end_ns(const struct mover *mover, uint64_t now_ns)
         uint64_t due_ms = shard_record_requests_due_ms(record);
         uint64_t due_in_ms = due_ms > time_ms ? due_ms - time_ms : 0;
         left_ms = due_in_ms < left_ms ? due_in_ms : left_ms;
-        if (record->state == SHARD_SERVING && record->first_end_ms != 0) {
+        if (shard_record_expires_rows(record)) {
             uint64_t shard_ms = time_ms + record->clock_ahead_ms;
             uint64_t left = record->first_end_ms > shard_ms ? record->first_end_ms - shard_ms : 0;
             left_ms = left < left_ms ? left : left_ms;

@@ -4,7 +4,7 @@
  *   1. Read the configs up to the newest. Each assignment of a suspect shard to another group is a
  *      "hop". A shard without hops cannot have left.
  *   2. Get the status of each hop's group from its leader. If the controllers were recovered too, they
- *      may have forgotten hops, so ask all groups.
+ *      may have forgotten hops, so all groups must answer.
  *   3. Propose a verdict for each shard that can be decided.
  *
  * A hop is pending while its group may still install the shard. The statuses are not simultaneous, but
@@ -36,7 +36,7 @@ struct evidence {
     uint64_t owner;      /* in the last config read */
     uint64_t returns_in; /* the first config that assigns it to this group again; 0: none */
     bool has_hops;
-    uint64_t silent_group; /* of a hop, and without a leader that answers */
+    uint64_t silent_group; /* may have it, and has no leader that answers */
     bool has_newer_copy;
     bool has_newer_claim; /* another group has, expects or deletes a newer copy */
     bool is_awaited;      /* the first hop is pending */
@@ -45,6 +45,7 @@ struct evidence {
 
 struct asked_group {
     struct config_group listed;
+    bool may_have_any; /* of the shards, through a hop that the controllers have lost */
     uint32_t attempts;
     uint64_t log_last; /* in the first pass */
     char hint[ADDRESS_BYTES_MAX];
@@ -59,6 +60,7 @@ struct recovery_round {
     ARRAY(struct hop) hops;
     ARRAY(struct asked_group) groups;
     size_t next_group;
+    bool lacks_answer; /* of a group that may have any shard */
     bool needs_second_pass;
     bool is_second_pass;
 };
@@ -112,20 +114,44 @@ static void round_end(struct mover *mover, struct task *task)
 
 /* ---- 1. configs ---- */
 
-/* Updates the addresses of a group that will be asked. With `adds`, it will be. */
-static void list_group(struct recovery_round *round, const struct config_group *listed, bool adds)
+/* Updates the addresses of a group that will be asked. With `adds`, it will be. NULL: it is not. */
+static struct asked_group *list_group(struct recovery_round *round,
+                                      const struct config_group *listed, bool adds)
 {
     for (size_t i = 0; i < round->groups.count; i++) {
         if (round->groups.items[i].listed.id == listed->id) {
             config_copy_group(&round->groups.items[i].listed, listed);
-            return;
+            return &round->groups.items[i];
         }
     }
     if (adds && listed->id != round->table->group_id) {
         struct asked_group group = {0};
         config_copy_group(&group.listed, listed);
         ARRAY_PUSH(&round->groups, group);
+        return &round->groups.items[round->groups.count - 1];
     }
+    return NULL;
+}
+
+static void list_groups(struct recovery_round *round, const struct config *config, bool has_gap)
+{
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        struct asked_group *group = list_group(round, &config->groups[i], has_gap);
+        if (group != NULL && has_gap && !config->groups[i].departed) {
+            group->may_have_any = true;
+        }
+    }
+}
+
+/* A rebuild resets the membership indexes (config_plan.c), and omits the abandoned groups. */
+static bool may_be_rebuilt(const struct config *config)
+{
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        if (config->groups[i].members_index != 0) {
+            return false;
+        }
+    }
+    return true;
 }
 
 static void read_owner(struct recovery_round *round, const struct config *config, uint32_t shard)
@@ -143,7 +169,7 @@ static void read_owner(struct recovery_round *round, const struct config *config
                                 .is_first = !evidence->has_hops};
         ARRAY_PUSH(&round->hops, hop);
         evidence->has_hops = true;
-        list_group(round, config_find_group(config, owner), true);
+        (void)list_group(round, config_find_group(config, owner), true);
     }
     evidence->owner = owner;
 }
@@ -156,11 +182,12 @@ static void read_config(struct recovery_round *round, const struct config *confi
             read_owner(round, config, i);
         }
     }
-    bool asks_all =
-        table->config != NULL && config_share_get(table->config)->foundation != config->foundation;
-    for (uint32_t i = 0; i < config->group_count; i++) {
-        list_group(round, &config->groups[i], asks_all);
+    bool has_gap = config->foundation != table->former_controllers;
+    /* Outdated controllers reuse config numbers, and may not know all groups of our own config. */
+    if (has_gap && config->number == table->config_number && !may_be_rebuilt(config)) {
+        list_groups(round, config_share_get(table->config), true);
     }
+    list_groups(round, config, has_gap);
 }
 
 void mover__recovery_fetched(struct mover *mover, struct task *task, int error, struct bytes bytes)
@@ -258,6 +285,10 @@ static bool ask_next_group(struct mover *mover, struct task *task)
             return true;
         }
         read_hops(round, group, NULL);
+        round->lacks_answer |= group->may_have_any;
+        for (uint32_t i = 0; i < round->table->shard_count && group->may_have_any; i++) {
+            round->shards[i].silent_group = group->listed.id;
+        }
     }
     return false;
 }
@@ -294,13 +325,14 @@ static bool decide(const struct shard_record *record, const struct evidence *evi
     bool is_released = shard_record_is_released(record);
     *out = KV_VERDICT_CURRENT;
     if (record->peer_group == 0) { /* with hops, the group must first apply their config */
-        return !evidence->has_hops && !evidence->has_newer_claim;
+        return !evidence->has_hops && !evidence->has_newer_claim && evidence->silent_group == 0;
     }
     if (evidence->has_newer_copy) {
         *out = KV_VERDICT_STALE;
         return true;
     }
-    if (evidence->silent_group != 0 || evidence->is_in_transit) {
+    if (evidence->silent_group != 0 || evidence->is_in_transit ||
+        (evidence->has_newer_claim && !evidence->has_hops)) {
         return false;
     }
     if (evidence->is_awaited) {
@@ -309,13 +341,8 @@ static bool decide(const struct shard_record *record, const struct evidence *evi
         return !is_released;
     }
     /* No newer copy survives. */
-    if (is_released && evidence->has_hops) {
-        *out = KV_VERDICT_HOLD;
-    } else if (!is_released) {
-        *out = KV_VERDICT_RETURN;
-        return evidence->returns_in != 0;
-    }
-    return true;
+    *out = is_released ? KV_VERDICT_HOLD : KV_VERDICT_RETURN;
+    return is_released || evidence->returns_in != 0;
 }
 
 static void conclude(struct mover *mover, struct task *task)
@@ -337,15 +364,17 @@ static void conclude(struct mover *mover, struct task *task)
         if (!record->is_suspect) {
             continue;
         }
+        state.trusts_configs = state.trusts_configs && !round->lacks_answer;
         if (decide(record, evidence, &verdict.kind)) {
             kv_verdict_encode(&verdict, &verdicts);
         } else if (verdict.kind == KV_VERDICT_RETURN) {
             state.needs_return[i] = true;
-        } else if (!evidence->has_hops) {
+        } else if (evidence->has_newer_claim && !evidence->has_hops) {
             state.trusts_configs = false;
             state.wait = RECOVERY_WAIT_REBUILD;
-        } else if (evidence->silent_group != 0 && !evidence->has_newer_copy &&
-                   state.trusts_configs) {
+        } else if (evidence->silent_group != 0 &&
+                   (!evidence->has_newer_copy || round->lacks_answer) &&
+                   state.wait != RECOVERY_WAIT_REBUILD) {
             state.wait = RECOVERY_WAIT_GROUP;
             state.shard = i;
             state.group = evidence->silent_group;

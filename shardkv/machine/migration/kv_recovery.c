@@ -12,6 +12,21 @@
 
 #include <inttypes.h>
 
+int kv__load_recovery(struct kv_machine *machine)
+{
+    struct store_value value;
+    int error = machine->store.ops->get(machine->store.store, NULL, key_recovering(), &value);
+    machine->is_recovering = error == 0;
+    if (error != 0) {
+        return error == ERR_NOT_FOUND ? 0 : error;
+    }
+    struct reader reader = reader_of(value.bytes);
+    machine->former_controllers = get_u64(&reader);
+    error = reader_done(&reader) ? 0 : ERR_CORRUPT;
+    machine->store.ops->value_release(machine->store.store, &value);
+    return error;
+}
+
 void kv__suspect_shard(struct kv_machine *machine, uint32_t shard)
 {
     if (machine->is_recovering) {
@@ -22,8 +37,14 @@ void kv__suspect_shard(struct kv_machine *machine, uint32_t shard)
 
 int kv__apply_recovery_begin(struct kv_machine *machine, const struct kv_command *command)
 {
+    if (!machine->is_recovering) {
+        machine->former_controllers =
+            machine->config != NULL ? config_share_get(machine->config)->foundation : 0;
+    }
     machine->is_recovering = true;
-    machine->store.ops->batch_put(machine->batch, key_recovering(), BYTES_EMPTY);
+    uint8_t row[sizeof(uint64_t)];
+    store_u64(row, machine->former_controllers);
+    machine->store.ops->batch_put(machine->batch, key_recovering(), bytes_of(row, sizeof(row)));
     machine->batch_meta = true;
     machine->table_dirty = true;
     for (uint32_t i = 0; i < machine->shard_count; i++) {

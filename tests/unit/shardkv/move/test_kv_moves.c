@@ -11,7 +11,9 @@
 
 #include "base/clock.h"
 #include "base/crc32c.h"
+#include "cluster/policy/config_plan.h"
 #include "proto/messages/messages.h"
+#include "shardctrler/history.h"
 #include "shardctrler/jobs.h"
 #include "shardkv/move/mover.h"
 #include <stdio.h>
@@ -66,8 +68,8 @@ struct group {
     bool leader;
     bool is_down;             /* it neither acts nor answers */
     uint32_t recovered_epoch; /* commands of earlier drivers went to the discarded log */
-    uint32_t leader_replica; /* 1 or 2: which of its addresses answers */
-    uint32_t level;          /* what its members read; 0: as the first release */
+    uint32_t leader_replica;  /* 1 or 2: which of its addresses answers */
+    uint32_t level;           /* what its members read; 0: as the first release */
 };
 
 struct client {
@@ -504,29 +506,40 @@ static void on_fetched(struct world *world, struct event *event)
     run_mover(world, event->group);
 }
 
-static void on_status(struct world *world, const struct event *event)
+/* The result borrows `shards`, which must be zeroed. */
+static struct msg_status_response get_status(const struct group *asked,
+                                             struct msg_shard_status *shards)
 {
-    if (!is_current(world, event)) {
-        return;
-    }
-    const struct group *asked = &world->groups[event->action.from_group - 1];
     struct kv_table *table = kv_machine_table(asked->single.replica.machine);
-    struct msg_shard_status shards[SHARDS] = {0};
     const struct msg_status_response status = {.group_id = table->group_id,
                                                .role = "leader",
+                                               .cluster_shards = table->shard_count,
                                                .config_number = table->config_number,
                                                .shard_count = table->shard_count,
                                                .shards = shards};
     for (uint32_t s = 0; s < table->shard_count; s++) {
         const struct shard_record *record = &table->shards[s];
         if (record->number < KV_JOB_NAMES) {
-            shards[s] = (struct msg_shard_status){.shard = s,
-                                                  .state = record->state,
-                                                  .config_number = record->number,
-                                                  .peer_group = record->peer_group};
+            shards[s] =
+                (struct msg_shard_status){.shard = s,
+                                          .state = record->state,
+                                          .config_number = record->number,
+                                          .peer_group = record->peer_group,
+                                          .delays = record->is_suspect ? MSG_DELAY_SUSPECT : 0};
         }
     }
     kv_table_unref(table);
+    return status;
+}
+
+static void on_status(struct world *world, const struct event *event)
+{
+    if (!is_current(world, event)) {
+        return;
+    }
+    const struct group *asked = &world->groups[event->action.from_group - 1];
+    struct msg_shard_status shards[SHARDS] = {0};
+    const struct msg_status_response status = get_status(asked, shards);
     mover_status_fetched(world->groups[event->group].mover, event->action.id,
                          asked->is_down || fault(world, 10) ? NULL : &status);
     run_mover(world, event->group);
@@ -1182,6 +1195,147 @@ static void test_recovery_with_outdated_controllers_waits_for_their_repair(void 
     close_with_value(world, 1, "new");
 }
 
+/* The controllers are recovered from a disk with only the first config. */
+static void revert_controllers(struct world *world)
+{
+    while (world->config_count > 1) {
+        config_free(world->configs[--world->config_count]);
+    }
+    world->configs[0]->foundation = 7;
+}
+
+static void restore_configs(struct world *world, const struct config_plan *plan)
+{
+    struct buf parts[16] = {0};
+    struct bytes views[16];
+    struct history *history = NULL;
+    char why[TEXT_BYTES_MAX];
+    assert_in_range(plan->config_count, 1, 16);
+    for (size_t i = 0; i < plan->config_count; i++) {
+        config_encode(plan->configs[i], &parts[i]);
+        views[i] = buf_view(&parts[i]);
+    }
+    assert_int_equal(history_restore(views, plan->config_count, &history, why, sizeof(why)), 0);
+    uint64_t instance_id = world->configs[0]->foundation;
+    while (world->config_count > 0) {
+        config_free(world->configs[--world->config_count]);
+    }
+    while (history_get(history, world->config_count + 1, &world->configs[world->config_count]) ==
+           0) {
+        world->configs[world->config_count++]->foundation = instance_id;
+    }
+    history_destroy(history);
+    for (size_t i = 0; i < plan->config_count; i++) {
+        buf_deinit(&parts[i]);
+    }
+}
+
+/* As `config rebuild --force`. False: it is refused. */
+static bool rebuild(struct world *world, uint64_t without)
+{
+    struct msg_shard_status shards[GROUPS][SHARDS] = {0};
+    struct plan_group groups[GROUPS];
+    struct plan_input input = {.groups = groups,
+                               .present = world->configs[world->config_count - 1],
+                               .gone = &without,
+                               .gone_count = without != 0};
+    for (uint32_t g = 0; g < GROUPS; g++) {
+        if (!world->groups[g].is_down) {
+            const struct msg_status_response status = get_status(&world->groups[g], shards[g]);
+            groups[input.group_count] = config_plan_group(&status);
+            groups[input.group_count++].group = *config_find_group(input.present, g + 1);
+        }
+    }
+    struct config_plan *plan = test_calloc(1, sizeof(*plan));
+    config_plan_make(&input, plan);
+    bool is_planned = plan->config_count > 0;
+    if (is_planned) {
+        restore_configs(world, plan);
+    }
+    config_plan_deinit(plan);
+    test_free(plan);
+    return is_planned;
+}
+
+static void test_recovery_with_forgotten_move_waits_for_the_silent_owner(void **state)
+{
+    (void)state;
+    for (int has_config = 0; has_config < 2; has_config++) {
+        size_t kept[GROUPS];
+        struct world *world = open_with_old_value(kept);
+        assign(world, 2, true);
+        assert_int_equal(put(world, 1, 0, "new"), 0);
+        world->groups[1].is_down = true;
+        revert_controllers(world);
+        recover(world, 0, has_config ? kept[0] : 0);
+        run_for(world, 30000);
+        crash(world, 0);
+        run_for(world, 30000);
+        assert_int_equal(put(world, 0, 0, "lost"), ERR_SHARD_MOVING);
+        expect_attention(world, "--without=2");
+        world->groups[1].is_down = false;
+        assert_true(rebuild(world, 0));
+        close_with_value(world, 1, "new");
+    }
+}
+
+/* From every point of the migration at which the source still has its copy. */
+static void check_abandoned_owner(bool loses_controllers)
+{
+    bool has_copy = true;
+    for (size_t extra = 0; has_copy; extra++) {
+        size_t kept[GROUPS];
+        struct world *world = open_with_old_value(kept);
+        assign(world, 2, true);
+        world->groups[1].is_down = true;
+        if (loses_controllers) {
+            revert_controllers(world);
+        }
+        recover(world, 0, kept[0] + extra);
+        has_copy = kv_single_state(&world->groups[0].single, 0) != SHARD_DROPPING;
+        if (has_copy) {
+            run_for(world, 30000);
+            assert_int_not_equal(put(world, 0, 0, "lost"), 0);
+            assert_false(rebuild(world, 0));
+            assert_true(rebuild(world, 2));
+            kv_single_close(&world->groups[1].single);
+            world->groups[1].single = (struct kv_single){0};
+            kv_single_open(&world->groups[1].single, 2);
+            run_for(world, 60000);
+            assert_int_equal(put(world, 0, 0, "served"), 0);
+        }
+        test_free(world->seen);
+        world_close(world);
+    }
+}
+
+static void test_recovery_with_abandoned_owner_serves_the_old_copy(void **state)
+{
+    (void)state;
+    check_abandoned_owner(false);
+    check_abandoned_owner(true);
+}
+
+static void test_recovery_expires_no_row_of_a_suspect_copy(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    struct kv_single *single = &world->groups[0].single;
+    const struct op op = {.kind = OP_PUT_TTL, .key = KEY("lease"), .ttl_ms = 1000};
+    assert_int_equal(kv_single_op(single, 0, &op).error, 0);
+    recover(world, 0, single->log.count);
+    single->log.time_ms += 2000;
+    uint64_t version = kv_machine_shard_version(single->replica.machine, 0);
+    const struct kv_command expire = {.kind = KV_COMMAND_REMOVE_ENDED};
+    assert_int_equal(kv_single_run(single, &expire), 0);
+    assert_int_equal(kv_machine_shard_version(single->replica.machine, 0), version);
+    run_for(world, 5000);
+    assert_int_equal(kv_single_run(single, &expire), 0);
+    assert_int_equal(kv_machine_shard_version(single->replica.machine, 0), version + 1);
+    close_with_value(world, 0, "old");
+}
+
 static void run_with_writes(struct world *world, uint64_t span_ms)
 {
     for (uint64_t end_ns = world->now_ns + ms(span_ms); world->now_ns < end_ns;) {
@@ -1255,6 +1409,9 @@ int main(void)
         cmocka_unit_test(test_recovery_after_chain_of_moves_keeps_the_last_copy),
         cmocka_unit_test(test_recovery_of_first_and_last_owner_passes_the_only_copy_on),
         cmocka_unit_test(test_recovery_with_outdated_controllers_waits_for_their_repair),
+        cmocka_unit_test(test_recovery_with_forgotten_move_waits_for_the_silent_owner),
+        cmocka_unit_test(test_recovery_with_abandoned_owner_serves_the_old_copy),
+        cmocka_unit_test(test_recovery_expires_no_row_of_a_suspect_copy),
         cmocka_unit_test(test_recovery_at_random_points_loses_no_write_of_other_groups),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
