@@ -208,6 +208,7 @@ int recover_force(const struct vfs *vfs, const char *dir, uint64_t seed, struct 
     error = write_members(&survivor, &members, command);
     if (error == 0) {
         survivor.identity.foundation = foundation;
+        survivor.identity.is_recovered = command.size > 0;
         survivor.identity.peer_count = 0;
         error = identity_store(vfs, dir, &survivor.identity);
     }

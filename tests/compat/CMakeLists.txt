@@ -19,6 +19,7 @@ skv_test(cluster.ReleasedAmidMoves full ${with_0_1} COMMAND ${here}/released_mov
 skv_test(cluster.ReleasedShardctl full ${with_0_1} COMMAND ${here}/released_shardctl_test.sh ${bin})
 skv_test(cluster.UpgradeFinish full ${with_0_1} COMMAND ${here}/upgrade_test.sh ${bin})
 skv_test(cluster.RevertToFirstRelease full ${with_0_1} COMMAND ${PYTHON3} -B ${here}/test_revert_to_0_1.py ${bin})
+skv_test(cluster.RecoverDuringUpgrade full ${with_0_3} COMMAND ${PYTHON3} -B ${here}/test_recover_from_0_3.py ${bin})
 skv_test(cluster.ReleasedLibraryUser integration COMMAND ${here}/released_library_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedApi default NO_SANITIZER COMMAND ${here}/released_api_test.sh ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(cluster.ReleasedData integration COMMAND ${here}/released_data_test.sh ${bin} ${PROJECT_SOURCE_DIR})

@@ -13,6 +13,7 @@
 enum {
     VERSION_PLAIN = 1,
     VERSION_FOUNDED = 2,
+    VERSION_RECOVERED = 3,
     MAGIC_BYTES = 8,
     CHECKED_FROM = MAGIC_BYTES + 4,
     FILE_BYTES_MAX = 4096,
@@ -33,7 +34,7 @@ static int decode(struct bytes bytes, struct identity *out)
     struct reader reader =
         reader_of(bytes_of(bytes.data + CHECKED_FROM, bytes.size - CHECKED_FROM));
     uint32_t version = get_u32(&reader);
-    if (version != VERSION_PLAIN && version != VERSION_FOUNDED) {
+    if (version < VERSION_PLAIN || version > VERSION_RECOVERED) {
         return reader.failed ? ERR_CORRUPT : ERR_UNSUPPORTED;
     }
     out->cluster_id = get_u64(&reader);
@@ -41,7 +42,8 @@ static int decode(struct bytes bytes, struct identity *out)
     out->replica_id = get_u64(&reader);
     out->incarnation = get_u64(&reader);
     out->log_time_ms = get_u64(&reader);
-    out->foundation = version == VERSION_FOUNDED ? get_u64(&reader) : 0;
+    out->foundation = version >= VERSION_FOUNDED ? get_u64(&reader) : 0;
+    out->is_recovered = version == VERSION_RECOVERED;
     out->peer_count = get_u32(&reader);
     if (reader.failed || out->incarnation == 0 || out->peer_count > IDENTITY_PEERS_MAX) {
         return ERR_CORRUPT;
@@ -92,7 +94,8 @@ int identity_store(const struct vfs *vfs, const char *dir, const struct identity
     buf_init(&file);
     buf_append(&file, magic, MAGIC_BYTES);
     put_u32(&file, 0);
-    put_u32(&file, identity->foundation != 0 ? VERSION_FOUNDED : VERSION_PLAIN);
+    uint32_t version = identity->is_recovered ? VERSION_RECOVERED : VERSION_FOUNDED;
+    put_u32(&file, identity->foundation != 0 ? version : VERSION_PLAIN);
     put_u64(&file, identity->cluster_id);
     put_u64(&file, identity->group_id);
     put_u64(&file, identity->replica_id);

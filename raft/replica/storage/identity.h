@@ -1,12 +1,13 @@
 /* Who this replica is, on its disk: the file `identity` in its directory. Written atomically, once
  * when the directory is first used and again whenever it learns something of this.
  *
- *     8 bytes magic "SKVIDENT", u32 crc32c of all that follows, u32 version = 1 or 2
+ *     8 bytes magic "SKVIDENT", u32 crc32c of all that follows, u32 version = 1 to 3
  *     u64 cluster_id, u64 group_id, u64 replica_id, u64 incarnation, u64 log_time_ms
- *     version 2: u64 foundation
+ *     from version 2: u64 foundation
  *     u32 count, count x { u64 id, u64 incarnation }       by ascending id
  *
- * Without a foundation it is written as version 1, which the first release reads.
+ * Without a foundation it is written as version 1, which the first release reads. Version 3 has
+ * the fields of 2. It keeps releases before 0.4.0 off a recovered log, whose commands they would skip.
  *
  * The incarnation is a random number drawn when the directory is first used. A replica that comes
  * back without its disk has forgotten votes and entries it acknowledged; it draws another
@@ -36,6 +37,7 @@ struct identity {
     uint64_t incarnation; /* nonzero */
     uint64_t log_time_ms; /* for a log without commands: at least that of every one that is gone */
     uint64_t foundation;  /* of the group it belongs to; 0: none yet, or one that has none yet */
+    bool is_recovered;    /* version 3; only with a foundation */
     uint32_t peer_count;
     struct identity_peer peers[IDENTITY_PEERS_MAX]; /* by ascending id */
 };
