@@ -57,6 +57,9 @@ bool survey_was_recovered(const struct survey *survey, const struct survey_repli
 /* Waits until a replica leads, and has applied its log. Its status is then up to date. */
 const struct survey_replica *survey_await_leader(const struct survey *survey,
                                                  const struct survey_group *group);
+/* gives the status of a listed group's leader; NULL: none answers. Prints nothing. */
+struct msg_status_response *survey_ask_leader(const struct survey *survey,
+                                              const struct config_group *group);
 /* Keeps the fields of the caller, so the survey can be repeated. */
 void survey_deinit(struct survey *survey);
 

@@ -44,6 +44,20 @@ static struct msg_status_response *fetch_status(const struct survey *survey, con
     return status;
 }
 
+struct msg_status_response *survey_ask_leader(const struct survey *survey,
+                                              const struct config_group *group)
+{
+    for (uint32_t i = 0; i < group->replica_count; i++) {
+        const struct replica_name name = {.group_id = group->id, .id = group->replicas[i].id};
+        struct msg_status_response *status = fetch_status(survey, group->replicas[i].address, name);
+        if (status != NULL && strcmp(status->role, "leader") == 0) {
+            return status;
+        }
+        free_status(status);
+    }
+    return NULL;
+}
+
 static bool leads(const struct survey_replica *replica)
 {
     return replica->status != NULL && strcmp(replica->status->role, "leader") == 0;
