@@ -368,8 +368,8 @@ bool procedure_run(struct survey *survey, bool abandons_shards)
     const char *controller =
         created != NULL ? json_text(created, "controller") : controllers->best->address;
     /* The removal comes last, because it makes the controllers move replicas. */
-    bool is_done = connect_nodes(survey, controller) && have_leaders(survey) &&
-                   (!removes || remove_lost(survey, controller));
+    bool is_done = connect_nodes(survey, controller) &&
+                   (!removes || (have_leaders(survey) && remove_lost(survey, controller)));
     json_decref(created);
     return is_done;
 }

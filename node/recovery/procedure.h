@@ -12,5 +12,8 @@ void procedure_show(const struct survey *survey);
 bool procedure_is_same(const struct survey *shown, const struct survey *survey);
 /* Prints its progress. False: it has printed an error, and can be repeated after a new survey. */
 bool procedure_run(struct survey *survey, bool abandons_shards) MUST_USE;
+/* availability.c. Waits until every shard is served or abandoned.
+ * False: it has printed which are not, and why. */
+bool procedure_await_shards(const struct survey *survey, bool abandons_shards) MUST_USE;
 
 #endif
