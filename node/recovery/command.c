@@ -99,7 +99,7 @@ static bool recover(const struct command *command, struct survey *survey)
                json_array_size(survey->lost) > 0
                    ? " To give up a lost node, run 'shardctl node remove'."
                    : "");
-        return true;
+        return command->dry_run || procedure_await_shards(survey, command->abandons_shards);
     }
     if (command->dry_run) {
         printf("\ndry run: nothing was changed\n");
@@ -115,6 +115,9 @@ static bool recover(const struct command *command, struct survey *survey)
     printf("\n");
     if (!procedure_run(survey, command->abandons_shards)) {
         server_main_complain("the recovery is incomplete; repeat this command to continue it");
+        return false;
+    }
+    if (!procedure_await_shards(survey, command->abandons_shards)) {
         return false;
     }
     printf("\nDone. Check 'shardctl status', and take the lost nodes out of your clients' address\n"

@@ -130,7 +130,7 @@ nodes_tests(full test_lifecycle.py Lifecycle ReplicationFactorAndZones ManyShard
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
     SurvivorWithNewAddress)
-nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn)
+nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn MissedIncomingShard LostGroupIsStillListed)
 nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
 nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)

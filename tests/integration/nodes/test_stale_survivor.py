@@ -2,12 +2,22 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import subprocess
 
 from fixture import ROWS, NodesTest, main
-from nodes import wait_for
-from test_recovery import command, read_until, run, use_only
+from nodes import Nodes, wait_for
+from test_recovery import command, lose_replicas, read_until, run, use_only
+
+
+def owners(cluster: Nodes) -> list[int]:
+    return json.loads(cluster.ctl("query", "--json"))["owners"]
+
+
+def assign_unowned(cluster: Nodes) -> None:
+    while 0 in (found := owners(cluster)):
+        cluster.ctl("move", str(found.index(0)), str(max(found)))
 
 
 class StaleSurvivor(NodesTest):
@@ -20,9 +30,7 @@ class StaleSurvivor(NodesTest):
             source = survivor.stored()[1]
             shutil.copytree(source, image)
             survivor.start()
-            cluster.ctl("config", "save", str(cluster.work / "configs"))
-            configs = [json.loads(line) for line in (cluster.work / "configs").read_text().splitlines() if '"owners"' in line]
-            shard = configs[-1]["owners"].index(1)
+            shard = owners(cluster).index(1)
             cluster.ctl("move", str(shard), "2")
             wait_for(lambda: survivor.logged("shard.absent", f"shard={shard} "), "group 1 drops the shard")
             self.put_rows(cluster)
@@ -50,6 +58,48 @@ class StaleSurvivor(NodesTest):
             with cluster.connect() as db:  # five of the eight shards were in group 2
                 self.assertGreater(sum(row is not None for row in db.get_many(ROWS)), len(ROWS) * 4.5 / 8)
             self.assertFalse(cluster.report()["settings"]["paused"])
+
+    def test_MissedIncomingShard(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=8")
+            cluster.ctl("balance", "--auto=off")
+            survivor, image = cluster[3], cluster.work / "image"
+            survivor.stop()
+            destination = survivor.stored()[1]
+            shutil.copytree(destination, image)
+            survivor.start()
+            shard = owners(cluster).index(2)
+            cluster.ctl("move", str(shard), "1")
+            wait_for(lambda: survivor.logged("shard.absent", f"shard={shard} "), "group 2 drops the shard")
+            for number in (1, 2, 3):
+                cluster[number].kill()
+            shutil.rmtree(destination)
+            image.rename(destination)
+            use_only(cluster, survivor.start())
+            wait_for(lambda: run(survivor, "--dry-run").returncode == 0, "the node is back")
+
+            self.assert_fails(run(survivor, "--confirm=recover"), 1, f"lost shards: {shard}\n")
+            rebuild = ("config", "rebuild", "--force", "--timeout=5s")
+            phrase = re.search("Type '(.*)' to", cluster.run(*rebuild, input="").stderr)[1]
+            self.assertIn("done", cluster.run(*rebuild, input=phrase).stdout)
+            assign_unowned(cluster)
+            self.assertEqual(run(survivor).returncode, 0)
+            self.put_rows(cluster)
+
+    def test_LostGroupIsStillListed(self):
+        """The surviving controller has the newest config, which lists the lost group."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=8")
+            self.put_rows(cluster)
+            cluster[1].destroy()
+            cluster[2].destroy()
+            lose_replicas([cluster[3]], 2)
+            use_only(cluster, cluster[3])
+            wait_for(lambda: run(cluster[3], "--dry-run").returncode == 0, "the node is back")
+            done = run(cluster[3], "--confirm=recover", "--abandon-shards")
+            self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+            assign_unowned(cluster)
+            self.put_rows(cluster)
 
 
 if __name__ == "__main__":
