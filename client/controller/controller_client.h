@@ -35,6 +35,8 @@ void controller_client_learn(struct controller_client *client, const char *addre
 /* The address at which an attempt last timed out; "": none. */
 void controller_client_silent_address(struct controller_client *client,
                                       char out[ADDRESS_BYTES_MAX]);
+/* Makes the next call start at another address. NULL is fine. */
+void controller_client_skip(struct controller_client *client);
 /* True if no call, callback or watch is in progress, so that destroying it would not wait. */
 bool controller_client_is_idle(struct controller_client *client);
 /* Waits: ends watches and calls under way. Never from a callback. NULL is fine. */

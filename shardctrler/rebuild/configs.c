@@ -6,27 +6,6 @@
 
 #include <stdio.h>
 
-/* A group that was recovered from a stale replica may still serve a shard that it had handed over.
- * The later claim wins, and the command repeats the handover (node/recovery/handovers.h). */
-static void withdraw_stale_claims(struct msg_status_response *stale,
-                                  const struct msg_status_response *other)
-{
-    for (uint32_t i = 0; i < stale->shard_count; i++) {
-        struct msg_shard_status *own = &stale->shards[i];
-        for (uint32_t k = 0; k < other->shard_count && own->state == SHARD_SERVING; k++) {
-            const struct msg_shard_status *claim = &other->shards[k];
-            if (claim->shard == own->shard && claim->state == SHARD_SERVING &&
-                (claim->config_number > stale->config_number ||
-                 (own->peer_group == other->group_id &&
-                  claim->config_number == own->config_number))) {
-                own->state = SHARD_FROZEN;
-                own->peer_group = other->group_id;
-                own->config_number = claim->config_number;
-            }
-        }
-    }
-}
-
 static bool has_survived(const struct rebuild *rebuild, uint64_t group_id)
 {
     for (size_t i = 0; i < rebuild->leaders.count; i++) {
@@ -42,13 +21,13 @@ static void make_plan(struct rebuild *rebuild, const struct config *present,
 {
     ARRAY(struct plan_group) groups = {0};
     ARRAY(uint64_t) gone = {0};
-    for (size_t i = 0; i < rebuild->leaders.count; i++) {
-        struct msg_status_response *leader = &rebuild->leaders.items[i];
-        for (size_t k = 0; k < rebuild->leaders.count; k++) {
-            if (k != i) {
-                withdraw_stale_claims(leader, &rebuild->leaders.items[k]);
-            }
+    for (uint32_t i = 0; present != NULL && i < present->group_count; i++) {
+        if (!has_survived(rebuild, present->groups[i].id)) {
+            ARRAY_PUSH(&gone, present->groups[i].id);
         }
+    }
+    for (size_t i = 0; i < rebuild->leaders.count; i++) {
+        const struct msg_status_response *leader = &rebuild->leaders.items[i];
         for (uint32_t k = 0; k < leader->shard_count; k++) {
             uint64_t peer = leader->shards[k].peer_group;
             if (peer != 0 && !has_survived(rebuild, peer)) {
@@ -94,6 +73,10 @@ int rebuild__configs(struct rebuild *rebuild, struct history **history)
     bool is_current = present != NULL;
     for (size_t i = 0; i < rebuild->leaders.count && is_current; i++) {
         is_current = rebuild->leaders.items[i].config_number <= present->number;
+    }
+    /* Recovered groups wait for every group that the configs list. */
+    for (uint32_t i = 0; is_current && rebuild->abandons_shards && i < present->group_count; i++) {
+        is_current = has_survived(rebuild, present->groups[i].id);
     }
     if (is_current) {
         return 0;
