@@ -13,12 +13,11 @@
 #include <inttypes.h>
 #include <semaphore.h>
 
-#define ROUND_NS  NS_PER_S
-#define CALL_NS   NS_PER_S
-#define POLL_NS   (2 * NS_PER_S)
-#define RARE_NS   (30 * NS_PER_S)
-#define START_NS  (ROUND_NS + 2 * CALL_NS) /* a notification arrives within this time */
-#define RECENT_MS (30 * ISSUER_DAY_MS)
+#define ROUND_NS NS_PER_S
+#define CALL_NS  NS_PER_S
+#define POLL_NS  (2 * NS_PER_S)
+#define RARE_NS  (30 * NS_PER_S)
+#define START_NS (ROUND_NS + 2 * CALL_NS) /* a notification arrives within this time */
 enum { ROUND_CALLS_MAX = 8, START_CALLS_MAX = 256, MOVED_MAX = 16 };
 enum { REQUEST_BYTES_MAX = 4 << 20, REFUSALS_MAX = 64 };
 
@@ -170,7 +169,6 @@ void recovery__probe(struct rpc *rpc, uint32_t port_offset, const json_t *state,
 struct exchange {
     char address[ADDRESS_BYTES_MAX];
     bool is_lost;
-    bool is_recent; /* it was lost within RECENT_MS */
     uint32_t port_offset;
     struct rpc *rpc;
     struct rpc_channel *channel;
@@ -192,7 +190,6 @@ static void answered(void *context, const struct rpc_result *result)
 /* Also sets what the records say about the machine. */
 static void encode_request(struct fence *fence, struct exchange *exchange, struct buf *out)
 {
-    uint64_t now_ms = node_link_time_ms(clock_system());
     bool is_builtin = fence->agent->security == AGENT_BUILTIN_CA;
     struct buf json = {0};
     json_t *records = json_object();
@@ -204,7 +201,6 @@ static void encode_request(struct fence *fence, struct exchange *exchange, struc
         if (record_lists_lost(record, exchange->address)) {
             (void)json_object_set(records, key, record);
             exchange->is_lost = true;
-            exchange->is_recent |= now_ms < json_uint(record_body(record), "at_ms") + RECENT_MS;
             is_builtin = strcmp(json_text(record_body(record), "tls"), "built-in-ca") == 0;
         }
     }
@@ -272,9 +268,9 @@ static void finish(struct fence *fence, struct exchange *exchange)
                        : json_object_del(fence->unfenced, exchange->address));
     bool is_polled = recovery__has_text(fence->polled, exchange->address);
     pthread_mutex_unlock(&fence->mutex);
-    uint64_t pause_ns = exchange->is_recent && exchange->error != 0 ? 0
-                        : is_polled || is_reported                  ? POLL_NS
-                                                                    : RARE_NS;
+    bool may_return =
+        exchange->is_lost && exchange->error != 0 && exchange->error != ERR_WRONG_CLUSTER;
+    uint64_t pause_ns = may_return ? 0 : is_polled || is_reported ? POLL_NS : RARE_NS;
     uint64_t due_ns = clock_now_ns(clock_system()) + pause_ns;
     (void)json_object_set_new(fence->due_ns, exchange->address, json_integer((json_int_t)due_ns));
     rpc_channel_destroy(exchange->channel);
