@@ -32,8 +32,8 @@ skv_test(mixed.CopiedDisks full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${copy_faults})
 skv_test(mixed.Routine full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${routine_faults})
-skv_test(mixed.LostControllers full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults lost-controllers
+skv_test(mixed.LostMajority full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults lost-controllers,lost-majority
         --workloads registers,transactions)
 skv_test(mixed.CaRotation full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --faults ca-rotation)

@@ -13,7 +13,7 @@ import builtin_ca
 import half_broken
 import health_promise
 import journal_faults
-import lost_controllers
+import lost_majority
 import scheduled_backups
 import support_bundle
 from bulk import Bulk
@@ -26,7 +26,7 @@ from workload import SLOW_STEP_S, Round, now
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
          "repair-failover", "scheduled-backups", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
-OPTIONAL = [lost_controllers.NAME]  # only if --faults names them
+OPTIONAL = lost_majority.NAMES  # only if --faults names them
 T = TypeVar("T")
 
 
@@ -61,11 +61,10 @@ class NodeFaults:
         with self.round.disturbance():
             if name in half_broken.NAMES:
                 half_broken.run(self, rng, name)
+            elif name in lost_majority.NAMES:
+                lost_majority.run(self, rng, name)
             else:
                 getattr(self, name.replace("-", "_"))(rng)
-
-    def lost_controllers(self, rng: random.Random) -> None:
-        lost_controllers.run(self, rng)
 
     def gateway_kill(self, rng: random.Random) -> None:
         self.round.kill_gateway(rng.uniform(0.2, 1.5))

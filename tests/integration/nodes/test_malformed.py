@@ -123,6 +123,7 @@ class Malformed(NodesTest):
         numbers = ("disk_reserve_bytes", "sync_us", "memory_stall_percent", "certificate_expires_at_ms", "cpu_percent",
                    "memory_used_bytes", "wall_ms")
         send(self.node, "Heartbeat", self.other, vitals=dict.fromkeys(numbers, 1) | {"unreachable": False, "sync_fails": False},
+             nodes_crc=1, record_keys=["2"], unfenced=[self.other["address"]],
              certified_until_ms=1, ca_crc=1, node_keys_crc=1, node_keys_epoch=1, version="0.4.0", disk_free_bytes=2**40,
              backups={"probed": "", "found": True, "point": {"epoch": 1, "at_ms": 1}, "status": {"epoch": 1, "exited": False}})
         send(self.node, "Heartbeat", self.other, zone="z", cores=4, memory_bytes=2**30, public_key=self.public_key,
@@ -203,7 +204,12 @@ class Malformed(NodesTest):
         self.send_variants(self.admin, "Node/Diagnostics", {}, {"file": "node.log"})
         self.assertNotEqual(self.admin("Node/Diagnostics", {"file": "tls/node.key"}).code, 0)
         for text in NOT_OBJECTS:
-            self.assertEqual([self.node(method, text).code for method in ("Node/Probe", "Node/Superseded")], [0, 0])
+            self.assertEqual(self.node("Node/Probe", text).code, 0)
+            self.assertNotEqual(self.node("Node/Superseded", text).code, 0)
+        record = {"body": fixed | {"node": self.machine.address, "from": 1, "to": 2, "lost": [absent], "after": [3]},
+                  "certificate": (self.machine.data / "tls/node.pem").read_text(), "signature": "00"}
+        self.send_variants(self.node, "Node/Superseded", fixed, {"records": {"2": record}, "record_keys": ["2"], "moved_to": absent})
+        self.assertEqual(self.node("Node/Superseded", fixed).body["records"], {})
         self.send_variants(self.node, "Node/Recover", {}, fixed | {"step": "describe"})
         rules = self.node("Node/Recover", fixed | {"step": "describe"}).body["rules"]
         for step, varied in {"check-lost": {"lost": [absent]},
