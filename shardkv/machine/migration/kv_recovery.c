@@ -51,6 +51,8 @@ int kv__apply_recovery_begin(struct kv_machine *machine, const struct kv_command
         enum shard_state state = machine->shards[i].state;
         if (state == SHARD_SERVING || state == SHARD_FROZEN) {
             kv__suspect_shard(machine, i);
+            /* A resuming watch reads this history, whose end the old majority may have overwritten. */
+            change_log_forget_shard(machine->changes, i);
         }
     }
     return kv__apply_recovered(machine, command);

@@ -15,6 +15,7 @@
 #include "proto/messages/messages.h"
 #include "shardctrler/history.h"
 #include "shardctrler/jobs.h"
+#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/move/mover.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -1336,6 +1337,44 @@ static void test_recovery_expires_no_row_of_a_suspect_copy(void **state)
     close_with_value(world, 0, "old");
 }
 
+static void test_recovery_waits_for_an_owner_that_the_controllers_do_not_list(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    assign(world, 2, false);
+    assert_int_equal(put(world, 1, 0, "new"), 0);
+    world->groups[1].is_down = true;
+    revert_controllers(world);
+    const uint64_t owners[SHARDS] = {1, 1, 3, 3, 1, 3};
+    for (uint64_t number = 2; number <= 3; number++) { /* membership updates */
+        struct config *config = test_config(number, SHARDS, owners, owners);
+        config->foundation = 7;
+        config->groups[0].members_index = number;
+        world->configs[world->config_count++] = config;
+    }
+    recover(world, 0, kept[0] + 1); /* it has applied the lost config 2 */
+    run_for(world, 30000);
+    assert_int_equal(put(world, 0, 0, "lost"), ERR_SHARD_MOVING);
+    test_free(world->seen);
+    world_close(world);
+}
+
+static void test_recovery_keeps_no_watch_history_of_a_suspect_copy(void **state)
+{
+    (void)state;
+    size_t kept[GROUPS];
+    struct world *world = open_with_old_value(kept);
+    struct kv_single *single = &world->groups[0].single;
+    const struct kv_command keep = {.kind = KV_COMMAND_KEEP, .number = 1};
+    assert_int_equal(kv_single_run(single, &keep), 0);
+    assert_int_equal(put(world, 0, 0, "uncommitted"), 0);
+    assert_int_not_equal(change_log_newest(kv_machine_changes(single->replica.machine), 0), 0);
+    recover(world, 0, single->log.count);
+    assert_int_equal(change_log_newest(kv_machine_changes(single->replica.machine), 0), 0);
+    close_with_value(world, 0, "uncommitted");
+}
+
 static void run_with_writes(struct world *world, uint64_t span_ms)
 {
     for (uint64_t end_ns = world->now_ns + ms(span_ms); world->now_ns < end_ns;) {
@@ -1412,6 +1451,8 @@ int main(void)
         cmocka_unit_test(test_recovery_with_forgotten_move_waits_for_the_silent_owner),
         cmocka_unit_test(test_recovery_with_abandoned_owner_serves_the_old_copy),
         cmocka_unit_test(test_recovery_expires_no_row_of_a_suspect_copy),
+        cmocka_unit_test(test_recovery_waits_for_an_owner_that_the_controllers_do_not_list),
+        cmocka_unit_test(test_recovery_keeps_no_watch_history_of_a_suspect_copy),
         cmocka_unit_test(test_recovery_at_random_points_loses_no_write_of_other_groups),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
