@@ -67,10 +67,10 @@ static void answered(void *context, const struct rpc_result *result)
 }
 
 static void ask_all(struct rpc *rpc, uint32_t port_offset, struct bytes message,
-                    struct probe *probes, size_t count)
+                    struct probe *probes, size_t count, uint64_t timeout_ns)
 {
     struct question *questions = mem_calloc(count + 1, sizeof(*questions));
-    uint64_t deadline_ns = clock_now_ns(clock_system()) + NS_PER_S;
+    uint64_t deadline_ns = clock_now_ns(clock_system()) + timeout_ns;
     sem_t done;
     (void)sem_init(&done, 0, 0);
     for (size_t i = 0; i < count; i++) {
@@ -104,7 +104,13 @@ static void ask_all(struct rpc *rpc, uint32_t port_offset, struct bytes message,
 
 void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count)
 {
-    ask_all(rpc, port_offset, BYTES_EMPTY, probes, count);
+    ask_all(rpc, port_offset, BYTES_EMPTY, probes, count, NS_PER_S);
+}
+
+void probe_nodes_within(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count,
+                        uint64_t timeout_ns)
+{
+    ask_all(rpc, port_offset, BYTES_EMPTY, probes, count, timeout_ns);
 }
 
 void probe_search(struct rpc *rpc, uint32_t port_offset, const char *from, struct probe *probes,
@@ -115,7 +121,7 @@ void probe_search(struct rpc *rpc, uint32_t port_offset, const char *from, struc
     json_t *body = json_pack("{s:b, s:s}", "search", true, "from", from);
     json_append(body, &json);
     msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &message);
-    ask_all(rpc, port_offset, buf_view(&message), probes, count);
+    ask_all(rpc, port_offset, buf_view(&message), probes, count, NS_PER_S);
     json_decref(body);
     buf_deinit(&json);
     buf_deinit(&message);

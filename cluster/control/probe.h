@@ -31,7 +31,9 @@ struct probe {
 void probe_take_result(struct probe *probe, const struct rpc_result *result);
 /* Blocks for about a second at most. `port_offset` is added to each address. */
 void probe_nodes(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count);
-/* The same for node/discovery.h. The nodes pass the address `from` on to others, unless it is "". */
+void probe_nodes_within(struct rpc *rpc, uint32_t port_offset, struct probe *probes, size_t count,
+                        uint64_t timeout_ns);
+/* As probe_nodes, for node/discovery.h. The nodes pass the address `from` on to others, unless it is "". */
 void probe_search(struct rpc *rpc, uint32_t port_offset, const char *from, struct probe *probes,
                   size_t count);
 

@@ -155,9 +155,9 @@ static bool is_foreign(struct rpc *rpc, const char *address, uint64_t cluster_ui
 }
 
 void recovery__probe(struct rpc *rpc, uint32_t port_offset, const json_t *state,
-                     struct probe *probes, size_t count)
+                     struct probe *probes, size_t count, uint64_t timeout_ns)
 {
-    probe_nodes(rpc, port_offset, probes, count);
+    probe_nodes_within(rpc, port_offset, probes, count, timeout_ns);
     for (size_t i = 0; i < count; i++) {
         char address[ADDRESS_BYTES_MAX];
         topology_address(probes[i].address, port_offset, address);

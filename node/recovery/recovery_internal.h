@@ -30,7 +30,7 @@ int recovery__create_controller(struct agent *agent, struct step *step) MUST_USE
 /* exchange.c */
 /* probe_nodes, except that a node of another cluster is not a member. `state` is a node.json. */
 void recovery__probe(struct rpc *rpc, uint32_t port_offset, const json_t *state,
-                     struct probe *probes, size_t count);
+                     struct probe *probes, size_t count, uint64_t timeout_ns);
 
 /* fields.c */
 json_t *recovery__hex(struct bytes bytes); /* gives a string */

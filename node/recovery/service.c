@@ -126,7 +126,7 @@ static int check_lost(struct agent *agent, struct step *step)
     bool enrolls = agent->security == AGENT_BUILTIN_CA;
     if (error == 0) {
         recovery__probe(enrolls ? agent->plaintext_rpc : agent->rpc,
-                        enrolls ? TOPOLOGY_PORT_ENROLL : 0, agent->state, probes, total);
+                        enrolls ? TOPOLOGY_PORT_ENROLL : 0, agent->state, probes, total, NS_PER_S);
     }
     (void)json_array_clear(moved);
     for (size_t i = count; i < total; i++) {

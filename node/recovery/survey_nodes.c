@@ -204,7 +204,8 @@ static bool visit(struct survey *survey, json_t *known, size_t first)
     }
     for (int attempt = 0; attempt < PROBE_ATTEMPTS && is_usable; attempt++) {
         size_t silent = 0;
-        recovery__probe(survey->rpc, 0, survey->state, probes, count);
+        /* A survivor has the load of the lost machines too, and must not count as one of them. */
+        recovery__probe(survey->rpc, 0, survey->state, probes, count, NS_PER_S << attempt);
         for (size_t i = 0; i < count && is_usable; i++) {
             if (probes[i].error == 0 && probes[i].is_member) {
                 is_usable = add_survivor(survey, known, probes[i].node);
