@@ -18,7 +18,8 @@ static const char moments[] = "each shard as of one moment";
 /* Of the largest manifest there can be: a file that is longer is none, and need not be read. */
 enum {
     LINE_BYTES_MAX = 1024,
-    MANIFEST_BYTES_MAX = (SHARD_COUNT_MAX + 2) * LINE_BYTES_MAX + 2 * ROLES_BYTES_MAX
+    CA_BYTES_MAX = 8 * 1024 * 1024, /* a topology section, escaped */
+    MANIFEST_BYTES_MAX = (SHARD_COUNT_MAX + 2) * LINE_BYTES_MAX + 2 * ROLES_BYTES_MAX + CA_BYTES_MAX
 };
 
 void manifest_deinit(struct manifest *manifest)
@@ -271,8 +272,8 @@ static int take_lines(struct bytes text, struct manifest *out, char *why, size_t
         json_decref(header);
         return say(ERR_UNSUPPORTED, why, why_size,
                    "the backup has format %" PRIu64 ", but this shardctl supports formats up to "
-                   "%d", format,
-                   BACKUP_FORMAT_CHANGES);
+                   "%d",
+                   format, BACKUP_FORMAT_CHANGES);
     }
     good = good && take_header(header, format, out);
     json_decref(header);
@@ -287,14 +288,12 @@ static int take_lines(struct bytes text, struct manifest *out, char *why, size_t
         json_decref(line);
         if (!good) {
             return say(ERR_INVALID, why, why_size,
-                       "line %" PRIu32 " is not a valid entry for shard %" PRIu32,
-                       i + 2, i);
+                       "line %" PRIu32 " is not a valid entry for shard %" PRIu32, i + 2, i);
         }
     }
     return at == last_line(text)
                ? 0
-               : say(ERR_INVALID, why, why_size,
-                     "unexpected line %" PRIu32 " after the last shard",
+               : say(ERR_INVALID, why, why_size, "unexpected line %" PRIu32 " after the last shard",
                      out->shard_count + 2);
 }
 

@@ -85,8 +85,14 @@ int json_call(struct controller_client *client, struct json_call *call)
 
 int json_request_parse(struct bytes request, struct msg_json_request *out, json_t **body)
 {
+    return json_request_parse_up_to(request, JSON_REQUEST_BYTES_MAX, out, body);
+}
+
+int json_request_parse_up_to(struct bytes request, size_t json_bytes_max,
+                             struct msg_json_request *out, json_t **body)
+{
     *body = NULL;
-    int error = msg_json_request_decode(request, out);
+    int error = msg_json_request_decode_up_to(request, json_bytes_max, out);
     return error != 0 ? error : parse_object(out->json, body);
 }
 

@@ -26,6 +26,8 @@ int json_call(struct controller_client *client, struct json_call *call) MUST_USE
 
 /* gives *body, which is an object. *out points into `request`. */
 int json_request_parse(struct bytes request, struct msg_json_request *out, json_t **body) MUST_USE;
+int json_request_parse_up_to(struct bytes request, size_t json_bytes_max,
+                             struct msg_json_request *out, json_t **body) MUST_USE;
 
 struct json_reply {
     int error;

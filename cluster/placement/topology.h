@@ -160,7 +160,7 @@ enum topology_section {
     TOPOLOGY_SECTION_CERTIFICATES = 1,
     TOPOLOGY_SECTION_COUNT
 };
-enum { TOPOLOGY_SECTION_BYTES_MAX = 128 * 1024 };
+enum { TOPOLOGY_SECTION_BYTES_MAX = 4 * 1024 * 1024 };
 
 struct topology {
     bool has_format_2;    /* which 0.3.0 cannot read; format 1 omits what 0.4.0 has added */

@@ -201,7 +201,11 @@ static void finish(struct placement *placement, struct request *request, int err
 
 static int serve(struct placement *placement, struct request *request)
 {
-    int error = json_request_parse(blob_view(request->bytes), &request->message, &request->body);
+    /* A restore imports a CA together with the records of its certificates. */
+    size_t bytes_max = request->handler == placement__issue ? (size_t)TOPOLOGY_SECTION_BYTES_MAX
+                                                            : JSON_REQUEST_BYTES_MAX;
+    int error = json_request_parse_up_to(blob_view(request->bytes), bytes_max, &request->message,
+                                         &request->body);
     uint64_t cluster_id = request->message.header.cluster_id;
     if (error == 0 && cluster_id != 0 && cluster_id != placement->options.cluster_id) {
         error = ERR_WRONG_CLUSTER;
