@@ -32,14 +32,16 @@ void agent__describe_trust(const struct agent *agent, json_t *body)
 void agent__take_node_keys(struct agent *agent, const json_t *source)
 {
     const char *text = json_string_value(json_object_get(source, "node_keys"));
-    uint8_t hashes[NODE_LINK_KEYS_MAX * NODE_LINK_KEY_BYTES];
+    enum { BYTES_MAX = NODE_LINK_KEYS_MAX * NODE_LINK_KEY_BYTES };
+    uint8_t *hashes = text != NULL ? mem_alloc(BYTES_MAX) : NULL;
     size_t size = 0;
-    if (text != NULL && OPENSSL_hexstr2buf_ex(hashes, sizeof(hashes), &size, text, '\0') == 1) {
+    if (text != NULL && OPENSSL_hexstr2buf_ex(hashes, BYTES_MAX, &size, text, '\0') == 1) {
         uint64_t epoch = json_uint(source, "node_keys_epoch");
         node_link_set_keys(epoch, hashes, size / NODE_LINK_KEY_BYTES);
         (void)json_object_set_new(agent->state, "node_keys_epoch", json_integer((json_int_t)epoch));
         (void)json_object_set_new(agent->state, "node_keys", json_string(text));
     }
+    free(hashes);
 }
 
 /* NULL: none this time. */

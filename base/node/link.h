@@ -17,7 +17,11 @@
 /* Begins the common name of a node. A user's name has no spaces, so that never selects a user. */
 #define NODE_LINK_NAME_PREFIX "node "
 
-enum { NODE_LINK_PEERS_BYTES_MAX = 16 * 1024, NODE_LINK_KEYS_MAX = 5120, NODE_LINK_KEY_BYTES = 16 };
+enum {
+    NODE_LINK_PEERS_BYTES_MAX = 16 * 1024,
+    NODE_LINK_KEYS_MAX = 12288,
+    NODE_LINK_KEY_BYTES = 16
+};
 
 /* In the node, before it starts any thread. Its children find the link in their environment. */
 int node_link_create(void) MUST_USE;

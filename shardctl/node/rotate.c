@@ -80,9 +80,15 @@ static void print_certificates(const json_t *certificates)
     }
     for (size_t i = 0; i < json_array_size(issued); i++) {
         const json_t *record = json_array_get(issued, i);
+        char summary[64];
+        uintmax_t count = json_uint(record, "count");
+        (void)snprintf(summary, sizeof(summary), "%ju untracked certificates", count);
         printf("%s  %-32s  %s%s\n", time_text(json_uint(record, "expires_at_ms"), text),
-               json_text(record, "serial"), json_text(record, "user"),
+               json_text(record, "serial"), count != 0 ? summary : json_text(record, "user"),
                json_flag(record, "needs_reissue") ? " (old CA)" : "");
+    }
+    if (json_uint(certificates, "omitted") != 0) {
+        printf("and %ju more\n", (uintmax_t)json_uint(certificates, "omitted"));
     }
     if (strcmp(phase, "reissue") == 0) {
         printf("\nRenew every application's files with 'shardctl cert issue' and install them.\n"

@@ -117,12 +117,22 @@ json_t *placement__certificates_json(const struct placement *placement)
         authority_unmanaged_node(placement, true) != NULL) {
         return json_null();
     }
-    json_t *issued = authority_issued_json(placement);
-    while (json_array_remove(issued, REPORTED_MAX) == 0) {
+    json_t *all = authority_issued_json(placement);
+    json_t *issued = json_array();
+    uint64_t omitted_count = 0;
+    for (size_t i = 0, old_count = 0; i < json_array_size(all); i++) {
+        json_t *record = json_array_get(all, i);
+        if ((json_flag(record, "needs_reissue") && old_count++ < REPORTED_MAX) ||
+            i < REPORTED_MAX) {
+            (void)json_array_append(issued, record);
+        } else {
+            omitted_count += json_uint(record, "count") != 0 ? json_uint(record, "count") : 1;
+        }
     }
+    json_decref(all);
     const char *node = authority_lagging_node(placement);
     const char *phase = json_text(authority_of(placement)->section, "phase");
-    return json_pack("{s:I, s:s, s:s, s:o}", "ca_expires_at_ms", (json_int_t)ca.expires_ms,
+    return json_pack("{s:I, s:s, s:s, s:o, s:I}", "ca_expires_at_ms", (json_int_t)ca.expires_ms,
                      "rotation", phase, "waiting_for", node != NULL && phase[0] != '\0' ? node : "",
-                     "issued", issued);
+                     "issued", issued, "omitted", (json_int_t)omitted_count);
 }

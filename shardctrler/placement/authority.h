@@ -17,7 +17,8 @@
  *     enrolled             node ID -> hash of a certified key that has not sent a heartbeat yet
  *     instance             of the controllers that stored the pins; a recovery changes it
  *     unconfirmed          node ID -> true, if its pin is from before a recovery and may be outdated
- *     issued               [{user, serial, key, ca, expires_at_ms, host?, renewed?}], soonest first
+ *     issued               [{user, serial, key, ca, expires_at_ms, host?, renewed?}], soonest first;
+ *                          also summaries (authority_issued.c)
  *
  * A recovery that has lost the CA's key starts in `reissue`, with the new CA as the topology's. Nodes keep
  * their certificates until `switch` or their next renewal, so that applications can get the bundle.
@@ -73,8 +74,6 @@ const char *authority_unmanaged_node(const struct placement *placement, bool for
 int authority_catch_up(struct placement *placement, struct request *request) MUST_USE;
 /* The epoch (server/auth/node_keys.h) of a certificate or key list that is created now. */
 uint64_t authority_epoch(const struct placement *placement);
-/* Refuses the enrollment of a node whose key could not be stored. */
-int authority_check_capacity(const struct placement *placement, struct request *request) MUST_USE;
 /* Stores the key of the reply's certificate, so that the key list has it before any heartbeat. */
 int authority_pin_enrolled(struct placement *placement, const struct request *request) MUST_USE;
 /* Revokes the keys of `former` that `pins` does not have. Both map node IDs to pins. */

@@ -1,16 +1,21 @@
 /* Remembers the certificates of users, for expiry warnings and to check a rotation.
  *
  * Many TLS clients check only a server's host name, and none has the revocation list. So a worker's
- * certificate *reserves* its host against nodes until it expires or its CA is retired. */
+ * certificate *reserves* its host against nodes until it expires or its CA is retired.
+ *
+ * Beyond RECORDS_MAX, a *summary* {ca, count, expires_at_ms, last_ms} replaces the records of one CA
+ * that expire in the same month. It raises alerts and blocks a rotation like any record. */
 #include "shardctrler/placement/authority.h"
 
 #include "server/auth/servers.h"
 
 #include <openssl/crypto.h>
 
-enum { RECORDS_MAX = 256, RECORD_BYTES_MAX = 512 };
-/* A restore sends all records in one request, together with two CAs. */
-enum { ALL_BYTES_MAX = JSON_REQUEST_BYTES_MAX - 8 * 1024 };
+enum { RECORDS_MAX = 4096, RECORD_BYTES_MAX = 640 };
+enum { RECORDS_KEPT = 256 }; /* even if obsolete, because a clock or a revocation may be wrong */
+static_assert(RECORDS_MAX * RECORD_BYTES_MAX <= TOPOLOGY_SECTION_BYTES_MAX / 3 * 2,
+              "pins and summaries need the rest");
+#define MONTH_MS         (30 * ISSUER_DAY_MS)
 #define EXPIRED_SHOWN_MS (7 * ISSUER_DAY_MS)
 
 static bool same(const json_t *a, const json_t *b, const char *field)
@@ -23,11 +28,26 @@ static uint64_t expiry(const json_t *record)
     return json_uint(record, "expires_at_ms");
 }
 
+static bool is_summary(const json_t *record)
+{
+    return json_uint(record, "count") != 0;
+}
+
+static uint64_t last_expiry(const json_t *record)
+{
+    return is_summary(record) ? json_uint(record, "last_ms") : expiry(record);
+}
+
+static bool is_retired(const struct placement *placement, const json_t *record)
+{
+    return ca_ids_contain(json_object_get(placement->authority->section, "retired"),
+                          json_text(record, "ca"));
+}
+
 static bool reserves_host(const struct placement *placement, const json_t *record)
 {
     return json_text(record, "host")[0] != '\0' && expiry(record) > placement__wall_ms() &&
-           !ca_ids_contain(json_object_get(placement->authority->section, "retired"),
-                           json_text(record, "ca"));
+           !is_retired(placement, record);
 }
 
 const json_t *authority_find_worker(const struct placement *placement, const json_t *records,
@@ -62,17 +82,17 @@ int authority_check_unreserved(const struct placement *placement, struct request
 }
 
 /* An expired certificate counts as renewed if its user has a later one, even for another key. */
-static bool is_needed(const json_t *records, size_t index, const struct roles *roles)
+static bool is_needed(const json_t *record, bool has_later, const struct roles *roles)
 {
-    const json_t *record = json_array_get(records, index);
     uint64_t now_ms = placement__wall_ms();
     struct certificate_id id;
-    for (size_t i = index + 1; i < json_array_size(records) && expiry(record) <= now_ms; i++) {
-        if (same(record, json_array_get(records, i), "user")) {
-            return false;
-        }
+    if (last_expiry(record) + EXPIRED_SHOWN_MS <= now_ms) {
+        return false;
     }
-    if (json_flag(record, "renewed") || expiry(record) + EXPIRED_SHOWN_MS <= now_ms ||
+    if (is_summary(record)) {
+        return true;
+    }
+    if (json_flag(record, "renewed") || (has_later && expiry(record) <= now_ms) ||
         roles_find_user(roles, json_text(record, "user")) == NULL ||
         !certificate_id_of_serial(json_text(record, "serial"), &id)) {
         return false;
@@ -82,11 +102,30 @@ static bool is_needed(const json_t *records, size_t index, const struct roles *r
     return !revocations_contain(&roles->revoked, &id);
 }
 
-static void insert(json_t *records, json_t *record)
+/* gives a flag for each record: whether an application may depend on its certificate. */
+static bool *find_needed(const struct placement *placement, const json_t *records)
+{
+    bool *needed = mem_calloc(json_array_size(records) + 1, sizeof(*needed));
+    json_t *users = json_object();
+    struct roles roles;
+    placement__read_roles(placement, &roles);
+    for (size_t i = json_array_size(records); i-- > 0;) {
+        const json_t *record = json_array_get(records, i);
+        const char *user = json_text(record, "user");
+        needed[i] =
+            !is_retired(placement, record) && is_needed(record, json_flag(users, user), &roles);
+        (void)json_object_set_new(users, user, json_true());
+    }
+    roles_deinit(&roles);
+    json_decref(users);
+    return needed;
+}
+
+static void supersede(json_t *records, const json_t *record)
 {
     for (size_t i = json_array_size(records); !json_flag(record, "renewed") && i-- > 0;) {
         json_t *other = json_array_get(records, i);
-        if (!same(record, other, "user") || !same(record, other, "key")) {
+        if (is_summary(other) || !same(record, other, "user") || !same(record, other, "key")) {
             continue;
         }
         if (json_text(other, "host")[0] != '\0' &&
@@ -96,6 +135,10 @@ static void insert(json_t *records, json_t *record)
             (void)json_array_remove(records, i);
         }
     }
+}
+
+static void insert(json_t *records, json_t *record)
+{
     size_t slot = json_array_size(records);
     while (slot > 0 && expiry(json_array_get(records, slot - 1)) > expiry(record)) {
         slot--;
@@ -103,43 +146,84 @@ static void insert(json_t *records, json_t *record)
     (void)json_array_insert(records, slot, record);
 }
 
-/* SIZE_MAX: every record reserves a host. */
-static size_t least_needed(const struct placement *placement, const json_t *records,
-                           const struct roles *roles)
+static void drop_one_obsolete(const struct placement *placement, json_t *records)
 {
-    size_t victim = SIZE_MAX;
-    for (size_t i = 0; i < json_array_size(records); i++) {
-        if (!reserves_host(placement, json_array_get(records, i))) {
-            victim = i;
-            if (!is_needed(records, i, roles)) {
-                break;
-            }
-        }
+    bool *needed = find_needed(placement, records);
+    size_t i = 0;
+    while (i < json_array_size(records) &&
+           (needed[i] || reserves_host(placement, json_array_get(records, i)))) {
+        i++;
     }
-    return victim;
+    (void)json_array_remove(records, i);
+    free(needed);
 }
 
-/* Records are deleted only for space, so a wrong clock or a mistaken revocation loses none. */
+static void summarize(json_t *summaries, const json_t *record)
+{
+    uint64_t count = is_summary(record) ? json_uint(record, "count") : 1;
+    uint64_t first_ms = expiry(record);
+    uint64_t last_ms = last_expiry(record);
+    char name[64];
+    (void)snprintf(name, sizeof(name), "%ju %.16s", (uintmax_t)(first_ms / MONTH_MS),
+                   json_text(record, "ca"));
+    const json_t *known = json_object_get(summaries, name);
+    if (known != NULL) {
+        count += json_uint(known, "count");
+        first_ms = expiry(known) < first_ms ? expiry(known) : first_ms;
+        last_ms = last_expiry(known) > last_ms ? last_expiry(known) : last_ms;
+    }
+    (void)json_object_set_new(summaries, name,
+                              json_pack("{s:s, s:I, s:I, s:I}", "ca", json_text(record, "ca"),
+                                        "count", (json_int_t)count, "expires_at_ms",
+                                        (json_int_t)first_ms, "last_ms", (json_int_t)last_ms));
+}
+
+/* Summarizes the records that expire last. False: too many records reserve a host. */
+static bool compact(const struct placement *placement, json_t *records)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < json_array_size(records); i++) {
+        count += !is_summary(json_array_get(records, i));
+    }
+    json_t *summaries = json_object();
+    for (size_t i = json_array_size(records); i-- > 0;) {
+        const json_t *record = json_array_get(records, i);
+        if (is_summary(record) || (count > RECORDS_MAX && !reserves_host(placement, record))) {
+            count -= !is_summary(record);
+            summarize(summaries, record);
+            (void)json_array_remove(records, i);
+        }
+    }
+    for (void *at = json_object_iter(summaries); at != NULL;
+         at = json_object_iter_next(summaries, at)) {
+        insert(records, json_object_iter_value(at));
+    }
+    json_decref(summaries);
+    return count <= RECORDS_MAX;
+}
+
 int authority_add_records(const struct placement *placement, struct request *request,
                           const json_t *records)
 {
     json_t *issued = json_object_get(authority_of(placement)->section, "issued");
-    struct roles roles;
-    placement__read_roles(placement, &roles);
-    for (size_t i = 0; i < json_array_size(records) && i < RECORDS_MAX; i++) {
+    if (json_array_size(records) > (size_t)2 * RECORDS_MAX) {
+        placement->authority->version = 0;
+        return placement__refuse(request, ERR_INVALID, "the list of certificates is too long");
+    }
+    for (size_t i = 0; i < json_array_size(records); i++) {
+        supersede(issued, json_array_get(records, i));
+    }
+    if (json_array_size(issued) >= RECORDS_KEPT) {
+        drop_one_obsolete(placement, issued);
+    }
+    for (size_t i = 0; i < json_array_size(records); i++) {
         json_t *record = json_array_get(records, i);
         if (json_is_object(record) &&
             json_dumpb(record, NULL, 0, JSON_COMPACT) <= RECORD_BYTES_MAX) {
             insert(issued, record);
         }
     }
-    bool fits = true;
-    while (fits && (json_array_size(issued) > RECORDS_MAX ||
-                    json_dumpb(issued, NULL, 0, JSON_COMPACT) > ALL_BYTES_MAX)) {
-        fits = json_array_remove(issued, least_needed(placement, issued, &roles)) == 0;
-    }
-    roles_deinit(&roles);
-    if (fits) {
+    if (compact(placement, issued)) {
         return 0;
     }
     placement->authority->version = 0;
@@ -154,7 +238,8 @@ static void forget(const struct placement *placement, const char *serial)
     json_t *records = json_object_get(authority_of(placement)->section, "issued");
     for (size_t i = json_array_size(records); i-- > 0;) {
         const json_t *record = json_array_get(records, i);
-        if (strcmp(json_text(record, "serial"), serial) == 0 && !reserves_host(placement, record)) {
+        if (strcmp(json_text(record, "serial"), serial) == 0 && !is_summary(record) &&
+            !reserves_host(placement, record)) {
             (void)json_array_remove(records, i);
         }
     }
@@ -199,22 +284,20 @@ json_t *authority_issued_json(const struct placement *placement)
     if (json_array_size(records) == 0) {
         return array;
     }
-    struct roles roles;
-    placement__read_roles(placement, &roles);
+    bool *needed = find_needed(placement, records);
     for (size_t i = 0; i < json_array_size(records); i++) {
         const json_t *record = json_array_get(records, i);
-        const char *ca = json_text(record, "ca");
-        if (is_needed(records, i, &roles) &&
-            !ca_ids_contain(json_object_get(authority->section, "retired"), ca)) {
+        if (needed[i]) {
             bool is_old = authority_is_in(authority, "reissue") &&
-                          strcmp(ca, authority->user_ca.text) != 0 &&
-                          expiry(record) > placement__wall_ms();
+                          strcmp(json_text(record, "ca"), authority->user_ca.text) != 0 &&
+                          last_expiry(record) > placement__wall_ms();
             (void)json_array_append_new(
-                array, json_pack("{s:s, s:I, s:s, s:b}", "user", json_text(record, "user"),
+                array, json_pack("{s:s, s:I, s:s, s:b, s:O*}", "user", json_text(record, "user"),
                                  "expires_at_ms", (json_int_t)expiry(record), "serial",
-                                 json_text(record, "serial"), "needs_reissue", is_old));
+                                 json_text(record, "serial"), "needs_reissue", is_old, "count",
+                                 json_object_get(record, "count")));
         }
     }
-    roles_deinit(&roles);
+    free(needed);
     return array;
 }

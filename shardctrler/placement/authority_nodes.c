@@ -11,9 +11,9 @@
 #define TEND_NS (500 * NS_PER_MS)
 #define PUSH_NS (3 * NS_PER_S)
 #define OFF_NS  (10 * NS_PER_S)
-enum { PINS_MAX = 512, PIN_HASH_BYTES = CERTIFICATE_KEY_HASH_BYTES, ID_TEXT_BYTES = 17 };
-static_assert(TOPOLOGY_NODES_MAX + 2 * PINS_MAX <= NODE_LINK_KEYS_MAX,
-              "a node with a pin has up to three entries in the key list");
+enum { PIN_HASH_BYTES = CERTIFICATE_KEY_HASH_BYTES, ID_TEXT_BYTES = 17 };
+static_assert(3 * TOPOLOGY_NODES_MAX <= NODE_LINK_KEYS_MAX,
+              "a node has up to three entries in the key list");
 
 static const char *id_text(uint64_t node_id, char out[ID_TEXT_BYTES])
 {
@@ -133,7 +133,8 @@ int authority_revoke_former(struct placement *placement, json_t *former, json_t 
         /* A node that now manages its own files may still use that key. */
         bool is_unpinned = entry_of(pins, node_id) == NULL &&
                            topology_find_node(&placement->topology, node_id) != NULL;
-        error = is_unpinned || has_key_of(pins, pin) ? 0 : revoke_pin(placement, pin);
+        bool is_current = json_equal(pin, entry_of(pins, node_id)) || has_key_of(pins, pin);
+        error = is_unpinned || is_current ? 0 : revoke_pin(placement, pin);
     }
     return error;
 }
@@ -149,19 +150,6 @@ uint64_t authority_epoch(const struct placement *placement)
     return version < ISSUER_EPOCH_MAX ? version : ISSUER_EPOCH_MAX;
 }
 
-int authority_check_capacity(const struct placement *placement, struct request *request)
-{
-    if (placement->topology.nodes.count < PINS_MAX ||
-        topology_find_node(&placement->topology, json_uint(request->body, "id")) != NULL) {
-        return 0;
-    }
-    return placement__refuse(
-        request, ERR_TABLE_FULL,
-        "the built-in CA supports %d nodes; run 'shardctl node remove' for one, "
-        "or use your own CA",
-        PINS_MAX);
-}
-
 int authority_pin_enrolled(struct placement *placement, const struct request *request)
 {
     const struct authority *authority = authority_of(placement);
@@ -174,8 +162,7 @@ int authority_pin_enrolled(struct placement *placement, const struct request *re
     int error = 0;
     if (is_finalized(placement) && !json_equal(hash, json_array_get(stored, 0))) {
         /* The request may be a clone's, so only a heartbeat replaces a pin. */
-        bool is_first = stored == NULL && entry_of(authority->seen, node_id) == NULL &&
-                        placement->topology.nodes.count <= PINS_MAX;
+        bool is_first = stored == NULL && entry_of(authority->seen, node_id) == NULL;
         (void)json_object_set(json_object_get(authority->section, is_first ? "nodes" : "enrolled"),
                               id_text(node_id, id), is_first ? pin : hash);
         error = authority_commit(placement);
@@ -275,10 +262,8 @@ static int update_pins(struct placement *placement)
         uint64_t node_id = placement->topology.nodes.items[i].id;
         const json_t *seen = entry_of(authority->seen, node_id);
         json_t *pin = stored_pin(authority, node_id);
-        /* A rotation may have passed a node with a pin, so a new node never displaces one. */
-        bool fits = pin != NULL || placement->topology.nodes.count <= PINS_MAX;
         pin = seen == NULL ? pin : is_managed(seen) ? json_object_get(seen, "pin") : NULL;
-        if (pin != NULL && fits) {
+        if (pin != NULL) {
             (void)json_object_set(pins, id_text(node_id, id), pin);
         }
         json_t *hash = entry_of(json_object_get(authority->section, "enrolled"), node_id);

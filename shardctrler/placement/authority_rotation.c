@@ -187,7 +187,11 @@ static int check_reissued(const struct placement *placement, struct request *req
     int error = 0;
     for (size_t i = 0; i < json_array_size(issued) && error == 0; i++) {
         const json_t *record = json_array_get(issued, i);
-        if (json_flag(record, "needs_reissue")) {
+        if (json_flag(record, "needs_reissue") && json_uint(record, "count") != 0) {
+            error = placement__refuse(request, ERR_INVALID,
+                                      "the old CA has issued too many certificates to track their "
+                                      "renewal; check that all are renewed, and add --force");
+        } else if (json_flag(record, "needs_reissue")) {
             error =
                 placement__refuse(request, ERR_INVALID,
                                   "user '%.64s' has a certificate of the old CA (serial %.40s); "

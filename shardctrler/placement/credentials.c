@@ -312,7 +312,6 @@ int placement__enroll(struct placement *placement, struct request *request)
             return placement__refuse(request, ERR_INVALID, "the node's address is invalid");
         }
         error = authority_check_in_use(placement, request);
-        error = error != 0 ? error : authority_check_capacity(placement, request);
         error = error != 0 ? error : authority_check_unreserved(placement, request, address);
         error = error != 0 ? error : placement__certify_node(placement, request, address);
         error = error != 0 ? error : placement__register(placement, request);

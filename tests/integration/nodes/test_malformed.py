@@ -11,7 +11,7 @@ from google.protobuf.wrappers_pb2 import BytesValue
 # isort: split
 from key_value_api import OPTIONS
 from nodes import wait_for
-from test_ca import create_alone, issue
+from test_ca import create_alone, create_key, issue
 
 BUSY, DENIED, TABLE_FULL = 5, 15, 54
 # No string is a host name or an absolute path, so the servers contact nothing and write nowhere else.
@@ -215,6 +215,26 @@ class Malformed(NodesTest):
             self.send_variants(self.node, "Node/Recover", fixed | {"step": step}, varied)
         self.assert_survived()
 
+    def import_records(self, count, fields_of):
+        """Starts a rotation to a CA with that many certificates, which is faster than issuing them."""
+        with self.cluster() as former:
+            create_alone(former)
+            saved = Caller(self, former[1], former.profile, "root")("Controller/IssueCertificate", {"action": "export"}).body
+        records = [saved["issued"][0] | {"key": f"{number:064}"} | fields_of(number) for number in range(count)]
+        self.assertEqual(self.admin("Controller/IssueCertificate", saved | {"action": "import", "issued": records}).code, 0)
+
+    def test_CertificateLimit(self):
+        """Only the certificates that exceed the limit are from an old CA."""
+        late_ms = 2**42
+        self.import_records(4100, lambda number: {"ca": "00", "expires_at_ms": late_ms + number} if number >= 4095 else {})
+        self.assertIn("5 untracked certificates (old CA)\nand 3996 more", self.nodes.ctl("cert", "rotate", "begin"))
+        self.assertEqual(self.nodes.report()["certificates"]["issued"][-1]["expires_at_ms"], late_ms + 4095)
+        self.assert_fails(self.nodes.run("cert", "rotate", "finish"), 1, "too many certificates")
+        backup = (f"{self.nodes.work}/backup", create_key(self.nodes))
+        self.nodes.ctl("backup", *backup)
+        self.assertIn("would_restore", self.nodes.ctl("restore", *backup, "--users=replace", "--dry-run", "--json"))
+        self.assert_survived()
+
     def test_WorkerLimit(self):
         def certify(number, **more):
             return self.admin("Controller/IssueCertificate", {"user": "root", "host": f"worker-{number}.invalid", "ttl_ms": 3600000,
@@ -225,18 +245,20 @@ class Malformed(NodesTest):
             return {record["host"]: record["serial"] for record in issued if "host" in record}
         certify(0)
         certify(1, replaces=reserved()["worker-0.invalid"])
-        replies = [certify(number) for number in range(2, 260)]
+        self.import_records(4092, lambda number: {"host": f"imported-{number}.invalid"})
+        replies = [certify(number) for number in range(2, 5)]
         self.assertEqual((replies[-1].code, replies[-1].body), (TABLE_FULL, {}))
-        self.assertEqual(len(reserved()), 2 + sum(reply.code == 0 for reply in replies))
+        self.assertEqual(len(reserved()), 4096)
         self.assertEqual(certify(0).code, 0)  # a renewal
         issue(self.nodes, "root")
 
-    def test_NodeLimit(self):
+    def test_ManyNodes(self):
         for number in range(1, 512):
             body = {"id": number, "run": 1, "address": f"{self.machine.host}:{7500 + number}"}
             self.assertEqual(self.node("Controller/Heartbeat", body).code, 0)
         self.nodes[2].start()
-        wait_for(lambda: self.nodes[2].logged("node.not_enrolled", "512 nodes"), "the enrollment is refused")
+        wait_for(lambda: self.nodes[2].logged("node.ready"), "node 513 is a member")
+        self.assertEqual(len(self.admin("Controller/IssueCertificate", {"action": "export"}).body["nodes"]), 2)
 
 
 if __name__ == "__main__":
