@@ -37,6 +37,7 @@ void agent__take_node_keys(struct agent *agent, const json_t *source)
     size_t size = 0;
     if (text != NULL && OPENSSL_hexstr2buf_ex(hashes, BYTES_MAX, &size, text, '\0') == 1) {
         uint64_t epoch = json_uint(source, "node_keys_epoch");
+        node_link_set_keys_cluster_uid(json_uint(source, "cluster_uid"));
         node_link_set_keys(epoch, hashes, size / NODE_LINK_KEY_BYTES);
         (void)json_object_set_new(agent->state, "node_keys_epoch", json_integer((json_int_t)epoch));
         (void)json_object_set_new(agent->state, "node_keys", json_string(text));

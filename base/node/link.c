@@ -27,6 +27,7 @@ struct link {
     _Atomic uint64_t all_certified_until_ns;
     _Atomic bool has_builtin_ca;
     _Atomic uint32_t keys_version; /* selects the list that is not being written */
+    _Atomic uint64_t keys_cluster_uid;
     struct key_list keys[2];
     _Atomic uint32_t peers_version; /* odd during a write */
     _Atomic char peers[NODE_LINK_PEERS_BYTES_MAX];
@@ -137,6 +138,16 @@ bool node_link_knows_key(const uint8_t hash[NODE_LINK_KEY_BYTES])
 uint64_t node_link_keys_epoch(void)
 {
     return shared->keys[shared->keys_version % 2].epoch;
+}
+
+uint64_t node_link_keys_cluster_uid(void)
+{
+    return shared->keys_cluster_uid;
+}
+
+void node_link_set_keys_cluster_uid(uint64_t cluster_uid)
+{
+    shared->keys_cluster_uid = cluster_uid;
 }
 
 uint32_t node_link_keys_version(void)

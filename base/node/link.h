@@ -44,6 +44,9 @@ bool node_link_waives_expiry(const char *common_name);
 bool node_link_knows_key(const uint8_t hash[NODE_LINK_KEY_BYTES]);
 /* Read it before the keys, which are then at least as new. 0: the list refuses no certificate. */
 uint64_t node_link_keys_epoch(void);
+/* Of the cluster that has sent the list; 0: unknown. */
+uint64_t node_link_keys_cluster_uid(void);
+void node_link_set_keys_cluster_uid(uint64_t cluster_uid);
 /* Changes with each node_link_set_keys. */
 uint32_t node_link_keys_version(void);
 /* The first NODE_LINK_KEY_BYTES of each hash. A count of 0 removes the list. */

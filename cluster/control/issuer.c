@@ -193,15 +193,19 @@ void issuer_node_name(const char *host, char out[ISSUER_NAME_BYTES_MAX])
     (void)snprintf(out, ISSUER_NAME_BYTES_MAX, ISSUER_NODE_PREFIX "%s", host);
 }
 
-static void set_epoch(X509 *certificate, uint64_t epoch)
+static void set_epoch(X509 *certificate, const struct issuer_subject *subject)
 {
-    enum { EPOCH_BYTES = 7, RANDOM_BYTES = 8 };
+    enum { EPOCH_BYTES = 7, CLUSTER_BYTES = 4, RANDOM_BYTES = 8 };
+    uint64_t epoch = subject->epoch;
     ASSERT(epoch <= ISSUER_EPOCH_MAX);
-    uint8_t serial[EPOCH_BYTES + RANDOM_BYTES];
+    uint8_t serial[EPOCH_BYTES + CLUSTER_BYTES + RANDOM_BYTES];
     for (size_t i = 0; i < EPOCH_BYTES; i++) {
         serial[EPOCH_BYTES - 1 - i] = (uint8_t)((ISSUER_EPOCH_MAX + 1 + epoch) >> (8 * i));
     }
-    check(RAND_bytes(serial + EPOCH_BYTES, RANDOM_BYTES) == 1);
+    for (size_t i = 0; i < CLUSTER_BYTES; i++) {
+        serial[EPOCH_BYTES + CLUSTER_BYTES - 1 - i] = (uint8_t)(subject->cluster_uid >> (8 * i));
+    }
+    check(RAND_bytes(serial + EPOCH_BYTES + CLUSTER_BYTES, RANDOM_BYTES) == 1);
     check(ASN1_STRING_set(X509_get_serialNumber(certificate), serial, sizeof(serial)) == 1);
 }
 
@@ -230,7 +234,7 @@ int issuer_sign(const struct issuer *issuer, const struct issuer_subject *subjec
             add_hosts(certificate, subject);
         }
         if (subject->user == NULL && subject->epoch != 0) {
-            set_epoch(certificate, subject->epoch);
+            set_epoch(certificate, subject);
         }
         finish_certificate(certificate, ca, ca_key, out);
     }

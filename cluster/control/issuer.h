@@ -31,8 +31,10 @@ struct issuer_subject {
     uint64_t ttl_ms;
     const char *former_host; /* a second one, for a node whose address changes; or NULL */
     /* Of a node (server/auth/node_keys.h); 0: none. In hexadecimal, the serial number is then a 1,
-     * 13 digits of the epoch and 16 random digits. Any other serial number has 32 random digits. */
+     * 13 digits of the epoch, the last 8 of the cluster UID and 16 random digits. Any other serial
+     * number has 32 random digits. */
     uint64_t epoch;
+    uint64_t cluster_uid;
 };
 
 struct issuer_summary {

@@ -17,12 +17,15 @@ bool node_keys_contain(const struct certificate_id *id, const char *common_name)
 /* cluster/control/issuer.h describes the serial number. */
 static uint64_t epoch_of(const char *serial)
 {
-    enum { EPOCH_DIGITS = 13, RANDOM_DIGITS = 16 };
-    char digits[EPOCH_DIGITS + 1] = "";
-    if (strlen(serial) == 1 + EPOCH_DIGITS + RANDOM_DIGITS) {
-        memcpy(digits, serial + 1, EPOCH_DIGITS);
+    enum { EPOCH_DIGITS = 13, CLUSTER_DIGITS = 8, RANDOM_DIGITS = 16 };
+    char epoch[EPOCH_DIGITS + 1] = "";
+    char cluster[CLUSTER_DIGITS + 1] = "";
+    if (strlen(serial) == 1 + EPOCH_DIGITS + CLUSTER_DIGITS + RANDOM_DIGITS) {
+        memcpy(epoch, serial + 1, EPOCH_DIGITS);
+        memcpy(cluster, serial + 1 + EPOCH_DIGITS, CLUSTER_DIGITS);
     }
-    return strtoull(digits, NULL, 16);
+    uint32_t own = (uint32_t)node_link_keys_cluster_uid();
+    return own == 0 || strtoull(cluster, NULL, 16) == own ? strtoull(epoch, NULL, 16) : 0;
 }
 
 bool node_keys_refuse(const struct certificate_id *id, const char *common_name)

@@ -255,6 +255,7 @@ int placement__certify_move(struct placement *placement, struct request *request
     const struct issuer_subject subject = {.host = host,
                                            .former_host = former != NULL ? former_host : NULL,
                                            .epoch = authority_epoch(placement),
+                                           .cluster_uid = placement->topology.cluster_uid,
                                            .ttl_ms =
                                                placement->topology.settings.certificate_ttl_ms};
     int error = check_host(placement, request, address);

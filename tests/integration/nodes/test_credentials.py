@@ -153,10 +153,14 @@ class Credentials(NodesTest):
                 wait_for(lambda group=group: first.logged("replica.split", f"group={group} replica="), f"group {group} stops there")
 
     def test_NodeThatBackupLacks(self):
+        """It joins while the clocks are ahead, so its epoch exceeds the restored cluster's."""
         with self.cluster() as cluster, self.cluster() as new:
+            set_clocks([cluster[1]], 0)
             create_alone(cluster)
             backup = (f"{cluster.work}/backup", create_key(cluster))
             cluster.ctl("backup", *backup)
+            set_clocks([cluster[1], cluster[2]], 3600)
+            cluster.ctl("user", "add", "ann")
             cluster[2].start(f"--join={cluster.join}", f"--token={cluster.token}", f"--listen={new[1].host}")
             wait_for(lambda: cluster[2].logged("node.ready"), "a node joins after the backup")
             for machine in cluster.machines.values():

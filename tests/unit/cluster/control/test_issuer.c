@@ -41,8 +41,8 @@ static int teardown(void **state)
 static int issue(struct fixture *fixture, const char *user, const char *host)
 {
     const struct issuer issuer = {buf_view(&fixture->ca), buf_view(&fixture->ca_key)};
-    const struct issuer_subject subject = {user,          host, buf_view(&fixture->public_key),
-                                           ISSUER_DAY_MS, NULL, 1};
+    const struct issuer_subject subject = {
+        user, host, buf_view(&fixture->public_key), ISSUER_DAY_MS, NULL, 1, 1};
     buf_clear(&fixture->issued);
     return issuer_sign(&issuer, &subject, NOW_S * 1000, &fixture->issued);
 }
@@ -116,7 +116,8 @@ static void test_moved_node_with_unset_clock_gets_a_usable_certificate(void **st
     const struct issuer issuer = {buf_view(&fixture->ca), buf_view(&fixture->ca_key)};
     const struct issuer_subject subject = {
         NULL,          "fd00::1",   buf_view(&fixture->public_key),
-        ISSUER_DAY_MS, "a.example", ISSUER_EPOCH_MAX};
+        ISSUER_DAY_MS, "a.example", ISSUER_EPOCH_MAX,
+        UINT64_MAX};
     assert_int_equal(issuer_sign(&issuer, &subject, 0, &fixture->issued), 0);
     assert_int_equal(verify(fixture, "fd00::1", NOW_S), X509_V_OK);
     assert_int_equal(verify(fixture, "a.example", NOW_S), X509_V_OK);
