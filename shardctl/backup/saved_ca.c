@@ -6,6 +6,8 @@
 #include "shardctl/node/report.h"
 #include "shardctl/node/rotate.h"
 
+#define TRUST_WAIT_NS (120 * NS_PER_S)
+
 /* `arguments` may be NULL. */
 static int call_ca(struct ctl *ctl, const char *action, json_t *arguments, struct json_call *call)
 {
@@ -66,7 +68,7 @@ static bool is_old_ca_needed(struct ctl *ctl, int *code)
     return is_needed;
 }
 
-/* The former machines' keys need a request of their own, because of its size limit. */
+/* First revokes the keys of the backup's machines. */
 static int import(struct ctl *ctl, json_t *ca, struct json_call *call)
 {
     json_t *machines =
@@ -119,10 +121,43 @@ static void defer_records(json_t *ca, json_t *next)
     (void)json_object_set_new(next, "issued", deferred);
 }
 
+/* report_goal_fn */
+static bool nodes_have_bundle(const json_t *report, const void *context, char *missing, size_t size)
+{
+    (void)context;
+    const char *node = json_text(json_object_get(report, "certificates"), "waiting_for");
+    (void)snprintf(missing, size, "node %s does not trust the old CA yet", node);
+    return node[0] == '\0';
+}
+
+/* Applications may still have certificates of a CA whose key a recovery has lost. */
+static int trust_lost(struct ctl *ctl, json_t *ca, const char **outcome)
+{
+    struct json_call call;
+    json_t *report = NULL;
+    int error = call_ca(ctl, "import-lost", ca, &call);
+    json_decref(call.reply);
+    if (is_refusal(error)) {
+        (void)fprintf(stderr, "warning: the backup's old CA is not restored: %s\n", call.text);
+        return CTL_DONE;
+    }
+    int code = error != 0 ? ctl_fail_error(ctl, error, false, call.text)
+                          : report_await(ctl, nodes_have_bundle, NULL, TRUST_WAIT_NS, &report);
+    if (json_text(json_object_get(report, "certificates"), "rotation")[0] != '\0') {
+        (void)fprintf(stderr, "note: the CA rotation that a recovery began continues. Certificates "
+                              "of the old CA work "
+                              "with the current ca.pem; see 'shardctl cert status'\n");
+        *outcome = "rotating";
+    }
+    json_decref(report);
+    return code;
+}
+
 int saved_ca_restore(struct ctl *ctl, const char *saved, bool is_unused, const char **outcome)
 {
     json_t *ca = json_loads(saved, 0, NULL);
     json_t *next = json_object_get(ca, "next");
+    bool has_lost = json_object_get(ca, "lost") != NULL;
     if (next != NULL) {
         defer_records(ca, next);
     }
@@ -133,11 +168,13 @@ int saved_ca_restore(struct ctl *ctl, const char *saved, bool is_unused, const c
                       "warning: the backup's certificates do not work yet, because this cluster's "
                       "own CA may be in use. Renew its certificates, including yours, and run "
                       "'shardctl cert rotate finish'%s\n",
-                      next != NULL ? ". Then repeat the restore" : "");
+                      next != NULL || has_lost ? ". Then repeat the restore" : "");
     } else if (code == CTL_DONE && strcmp(*outcome, "restored") == 0 && next != NULL) {
         (void)fprintf(stderr, "note: the backup was taken during a CA rotation, which continues; "
                               "see 'shardctl cert status'\n");
         code = rotate_to(ctl, next, false, outcome);
+    } else if (code == CTL_DONE && strcmp(*outcome, "restored") == 0 && has_lost) {
+        code = trust_lost(ctl, ca, outcome);
     }
     json_decref(ca);
     return code;

@@ -61,7 +61,8 @@ struct issuer authority_signer(const struct placement *placement, bool for_user)
 int authority_check_in_use(const struct placement *placement, struct request *request) MUST_USE;
 
 /* authority_rotation.c */
-/* The `action` of a caller that may issue certificates: rotate, exclude, import, finish, export. */
+/* The `action` of a caller that may issue certificates: rotate, exclude, import, import-lost,
+ * finish, export. */
 int authority_act(struct placement *placement, struct request *request) MUST_USE;
 /* Enters the next phase when it is time. Regularly. */
 void authority_advance(struct placement *placement, uint64_t now_ns);

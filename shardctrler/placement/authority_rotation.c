@@ -6,7 +6,7 @@
 /* Gateways and clients read their files every ten seconds. Servers are signaled. */
 #define CLIENTS_RELOAD_NS (11 * NS_PER_S)
 #define SERVERS_RELOAD_NS (2 * NS_PER_S)
-enum { RETIRED_MAX = 64 };
+enum { RETIRED_MAX = 64, LOST_BYTES_MAX = 8 * 1024 };
 
 static int enter(struct placement *placement, const char *phase)
 {
@@ -139,6 +139,27 @@ static int check_imported_workers(const struct placement *placement, struct requ
     return 0;
 }
 
+/* Continues the rotation that a recovery began in the backup's cluster. */
+static int import_lost(struct placement *placement, struct request *request)
+{
+    const struct authority *authority = authority_of(placement);
+    struct bytes lost = bytes_of_string(json_text(request->body, "lost"));
+    const struct ca_id id = ca_issuer_id(lost);
+    if (lost.size == 0 || lost.size > LOST_BYTES_MAX || lost.data[lost.size - 1] != '\n' ||
+        id.text[0] == '\0' || !ca_bundle_has_signed(lost, lost)) {
+        return placement__refuse(request, ERR_INVALID, "this is not the certificate of a CA");
+    }
+    if (ca_ids_contain(authority->ids, id.text)) {
+        return 0; /* the restore is repeated, or this cluster has retired it */
+    }
+    if (!authority_is_in(authority, "")) {
+        return placement__refuse(request, ERR_UNSUPPORTED,
+                                 "a CA rotation is in progress; run 'shardctl cert rotate finish'");
+    }
+    (void)json_object_set(authority->section, "other", json_object_get(request->body, "lost"));
+    return enter(placement, "reissue");
+}
+
 /* Starts a rotation to the CA of a backup. The reply says whether one is in progress. */
 static int import(struct placement *placement, struct request *request)
 {
@@ -228,7 +249,8 @@ static int finish(struct placement *placement, struct request *request)
     return authority_commit(placement);
 }
 
-/* The reply, and its `next` while users have certificates of two CAs, are arguments for import. */
+/* The reply, and its `next` while users have certificates of two CAs, are arguments for import.
+ * `lost` has the trusted CAs without a key. ca_crc in backups.c must cover the same certificates. */
 static int export_keys(const struct placement *placement, struct request *request)
 {
     const struct authority *authority = authority_of(placement);
@@ -244,6 +266,9 @@ static int export_keys(const struct placement *placement, struct request *reques
                                            "retired", json_object_get(section, "retired"), "issued",
                                            json_object_get(section, "issued"), "next", next));
     (void)json_object_set(request->reply, "nodes", json_object_get(section, "nodes"));
+    if (authority_has_lost_key(authority)) {
+        (void)json_object_set(request->reply, "lost", json_object_get(section, "other"));
+    }
     return 0;
 }
 
@@ -261,9 +286,10 @@ int authority_act(struct placement *placement, struct request *request)
                                  "--tls-ca or a version before 0.4.0",
                                  node);
     }
-    return strcmp(action, "rotate") == 0    ? rotate(placement, request)
-           : strcmp(action, "exclude") == 0 ? exclude(placement, request)
-           : strcmp(action, "import") == 0  ? import(placement, request)
+    return strcmp(action, "rotate") == 0        ? rotate(placement, request)
+           : strcmp(action, "exclude") == 0     ? exclude(placement, request)
+           : strcmp(action, "import") == 0      ? import(placement, request)
+           : strcmp(action, "import-lost") == 0 ? import_lost(placement, request)
            : strcmp(action, "finish") == 0
                ? finish(placement, request)
                : placement__refuse(request, ERR_INVALID, "unknown action '%.64s'", action);

@@ -264,10 +264,10 @@ static uint32_t ca_crc(const struct placement *placement)
 {
     const struct authority *authority = authority_of(placement);
     const struct buf *ca = &placement->topology.ca_certificate;
-    bool has_next = authority_is_in(authority, "reissue") && !authority_has_lost_key(authority);
-    const char *next = has_next ? json_text(authority->section, "other") : "";
+    const char *other =
+        authority_is_in(authority, "reissue") ? json_text(authority->section, "other") : "";
     uint32_t crc = ca->size > 0 ? crc32c_extend(0, ca->data, ca->size) : 0;
-    return crc32c_extend(crc, next, strlen(next));
+    return crc32c_extend(crc, other, strlen(other));
 }
 
 static json_t *reply_json(const struct placement *placement, const json_t *section, bool grants)

@@ -69,6 +69,8 @@ static uint64_t ca_crc_of(const struct manifest *manifest)
     uint32_t crc = crc32c_extend(0, certificate, strlen(certificate));
     const char *next = json_text(json_object_get(saved, "next"), "ca");
     crc = crc32c_extend(crc, next, strlen(next));
+    const char *lost = json_text(saved, "lost");
+    crc = crc32c_extend(crc, lost, strlen(lost));
     json_decref(saved);
     return crc;
 }

@@ -17,9 +17,11 @@ from test_backups import (
     listing,
     runner_of,
     s3_server,
+    state,
     until,
 )
 from test_ca import add_shop, create_key, issue
+from test_recovery import lose_replicas, run, use_only
 
 
 def await_verification(cluster):
@@ -119,6 +121,50 @@ class Runner(BackupsTest):
             self.create_single(new)
             new.ctl("restore", *destination)
             self.assertEqual(new.ctl(*shop, "get", "a"), "b")
+
+    def recover(self, survivor):
+        use_only(survivor.cluster, survivor)
+        wait_for(lambda: run(survivor, "--dry-run").returncode == 0, "the node can plan a recovery")
+        done = run(survivor, "--confirm=recover")
+        self.assertEqual(done.returncode, 0, done.stderr)
+
+    def test_RunnerAfterRecovery(self):
+        with self.cluster() as cluster:
+            destination = (f"{cluster.work}/backup", create_key(cluster))
+            cluster.create(3, "--shards=4")
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            await_verification(cluster)
+            cluster[1].destroy()
+            cluster[2].destroy()
+            self.recover(cluster[3])
+            cluster.ctl("put", "key", "value")
+            point_ms = await_point(cluster)["restorable_at_ms"]
+            cluster.ctl("delete", "key")
+            cluster.ctl("restore", *destination, until(point_ms))
+            self.assertEqual(cluster.ctl("get", "key"), "value")
+
+    def test_RunnerSavesLostCa(self):
+        with self.cluster() as cluster, self.cluster() as new:
+            self.create_single(cluster)
+            shop, destination = add_shop(cluster), (f"{cluster.work}/backup", create_key(cluster))
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            await_verification(cluster)
+            lose_replicas([cluster[1]], 0)
+            self.recover(cluster[1])
+            self.assertIsNone(state(cluster))
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            self.assertEqual(await_verification(cluster)["error"], "")
+            await_point(cluster)
+            self.assertLess(len(listing(cluster, *destination)["backups"]), 4)
+            cluster[1].kill()
+
+            self.create_single(new)
+            new.ctl("restore", *destination)
+            get = (f"--tls-ca={new.profile}/ca.pem", *shop[1:], "get", "a", "--timeout=3s")
+            wait_for(lambda: new.run(*get).returncode == 0, "the old certificate works")
+            new.ctl("cert", "rotate", "finish")
+            self.assertIn('"restored"', new.ctl("restore", *destination, "--users=replace", "--json"))
+            self.assertNotEqual(new.run(*get).returncode, 0)
 
     def test_RunnerFreesFullDestination(self):
         """Needs its own mount namespace."""
