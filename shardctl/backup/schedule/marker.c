@@ -3,6 +3,7 @@
 
 #include "backup/storage/fence.h"
 #include "base/rng.h"
+#include "cluster/control/json_call.h"
 #include "shardctl/backup/schedule/lease.h"
 
 #include <inttypes.h>
@@ -65,7 +66,7 @@ static void check_no_follower(struct place *place, const struct place_address *a
     buf_deinit(&path);
 }
 
-void marker_create(struct ctl *ctl, const struct place_address *address, uint64_t cluster_uid,
+void marker_create(struct ctl *ctl, const struct place_address *address, const json_t *grant,
                    char out[BACKUP_PATH_BYTES_MAX])
 {
     struct place_names names = {0};
@@ -75,9 +76,9 @@ void marker_create(struct ctl *ctl, const struct place_address *address, uint64_
     if (place == NULL) {
         lease_fail("%s", why);
     }
-    (void)snprintf(prefix, sizeof(prefix), PREFIX "%016" PRIx64, cluster_uid);
-    (void)snprintf(out, BACKUP_PATH_BYTES_MAX, JOURNAL_FOLDER "/%s-%016" PRIx64, prefix,
-                   rng_seed_from_system());
+    (void)snprintf(prefix, sizeof(prefix), PREFIX "%016" PRIx64, json_uint(grant, "cluster_uid"));
+    (void)snprintf(out, BACKUP_PATH_BYTES_MAX, JOURNAL_FOLDER "/%s-%08" PRIx32 "-%08" PRIx32,
+                   prefix, (uint32_t)json_uint(grant, "epoch"), (uint32_t)rng_seed_from_system());
     require(place, place->ops->claim(place));
     require(place, place->ops->list(place, JOURNAL_FOLDER, &names) || place->absent);
     check_owner(ctl, place, &names, prefix);
@@ -88,7 +89,10 @@ void marker_create(struct ctl *ctl, const struct place_address *address, uint64_
     for (size_t i = 0; i < names.count; i++) {
         char path[BACKUP_PATH_BYTES_MAX];
         place_name(JOURNAL_FOLDER, names.items[i], path);
-        require(place, !starts_with(names.items[i], prefix) || place->ops->remove(place, path));
+        /* A runner that was paused may see the marker of its successor or clone. */
+        bool is_earlier = starts_with(names.items[i], prefix) &&
+                          strncmp(path, out, (size_t)(strrchr(out, '-') - out)) < 0;
+        require(place, !is_earlier || place->ops->remove(place, path));
     }
     place_names_deinit(&names);
     place_close(place);

@@ -1,5 +1,6 @@
-/* The marker file, journal/schedule-CLUSTER-RANDOM (cluster/control/backup_schedule.h). Readers of
- * every version ignore it there. All functions exit the runner if the destination is unusable. */
+/* The marker file, journal/schedule-CLUSTER-EPOCH-RANDOM (cluster/control/backup_schedule.h).
+ * Readers of every version ignore it there. All functions exit the runner if the destination is
+ * unusable. */
 #ifndef SHARDCTL_BACKUP_SCHEDULE_MARKER_H
 #define SHARDCTL_BACKUP_SCHEDULE_MARKER_H
 
@@ -7,7 +8,7 @@
 
 /* Creates the destination if necessary, and replaces this cluster's earlier markers. Refuses a
  * destination of another cluster, whose backups the schedule would prune. Acquires the fence. */
-void marker_create(struct ctl *ctl, const struct place_address *address, uint64_t cluster_uid,
+void marker_create(struct ctl *ctl, const struct place_address *address, const json_t *grant,
                    char out[BACKUP_PATH_BYTES_MAX]);
 /* Acquires the fence of a destination that has the marker. */
 void marker_take_over(const struct place_address *address, const char *marker);

@@ -19,6 +19,7 @@
 #define RETRY_NS        (10 * NS_PER_S)
 #define VERIFY_EVERY_MS (UINT64_C(23) * 3600 * 1000) /* so that a daily backup is never too early */
 enum { UNFINISHED_CHECK_MS = 60 * 1000 }; /* the listing does not show when a backup finishes */
+enum { PRUNE_WAIT_MS_MIN = 10 * 1000, PRUNE_WAIT_MS_MAX = 3600 * 1000 };
 enum { FAILURES_MAX = 3, FD_PATH_BYTES = 32, TEXT_MAX = 1024 };
 
 struct runner {
@@ -33,6 +34,7 @@ struct runner {
     char marker[BACKUP_PATH_BYTES_MAX];
     struct follower *follower;
     uint32_t failure_count; /* of consecutive backups */
+    uint64_t prune_wait_ms; /* until the next attempt; 0: the last one succeeded */
     uint64_t verified_ms;   /* of the last attempt; 0: one is due */
     char verify_error[TEXT_MAX];
     bool distrusts_backups; /* until the next one, which is full */
@@ -180,6 +182,8 @@ static void prune(struct runner *runner, uint64_t keep_count)
     bool is_done = backup_prune(&runner->ctl, &runner->address, &policy, false) == CTL_DONE;
     lease_report_text("error", is_done ? "" : ctl_last_failure());
     runner->verified_ms = is_done ? runner->verified_ms : 0;
+    uint64_t wait_ms = 2 * runner->prune_wait_ms + PRUNE_WAIT_MS_MIN;
+    runner->prune_wait_ms = is_done ? 0 : wait_ms < PRUNE_WAIT_MS_MAX ? wait_ms : PRUNE_WAIT_MS_MAX;
 }
 
 /* Whether no backup has appeared or disappeared. */
@@ -228,6 +232,13 @@ _Noreturn static void work(struct runner *runner)
                 verify(runner);
             }
             needs_upkeep = false;
+        } else if (runner->prune_wait_ms != 0 && runner->prune_wait_ms < survey.wait_ms) {
+            survey.wait_ms = runner->prune_wait_ms;
+            rest(runner, &survey);
+            survey = take_survey(runner);
+            if (survey.wait_ms != 0 && survey.keep_count > 0) {
+                prune(runner, survey.keep_count);
+            }
         } else {
             rest(runner, &survey);
         }
@@ -333,7 +344,7 @@ int schedule_run(struct ctl *ctl)
         lease_fail("%s", ctl_last_failure());
     }
     if (runner.marker[0] == '\0') {
-        marker_create(ctl, &runner.address, json_uint(grant, "cluster_uid"), runner.marker);
+        marker_create(ctl, &runner.address, grant, runner.marker);
         lease_report_text("marker", runner.marker);
     } else {
         marker_take_over(&runner.address, runner.marker);

@@ -1,6 +1,7 @@
 """The runner of scheduled backups: its permissions, and other writers in its destination."""
 import contextlib
 import os
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -206,6 +207,63 @@ class Runner(BackupsTest):
             self.assertIn("another process", found["error"])
             self.assertEqual((found["restorable_at_ms"], stored()), (0, objects))
             await_state(cluster, lambda found: found["verified_at_ms"] and not found["error"], "the next runner succeeds")
+
+    def test_RunnerMarkers(self):
+        with self.cluster() as cluster:
+            self.create_single(cluster)
+            journal = cluster.work / "backup" / "journal"
+            cluster.ctl("backup", "schedule", str(journal.parent), *DAILY)
+            earlier = next(journal.glob("schedule-*"))
+            later = journal / f"schedule-{earlier.name.split('-')[1]}-00001000-00000000"  # as a paused runner finds it
+            later.touch()
+            cluster.ctl("backup", "schedule", str(journal.parent), *DAILY)
+            self.assertEqual((earlier.exists(), later.exists()), (False, True))
+
+            # The controllers withdraw the point before the next runner starts.
+            await_point(cluster)
+            os.kill(runner_of(cluster[1]), signal.SIGKILL)
+            journal.parent.rename(cluster.work / "unmounted")
+            found = await_state(cluster, lambda found: found["restorable_at_ms"] == 0, "the point is withdrawn")
+            self.assertIn("process exited", found["error"])
+
+    def test_RunnerRetriesBucket(self):
+        """The bucket refuses deletions, and later drops all connections."""
+        faults = set()
+
+        class Handler(s3_server.Handler):
+            def handle_one_request(self):
+                self.rfile.peek(1)
+                if "down" in faults:
+                    self.close_connection = True
+                else:
+                    super().handle_one_request()
+
+            def run(self, body):
+                if self.command in faults and "schedule-" not in self.path:
+                    raise s3_server.Refusal(403, "AccessDenied")
+                return super().run(body)
+
+        with self.cluster() as cluster:
+            destination = self.schedule_to_bucket(cluster, Handler)
+            await_verification(cluster)
+            for _ in range(3):
+                cluster.ctl("backup", *destination, "--full")
+                await_point(cluster)
+            faults.add("DELETE")
+            cluster.run("backup", "schedule", *destination, "--every=1d", "--keep-within=1s")
+            await_state(cluster, lambda found: found["verified_at_ms"] and found["error"], "pruning fails")
+            self.assertIn("cannot remove", cluster.run("status").stdout)
+            faults.clear()
+            await_state(cluster, lambda found: not found["error"], "pruning succeeds")
+
+            faults.add("down")
+            cluster.ctl("put", "key", "value")
+            self.assertNotEqual(await_state(cluster, lambda found: found["error"], "an error")["restorable_at_ms"], 0)
+            faults.clear()
+            point_ms = await_point(cluster)["restorable_at_ms"]
+            cluster.ctl("delete", "key")
+            cluster.ctl("restore", *destination, until(point_ms))
+            self.assertEqual(cluster.ctl("get", "key"), "value")
 
     def test_RunnerOutlivesFollower(self):
         class Handler(s3_server.Handler):
