@@ -149,7 +149,7 @@ nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears 
 nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
     BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)
 nodes_tests(full test_backup_runner.py Runner RunnerPermissions RunnerBesideManualBackups RunnerSavesNextCa
-    RunnerLosesBucket RunnerOutlivesFollower)
+    RunnerLosesBucket RunnerOutlivesFollower RunnerAfterRecovery RunnerSavesLostCa RunnerMarkers RunnerRetriesBucket)
 skv_test(nodes.RunnerFreesFullDestination full TIMEOUT 600 LABELS normal-priority
     COMMAND unshare -rm ${PYTHON3} ${here}/nodes/test_backup_runner.py ${build} Runner.test_RunnerFreesFullDestination)
 nodes_tests(full test_repair.py Repair MassFailureWaits FailoverInEachStep)
@@ -157,7 +157,7 @@ nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMember
     ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie
     OutdatedKeyList RecoveryLosesNewKey RevertedKeyListAdmitsVouchers NodeThatBackupLacks)
 nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControllerRequests MalformedCaRequests
-    MalformedNodeRequests MalformedBackupProgress MalformedSurvey WorkerLimit NodeLimit)
+    MalformedNodeRequests MalformedBackupProgress MalformedSurvey WorkerLimit CertificateLimit ManyNodes)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
