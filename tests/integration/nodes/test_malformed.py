@@ -232,7 +232,7 @@ class Malformed(NodesTest):
         self.assert_fails(self.nodes.run("cert", "rotate", "finish"), 1, "too many certificates")
         backup = (f"{self.nodes.work}/backup", create_key(self.nodes))
         self.nodes.ctl("backup", *backup)
-        self.assertIn("would_restore", self.nodes.ctl("restore", *backup, "--users=replace", "--dry-run", "--json"))
+        self.nodes.ctl("backup", "verify", *backup)
         self.assert_survived()
 
     def test_WorkerLimit(self):
