@@ -258,8 +258,10 @@ class Runner(BackupsTest):
 
             faults.add("down")
             cluster.ctl("put", "key", "value")
-            self.assertNotEqual(await_state(cluster, lambda found: found["error"], "an error")["restorable_at_ms"], 0)
+            wait_for(lambda: state(cluster)["error"], "an error", 180)
+            self.assertNotEqual(state(cluster)["restorable_at_ms"], 0)
             faults.clear()
+            wait_for(lambda: not state(cluster)["error"], "the next runner succeeds", 180)
             point_ms = await_point(cluster)["restorable_at_ms"]
             cluster.ctl("delete", "key")
             cluster.ctl("restore", *destination, until(point_ms))
