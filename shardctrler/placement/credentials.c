@@ -255,6 +255,7 @@ int placement__certify_move(struct placement *placement, struct request *request
     const struct issuer_subject subject = {.host = host,
                                            .former_host = former != NULL ? former_host : NULL,
                                            .epoch = authority_epoch(placement),
+                                           .cluster_uid = placement->topology.cluster_uid,
                                            .ttl_ms =
                                                placement->topology.settings.certificate_ttl_ms};
     int error = check_host(placement, request, address);
@@ -312,7 +313,6 @@ int placement__enroll(struct placement *placement, struct request *request)
             return placement__refuse(request, ERR_INVALID, "the node's address is invalid");
         }
         error = authority_check_in_use(placement, request);
-        error = error != 0 ? error : authority_check_capacity(placement, request);
         error = error != 0 ? error : authority_check_unreserved(placement, request, address);
         error = error != 0 ? error : placement__certify_node(placement, request, address);
         error = error != 0 ? error : placement__register(placement, request);

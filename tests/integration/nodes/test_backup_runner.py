@@ -1,6 +1,7 @@
 """The runner of scheduled backups: its permissions, and other writers in its destination."""
 import contextlib
 import os
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -17,9 +18,11 @@ from test_backups import (
     listing,
     runner_of,
     s3_server,
+    state,
     until,
 )
 from test_ca import add_shop, create_key, issue
+from test_recovery import lose_replicas, run, use_only
 
 
 def await_verification(cluster):
@@ -120,6 +123,50 @@ class Runner(BackupsTest):
             new.ctl("restore", *destination)
             self.assertEqual(new.ctl(*shop, "get", "a"), "b")
 
+    def recover(self, survivor):
+        use_only(survivor.cluster, survivor)
+        wait_for(lambda: run(survivor, "--dry-run").returncode == 0, "the node can plan a recovery")
+        done = run(survivor, "--confirm=recover")
+        self.assertEqual(done.returncode, 0, done.stderr)
+
+    def test_RunnerAfterRecovery(self):
+        with self.cluster() as cluster:
+            destination = (f"{cluster.work}/backup", create_key(cluster))
+            cluster.create(3, "--shards=4")
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            await_verification(cluster)
+            cluster[1].destroy()
+            cluster[2].destroy()
+            self.recover(cluster[3])
+            cluster.ctl("put", "key", "value")
+            point_ms = await_point(cluster)["restorable_at_ms"]
+            cluster.ctl("delete", "key")
+            cluster.ctl("restore", *destination, until(point_ms))
+            self.assertEqual(cluster.ctl("get", "key"), "value")
+
+    def test_RunnerSavesLostCa(self):
+        with self.cluster() as cluster, self.cluster() as new:
+            self.create_single(cluster)
+            shop, destination = add_shop(cluster), (f"{cluster.work}/backup", create_key(cluster))
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            await_verification(cluster)
+            lose_replicas([cluster[1]], 0)
+            self.recover(cluster[1])
+            self.assertIsNone(state(cluster))
+            cluster.ctl("backup", "schedule", *destination, *DAILY)
+            self.assertEqual(await_verification(cluster)["error"], "")
+            await_point(cluster)
+            self.assertLess(len(listing(cluster, *destination)["backups"]), 4)
+            cluster[1].kill()
+
+            self.create_single(new)
+            new.ctl("restore", *destination)
+            get = (f"--tls-ca={new.profile}/ca.pem", *shop[1:], "get", "a", "--timeout=3s")
+            wait_for(lambda: new.run(*get).returncode == 0, "the old certificate works")
+            new.ctl("cert", "rotate", "finish")
+            self.assertIn('"restored"', new.ctl("restore", *destination, "--users=replace", "--json"))
+            self.assertNotEqual(new.run(*get).returncode, 0)
+
     def test_RunnerFreesFullDestination(self):
         """Needs its own mount namespace."""
         with self.cluster() as cluster, contextlib.ExitStack() as stack:
@@ -160,6 +207,65 @@ class Runner(BackupsTest):
             self.assertIn("another process", found["error"])
             self.assertEqual((found["restorable_at_ms"], stored()), (0, objects))
             await_state(cluster, lambda found: found["verified_at_ms"] and not found["error"], "the next runner succeeds")
+
+    def test_RunnerMarkers(self):
+        with self.cluster() as cluster:
+            self.create_single(cluster)
+            journal = cluster.work / "backup" / "journal"
+            cluster.ctl("backup", "schedule", str(journal.parent), *DAILY)
+            earlier = next(journal.glob("schedule-*"))
+            later = journal / f"schedule-{earlier.name.split('-')[1]}-00001000-00000000"  # as a paused runner finds it
+            later.touch()
+            cluster.ctl("backup", "schedule", str(journal.parent), *DAILY)
+            self.assertEqual((earlier.exists(), later.exists()), (False, True))
+
+            # The controllers withdraw the point before the next runner starts.
+            await_point(cluster)
+            os.kill(runner_of(cluster[1]), signal.SIGKILL)
+            journal.parent.rename(cluster.work / "unmounted")
+            found = await_state(cluster, lambda found: found["restorable_at_ms"] == 0, "the point is withdrawn")
+            self.assertIn("process exited", found["error"])
+
+    def test_RunnerRetriesBucket(self):
+        """The bucket refuses deletions, and later drops all connections."""
+        faults = set()
+
+        class Handler(s3_server.Handler):
+            def handle_one_request(self):
+                self.rfile.peek(1)
+                if "down" in faults:
+                    self.close_connection = True
+                else:
+                    super().handle_one_request()
+
+            def run(self, body):
+                if self.command in faults and "schedule-" not in self.path:
+                    raise s3_server.Refusal(403, "AccessDenied")
+                return super().run(body)
+
+        with self.cluster() as cluster:
+            destination = self.schedule_to_bucket(cluster, Handler)
+            await_verification(cluster)
+            for _ in range(3):
+                cluster.ctl("backup", *destination, "--full")
+                await_point(cluster)
+            faults.add("DELETE")
+            cluster.run("backup", "schedule", *destination, "--every=1d", "--keep-within=1s")
+            await_state(cluster, lambda found: found["verified_at_ms"] and found["error"], "pruning fails")
+            self.assertIn("cannot remove", cluster.run("status").stdout)
+            faults.clear()
+            await_state(cluster, lambda found: not found["error"], "pruning succeeds")
+
+            faults.add("down")
+            cluster.ctl("put", "key", "value")
+            wait_for(lambda: state(cluster)["error"], "an error", 180)
+            self.assertNotEqual(state(cluster)["restorable_at_ms"], 0)
+            faults.clear()
+            wait_for(lambda: not state(cluster)["error"], "the next runner succeeds", 180)
+            point_ms = await_point(cluster)["restorable_at_ms"]
+            cluster.ctl("delete", "key")
+            cluster.ctl("restore", *destination, until(point_ms))
+            self.assertEqual(cluster.ctl("get", "key"), "value")
 
     def test_RunnerOutlivesFollower(self):
         class Handler(s3_server.Handler):
