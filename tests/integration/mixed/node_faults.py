@@ -259,10 +259,7 @@ class NodeFaults:
         def is_named() -> bool:
             reasons = "\n".join(self.ctl.json("status")["reasons"])
             source = network.ip(copy.namespace)
-            # At the original's address, the copy reaches only itself. So its heartbeats cannot arrive while that one leads.
-            original_leads = machine.process is not None and self.cluster.controller_leader() is machine
-            names_node = f"at {source}, claims to be node {machine.address}" in reasons
-            return f"second process, at {source}:" in reasons and (names_node or original_leads)
+            return f"at {source}, claims to be node {machine.address}" in reasons and f"second process, at {source}:" in reasons
 
         def is_missing() -> bool:
             replicas = [replica for group in self.cluster.report()["groups"] for replica in group["replicas"]]
