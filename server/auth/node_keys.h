@@ -6,7 +6,7 @@
  *
  * The list of a node that was off or reverted lacks the later nodes, which it must still accept. So
  * lists and certificates have an *epoch*: the version of the access rules when they were created. It
- * increases whenever a node joins or moves, also across recoveries. A list refuses only
+ * increases whenever a node joins or moves, and leaps in a recovery. A list refuses only
  * certificates of earlier epochs. Those of 0.3.0 have the epoch 0. So have all lists until the upgrade
  * is finalized, because a controller of 0.3.0 may still enroll nodes.
  *

@@ -16,6 +16,7 @@
  *     nodes                node ID -> [key hash, serial] of its certificate: its *pin*
  *     enrolled             node ID -> hash of a certified key that has not sent a heartbeat yet
  *     instance             of the controllers that stored the pins; a recovery changes it
+ *     recoveries           how often `instance` has changed
  *     unconfirmed          node ID -> true, if its pin is from before a recovery and may be outdated
  *     issued               [{user, serial, key, ca, expires_at_ms, host?, renewed?}], soonest first;
  *                          also summaries (authority_issued.c)

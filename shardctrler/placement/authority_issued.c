@@ -268,12 +268,8 @@ int authority_record(struct placement *placement, struct request *request, const
         return error;
     }
     error = authority_commit(placement);
-    if (error == ERR_NO_SPACE && host != NULL) {
-        return error;
-    }
-    /* Certificates are also needed during an upgrade and on a full disk. After a failover, the
-     * caller repeats its request. */
-    return error == 0 || error == ERR_UNSUPPORTED || error == ERR_NO_SPACE ? 0 : ERR_BUSY;
+    /* Certificates are also needed during an upgrade. After a failover, the caller retries. */
+    return error == 0 || error == ERR_UNSUPPORTED ? 0 : ERR_BUSY;
 }
 
 json_t *authority_issued_json(const struct placement *placement)

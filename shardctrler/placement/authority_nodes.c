@@ -144,10 +144,24 @@ static bool is_finalized(const struct placement *placement)
     return node_members_level(placement->options.node) >= NODE_LEVEL_V0_4;
 }
 
+static json_int_t instance_of(const struct placement *placement)
+{
+    return (json_int_t)node_foundation(placement->options.node);
+}
+
+static uint64_t count_recoveries(const struct placement *placement)
+{
+    const json_t *section = authority_of(placement)->section;
+    json_int_t stored = json_integer_value(json_object_get(section, "instance"));
+    return json_uint(section, "recoveries") + (stored != 0 && stored != instance_of(placement));
+}
+
 uint64_t authority_epoch(const struct placement *placement)
 {
-    uint64_t version = config_machine_roles_version(placement->options.machine);
-    return version < ISSUER_EPOCH_MAX ? version : ISSUER_EPOCH_MAX;
+    /* Versions are Unix times in ms. The discarded log may have used any, so skip 557 years. */
+    uint64_t epoch = config_machine_roles_version(placement->options.machine) +
+                     (count_recoveries(placement) << 44);
+    return epoch < ISSUER_EPOCH_MAX ? epoch : ISSUER_EPOCH_MAX;
 }
 
 int authority_pin_enrolled(struct placement *placement, const struct request *request)
@@ -172,11 +186,6 @@ int authority_pin_enrolled(struct placement *placement, const struct request *re
 }
 
 /* ---- the key list (server/auth/node_keys.h) ---- */
-
-static json_int_t instance_of(const struct placement *placement)
-{
-    return (json_int_t)node_foundation(placement->options.node);
-}
 
 /* Whether the node may have enrolled with another key in the part of the log that a recovery lost. */
 static bool is_unconfirmed(const struct placement *placement, uint64_t node_id)
@@ -275,8 +284,9 @@ static int update_pins(struct placement *placement)
         }
     }
     json_t *stored = json_object_get(authority->section, "nodes");
-    json_t *next = json_pack("{s:o, s:o, s:o, s:I}", "nodes", pins, "enrolled", enrolled,
-                             "unconfirmed", unconfirmed, "instance", instance_of(placement));
+    json_t *next = json_pack("{s:o, s:o, s:o, s:I, s:I}", "nodes", pins, "enrolled", enrolled,
+                             "unconfirmed", unconfirmed, "instance", instance_of(placement),
+                             "recoveries", (json_int_t)count_recoveries(placement));
     (void)json_object_update_missing(next, authority->section);
     bool is_same = json_equal(next, authority->section);
     /* First, so that the next leader repeats it. A full list must not block a CA rotation. */

@@ -130,6 +130,7 @@ class Ca(NodesTest):
 
     def test_IssuedCertificates(self):
         with self.cluster() as cluster:
+            cluster[1].set_faults()
             create_alone(cluster)
 
             def users():
@@ -147,6 +148,10 @@ class Ca(NodesTest):
             self.assertEqual(users(), ["a"])
             issue(cluster, "a", "--ttl=1s", directory="brief")
             wait_for(lambda: users() == ["a"], "an expired certificate with a successor is not listed")
+            cluster[1].set_faults(free_bytes=1 << 20)
+            wait_for(lambda: "nearly full" in cluster.run("status").stdout, "the disk is full")
+            issue(cluster, "a", directory="second")
+            self.assertEqual(users(), ["a", "a"])
 
     def test_WorkerIsNoServer(self):
         with self.cluster() as cluster:

@@ -16,6 +16,12 @@ def copy_files(machine, name):
     return tls_flags(shutil.copytree(machine.data / "tls", machine.cluster.work / name), "node")
 
 
+def join(machine):
+    machine.log.unlink(missing_ok=True)
+    machine.start()
+    wait_for(lambda: machine.logged("node.ready"), "the node is a member")
+
+
 def query(cluster, flags):
     return cluster.run(*flags, f"--controllers={cluster[1].address}", "query", "--timeout=3s")
 
@@ -25,11 +31,6 @@ class Credentials(NodesTest):
         with self.cluster() as cluster:
             create_alone(cluster)
             cluster.ctl("node", "pause")  # all replicas stay on the first machine
-
-            def join(machine):
-                machine.log.unlink(missing_ok=True)
-                machine.start()
-                wait_for(lambda: machine.logged("node.ready"), "the node is a member")
 
             def assert_revoked(flags):
                 wait_for(lambda: "revoked" in query(cluster, flags).stderr, "the former key is revoked")
@@ -120,6 +121,29 @@ class Credentials(NodesTest):
             restart([cluster[1]])
             restart([cluster[2]])
             wait_for(lambda: "certificate of" in query(cluster, former).stderr, "the former key is refused again")
+
+    def test_RecoveryLosesPostdatedNode(self):
+        """A node joins while the clocks are ahead, in the part of the log that a recovery discards."""
+        with self.cluster() as cluster:
+            set_clocks([cluster[1]], 0)
+            create_alone(cluster)
+            cluster.ctl("node", "pause")
+            controller = cluster[1].stored()[0]
+            cluster[1].kill()
+            snapshot = shutil.copytree(cluster[1].data, cluster.work / "snapshot")
+            set_clocks([cluster[1], cluster[2]], 3600)
+            restart([cluster[1]])
+            cluster.ctl("user", "add", "ann")
+            join(cluster[2])
+            former = copy_files(cluster[2], "former")
+            cluster[2].destroy()
+            cluster[1].destroy()
+            snapshot.rename(cluster[1].data)
+            set_clocks([cluster[1], cluster[2]], 0)
+            subprocess.run([cluster.bin / "shardctrler", "recover", f"--data={controller}", "--confirm=recover"], check=True, timeout=60)
+            restart([cluster[1]])
+            join(cluster[2])
+            self.assert_fails(query(cluster, former), 1, "former node")
 
     def test_RevertedKeyListAdmitsVouchers(self):
         """The reverted machine knows the other hosts with former keys, and changes its rules while it is alone."""
