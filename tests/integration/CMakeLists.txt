@@ -21,6 +21,7 @@ if(SHARDKV_SANITIZE STREQUAL "address")
     endfunction()
     sanitized_mixed_test(Recovery revert-to-alone,revert,journal-faults registers,transactions,chains,ttls,redis-large)
     sanitized_mixed_test(Operations drain,${routine_faults} registers,transactions)
+    sanitized_mixed_test(Fencing lost-machines registers,transactions)
     sanitized_mixed_test(Fitness full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock registers,transactions)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
@@ -160,7 +161,7 @@ skv_test(nodes.RunnerFreesFullDestination full TIMEOUT 600 LABELS normal-priorit
 nodes_tests(full test_repair.py Repair MassFailureWaits FailoverInEachStep)
 nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMembersOutliveExpiry WorkerReservesItsHost
     ProfilesAreTracked MissedRotationExpiredAndMoved CaExpiresDuringRotation LeaderClockWrong UnsetClockLosesTie
-    OutdatedKeyList RecoveryLosesNewKey RevertedKeyListAdmitsVouchers NodeThatBackupLacks)
+    OutdatedKeyList RecoveryLosesNewKey RecoveryLosesPostdatedNode RevertedKeyListAdmitsVouchers NodeThatBackupLacks)
 nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControllerRequests MalformedCaRequests
     MalformedNodeRequests MalformedBackupProgress MalformedSurvey WorkerLimit CertificateLimit ManyNodes)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)

@@ -9,12 +9,12 @@ import subprocess
 from typing import TYPE_CHECKING
 
 from cluster import CONTROLLERS, PATIENCE_S, expect, plain_environment, wait_until
-from node_cluster import Machine, NodeCluster
+from node_cluster import MACHINES_MIN, Machine, NodeCluster
 
 if TYPE_CHECKING:
     from node_faults import NodeFaults
 
-NAMES = ["lost-controllers", "lost-majority"]
+NAMES = ["lost-controllers", "lost-majority", "lost-machines"]
 
 
 def isolate_leader(cluster: NodeCluster, group: int) -> Machine:
@@ -34,8 +34,47 @@ def isolate_leader(cluster: NodeCluster, group: int) -> Machine:
     return cluster.leaders[group][1]
 
 
+def recover(cluster: NodeCluster, survivor: Machine, lost: list[Machine]) -> str:
+    command = [*cluster.network.command_prefix(survivor.namespace), str(cluster.bin_dir / "shardkv"), "node", "recover",
+               f"--data={survivor.data}", "--lost=" + ",".join(machine.host for machine in lost), "--confirm=recover"]
+    done = subprocess.run(command, env=plain_environment("mixed", ""), capture_output=True, text=True,
+                          timeout=4 * PATIENCE_S, check=False)
+    expect(done.returncode == 0, f"the recovery failed: {done}")
+    return done.stdout
+
+
+def lose_machines(faults: NodeFaults, rng: random.Random) -> None:
+    """Two of three machines are given up. They then return, at addresses that the clients still use."""
+    cluster = faults.cluster
+    if len(cluster.machines) > MACHINES_MIN:
+        faults.remove_machine(rng)
+    survivor, *lost = rng.sample(cluster.machines, MACHINES_MIN)
+    with faults.round.injecting("lost-machines", f"all but {survivor}"):
+        cluster.kill(lost[0])
+        # Each commit now needs the survivor, so it has every earlier write of that group.
+        for number in range(32):
+            faults.ctl.until_done("put", f"lost-machines/{number}", "")
+        cluster.kill(lost[1])
+        cluster.read_logs()
+        cluster.instance_ids.clear()
+        cluster.leaders.clear()
+        recover(cluster, survivor, lost)
+        for machine in lost:
+            cluster.start(machine)
+        faults.wait(lambda: not any(machine.stored() for machine in lost), "the lost machines set their replicas aside")
+        former = shutil.copytree(lost[0].data / "tls", lost[0].data.with_suffix(".tls"), dirs_exist_ok=True)
+        for machine in lost:
+            cluster.replace_disk(machine)
+        faults.settle()
+        refusal = faults.ctl(f"--tls-cert={former}/node.pem", f"--tls-key={former}/node.key", "query")
+        expect(refusal.code != 0 and "certificate of" in refusal.err, f"a lost machine's key still counts: {refusal}")
+
+
 def run(faults: NodeFaults, rng: random.Random, name: str) -> None:
     """No write may be lost. Watch tokens do not survive, so these faults are optional."""
+    if name == "lost-machines":
+        lose_machines(faults, rng)
+        return
     cluster = faults.cluster
     group = CONTROLLERS if name == "lost-controllers" else rng.choice(cluster.owners())
     with faults.round.injecting(name, f"the followers of group {group}"):
@@ -48,11 +87,6 @@ def run(faults: NodeFaults, rng: random.Random, name: str) -> None:
         cluster.read_logs()
         del cluster.instance_ids[group]
         del cluster.leaders[group]
-        machine = rng.choice(cluster.servers())
-        command = [*cluster.network.command_prefix(machine.namespace), str(cluster.bin_dir / "shardkv"), "node", "recover",
-                   f"--data={machine.data}", "--lost=", "--confirm=recover"]
-        done = subprocess.run(command, env=plain_environment("mixed", ""), capture_output=True, text=True,
-                              timeout=4 * PATIENCE_S, check=False)
-        expect(done.returncode == 0 and ("recovered group" in done.stdout) == (group != CONTROLLERS),
-               f"the recovery went wrong: {done}")
+        output = recover(cluster, rng.choice(cluster.servers()), [])
+        expect(("recovered group" in output) == (group != CONTROLLERS), f"the recovery went wrong: {output}")
         faults.settle()
