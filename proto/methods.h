@@ -51,6 +51,8 @@ enum method_for {
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_KEYS)                               \
     METHOD(ADMIN_SCRUB, scrub, "/shardkv.v1.Admin/Scrub",                                          \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                              \
+    METHOD(ADMIN_RECLAIM, reclaim, "/shardkv.v1.Admin/Reclaim",                                    \
+           METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                              \
     METHOD(ADMIN_COMPACT, compact, "/shardkv.v1.Admin/Compact",                                    \
            METHOD_BY_REPLICAS, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)                                 \
     METHOD(ADMIN_KNOWN_ROLES, known_roles, "/shardkv.v1.Admin/KnownRoles",                         \

@@ -197,6 +197,10 @@ static void add_return(struct planner *planner, const struct plan_group *group,
              ", which did not answer; it is reassigned to group %" PRIu64,
              shard->shard, group->group.id, shard->peer_group, group->group.id);
     add_fact(planner, shard->shard, UINT64_MAX, group->group.id, true);
+    if (shard->state == SHARD_FROZEN && is_gone(planner, shard->peer_group)) {
+        const struct plan_reclaim reclaim = {group->group.id, shard->peer_group};
+        ARRAY_PUSH(&planner->plan->reclaims, reclaim);
+    }
 }
 
 static void add_given_away(struct planner *planner, const struct plan_group *group,
@@ -664,5 +668,6 @@ void config_plan_deinit(struct config_plan *plan)
         config_free(plan->configs[i]);
     }
     free(plan->configs);
+    ARRAY_DEINIT(&plan->reclaims);
     *plan = (struct config_plan){0};
 }

@@ -10,6 +10,7 @@
 #ifndef POLICY_CONFIG_PLAN_H
 #define POLICY_CONFIG_PLAN_H
 
+#include "base/containers/array.h"
 #include "proto/config.h"
 #include "proto/messages/messages.h"
 
@@ -52,6 +53,12 @@ struct plan_problem {
 
 enum { PLAN_PROBLEMS_MAX = 256 }; /* more are counted, not told */
 
+/* A group has a frozen shard for a group that is gone. It needs Admin.Reclaim if it has released it. */
+struct plan_reclaim {
+    uint64_t group;
+    uint64_t lost_group;
+};
+
 struct config_plan {
     /* By ascending number; the last is the newest there will be. Numbers that are left out are as the
      * one before them. None: there is a problem that rules it out. */
@@ -63,6 +70,7 @@ struct config_plan {
     size_t problems_found; /* in all */
     uint32_t shards_missing;
     uint32_t shards_moving;
+    ARRAY(struct plan_reclaim) reclaims;
 };
 
 /* gives what is in *out; config_plan_deinit frees it. */

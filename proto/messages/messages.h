@@ -641,6 +641,8 @@ struct msg_status_response {
     bool exposed_without_auth;
     bool loopback_name;
     bool members_committed;
+    uint64_t duplicate_id;
+    char duplicate_host[ADDRESS_BYTES_MAX];
     bool keeps_level;
 };
 struct msg_finish_upgrade_request {
@@ -649,6 +651,10 @@ struct msg_finish_upgrade_request {
 struct msg_scrub_request {
     uint64_t cluster_id;
     bool accept_loss;
+};
+struct msg_reclaim_request {
+    uint64_t cluster_id;
+    uint64_t lost_group;
 };
 struct msg_transfer_request {
     uint64_t cluster_id;
@@ -685,6 +691,8 @@ int msg_change_member_request_decode(struct bytes bytes,
                                      struct msg_change_member_request *out) MUST_USE;
 void msg_scrub_request_encode(const struct msg_scrub_request *message, struct buf *out);
 int msg_scrub_request_decode(struct bytes bytes, struct msg_scrub_request *out) MUST_USE;
+void msg_reclaim_request_encode(const struct msg_reclaim_request *message, struct buf *out);
+int msg_reclaim_request_decode(struct bytes bytes, struct msg_reclaim_request *out) MUST_USE;
 void msg_finish_upgrade_request_encode(const struct msg_finish_upgrade_request *message,
                                        struct buf *out);
 int msg_finish_upgrade_request_decode(struct bytes bytes,

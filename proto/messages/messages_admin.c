@@ -178,6 +178,7 @@ static void status_put_numbers(shardkv_v1_StatusResponse *pb,
     pb->exposed_without_auth = message->exposed_without_auth;
     pb->loopback_name = message->loopback_name;
     pb->members_committed = message->members_committed;
+    pb->duplicate_id = message->duplicate_id;
     pb->keeps_level = message->keeps_level;
 }
 
@@ -197,6 +198,7 @@ void msg_status_response_encode(const struct msg_status_response *message, struc
         wire_text_view(message->leader_address, sizeof(message->leader_address));
     struct msg__text_out attention;
     struct msg__text_out peers;
+    struct msg__text_out duplicate_host;
     struct wire_parts members;
     struct wire_parts shards;
     struct wire_parts differences;
@@ -207,6 +209,8 @@ void msg_status_response_encode(const struct msg_status_response *message, struc
     msg__put_text(&pb.role, &role, message->role, sizeof(message->role));
     msg__put_text(&pb.attention, &attention, message->attention, sizeof(message->attention));
     msg__put_text(&pb.peers, &peers, message->peers, sizeof(message->peers));
+    msg__put_text(&pb.duplicate_host, &duplicate_host, message->duplicate_host,
+                  sizeof(message->duplicate_host));
     wire_put_bytes(&pb.leader_address, &leader_address);
     status_put_scrub(&pb, &differences, &message->scrub);
     status_put_operations(&pb, counts, &message->operations);
@@ -421,6 +425,7 @@ static void status_load_numbers(const shardkv_v1_StatusResponse *pb,
     out->exposed_without_auth = pb->exposed_without_auth;
     out->loopback_name = pb->loopback_name;
     out->members_committed = pb->members_committed;
+    out->duplicate_id = pb->duplicate_id;
     out->keeps_level = pb->keeps_level;
     out->scrub.finished_unix_ms = pb->scrub.finished_unix_ms;
     out->scrub.shards_done = pb->scrub.shards_done;
@@ -440,6 +445,7 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
     struct wire_text leader_address;
     struct wire_text attention;
     struct wire_text peers;
+    struct wire_text duplicate_host;
     struct wire_list differences;
     struct wire_list members;
     struct shards_in shards_in = {0};
@@ -457,6 +463,8 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
     wire_bind_text(&pb.attention, &attention, &decoder, WIRE_TEXT, out->attention,
                    sizeof(out->attention));
     wire_bind_text(&pb.peers, &peers, &decoder, WIRE_TEXT, out->peers, sizeof(out->peers));
+    wire_bind_text(&pb.duplicate_host, &duplicate_host, &decoder, WIRE_TEXT, out->duplicate_host,
+                   sizeof(out->duplicate_host));
     wire_bind_list(&pb.scrub.differences, &differences, &decoder, status_take_difference,
                    &out->scrub);
     wire_bind_list(&pb.members, &members, &decoder, status_take_member, out);
@@ -530,6 +538,24 @@ int msg_finish_upgrade_request_decode(struct bytes bytes, struct msg_finish_upgr
     }
     out->cluster_id = pb.cluster_id;
     return 0;
+}
+
+void msg_reclaim_request_encode(const struct msg_reclaim_request *message, struct buf *out)
+{
+    const shardkv_v1_ReclaimRequest pb = {.cluster_id = message->cluster_id,
+                                          .lost_group = message->lost_group};
+    wire_encode(shardkv_v1_ReclaimRequest_fields, &pb, out);
+}
+
+int msg_reclaim_request_decode(struct bytes bytes, struct msg_reclaim_request *out)
+{
+    shardkv_v1_ReclaimRequest pb = shardkv_v1_ReclaimRequest_init_zero;
+    struct wire_decoder decoder = {.input = bytes};
+    int error = wire_decode(&decoder, shardkv_v1_ReclaimRequest_fields, &pb);
+    if (error == 0) {
+        *out = (struct msg_reclaim_request){pb.cluster_id, pb.lost_group};
+    }
+    return error;
 }
 
 void msg_transfer_request_encode(const struct msg_transfer_request *message, struct buf *out)

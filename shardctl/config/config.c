@@ -349,6 +349,25 @@ static int send_plan(struct ctl *ctl, const struct config_plan *plan, uint64_t p
     return code;
 }
 
+static int reclaim(struct ctl *ctl, const struct plan_reclaim *item)
+{
+    struct buf request = {0};
+    char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
+    int error = 0;
+    msg_reclaim_request_encode(&(struct msg_reclaim_request){ctl->cluster_id, item->lost_group},
+                               &request);
+    int code = ctl_call_group(ctl, item->group, NULL, METHOD_ADMIN_RECLAIM, &request, &error, text,
+                              sizeof(text));
+    if (code == CTL_DONE && error == ERR_UNSUPPORTED) {
+        fprintf(stderr,
+                "warning: if a shard of group %" PRIu64 " stays frozen, finalize the upgrade to "
+                "0.4.0 and repeat this command\n",
+                item->group);
+        return CTL_DONE;
+    }
+    return code == CTL_DONE && error != 0 ? ctl_fail_error(ctl, error, false, text) : code;
+}
+
 static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool from_groups,
                      const struct config_plan *plan, const struct roles *lost, uint64_t present)
 {
@@ -379,6 +398,10 @@ static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool fro
     }
     if (code == CTL_DONE) {
         code = send_plan(ctl, plan, present);
+    }
+    /* Afterwards, because the controllers must know the groups' addresses. */
+    for (size_t i = 0; i < plan->reclaims.count && code == CTL_DONE; i++) {
+        code = reclaim(ctl, &plan->reclaims.items[i]);
     }
     if (code == CTL_DONE && ctl->json) {
         ctl_print_json(plan_json(plan, lost, "done"));

@@ -419,3 +419,16 @@ bool service__split_result(struct bytes result, uint8_t *flags, struct bytes *re
     *results = bytes_of(result.data + 1, result.size - 1);
     return true;
 }
+
+void service__admin_reply(struct rpc_call *call, int error, const char *text)
+{
+    struct buf bytes = {0};
+    struct msg_admin_response response = {0};
+    if (error != 0) {
+        msg_response_header_set(&response.header, error, text);
+    }
+    msg_admin_response_encode(&response, &bytes);
+    rpc_call_outcome(call, error);
+    rpc_call_reply(call, &bytes);
+    buf_deinit(&bytes);
+}

@@ -142,6 +142,9 @@ void service__set_user(const struct kv_service *service, const struct rpc_caller
 int service__add_operations(struct kv_service *service, struct rpc_server *server);
 int service__add_batch(struct kv_service *service, struct rpc_server *server);
 int service__add_status(struct kv_service *service, struct rpc_server *server);
+/* Answers with an AdminResponse. `text` may be NULL. */
+void service__admin_reply(struct rpc_call *call, int error, const char *text);
+int service__add_reclaim(struct kv_service *service, struct rpc_server *server);
 int service__add_scrub(struct kv_service *service, struct rpc_server *server);
 int service__add_compact(struct kv_service *service, struct rpc_server *server);
 void service__fill_samples(const struct kv_table *table, struct msg_scrub_status *out);

@@ -694,6 +694,13 @@ static void fill_scrub_request(void *message, struct rng *rng)
     request->cluster_id = number(rng);
 }
 
+static void fill_reclaim_request(void *message, struct rng *rng)
+{
+    struct msg_reclaim_request *request = message;
+    request->cluster_id = number(rng);
+    request->lost_group = number(rng);
+}
+
 static void fill_transfer_request(void *message, struct rng *rng)
 {
     struct msg_transfer_request *request = message;
@@ -860,6 +867,7 @@ static void fill_peer_read_response(void *message, struct rng *rng)
     X(share_quotas_request, "shardkv.v1.ShareQuotasRequest", "shardkv.proto")                      \
     X(share_quotas_response, "shardkv.v1.ShareQuotasResponse", "shardkv.proto")                    \
     X(status_request, "shardkv.v1.StatusRequest", "shardkv.proto")                                 \
+    X(reclaim_request, "shardkv.v1.ReclaimRequest", "shardkv.proto")                               \
     X(scrub_request, "shardkv.v1.ScrubRequest", "shardkv.proto")                                   \
     X(transfer_request, "shardkv.v1.TransferRequest", "shardkv.proto")                             \
     X(change_member_request, "shardkv.v1.ChangeMemberRequest", "shardkv.proto")                    \

@@ -46,25 +46,12 @@ int service__report_mismatch(struct kv_service *service, uint32_t shard, char te
 
 /* ---- Admin.Scrub ---- */
 
-static void scrub_reply(struct rpc_call *call, int error, const char *text)
-{
-    struct buf bytes = {0};
-    struct msg_admin_response response = {0};
-    if (error != 0) {
-        msg_response_header_set(&response.header, error, text);
-    }
-    msg_admin_response_encode(&response, &bytes);
-    rpc_call_outcome(call, error);
-    rpc_call_reply(call, &bytes);
-    buf_deinit(&bytes);
-}
-
 static void scrub_marked(void *context, int error, struct raft_position position,
                          struct bytes result)
 {
     (void)position;
     error = error != 0 ? error : kv_command_result(result);
-    scrub_reply(context, error == ERR_EXISTS ? 0 : error, NULL); /* another one has just begun */
+    service__admin_reply(context, error == ERR_EXISTS ? 0 : error, NULL); /* another one has just begun */
 }
 
 /* Puts the round's first mark into the log; the scrubber goes on from there. */
@@ -118,7 +105,7 @@ static void handle_scrub(void *context, struct rpc_call *call, struct bytes requ
                                     : scrub_start(service, call, &text);
     }
     if (error != 0) { /* else scrub_marked answers */
-        scrub_reply(call, error == ERR_EXISTS ? 0 : error, text);
+        service__admin_reply(call, error == ERR_EXISTS ? 0 : error, text);
     }
 }
 

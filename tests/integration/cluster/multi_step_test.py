@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +12,7 @@ import grpc
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 from checks import run_tests
-from cluster import Cluster, free_ports
+from cluster import Cluster, free_ports, wait_until
 from key_value_api import OPTIONS
 
 BIN = sys.argv[1]
@@ -93,6 +94,29 @@ class MultiStep(unittest.TestCase):
         self.assertEqual(learners(1), [False] * 3)
         self.ctl(f"member add 1 4={absent} --voter --timeout=3s", 1)
         self.ctl("put key value")
+
+    def test_RebuildReclaimsReleasedShards(self):
+        """The test sends the calls of a destination that is lost just before it confirms the migration."""
+        source, lost, _ = self.cluster.replicas
+        self.cluster.start("r1", "shardkv", "--group=1", "--id=1", f"--peers=1={source}")
+        self.ctl(f"join 1={source} --force --wait")
+        version = json.loads(self.ctl("put key value --json"))["version"]
+        self.ctl("leave 1 --force")
+        self.ctl(f"join 2={lost} --force")
+        number = json.loads(self.ctl("query --json"))["number"]
+        channel = self.enterContext(grpc.insecure_channel(source, OPTIONS))
+        release = channel.unary_unary("/shardkv.peer.v1.ShardMove/Freeze")
+        log = Path(self.cluster.work, "r1.log")
+        wait_until(lambda: re.search(f"config.applied.* config={number}", log.read_text()), "the source knows the destination")
+        for shard in range(self.cluster.shards):
+            release(bytes([2 << 3, shard, 3 << 3, number, 4 << 3, 1, 5 << 3, 2]), timeout=30)
+
+        rebuild = ("config", "rebuild", "--force", "--without=2")
+        phrase = re.search("Type '(.*)'", self.cluster.ctl(*rebuild).stderr)[1]
+        done = self.cluster.ctl(*rebuild, stdin=phrase)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertEqual(self.ctl("get key").strip(), "value")
+        self.assertGreater(json.loads(self.ctl("put key new --json"))["version"], version + 2**32)
 
 
 if __name__ == "__main__":
