@@ -557,11 +557,13 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
         snprintf(out->attention, sizeof(out->attention),
                  "its disk is nearly full: free disk space or move shards away");
     }
+    pthread_mutex_lock(&node->lock);
     if (out->attention[0] == '\0') {
-        pthread_mutex_lock(&node->lock);
-        memcpy(out->attention, node->refused_claim, sizeof(out->attention));
-        pthread_mutex_unlock(&node->lock);
+        memcpy(out->attention, node->refused_claim.text, sizeof(out->attention));
     }
+    out->duplicate_id = node->refused_claim.id;
+    snprintf(out->duplicate_host, sizeof(out->duplicate_host), "%s", node->refused_claim.host);
+    pthread_mutex_unlock(&node->lock);
     out->members_committed = status.raft.membership.position.index <= status.raft.commit;
     out->member_count = status.raft.membership.count;
     for (uint32_t i = 0; i < status.raft.membership.count; i++) {

@@ -251,21 +251,24 @@ void node__claims_verify(struct node *node)
     }
 }
 
-void node__claims_describe(struct node *node, char out[TEXT_BYTES_MAX])
+void node__claims_describe(struct node *node, struct refused_claim *out)
 {
     uint64_t now_ns = clock_now_ns(node->options.clock);
     const struct claim *claim = claims_refused(&node->claims, now_ns);
-    out[0] = '\0';
+    *out = (struct refused_claim){0};
     if (claim == NULL) {
         return;
     }
     const char *address = claims_address(&node->claims, claim);
-    if (snprintf(out, TEXT_BYTES_MAX,
+    const char *port = strrchr(claim->source, ':');
+    out->id = claim->id;
+    memcpy(out->host, claim->source, port != NULL ? (size_t)(port - claim->source) : 0);
+    if (snprintf(out->text, sizeof(out->text),
                  "refuses a second process, at %s, that claims to be replica %" PRIu64 " (%s). "
                  "Stop it if it runs on a copied disk; if the replica has moved, run 'shardctl "
                  "member set-address'",
                  claim->source, claim->id, address) < 0) {
-        out[0] = '\0';
+        out->text[0] = '\0';
     }
     if (log_rate_limit(&node->claim_logged_ns, now_ns, REFUSAL_LOG_INTERVAL_NS)) {
         log_event(LOG_WARN, "peer.duplicate",

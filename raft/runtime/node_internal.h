@@ -108,6 +108,13 @@ struct withheld_frame {
     uint64_t expires_ns;
 };
 
+/* A second process that claims to be a member. */
+struct refused_claim {
+    uint64_t id; /* 0: there is none */
+    char host[CLAIM_SOURCE_BYTES_MAX];
+    char text[TEXT_BYTES_MAX];
+};
+
 struct node {
     node_status_fn status_hook; /* may be NULL */
     void *status_hook_context;
@@ -169,7 +176,7 @@ struct node {
     pthread_mutex_t lock;
     /* under lock */
     struct node_status published;
-    char refused_claim[TEXT_BYTES_MAX]; /* see node__claims_describe */
+    struct refused_claim refused_claim;
 };
 
 /* node_threads.c */
@@ -196,7 +203,7 @@ struct node_event *node__continuity_check(struct node *node);
 /* Greets the addresses of peers whose frames were refused, and drops old withheld frames. */
 void node__claims_verify(struct node *node);
 /* Names a refused process for the operator; "" if there is none. */
-void node__claims_describe(struct node *node, char out[TEXT_BYTES_MAX]);
+void node__claims_describe(struct node *node, struct refused_claim *out);
 
 /* admin.c */
 int node__admin_add_methods(struct node *node, struct rpc_server *server) MUST_USE;

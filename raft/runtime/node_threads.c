@@ -450,11 +450,11 @@ void node__publish(struct node *node)
         node->seeks = !node->seeks;
         transport_seek(node->transport, node->seeks);
     }
-    char refused_claim[TEXT_BYTES_MAX];
-    node__claims_describe(node, refused_claim);
+    struct refused_claim refused_claim;
+    node__claims_describe(node, &refused_claim);
     pthread_mutex_lock(&node->lock);
     node->published = status;
-    memcpy(node->refused_claim, refused_claim, strlen(refused_claim) + 1);
+    node->refused_claim = refused_claim;
     pthread_mutex_unlock(&node->lock);
 }
 

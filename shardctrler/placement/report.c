@@ -294,12 +294,29 @@ static void judge_node(struct report *report, const struct topology_node *node,
     }
 }
 
+/* A copy of the leader's machine finds itself at the leader's address, so its heartbeats may never
+ * arrive. Its controller does contact the other controllers. */
+static const char *find_claimant(const struct report *report, const struct topology_node *node)
+{
+    const char *claimant = placement__refused_claim(report->placement, node->id);
+    size_t count = 0;
+    const struct topology_replica *controllers = topology_group(report->topology, 0, &count);
+    for (size_t i = 0; i < count && claimant == NULL; i++) {
+        const struct msg_status_response *status =
+            observer_status(report->placement->observer, 0, controllers[i].id);
+        if (status != NULL && node_of(report, 0, status->duplicate_id) == node) {
+            claimant = status->duplicate_host;
+        }
+    }
+    return claimant;
+}
+
 /* These reasons come first, because each replica of the copy adds its own. */
 static void list_copies(struct report *report)
 {
     for (size_t i = 0; i < report->topology->nodes.count; i++) {
         const struct topology_node *node = &report->topology->nodes.items[i];
-        const char *claimant = placement__refused_claim(report->placement, node->id);
+        const char *claimant = find_claimant(report, node);
         if (claimant != NULL && !node_view_is_up(&report->placement->view.nodes[i])) {
             add_reason(report, DEGRADED,
                        "a process, at %s, claims to be node %s, but other nodes cannot connect to "

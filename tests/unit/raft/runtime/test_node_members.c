@@ -74,17 +74,19 @@ static void set_address(struct fixture *fixture, uint32_t i, const char *address
 {
     struct raft_change change = {.kind = RAFT_READDRESS, .id = i + 1, .address = address};
     uint64_t end_ns = now_ns() + LIMIT_NS;
-    bool unknown = false;
     int error = ERR_BUSY;
     while (error != 0 && now_ns() < end_ns) {
+        struct node *leader = fixture->servers[wait_leader(fixture)].node;
+        struct node_status status;
         struct call call;
         call_init(&call);
-        assert_int_equal(node_change_member(fixture->servers[wait_leader(fixture)].node, &change,
-                                            change_done, &call),
-                         0);
+        assert_int_equal(node_change_member(leader, &change, change_done, &call), 0);
         call_wait(&call);
-        error = unknown && call.error == ERR_MEMBERSHIP_BAD ? 0 : call.error;
-        unknown = unknown || err_outcome(error) == OUTCOME_UNKNOWN;
+        node_status(leader, &status);
+        /* An earlier attempt may have succeeded, including one of announce_address. */
+        bool is_set =
+            strcmp(raft_membership_find(&status.raft.membership, i + 1)->address, address) == 0;
+        error = is_set && call.error == ERR_MEMBERSHIP_BAD ? 0 : call.error;
         call_deinit(&call);
     }
     assert_int_equal(error, 0);
@@ -523,6 +525,8 @@ static void test_node_cloned_with_its_memory_is_refused_and_named(void **state)
     rpc_stream_unref(stream);
     assert_false(twin.has_counted);
     assert_non_null(strstr(status->attention, "claims to be replica 2"));
+    assert_int_equal(status->duplicate_id, 2);
+    assert_string_equal(status->duplicate_host, "127.0.0.1");
     server_stop(fixture, 0);
     server_stop(fixture, 1);
     free(status);
