@@ -108,8 +108,10 @@ class MultiStep(unittest.TestCase):
         release = channel.unary_unary("/shardkv.peer.v1.ShardMove/Freeze")
         log = Path(self.cluster.work, "r1.log")
         wait_until(lambda: re.search(f"config.applied.* config={number}", log.read_text()), "the source knows the destination")
+        status = channel.unary_unary("/shardkv.v1.Admin/Status")(b"", timeout=30)
+        cluster_id = bytes([1 << 3 | 1]) + status.partition(bytes([2 << 3 | 1]))[2][:8]
         for shard in range(self.cluster.shards):
-            release(bytes([2 << 3, shard, 3 << 3, number, 4 << 3, 1, 5 << 3, 2]), timeout=30)
+            release(cluster_id + bytes([2 << 3, shard, 3 << 3, number, 4 << 3, 1, 5 << 3, 2]), timeout=30)
 
         rebuild = ("config", "rebuild", "--force", "--without=2")
         phrase = re.search("Type '(.*)'", self.cluster.ctl(*rebuild).stderr)[1]
