@@ -284,9 +284,7 @@ static uint64_t take_failure(struct agent *agent, int error, const char *text)
     if (!is_refused) {
         bool is_new = json_uint(agent->state, "cluster_uid") == 0;
         agent__set_problem(agent, "node.no_contact", "no contact with the controllers%s: %s",
-                           is_new ? ""
-                                  : " (stop this node if it is a copy; if their nodes are lost, "
-                                    "run 'shardkv node recover')",
+                           is_new ? "" : " (if their nodes are lost, run 'shardkv node recover')",
                            text);
     } else if (json_uint(agent->state, "cluster_uid") != 0 || agent->security != AGENT_OWN_CA) {
         agent__set_problem(agent, "node.refused",
