@@ -315,7 +315,9 @@ static int expired_error(struct controller_call *call)
     if (strncmp(why, addresses, size) == 0 && strncmp(why + size, ": ", 2) == 0) {
         why += size + 2; /* it begins with the only one there is */
     }
-    (void)snprintf(call->text, sizeof(call->text), "%s %.100s: %.100s", what, addresses, why);
+    /* The reason may end with advice, so the addresses are shortened first. */
+    (void)snprintf(call->text, sizeof(call->text), "%s %.*s: %.160s", what,
+                   strlen(why) > 120 ? 60 : 100, addresses, why);
     return error;
 }
 
