@@ -8,6 +8,7 @@
 #include "server/auth/servers.h"
 #include "server/auth/token.h"
 #include "base/assert.h"
+#include "base/limits/budget.h"
 #include "base/log.h"
 #include "base/mutant.h"
 #include "cluster/policy/backup_user.h"
@@ -138,6 +139,24 @@ static void identify(const struct rules *rules, const struct rpc_caller *caller,
         out->certificate_fault = auth__forwarded_fault(rules, caller);
         out->user = out->certificate_fault == NULL ? out->user : NULL;
     }
+}
+
+uint64_t auth_account(struct auth *auth, const struct rpc_caller *caller)
+{
+    if (auth != NULL && caller != NULL && caller->is_certified) {
+        struct rules *rules = rules_ref(auth);
+        struct who who;
+        identify(rules, caller, &who);
+        bool is_server = (rights_of(rules, &who) & RIGHT_NODE) != 0;
+        bool is_user = who.user != NULL;
+        rules_unref(rules);
+        if (is_server || is_user) {
+            return is_server ? ACCOUNT_CLUSTER : account_of_user(bytes_of_string(who.name));
+        }
+    }
+    const char *peer = caller != NULL && caller->peer != NULL ? caller->peer : "";
+    const char *port = strrchr(peer, ':');
+    return account_of_address(bytes_of(peer, port != NULL ? (size_t)(port - peer) : 0));
 }
 
 void auth_identity_init(struct auth_identity *identity, struct auth *auth,

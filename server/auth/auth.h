@@ -149,4 +149,8 @@ bool auth_may_write_all(struct auth *auth, const struct rpc_caller *caller, cons
 void auth_block_answered(struct auth *auth, const struct rpc_caller *caller, struct bytes block,
                          struct bytes results);
 
+/* The account (base/limits/budget.h) of the verified user, also if the call is forwarded. A verified
+ * server has ACCOUNT_CLUSTER, and any other caller that of its address. Both arguments may be NULL. */
+uint64_t auth_account(struct auth *auth, const struct rpc_caller *caller);
+
 #endif

@@ -110,6 +110,11 @@ struct skv_client *store_client(const struct store *store)
     return store->client;
 }
 
+uint64_t store_account(const struct store *store)
+{
+    return (uintptr_t)store;
+}
+
 uint32_t store_timeout_ms(const struct store *store)
 {
     return store->timeout_ms;

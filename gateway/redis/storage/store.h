@@ -18,6 +18,8 @@ struct store *store_ref(struct store *store);
 /* The last one closes the client in the background. NULL is fine. */
 void store_unref(struct store *store);
 struct skv_client *store_client(const struct store *store);
+/* The user's account (base/limits/budget.h). A user has one token, and thus one store. */
+uint64_t store_account(const struct store *store);
 uint32_t store_timeout_ms(const struct store *store);
 
 /* Suspends. As skv_run_many, for any count; a command's timeout of 0 means the store's. Free each

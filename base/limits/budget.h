@@ -1,0 +1,62 @@
+/* Shares a limited resource, such as memory or connections, among accounts. Thread-safe.
+ *
+ * An *account* is a user, or the address of a caller that is no user. One account alone can take the
+ * whole limit. An eighth more is kept in reserve, and an account may hold at most eight times what is
+ * still free. So the heaviest accounts are refused first, and leave some
+ * to lighter ones (Choudhury and Hahne's dynamic thresholds). */
+#ifndef BASE_LIMITS_BUDGET_H
+#define BASE_LIMITS_BUDGET_H
+
+#include "base/bytes.h"
+#include "base/containers/hash_table.h"
+#include "base/error.h"
+
+#include <pthread.h>
+
+/* The cluster's own work, such as replication. It is neither counted nor refused. */
+#define ACCOUNT_CLUSTER ((uint64_t)0)
+uint64_t account_of_user(struct bytes name);
+/* `address` has no port. */
+uint64_t account_of_address(struct bytes address);
+
+#define BUDGET_UNLIMITED (UINT64_C(1) << 56)
+
+/* The fields are private. Without charges, a budget holds no memory. */
+struct budget {
+    pthread_mutex_t mutex;
+    uint64_t limit;
+    uint64_t total;
+    struct hash_table balances;
+};
+#define BUDGET_INITIALIZER(amount)                                                                 \
+    {                                                                                              \
+        .mutex = PTHREAD_MUTEX_INITIALIZER, .limit = (amount)                                      \
+    }
+
+/* The bytes that clients make this process hold. It is unlimited until the program sets a limit. */
+struct budget *budget_client_memory(void);
+
+/* Existing charges stay, even above the new limit. */
+void budget_set_limit(struct budget *budget, uint64_t limit);
+uint64_t budget_limit(struct budget *budget);
+uint64_t budget_total(struct budget *budget);
+/* The most that the account could add now. */
+uint64_t budget_available(struct budget *budget, uint64_t account);
+/* The account that holds the most; ACCOUNT_CLUSTER: there is none. Takes O(accounts). */
+uint64_t budget_heaviest(struct budget *budget);
+
+/* What one object holds. Set `budget` and `account`. One thread at a time may use it. */
+struct charge {
+    struct budget *budget;
+    uint64_t account;
+    uint64_t amount;
+};
+
+/* Call it before allocating. False: the charge is unchanged. A reduction always succeeds. */
+bool charge_set(struct charge *charge, uint64_t amount) MUST_USE;
+/* For what is allocated already, or cannot be refused. */
+void charge_force(struct charge *charge, uint64_t amount);
+/* Also safe on a zeroed charge. */
+void charge_release(struct charge *charge);
+
+#endif
