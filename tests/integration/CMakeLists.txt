@@ -21,6 +21,7 @@ if(SHARDKV_SANITIZE STREQUAL "address")
     endfunction()
     sanitized_mixed_test(Recovery revert-to-alone,revert,journal-faults registers,transactions,chains,ttls,redis-large)
     sanitized_mixed_test(Operations drain,${routine_faults} registers,transactions)
+    sanitized_mixed_test(Greedy greedy-client registers,transactions,api-streams,redis-counters)
     sanitized_mixed_test(Fencing lost-machines registers,transactions)
     sanitized_mixed_test(Fitness full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock registers,transactions)
 endif()
@@ -166,6 +167,14 @@ nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControl
     MalformedNodeRequests MalformedBackupProgress MalformedSurvey WorkerLimit CertificateLimit ManyNodes)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
+
+# ---- One user's worst inputs. The sanitizers would distort the memory figures.
+function(walk_test name steps)
+    skv_test(walk.${name} full TIMEOUT 1200 PROPERTIES RUN_SERIAL TRUE
+        COMMAND ${PYTHON3} ${here}/limits/walk.py ${SHARDKV_RELEASE_DIR} ${steps})
+endfunction()
+walk_test(Rpcs "^/")
+walk_test(Redis "^[A-Z]")
 
 # ---- The status page
 skv_test_program(web_host SOURCES web/web_host.c USES node-web)

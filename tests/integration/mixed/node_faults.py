@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import address_faults
 import builtin_ca
+import greedy_client
 import half_broken
 import health_promise
 import journal_faults
@@ -26,7 +27,7 @@ from workload import SLOW_STEP_S, Round, now
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
          "repair-failover", "scheduled-backups", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
-OPTIONAL = lost_majority.NAMES  # only if --faults names them
+OPTIONAL = [*lost_majority.NAMES, "greedy-client"]  # only if --faults names them
 T = TypeVar("T")
 
 
@@ -68,6 +69,9 @@ class NodeFaults:
 
     def gateway_kill(self, rng: random.Random) -> None:
         self.round.kill_gateway(rng.uniform(0.2, 1.5))
+
+    def greedy_client(self, rng: random.Random) -> None:
+        greedy_client.run(self, rng)
 
     # ---- checks
 
