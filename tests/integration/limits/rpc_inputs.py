@@ -17,6 +17,7 @@ from keys import key_in
 MIB = 1 << 20
 SHARD = 0
 PREFIX = key_in(SHARD, "tenant/greedy/", "").encode()
+HOME = key_in(SHARD + 1, "tenant/", "").encode()
 VALUE = os.urandom(8 * MIB)
 LARGE = [PREFIX + b"large%d" % i for i in range(3)]  # the caller stores VALUE there
 TARGET = (PREFIX + b"target").ljust(4096, b"-")
@@ -55,7 +56,7 @@ def inputs():
         "PutTtl": [{**write[0], "ttl_ms": 10**8}], "Ttl": read, "Clock": [{}],
         "Transact": [{"key": KEYS[0], "steps": steps}],
         "TransactPart": [{"header": {"client_id": 1, "sequence": 1}, "key": KEYS[0],
-                          "part": bytes([VERB_PREPARE]) + VALUE[:16] + varint(1000) + sized(b"tenant/home") + steps}],
+                          "part": bytes([VERB_PREPARE]) + VALUE[:16] + varint(1000) + sized(HOME) + steps}],
         "Batch": [{"reads": True, "operations": block(GET, [sized(LARGE[0])] * 8192)},
                   {"operations": block(PUT, [sized(PREFIX + b"%d" % i) + sized(VALUE[:990]) for i in range(8192)])}],
         "Scan": [{"shard": SHARD, "prefix": PREFIX + name} for name in (b"large", b"")],
