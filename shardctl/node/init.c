@@ -1,5 +1,6 @@
 /* shardctl init: creates the cluster on nodes that are waiting for it. See node/join.c for their
  * side. Thread: main. */
+#include "base/flags/secrets.h"
 #include "base/rng.h"
 #include "base/threads/thread.h"
 #include "client/client_rpc.h"
@@ -356,7 +357,11 @@ int ctl_init(struct ctl *ctl, int argc, char **argv)
     int code = CTL_DONE;
     ctl->timeout_ns = 30 * NS_PER_S; /* the nodes may still be starting */
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        char *token = init.token != NULL ? mem_strdup(init.token) : NULL;
+        init.token = token;
+        flags_erase_secret(argc, argv, "--token");
         code = run(&init);
+        free(token);
     }
     ctl_disconnect(ctl);
     if (init.rpc != NULL) {
