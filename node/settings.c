@@ -2,6 +2,7 @@
 #include "node/settings.h"
 
 #include "base/assert.h"
+#include "base/flags/secrets.h"
 #include "base/host.h"
 #include "base/log.h"
 
@@ -211,18 +212,6 @@ static const char *find_problem(const struct agent_settings *s)
                : "--log-format: use one of text, json, journal";
 }
 
-/* Other users can read a process's arguments. */
-static void erase_token(int argc, char **argv, const char *token)
-{
-    for (int i = 1; token != NULL && i < argc; i++) {
-        size_t size = strlen(argv[i]);
-        size_t token_size = strlen(token);
-        if (size >= token_size && argv[i] + (size - token_size) == token) {
-            memset(argv[i] + (size - token_size), '*', token_size);
-        }
-    }
-}
-
 static int check(struct agent_settings *s, const struct texts *texts, char *why)
 {
     s->has_token = texts->token != NULL;
@@ -268,7 +257,7 @@ bool agent_settings_parse(int argc, char **argv, struct agent_settings *settings
         error = check(settings, &texts, why);
         flag_file_locate(&set, why, sizeof(why));
     }
-    erase_token(argc, argv, texts.token);
+    flags_erase_secret(argc, argv, "--token");
     *code = error == 0 || error == ERR_EXISTS ? SERVER_EXIT_OK : SERVER_EXIT_USAGE;
     if (*code != SERVER_EXIT_OK) {
         server_main_complain("%s", why);

@@ -2,6 +2,7 @@
 #include "gateway/redis/import/import.h"
 
 #include "base/clock.h"
+#include "base/flags/secrets.h"
 #include "gateway/redis/import/internal.h"
 #include "gateway/redis/server/options.h"
 
@@ -60,26 +61,13 @@ static const struct flag_set flag_set = {
     .count = sizeof(flags) / sizeof(flags[0]),
 };
 
-/* Other users can read a process's arguments. */
-static void erase_credentials(int argc, char **argv, const char *url)
-{
-    const char *at = strrchr(url, '@');
-    size_t url_size = strlen(url);
-    for (int i = 1; at != NULL && i < argc; i++) {
-        size_t size = strlen(argv[i]);
-        if (size >= url_size && argv[i] + (size - url_size) == url) {
-            memset(argv[i] + (size - url_size), '*', (size_t)(at - url));
-        }
-    }
-}
-
 static bool parse_endpoint(int argc, char **argv, const char *flag, struct endpoint *endpoint)
 {
     const char *problem = endpoint_parse(endpoint);
     if (problem != NULL) {
         fprintf(stderr, IMPORT_PROGRAM ": %s: %s\n", flag, problem);
     }
-    erase_credentials(argc, argv, endpoint->url);
+    flags_erase_url_credentials(argc, argv, flag);
     return problem == NULL;
 }
 
