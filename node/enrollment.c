@@ -3,12 +3,21 @@
  * only a join token authenticates a request (cluster/control/join_token.h). */
 #include "node/agent_internal.h"
 
+#include "base/interpose/server_accept.h"
+#include "base/limits/attempts.h"
+#include "base/limits/peer.h"
 #include "cluster/control/settings.h"
 #include "node/discovery.h"
 #include "node/recovery/fence.h"
 #include "proto/methods.h"
 
-enum { FORWARDED_MAX = 8, ENROLLMENT_CALLS_MAX = 64 };
+enum {
+    FORWARDED_MAX = 8,
+    ENROLLMENT_CALLS_MAX = 64,
+    CONNECTION_CALLS_MAX = 4,
+    CONNECTION_BYTES_MAX = FENCE_REQUEST_BYTES_MAX + 64 * 1024,
+    BYTES_PER_ATTEMPT = 4096,
+};
 #define FORWARD_NS           NS_PER_S
 #define ENROLLMENT_BYTES_MAX ((uint64_t)2 * RPC_MESSAGE_BYTES_MAX)
 
@@ -211,6 +220,44 @@ int agent__add_join_methods(struct agent *agent, struct rpc_server *server)
     return error;
 }
 
+/* ---- the enrollment port ---- */
+
+static bool proves_own_token(const struct agent *agent, struct bytes request)
+{
+    struct msg_json_request message;
+    return agent->settings.has_token && msg_json_request_decode(request, &message) == 0 &&
+           join_mac_matches(&agent->settings.token_key, BYTES_EMPTY, message.json, message.mac);
+}
+
+/* Limits the requests that are large or reach the controllers. The others are cheap, and refusing
+ * them would let a flood hide this node from a recovery. */
+static int limit_rate(void *context, const char *method, const struct rpc_caller *caller,
+                      struct bytes request, void **note, char text[RPC_ERROR_TEXT_BYTES_MAX])
+{
+    (void)note;
+    bool is_forwarded =
+        strcmp(method, METHOD_CONTROLLER_ENROLL) == 0 || strcmp(method, METHOD_NODE_INIT) == 0;
+    uint32_t weight = (uint32_t)(request.size / BYTES_PER_ATTEMPT) + is_forwarded;
+    /* A proof may be a replay, so it earns only a separate limit. */
+    uint64_t account = peer_account(peer_of_uri(caller->peer)) +
+                       (is_forwarded && proves_own_token(context, request));
+    if (weight == 0 || attempts_allow(account, weight, clock_now_ns(clock_system()))) {
+        return 0;
+    }
+    (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
+                   "too many requests on the enrollment port: not executed, try again");
+    return ERR_BUSY;
+}
+
+static int limit_port(struct agent *agent, const char *address)
+{
+    static struct rpc_guard guard = {.admit = limit_rate, .rules = 1};
+    guard.context = agent;
+    rpc_server_set_guard(agent->enrollment_server, &guard);
+    uint16_t port = (uint16_t)strtoul(strrchr(address, ':') + 1, NULL, 10);
+    return server_accept_limit_enrollment_port(port, CONNECTION_BYTES_MAX);
+}
+
 bool agent__open_enrollment(struct agent *agent)
 {
     char address[ADDRESS_BYTES_MAX];
@@ -218,6 +265,7 @@ bool agent__open_enrollment(struct agent *agent)
     const struct rpc_options rpc_options = rpc_options_default();
     struct rpc_server_options options = rpc_server_options_default(address);
     options.calls_max = ENROLLMENT_CALLS_MAX;
+    options.connection_calls_max = CONNECTION_CALLS_MAX;
     options.core_bytes_max = ENROLLMENT_BYTES_MAX;
     int error = rpc_create(&rpc_options, &agent->plaintext_rpc);
     error = error != 0
@@ -228,6 +276,7 @@ bool agent__open_enrollment(struct agent *agent)
                        : rpc_server_add_unary(agent->enrollment_server, METHOD_CONTROLLER_ENROLL,
                                               handle_enroll, agent);
     error = error != 0 ? error : fence_add_methods(agent->fence, agent->enrollment_server);
+    error = error != 0 ? error : limit_port(agent, address);
     error = error != 0 ? error : rpc_server_start(agent->enrollment_server);
     return agent__check_listening(agent, address, error);
 }

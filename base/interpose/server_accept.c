@@ -11,11 +11,17 @@
  * was just freed, and has triggered an event itself. */
 #include "base/interpose/server_accept.h"
 
+#include "base/assert.h"
 #include "base/clock.h"
+#include "base/interpose/server_reads.h"
+#include "base/limits/port_gate.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 
 #include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <stdatomic.h>
 #include <sys/resource.h>
@@ -32,9 +38,19 @@ enum {
     /* An idle connection costs about 22 KiB, so this many cost 1.3 GiB. */
     FILES_MAX = 60000,
     LOG_INTERVAL_S = 10,
+    CLUSTER_FILES_MAX = 512,
+    HANDSHAKES_PER_ADDRESS_MAX = 1024,
+    HANDSHAKE_OVER_S = 15, /* gRPC closes a connection whose handshake takes 10 s */
+    ENROLLMENTS_PER_ADDRESS_MAX = 512,
 };
 
 static _Atomic(const struct server_accept_hooks *) installed_hooks;
+static _Atomic bool main_port_uses_tls;
+static struct {
+    _Atomic uint16_t port; /* set last; 0: none */
+    struct port_gate *gate;
+    uint32_t bytes_max;
+} enrollment;
 
 void server_accept_link(void)
 {
@@ -43,6 +59,73 @@ void server_accept_link(void)
 void server_accept_set_hooks(const struct server_accept_hooks *hooks)
 {
     atomic_store(&installed_hooks, hooks);
+}
+
+void server_accept_limit_main_port(bool uses_tls)
+{
+    const struct port_gate_options options = {.name = "grpc",
+                                              .pending_per_address_max = HANDSHAKES_PER_ADDRESS_MAX,
+                                              .deadline_ns = HANDSHAKE_OVER_S * NS_PER_S,
+                                              .owner_enforces_deadline = true};
+    struct port_gate *gate = port_gate_of_rpc();
+    int error = gate != NULL ? 0 : port_gate_create(&options, &gate);
+    ASSERT_CMP(error, ==, 0); /* it starts no thread */
+    main_port_uses_tls = uses_tls;
+    port_gate_set_rpc(gate);
+}
+
+int server_accept_limit_enrollment_port(uint16_t port, uint32_t bytes_max)
+{
+    const struct port_gate_options options = {
+        .name = "enrollment", .pending_per_address_max = ENROLLMENTS_PER_ADDRESS_MAX};
+    int error = enrollment.gate != NULL ? 0 : port_gate_create(&options, &enrollment.gate);
+    if (error == 0) {
+        enrollment.bytes_max = bytes_max;
+        enrollment.port = port;
+    }
+    return error;
+}
+
+/* The metrics listener may have the same port on another address. Only gRPC sets TCP_NODELAY. */
+uint16_t server_accept_rpc_port(int listener)
+{
+    union {
+        struct sockaddr any;
+        struct sockaddr_in v4;
+        struct sockaddr_in6 v6;
+    } address = {.v6 = {0}};
+    socklen_t address_size = sizeof(address);
+    int no_delay = 0;
+    socklen_t option_size = sizeof(no_delay);
+    if (getsockopt(listener, IPPROTO_TCP, TCP_NODELAY, &no_delay, &option_size) != 0 ||
+        no_delay == 0 || getsockname(listener, &address.any, &address_size) != 0) {
+        return 0;
+    }
+    return ntohs(address.any.sa_family == AF_INET ? address.v4.sin_port : address.v6.sin6_port);
+}
+
+/* Leaves files for pending connections, the cluster's own, and the budget's reserve of an eighth. */
+static uint64_t slot_count(uint64_t files_max)
+{
+    uint64_t pending = min_of(files_max / 6, (uint64_t)2 * HANDSHAKES_PER_ADDRESS_MAX);
+    uint64_t own = min_of(files_max / 8, (uint64_t)CLUSTER_FILES_MAX);
+    return (files_max - pending - own) * 8 / 9;
+}
+
+static bool passes_gate(uint16_t port, int connection, int files_max)
+{
+    struct port_gate *gate = port_gate_of_rpc();
+    if (port != 0 && port == enrollment.port) {
+        server_reads_limit(connection, enrollment.bytes_max);
+        port_gate_add(enrollment.gate, connection);
+    } else if (port != 0 && gate != NULL) {
+        port_gate_set_slots(gate, slot_count((uint64_t)files_max));
+        if (!main_port_uses_tls) {
+            return port_gate_admit(gate, connection, peer_account(peer_of_socket(connection)));
+        }
+        port_gate_add(gate, connection);
+    }
+    return true;
 }
 
 static int files_limit(void)
@@ -110,15 +193,15 @@ bool server_accept_rearm(int listener)
 __attribute__((visibility("default"))) int accept4(int listener, struct sockaddr *restrict address,
                                                    socklen_t *restrict address_size, int flags)
 {
-    static _Thread_local int turn_count; /* connections returned since the last EAGAIN */
+    static _Thread_local int turn_count; /* returned or refused since the last EAGAIN */
     socklen_t address_capacity = address_size != NULL ? *address_size : 0;
-    if (turn_count >= SERVER_ACCEPTS_A_TURN && server_accept_rearm(listener)) {
-        turn_count = 0;
-        errno = EAGAIN;
-        return -1;
-    }
     const struct server_accept_hooks *hooks = atomic_load(&installed_hooks);
     for (;;) {
+        if (turn_count >= SERVER_ACCEPTS_A_TURN && server_accept_rearm(listener)) {
+            turn_count = 0;
+            errno = EAGAIN;
+            return -1;
+        }
         if (address_size != NULL) {
             *address_size = address_capacity;
         }
@@ -143,8 +226,9 @@ __attribute__((visibility("default"))) int accept4(int listener, struct sockaddr
         int limit = files_limit();
         if (peer_has_closed(got)) {
             (void)close(got);
-        } else if (got >= limit) {
+        } else if (got >= limit || !passes_gate(server_accept_rpc_port(listener), got, limit)) {
             refuse(got, limit);
+            turn_count++;
         } else if (hooks == NULL || !hooks->divert(listener, got)) {
             turn_count++;
             return got;

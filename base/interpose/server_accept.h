@@ -3,7 +3,10 @@
 #ifndef RAFT_NODE_SERVER_ACCEPT_H
 #define RAFT_NODE_SERVER_ACCEPT_H
 
+#include "base/error.h"
+
 #include <stdbool.h>
+#include <stdint.h>
 
 enum {
     /* Connections that a thread accepts before it serves its other sockets again. */
@@ -12,6 +15,14 @@ enum {
 
 /* Does nothing at run time. The call makes the linker take the override from the static library. */
 void server_accept_link(void);
+
+/* These put a gate (base/limits/port_gate.h) on a gRPC port until the process exits. Call them on the
+ * main thread, before listening. Without TLS, a new connection takes a slot of its address. */
+void server_accept_limit_main_port(bool uses_tls);
+/* Its connections always stay pending, and each may send only `bytes_max`. */
+int server_accept_limit_enrollment_port(uint16_t port, uint32_t bytes_max) MUST_USE;
+/* Returns 0 if the listener is not gRPC's. */
+uint16_t server_accept_rpc_port(int listener);
 
 /* Called by accept4 for every listener of the process, on any thread. They must not block. */
 struct server_accept_hooks {

@@ -12,6 +12,9 @@
  * epoll_ctl. The test abuse.Resets fails without this. */
 #include "base/interpose/server_reads.h"
 
+#include "base/limits/peer.h"
+
+#include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdbool.h>
@@ -37,6 +40,28 @@ static struct bell {
     int epoll; /* 0: never asked for */
     struct epoll_event event;
 } bells[FILES_MAX];
+
+static struct allowance {
+    _Atomic uint64_t cookie; /* 0: unlimited */
+    _Atomic int64_t bytes;
+} allowances[FILES_MAX];
+
+void server_reads_limit(int socket, uint32_t bytes_max)
+{
+    if (socket < FILES_MAX) {
+        allowances[socket].bytes = bytes_max;
+        allowances[socket].cookie = socket_cookie(socket);
+    }
+}
+
+static bool exceeds_allowance(int file, ssize_t bytes)
+{
+    struct allowance *allowance = &allowances[file];
+    if (allowance->cookie != 0 && allowance->cookie != socket_cookie(file)) {
+        allowance->cookie = 0;
+    }
+    return allowance->cookie != 0 && (allowance->bytes -= bytes) < 0;
+}
 
 void server_reads_take_turns(void)
 {
@@ -96,6 +121,10 @@ __attribute__((visibility("default"))) ssize_t recvmsg(int file, struct msghdr *
     struct iovec parts[PARTS_MAX];
     struct msghdr shorter = shortened(message, parts, SERVER_READ_TURN_BYTES - taken);
     ssize_t got = syscall(SYS_recvmsg, file, &shorter, flags);
+    if (got > 0 && exceeds_allowance(file, got)) {
+        errno = ECONNRESET;
+        got = -1;
+    }
     if (got <= 0) {
         taken = 0;
         return got;

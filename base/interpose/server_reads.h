@@ -1,7 +1,8 @@
-/* How much a server reads of one connection before it looks at the others, and at what it has read.
- * Called by server_limits.c alone. */
+/* How much a server reads of one connection before it looks at the others, and at what it has read. */
 #ifndef RAFT_NODE_SERVER_READS_H
 #define RAFT_NODE_SERVER_READS_H
+
+#include <stdint.h>
 
 enum {
     /* Some hundred calls that are begun and given up at once, or a part of a large value. */
@@ -11,5 +12,8 @@ enum {
 /* Before any thread exists; from here on it is so. Where the kernel does not tell how much more
  * there is to read (TCP_INQ, Linux 4.18), nothing changes. */
 void server_reads_take_turns(void);
+/* Resets the connection once it has sent more than `bytes_max`. gRPC's own limit applies only after
+ * it has buffered a whole message. */
+void server_reads_limit(int socket, uint32_t bytes_max);
 
 #endif

@@ -19,7 +19,7 @@
 #define RARE_NS  (30 * NS_PER_S)
 #define START_NS (ROUND_NS + 2 * CALL_NS) /* a notification arrives within this time */
 enum { ROUND_CALLS_MAX = 8, START_CALLS_MAX = 256, MOVED_MAX = 16 };
-enum { REQUEST_BYTES_MAX = 4 << 20, REFUSALS_MAX = 64 };
+enum { REFUSALS_MAX = 64 };
 
 json_t *fence__keys(json_t *object)
 {
@@ -113,7 +113,7 @@ static void handle_superseded(void *context, struct rpc_call *call, struct bytes
     (void)owner;
     struct fence *fence = context;
     struct msg_json_request message;
-    json_t *request = msg_json_request_decode_up_to(bytes, REQUEST_BYTES_MAX, &message) == 0
+    json_t *request = msg_json_request_decode_up_to(bytes, FENCE_REQUEST_BYTES_MAX, &message) == 0
                           ? json_loadb((const char *)message.json.data, message.json.size, 0, NULL)
                           : NULL;
     pthread_mutex_lock(&fence->mutex);
@@ -187,6 +187,25 @@ static void answered(void *context, const struct rpc_result *result)
     (void)sem_post(exchange->done);
 }
 
+/* Omits random records until the request fits. Later rounds deliver those. */
+static void append_request(const json_t *body, struct buf *out)
+{
+    json_t *records = json_object_get(body, "records");
+    json_append(body, out);
+    while (out->size > FENCE_REQUEST_BYTES_MAX && json_object_size(records) > 0) {
+        json_t *keys = fence__keys(records);
+        size_t count = json_array_size(keys);
+        size_t first = rng_seed_from_system() % count;
+        for (size_t i = 0; i <= count / 4; i++) {
+            (void)json_object_del(records,
+                                  json_string_value(json_array_get(keys, (first + i) % count)));
+        }
+        json_decref(keys);
+        buf_clear(out);
+        json_append(body, out);
+    }
+}
+
 /* Also sets what the records say about the machine. */
 static void encode_request(struct fence *fence, struct exchange *exchange, struct buf *out)
 {
@@ -207,7 +226,7 @@ static void encode_request(struct fence *fence, struct exchange *exchange, struc
     json_t *body = json_pack("{s:I, s:o, s:o, s:s*}", "cluster_uid", (json_int_t)fence->cluster_uid,
                              "records", records, "record_keys", fence__keys(fence->records),
                              "moved_to", fence->has_moved ? fence->agent->address : NULL);
-    json_append(body, &json);
+    append_request(body, &json);
     json_decref(body);
     pthread_mutex_unlock(&fence->mutex);
     exchange->port_offset = is_builtin ? TOPOLOGY_PORT_ENROLL : 0;

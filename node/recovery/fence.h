@@ -9,6 +9,9 @@
 
 #include "node/agent_internal.h"
 
+/* Of Node.Superseded, which needs no credentials. The keys of all records take 38 KiB. */
+enum { FENCE_REQUEST_BYTES_MAX = 256 * 1024 };
+
 /* As the functions of recovery.h with the same verbs. */
 struct fence *fence_create(struct agent *agent);
 int fence_add_methods(struct fence *fence, struct rpc_server *server) MUST_USE;

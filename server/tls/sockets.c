@@ -14,11 +14,9 @@
 #include "base/clock.h"
 #include "base/containers/array.h"
 #include "base/interpose/server_accept.h"
+#include "base/limits/peer.h"
 #include "base/threads/thread.h"
 
-#include <fcntl.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
@@ -54,35 +52,12 @@ static struct {
 
 /* ---- records ---- */
 
-/* Returns 0 if `file` is not a socket. */
-static uint64_t cookie_of(int file)
-{
-    uint64_t cookie = 0;
-    socklen_t size = sizeof(cookie);
-    return getsockopt(file, SOL_SOCKET, SO_COOKIE, &cookie, &size) == 0 ? cookie : 0;
-}
-
 static void record_locked(int socket, enum rpc_protocol protocol)
 {
     if ((size_t)socket >= sockets.records.count) {
         ARRAY_RESIZE(&sockets.records, (size_t)socket + 1);
     }
-    sockets.records.items[socket] = (struct record){cookie_of(socket), protocol};
-}
-
-static bool disconnect(int file, uint64_t cookie)
-{
-    if (cookie == 0 || cookie_of(file) != cookie) {
-        return false;
-    }
-    /* gRPC may close `file` at any time, but not the copy. */
-    int copy = fcntl(file, F_DUPFD_CLOEXEC, 0);
-    int socket = copy >= 0 ? copy : file;
-    bool done = cookie_of(socket) == cookie && shutdown(socket, SHUT_RDWR) == 0;
-    if (copy >= 0) {
-        (void)close(copy);
-    }
-    return done;
+    sockets.records.items[socket] = (struct record){socket_cookie(socket), protocol};
 }
 
 size_t tls_sockets_disconnect(enum rpc_protocol protocol)
@@ -92,7 +67,7 @@ size_t tls_sockets_disconnect(enum rpc_protocol protocol)
     for (size_t file = 0; file < sockets.records.count; file++) {
         struct record *record = &sockets.records.items[file];
         if (record->protocol == protocol) {
-            count += disconnect((int)file, record->cookie) ? 1 : 0;
+            count += socket_disconnect((int)file, record->cookie) ? 1 : 0;
             *record = (struct record){0};
         }
     }
@@ -101,25 +76,6 @@ size_t tls_sockets_disconnect(enum rpc_protocol protocol)
 }
 
 /* ---- on the threads that accept ---- */
-
-/* The metrics listener may have the same port on another address. Only gRPC sets TCP_NODELAY. */
-static bool is_rpc_listener(const struct rpc_server *server, int listener)
-{
-    union {
-        struct sockaddr any;
-        struct sockaddr_in v4;
-        struct sockaddr_in6 v6;
-    } address = {.v6 = {0}};
-    socklen_t address_size = sizeof(address);
-    int no_delay = 0;
-    socklen_t option_size = sizeof(no_delay);
-    if (getsockopt(listener, IPPROTO_TCP, TCP_NODELAY, &no_delay, &option_size) != 0 ||
-        no_delay == 0 || getsockname(listener, &address.any, &address_size) != 0) {
-        return false;
-    }
-    in_port_t port = address.any.sa_family == AF_INET ? address.v4.sin_port : address.v6.sin6_port;
-    return ntohs(port) == rpc_server_port(server);
-}
 
 static enum rpc_protocol peek_protocol(int socket)
 {
@@ -132,8 +88,9 @@ static enum rpc_protocol peek_protocol(int socket)
 
 static bool divert(int listener, int socket)
 {
+    uint16_t port = server_accept_rpc_port(listener);
     pthread_mutex_lock(&sockets.lock);
-    bool is_rpc = sockets.server != NULL && is_rpc_listener(sockets.server, listener);
+    bool is_rpc = sockets.server != NULL && port != 0 && port == rpc_server_port(sockets.server);
     bool taken = is_rpc && rpc_server_accepts_plaintext(sockets.server) &&
                  peek_protocol(socket) != RPC_PROTOCOL_TLS;
     if (taken) {
