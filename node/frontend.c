@@ -10,6 +10,7 @@
  * Handlers run on RPC threads. */
 #include "node/agent_internal.h"
 
+#include "base/interpose/server_accept.h"
 #include "base/threads/worker.h"
 #include "node/diagnostics.h"
 #include "node/fitness/reachability.h"
@@ -18,6 +19,7 @@
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "server/api/api.h"
+#include "server/auth/connection/slot.h"
 #include "server/monitor/health.h"
 #include "server/monitor/reflection.h"
 
@@ -189,7 +191,7 @@ static int admit(void *context, const char *method, const struct rpc_caller *cal
     static const char prefix[] = "/shardkv.v1.Controller/";
     const struct rpc_guard *guard = auth_guard(((struct frontend *)context)->auth);
     if (strncmp(method, prefix, sizeof(prefix) - 1) == 0) {
-        return 0;
+        return auth_admit_connection(((struct frontend *)context)->auth, caller, text);
     }
     return guard->admit(guard->context, method, caller, request, note, text);
 }
@@ -318,6 +320,7 @@ bool agent__open_frontend(struct agent *agent)
         error = add_methods(frontend);
     }
     error = error != 0 ? error : agent__open_fitness(agent, frontend->server);
+    server_accept_limit_main_port(auth_options.uses_tls);
     error = error != 0 ? error : rpc_server_start(frontend->server);
     return agent__check_listening(agent, address, error);
 }

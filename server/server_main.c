@@ -4,6 +4,7 @@
 #include "server/server_main.h"
 
 #include "base/assert.h"
+#include "base/interpose/server_accept.h"
 #include "base/log.h"
 #include "base/min_max.h"
 #include "base/log/log_stderr.h"
@@ -567,6 +568,7 @@ static enum server_exit rpc_open(struct server *server)
     rpc_take_core_log();
     server_abseil_disable_deadlock_detection();
     server_verify_install();
+    server_accept_limit_main_port(options.tls != NULL);
     int error = rpc_create(&options, &server->rpc);
     if (error == 0) {
         struct rpc_server_options server_options = rpc_server_options_default(server->listen);

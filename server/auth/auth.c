@@ -2,6 +2,7 @@
 #include "server/auth/auth_internal.h"
 
 #include "server/auth/audit.h"
+#include "server/auth/connection/slot.h"
 #include "server/auth/forwarded.h"
 #include "server/auth/job_access.h"
 #include "server/auth/request.h"
@@ -580,6 +581,9 @@ static int guard_admit(void *context, const char *name, const struct rpc_caller 
     struct auth *auth = context;
     const struct request_method *method = request_method_find(name);
     ASSERT(method != NULL); /* every server registers from the table */
+    if (auth_admit_connection(auth, caller, text) != 0) {
+        return ERR_BUSY;
+    }
     bool defers = defers_denials(auth); /* first: newer rules are published before this ends */
     struct rules *rules = rules_ref(auth);
     struct who who;
