@@ -2,6 +2,7 @@
  * other requests. Every request is authorized again, because a page keeps its connection open. */
 #include "node/web/web.h"
 
+#include "base/limits/budget.h"
 #include "node/web/static_files.h"
 #include "proto/methods.h"
 #include "server/monitor/http/http.h"
@@ -13,8 +14,8 @@
 #include <string.h>
 
 enum {
-    CONNECTIONS_MAX = 256,
-    CONNECTIONS_PER_CLIENT_MAX = 64, /* so that one machine cannot occupy all of them */
+    SLOT_COUNT = 256,
+    PENDING_PER_ADDRESS_MAX = 256,
     IDLE_TIMEOUT_S = 10,
     HOST_BYTES_MAX = 256,
 };
@@ -85,7 +86,8 @@ static void read_enabled(void *enabled, const struct roles *roles)
     *(bool *)enabled = roles->enabled;
 }
 
-static enum http_status authorize(struct auth *auth, const struct http_request *request)
+static enum http_status authorize(struct auth *auth, const struct http_request *request,
+                                  uint64_t *account)
 {
     /* auth_still_admits would allow the status of a server that has neither rules nor members. */
     if (auth != NULL && !auth_is_confirmed(auth)) {
@@ -119,6 +121,7 @@ static enum http_status authorize(struct auth *auth, const struct http_request *
         }
     }
     if (auth_still_admits(auth, METHOD_ADMIN_STATUS, &caller)) {
+        *account = account_of_user(bytes_of_string(user[0] != '\0' ? user : caller.common_name));
         return HTTP_OK;
     }
     return user[0] != '\0' ? HTTP_FORBIDDEN : HTTP_UNAUTHORIZED;
@@ -169,17 +172,8 @@ static struct blob *current_report(struct web *web)
     return report;
 }
 
-static struct http_response handle(void *context, const struct http_request *request)
+static struct http_response find_content(struct web *web, const struct http_request *request)
 {
-    struct web *web = context;
-    if (web->options.tls != NULL) {
-        enum http_status status = authorize(web->options.auth, request);
-        if (status != HTTP_OK) {
-            return refuse(status);
-        }
-    } else if (request->listens_on_loopback && !is_own_host(web, request->host)) {
-        return http_text(HTTP_FORBIDDEN, "Unknown host name. Use localhost or an IP address.\n");
-    }
     if (strcmp(request->path, "/report.json") == 0) {
         return (struct http_response){
             .status = HTTP_OK, .content_type = "application/json", .body = current_report(web)};
@@ -192,6 +186,23 @@ static struct http_response handle(void *context, const struct http_request *req
         }
     }
     return http_text(HTTP_NOT_FOUND, "The status page is at /.\n");
+}
+
+static struct http_response handle(void *context, const struct http_request *request)
+{
+    struct web *web = context;
+    uint64_t account = 0;
+    if (web->options.tls != NULL) {
+        enum http_status status = authorize(web->options.auth, request, &account);
+        if (status != HTTP_OK) {
+            return refuse(status);
+        }
+    } else if (request->listens_on_loopback && !is_own_host(web, request->host)) {
+        return http_text(HTTP_FORBIDDEN, "Unknown host name. Use localhost or an IP address.\n");
+    }
+    struct http_response response = find_content(web, request);
+    response.account = account;
+    return response;
 }
 
 /* ---- lifecycle ---- */
@@ -209,8 +220,8 @@ int web_open(const struct web_options *options, struct web **out)
         .address = options->address,
         .tls = options->tls,
         .thread_per_connection = true,
-        .connections_max = CONNECTIONS_MAX,
-        .connections_per_client_max = CONNECTIONS_PER_CLIENT_MAX,
+        .pending_per_address_max = PENDING_PER_ADDRESS_MAX,
+        .slot_count = SLOT_COUNT,
         .idle_timeout_s = IDLE_TIMEOUT_S,
         .headers = HEADERS,
         .usage = "The status page is read-only. Use GET or HEAD.\n",

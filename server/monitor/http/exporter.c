@@ -6,6 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { UNSENT_BYTES_MAX = 96 * 1024 * 1024 };
+
 struct exporter {
     struct http_server *server;
     exporter_tell_fn tell;
@@ -38,7 +40,8 @@ int exporter_open(const char *address, const struct exporter_tls *tls, exporter_
     const struct http_options options = {
         .address = address,
         .tls = tls != NULL ? &files : NULL,
-        .connections_max = EXPORTER_CONNECTIONS_MAX,
+        .pending_per_address_max = EXPORTER_CONNECTIONS_MAX,
+        .unsent_bytes_max = UNSENT_BYTES_MAX,
         .idle_timeout_s = EXPORTER_PATIENCE_S,
         .usage = "GET /metrics\n",
         .handle = handle,

@@ -16,8 +16,8 @@ struct exporter_tls {
 };
 
 enum {
-    EXPORTER_CONNECTIONS_MAX = 64, /* further ones wait in the kernel's line */
-    EXPORTER_PATIENCE_S = 10,      /* who sends or takes nothing for so long is ended */
+    EXPORTER_CONNECTIONS_MAX = 512, /* of one address; a further one replaces its oldest */
+    EXPORTER_PATIENCE_S = 10,       /* who sends or takes nothing for so long is ended */
 };
 
 /* Appends the whole text. On the exporter's thread. */

@@ -2,12 +2,17 @@
  * bind an address. */
 #include "server/monitor/http/http.h"
 
+#include "base/clock.h"
+#include "base/limits/attempts.h"
+#include "base/limits/budget.h"
+#include "base/limits/port_gate.h"
 #include "server/monitor/http/http_tls.h"
 
 #include <errno.h>
 #include <gnutls/abstract.h>
 #include <microhttpd.h>
 #include <netdb.h>
+#include <poll.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,7 +22,8 @@
 
 enum {
     HOST_BYTES_MAX = 256,
-    LISTEN_BACKLOG = 64,
+    CLOSING_MAX = 128, /* connections that the gate has shut down */
+    FAILURE_DELAY_MS = 1000,
 };
 
 struct http_server {
@@ -25,6 +31,13 @@ struct http_server {
     struct MHD_Daemon *daemon;
     struct http_tls *tls; /* NULL: plaintext */
     bool listens_on_loopback;
+    struct port_gate *gate;
+    struct budget unsent;
+};
+
+struct unsent_body {
+    struct blob *blob;
+    struct charge charge;
 };
 
 /* ---- responses ---- */
@@ -36,9 +49,22 @@ struct http_response http_text(enum http_status status, const char *text)
                                   .body = blob_copy(bytes_of_string(text))};
 }
 
-static void release_body(void *body)
+static void release_body(void *context)
 {
-    blob_unref(body);
+    struct unsent_body *body = context;
+    charge_release(&body->charge);
+    blob_unref(body->blob);
+    free(body);
+}
+
+static int socket_of(struct MHD_Connection *connection)
+{
+    return MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+}
+
+static uint64_t address_of(struct MHD_Connection *connection)
+{
+    return peer_account(peer_of_socket(socket_of(connection)));
 }
 
 static bool add_header(struct MHD_Response *response, struct http_header header)
@@ -47,14 +73,18 @@ static bool add_header(struct MHD_Response *response, struct http_header header)
            MHD_add_response_header(response, header.name, header.value) == MHD_YES;
 }
 
-static enum MHD_Result respond(const struct http_server *server, struct MHD_Connection *connection,
+static enum MHD_Result respond(struct http_server *server, struct MHD_Connection *connection,
                                struct http_response answer)
 {
     struct bytes body = blob_view(answer.body);
+    struct unsent_body *unsent = mem_alloc(sizeof(*unsent));
+    *unsent = (struct unsent_body){answer.body,
+                                   {.budget = &server->unsent, .account = address_of(connection)}};
+    charge_force(&unsent->charge, body.size);
     struct MHD_Response *response = MHD_create_response_from_buffer_with_free_callback_cls(
-        body.size, (void *)body.data, release_body, answer.body);
+        body.size, (void *)body.data, release_body, unsent);
     if (response == NULL) {
-        blob_unref(answer.body);
+        release_body(unsent);
         return MHD_NO;
     }
     bool ok = add_header(response, (struct http_header){"Content-Type", answer.content_type}) &&
@@ -118,6 +148,29 @@ static struct http_response call_handler(const struct http_server *server,
     return response;
 }
 
+static struct http_response serve(struct http_server *server, struct MHD_Connection *connection,
+                                  const char *path)
+{
+    int socket = socket_of(connection);
+    uint64_t address = address_of(connection);
+    if (budget_available(&server->unsent, address) == 0) {
+        return http_text(HTTP_UNAVAILABLE, "Too many responses are unread. Try again.\n");
+    }
+    struct http_response response = call_handler(server, connection, path);
+    if (response.account != 0 && port_gate_admit(server->gate, socket, response.account)) {
+        return response;
+    }
+    if (response.status == HTTP_OK) {
+        port_gate_add(server->gate, socket); /* a scraper may keep its connection */
+    } else if (response.status == HTTP_UNAUTHORIZED && server->tls != NULL &&
+               server->options.thread_per_connection &&
+               !attempts_allow(address, 1, clock_now_ns(clock_system()))) {
+        /* Unlike a sleep, this ends when the socket is shut down. */
+        (void)poll(&(struct pollfd){.fd = socket}, 1, FAILURE_DELAY_MS);
+    }
+    return response;
+}
+
 /* Called after the request's headers, for each chunk of its body, and at its end. */
 static enum MHD_Result on_request(void *context, struct MHD_Connection *connection, const char *url,
                                   const char *method, const char *version, const char *body,
@@ -125,7 +178,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
 {
     (void)version;
     (void)body;
-    const struct http_server *server = context;
+    struct http_server *server = context;
     static char seen;
     if (*state == NULL) {
         *state = &seen;
@@ -140,7 +193,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         refusal.header = (struct http_header){"Allow", "GET, HEAD"};
         return respond(server, connection, refusal);
     }
-    return respond(server, connection, call_handler(server, connection, url));
+    return respond(server, connection, serve(server, connection, url));
 }
 
 /* A new connection is announced on the accepting thread, before its handshake. */
@@ -149,7 +202,12 @@ static void on_connection(void *context, struct MHD_Connection *connection, void
 {
     (void)state;
     struct http_server *server = context;
-    if (event == MHD_CONNECTION_NOTIFY_STARTED && server->tls != NULL) {
+    if (event != MHD_CONNECTION_NOTIFY_STARTED) {
+        port_gate_remove(server->gate, socket_of(connection));
+        return;
+    }
+    port_gate_add(server->gate, socket_of(connection));
+    if (server->tls != NULL) {
         http_tls_prepare(server->tls, session_of(connection));
     }
 }
@@ -187,7 +245,7 @@ static int listen_on(const struct addrinfo *at, int *out)
         return ERR_IO;
     }
     if (setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) != 0 ||
-        bind(listener, at->ai_addr, at->ai_addrlen) != 0 || listen(listener, LISTEN_BACKLOG) != 0) {
+        bind(listener, at->ai_addr, at->ai_addrlen) != 0 || listen(listener, SOMAXCONN) != 0) {
         int error = error_of_listening(errno);
         (void)close(listener);
         return error;
@@ -242,11 +300,16 @@ static struct MHD_Daemon *start(struct http_server *server, int listener)
         gnutls_certificate_retrieve_function2 *function;
         void *pointer;
     } callback = {no_certificate};
+    static char priorities[] = "NORMAL:-VERS-TLS1.0:-VERS-TLS1.1"; /* RFC 8996 */
     const struct MHD_OptionItem tls[] = {
         {server->tls != NULL ? MHD_OPTION_HTTPS_CERT_CALLBACK : MHD_OPTION_END, 0,
          callback.pointer},
+        {MHD_OPTION_HTTPS_PRIORITIES, 0, priorities},
         {MHD_OPTION_END, 0, NULL},
     };
+    /* libmicrohttpd stops accepting at its limit, so the gate's limits must apply first. */
+    unsigned connections_max =
+        2 * options->pending_per_address_max + options->slot_count * 9 / 8 + CLOSING_MAX;
     unsigned flags = MHD_USE_AUTO | MHD_USE_INTERNAL_POLLING_THREAD;
     flags |= server->tls != NULL ? (unsigned)MHD_USE_TLS : 0;
     flags |= options->thread_per_connection ? (unsigned)MHD_USE_THREAD_PER_CONNECTION : 0;
@@ -259,9 +322,8 @@ static struct MHD_Daemon *start(struct http_server *server, int listener)
     struct MHD_Daemon *daemon = MHD_start_daemon(
         flags, 0, NULL, NULL, on_request, server, MHD_OPTION_LISTEN_SOCKET, listener,
         MHD_OPTION_NOTIFY_CONNECTION, on_connection, server, MHD_OPTION_CONNECTION_LIMIT,
-        options->connections_max, MHD_OPTION_PER_IP_CONNECTION_LIMIT,
-        options->connections_per_client_max, MHD_OPTION_CONNECTION_TIMEOUT, options->idle_timeout_s,
-        MHD_OPTION_ARRAY, tls, MHD_OPTION_END);
+        connections_max, MHD_OPTION_CONNECTION_TIMEOUT, options->idle_timeout_s, MHD_OPTION_ARRAY,
+        tls, MHD_OPTION_END);
     pthread_sigmask(SIG_SETMASK, &previous, NULL);
     return daemon;
 }
@@ -276,13 +338,22 @@ int http_open(const struct http_options *options, struct http_server **out)
     struct http_server *server = mem_calloc(1, sizeof(*server));
     server->options = *options;
     server->listens_on_loopback = is_loopback(listener);
+    server->unsent = (struct budget)BUDGET_INITIALIZER(
+        options->unsent_bytes_max > 0 ? options->unsent_bytes_max : BUDGET_UNLIMITED);
+    const struct port_gate_options gate = {
+        .name = "http", .pending_per_address_max = options->pending_per_address_max};
+    error = port_gate_create(&gate, &server->gate);
     if (options->tls != NULL &&
         (MHD_is_feature_supported(MHD_FEATURE_HTTPS_CERT_CALLBACK) != MHD_YES ||
          http_tls_open(options->tls, &server->tls) != 0)) {
+        error = ERR_UNSUPPORTED;
+    }
+    if (error != 0) {
         (void)close(listener);
         http_close(server);
-        return ERR_UNSUPPORTED;
+        return error;
     }
+    port_gate_set_slots(server->gate, options->slot_count);
     server->daemon = start(server, listener);
     if (server->daemon == NULL) {
         http_close(server);
@@ -307,6 +378,7 @@ void http_close(struct http_server *server)
     if (server->daemon != NULL) {
         MHD_stop_daemon(server->daemon);
     }
+    port_gate_destroy(server->gate);
     http_tls_close(server->tls);
     free(server);
 }

@@ -55,6 +55,7 @@ struct http_response {
     const char *content_type;
     struct blob *body;         /* the server takes this reference */
     struct http_header header; /* an additional one, unless `name` is NULL */
+    uint64_t account;          /* account_of_user, if the request has authenticated one; or 0 */
 };
 
 struct http_options {
@@ -64,8 +65,11 @@ struct http_options {
     const struct rpc_tls_files *tls;
     /* Lets the handler block without delaying other clients. Otherwise one thread serves all. */
     bool thread_per_connection;
-    unsigned connections_max;
-    unsigned connections_per_client_max; /* for each IP address; 0: no limit */
+    /* See base/limits/port_gate.h. */
+    unsigned pending_per_address_max;
+    unsigned slot_count;
+    /* While responses of this size are unsent, the addresses with the most get 503. 0: no limit. */
+    uint64_t unsent_bytes_max;
     unsigned idle_timeout_s;
     /* For every response; ends with a NULL name. NULL: none. It must outlive the server. */
     const struct http_header *headers;
