@@ -8,6 +8,8 @@
 
 #include "base/assert.h"
 #include "base/containers/hash_table.h"
+#include "base/limits/budget.h"
+#include "base/limits/port_gate.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/server/warning.h"
 
@@ -22,6 +24,7 @@ enum {
     TURN_BYTES_MAX = 256 * 1024,       /* parsed before the other clients get a turn */
     UNAUTHENTICATED_BYTES_MAX = 1024 * 1024,
     STALL_TIMEOUT_MS = 60 * 1000, /* of a TLS handshake, or of the final replies */
+    PENDING_PER_ADDRESS_MAX = 1024,
     LINGER_MS = 1000,
     RECEIPT_POLL_MS = 2,
     HALF_CLOSE_MS = 250, /* a client that closes its side sooner may still read, as netcat does */
@@ -30,6 +33,7 @@ enum {
 static struct hash_table connections; /* by ID */
 static struct connection_totals totals;
 static bool draining;
+static struct port_gate *gate;
 
 /* ---- buffers ---- */
 
@@ -94,6 +98,9 @@ void connection_kill(struct redis_connection *connection)
 
 static void close_session(struct redis_connection *connection)
 {
+    if (connection->session->store != NULL) { /* otherwise it counts until it is closed */
+        port_gate_remove(gate, connection->socket.fd);
+    }
     session_close(connection->session);
     connection->session = NULL;
     login_release(connection->login);
@@ -108,6 +115,7 @@ static void destroy(struct redis_connection *connection)
     event_free(connection->writable);
     event_free(connection->next_turn);
     receipts_close(&connection->receipts, &connection->socket);
+    port_gate_remove(gate, connection->socket.fd);
     client_socket_close(&connection->socket);
     queue_discard(&connection->output);
     free(connection->labels.name);
@@ -430,24 +438,60 @@ static struct redis_connection *create(int fd)
     return connection;
 }
 
+static bool passes_gate(int fd)
+{
+    if (login_store(NULL) != NULL) {
+        return port_gate_admit(gate, fd, peer_account(peer_of_socket(fd)));
+    }
+    port_gate_add(gate, fd);
+    return true;
+}
+
+static void count_rejection(void)
+{
+    totals.rejected++;
+    LOG_WARN_LIMITED("redis.too_many_clients", "max_clients=%zu", (size_t)totals.clients_max);
+}
+
 void connection_accept(int fd)
 {
-    if (totals.clients < totals.clients_max) {
+    if (passes_gate(fd)) {
         struct redis_connection *connection = create(fd);
         connection->session = session_open(&transport, connection, login_store(NULL));
         totals.clients++;
         totals.accepted++;
         return;
     }
-    totals.rejected++;
-    LOG_WARN_LIMITED("redis.too_many_clients", "max_clients=%zu", (size_t)totals.clients_max);
-    if (connections_count() >= totals.clients_max + CONNECTIONS_CLOSING_MAX) {
+    count_rejection();
+    if (connections_count() >= totals.clients + CONNECTIONS_CLOSING_MAX) {
         close(fd);
         return;
     }
     struct redis_connection *connection = create(fd);
     transport_send(connection, bytes_of_string("-ERR max number of clients reached\r\n"));
     advance(connection, CONNECTION_FLUSHING);
+}
+
+const char *connection_log_in(struct session *session, struct bytes user, struct bytes token,
+                              struct login **out)
+{
+    struct redis_connection *connection = session->connection;
+    const struct login_origin origin = {
+        .address = connection != NULL ? peer_account(peer_of_socket(connection->socket.fd)) : 0,
+        .has_failed = connection == NULL || connection->login_failed};
+    const char *error = login_acquire(origin, user, token, out);
+    connection = session->connection; /* it may have closed meanwhile */
+    if (connection == NULL) {
+        return error;
+    }
+    connection->login_failed = error != NULL;
+    if (error == NULL && !port_gate_admit(gate, connection->socket.fd,
+                                          account_of_user(bytes_of_string(login_user(*out))))) {
+        login_release(*out);
+        count_rejection();
+        return "ERR max number of clients reached";
+    }
+    return error;
 }
 
 void connection_set_login(struct redis_connection *connection, struct login *login)
@@ -459,9 +503,16 @@ void connection_set_login(struct redis_connection *connection, struct login *log
 
 /* ---- all connections ---- */
 
-void connections_init(uint64_t clients_max)
+bool connections_init(uint64_t clients_max)
 {
     totals.clients_max = clients_max;
+    const struct port_gate_options options = {.name = "redis",
+                                              .pending_per_address_max = PENDING_PER_ADDRESS_MAX};
+    if (port_gate_create(&options, &gate) != 0) {
+        return false;
+    }
+    port_gate_set_slots(gate, clients_max);
+    return true;
 }
 
 static bool has_timed_out(const struct redis_connection *connection)

@@ -32,6 +32,7 @@ struct redis_connection {
     struct client_socket socket;
     struct session *session;
     struct login *login; /* NULL without AUTH */
+    bool login_failed;   /* the last AUTH */
     struct {
         char *name; /* each is allocated, or NULL */
         char *library;
@@ -69,7 +70,8 @@ struct connection_totals {
 /* Sockets in addition to `clients_max`, for connections that are closing. */
 enum { CONNECTIONS_CLOSING_MAX = 32 };
 
-void connections_init(uint64_t clients_max);
+/* False: it cannot start a thread. */
+bool connections_init(uint64_t clients_max);
 /* Call it about once a second. */
 void connections_tick(void);
 /* Closes each connection once its submitted requests have completed or blocked. */
@@ -82,6 +84,9 @@ struct redis_connection *connections_at(size_t index);
 void connection_accept(int fd); /* takes */
 /* Discards the replies, and the requests that have not started. It is freed later. */
 void connection_kill(struct redis_connection *connection);
+/* Suspends. As login_acquire, but it also moves the session's connection to a slot of that user. */
+const char *connection_log_in(struct session *session, struct bytes user, struct bytes token,
+                              struct login **out);
 /* Takes `login`. NULL restores the access of a new connection. */
 void connection_set_login(struct redis_connection *connection, struct login *login);
 size_t connection_memory_bytes(const struct redis_connection *connection);

@@ -45,6 +45,7 @@ static uint64_t fit_clients(uint64_t wanted)
     const struct rlimit raised = {limit.rlim_max, limit.rlim_max};
     uint64_t files = setrlimit(RLIMIT_NOFILE, &raised) == 0 ? limit.rlim_max : limit.rlim_cur;
     uint64_t possible = files / 2 > RESERVED_DESCRIPTORS ? files - RESERVED_DESCRIPTORS : files / 2;
+    possible -= possible / 4; /* for the reserve of slots, and for connections before AUTH */
     if (possible >= wanted) {
         return wanted;
     }
@@ -168,7 +169,10 @@ int redis_gateway_run(void)
     handle_signal(SIGTERM);
     handle_signal(SIGINT);
     handle_signal(SIGHUP);
-    connections_init(fit_clients(options->clients_max));
+    if (!connections_init(fit_clients(options->clients_max))) {
+        log_start_failure("cannot start a thread; check the limit on processes");
+        return EXIT_FAILURE;
+    }
     if ((options->listen_tls.key != NULL &&
          !listen_tls_load(&options->listen_tls, why, sizeof(why))) ||
         (options->metrics != NULL && !gateway_metrics_open(why, sizeof(why)))) {

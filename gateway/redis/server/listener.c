@@ -10,17 +10,31 @@
 #include <netdb.h>
 #include <stdio.h>
 
+enum { ACCEPTS_PER_TURN = 64 };
+
 static ARRAY(struct evconnlistener *) listeners;
 static _Atomic uint16_t port;
+
+static void resume(void *context)
+{
+    (void)context;
+    redis_listener_tick();
+}
 
 static void on_accept(struct evconnlistener *listener, evutil_socket_t fd, struct sockaddr *peer,
                       int peer_size, void *context)
 {
-    (void)listener;
+    static struct loop_task resumption = {.run = resume};
+    static unsigned count;
     (void)peer;
     (void)peer_size;
     (void)context;
     connection_accept(fd);
+    /* libevent accepts until the backlog is empty, which a flood prevents. */
+    if (++count % ACCEPTS_PER_TURN == 0) {
+        evconnlistener_disable(listener);
+        loop_defer(&resumption);
+    }
 }
 
 /* Without a free descriptor the socket stays readable, and retrying at once would spin. */

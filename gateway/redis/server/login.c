@@ -5,6 +5,7 @@
 
 #include "base/codec.h"
 #include "base/containers/hash_table.h"
+#include "base/limits/budget.h"
 #include "base/metrics.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
@@ -20,15 +21,15 @@
 enum {
     SECRET_DIGITS = 64, /* a token is USER.SECRET */
     USER_BYTES_MAX = 256,
-    /* Wrong tokens must not occupy the whole thread pool, or wait for it without a bound. */
-    OPENING_MAX = 2,
-    OPENING_QUEUE_MAX = 2 * LOGINS_MAX,
+    SHARERS_MAX = 2048, /* attempts that wait for another one with the same unknown token */
     UNUSED_TIMEOUT_MS = 15 * 60 * 1000,
     RECHECK_INTERVAL_MS_MAX = 60 * 1000,
     RECHECKS_PER_TICK = 8,
     CLOCK_INTERVAL_MS = 5000,
     AUTHORIZATION_CHECK_INTERVAL_MS = 60 * 1000,
 };
+
+#define ERROR_TOO_MANY_TOKENS "TRYAGAIN too many tokens are waiting for verification"
 
 METRIC(redis_logins, GAUGE, "tokens for which the gateway has a cluster client open")
 
@@ -51,8 +52,6 @@ struct login {
 static struct hash_table logins;
 static size_t store_count;
 static struct store *own_store;
-static size_t opening_count;
-static ARRAY(struct fiber *) opening_queue;
 static uint64_t authorization_check_due_ms;
 
 /* Suspends. */
@@ -272,40 +271,49 @@ static const char *adopt_client(struct login *login, struct skv_client *client)
     return "ERR max number of users on this gateway reached";
 }
 
-static const char *open_store(struct login *login, struct bytes token)
+static bool is_known(const struct login *login)
 {
-    if (opening_count < OPENING_MAX) {
-        opening_count++;
-    } else if (opening_queue.count < OPENING_QUEUE_MAX) {
-        ARRAY_PUSH(&opening_queue, fiber_current());
-        fiber_suspend();
-    } else {
-        return "TRYAGAIN too many tokens are waiting for verification";
+    return login->store != NULL && !login->rejected;
+}
+
+static const char *check_unknown(struct login *login, struct login_origin origin,
+                                 struct bytes token)
+{
+    if (!login_queue_enter(origin, login->user)) {
+        return ERROR_TOO_MANY_TOKENS;
     }
     char text[USER_BYTES_MAX + 1 + SECRET_DIGITS + 1] = {0};
     memcpy(text, token.data, token.size);
-    struct credentials_check check = {.token = text};
+    struct credentials_check check = {
+        .token = text, .client = login->store != NULL ? store_client(login->store) : NULL};
     const char *error = run_check(login, &check);
     explicit_bzero(text, sizeof(text));
-    if (opening_queue.count > 0) {
-        fiber_wake(opening_queue.items[0]); /* it inherits this slot */
-        ARRAY_REMOVE(&opening_queue, 0);
-    } else {
-        opening_count--;
-    }
-    return error != NULL ? error : adopt_client(login, check.client);
+    login_queue_leave(origin, login->user,
+                      check.code == SKV_DENIED || check.code == SKV_UNSUPPORTED);
+    return error != NULL || login->store != NULL ? error : adopt_client(login, check.client);
 }
 
-static const char *verify(struct login *login, struct bytes token)
+static const char *share_verification(struct login *login, struct login_origin origin)
+{
+    static struct budget sharers = BUDGET_INITIALIZER(SHARERS_MAX);
+    struct charge charge = {.budget = &sharers, .account = origin.address};
+    if (!is_known(login) && !charge_set(&charge, 1)) {
+        return ERROR_TOO_MANY_TOKENS;
+    }
+    ARRAY_PUSH(&login->waiters, fiber_current());
+    fiber_suspend();
+    charge_release(&charge);
+    return login->error;
+}
+
+static const char *verify(struct login *login, struct login_origin origin, struct bytes token)
 {
     if (login->verifying) {
-        ARRAY_PUSH(&login->waiters, fiber_current());
-        fiber_suspend();
-        return login->error;
+        return share_verification(login, origin);
     }
     login->verifying = true;
-    if (login->store == NULL) {
-        login->error = open_store(login, token);
+    if (!is_known(login)) {
+        login->error = check_unknown(login, origin, token);
     } else {
         struct credentials_check check = {.client = store_client(login->store)};
         login->error = run_check(login, &check);
@@ -335,7 +343,8 @@ static bool parse_token(struct bytes token, struct bytes *user)
     return token.data[user->size] == '.';
 }
 
-const char *login_acquire(struct bytes user, struct bytes token, struct login **out)
+const char *login_acquire(struct login_origin origin, struct bytes user, struct bytes token,
+                          struct login **out)
 {
     struct bytes owner;
     if (!parse_token(token, &owner) ||
@@ -344,7 +353,7 @@ const char *login_acquire(struct bytes user, struct bytes token, struct login **
     }
     struct login *login = find_or_add(token, owner);
     login->references++;
-    const char *error = verify(login, token);
+    const char *error = verify(login, origin, token);
     if (error != NULL) {
         login_release(login);
         return error;

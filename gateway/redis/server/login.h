@@ -2,6 +2,7 @@
 #ifndef REDIS_SERVER_LOGIN_H
 #define REDIS_SERVER_LOGIN_H
 
+#include "gateway/redis/server/login_queue.h"
 #include "gateway/redis/storage/store.h"
 
 #define LOGIN_DEFAULT_USER   "default"
@@ -19,7 +20,8 @@ bool logins_are_supported(void);
 void logins_tick(void);
 
 /* Suspends while the cluster verifies the token. Returns a Redis error, or NULL and gives *out. */
-const char *login_acquire(struct bytes user, struct bytes token, struct login **out);
+const char *login_acquire(struct login_origin origin, struct bytes user, struct bytes token,
+                          struct login **out);
 
 /* For these, NULL stands for a connection without AUTH. Its store is NULL if AUTH is required. */
 void login_release(struct login *login);

@@ -84,7 +84,7 @@ static bool authenticate(struct call *call, struct bytes user, struct bytes toke
     struct login *login = NULL;
     const char *error = NULL;
     if (logins_are_supported()) {
-        error = login_acquire(user, token, &login);
+        error = connection_log_in(call->session, user, token, &login);
     } else if (!bytes_equal(user, bytes_of_string(LOGIN_DEFAULT_USER))) {
         error = ERROR_WRONG_PASSWORD;
     }

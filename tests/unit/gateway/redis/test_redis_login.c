@@ -97,7 +97,8 @@ static const char *acquire(unsigned number, struct login **out)
 {
     char token[128];
     (void)snprintf(token, sizeof(token), "alice.%064x", number);
-    return login_acquire(bytes_of_string("alice"), bytes_of_string(token), out);
+    return login_acquire((struct login_origin){0}, bytes_of_string("alice"), bytes_of_string(token),
+                         out);
 }
 
 static void assert_stores(size_t count)
