@@ -78,6 +78,9 @@ if gensymbols "$work/more.symbols" >"$work/said" 2>&1; then
 fi
 
 step "the units"
+for unit in shardkv-redis.service shardkv@.service shardctrler.service; do
+    grep -q '^InaccessiblePaths=.*-/etc/shardkv/node.conf' "$root/lib/systemd/system/$unit" || fail "$unit can read the join token"
+done
 for unit in shardkv-node.service shardkv-redis.service shardkv@.service shardctrler.service; do
     if ! command -v systemd-analyze >/dev/null; then
         echo "SKIP: the check of $unit, because systemd-analyze is not installed"
