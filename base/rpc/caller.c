@@ -3,6 +3,7 @@
  * What the connection proves is read from the core when it is first asked for, into memory of our
  * own, since its own is gone with the call. On the call's or stream's queue thread, as long as the
  * core's call is there. */
+#include "base/limits/budget.h"
 #include "base/rpc/rpc_internal.h"
 #include <string.h>
 
@@ -114,6 +115,19 @@ void rpc__caller_destroy(struct rpc__caller *caller)
 const struct rpc_caller *rpc__caller_known(const struct rpc__caller *caller)
 {
     return &caller->known;
+}
+
+uint64_t rpc__account(const struct rpc_server *server, const char *method, const char *peer,
+                      const struct rpc_caller *caller)
+{
+    const struct rpc_guard *guard = server->guard;
+    if (guard == NULL || guard->account == NULL) {
+        const char *port = strrchr(peer, ':');
+        return account_of_address(bytes_of(peer, port != NULL ? (size_t)(port - peer) : 0));
+    }
+    const struct rpc_caller anonymous = {
+        .peer = peer, .common_name = "", .token = "", .certificate = ""};
+    return guard->account(guard->context, method, caller != NULL ? caller : &anonymous);
 }
 
 void rpc_server_set_guard(struct rpc_server *server, struct rpc_guard *guard)

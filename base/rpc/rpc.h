@@ -190,6 +190,13 @@ struct rpc_caller {
  * call is answered, or as long as there is a reference to the stream. */
 const struct rpc_caller *rpc_call_caller(struct rpc_call *call);
 const struct rpc_caller *rpc_stream_caller(struct rpc_stream *stream);
+/* The account (base/limits/budget.h) that the caller is charged to. It is fixed before the handler
+ * or `opened` runs. Any thread. */
+uint64_t rpc_call_account(const struct rpc_call *call);
+uint64_t rpc_stream_account(const struct rpc_stream *stream);
+/* The deadline has passed, or the client is known to have left. The call must still be answered.
+ * Any thread. */
+bool rpc_call_is_abandoned(const struct rpc_call *call);
 
 /* Asked whether a call may go to its handler. */
 struct rpc_guard {
@@ -204,6 +211,9 @@ struct rpc_guard {
                  struct bytes request, void **note, char text[RPC_ERROR_TEXT_BYTES_MAX]);
     /* takes `note`; `error`: what the call came to. Any thread, must not block. */
     void (*answered)(void *context, void *note, int error);
+    /* Names the caller's account. While `rules` is 0, `caller` has only its `peer`. NULL: each
+     * address is an account. Must not block. */
+    uint64_t (*account)(void *context, const char *method, const struct rpc_caller *caller);
     bool (*accepts_server)(void *context, const struct rpc_caller *server);
     void *context;
 };

@@ -161,6 +161,9 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
                                        const char *peer); /* gives */
 void rpc__caller_destroy(struct rpc__caller *caller);     /* NULL is fine */
 const struct rpc_caller *rpc__caller_known(const struct rpc__caller *caller);
+/* `caller` is NULL while the guard has no rules. */
+uint64_t rpc__account(const struct rpc_server *server, const char *method, const char *peer,
+                      const struct rpc_caller *caller);
 /* Client side, queue thread. False: the stream was cancelled (rpc_set_server_check). */
 bool rpc__stream_check_server(struct rpc_stream *stream);
 /* 0: nobody needs to be asked. */
@@ -441,6 +444,7 @@ struct rpc_stream {
     void *context;
     _Atomic(void *) user;
     char *peer;
+    uint64_t account; /* server side */
     uint64_t send_bytes_max;
     struct rpc__link link;   /* the server's or channel's lock */
     bool evicted;            /* server side; the server's lock, as for the next */

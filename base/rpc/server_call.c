@@ -42,6 +42,7 @@ struct rpc_call {
     bool failure_set;
     int error;   /* with failure_set */
     int outcome; /* what an answer says, for the metrics */
+    uint64_t account;
     uint64_t begun_ns;
     bool admitted;              /* counted in calls_unanswered until it is answered */
     struct rpc__caller *caller; /* made when asked for */
@@ -342,6 +343,8 @@ static void begin_run(struct rpc__tag *tag, bool ok)
         rpc_call_fail(call, ERR_UNSUPPORTED, "compressed messages are not supported");
         return;
     }
+    call->account = rpc__account(server, call->method->name, rpc_call_peer(call),
+                                 rpc__guard_rules(server->guard) != 0 ? rpc_call_caller(call) : NULL);
     if (!call_admit(call)) {
         metric_add(&rpc_server_call_refused_count, 1);
         rpc_call_fail(call, ERR_BUSY, "too many calls at once: not executed, try again");
@@ -378,6 +381,16 @@ void rpc__call_post(struct rpc_server *server, struct rpc__method *method, struc
 uint64_t rpc_call_deadline_ns(const struct rpc_call *call)
 {
     return rpc__deadline_of_core(call->deadline);
+}
+
+uint64_t rpc_call_account(const struct rpc_call *call)
+{
+    return call->account;
+}
+
+bool rpc_call_is_abandoned(const struct rpc_call *call)
+{
+    return rpc_call_deadline_ns(call) <= clock_now_ns(clock_system());
 }
 
 const char *rpc_call_peer(const struct rpc_call *call)

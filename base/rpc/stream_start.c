@@ -136,6 +136,11 @@ const struct rpc_caller *rpc_stream_caller(struct rpc_stream *stream)
     return rpc__caller_known(stream->caller);
 }
 
+uint64_t rpc_stream_account(const struct rpc_stream *stream)
+{
+    return stream->account;
+}
+
 uint64_t rpc_stream_deadline_ns(const struct rpc_stream *stream)
 {
     return rpc__deadline_of_core(stream->deadline);
@@ -170,6 +175,9 @@ static void accept_run(struct rpc__tag *tag, bool ok)
     char *peer = rpc__peer_of_call(stream->call);
     stream->peer = mem_strdup(peer);
     gpr_free(peer);
+    stream->account =
+        rpc__account(server, stream->method->name, stream->peer,
+                     rpc__guard_rules(server->guard) != 0 ? rpc_stream_caller(stream) : NULL);
     char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
     int error = accept_count(stream);
     if (error == 0) {

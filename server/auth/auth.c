@@ -600,6 +600,22 @@ static int guard_admit(void *context, const char *name, const struct rpc_caller 
     return error;
 }
 
+static uint64_t guard_account(void *context, const char *name, const struct rpc_caller *caller)
+{
+    enum method_for whom = request_method_find(name)->whom;
+    /* Without authorization, only the method shows that the caller is a server. */
+    if ((whom == METHOD_FOR_NODE || whom == METHOD_FOR_STAFF ||
+         strcmp(name, METHOD_CONTROLLER_REPORT) == 0) &&
+        auth_is_server(context, caller)) {
+        return ACCOUNT_CLUSTER;
+    }
+    uint64_t account = auth_account(context, caller);
+    /* Gateways and applications may use a server's certificate. Their data needs a limit too. */
+    static const char api[] = "/shardkv.api.";
+    bool is_data = whom == METHOD_FOR_KEYS || strncmp(name, api, sizeof(api) - 1) == 0;
+    return account == ACCOUNT_CLUSTER && is_data ? account_of_user(BYTES_EMPTY) : account;
+}
+
 static bool guard_accepts_server(void *context, const struct rpc_caller *server)
 {
     struct rules *rules = rules_ref(context);
@@ -775,6 +791,7 @@ int auth_create(const struct auth_options *options, struct auth **out, char *why
     auth->audit_always = options->audit_log != NULL;
     auth->audit_writes = options->audit_writes;
     auth->guard.admit = guard_admit;
+    auth->guard.account = guard_account;
     auth->guard.answered = guard_answered;
     auth->guard.context = auth;
     pthread_mutex_init(&auth->save_mutex, NULL);

@@ -272,6 +272,27 @@ void __wrap_rpc_call_fail(struct rpc_call *call, int error, const char *text)
     call->answered = true;
 }
 
+uint64_t __wrap_rpc_call_account(const struct rpc_call *call);
+uint64_t __wrap_rpc_call_account(const struct rpc_call *call)
+{
+    (void)call;
+    return 1;
+}
+
+bool __wrap_rpc_call_is_abandoned(const struct rpc_call *call);
+bool __wrap_rpc_call_is_abandoned(const struct rpc_call *call)
+{
+    (void)call;
+    return false;
+}
+
+uint64_t __wrap_rpc_stream_account(const struct rpc_stream *stream);
+uint64_t __wrap_rpc_stream_account(const struct rpc_stream *stream)
+{
+    (void)stream;
+    return 1;
+}
+
 const char *__wrap_rpc_call_peer(const struct rpc_call *call);
 const char *__wrap_rpc_call_peer(const struct rpc_call *call)
 {

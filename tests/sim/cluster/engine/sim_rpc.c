@@ -3,6 +3,8 @@
 
 #include "base/assert.h"
 
+#include "base/limits/budget.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -230,6 +232,18 @@ void rpc_call_fail(struct rpc_call *call, int error, const char *text)
 uint64_t rpc_call_deadline_ns(const struct rpc_call *call)
 {
     return call->conn->deadline_ns;
+}
+
+uint64_t rpc_call_account(const struct rpc_call *call)
+{
+    return account_of_address(bytes_of_string(rpc_call_peer(call)));
+}
+
+/* The real server may notice late too, so handlers cannot rely on it. */
+bool rpc_call_is_abandoned(const struct rpc_call *call)
+{
+    (void)call;
+    return false;
 }
 
 const char *rpc_call_peer(const struct rpc_call *call)

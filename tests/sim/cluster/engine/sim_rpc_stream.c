@@ -9,6 +9,8 @@
 
 #include "base/assert.h"
 
+#include "base/limits/budget.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -355,6 +357,11 @@ const struct rpc_caller *rpc_stream_caller(struct rpc_stream *stream)
 {
     (void)stream;
     return NULL;
+}
+
+uint64_t rpc_stream_account(const struct rpc_stream *stream)
+{
+    return account_of_address(bytes_of_string(rpc_stream_peer(stream)));
 }
 
 const char *rpc_stream_peer(const struct rpc_stream *stream)
