@@ -194,6 +194,12 @@ static int admit(void *context, const char *method, const struct rpc_caller *cal
     return guard->admit(guard->context, method, caller, request, note, text);
 }
 
+static uint64_t account(void *context, const char *method, const struct rpc_caller *caller)
+{
+    const struct rpc_guard *guard = auth_guard(((struct frontend *)context)->auth);
+    return guard->account(guard->context, method, caller);
+}
+
 static void answered(void *context, void *note, int error)
 {
     const struct rpc_guard *guard = auth_guard(((struct frontend *)context)->auth);
@@ -314,6 +320,7 @@ bool agent__open_frontend(struct agent *agent)
         frontend->guard.answered = answered;
         frontend->guard.context = frontend;
         frontend->guard.rules = auth_options.uses_tls; /* auth_review_streams follows changes */
+        frontend->guard.account = account;
         rpc_server_set_guard(frontend->server, &frontend->guard);
         error = add_methods(frontend);
     }
