@@ -71,6 +71,15 @@ static struct balance *find_balance(const struct budget *budget, uint64_t accoun
     return hash_table_find(&budget->balances, account, is_account, &account);
 }
 
+uint64_t budget_held(struct budget *budget, uint64_t account)
+{
+    pthread_mutex_lock(&budget->mutex);
+    const struct balance *balance = find_balance(budget, account);
+    uint64_t amount = balance != NULL ? balance->amount : 0;
+    pthread_mutex_unlock(&budget->mutex);
+    return amount;
+}
+
 /* Solves held + x <= 8 * (limit * 9 / 8 - total - x) for x. */
 static uint64_t available(const struct budget *budget, const struct balance *balance)
 {

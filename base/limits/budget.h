@@ -40,6 +40,7 @@ struct budget *budget_client_memory(void);
 void budget_set_limit(struct budget *budget, uint64_t limit);
 uint64_t budget_limit(struct budget *budget);
 uint64_t budget_total(struct budget *budget);
+uint64_t budget_held(struct budget *budget, uint64_t account);
 /* The most that the account could add now. */
 uint64_t budget_available(struct budget *budget, uint64_t account);
 /* The account that holds the most; ACCOUNT_CLUSTER: there is none. Takes O(accounts). */
