@@ -117,6 +117,22 @@ const struct rpc_caller *rpc__caller_known(const struct rpc__caller *caller)
     return &caller->known;
 }
 
+uint64_t rpc__metadata_bytes(const grpc_metadata_array *metadata)
+{
+    uint64_t bytes = metadata->count * sizeof(grpc_metadata);
+    for (size_t i = 0; i < metadata->count; i++) {
+        const grpc_metadata *element = &metadata->metadata[i];
+        bytes += GRPC_SLICE_LENGTH(element->key) + GRPC_SLICE_LENGTH(element->value);
+    }
+    return bytes;
+}
+
+uint64_t rpc__call_bytes(const grpc_metadata_array *metadata, const struct rpc__caller *caller)
+{
+    return RPC_CALL_BYTES + rpc__metadata_bytes(metadata) +
+           (caller != NULL ? caller->texts.size : 0);
+}
+
 uint64_t rpc__account(const struct rpc_server *server, const char *method, const char *peer,
                       const struct rpc_caller *caller)
 {

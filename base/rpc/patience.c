@@ -5,12 +5,13 @@
  * same connection has five times as long, as it may be slow. Each gets a line in the log.
  *
  * Answers that were given without asking for room have a bound as well, once there is half as much
- * again as `answer_bytes_max`: then whoever has the most waiting has to go, at once.
+ * again as `answer_bytes_max`: then the heaviest account loses its longest queue or oldest reply.
  *
  * Locks: the server's guards everything; a stream is cancelled without it. What was chosen is freed
  * by its queue thread, and not counted any more meanwhile. */
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "base/rpc/rpc_internal.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -37,7 +38,7 @@ struct ended {
 
 bool rpc__answers_add(struct rpc_server *server, uint64_t bytes)
 {
-    uint64_t max = server->options.answer_bytes_max;
+    uint64_t max = rpc__answers_max(server);
     uint64_t before = atomic_fetch_add_explicit(&server->answer_bytes, bytes, memory_order_seq_cst);
     return before + bytes > max + max / 2;
 }
@@ -59,7 +60,8 @@ static struct ended end_stream_locked(struct rpc_stream *stream, uint64_t still_
                           .bytes = rpc_stream_queued_bytes(stream),
                           .still_ns = still_ns};
     stream->evicted = true;
-    note_ended_locked(stream->server, rpc__reader_find_locked(stream->server, stream->peer));
+    note_ended_locked(stream->server,
+                      rpc__reader_find_locked(stream->server, stream->peer, stream->account));
     snprintf(ended.peer, sizeof(ended.peer), "%s", stream->peer);
     return ended;
 }
@@ -94,62 +96,77 @@ static void tell_and_cancel(struct ended *ended, size_t count, const char *why)
 
 /* ---- too much ---- */
 
-static uint64_t streams_sum_locked(struct rpc_server *server, struct rpc_stream **most)
+/* What is unread and not cancelled yet: in total, and of one account. */
+struct backlog {
+    uint64_t total_bytes;
+    uint64_t account;
+    uint64_t stream_bytes;
+    uint64_t reply_bytes;
+    struct rpc_stream *longest;
+    struct rpc__reply *oldest;
+};
+
+static void sum_streams_locked(struct rpc_server *server, struct backlog *backlog)
 {
-    uint64_t sum = 0;
-    uint64_t most_bytes = 0;
+    uint64_t longest_bytes = 0;
     for (struct rpc__link *link = server->streams.next; link != &server->streams;
          link = link->next) {
         struct rpc_stream *stream = RPC_CONTAINER_OF(link, struct rpc_stream, link);
-        if (stream->evicted) {
-            continue;
-        }
-        uint64_t bytes = rpc_stream_queued_bytes(stream);
-        sum += bytes;
-        if (bytes > most_bytes) {
-            most_bytes = bytes;
-            *most = stream;
+        uint64_t bytes = stream->evicted ? 0 : atomic_load(&stream->held_bytes);
+        backlog->total_bytes += bytes;
+        if (stream->account == backlog->account) {
+            backlog->stream_bytes += bytes;
+            backlog->longest = bytes > longest_bytes ? stream : backlog->longest;
+            longest_bytes = max_of(longest_bytes, bytes);
         }
     }
-    return sum;
 }
 
-static uint64_t replies_sum_locked(struct rpc_server *server, struct rpc__reply **oldest)
+static void sum_replies_locked(struct rpc_server *server, struct backlog *backlog)
 {
-    uint64_t sum = 0;
     for (struct rpc__link *link = server->replies.next; link != &server->replies;
          link = link->next) {
         struct rpc__reply *reply = RPC_CONTAINER_OF(link, struct rpc__reply, link);
-        if (!reply->evicted) {
-            sum += reply->bytes;
-            *oldest = *oldest == NULL ? reply : *oldest;
+        if (reply->evicted || reply->unread.account == ACCOUNT_CLUSTER) {
+            continue;
+        }
+        backlog->total_bytes += reply->bytes;
+        if (reply->unread.account == backlog->account) {
+            backlog->reply_bytes += reply->bytes;
+            backlog->oldest = backlog->oldest == NULL ? reply : backlog->oldest;
         }
     }
-    return sum;
 }
 
-void rpc__answers_relieve(struct rpc_server *server)
+/* False: nothing was cancelled. */
+static bool cancel_one(struct rpc_server *server)
 {
-    struct rpc_stream *most = NULL;
-    struct rpc__reply *oldest = NULL;
+    struct backlog backlog = {.account = budget_heaviest(&server->unread)};
     struct ended ended;
     size_t count = 0;
-    uint64_t now_ns = clock_now_ns(clock_system());
-    uint64_t max = server->options.answer_bytes_max;
+    uint64_t max = rpc__answers_max(server);
     pthread_mutex_lock(&server->lock);
-    uint64_t streams = streams_sum_locked(server, &most);
-    uint64_t replies = replies_sum_locked(server, &oldest);
-    if (streams + replies <= max + max / 2) {
-        count = 0; /* who went already is enough */
-    } else if (oldest != NULL && replies >= streams) {
-        ended = end_reply_locked(server, oldest, now_ns - oldest->given_ns);
+    uint64_t now_ns = clock_now_ns(clock_system());
+    sum_streams_locked(server, &backlog);
+    sum_replies_locked(server, &backlog);
+    if (backlog.total_bytes <= max + max / 2) {
+        count = 0; /* earlier cancellations are enough */
+    } else if (backlog.oldest != NULL && backlog.reply_bytes >= backlog.stream_bytes) {
+        ended = end_reply_locked(server, backlog.oldest, now_ns - backlog.oldest->given_ns);
         count = 1;
-    } else if (most != NULL) {
-        ended = end_stream_locked(most, 0);
+    } else if (backlog.longest != NULL) {
+        ended = end_stream_locked(backlog.longest, 0);
         count = 1;
     }
     pthread_mutex_unlock(&server->lock);
     tell_and_cancel(&ended, count, "unread responses exceed the memory limit");
+    return count > 0;
+}
+
+void rpc__answers_relieve(struct rpc_server *server)
+{
+    while (cancel_one(server)) {
+    }
 }
 
 /* ---- looks ---- */
@@ -183,7 +200,8 @@ static bool look_at_streams_locked(struct rpc_server *server, uint64_t now_ns, s
             stream->still_since_ns = now_ns;
         } else if (!stream->evicted && *count < ENDED_A_LOOK &&
                    now_ns - stream->still_since_ns >= server->options.unread_ns_max &&
-                   is_over_locked(server, rpc__reader_find_locked(server, stream->peer),
+                   is_over_locked(server,
+                                  rpc__reader_find_locked(server, stream->peer, stream->account),
                                   now_ns - stream->still_since_ns)) {
             ended[(*count)++] = end_stream_locked(stream, now_ns - stream->still_since_ns);
         }
@@ -216,8 +234,8 @@ static bool look_at_readers_locked(struct rpc_server *server, bool all)
             link = link->next;
             uint64_t looks = server->look - reader->asked_look;
             if (reader->refs == 0 && (all || looks >= GIVE_BACK_LOOKS)) {
-                server->kept_bytes -= reader->kept_bytes;
-                reader->kept_bytes = 0;
+                server->kept_bytes -= reader->kept.amount;
+                charge_release(&reader->kept);
                 reader->kept_count = 0;
             }
             if (reader->refs > 0 || (!all && looks < FORGET_LOOKS)) {

@@ -38,26 +38,34 @@ void rpc_plaintext_serve(struct rpc_server *server, int socket)
     grpc_server_credentials_release(credentials);
 }
 
-char *rpc__peer_of_call(grpc_call *call)
+bool rpc__peer_of_socket(int socket, char out[RPC_PEER_BYTES_MAX])
 {
-    char *peer = grpc_call_get_peer(call);
-    uint64_t socket = 0;
     struct sockaddr_storage address;
     socklen_t size = sizeof(address);
     char host[128];
     char port[8];
-    if (strncmp(peer, "fd:", 3) != 0 || parse_uint(peer + 3, &socket) != 0 ||
-        getpeername((int)socket, (struct sockaddr *)&address, &size) != 0 ||
+    if (getpeername(socket, (struct sockaddr *)&address, &size) != 0 ||
         getnameinfo((struct sockaddr *)&address, size, host, sizeof(host), port, sizeof(port),
                     NI_NUMERICHOST | NI_NUMERICSERV) != 0) {
+        return false;
+    }
+    static const char mapped[] = "::ffff:";
+    const char *bare = strncmp(host, mapped, strlen(mapped)) == 0 ? host + strlen(mapped) : host;
+    snprintf(out, RPC_PEER_BYTES_MAX,
+             strchr(bare, ':') != NULL ? "ipv6:%%5B%s%%5D:%s" : "ipv4:%s:%s", bare, port);
+    return true;
+}
+
+char *rpc__peer_of_call(grpc_call *call)
+{
+    char *peer = grpc_call_get_peer(call);
+    uint64_t socket = 0;
+    char name[RPC_PEER_BYTES_MAX];
+    if (strncmp(peer, "fd:", 3) != 0 || parse_uint(peer + 3, &socket) != 0 ||
+        !rpc__peer_of_socket((int)socket, name)) {
         return peer;
     }
     gpr_free(peer);
-    static const char mapped[] = "::ffff:";
-    const char *bare = strncmp(host, mapped, strlen(mapped)) == 0 ? host + strlen(mapped) : host;
-    char name[160];
-    snprintf(name, sizeof(name), strchr(bare, ':') != NULL ? "ipv6:%%5B%s%%5D:%s" : "ipv4:%s:%s",
-             bare, port);
     return gpr_strdup(name);
 }
 

@@ -120,6 +120,9 @@ struct rpc_stream_events {
     void (*finished)(void *context, struct rpc_stream *stream);
 };
 
+/* A server charges calls, streams, unary requests and queued replies to their accounts in
+ * budget_client_memory(). Accounts also share the limits below. The cluster's account is exempt.
+ * See docs/internals/rpc-limits.md. */
 struct rpc_server_options {
     const char *address;       /* "host:port"; port 0 picks one */
     uint32_t slots_per_method; /* requests posted ahead for a busy one, default 32 */
@@ -130,16 +133,15 @@ struct rpc_server_options {
      * and are sent together as answers come in, with fewer writes and wake-ups on both sides. */
     uint32_t connection_calls_max;
     uint64_t stream_send_bytes_max; /* queued to send per stream; default 32 MiB */
-    /* Answers that wait for their clients to read them, all together; default 256 MiB. Near it
-     * there is no more room for large ones (rpc_call_room), streams that have much waiting are
-     * busy, and half as much above it whoever has the most waiting is cancelled. */
+    /* Replies that clients have not read; default 256 MiB, or two thirds of the client budget if
+     * that is less. At this limit, the large replies of heavy accounts wait (rpc_call_room), and
+     * their streams are busy. At 1.5 times the limit, the heaviest account's are cancelled. */
     uint64_t answer_bytes_max;
     /* Who reads nothing of an answer for so long is cancelled (ERR_CANCELED or ERR_UNAVAILABLE
      * there), with a line in the log; who reads others on the same connection, after five times as
      * long. Default 30 s. */
     uint64_t unread_ns_max;
-    /* What the core may hold for all connections: requests that have not arrived whole, and calls.
-     * Near it the core narrows windows, then cancels calls. Default 512 MiB. */
+    /* The upper limit of gRPC's buffers, which scale with the client budget. Default 512 MiB. */
     uint64_t core_bytes_max;
     /* A unary call that takes longer gets a line in the log, with the trace that it belongs to (its
      * metadata `traceparent`, W3C's). Default 0: none does. */
@@ -205,8 +207,8 @@ struct rpc_guard {
      * once the rules are others. */
     _Atomic uint32_t rules;
     /* 0, or the error and the text that the caller is refused with. What is put into *note,
-     * which is NULL before, is told to `answered`. For a stream there is no `request`, and
-     * `note` is NULL. Must not block. */
+     * which is NULL before, is told to `answered`. For a stream or an rpc_service there is no
+     * `request`, and `note` may be NULL. Must not block. */
     int (*admit)(void *context, const char *method, const struct rpc_caller *caller,
                  struct bytes request, void **note, char text[RPC_ERROR_TEXT_BYTES_MAX]);
     /* takes `note`; `error`: what the call came to. Any thread, must not block. */

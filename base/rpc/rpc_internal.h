@@ -15,6 +15,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/limits/budget.h"
 #include "base/outcomes.h"
 #include "base/rpc/plaintext.h"
 #include "base/rpc/rpc.h"
@@ -54,7 +55,12 @@ enum {
      * heartbeats go over streams too. */
     RPC_STREAM_BYTES_FREE = 256 * 1024,
     RPC_READER_BUCKETS = 256,
+    RPC_PEER_BYTES_MAX = 160,
+    RPC_CALL_BYTES = 16 * 1024, /* the memory of a call or stream, mostly inside gRPC */
 };
+
+#define RPC_NO_MEMORY_TEXT \
+    "this user or address has used its share of the server's memory: not executed, try again"
 
 #define RPC_CONTAINER_OF(pointer, type, member)                                                    \
     ((type *)(void *)((char *)(pointer)-offsetof(type, member)))
@@ -153,6 +159,8 @@ grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target, bool 
 /* gives; free it with gpr_free. Like grpc_call_get_peer, but it also has the address of a socket
  * from rpc_plaintext_serve, which gRPC names "fd:N". */
 char *rpc__peer_of_call(grpc_call *call);
+/* The same name. False: the socket is not connected. */
+bool rpc__peer_of_socket(int socket, char out[RPC_PEER_BYTES_MAX]);
 
 /* --- who calls (caller.c) --- */
 
@@ -164,6 +172,9 @@ const struct rpc_caller *rpc__caller_known(const struct rpc__caller *caller);
 /* `caller` is NULL while the guard has no rules. */
 uint64_t rpc__account(const struct rpc_server *server, const char *method, const char *peer,
                       const struct rpc_caller *caller);
+uint64_t rpc__metadata_bytes(const grpc_metadata_array *metadata);
+/* The fixed cost of a call or stream. `caller` may be NULL. */
+uint64_t rpc__call_bytes(const grpc_metadata_array *metadata, const struct rpc__caller *caller);
 /* Client side, queue thread. False: the stream was cancelled (rpc_set_server_check). */
 bool rpc__stream_check_server(struct rpc_stream *stream);
 /* 0: nobody needs to be asked. */
@@ -289,6 +300,26 @@ bool rpc__channel_call_not_sent(const struct rpc__connection *connection, grpc_c
 /* Cancels; the channel's lock is held and the request is linked. */
 void rpc__request_cancel_locked(struct rpc__link *link);
 
+/* --- requests that gRPC has not delivered yet (limits/intake.c) --- */
+
+/* Set `call` or `stream`; the other fields belong to the intake. */
+struct rpc__receiver {
+    struct rpc_call *call;
+    struct rpc_stream *stream;
+    struct rpc__sender *sender;
+    struct rpc__link link;
+};
+
+/* gives; takes `quota` */
+struct rpc__intake *rpc__intake_create(struct rpc_server *server, grpc_resource_quota *quota);
+void rpc__intake_destroy(struct rpc__intake *intake);
+/* Until the receiver leaves, the timer thread may fail its call or cancel its stream. */
+void rpc__intake_join(struct rpc__intake *intake, struct rpc__receiver *receiver, const char *peer,
+                      uint64_t account);
+void rpc__intake_deliver(struct rpc__receiver *receiver, uint64_t bytes);
+/* False: it was dropped, or is not in the intake. */
+bool rpc__intake_leave(struct rpc__receiver *receiver, uint64_t delivered_bytes);
+
 /* --- server (server.c, server_call.c) --- */
 
 struct rpc__method {
@@ -301,6 +332,8 @@ struct rpc__method {
     void *handle;                /* the core's, once registered */
     _Atomic uint32_t slot_count; /* posted ahead, in all queues */
     uint32_t stream_count;       /* the server's lock */
+    struct budget streams;
+    atomic_bool is_slow; /* its last call was */
     struct outcomes calls;       /* unary ones that were answered */
 };
 /* A unary call: `error` as its answer says. */
@@ -323,6 +356,13 @@ struct rpc_server {
     struct rpc__tag shutdown;
     _Atomic bool stopping;
     _Atomic uint32_t calls_unanswered;
+    struct rpc__intake *intake;
+    struct budget calls;    /* unary calls in their handlers */
+    struct budget deferred; /* the number of `waits` */
+    struct budget unread;   /* bytes of replies, given or reserved; answers.c applies the limit */
+    /* Bytes for small calls that exceed the client budget. Without TLS, a server's queries and
+     * health checks may share the account of a heavy client. */
+    struct budget spare;
 
     pthread_mutex_t lock;
     pthread_cond_t changed;
@@ -335,6 +375,7 @@ struct rpc_server {
     struct rpc__link waits; /* answers that have to be made anew, oldest first */
     bool is_tight[2];       /* the first of them waits for room: of those who do not read, who do */
     uint64_t look;          /* so many looks were taken */
+    uint64_t pass; /* counts the passes over `waits` */
     struct rpc_timer *look_timer;
     struct rpc_timer *wake_timer;
 
@@ -365,11 +406,12 @@ struct rpc__reader {
     char *peer;
     uint32_t refs;        /* answers on their way, and waiting */
     uint64_t reply_bytes; /* of unary calls, on their way */
-    uint64_t kept_bytes;  /* room kept for answers that are being made anew .. */
+    struct charge kept;  /* room kept for answers that are being made anew .. */
     uint32_t kept_count;  /* .. and how many these are */
     uint64_t asked_look;  /* the server's `look` when it last asked for room */
     uint64_t read_look;   /* and when it last took a large one */
     uint64_t ended_look;  /* and when some of its answers were given up, unread */
+    uint64_t blocked_pass; /* its later waits are skipped in this pass */
     bool has_read;
     bool was_ended;
 };
@@ -381,13 +423,18 @@ struct rpc__reply {
     grpc_call *call;
     uint64_t given_ns;
     uint64_t bytes; /* 0: not linked */
+    struct charge unread; /* set its account before linking */
     bool evicted;
 };
+
+uint64_t rpc__answers_max(const struct rpc_server *server);
+/* Whether the account should queue no more until its clients have read. */
+bool rpc__answers_are_many(struct rpc_server *server, uint64_t account, uint64_t bytes);
 
 /* True: it is far too much for all together, and rpc__answers_relieve has to be called. */
 bool rpc__answers_add(struct rpc_server *server, uint64_t bytes);
 void rpc__answers_subtract(struct rpc_server *server, uint64_t bytes);
-/* Cancels one that holds too much, if all hold too much. No lock of this room is held. */
+/* Cancels unread replies of the heaviest account while the total is too high. No lock is held. */
 void rpc__answers_relieve(struct rpc_server *server);
 /* Before the answer is started. It stays linked until the call's last tag is back. */
 void rpc__reply_link(struct rpc_server *server, struct rpc__reply *reply, grpc_call *call,
@@ -396,8 +443,7 @@ void rpc__reply_unlink(struct rpc_server *server, struct rpc__reply *reply, bool
 /* A message of so many bytes has left. */
 void rpc__stream_was_read(struct rpc_stream *stream, uint64_t bytes);
 
-enum rpc_room rpc__call_room(struct rpc_server *server, const char *peer, uint64_t deadline_ns,
-                             size_t bytes, void (*again)(void *context), void *context);
+enum rpc_room rpc__call_room(struct rpc_server *server, struct rpc_call *call, size_t bytes, void (*again)(void *context), void *context);
 /* Lets those make their answers who may now; calls them. On a thread of this room, no lock is held;
  * for rpc__room_changed too. */
 void rpc__room_wake(void *server);
@@ -406,7 +452,7 @@ void rpc__room_wake_soon(struct rpc_server *server); /* on the timers' thread */
 void rpc__room_changed(struct rpc_server *server);
 
 /* The server's lock. NULL: not there. */
-struct rpc__reader *rpc__reader_find_locked(struct rpc_server *server, const char *peer);
+struct rpc__reader *rpc__reader_find_locked(struct rpc_server *server, const char *peer, uint64_t account);
 /* It has taken a large answer lately. The server's lock. */
 bool rpc__reader_reads(const struct rpc_server *server, const struct rpc__reader *reader);
 
@@ -445,6 +491,7 @@ struct rpc_stream {
     _Atomic(void *) user;
     char *peer;
     uint64_t account; /* server side */
+    struct rpc__receiver receiver;
     uint64_t send_bytes_max;
     struct rpc__link link;   /* the server's or channel's lock */
     bool evicted;            /* server side; the server's lock, as for the next */
@@ -475,6 +522,8 @@ struct rpc_stream {
     bool refused;               /* `opened` said no: no callbacks */
     bool counted;               /* in the server's list */
     bool released;
+    struct charge slot; /* in the method's `streams` */
+    struct charge fixed_memory;
 
     pthread_mutex_t lock;
     /* Under the lock. */
@@ -494,6 +543,9 @@ struct rpc_stream {
     struct rpc__message *queue_head;
     struct rpc__message *queue_tail;
     _Atomic uint64_t queued_bytes; /* written under the lock, read anywhere */
+    _Atomic uint64_t held_bytes; /* likewise: the memory of a queue that counts in `answer_bytes` */
+    struct charge queue_memory;
+    struct charge unread;
 };
 
 struct rpc_stream *rpc__stream_new(struct rpc__queue *queue);

@@ -23,6 +23,7 @@ enum {
     SLOTS_MAX = 4096,
     SLOTS_AT_REST = 2, /* of a method, in each queue */
     CALLS_MAX = 1000 * 1000,
+    SPARE_BYTES = 2 * 1024 * 1024,
     HANDSHAKE_TIMEOUT_MS = 5000,
 };
 
@@ -57,7 +58,8 @@ static bool options_valid(const struct rpc_server_options *options)
            options->core_bytes_max >= 2ull * RPC_MESSAGE_BYTES_MAX;
 }
 
-static grpc_server *core_server_create(struct rpc *rpc, const struct rpc_server_options *options)
+static grpc_server *core_server_create(struct rpc *rpc, const struct rpc_server_options *options,
+                                       grpc_resource_quota *quota)
 {
     int keepalive_ms = (int)(rpc->keepalive_ns / NS_PER_MS);
     const struct {
@@ -98,15 +100,11 @@ static grpc_server *core_server_create(struct rpc *rpc, const struct rpc_server_
         list[i].key = (char *)(uintptr_t)settings[i].key; /* the core only reads it */
         list[i].value.integer = settings[i].value;
     }
-    grpc_resource_quota *quota = grpc_resource_quota_create("rpc_server");
-    grpc_resource_quota_resize(quota, (size_t)options->core_bytes_max);
     list[SETTINGS].type = GRPC_ARG_POINTER;
     list[SETTINGS].key = (char *)(uintptr_t)GRPC_ARG_RESOURCE_QUOTA;
     list[SETTINGS].value.pointer.p = quota;
     list[SETTINGS].value.pointer.vtable = grpc_resource_quota_arg_vtable();
-    grpc_server *made = grpc_server_create(&arguments, NULL);
-    grpc_resource_quota_unref(quota); /* the server has its own reference */
-    return made;
+    return grpc_server_create(&arguments, NULL);
 }
 
 int rpc_server_create(struct rpc *rpc, const struct rpc_server_options *options,
@@ -130,7 +128,13 @@ int rpc_server_create(struct rpc *rpc, const struct rpc_server_options *options,
     }
     server->look_timer = rpc_timer_create(rpc, rpc__look, server);
     server->wake_timer = rpc_timer_create(rpc, rpc__room_wake, server);
-    server->server = core_server_create(rpc, &server->options);
+    server->calls = (struct budget)BUDGET_INITIALIZER(options->calls_max);
+    server->deferred = (struct budget)BUDGET_INITIALIZER(options->calls_max);
+    server->unread = (struct budget)BUDGET_INITIALIZER(BUDGET_UNLIMITED);
+    server->spare = (struct budget)BUDGET_INITIALIZER(SPARE_BYTES);
+    grpc_resource_quota *quota = grpc_resource_quota_create("rpc_server");
+    server->intake = rpc__intake_create(server, quota);
+    server->server = core_server_create(rpc, &server->options, quota);
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         grpc_server_register_completion_queue(server->server, rpc->queues[i].queue, NULL);
     }
@@ -184,6 +188,7 @@ int rpc_server_add_stream(struct rpc_server *server, const char *name,
     int error = method_add(server, name, &method);
     if (error == 0) {
         method->is_stream = true;
+        method->streams = (struct budget)BUDGET_INITIALIZER(server->options.streams_max);
         method->events = *events;
         method->context = context;
     }
@@ -235,10 +240,9 @@ static void methods_register(struct rpc_server *server)
 {
     for (uint32_t i = 0; i < server->method_count; i++) {
         struct rpc__method *method = &server->methods[i];
-        method->handle = grpc_server_register_method(
-            server->server, method->name, NULL,
-            method->is_stream ? GRPC_SRM_PAYLOAD_NONE : GRPC_SRM_PAYLOAD_READ_INITIAL_BYTE_BUFFER,
-            0);
+        /* gRPC reports a call before it reads the request, so that incomplete calls are counted. */
+        method->handle = grpc_server_register_method(server->server, method->name, NULL,
+                                                     GRPC_SRM_PAYLOAD_NONE, 0);
         ASSERT(method->handle != NULL);
     }
     server->registered = true;
@@ -412,6 +416,7 @@ void rpc_server_destroy(struct rpc_server *server)
     rpc_server_shutdown(server, 0);
     rpc_timer_destroy(server->look_timer);
     rpc_timer_destroy(server->wake_timer);
+    rpc__intake_destroy(server->intake);
     rpc__readers_free(server);
     grpc_server_destroy(server->server);
     struct rpc *rpc = server->rpc;

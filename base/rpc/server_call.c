@@ -1,12 +1,11 @@
 /* Unary calls on the server side.
  *
- *   posted --(begin: a call)--> accepted --(reply or fail, any thread)--> answering --> freed
- *      \--(begin: shutdown)--> freed
+ *   posted --(begin)--> receiving --(receive)--> accepted --(reply or fail)--> answering --> freed
+ *      \--(shutdown)--> freed  \--(refused, or dropped by limits/intake.c)-----/
  *
- * Until it is answered the call belongs to the handler's owner, who answers exactly once. The
- * answer's batch also waits for the call's close, which the core wants to be asked for: on its own
- * that is a batch and an event more, a tenth of what a small call costs, and nobody here would do
- * anything else for a caller who has gone. */
+ * Until it is answered the call belongs to the handler's owner, who answers exactly once, from any
+ * thread. The answer's batch usually also waits for the call's close. A separate batch would report
+ * cancellation early, but adds a tenth to the cost of a small call, so only slow calls get one. */
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
@@ -16,7 +15,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { TRACE_DIGITS = 32 };
+enum { TRACE_DIGITS = 32, SMALL_REQUEST_BYTES = 1024 };
+#define WATCH_CLOSE_AFTER_NS (50 * NS_PER_MS)
 #define SLOW_TOLD_INTERVAL_NS (100 * NS_PER_MS)
 
 METRIC(rpc_server_call_refused_count, COUNTER,
@@ -29,7 +29,18 @@ struct rpc_call {
     struct rpc__queue *queue;
     grpc_call *call;
     struct rpc__tag begin;
+    struct rpc__tag receive;
+    struct rpc__tag close;
     struct rpc__tag answer;
+    _Atomic uint32_t refs; /* one for the answer, and one for a pending `receive` or `close` */
+    atomic_bool is_close_requested;
+    atomic_bool is_cancelled;
+    bool is_answer_sent;
+    struct rpc__receiver receiver;
+    struct charge slot;   /* in the server's `calls` */
+    struct charge memory; /* `fixed_bytes`, and the request or the reply */
+    uint64_t fixed_bytes;
+    uint32_t rules; /* of the guard, if it has admitted the call before its request */
     gpr_timespec deadline;
     grpc_metadata_array initial;
     grpc_byte_buffer *request;
@@ -75,12 +86,22 @@ static void call_free(struct rpc_call *call)
     rpc__server_release(server);
 }
 
+/* Queue thread. */
+static void call_unref(struct rpc_call *call)
+{
+    if (atomic_fetch_sub(&call->refs, 1) == 1) {
+        charge_release(&call->memory); /* first: deferred replies may be waiting for it */
+        rpc__reply_unlink(call->server, &call->reply_link,
+                          call->is_answer_sent && call->close_cancelled == 0);
+        call_free(call);
+    }
+}
+
 static void answer_run(struct rpc__tag *tag, bool ok)
 {
     struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, answer);
-    /* A caller that has gone hears nothing; it knows the outcome is unknown. */
-    rpc__reply_unlink(call->server, &call->reply_link, ok && call->close_cancelled == 0);
-    call_free(call);
+    call->is_answer_sent = ok;
+    call_unref(call);
 }
 
 static void close_op(struct rpc_call *call, grpc_op *op)
@@ -89,10 +110,30 @@ static void close_op(struct rpc_call *call, grpc_op *op)
     op->data.recv_close_on_server.cancelled = &call->close_cancelled;
 }
 
+static void close_run(struct rpc__tag *tag, bool ok)
+{
+    (void)ok;
+    struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, close);
+    atomic_store(&call->is_cancelled, call->close_cancelled != 0);
+    call_unref(call);
+}
+
+/* Before the answer. */
+static void watch_close(struct rpc_call *call)
+{
+    if (!atomic_exchange(&call->is_close_requested, true)) {
+        grpc_op op = {0};
+        close_op(call, &op);
+        atomic_fetch_add(&call->refs, 1);
+        rpc__batch(call->call, &op, 1, &call->close, close_run);
+    }
+}
+
 static void answer_uncount(struct rpc_call *call)
 {
     if (call->admitted) {
         call->admitted = false;
+        charge_release(&call->slot);
         atomic_fetch_sub_explicit(&call->server->calls_unanswered, 1, memory_order_relaxed);
     }
 }
@@ -114,7 +155,9 @@ static void answer_start(struct rpc_call *call)
         ops[count++].data.send_message.send_message = call->reply;
         rpc__status_op(&ops[count++], GRPC_STATUS_OK, NULL);
     }
-    close_op(call, &ops[count++]);
+    if (!atomic_exchange(&call->is_close_requested, true)) {
+ close_op(call, &ops[count++]);
+}
     rpc__batch(call->call, ops, count, &call->answer, answer_run);
 }
 
@@ -176,6 +219,7 @@ static void count_answer(struct rpc_call *call, int error)
 {
     struct rpc_server *server = call->server;
     uint64_t took_ns = rpc__method_answered(call->method, error, call->begun_ns);
+    atomic_store_explicit(&call->method->is_slow, took_ns >= WATCH_CLOSE_AFTER_NS, memory_order_relaxed);
     if (server->options.slow_ns == 0 || took_ns < server->options.slow_ns) {
         return;
     }
@@ -212,7 +256,14 @@ void rpc_call_reply(struct rpc_call *call, struct buf *reply)
     }
     answer_uncount(call);
     tell_answered(call, call->outcome);
+    /* The call may have been executed, so its reply cannot be refused. */
+    if (reply->size >= RPC_REPLY_BYTES_MIN && call->memory.budget != budget_client_memory()) {
+        charge_release(&call->memory);
+        call->memory.budget = budget_client_memory();
+    }
+    charge_force(&call->memory, call->fixed_bytes + reply->size);
     if (reply->size >= RPC_REPLY_BYTES_MIN) {
+        call->reply_link.unread.account = call->account;
         rpc__reply_link(call->server, &call->reply_link, call->call, rpc_call_peer(call),
                         reply->size);
     }
@@ -262,7 +313,7 @@ enum rpc_room rpc_call_room(struct rpc_call *call, size_t bytes, void (*again)(v
     /* One that waits for room is done with all that `calls_max` is a bound for. And from here on it
      * may be answered at any moment. */
     answer_uncount(call);
-    return rpc__call_room(call->server, rpc_call_peer(call), rpc_call_deadline_ns(call), bytes,
+    return rpc__call_room(call->server, call, bytes,
                           again, context);
 }
 
@@ -288,12 +339,25 @@ void rpc_call_fail_status(struct rpc_call *call, const struct rpc_status *status
     answer_give(call);
 }
 
-static bool call_admit(struct rpc_call *call)
+/* Returns NULL, or the reason for a refusal. */
+static const char *call_admit(struct rpc_call *call)
 {
     struct rpc_server *server = call->server;
-    uint32_t before = atomic_fetch_add_explicit(&server->calls_unanswered, 1, memory_order_relaxed);
+    atomic_fetch_add_explicit(&server->calls_unanswered, 1, memory_order_relaxed);
     call->admitted = true;
-    return before < server->options.calls_max;
+    call->slot = (struct charge){.budget = &server->calls, .account = call->account};
+    if (!charge_set(&call->slot, 1)) {
+        return "too many calls at once: not executed, try again";
+    }
+    size_t request_bytes = grpc_byte_buffer_length(call->request);
+    call->fixed_bytes = rpc__call_bytes(&call->initial, call->caller);
+    call->memory = (struct charge){.budget = budget_client_memory(), .account = call->account};
+    bool fits = charge_set(&call->memory, call->fixed_bytes + request_bytes);
+    if (!fits && request_bytes <= SMALL_REQUEST_BYTES) {
+        call->memory.budget = &server->spare;
+        fits = charge_set(&call->memory, call->fixed_bytes + request_bytes);
+    }
+    return fits ? NULL : RPC_NO_MEMORY_TEXT;
 }
 
 const struct rpc_caller *rpc_call_caller(struct rpc_call *call)
@@ -305,31 +369,22 @@ const struct rpc_caller *rpc_call_caller(struct rpc_call *call)
 }
 
 /* False: refused, and the call is over. */
-static bool let_in(struct rpc_call *call, struct bytes request)
+static bool let_in(struct rpc_call *call, struct bytes request, void **note)
 {
     struct rpc_guard *guard = call->server->guard;
     char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
     int error = guard->admit(guard->context, call->method->name, rpc_call_caller(call), request,
-                             &call->note, text);
+                             note, text);
     if (error != 0) {
         rpc_call_fail(call, error, text);
     }
     return error == 0;
 }
 
-static void begin_run(struct rpc__tag *tag, bool ok)
+static void dispatch(struct rpc_call *call)
 {
-    struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, begin);
     struct rpc_server *server = call->server;
-    if (!ok) {
-        call_free(call);
-        return;
-    }
-    call->begun_ns = clock_now_ns(clock_system());
-    (void)rpc_call_peer(call); /* newer gRPC forgets it when the call is cancelled or expires */
-    if (!atomic_load(&server->stopping)) {
-        rpc__slot_renew(server, call->method, call->queue);
-    }
+    call->begun_ns = clock_now_ns(clock_system()); /* latency excludes the upload */
     if (atomic_load(&server->stopping) && !MUTANT(call_executed_during_shutdown)) {
         metric_add(&rpc_server_call_refused_count, 1);
         rpc_call_fail(call, ERR_SHUTDOWN, NULL);
@@ -343,11 +398,10 @@ static void begin_run(struct rpc__tag *tag, bool ok)
         rpc_call_fail(call, ERR_UNSUPPORTED, "compressed messages are not supported");
         return;
     }
-    call->account = rpc__account(server, call->method->name, rpc_call_peer(call),
-                                 rpc__guard_rules(server->guard) != 0 ? rpc_call_caller(call) : NULL);
-    if (!call_admit(call)) {
+    const char *refusal = call_admit(call);
+    if (refusal != NULL) {
         metric_add(&rpc_server_call_refused_count, 1);
-        rpc_call_fail(call, ERR_BUSY, "too many calls at once: not executed, try again");
+        rpc_call_fail(call, ERR_BUSY, refusal);
         return;
     }
     call->request_encoding = call->request->data.raw.compression;
@@ -355,12 +409,63 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     call->request = NULL;
     struct bytes checked = call->method->service == NULL ? blob_view(owner) : BYTES_EMPTY;
     int error = server->filter != NULL ? server->filter(server->filter_context, checked) : 0;
+    uint32_t rules = rpc__guard_rules(server->guard);
     if (error != 0) {
         rpc_call_fail(call, error, NULL);
-    } else if (rpc__guard_rules(server->guard) == 0 || let_in(call, checked)) {
+    } else if (rules == 0 || rules == call->rules || let_in(call, checked, &call->note)) {
+        if (atomic_load_explicit(&call->method->is_slow, memory_order_relaxed)) {
+            watch_close(call);
+        }
         call->method->handler(call->method->context, call, blob_view(owner), owner);
     }
     blob_unref(owner);
+}
+
+static void receive_run(struct rpc__tag *tag, bool ok)
+{
+    struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, receive);
+    size_t bytes = call->request != NULL ? grpc_byte_buffer_length(call->request) : 0;
+    if (rpc__intake_leave(&call->receiver, bytes + rpc__metadata_bytes(&call->initial))) {
+        if (ok) {
+            dispatch(call);
+        } else {
+            rpc_call_fail(call, ERR_CANCELED, NULL); /* gRPC has ended it already */
+        }
+    }
+    grpc_byte_buffer_destroy(call->request); /* of a refused call */
+    call->request = NULL;
+    call_unref(call);
+}
+
+static void begin_run(struct rpc__tag *tag, bool ok)
+{
+    struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, begin);
+    struct rpc_server *server = call->server;
+    if (!ok) {
+        call_free(call);
+        return;
+    }
+    call->begun_ns = clock_now_ns(clock_system());
+    const char *peer = rpc_call_peer(call); /* newer gRPC forgets it when the call is cancelled */
+    if (!atomic_load(&server->stopping)) {
+        rpc__slot_renew(server, call->method, call->queue);
+    }
+    uint32_t rules = rpc__guard_rules(server->guard);
+    /* The guard does not need the request of an rpc_service, so a denied one is never read. */
+    if (rules != 0 && call->method->service != NULL) {
+        if (!let_in(call, BYTES_EMPTY, NULL)) {
+            return;
+        }
+        call->rules = rules;
+    }
+    call->account =
+        rpc__account(server, call->method->name, peer, rules != 0 ? rpc_call_caller(call) : NULL);
+    grpc_op op = {.op = GRPC_OP_RECV_MESSAGE};
+    op.data.recv_message.recv_message = &call->request;
+    atomic_fetch_add(&call->refs, 1);
+    rpc__batch(call->call, &op, 1, &call->receive, receive_run);
+    call->receiver.call = call;
+    rpc__intake_join(server->intake, &call->receiver, peer, call->account);
 }
 
 void rpc__call_post(struct rpc_server *server, struct rpc__method *method, struct rpc__queue *queue)
@@ -370,11 +475,12 @@ void rpc__call_post(struct rpc_server *server, struct rpc__method *method, struc
     call->server = server;
     call->method = method;
     call->queue = queue;
+    atomic_init(&call->refs, 1);
     grpc_metadata_array_init(&call->initial);
     rpc__tag_arm(&call->begin, begin_run);
     grpc_call_error refused = grpc_server_request_registered_call(
         server->server, method->handle, &call->call, &call->deadline, &call->initial,
-        &call->request, queue->queue, queue->queue, &call->begin);
+        NULL, queue->queue, queue->queue, &call->begin);
     ASSERT_CMP(refused, ==, GRPC_CALL_OK);
 }
 
@@ -390,7 +496,11 @@ uint64_t rpc_call_account(const struct rpc_call *call)
 
 bool rpc_call_is_abandoned(const struct rpc_call *call)
 {
-    return rpc_call_deadline_ns(call) <= clock_now_ns(clock_system());
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (now_ns - call->begun_ns >= WATCH_CLOSE_AFTER_NS) {
+        watch_close((struct rpc_call *)(uintptr_t)call); /* for the next check */
+    }
+    return atomic_load(&call->is_cancelled) || rpc_call_deadline_ns(call) <= now_ns;
 }
 
 const char *rpc_call_peer(const struct rpc_call *call)

@@ -20,6 +20,12 @@ METRIC(rpc_stream_sent_count, COUNTER, "stream messages sent")
 METRIC(rpc_stream_received_count, COUNTER, "stream messages received")
 METRIC(rpc_stream_busy_count, COUNTER, "stream messages refused because the send queue was full")
 
+enum {
+    MESSAGE_MEMORY_BYTES = 384, /* of a grpc_byte_buffer and its slice */
+    /* Queues are charged in these steps, so that small replies do not lock the budgets. */
+    CHARGE_STEP_BYTES = 4096,
+};
+
 /* --- life --- */
 
 struct rpc_stream *rpc__stream_new(struct rpc__queue *queue)
@@ -63,12 +69,36 @@ static void messages_free(struct rpc__message *head)
     }
 }
 
+static bool is_charged(const struct rpc_stream *stream)
+{
+    return stream->server != NULL && stream->account != ACCOUNT_CLUSTER;
+}
+
+static void charge_queue_locked(struct rpc_stream *stream, uint64_t bytes)
+{
+    atomic_store_explicit(&stream->held_bytes, bytes, memory_order_relaxed);
+    charge_force(&stream->queue_memory, bytes - bytes % CHARGE_STEP_BYTES);
+    charge_force(&stream->unread, stream->queue_memory.amount);
+}
+
+/* Returns what rpc__answers_add does. */
+static bool queued_add(struct rpc_stream *stream, uint64_t bytes)
+{
+    atomic_fetch_add_explicit(&stream->queued_bytes, bytes, memory_order_relaxed);
+    if (!is_charged(stream)) {
+        return false;
+    }
+    charge_queue_locked(stream, stream->held_bytes + bytes + MESSAGE_MEMORY_BYTES);
+    return rpc__answers_add(stream->server, bytes + MESSAGE_MEMORY_BYTES);
+}
+
 static void queued_subtract(struct rpc_stream *stream, uint64_t bytes)
 {
     uint64_t before = atomic_fetch_sub_explicit(&stream->queued_bytes, bytes, memory_order_relaxed);
     ASSERT_CMP(before, >=, bytes);
-    if (stream->server != NULL) {
-        rpc__answers_subtract(stream->server, bytes);
+    if (is_charged(stream)) {
+        charge_queue_locked(stream, stream->held_bytes - bytes - MESSAGE_MEMORY_BYTES);
+        rpc__answers_subtract(stream->server, bytes + MESSAGE_MEMORY_BYTES);
     }
 }
 
@@ -160,6 +190,9 @@ static void close_if_over(struct rpc_stream *stream)
     unlink_from_owner(stream);
     messages_free(unsent);
     if (stream->server != NULL) {
+        (void)rpc__intake_leave(&stream->receiver, 0);
+        charge_release(&stream->slot);
+        charge_release(&stream->fixed_memory);
         atomic_store(&stream->over, true);
         rpc__room_changed(stream->server);
     }
@@ -269,6 +302,7 @@ static void send_run(struct rpc__tag *tag, bool ok)
     if (stream->server != NULL && sent != NULL) {
         if (ok) {
             rpc__stream_was_read(stream, sent->bytes);
+            rpc__intake_deliver(&stream->receiver, 0); /* the client's window update */
         }
         rpc__room_changed(stream->server);
     }
@@ -289,12 +323,6 @@ static void end_rest_locked(struct rpc_stream *stream)
     if (rested && stream->read == RPC__READ_IDLE) {
         rpc__stream_receive_locked(stream);
     }
-}
-
-static bool answers_are_many(const struct rpc_server *server)
-{
-    return server != NULL && atomic_load_explicit(&server->answer_bytes, memory_order_relaxed) >=
-                                 server->options.answer_bytes_max;
 }
 
 void rpc_stream_limit_queue(struct rpc_stream *stream, uint64_t bytes_max)
@@ -319,7 +347,8 @@ int rpc_stream_send(struct rpc_stream *stream, struct buf *bytes)
         error = ERR_UNAVAILABLE;
     } else if ((queued > 0 &&
                 (queued >= stream->send_bytes_max || size > stream->send_bytes_max - queued)) ||
-               (queued >= RPC_STREAM_BYTES_FREE && answers_are_many(stream->server))) {
+               (queued >= RPC_STREAM_BYTES_FREE && is_charged(stream) &&
+                rpc__answers_are_many(stream->server, stream->account, size))) {
         error = ERR_BUSY; /* one larger than the bound still fits an empty queue */
         stream->writable_owed = true;
         metric_add(&rpc_stream_busy_count, 1);
@@ -327,8 +356,7 @@ int rpc_stream_send(struct rpc_stream *stream, struct buf *bytes)
         struct rpc__message *message = mem_calloc(1, sizeof(*message));
         message->buffer = rpc__buffer_of_buf(bytes);
         message->bytes = size;
-        atomic_fetch_add_explicit(&stream->queued_bytes, size, memory_order_relaxed);
-        if (stream->server != NULL && rpc__answers_add(stream->server, size)) {
+        if (queued_add(stream, size)) {
             crowded = stream->server;
             rpc__server_hold(crowded); /* without the lock this stream may end, and it with it */
         }
@@ -416,6 +444,9 @@ uint64_t rpc_stream_queued_bytes(const struct rpc_stream *stream)
 
 static void receive_end(struct rpc_stream *stream, bool in_order)
 {
+    if (stream->server != NULL) {
+        (void)rpc__intake_leave(&stream->receiver, 0);
+    }
     pthread_mutex_lock(&stream->lock);
     stream->read = RPC__READ_DONE;
     bool tell = in_order && !stream->ended && stream->server != NULL && !stream->cancelled_here;
@@ -472,6 +503,9 @@ static void receive_run(struct rpc__tag *tag, bool ok)
         grpc_byte_buffer_destroy(received);
         receive_end(stream, ok && grpc_call_failed_before_recv_message(stream->call) == 0);
         return;
+    }
+    if (stream->server != NULL) {
+        rpc__intake_deliver(&stream->receiver, grpc_byte_buffer_length(received));
     }
     bool is_plain = rpc__buffer_is_plain(received);
     if (!is_plain && (stream->server == NULL || stream->method->service == NULL)) {

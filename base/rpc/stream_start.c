@@ -2,6 +2,7 @@
  * `opened`'s return nothing is started, so what the handler sends meanwhile waits in the queue. */
 #include "base/rpc/rpc_internal.h"
 
+#include <stdio.h>
 #include <string.h>
 
 /* --- client --- */
@@ -109,14 +110,25 @@ static void accept_start(struct rpc_stream *stream)
 }
 
 /* Into the server's list, unless it stops or has too many: then an error. */
-static int accept_count(struct rpc_stream *stream)
+static int accept_count(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     struct rpc_server *server = stream->server;
+    uint64_t account = stream->account;
+    stream->slot = (struct charge){.budget = &stream->method->streams, .account = account};
+    stream->fixed_memory = (struct charge){.budget = budget_client_memory(), .account = account};
+    stream->queue_memory = stream->fixed_memory;
+    stream->unread = (struct charge){.budget = &server->unread, .account = account};
     int error = 0;
     pthread_mutex_lock(&server->lock);
     if (atomic_load(&server->stopping)) {
         error = ERR_SHUTDOWN;
-    } else if (stream->method->stream_count >= server->options.streams_max) {
+    } else if (!charge_set(&stream->slot, 1)) {
+        snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
+                 "too many streams at once: close some, or try again");
+        error = ERR_BUSY;
+    } else if (!charge_set(&stream->fixed_memory,
+                           rpc__call_bytes(&stream->initial, stream->caller))) {
+        snprintf(text, RPC_ERROR_TEXT_BYTES_MAX, RPC_NO_MEMORY_TEXT);
         error = ERR_BUSY;
     } else {
         server->stream_count++;
@@ -179,7 +191,7 @@ static void accept_run(struct rpc__tag *tag, bool ok)
         rpc__account(server, stream->method->name, stream->peer,
                      rpc__guard_rules(server->guard) != 0 ? rpc_stream_caller(stream) : NULL);
     char text[RPC_ERROR_TEXT_BYTES_MAX] = "";
-    int error = accept_count(stream);
+    int error = accept_count(stream, text);
     if (error == 0) {
         error = rpc__stream_admit(stream, text);
     }
@@ -190,6 +202,9 @@ static void accept_run(struct rpc__tag *tag, bool ok)
         accept_refuse(stream, error, text);
     } else {
         accept_start(stream);
+        stream->receiver.stream = stream;
+        rpc__intake_join(server->intake, &stream->receiver, stream->peer, stream->account);
+        rpc__intake_deliver(&stream->receiver, rpc__metadata_bytes(&stream->initial));
     }
 }
 

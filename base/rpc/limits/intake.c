@@ -1,0 +1,293 @@
+/* The *intake* of a server is what gRPC has read but not delivered: incomplete messages, and those
+ * of paused streams. When its resource quota is full, gRPC cancels arbitrary calls, including Raft
+ * streams. This file acts earlier, and ends only calls of the heaviest account.
+ *
+ * gRPC does not report what it buffers, so this file estimates it for each connection: the bytes
+ * read, minus the messages delivered. The estimate is too high after a cancelled upload. So it has
+ * a budget of its own, where an error cannot keep complete requests out.
+ *
+ * A *receiver* is a call or stream that may still get a message. One mutex guards all intakes. It
+ * is taken inside gRPC's locks, so nothing calls gRPC while holding it. */
+#include "base/rpc/limits/intake.h"
+
+#include "base/metrics.h"
+#include "base/min_max.h"
+#include "base/rpc/rpc_internal.h"
+
+#include <string.h>
+
+METRIC(rpc_requests_dropped_count, COUNTER,
+       "calls and streams ended because incomplete requests exceeded the memory limit")
+
+enum {
+    SOCKETS_MAX = 65536,
+    STEP_BYTES = 64 * 1024, /* the precision of the estimate */
+    /* Shorter reads are ignored, so that the pings of an idle connection do not add up. */
+    READ_BYTES_MIN = 256,
+    /* More than HTTP/2 and TLS add to a message: a fixed size, and a fraction. */
+    FRAMING_BYTES = 96,
+    FRAMING_DIVISOR = 32,
+    RECEIVER_BYTES_MAX = RPC_MESSAGE_BYTES_MAX + 1024 * 1024,
+    INTAKE_BYTES_MIN = 2 * RECEIVER_BYTES_MAX + 1024 * 1024,
+};
+
+/* A connection that has receivers. The lists are oldest first, and omit the cluster's receivers. */
+struct rpc__sender {
+    struct rpc__intake *intake;
+    char *peer;
+    uint64_t hash;
+    uint32_t refs;
+    struct rpc__link calls;
+    struct rpc__link streams;
+    uint32_t call_count;
+    uint32_t stream_count;
+    int64_t bytes; /* negative while a delivery is ahead of the report of its read */
+    struct charge charge;
+};
+
+struct rpc__intake {
+    struct rpc__link link;
+    struct rpc_server *server;
+    grpc_resource_quota *quota;
+    struct rpc_timer *timer;
+    uint64_t memory_limit; /* from which the limits were derived */
+    struct hash_table senders;
+    struct budget budget;
+};
+
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static struct rpc__link intakes = {&intakes, &intakes};
+
+/* ---- estimating ---- */
+
+static uint64_t hash_of(const char *peer)
+{
+    return account_of_address(bytes_of_string(peer));
+}
+
+static bool has_peer(const void *sender, const void *peer)
+{
+    return strcmp(((const struct rpc__sender *)sender)->peer, peer) == 0;
+}
+
+static bool is_full(struct rpc__intake *intake)
+{
+    return budget_total(&intake->budget) > budget_limit(&intake->budget);
+}
+
+static void add_locked(struct rpc__sender *sender, int64_t bytes)
+{
+    int64_t most = (int64_t)(sender->call_count + sender->stream_count) * RECEIVER_BYTES_MAX;
+    bytes += sender->bytes;
+    sender->bytes = bytes > most ? most : bytes < -STEP_BYTES ? -STEP_BYTES : bytes;
+    uint64_t amount = sender->bytes > STEP_BYTES ? (uint64_t)sender->bytes - STEP_BYTES : 0;
+    amount += (uint64_t)sender->call_count * RPC_CALL_BYTES;
+    amount -= amount % STEP_BYTES;
+    bool grows = amount > sender->charge.amount;
+    charge_force(&sender->charge, amount);
+    struct rpc__intake *intake = sender->intake;
+    if (grows && is_full(intake)) {
+        rpc_timer_set(intake->timer, 0);
+    }
+}
+
+static void follow_limit_locked(struct rpc__intake *intake)
+{
+    if (intake->memory_limit != budget_limit(budget_client_memory())) {
+        rpc_timer_set(intake->timer, 0);
+    }
+}
+
+void rpc_intake_note_read(int socket, size_t bytes)
+{
+    static _Atomic size_t totals[SOCKETS_MAX];
+    if (bytes < READ_BYTES_MIN || socket < 0 || socket >= SOCKETS_MAX) {
+        return;
+    }
+    size_t before = atomic_fetch_add_explicit(&totals[socket], bytes, memory_order_relaxed);
+    size_t steps = (before % STEP_BYTES + bytes) / STEP_BYTES;
+    char peer[RPC_PEER_BYTES_MAX];
+    if (steps == 0 || !rpc__peer_of_socket(socket, peer)) {
+        return;
+    }
+    uint64_t hash = hash_of(peer);
+    pthread_mutex_lock(&mutex);
+    for (struct rpc__link *at = intakes.next; at != &intakes; at = at->next) {
+        struct rpc__intake *intake = RPC_CONTAINER_OF(at, struct rpc__intake, link);
+        struct rpc__sender *sender = hash_table_find(&intake->senders, hash, has_peer, peer);
+        if (sender != NULL) {
+            add_locked(sender, (int64_t)(steps * STEP_BYTES));
+            follow_limit_locked(intake);
+        }
+    }
+    pthread_mutex_unlock(&mutex);
+}
+
+static int64_t wire_bytes(uint64_t bytes)
+{
+    return (int64_t)(bytes + bytes / FRAMING_DIVISOR + FRAMING_BYTES);
+}
+
+void rpc__intake_deliver(struct rpc__receiver *receiver, uint64_t bytes)
+{
+    pthread_mutex_lock(&mutex);
+    if (receiver->sender != NULL) {
+        add_locked(receiver->sender, -wire_bytes(bytes));
+    }
+    pthread_mutex_unlock(&mutex);
+}
+
+/* ---- receivers ---- */
+
+void rpc__intake_join(struct rpc__intake *intake, struct rpc__receiver *receiver, const char *peer,
+                      uint64_t account)
+{
+    uint64_t hash = hash_of(peer);
+    pthread_mutex_lock(&mutex);
+    struct rpc__sender *sender = hash_table_find(&intake->senders, hash, has_peer, peer);
+    if (sender == NULL) {
+        sender = mem_alloc(sizeof(*sender));
+        *sender = (struct rpc__sender){.intake = intake, .peer = mem_strdup(peer), .hash = hash};
+        rpc__list_init(&sender->calls);
+        rpc__list_init(&sender->streams);
+        hash_table_add(&intake->senders, hash, sender);
+    }
+    sender->refs++;
+    receiver->sender = sender;
+    if (account != ACCOUNT_CLUSTER) {
+        if (sender->charge.amount == 0) {
+            sender->charge = (struct charge){.budget = &intake->budget, .account = account};
+        }
+        rpc__list_add(receiver->call != NULL ? &sender->calls : &sender->streams, &receiver->link);
+        *(receiver->call != NULL ? &sender->call_count : &sender->stream_count) += 1;
+        add_locked(sender, 0);
+    }
+    follow_limit_locked(intake);
+    pthread_mutex_unlock(&mutex);
+}
+
+static void leave_locked(struct rpc__receiver *receiver, uint64_t delivered_bytes)
+{
+    struct rpc__sender *sender = receiver->sender;
+    receiver->sender = NULL;
+    if (receiver->link.next != NULL) {
+        rpc__list_remove(&receiver->link);
+        *(receiver->call != NULL ? &sender->call_count : &sender->stream_count) -= 1;
+    }
+    add_locked(sender, -wire_bytes(delivered_bytes));
+    if (--sender->refs == 0) {
+        ASSERT_CMP(sender->charge.amount, ==, 0);
+        hash_table_remove(&sender->intake->senders, sender->hash, sender);
+        free(sender->peer);
+        free(sender);
+    }
+}
+
+bool rpc__intake_leave(struct rpc__receiver *receiver, uint64_t delivered_bytes)
+{
+    pthread_mutex_lock(&mutex);
+    bool was_listed = receiver->sender != NULL;
+    if (was_listed) {
+        leave_locked(receiver, delivered_bytes);
+    }
+    pthread_mutex_unlock(&mutex);
+    return was_listed;
+}
+
+/* ---- enforcing ---- */
+
+/* Spares the upload that is nearest to completion, so that clients that retry make progress.
+ * Prefers calls to streams, because their clients learn that nothing was executed. */
+static struct rpc__receiver *choose_victim_locked(struct rpc__intake *intake)
+{
+    uint64_t account = budget_heaviest(&intake->budget);
+    struct rpc__sender *first = NULL;
+    struct rpc__sender *second = NULL;
+    for (size_t i = 0; i < hash_table_count(&intake->senders); i++) {
+        struct rpc__sender *sender = hash_table_at(&intake->senders, i);
+        if (sender->charge.account != account || sender->charge.amount == 0) {
+            continue;
+        }
+        if (first == NULL || sender->charge.amount > first->charge.amount) {
+            second = first;
+            first = sender;
+        } else if (second == NULL || sender->charge.amount > second->charge.amount) {
+            second = sender;
+        }
+    }
+    ASSERT(first != NULL);
+    struct rpc__sender *victim =
+        second != NULL && first->charge.amount <= RECEIVER_BYTES_MAX ? second : first;
+    struct rpc__link *list = victim->call_count > 0 ? &victim->calls : &victim->streams;
+    return RPC_CONTAINER_OF(list->previous, struct rpc__receiver, link);
+}
+
+/* False: the intake is within its limit. */
+static bool drop_one(struct rpc__intake *intake)
+{
+    pthread_mutex_lock(&mutex);
+    if (!is_full(intake)) {
+        pthread_mutex_unlock(&mutex);
+        return false;
+    }
+    struct rpc__receiver *victim = choose_victim_locked(intake);
+    struct rpc_call *call = victim->call;
+    struct rpc_stream *stream = call == NULL ? rpc_stream_ref(victim->stream) : NULL;
+    leave_locked(victim, 0);
+    pthread_mutex_unlock(&mutex);
+    metric_add(&rpc_requests_dropped_count, 1);
+    if (call != NULL) {
+        rpc_call_fail(call, ERR_BUSY, RPC_NO_MEMORY_TEXT);
+    } else {
+        rpc_stream_cancel(stream); /* not ERR_BUSY: its earlier messages may have been executed */
+        rpc_stream_unref(stream);
+    }
+    return true;
+}
+
+static void scale(struct rpc__intake *intake)
+{
+    uint64_t limit = budget_limit(budget_client_memory());
+    uint64_t core_max = intake->server->options.core_bytes_max;
+    uint64_t intake_max = min_of(max_of(limit / 2, INTAKE_BYTES_MIN), core_max / 4 * 3);
+    pthread_mutex_lock(&mutex);
+    intake->memory_limit = limit;
+    budget_set_limit(&intake->budget, intake_max);
+    pthread_mutex_unlock(&mutex);
+    /* The quota also counts the calls that the client budget pays for, and cluster traffic. */
+    grpc_resource_quota_resize(intake->quota,
+                               (size_t)min_of(intake_max + limit + INTAKE_BYTES_MIN, core_max));
+}
+
+static void enforce(void *intake)
+{
+    scale(intake);
+    while (drop_one(intake)) {
+    }
+}
+
+struct rpc__intake *rpc__intake_create(struct rpc_server *server, grpc_resource_quota *quota)
+{
+    struct rpc__intake *intake = mem_alloc(sizeof(*intake));
+    *intake = (struct rpc__intake){.server = server,
+                                   .quota = quota,
+                                   .timer = rpc_timer_create(server->rpc, enforce, intake),
+                                   .budget = BUDGET_INITIALIZER(BUDGET_UNLIMITED)};
+    scale(intake);
+    pthread_mutex_lock(&mutex);
+    rpc__list_add(&intakes, &intake->link);
+    pthread_mutex_unlock(&mutex);
+    return intake;
+}
+
+void rpc__intake_destroy(struct rpc__intake *intake)
+{
+    pthread_mutex_lock(&mutex);
+    ASSERT_CMP(hash_table_count(&intake->senders), ==, 0);
+    rpc__list_remove(&intake->link);
+    pthread_mutex_unlock(&mutex);
+    rpc_timer_destroy(intake->timer);
+    grpc_resource_quota_unref(intake->quota);
+    hash_table_deinit(&intake->senders);
+    free(intake);
+}
