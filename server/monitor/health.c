@@ -9,9 +9,12 @@
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/queue.h>
+
+enum { QUEUE_BYTES_MAX = 1024 };
 
 struct watcher {
-    struct watcher *next;
+    LIST_ENTRY(watcher) link;
     struct rpc_stream *stream;
     bool asked; /* its request came */
     bool is_known;
@@ -27,7 +30,8 @@ struct health {
     struct rpc_timer *look;
 
     pthread_mutex_t mutex; /* guards what follows */
-    struct watcher *watchers;
+    LIST_HEAD(, watcher) watchers;
+    bool is_timer_set;
     bool stopping;
 };
 
@@ -88,10 +92,9 @@ static void handle_health_check(void *context, struct rpc_call *call, struct byt
 /* ---- Watch ---- */
 
 /* With the mutex held. Who does not read hears of the state there is when he does. */
-static void tell(const struct health *health, struct watcher *watcher)
+static void tell(struct watcher *watcher, enum health_status of_service)
 {
-    enum health_status status =
-        watcher->is_known ? status_of(health, watcher->needs_leader) : HEALTH_SERVICE_UNKNOWN;
+    enum health_status status = watcher->is_known ? of_service : HEALTH_SERVICE_UNKNOWN;
     if (!watcher->asked || status == watcher->told) {
         return;
     }
@@ -103,16 +106,30 @@ static void tell(const struct health *health, struct watcher *watcher)
     buf_deinit(&message);
 }
 
+/* With the mutex held. */
+static void set_timer(struct health *health)
+{
+    if (!health->is_timer_set) {
+        health->is_timer_set = true;
+        rpc_timer_set(health->look, clock_now_ns(clock_system()) + HEALTH_LOOK_NS);
+    }
+}
+
 static void look(void *context)
 {
     struct health *health = context;
     pthread_mutex_lock(&health->mutex);
-    for (struct watcher *watcher = health->watchers; watcher != NULL; watcher = watcher->next) {
-        tell(health, watcher);
+    health->is_timer_set = false;
+    if (LIST_EMPTY(&health->watchers)) {
+        pthread_mutex_unlock(&health->mutex);
+        return;
     }
-    if (health->watchers != NULL) {
-        rpc_timer_set(health->look, clock_now_ns(clock_system()) + HEALTH_LOOK_NS);
+    enum health_status with_leader = status_of(health, true);
+    enum health_status without_leader = status_of(health, false);
+    for (struct watcher *watcher = LIST_FIRST(&health->watchers); watcher != NULL; watcher = LIST_NEXT(watcher, link)) {
+        tell(watcher, watcher->needs_leader ? with_leader : without_leader);
     }
+    set_timer(health);
     pthread_mutex_unlock(&health->mutex);
 }
 
@@ -121,10 +138,10 @@ static int watch_opened(void *context, struct rpc_stream *stream)
     struct health *health = context;
     struct watcher *watcher = mem_calloc(1, sizeof(*watcher));
     watcher->stream = stream;
+    rpc_stream_limit_queue(stream, QUEUE_BYTES_MAX);
     rpc_stream_set_user(stream, watcher);
     pthread_mutex_lock(&health->mutex);
-    watcher->next = health->watchers;
-    health->watchers = watcher;
+    LIST_INSERT_HEAD(&health->watchers, watcher, link);
     pthread_mutex_unlock(&health->mutex);
     return 0;
 }
@@ -143,8 +160,9 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
     pthread_mutex_lock(&health->mutex);
     watcher->is_known = find_service(health, name, &watcher->needs_leader);
     watcher->asked = true;
+    tell(watcher, status_of(health, watcher->needs_leader));
+    set_timer(health);
     pthread_mutex_unlock(&health->mutex);
-    look(health);
     return true;
 }
 
@@ -167,11 +185,7 @@ static void watch_closed(void *context, struct rpc_stream *stream, int error, co
     struct health *health = context;
     struct watcher *watcher = rpc_stream_user(stream);
     pthread_mutex_lock(&health->mutex);
-    struct watcher **link = &health->watchers;
-    while (*link != watcher) {
-        link = &(*link)->next;
-    }
-    *link = watcher->next;
+    LIST_REMOVE(watcher, link);
     pthread_mutex_unlock(&health->mutex);
     free(watcher);
 }
@@ -240,7 +254,7 @@ void health_destroy(struct health *health)
 {
     if (health != NULL) {
         rpc_timer_destroy(health->look);
-        ASSERT(health->watchers == NULL);
+        ASSERT(LIST_EMPTY(&health->watchers));
         pthread_mutex_destroy(&health->mutex);
         free(health);
     }

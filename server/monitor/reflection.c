@@ -7,6 +7,8 @@
 #include "proto/messages/messages_standard.h"
 
 enum { GRPC_NOT_FOUND = 5, GRPC_UNIMPLEMENTED = 12 };
+/* A request holds only names, and its response repeats it. */
+enum { REQUEST_BYTES_MAX = 64 * 1024 };
 
 /* What stands behind a method's context. */
 static const enum method_server kinds[] = {METHOD_BY_REPLICAS, METHOD_BY_CONTROLLERS};
@@ -68,7 +70,7 @@ static bool take_message(void *context, struct rpc_stream *stream, struct bytes 
     const enum method_server *kind = context;
     struct msg_reflection_request asked;
     struct buf reply = {0};
-    int error = msg_reflection_request_decode(message, &asked);
+    int error = message.size > REQUEST_BYTES_MAX ? ERR_TOO_LARGE : msg_reflection_request_decode(message, &asked);
     if (error == 0) {
         answer(message, &asked, *kind, &reply);
         error = rpc_stream_send(stream, &reply);
