@@ -17,6 +17,7 @@
 #include "base/threads/cpu_count.h"
 #include "base/interpose/server_accept.h"
 #include "base/interpose/server_reads.h"
+#include "base/rpc/limits/intake.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -81,6 +82,7 @@ void server_limits_set(uint64_t priority)
     go_before_others(-(int)priority);
     server_accept_link();
     server_reads_take_turns();
+    server_reads_observe(rpc_intake_note_read);
     (void)mallopt(M_ARENA_MAX, (int)malloc_arena_count());
     (void)mallopt(M_MMAP_THRESHOLD, MALLOC_MMAP_THRESHOLD_BYTES);
     (void)mallopt(M_TRIM_THRESHOLD, MALLOC_TRIM_THRESHOLD_BYTES);

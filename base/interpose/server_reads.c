@@ -30,6 +30,7 @@ enum {
 };
 
 static bool takes_turns;
+static void (*read_observer)(int socket, size_t bytes);
 
 /* Written before the core reads the file for the first time, so by that order nobody reads half of
  * it. */
@@ -41,6 +42,11 @@ static struct bell {
 void server_reads_take_turns(void)
 {
     takes_turns = true;
+}
+
+void server_reads_observe(void (*observer)(int socket, size_t bytes))
+{
+    read_observer = observer;
 }
 
 __attribute__((visibility("default"))) int epoll_ctl(int epoll, int operation, int file,
@@ -99,6 +105,9 @@ __attribute__((visibility("default"))) ssize_t recvmsg(int file, struct msghdr *
     if (got <= 0) {
         taken = 0;
         return got;
+    }
+    if (read_observer != NULL) {
+        read_observer(file, (size_t)got);
     }
     message->msg_namelen = shorter.msg_namelen;
     message->msg_controllen = shorter.msg_controllen;

@@ -3,6 +3,8 @@
 #ifndef RAFT_NODE_SERVER_READS_H
 #define RAFT_NODE_SERVER_READS_H
 
+#include <stddef.h>
+
 enum {
     /* Some hundred calls that are begun and given up at once, or a part of a large value. */
     SERVER_READ_TURN_BYTES = 16 * 1024,
@@ -11,5 +13,7 @@ enum {
 /* Before any thread exists; from here on it is so. Where the kernel does not tell how much more
  * there is to read (TCP_INQ, Linux 4.18), nothing changes. */
 void server_reads_take_turns(void);
+/* Before any thread exists. `observer` runs inside gRPC, after each read that takes turns. */
+void server_reads_observe(void (*observer)(int socket, size_t bytes));
 
 #endif
