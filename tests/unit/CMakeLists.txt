@@ -43,7 +43,7 @@ set(test_rpc_accept_integration
 set(long test_lin_random test_lin_generated test_wal_crash test_wal_damage test_write_buffer_tables test_backup_points
     test_router_random test_replica_random)
 # Searches that take too long for CI, which runs a sample.
-set(full test_store_damage)
+set(full test_store_damage test_rpc_accounts)
 # A program runs under the thread sanitizer if it creates threads, itself or through a fixture.
 set(creates_threads "pthread_create|thread_start|rpc_create|worker_create|node_create|exporter_open|row_readers|warms_cache"
     "write_buffer_open|server_unlink_gently"
