@@ -53,6 +53,14 @@ void rpc__answers_subtract(struct rpc_server *server, uint64_t bytes)
     ASSERT_CMP(before, >=, bytes);
 }
 
+void rpc__charge_reply(struct charge *charge, uint64_t bytes)
+{
+    if (!charge_set(charge, bytes)) {
+        uint64_t most = charge->amount + budget_available(charge->budget, charge->account);
+        charge_force(charge, min_of(bytes, most));
+    }
+}
+
 uint64_t rpc__answers_max(const struct rpc_server *server)
 {
     return min_of(server->options.answer_bytes_max, budget_limit(budget_client_memory()) / 3 * 2);

@@ -427,6 +427,9 @@ struct rpc__reply {
     bool evicted;
 };
 
+/* Charges as much of a reply as fits. An overdraft would take the reserve of other accounts.
+ * rpc__answers_relieve limits the rest. */
+void rpc__charge_reply(struct charge *charge, uint64_t bytes);
 uint64_t rpc__answers_max(const struct rpc_server *server);
 /* Whether the account should queue no more until its clients have read. */
 bool rpc__answers_are_many(struct rpc_server *server, uint64_t account, uint64_t bytes);

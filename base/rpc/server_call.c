@@ -261,7 +261,7 @@ void rpc_call_reply(struct rpc_call *call, struct buf *reply)
         charge_release(&call->memory);
         call->memory.budget = budget_client_memory();
     }
-    charge_force(&call->memory, call->fixed_bytes + reply->size);
+    rpc__charge_reply(&call->memory, call->fixed_bytes + reply->size);
     if (reply->size >= RPC_REPLY_BYTES_MIN) {
         call->reply_link.unread.account = call->account;
         rpc__reply_link(call->server, &call->reply_link, call->call, rpc_call_peer(call),

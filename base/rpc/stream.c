@@ -77,8 +77,8 @@ static bool is_charged(const struct rpc_stream *stream)
 static void charge_queue_locked(struct rpc_stream *stream, uint64_t bytes)
 {
     atomic_store_explicit(&stream->held_bytes, bytes, memory_order_relaxed);
-    charge_force(&stream->queue_memory, bytes - bytes % CHARGE_STEP_BYTES);
-    charge_force(&stream->unread, stream->queue_memory.amount);
+    charge_force(&stream->unread, bytes - bytes % CHARGE_STEP_BYTES);
+    rpc__charge_reply(&stream->queue_memory, stream->unread.amount);
 }
 
 /* Returns what rpc__answers_add does. */

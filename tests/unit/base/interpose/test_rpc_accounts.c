@@ -243,6 +243,18 @@ static void test_unread_replies_defer_only_their_account(void **state)
     assert_int_equal(rpc_stream_room(fixture.last_stream, MIB, ignore, NULL), RPC_ROOM_NOW);
 }
 
+static void test_reply_over_the_budget_leaves_the_reserve(void **state)
+{
+    (void)state;
+    rpc_stream_unref(open_stream(HEAVY));
+    struct charge handler = {.budget = budget_client_memory(), .account = HEAVY};
+    assert_true(charge_set(&handler, 63 * MIB));
+    assert_int_equal(send_zeroes(fixture.last_stream, 1), 0); /* pauses the client */
+    assert_int_equal(send_zeroes(fixture.last_stream, 16 * MIB), 0);
+    assert_int_equal(echo(LIGHT, MIB), 0);
+    charge_release(&handler);
+}
+
 static bool have_uploads_settled(void *count)
 {
     return gate_count(&fixture.done) + gate_count(&fixture.holding) == *(uint64_t *)count;
@@ -305,6 +317,7 @@ int main(void)
         TEST(test_calls_at_the_limit_refuse_only_their_account),
         TEST(test_full_budget_refuses_only_the_heavy_account),
         TEST(test_unread_replies_defer_only_their_account),
+        TEST(test_reply_over_the_budget_leaves_the_reserve),
         TEST(test_too_many_uploads_are_refused_as_not_executed),
         TEST(test_unread_requests_cancel_only_streams_of_their_account),
         TEST(test_cancelled_call_is_abandoned),
