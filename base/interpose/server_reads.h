@@ -2,6 +2,7 @@
 #ifndef RAFT_NODE_SERVER_READS_H
 #define RAFT_NODE_SERVER_READS_H
 
+#include <stddef.h>
 #include <stdint.h>
 
 enum {
@@ -15,5 +16,7 @@ void server_reads_take_turns(void);
 /* Resets the connection once it has sent more than `bytes_max`. gRPC's own limit applies only after
  * it has buffered a whole message. */
 void server_reads_limit(int socket, uint32_t bytes_max);
+/* Before any thread exists. `observer` runs inside gRPC, after each read that takes turns. */
+void server_reads_observe(void (*observer)(int socket, size_t bytes));
 
 #endif
