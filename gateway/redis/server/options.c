@@ -74,6 +74,9 @@ static const struct flag flags[] = {
      "replace AUTH"},
     {"max-clients", FLAG_UINT, &parsed.clients_max, 1, 1000000, false, NULL, "N",
      "maximum number of connections; lowered if the limit on open files requires it"},
+    {"memory", FLAG_BYTES, &parsed.memory_bytes, 0, 1ULL << 50, false, NULL, "SIZE",
+     "memory budget of the whole process; less than 64MiB counts as 64MiB; 0: only the other "
+     "limits apply"},
     {"client-memory", FLAG_BYTES, &parsed.client_bytes_max, 8 * MIB, 65536 * MIB, false, NULL,
      "SIZE", "disconnect a client whose buffered requests and replies exceed this size"},
     {"total-client-memory", FLAG_BYTES, &parsed.all_clients_bytes_max, 8 * MIB, 1048576 * MIB,

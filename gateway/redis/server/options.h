@@ -22,6 +22,7 @@ struct gateway_options {
     uint64_t sweep_interval_ns;
     uint64_t stop_grace_ns;
     uint64_t clients_max;
+    uint64_t memory_bytes; /* 0: no budget */
     uint64_t client_bytes_max;
     uint64_t all_clients_bytes_max;
     uint64_t script_timeout_ns;
