@@ -1,13 +1,14 @@
 #include "gateway/redis/commands/pattern.h"
 
 #include "gateway/redis/commands/arguments.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { SCAN_COUNT_DEFAULT = 10, CURSOR_TEXT_BYTES = 64 };
+enum { SCAN_COUNT_DEFAULT = 10, CURSOR_TEXT_BYTES = 64, STEP_WORK = 4 };
 
 /* The bounds may be in either order. Redis compares them as plain chars, which may be signed. */
 static bool is_between(char a, char b, char byte)
@@ -22,6 +23,7 @@ static bool class_matches(struct bytes pattern, size_t *at, uint8_t byte)
     bool found = false;
     *at += negated;
     while (*at < pattern.size && pattern.data[*at] != ']') {
+        fiber_work(STEP_WORK);
         const uint8_t *item = pattern.data + *at;
         size_t left = pattern.size - *at;
         if (left >= 2 && item[0] == '\\') {
@@ -62,6 +64,7 @@ bool pattern_matches(struct bytes pattern, struct bytes text)
         return false; /* in Redis, even "**" does not match it */
     }
     for (size_t i = 0; i < text.size;) {
+        fiber_work(STEP_WORK);
         if (at < pattern.size && pattern.data[at] == '*') {
             after_star = ++at;
             retry_from = i;
@@ -78,6 +81,7 @@ bool pattern_matches(struct bytes pattern, struct bytes text)
         }
     }
     while (at < pattern.size && pattern.data[at] == '*') {
+        fiber_work(STEP_WORK);
         at++;
     }
     return at == pattern.size;
@@ -87,7 +91,8 @@ struct bytes pattern_literal_prefix(struct bytes pattern)
 {
     static const char special[] = {'*', '?', '[', '\\'};
     size_t size = 0;
-    while (size < pattern.size && memchr(special, pattern.data[size], sizeof(special)) == NULL) {
+    while (size < pattern.size && size <= SKV_KEY_BYTES_MAX &&
+           memchr(special, pattern.data[size], sizeof(special)) == NULL) {
         size++;
     }
     return bytes_of(pattern.data, size);

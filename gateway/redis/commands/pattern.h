@@ -4,9 +4,11 @@
 
 #include "gateway/redis/commands/command.h"
 
-/* Any thread. Takes O(pattern size * text size) at worst, without recursion. */
+/* Takes O(pattern size * text size) at worst. In a fiber it yields (fiber_yield_if_due), so both
+ * arguments must stay valid while other fibers run. */
 bool pattern_matches(struct bytes pattern, struct bytes text);
-/* The part before the first special character, with which every match starts. */
+/* The part before the first special character, with which every match starts. It is cut off once
+ * it is longer than any key. */
 struct bytes pattern_literal_prefix(struct bytes pattern);
 
 struct scan_arguments {

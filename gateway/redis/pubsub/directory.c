@@ -29,6 +29,7 @@ struct subscriber_directory {
     struct store *store;
     uint64_t number;
     int64_t subscription_count;
+    size_t reader_count;
     uint64_t used_ms;
     uint64_t change_count;
     uint64_t written_change_count; /* a failed write counts too; the next renewal repairs it */
@@ -82,6 +83,7 @@ static void write_buckets(struct subscriber_directory *directory, bool renew)
             count++;
         }
         bucket->dirty = false;
+        fiber_yield_if_due();
     }
     if (store_run(directory->store, commands, count, results) == SKV_DENIED) {
         directory->denied_until_ms = loop_monotonic_ms() + DENIED_RETRY_MS;
@@ -95,8 +97,7 @@ static void write_buckets(struct subscriber_directory *directory, bool renew)
 static bool is_in_use(const struct subscriber_directory *directory)
 {
     return directory->subscription_count > 0 || directory->replica.scanning ||
-           !LIST_EMPTY(&directory->replica.waiters.fibers) ||
-           !LIST_EMPTY(&directory->flushers.fibers) ||
+           directory->reader_count > 0 || !LIST_EMPTY(&directory->flushers.fibers) ||
            loop_monotonic_ms() - directory->used_ms < UNUSED_MS;
 }
 
@@ -144,7 +145,7 @@ static struct subscriber_directory *directory_of(struct store *store)
         directory->number = ++last_number;
         directory->replica.store = store;
         hash_table_add(&directories, (uintptr_t)store, directory);
-        fiber_start(maintain, directory);
+        fiber_start_for(store_account(store), maintain, directory);
     }
     directory->used_ms = loop_monotonic_ms();
     return directory;
@@ -192,12 +193,21 @@ const struct topic_table *subscriber_directory_local(void)
     return &local_tallies;
 }
 
-const struct topic_table *subscriber_directory_remote(struct store *store)
+static void remove_reader(void *directory, bool committed)
 {
-    return directory_replica_read(&directory_of(store)->replica);
+    (void)committed;
+    ((struct subscriber_directory *)directory)->reader_count--;
 }
 
-bool subscriber_directory_has_own(struct store *store, struct topic topic)
+const struct topic_table *subscriber_directory_remote(struct tx *tx)
 {
-    return topic_tally_get(&bucket_of(directory_of(store), topic)->tallies, topic) > 0;
+    struct subscriber_directory *directory = directory_of(tx_store(tx));
+    tx_cleanup(tx, remove_reader, directory);
+    directory->reader_count++;
+    return directory_replica_read(&directory->replica);
+}
+
+int64_t subscriber_directory_own_count(struct store *store, struct topic topic)
+{
+    return topic_tally_get(&bucket_of(directory_of(store), topic)->tallies, topic);
 }

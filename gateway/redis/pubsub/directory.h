@@ -11,19 +11,20 @@
 #define REDIS_PUBSUB_DIRECTORY_H
 
 #include "gateway/redis/pubsub/topic.h"
-#include "gateway/redis/storage/store.h"
+#include "gateway/redis/storage/tx.h"
 
 /* Records that one of the user's clients has subscribed (1) or unsubscribed (-1). */
 void subscriber_directory_add(struct store *store, struct topic topic, int64_t delta);
 /* Suspends until those changes are written, but for at most PUBSUB_WAIT_MS. */
 void subscriber_directory_flush(struct store *store);
 
-/* These return tables of struct topic_tally, which are valid until the caller suspends. */
+/* These return tables of struct topic_tally, whose items are valid until the caller suspends. */
 const struct topic_table *subscriber_directory_local(void);
-/* Suspends at the first use. NULL: the user may not read the rows, or they are not loaded yet. */
-const struct topic_table *subscriber_directory_remote(struct store *store);
+/* Suspends at the first use. The table lives until the run ends. NULL: the user may not read the
+ * rows, or they are not loaded yet. */
+const struct topic_table *subscriber_directory_remote(struct tx *tx);
 
-/* Whether one of the user's clients on this gateway subscribes to the topic. */
-bool subscriber_directory_has_own(struct store *store, struct topic topic);
+/* How many of the user's clients on this gateway subscribe to the topic. */
+int64_t subscriber_directory_own_count(struct store *store, struct topic topic);
 
 #endif

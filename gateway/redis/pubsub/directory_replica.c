@@ -161,7 +161,7 @@ static void on_row_event(void *context, const struct row_event *event)
     const struct skv_change *change = event->change;
     if (event->kind == ROW_WATCH_OPEN) {
         replica->scanning = true;
-        fiber_start(load, replica);
+        fiber_start_for(store_account(replica->store), load, replica);
     } else if (event->kind == ROW_WATCH_FAILED) {
         fail(replica, event->code);
     } else if (change->kind == SKV_CHANGE_LOST) {

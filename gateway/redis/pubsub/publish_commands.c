@@ -1,18 +1,85 @@
 /* PUBLISH, SPUBLISH and PUBSUB. */
+#include "base/min_max.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/directory.h"
 #include "gateway/redis/pubsub/message.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/server/login.h"
 
-static int64_t count_receivers(const struct topic_table *tallies, struct topic channel)
+#include <string.h>
+
+/* Up to this much matching is cheaper than asking the cluster for the permission. */
+enum { UNCHECKED_WORK_MAX = 256 * 1024 };
+
+/* Iterates over a table that can change whenever the fiber yields. It misses no topic that stays. */
+struct topic_cursor {
+    const struct hash_table *topics;
+    size_t index;
+    struct topic_tally tally; /* a copy of the current item */
+    uint8_t name[TOPIC_NAME_BYTES_MAX];
+};
+
+static void cursor_init(struct topic_cursor *cursor, const struct hash_table *topics)
+{
+    cursor->topics = topics;
+    cursor->index = SIZE_MAX;
+}
+
+static bool cursor_next(struct topic_cursor *cursor)
+{
+    fiber_work(FIBER_ITEM_WORK);
+    cursor->index = min_of(cursor->index, hash_table_count(cursor->topics));
+    if (cursor->index == 0) {
+        return false;
+    }
+    cursor->tally = *(struct topic_tally *)hash_table_at(cursor->topics, --cursor->index);
+    struct bytes *name = &cursor->tally.topic.name;
+    name->data = memcpy(cursor->name, name->data, name->size);
+    return true;
+}
+
+/* Suspends. Tries SKV_TTL, or an SKV_CAS that cannot succeed, on the topic's row. */
+static bool is_permitted(struct tx *tx, enum skv_op op, struct topic topic)
+{
+    if (!logins_are_supported()) {
+        return true;
+    }
+    struct buf key = {0};
+    channel_row_key(&key, topic);
+    struct skv_command command = {
+        .op = op, .key = key.data, .key_size = key.size, .expected = op == SKV_CAS ? INT64_MAX : 0};
+    struct skv_result result;
+    int code = store_run(tx_store(tx), &command, 1, &result);
+    skv_result_free(&result);
+    buf_deinit(&key);
+    if (code != SKV_OK && code != SKV_DENIED && code != SKV_NOT_FOUND &&
+        code != SKV_VERSION_MISMATCH) {
+        tx_fail(tx, SKV_NOT_DONE, code);
+    }
+    return code != SKV_DENIED;
+}
+
+static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
+                               struct topic channel)
 {
     int64_t count = topic_tally_get(tallies, channel);
-    const struct hash_table *patterns = &tallies->of[TOPIC_PATTERN];
-    for (size_t i = 0; channel.kind == TOPIC_CHANNEL && i < hash_table_count(patterns); i++) {
-        const struct topic_tally *pattern = hash_table_at(patterns, i);
-        count += pattern_matches(pattern->topic.name, channel.name) ? pattern->count : 0;
+    size_t work = 0;
+    struct topic_cursor cursor;
+    cursor_init(&cursor, &tallies->of[TOPIC_PATTERN]);
+    while (channel.kind == TOPIC_CHANNEL && cursor_next(&cursor)) {
+        struct bytes pattern = cursor.tally.topic.name;
+        if (!bytes_has_prefix(channel.name, pattern_literal_prefix(pattern))) {
+            continue;
+        }
+        bool is_checked = work > UNCHECKED_WORK_MAX;
+        work += pattern.size * channel.name.size;
+        if (!is_checked && work > UNCHECKED_WORK_MAX && !is_permitted(tx, SKV_CAS, channel)) {
+            tx_fail(tx, SKV_NOT_DONE, SKV_DENIED);
+        }
+        count += pattern_matches(pattern, channel.name) ? cursor.tally.count : 0;
     }
     return count;
 }
@@ -28,35 +95,45 @@ static void publish(struct call *call, enum topic_kind kind)
         reply_error(call->reply, "ERR a message must not exceed %d bytes", TREE_ENTRY_BYTES_MAX);
         return;
     }
-    const struct topic_table *remote = subscriber_directory_remote(tx_store(call->tx));
-    int64_t count = count_receivers(subscriber_directory_local(), channel) +
-                    (remote != NULL ? count_receivers(remote, channel) : 0);
+    const struct topic_table *remote = subscriber_directory_remote(call->tx);
+    int64_t count = count_receivers(call->tx, subscriber_directory_local(), channel) +
+                    (remote != NULL ? count_receivers(call->tx, remote, channel) : 0);
     channel_publish(call->tx, channel, call->argv[2]);
     reply_integer(call->reply, count);
 }
 
-/* Returns the number of distinct matching topics, and writes their names unless `reply` is NULL.
- * A user who cannot read the directory sees only the topics of its own clients. */
-static size_t list_topics(struct store *store, const struct topic_table *remote,
-                          struct topic filter, struct reply *reply)
+struct listed_topic {
+    struct listed_topic *next;
+    size_t size;
+    uint8_t name[];
+};
+
+/* Returns the number of distinct matching topics, and lists them in scratch memory unless `list` is
+ * NULL. A user sees another's topic only if it may read both the directory and that topic. */
+static size_t list_topics(struct tx *tx, struct topic filter, struct listed_topic **list)
 {
     const struct topic_table *local = subscriber_directory_local();
-    const struct topic_table *tables[] = {local, remote};
+    const struct topic_table *remote = subscriber_directory_remote(tx);
+    bool sees_all = remote != NULL && is_permitted(tx, SKV_TTL, (struct topic){0});
     size_t count = 0;
     for (size_t table = 0; table < (remote != NULL ? 2U : 1U); table++) {
-        const struct hash_table *topics = &tables[table]->of[filter.kind];
-        for (size_t i = 0; i < hash_table_count(topics); i++) {
-            const struct topic *topic = hash_table_at(topics, i);
-            bool hidden = remote == NULL && !subscriber_directory_has_own(store, *topic);
-            bool repeated = table > 0 && topic_table_find(local, *topic) != NULL;
-            bool matches =
-                argument_is(filter.name, "*") || pattern_matches(filter.name, topic->name);
-            if (hidden || repeated || !matches) {
+        struct topic_cursor cursor;
+        cursor_init(&cursor, &(table == 0 ? local : remote)->of[filter.kind]);
+        while (cursor_next(&cursor)) {
+            struct topic topic = cursor.tally.topic;
+            bool repeated = table > 0 && topic_table_find(local, topic) != NULL;
+            bool visible = sees_all || subscriber_directory_own_count(tx_store(tx), topic) > 0;
+            if (repeated || (!visible && remote == NULL) ||
+                !pattern_matches(filter.name, topic.name) ||
+                (!visible && !is_permitted(tx, SKV_TTL, topic))) {
                 continue;
             }
             count++;
-            if (reply != NULL) {
-                reply_bulk(reply, topic->name);
+            if (list != NULL) {
+                struct listed_topic *item = tx_scratch(tx, 1, sizeof(*item) + topic.name.size);
+                *item = (struct listed_topic){*list, topic.name.size};
+                memcpy(item->name, topic.name.data, item->size);
+                *list = item;
             }
         }
     }
@@ -72,30 +149,35 @@ static void list_channels(struct call *call, enum topic_kind kind)
             ARGUMENT_TEXT(call->argv[1]));
         return;
     }
-    struct store *store = tx_store(call->tx);
-    const struct topic_table *remote = subscriber_directory_remote(store);
     struct topic filter = {kind, call->argc == 3 ? call->argv[2] : bytes_of_string("*")};
-    reply_array(call->reply, list_topics(store, remote, filter, NULL));
-    list_topics(store, remote, filter, call->reply);
+    struct listed_topic *list = NULL;
+    reply_array(call->reply, list_topics(call->tx, filter, &list));
+    for (; list != NULL; list = list->next) {
+        fiber_work(FIBER_ITEM_WORK + list->size);
+        reply_bulk(call->reply, bytes_of(list->name, list->size));
+    }
 }
 
 static void count_subscribers(struct call *call, enum topic_kind kind)
 {
-    const struct topic_table *remote = subscriber_directory_remote(tx_store(call->tx));
+    const struct topic_table *remote = subscriber_directory_remote(call->tx);
     reply_array(call->reply, 2 * (call->argc - 2));
     for (size_t i = 2; i < call->argc; i++) {
         struct topic channel = {kind, call->argv[i]};
         reply_bulk(call->reply, channel.name);
-        reply_integer(call->reply, topic_tally_get(subscriber_directory_local(), channel) +
-                                       (remote != NULL ? topic_tally_get(remote, channel) : 0));
+        fiber_work(FIBER_ITEM_WORK + channel.name.size);
+        int64_t own = subscriber_directory_own_count(tx_store(call->tx), channel);
+        int64_t all = topic_tally_get(subscriber_directory_local(), channel) +
+                      (remote != NULL ? topic_tally_get(remote, channel) : 0);
+        reply_integer(call->reply,
+                      all > own && is_permitted(call->tx, SKV_TTL, channel) ? all : own);
     }
 }
 
 static void run_numpat(struct call *call)
 {
-    struct store *store = tx_store(call->tx);
     struct topic all = {TOPIC_PATTERN, bytes_of_string("*")};
-    size_t count = list_topics(store, subscriber_directory_remote(store), all, NULL);
+    size_t count = list_topics(call->tx, all, NULL);
     reply_integer(call->reply, (int64_t)count);
 }
 
@@ -131,10 +213,11 @@ static void run_shardnumsub(struct call *call)
 
 const struct command publish_commands[] = {
     {"publish", run_publish, 3, COMMAND_MAY_WRITE,
-     .difference = "A message has at most 8 MB. It is a replicated write, which needs permission "
-                   "for the key `redis:{channels}:CHANNEL`. It may reach subscribers after the "
-                   "reply. If one transaction publishes more than 16 MiB, only each channel's own "
-                   "messages keep their order. Subscribers are counted as in PUBSUB NUMSUB."},
+     .difference =
+         "A message has at most 8 MB. It is a replicated write, which needs permission "
+         "for the key `redis:{channels}:CHANNEL`. It may reach subscribers after the "
+         "reply. If one transaction publishes more than 16 MiB, only each channel's own "
+         "messages keep their order. Other gateways' subscribers are counted as in PUBSUB NUMSUB."},
     {"spublish", run_spublish, 3, COMMAND_MAY_WRITE, .difference = "As PUBLISH."},
     {"pubsub", NULL, .arity = -2},
     {"pubsub|channels", run_channels, .arity = -2},
@@ -143,7 +226,8 @@ const struct command publish_commands[] = {
     {"pubsub|numsub", run_numsub, -2,
      .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
                    "late, and remain for 10 seconds after their gateway stops. They are included "
-                   "only if both users may read and write the prefix `redis:{channels}#`."},
+                   "only if both users may read and write the prefix `redis:{channels}#`. "
+                   "Other users' subscribers appear only for channels that the caller may read."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},

@@ -5,12 +5,16 @@
 
 #include "base/assert.h"
 #include "base/bytes.h"
+#include "base/clock.h"
 #include "base/containers/array.h"
+#include "base/limits/fair_queue.h"
 #include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/runtime/permits.h"
 
 #include <event2/event.h>
 #include <setjmp.h>
 #include <sys/mman.h>
+#include <time.h>
 #include <ucontext.h>
 
 #ifdef __SANITIZE_ADDRESS__
@@ -29,8 +33,19 @@
 
 enum { GUARD_BYTES = 64 * 1024, IDLE_FIBERS_MAX = 1024 };
 
+enum {
+    SLICE_NS = 500 * 1000,
+    ROUND_NS = 1000 * 1000, /* of all fibers between two polls */
+    WORK_PER_CHECK = 16 * 1024,
+};
+
 struct fiber {
-    struct loop_task start;
+    uint64_t account;
+    struct fair_item item;
+    struct fiber_guard guard;
+    struct fiber_times times; /* before the current slice */
+    int64_t switched_ns;      /* when it last resumed or suspended */
+    bool yielded;
     struct loop_task wake;
     fiber_fn run; /* NULL once it has returned */
     void *context;
@@ -46,6 +61,27 @@ static size_t loop_stack_bytes;
 static struct fiber *current;
 static ARRAY(struct fiber *) idle;
 
+static void run_round(void *context);
+
+static struct fair_queue runnable;
+static struct loop_task round_task = {.run = run_round};
+static size_t yielded_count;
+static size_t slice_work;
+static int64_t slice_cpu_ns; /* the thread's CPU time at the start of the slice; 0: not read */
+
+static int64_t now_ns(void)
+{
+    return (int64_t)clock_now_ns(clock_system());
+}
+
+/* It takes a system call, so only long computations use it. */
+static int64_t thread_cpu_ns(void)
+{
+    struct timespec now = {0};
+    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    return now.tv_sec * (int64_t)NS_PER_S + now.tv_nsec;
+}
+
 static void switch_to(struct fiber *fiber)
 {
     if (_setjmp(loop_registers) != 0) {
@@ -58,9 +94,14 @@ static void switch_to(struct fiber *fiber)
     setcontext(&fiber->entry);
 }
 
-static void resume(void *context)
+/* Returns the time at which the slice ended. */
+static int64_t run_slice(struct fiber *fiber, int64_t started_ns)
 {
-    struct fiber *fiber = context;
+    uint64_t lane = fiber->item.account;
+    fiber->times.waited_ns += fiber->yielded ? 0 : started_ns - fiber->switched_ns;
+    fiber->switched_ns = started_ns;
+    slice_cpu_ns = fiber->yielded ? thread_cpu_ns() : 0;
+    slice_work = 0;
     void *saved = NULL;
     ASSERT(current == NULL);
     current = fiber;
@@ -68,6 +109,11 @@ static void resume(void *context)
     switch_to(fiber);
     CONFIRM_SWITCH(saved, NULL, NULL);
     current = NULL;
+    int64_t ended_ns = now_ns();
+    int64_t used_ns = slice_cpu_ns != 0 ? thread_cpu_ns() - slice_cpu_ns : ended_ns - started_ns;
+    fiber->switched_ns = ended_ns;
+    fiber->times.used_ns += used_ns;
+    fair_queue_bill(&runnable, lane, (uint64_t)used_ns);
     if (fiber->run == NULL && idle.count < IDLE_FIBERS_MAX) {
         ARRAY_PUSH(&idle, fiber);
     } else if (fiber->run == NULL) {
@@ -75,6 +121,53 @@ static void resume(void *context)
         munmap(fiber->stack, FIBER_STACK_BYTES);
         free(fiber);
     }
+    return ended_ns;
+}
+
+static void defer_round(void *context)
+{
+    (void)context;
+    loop_defer(&round_task);
+}
+
+/* Deferred tasks send what the fibers have produced, so they run before a long computation resumes.
+ * The loop polls after each slice of such a computation. */
+static void run_round(void *context)
+{
+    static struct loop_task after_poll = {.run = defer_round};
+    static struct fiber *next;
+    static uint64_t poll_count;
+    static int64_t round_ns;
+    if (yielded_count > 0 && loop_has_deferred()) {
+        defer_round(context);
+        return;
+    }
+    round_ns = poll_count == loop_poll_count() ? round_ns : 0;
+    poll_count = loop_poll_count();
+    for (int64_t time_ns = now_ns(); next != NULL || runnable.count > 0; next = NULL) {
+        if (round_ns >= ROUND_NS) {
+            loop_post(&after_poll);
+            return;
+        }
+        next = next != NULL ? next : fair_queue_pop(&runnable)->context;
+        bool is_long = next->yielded;
+        if (is_long && loop_has_deferred()) {
+            defer_round(context);
+            return;
+        }
+        int64_t ended_ns = run_slice(next, time_ns);
+        round_ns += is_long ? ROUND_NS : ended_ns - time_ns;
+        time_ns = ended_ns;
+    }
+}
+
+/* An account's long computations have their own lane, so that its short commands can pass them. */
+static void make_runnable(void *context)
+{
+    struct fiber *fiber = context;
+    fiber->item.account = fiber->yielded ? ~fiber->account : fiber->account;
+    fair_queue_push(&runnable, &fiber->item);
+    loop_defer(&round_task);
 }
 
 void fiber_suspend(void)
@@ -100,8 +193,8 @@ static void fiber_main(void)
 
 static void fiber_init(struct fiber *fiber)
 {
-    fiber->start = (struct loop_task){.run = resume, .context = fiber};
-    fiber->wake = fiber->start;
+    fiber->item.context = fiber;
+    fiber->wake = (struct loop_task){.run = make_runnable, .context = fiber};
     fiber->stack = mem_reserve(FIBER_STACK_BYTES);
     (void)madvise(fiber->stack, FIBER_STACK_BYTES, MADV_NOHUGEPAGE);
     int error = mprotect(fiber->stack, GUARD_BYTES, PROT_NONE);
@@ -112,7 +205,7 @@ static void fiber_init(struct fiber *fiber)
     makecontext(&fiber->entry, fiber_main, 0);
 }
 
-void fiber_start(fiber_fn run, void *context)
+void fiber_start_for(uint64_t account, fiber_fn run, void *context)
 {
     struct fiber *fiber = idle.count > 0 ? idle.items[--idle.count] : mem_calloc(1, sizeof(*fiber));
     if (fiber->stack == NULL) {
@@ -120,7 +213,19 @@ void fiber_start(fiber_fn run, void *context)
     }
     fiber->run = run;
     fiber->context = context;
-    loop_defer(&fiber->start);
+    fiber->account = account;
+    fiber->guard = (struct fiber_guard){0};
+    make_runnable(fiber);
+}
+
+void fiber_start(fiber_fn run, void *context)
+{
+    fiber_start_for(ACCOUNT_CLUSTER, run, context);
+}
+
+uint64_t fiber_account(void)
+{
+    return current->account;
 }
 
 struct fiber *fiber_current(void)
@@ -150,4 +255,73 @@ void fiber_sleep_ms(uint64_t duration_ms)
         ASSERT(error == 0);
     }
     fiber_suspend();
+}
+
+/* ---- long computations ---- */
+
+void fiber_yield_if_due(void)
+{
+    struct fiber *fiber = current;
+    slice_work = 0;
+    if (fiber == NULL || now_ns() - fiber->switched_ns < SLICE_NS) {
+        return;
+    }
+    fiber->yielded = true;
+    yielded_count++;
+    make_runnable(fiber);
+    fiber_suspend();
+    yielded_count--;
+    fiber->yielded = false;
+    if (fiber->guard.check != NULL) {
+        fiber->guard.check(fiber->guard.context);
+    }
+}
+
+void fiber_work(size_t amount)
+{
+    slice_work += amount;
+    if (slice_work >= WORK_PER_CHECK) {
+        fiber_yield_if_due();
+    }
+}
+
+struct fiber_guard fiber_swap_guard(struct fiber_guard guard)
+{
+    struct fiber_guard previous = {0};
+    if (current != NULL) {
+        previous = current->guard;
+        current->guard = guard;
+    }
+    return previous;
+}
+
+struct fiber_times fiber_times(void)
+{
+    struct fiber_times times = current->times;
+    times.used_ns += now_ns() - current->switched_ns;
+    return times;
+}
+
+struct computation {
+    fiber_fn run;
+    void *context;
+    int64_t used_ns;
+};
+
+static void compute(void *context)
+{
+    struct computation *computation = context;
+    int64_t started_ns = thread_cpu_ns();
+    computation->run(computation->context);
+    computation->used_ns = thread_cpu_ns() - started_ns;
+}
+
+void fiber_compute(fiber_fn run, void *context)
+{
+    static struct permits cores = {.budget = BUDGET_INITIALIZER(1)};
+    struct computation computation = {run, context, 0};
+    permits_acquire(&cores);
+    fiber_offload(compute, &computation);
+    permits_release(&cores);
+    current->times.used_ns += computation.used_ns;
 }

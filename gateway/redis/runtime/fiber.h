@@ -1,9 +1,12 @@
 /* Cooperative threads on the event loop. They let commands and scripts wait for the cluster in
  * ordinary sequential code. A function marked "Suspends" must be called in a fiber, and other fibers
- * and event handlers run before it returns. */
+ * and event handlers run before it returns.
+ *
+ * Each fiber has an account (base/limits/budget.h), and accounts get equal shares of the thread. */
 #ifndef REDIS_RUNTIME_FIBER_H
 #define REDIS_RUNTIME_FIBER_H
 
+#include <stddef.h>
 #include <stdint.h>
 
 enum { FIBER_STACK_BYTES = 8 * 1024 * 1024 }; /* address space; only used pages take memory */
@@ -13,6 +16,9 @@ typedef void (*fiber_fn)(void *context);
 
 /* The fiber starts as a deferred task, never inside this call. */
 void fiber_start(fiber_fn run, void *context);
+/* The same for a client's work. */
+void fiber_start_for(uint64_t account, fiber_fn run, void *context);
+uint64_t fiber_account(void);
 struct fiber *fiber_current(void); /* NULL outside a fiber */
 
 /* Suspends until fiber_wake. */
@@ -23,5 +29,33 @@ void fiber_wake(struct fiber *fiber);
 void fiber_sleep_ms(uint64_t duration_ms);
 /* Suspends while a pool thread runs a blocking function, which must not use the gateway's state. */
 void fiber_offload(fiber_fn run, void *context);
+/* The same for a long computation that cannot yield. An account runs one at a time. */
+void fiber_compute(fiber_fn run, void *context);
+
+/* ---- long computations ---- */
+
+/* If the fiber has used up its time slice, suspends and then runs its guard. It reads the clock.
+ * Outside a fiber, it does nothing. */
+void fiber_yield_if_due(void);
+/* For tight loops: calls fiber_yield_if_due once enough work has accumulated. The unit is about a
+ * nanosecond: a byte, or FIBER_ITEM_WORK for an element of a collection. */
+void fiber_work(size_t amount);
+enum { FIBER_ITEM_WORK = 128 };
+
+/* Cancels a computation by aborting its transaction (storage/tx.h). A zeroed guard does nothing. */
+struct fiber_guard {
+    fiber_fn check;
+    void *context;
+};
+/* Returns the previous one. Outside a fiber, it does nothing. */
+struct fiber_guard fiber_swap_guard(struct fiber_guard guard);
+
+/* Only differences are meaningful. `used_ns` can decrease at a yield, which refunds the time in which
+ * the kernel ran other threads. */
+struct fiber_times {
+    int64_t used_ns;
+    int64_t waited_ns; /* suspended, except by a yield */
+};
+struct fiber_times fiber_times(void);
 
 #endif

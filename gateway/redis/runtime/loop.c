@@ -16,6 +16,7 @@ static struct event_base *base;
 static struct task_queue deferred;
 static bool stopping;
 static int wakeup_fd;
+static uint64_t poll_count;
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER; /* protects the following */
 static struct task_queue posted;
@@ -100,7 +101,18 @@ void loop_run(void)
         sleeping = idle;
         pthread_mutex_unlock(&mutex);
         event_base_loop(base, idle ? EVLOOP_ONCE : EVLOOP_ONCE | EVLOOP_NONBLOCK);
+        poll_count++;
     }
+}
+
+uint64_t loop_poll_count(void)
+{
+    return poll_count;
+}
+
+bool loop_has_deferred(void)
+{
+    return deferred.first != NULL;
 }
 
 void loop_stop(void)

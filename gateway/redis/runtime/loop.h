@@ -29,6 +29,9 @@ void loop_stop(void);
 void loop_defer(struct loop_task *task);
 /* The same from any thread. Use either loop_defer or loop_post for one task, not both. */
 void loop_post(struct loop_task *task);
+bool loop_has_deferred(void);
+/* How often the loop has polled the sockets. */
+uint64_t loop_poll_count(void);
 
 uint64_t loop_monotonic_ms(void);
 int64_t loop_unix_ms(void);

@@ -3,10 +3,11 @@
 
 #include "base/assert.h"
 #include "base/threads/thread.h"
+#include "gateway/redis/runtime/permits.h"
 
 #include <sys/queue.h>
 
-enum { THREADS_MAX = 128 };
+enum { ACCOUNT_THREADS_MAX = 128 };
 
 struct offloaded {
     STAILQ_ENTRY(offloaded) link;
@@ -15,6 +16,7 @@ struct offloaded {
     struct fiber *fiber;
 };
 
+static struct permits threads = {.budget = BUDGET_INITIALIZER(ACCOUNT_THREADS_MAX)};
 static unsigned thread_count;
 static unsigned unfinished_count;
 
@@ -42,9 +44,9 @@ void fiber_offload(fiber_fn run, void *context)
 {
     struct offloaded job = {.run = run, .context = context, .fiber = fiber_current()};
     pthread_t thread;
+    permits_acquire(&threads);
     unfinished_count++;
-    if (unfinished_count > thread_count && thread_count < THREADS_MAX &&
-        thread_start(&thread, "offload", run_jobs, NULL) == 0) {
+    if (unfinished_count > thread_count && thread_start(&thread, "offload", run_jobs, NULL) == 0) {
         pthread_detach(thread);
         thread_count++;
     }
@@ -55,4 +57,5 @@ void fiber_offload(fiber_fn run, void *context)
     pthread_cond_signal(&has_jobs);
     fiber_suspend();
     unfinished_count--;
+    permits_release(&threads);
 }

@@ -73,8 +73,7 @@ static bool take_row(struct page_scan *page, const struct skv_row *row, struct b
         return false;
     }
     page->rows_left--;
-    if (is_head && layout_key_fits(buf_view(key)) &&
-        pattern_matches(listing->pattern, buf_view(key))) {
+    if (is_head && layout_key_fits(buf_view(key))) {
         listing->keys[listing->count++] = (struct listed_key){
             .key = bytes_of(memcpy(page->memory, key->data, key->size), key->size),
             .must_read = listing->with_types || layout_is_intent(row->ttl_ms) ||
@@ -101,6 +100,17 @@ static void scan_page(void *context)
     }
     skv_scan_close(scan);
     buf_deinit(&key);
+}
+
+static void drop_mismatches(struct key_listing *listing)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < listing->count; i++) {
+        if (pattern_matches(listing->pattern, listing->keys[i].key)) {
+            listing->keys[kept++] = listing->keys[i];
+        }
+    }
+    listing->count = kept;
 }
 
 static int compare_with_listed(const void *key, const void *listed)
@@ -217,6 +227,7 @@ bool key_listing_next(struct tx *tx, struct key_listing *listing, size_t row_cou
     if (page.code != SKV_OK && !listing->finished) {
         tx_fail(tx, SKV_NOT_DONE, page.code);
     }
+    drop_mismatches(listing);
     overlay_changes(tx, listing, position_view(&from));
     read_types(tx, listing);
     drop_absent(listing);

@@ -1,0 +1,19 @@
+/* A semaphore that the fibers' accounts share as a budget. An account that holds no permit always
+ * gets one, so it never waits for other accounts. */
+#ifndef REDIS_RUNTIME_PERMITS_H
+#define REDIS_RUNTIME_PERMITS_H
+
+#include "base/limits/budget.h"
+
+/* Initialize `budget` with the number of permits, and zero the rest. */
+struct permits {
+    struct budget budget;
+    ARRAY(struct permit_holder *) holders;
+};
+
+/* Suspends. An account's fibers are served in order. */
+void permits_acquire(struct permits *permits);
+/* Call it in the same fiber. The waiting account with the fewest permits is served next. */
+void permits_release(struct permits *permits);
+
+#endif
