@@ -82,6 +82,13 @@ static int64_t thread_cpu_ns(void)
     return now.tv_sec * (int64_t)NS_PER_S + now.tv_nsec;
 }
 
+static void destroy(struct fiber *fiber)
+{
+    FORGET_STACK(fiber->stack);
+    munmap(fiber->stack, FIBER_STACK_BYTES);
+    free(fiber);
+}
+
 static void switch_to(struct fiber *fiber)
 {
     if (_setjmp(loop_registers) != 0) {
@@ -117,9 +124,7 @@ static int64_t run_slice(struct fiber *fiber, int64_t started_ns)
     if (fiber->run == NULL && idle.count < IDLE_FIBERS_MAX) {
         ARRAY_PUSH(&idle, fiber);
     } else if (fiber->run == NULL) {
-        FORGET_STACK(fiber->stack);
-        munmap(fiber->stack, FIBER_STACK_BYTES);
-        free(fiber);
+        destroy(fiber);
     }
     return ended_ns;
 }
@@ -226,6 +231,13 @@ void fiber_start(fiber_fn run, void *context)
 uint64_t fiber_account(void)
 {
     return current->account;
+}
+
+void fiber_trim_stacks(void)
+{
+    while (idle.count > 0) {
+        destroy(idle.items[--idle.count]);
+    }
 }
 
 struct fiber *fiber_current(void)

@@ -20,6 +20,8 @@ void fiber_start(fiber_fn run, void *context);
 void fiber_start_for(uint64_t account, fiber_fn run, void *context);
 uint64_t fiber_account(void);
 struct fiber *fiber_current(void); /* NULL outside a fiber */
+/* Returns the stack memory of finished fibers to the system. */
+void fiber_trim_stacks(void);
 
 /* Suspends until fiber_wake. */
 void fiber_suspend(void);
