@@ -4,10 +4,44 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/min_max.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/row_watch.h"
 
 #include <event2/event.h>
+
+enum { TURN_KEYS_MAX = 128 };
+
+static size_t cost_of(struct bytes key)
+{
+    return interest_cost(key) + row_watch_cost(key.size);
+}
+
+/* The command has read these keys, so the user has permission for them. */
+static void reserve_keys(struct call *call, const struct bytes *keys, size_t count)
+{
+    struct block *block = call->block;
+    size_t cost = 0;
+    for (size_t i = 0; i < count; i++) {
+        cost += cost_of(keys[i]) + 2 * keys[i].size;
+    }
+    const struct gateway_options *options = gateway_options();
+    if (cost > min_of(options->client_bytes_max, options->all_clients_bytes_max)) {
+        tx_abort(call->tx,
+                 "OOM blocking on %zu keys would exceed --client-memory or "
+                 "--total-client-memory; use fewer keys",
+                 count);
+    }
+    tx_charge(call->tx, cost);
+    block->cost = cost;
+    buf_clear(&block->keys);
+    for (size_t i = 0; i < count; i++) {
+        fiber_yield_if_due();
+        put_sized(&block->keys, keys[i]);
+    }
+}
 
 bool call_block(struct call *call, const struct bytes *keys, size_t count, uint64_t timeout_ms)
 {
@@ -17,13 +51,12 @@ bool call_block(struct call *call, const struct bytes *keys, size_t count, uint6
     }
     ASSERT(count > 0);
     ASSERT((call->command->flags & COMMAND_BLOCKING) != 0);
+    if (!call_was_blocked(call)) {
+        reserve_keys(call, keys, count);
+    }
     block->requested = true;
     block->timeout_ms = timeout_ms;
-    buf_clear(&block->keys);
     buf_clear(&block->rewrites);
-    for (size_t i = 0; i < count; i++) {
-        put_sized(&block->keys, keys[i]);
-    }
     return true;
 }
 
@@ -48,6 +81,10 @@ void block_clear(struct session_state *state)
     if (block->timer != NULL) {
         event_free(block->timer);
     }
+    if (block->next_keys != NULL) {
+        event_free(block->next_keys);
+    }
+    charge_release(&block->charge);
     buf_deinit(&block->keys);
     buf_deinit(&block->rewrites);
     buf_deinit(&block->arguments);
@@ -102,29 +139,58 @@ static bool may_add_elements(const struct skv_change *change)
     return change->kind == SKV_CHANGE_PUT || change->kind == SKV_CHANGE_LOST;
 }
 
+/* While keys are being added, the opening of the last one stands for the others. */
 static void on_row_event(void *context, const struct row_event *event)
 {
+    struct session_state *state = ((const struct interest_owner *)context)->state;
+    if (state == NULL) {
+        return;
+    }
     if (event->kind == ROW_WATCH_FAILED) {
-        cancel(context, event->error);
-    } else if (event->kind == ROW_WATCH_OPEN || may_add_elements(event->change)) {
-        block_wake(context);
+        cancel(state, event->error);
+    } else if (event->kind == ROW_WATCH_OPEN ? state->block.watched_offset == state->block.keys.size
+                                             : may_add_elements(event->change)) {
+        block_wake(state);
+    }
+}
+
+static void watch_next_keys(evutil_socket_t fd, short events, void *context)
+{
+    (void)fd;
+    (void)events;
+    struct session_state *state = context;
+    struct block *block = &state->block;
+    struct buf head = {0};
+    struct reader keys = reader_of(buf_view(&block->keys));
+    (void)get_bytes(&keys, block->watched_offset);
+    for (size_t i = 0; i < TURN_KEYS_MAX && reader_left(&keys) > 0; i++) {
+        struct bytes key = get_sized(&keys, SIZE_MAX);
+        charge_force(&block->charge, block->charge.amount - cost_of(key));
+        struct interest *interest = interest_add(&block->interests, state, state->session.db, key);
+        buf_clear(&head);
+        layout_head(&head, state->session.db, key);
+        interest->listener = row_watch_add(state->session.store, buf_view(&head), false,
+                                           on_row_event, interest->owner);
+        if (interest->key->blocked_count++ == 0) {
+            interest_count_bytes(interest->owner, row_watch_cost(key.size));
+        }
+    }
+    buf_deinit(&head);
+    block->watched_offset = block->keys.size - reader_left(&keys);
+    if (reader_left(&keys) > 0) {
+        if (block->next_keys == NULL) {
+            block->next_keys = evtimer_new(loop_base(), watch_next_keys, state);
+        }
+        evtimer_add(block->next_keys, &(struct timeval){0});
     }
 }
 
 static void begin(struct session_state *state)
 {
     struct block *block = &state->block;
-    struct buf head = {0};
-    for (struct reader keys = reader_of(buf_view(&block->keys)); reader_left(&keys) > 0;) {
-        struct bytes key = get_sized(&keys, SIZE_MAX);
-        struct interest *interest = interest_add(&block->interests, state, state->session.db, key);
-        buf_clear(&head);
-        layout_head(&head, state->session.db, key);
-        interest->listener =
-            row_watch_add(state->session.store, buf_view(&head), false, on_row_event, state);
-        interest->key->blocked_count++;
-    }
-    buf_deinit(&head);
+    block->charge = accounting_charge_of(state->session.store);
+    charge_force(&block->charge, block->cost); /* the run has just released it */
+    watch_next_keys(-1, 0, state);
     block->arguments = block->rewrites;
     block->rewrites = (struct buf){0};
     for (struct reader reader = reader_of(buf_view(&block->arguments)); reader_left(&reader) > 0;) {

@@ -2,8 +2,14 @@
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/containers/hash_table.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/row_watch.h"
+
+enum {
+    TABLE_ENTRY_BYTES = 80, /* with the allocator's overhead */
+    IMMEDIATE_REMOVALS_MAX = 1024,
+};
 
 static struct hash_table keys;
 
@@ -23,9 +29,30 @@ struct interesting_key *interest_find_key(uint32_t db, struct bytes name)
                            &(struct interesting_key){.db = db, .name = name});
 }
 
+size_t interest_cost(struct bytes name)
+{
+    return sizeof(struct interest) + sizeof(struct interesting_key) + TABLE_ENTRY_BYTES + name.size;
+}
+
+void interest_count_bytes(struct interest_owner *owner, size_t size)
+{
+    owner->bytes += size;
+    owner->state->interest_bytes += size;
+    session__totals.queued_bytes += size;
+}
+
+static struct interest_owner *create_owner(struct session_state *state)
+{
+    struct interest_owner owner = {.state = state,
+                                   .charge = accounting_charge_of(state->session.store)};
+    return mem_dup(&owner, sizeof(owner));
+}
+
 struct interest *interest_add(struct interest **list, struct session_state *state, uint32_t db,
                               struct bytes name)
 {
+    struct interest_owner *owner = *list != NULL ? (*list)->owner : create_owner(state);
+    charge_force(&owner->charge, owner->charge.amount + interest_cost(name));
     struct interesting_key *key = interest_find_key(db, name);
     if (key == NULL) {
         key = mem_alloc(sizeof(*key) + name.size);
@@ -37,32 +64,60 @@ struct interest *interest_add(struct interest **list, struct session_state *stat
         hash_table_add(&keys, layout_hash(db, name), key);
     }
     struct interest *interest = mem_alloc(sizeof(*interest));
-    *interest = (struct interest){.next = *list, .key = key, .state = state};
+    *interest = (struct interest){.next = *list, .key = key, .owner = owner};
     TAILQ_INSERT_TAIL(&key->interests, interest, link);
-    session__totals.queued_bytes += sizeof(*interest) + name.size;
-    state->interest_bytes += sizeof(*interest) + name.size;
+    interest_count_bytes(owner, sizeof(*interest) + name.size);
     *list = interest;
     return interest;
 }
 
+/* Returns the next one. */
+static struct interest *remove_first(struct interest *interest)
+{
+    struct interest *next = interest->next;
+    struct interesting_key *key = interest->key;
+    if (interest->listener != NULL) {
+        row_watch_remove(interest->listener);
+        key->blocked_count--;
+    }
+    TAILQ_REMOVE(&key->interests, interest, link);
+    if (TAILQ_EMPTY(&key->interests)) {
+        hash_table_remove(&keys, layout_hash(key->db, key->name), key);
+        free(key);
+    }
+    if (next == NULL) {
+        charge_release(&interest->owner->charge);
+        free(interest->owner);
+    }
+    free(interest);
+    return next;
+}
+
+static void remove_rest(void *context)
+{
+    for (struct interest *next = context; next != NULL; next = remove_first(next)) {
+        fiber_yield_if_due();
+    }
+    if (hash_table_count(&keys) == 0) {
+        hash_table_deinit(&keys);
+    }
+}
+
 void interest_remove_all(struct interest **list)
 {
-    while (*list != NULL) {
-        struct interest *interest = *list;
-        struct interesting_key *key = interest->key;
-        *list = interest->next;
-        if (interest->listener != NULL) {
-            row_watch_remove(interest->listener);
-            key->blocked_count--;
-        }
-        TAILQ_REMOVE(&key->interests, interest, link);
-        session__totals.queued_bytes -= sizeof(*interest) + key->name.size;
-        interest->state->interest_bytes -= sizeof(*interest) + key->name.size;
-        free(interest);
-        if (TAILQ_EMPTY(&key->interests)) {
-            hash_table_remove(&keys, layout_hash(key->db, key->name), key);
-            free(key);
-        }
+    struct interest *next = *list;
+    if (next == NULL) {
+        return;
+    }
+    *list = NULL;
+    session__totals.queued_bytes -= next->owner->bytes;
+    next->owner->state->interest_bytes -= next->owner->bytes;
+    next->owner->state = NULL;
+    for (size_t i = 0; next != NULL && i < IMMEDIATE_REMOVALS_MAX; i++) {
+        next = remove_first(next);
+    }
+    if (next != NULL) {
+        fiber_start_for(next->owner->charge.account, remove_rest, next);
     }
 }
 
@@ -73,7 +128,10 @@ void interest_notify(const struct object *object)
     for (struct interest *interest = key != NULL ? TAILQ_LAST(&key->interests, interest_list)
                                                  : NULL;
          interest != NULL; interest = TAILQ_PREV(interest, interest_list, link)) {
-        struct session_state *state = interest->state;
+        struct session_state *state = interest->owner->state;
+        if (state == NULL) {
+            continue;
+        }
         if (interest->listener == NULL) {
             /* A key that is created and deleted again has the same version, 0. */
             state->multi.watch_touched |= interest->version == 0;

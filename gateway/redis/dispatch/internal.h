@@ -12,6 +12,7 @@
 #include "base/containers/array.h"
 #include "gateway/redis/commands/command.h"
 #include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/loop.h"
 
 #include <sys/queue.h>
@@ -27,12 +28,19 @@ struct request_queue {
     size_t bytes;
 };
 
+/* What the interests of one list share. A long list is freed gradually, after its session has left. */
+struct interest_owner {
+    struct session_state *state; /* NULL once the list has been removed */
+    size_t bytes;                /* its part of state->interest_bytes */
+    struct charge charge;
+};
+
 /* A session's interest in a key, for WATCH or for a blocking command. */
 struct interest {
     TAILQ_ENTRY(interest) link;
     struct interest *next; /* of the same session and purpose */
     struct interesting_key *key;
-    struct session_state *state;
+    struct interest_owner *owner;
     struct row_listener *listener; /* NULL for WATCH */
     uint64_t version;              /* for WATCH */
 };
@@ -59,12 +67,16 @@ struct block {
     bool requested; /* by the current run, with: */
     uint64_t timeout_ms;
     struct buf keys;     /* { sized key } */
+    size_t cost;         /* of watching them */
     struct buf rewrites; /* { varint index, sized argument } */
 
     struct popped *popped; /* by the current run, or NULL */
 
     struct interest *interests; /* not NULL while the session is blocked */
     struct buf arguments;       /* the rewrites that the request points into */
+    size_t watched_offset;      /* in `keys`; the later ones have no interest yet */
+    struct event *next_keys;    /* adds those */
+    struct charge charge;       /* for `keys`, and for the interests that are still to be added */
     struct event *timer;
     uint64_t deadline_ms;
     bool woken;    /* a key may have changed since the current run began */
@@ -93,6 +105,8 @@ struct session_state {
     const struct request *aborted; /* it has aborted a batch, and its reply is `abort_error` */
     char *abort_error;
     size_t interest_bytes;
+    struct charge charge;  /* for its requests and idle buffers */
+    size_t reserved_bytes; /* for the request that is being parsed */
     struct multi multi;
     struct block block;
 };
@@ -119,6 +133,8 @@ void session__set_phase(struct session_state *state, enum session_phase phase);
 void session__complete(struct session_state *state, size_t count);
 /* Answers the first request, which was not executed, with an error. */
 void session__refuse(struct session_state *state, const char *error);
+/* For tx_cleanup. Frees the reply of a failed run, which is no longer charged. */
+void session__end_run(void *context, bool committed);
 
 /* ---- scheduler.c ---- */
 /* Forms the session's turn, and queues it. The first request must be valid. */
@@ -132,9 +148,12 @@ void batch_run(void *context); /* a fiber; takes the batch */
 
 /* ---- interest.c ---- */
 struct interesting_key *interest_find_key(uint32_t db, struct bytes name); /* or NULL */
-/* Adds it to `list`. */
+size_t interest_cost(struct bytes name);
+/* Adds it to `list`, and charges that cost, which the caller must have reserved. */
 struct interest *interest_add(struct interest **list, struct session_state *state, uint32_t db,
                               struct bytes name);
+/* Counts memory towards --client-memory until the list is removed. */
+void interest_count_bytes(struct interest_owner *owner, size_t size);
 void interest_remove_all(struct interest **list);
 /* Notifies the sessions that this gateway has committed a change. */
 void interest_notify(const struct object *object);

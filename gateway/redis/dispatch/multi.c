@@ -2,6 +2,15 @@
 #include "gateway/redis/dispatch/internal.h"
 
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/runtime/fiber.h"
+
+enum { IMMEDIATE_REMOVALS_MAX = 16 * 1024 };
+
+/* A long queue, which is freed gradually. */
+struct discarded_queue {
+    struct request_queue queue;
+    struct charge charge;
+};
 
 static struct session_state *state_of(const struct call *call)
 {
@@ -14,9 +23,28 @@ static void clear_watches(struct multi *multi)
     multi->watch_touched = false;
 }
 
+static void free_discarded(void *context)
+{
+    struct discarded_queue *discarded = context;
+    while (discarded->queue.first != NULL) {
+        free(request_queue_pop(&discarded->queue));
+        fiber_work(FIBER_ITEM_WORK);
+    }
+    charge_release(&discarded->charge);
+    free(discarded);
+}
+
 void multi_clear(struct session_state *state)
 {
     clear_watches(&state->multi);
+    if (state->multi.queue.count > IMMEDIATE_REMOVALS_MAX) {
+        struct discarded_queue discarded = {state->multi.queue,
+                                            accounting_charge_of(state->session.store)};
+        charge_force(&discarded.charge, discarded.queue.bytes);
+        fiber_start_for(discarded.charge.account, free_discarded,
+                        mem_dup(&discarded, sizeof(discarded)));
+        state->multi.queue = (struct request_queue){0};
+    }
     while (state->multi.queue.first != NULL) {
         free(request_queue_pop(&state->multi.queue));
     }
@@ -59,7 +87,7 @@ static bool is_watching(const struct session_state *state, const struct object *
 {
     const struct interesting_key *key = interest_find_key(object->db, object->key);
     const struct interest *interest = key != NULL ? TAILQ_FIRST(&key->interests) : NULL;
-    while (interest != NULL && interest->state != state) {
+    while (interest != NULL && interest->owner->state != state) {
         interest = TAILQ_NEXT(interest, link);
     }
     return interest != NULL;
@@ -72,14 +100,21 @@ static void run_watch(struct call *call)
         reply_error(call->reply, "ERR WATCH inside MULTI is not allowed");
         return;
     }
+    /* A refusal, for a permission or for memory, comes before the first key is watched. */
     for (size_t i = 1; i < call->argc; i++) {
+        fiber_yield_if_due();
+        tx_charge(call->tx, interest_cost(tx_get(call->tx, call->db, call->argv[i])->key));
+    }
+    reply_ok(call->reply);
+    for (size_t i = 1; i < call->argc; i++) {
+        fiber_yield_if_due();
+        tx_refund(call->tx, interest_cost(call->argv[i]));
         struct object *object = tx_get(call->tx, call->db, call->argv[i]);
         if (!is_watching(state, object)) {
             interest_add(&state->multi.watches, state, object->db, object->key)->version =
                 object_version(object);
         }
     }
-    reply_ok(call->reply);
 }
 
 static void run_unwatch(struct call *call)
@@ -100,12 +135,14 @@ static void bind_request(struct call *call, const struct request *request)
 void multi_prefetch(struct tx *tx, const struct session_state *state)
 {
     for (const struct interest *watch = state->multi.watches; watch != NULL; watch = watch->next) {
+        fiber_work(FIBER_ITEM_WORK);
         tx_prefetch(tx, watch->key->db, watch->key->name);
     }
     struct call call = {.tx = tx, .db = state->session.db};
     for (const struct request *request = state->multi.queue.first;
          request != NULL && strcmp(request->command->name, "select") != 0;
          request = request->next) {
+        fiber_work(FIBER_ITEM_WORK);
         bind_request(&call, request);
         command_prefetch(&call);
     }
@@ -114,6 +151,7 @@ void multi_prefetch(struct tx *tx, const struct session_state *state)
 void multi_note_reads(const struct tx *tx, struct multi *multi)
 {
     for (const struct interest *watch = multi->watches; watch != NULL; watch = watch->next) {
+        fiber_work(FIBER_ITEM_WORK);
         multi->watch_touched |=
             watch->version == 0 && tx_has_found(tx, watch->key->db, watch->key->name);
     }
@@ -122,6 +160,7 @@ void multi_note_reads(const struct tx *tx, struct multi *multi)
 static bool watches_hold(struct tx *tx, const struct multi *multi)
 {
     for (const struct interest *watch = multi->watches; watch != NULL; watch = watch->next) {
+        fiber_work(FIBER_ITEM_WORK);
         if (object_version(tx_get(tx, watch->key->db, watch->key->name)) != watch->version) {
             return false;
         }
@@ -144,6 +183,7 @@ static void run_exec(struct call *call)
         nested.block = NULL;
         reply_array(call->reply, multi->queue.count);
         for (const struct request *request = multi->queue.first; request; request = request->next) {
+            fiber_work(FIBER_ITEM_WORK);
             bind_request(&nested, request);
             command_run(&nested);
         }

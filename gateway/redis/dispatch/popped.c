@@ -19,6 +19,7 @@ struct popped {
     int64_t expire_at_ms; /* the key's, before the pop */
     struct buf arguments; /* { sized argument } of the command that puts them back */
     size_t argument_count;
+    struct charge charge;
 };
 
 bool call_undo_with(struct call *call, const char *command, const struct object *object)
@@ -28,6 +29,7 @@ bool call_undo_with(struct call *call, const char *command, const struct object 
     }
     ASSERT(call->block->popped == NULL);
     const struct popped popped = {.store = store_ref(tx_store(call->tx)),
+                                  .charge = accounting_charge_of(tx_store(call->tx)),
                                   .db = object->db,
                                   .expire_at_ms = object->expire_at_ms};
     call->block->popped = mem_dup(&popped, sizeof(popped));
@@ -39,7 +41,11 @@ bool call_undo_with(struct call *call, const char *command, const struct object 
 
 void call_undo_argument(struct call *call, struct bytes argument)
 {
-    tx_charge(call->tx, argument.size);
+    /* The copy outlives the run, and sending the reply briefly needs a second one. */
+    struct charge *charge = &call->block->popped->charge;
+    size_t size = argument.size + sizeof(argument);
+    tx_charge(call->tx, size);
+    charge_force(charge, charge->amount + size);
     put_sized(&call->block->popped->arguments, argument);
     call->block->popped->argument_count++;
 }
@@ -48,6 +54,7 @@ void popped_discard(struct popped *popped)
 {
     while (popped != NULL) {
         struct popped *next = popped->next;
+        charge_release(&popped->charge);
         store_unref(popped->store);
         buf_deinit(&popped->arguments);
         free(popped);
@@ -74,6 +81,7 @@ static void run_push(struct tx *tx, void *context)
 {
     struct push *push = context;
     const struct popped *popped = push->popped;
+    tx_overdraw(tx); /* a refusal would lose the elements */
     struct bytes *argv = tx_alloc(tx, popped->argument_count * sizeof(*argv));
     struct reader reader = reader_of(buf_view(&popped->arguments));
     for (size_t i = 0; i < popped->argument_count; i++) {

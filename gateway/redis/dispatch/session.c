@@ -3,12 +3,17 @@
 
 #include "base/assert.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "gateway/redis/dispatch/internal.h"
 #include "gateway/redis/pubsub/pubsub.h"
 
 #include <stdio.h>
 
 enum { IDLE_BUFFER_BYTES_MAX = 16 * 1024, MULTI_BYTES_MAX = 512 * 1024 * 1024 };
+enum {
+    MALLOC_OVERHEAD_BYTES = 24,
+    CHARGE_STEP_BYTES = 2048, /* so that small requests do not change the charge */
+};
 
 METRIC(redis_command_count, COUNTER, "commands that the gateway has answered")
 
@@ -48,6 +53,33 @@ void session__set_phase(struct session_state *state, enum session_phase phase)
     state->phase = phase;
 }
 
+static size_t cost_of(const struct session_state *state, bool with_buffers)
+{
+    size_t size = state->queue.bytes + state->multi.queue.bytes + state->reserved_bytes +
+                  (state->queue.count + state->multi.queue.count) * MALLOC_OVERHEAD_BYTES;
+    if (with_buffers && state->phase != SESSION_RUNNING) { /* a run charges them itself */
+        size += state->reply.buf.capacity + state->key_hashes.capacity * sizeof(uint64_t);
+    }
+    return (size / CHARGE_STEP_BYTES + 1) * CHARGE_STEP_BYTES;
+}
+
+/* A small request is never refused, because it may be the one that frees memory. The connection
+ * limits how many of them wait. */
+bool session_reserve(struct session *session, size_t size)
+{
+    struct session_state *state = (struct session_state *)session;
+    state->reserved_bytes = size;
+    return size < CHARGE_STEP_BYTES || accounting_set(&state->charge, cost_of(state, true));
+}
+
+void session__end_run(void *context, bool committed)
+{
+    struct session_state *state = context;
+    if (!committed) {
+        buf_deinit(&state->reply.buf);
+    }
+}
+
 static void retire_first(struct session_state *state)
 {
     struct request *request = request_queue_pop(&state->queue);
@@ -64,7 +96,7 @@ static void retire_first(struct session_state *state)
 void session__complete(struct session_state *state, size_t count)
 {
     struct session *session = &state->session;
-    if (count > 0 && state->block.interests != NULL) {
+    if (count > 0 && state->block.keys.data != NULL) {
         block_clear(state);
     }
     for (size_t i = 0; i < count; i++) {
@@ -73,16 +105,21 @@ void session__complete(struct session_state *state, size_t count)
     metric_add(&redis_command_count, count);
     session->queued_bytes = state->queue.bytes;
     session__set_phase(state, SESSION_IDLE);
+    /* The requests' memory is free for the reply, which the connection charges. */
+    charge_force(&state->charge, min_of(state->charge.amount, cost_of(state, false)));
     if (session->connection != NULL && state->reply.buf.size > 0) {
-        session->transport->send(session->connection, buf_view(&state->reply.buf));
+        session->transport->send_buffer(session->connection, &state->reply.buf);
         session->transport->progress(session->connection);
     }
     if (session->connection != NULL && session->quit) {
         session->transport->close(session->connection, true);
     }
     buf_clear(&state->reply.buf);
-    if (state->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX) {
+    if (state->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX ||
+        !charge_set(&state->charge, cost_of(state, true))) {
         buf_deinit(&state->reply.buf);
+        ARRAY_DEINIT(&state->key_hashes);
+        charge_force(&state->charge, cost_of(state, true));
     }
     if (state->queue.first != NULL || session->connection == NULL) {
         loop_defer(&state->advance);
@@ -112,6 +149,11 @@ static const char *check(struct session_state *state, struct request *request, s
     const struct command *command = request->command;
     if (request == state->aborted) {
         return state->abort_error;
+    }
+    if (request->skipped ||
+        (command != NULL && must_queue(state, command) &&
+         !accounting_set(&state->charge, state->charge.amount + CHARGE_STEP_BYTES))) {
+        return ERROR_NO_MEMORY;
     }
     if (command == NULL) {
         (void)command_lookup(request->argc, request->argv, text, &request->command);
@@ -166,6 +208,7 @@ static void destroy(struct session_state *state)
     buf_deinit(&state->reply.buf);
     ARRAY_DEINIT(&state->key_hashes);
     free(state->abort_error);
+    charge_release(&state->charge);
     free(state);
 }
 
@@ -176,8 +219,11 @@ static bool has_work(const struct session_state *state)
 
 static bool is_congested(const struct session *session)
 {
-    return session->connection != NULL &&
-           session->transport->unsent_bytes(session->connection) > SESSION_UNSENT_BYTES_MAX;
+    size_t size =
+        session->connection != NULL ? session->transport->unsent_bytes(session->connection) : 0;
+    return size > SESSION_UNSENT_BYTES_MAX ||
+           (size > SESSION_TIGHT_UNSENT_BYTES_MAX &&
+            accounting_is_tight(accounting_charge_of(session->store).account));
 }
 
 static void advance(void *context)
@@ -218,6 +264,8 @@ void session_submit(struct session *session, struct request *request)
         request->command = NULL;
     }
     request_queue_push(&state->queue, request);
+    state->reserved_bytes = 0;
+    charge_force(&state->charge, cost_of(state, true));
     session->queued_bytes = state->queue.bytes;
     session_resume(session);
 }
@@ -232,6 +280,10 @@ void session_set_store(struct session *session, struct store *store)
     struct store *previous = session->store;
     session->store = store != NULL ? store_ref(store) : NULL;
     store_unref(previous);
+    struct session_state *state = (struct session_state *)session;
+    charge_release(&state->charge);
+    state->charge = accounting_charge_of(store);
+    charge_force(&state->charge, cost_of(state, true));
 }
 
 void session_reset(struct session *session)

@@ -10,6 +10,8 @@
 struct session_transport {
     /* Copies the bytes, and writes them before the loop polls again. */
     void (*send)(void *connection, struct bytes bytes);
+    /* The same, but it may take the memory of `buffer` instead of copying it. */
+    void (*send_buffer)(void *connection, struct buf *buffer);
     /* The same for the reply of a blocking pop. Takes `popped`, and puts it back if the client turns
      * out to have left. */
     void (*send_popped)(void *connection, struct bytes bytes, struct popped *popped);
@@ -22,6 +24,8 @@ struct session_transport {
 
 /* With more unsent bytes, a session starts no request until session_resume. */
 enum { SESSION_UNSENT_BYTES_MAX = 4 * 1024 * 1024 };
+/* The same while its user is short of memory. */
+enum { SESSION_TIGHT_UNSENT_BYTES_MAX = 16 * 1024 };
 
 struct session {
     const struct session_transport *transport;
@@ -42,6 +46,8 @@ struct session *session_open(const struct session_transport *transport, void *co
 /* Takes it, when the connection is gone. As in Redis, the requests that were submitted still run, up
  * to the first blocking one. Set `quit` first to discard those that have not started. */
 void session_close(struct session *session);
+/* Charges the next request before it is allocated. */
+bool session_reserve(struct session *session, size_t size);
 /* Takes `request`. It starts later, never inside this call. */
 void session_submit(struct session *session, struct request *request);
 void session_resume(struct session *session);

@@ -1,12 +1,18 @@
 /* See parser.h. A first pass validates and measures a request, and a second one copies it. */
 #include "gateway/redis/protocol/parser.h"
 
+#include "base/min_max.h"
+
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { LENGTH_DIGITS_MAX = 18 }; /* cannot overflow */
+enum {
+    LENGTH_DIGITS_MAX = 18,   /* cannot overflow */
+    SKIPPED_BYTES_MIN = 2048, /* skipping MULTI or SELECT would change the later commands */
+    HEADER_WORK_BYTES = 32,   /* a header takes about as long as copying this much */
+};
 
 /* The steps below return false if they need more input, or after they have set an error. */
 static bool fail(struct request_parser *parser, const char *text)
@@ -15,14 +21,35 @@ static bool fail(struct request_parser *parser, const char *text)
     return false;
 }
 
-static struct request *allocate_request(const struct parser_progress *progress, uint8_t **data)
+static struct request *skipped_request(void)
 {
+    size_t size = sizeof(struct request) + sizeof(struct bytes);
+    struct request *request = mem_alloc(size);
+    *request = (struct request){.memory_bytes = size, .argc = 1, .skipped = true};
+    request->argv[0] = bytes_of_string("");
+    return request;
+}
+
+/* NULL: it must be skipped. */
+static struct request *allocate_request(const struct request_parser *parser, uint8_t **data)
+{
+    const struct parser_progress *progress = &parser->progress;
     size_t header_bytes = sizeof(struct request) + progress->argc * sizeof(struct bytes);
     size_t size = header_bytes + progress->argument_bytes;
-    struct request *request = mem_alloc(size);
-    *request = (struct request){.memory_bytes = size, .argc = progress->argc};
-    *data = (uint8_t *)request + header_bytes;
+    if (progress->skips || (parser->admit != NULL && !parser->admit(parser->context, size))) {
+        return NULL;
+    }
+    struct request *request = malloc(size);
+    if (request != NULL) {
+        *request = (struct request){.memory_bytes = size, .argc = progress->argc};
+        *data = (uint8_t *)request + header_bytes;
+    }
     return request;
+}
+
+static size_t turn_bytes(const struct request_parser *parser)
+{
+    return parser->turn_bytes_max != 0 ? parser->turn_bytes_max : SIZE_MAX;
 }
 
 /* As in Redis, a header ends with CR and any byte, and an inline command ends with LF. */
@@ -127,36 +154,54 @@ static size_t skip_header(const uint8_t **at)
     return length;
 }
 
-static struct request *copy_array(const struct parser_progress *progress, const uint8_t *at)
+static bool copy_array(struct request_parser *parser, const uint8_t *input)
 {
-    uint8_t *data = NULL;
-    struct request *request = allocate_request(progress, &data);
-    skip_header(&at);
-    for (size_t i = 0; i < request->argc; i++) {
-        size_t size = skip_header(&at);
-        request->argv[i] = bytes_of(memcpy(data, at, size), size);
-        data += size;
-        at += size + 2;
+    struct parser_progress *progress = &parser->progress;
+    const uint8_t *at = input + progress->copy_offset;
+    if (progress->copy_offset == 0) {
+        skip_header(&at);
     }
-    return request;
+    for (size_t work = 0; progress->copy_left > 0 || progress->copied_count < progress->argc;) {
+        if (work >= turn_bytes(parser)) {
+            progress->copy_offset = (size_t)(at - input);
+            parser->paused = true;
+            return false;
+        }
+        if (progress->copy_left == 0) {
+            progress->copy_left = skip_header(&at);
+            progress->request->argv[progress->copied_count++] =
+                bytes_of(progress->copy_target, progress->copy_left);
+        }
+        size_t size = min_of(progress->copy_left, turn_bytes(parser));
+        memcpy(progress->copy_target, at, size);
+        progress->copy_target += size;
+        progress->copy_left -= size;
+        at += size + (progress->copy_left == 0 ? 2 : 0);
+        work += size + HEADER_WORK_BYTES;
+    }
+    return true;
 }
 
 static bool take_array(struct request_parser *parser, struct bytes input, struct request **out)
 {
-    const struct parser_progress *progress = &parser->progress;
+    struct parser_progress *progress = &parser->progress;
     if (progress->argc == 0 && !take_array_header(parser, input)) {
         return false;
     }
-    while (progress->header_count < progress->argc) {
-        if (!take_bulk_header(parser, input)) {
+    for (size_t work = 0; progress->header_count < progress->argc; work += HEADER_WORK_BYTES) {
+        parser->paused = work >= turn_bytes(parser);
+        if (parser->paused || !take_bulk_header(parser, input)) {
             return false;
         }
     }
-    if (progress->offset > input.size) {
-        return false;
+    if (progress->offset > input.size || progress->argc == 0) {
+        return progress->argc == 0;
     }
-    *out = progress->argc > 0 ? copy_array(progress, input.data) : NULL;
-    return true;
+    if (progress->request == NULL) {
+        progress->request = allocate_request(parser, &progress->copy_target);
+    }
+    *out = progress->request != NULL ? progress->request : skipped_request();
+    return progress->request == NULL || copy_array(parser, input.data);
 }
 
 /* ---- inline commands ---- */
@@ -219,10 +264,13 @@ static bool take_word(struct words *words, uint8_t *out, size_t *size)
     return quote == 0;
 }
 
-static struct request *copy_words(const struct parser_progress *progress, struct words words)
+static struct request *copy_words(const struct request_parser *parser, struct words words)
 {
     uint8_t *data = NULL;
-    struct request *request = allocate_request(progress, &data);
+    struct request *request = allocate_request(parser, &data);
+    if (request == NULL) {
+        return skipped_request();
+    }
     for (size_t i = 0; i < request->argc; i++) {
         size_t size = 0;
         find_word(&words);
@@ -248,7 +296,7 @@ static bool take_inline(struct request_parser *parser, struct bytes input, struc
         }
         progress->argument_bytes += size;
     }
-    *out = progress->argc > 0 ? copy_words(progress, all) : NULL;
+    *out = progress->argc > 0 ? copy_words(parser, all) : NULL;
     return true;
 }
 
@@ -264,17 +312,22 @@ static bool is_http(struct bytes name)
 enum parser_status parser_next(struct request_parser *parser, struct bytes *input,
                                struct request **out)
 {
+    parser->paused = false;
     if (input->size == 0) {
         return PARSER_INCOMPLETE;
     }
     struct request *request = NULL;
-    bool complete = input->data[0] == '*' ? take_array(parser, *input, &request)
-                                          : take_inline(parser, *input, &request);
+    bool complete = parser->progress.skips || input->data[0] == '*'
+                        ? take_array(parser, *input, &request)
+                        : take_inline(parser, *input, &request);
+    if (complete || parser->progress.skips) {
+        size_t size = min_of(parser->progress.offset, input->size);
+        *input = bytes_of(input->data + size, input->size - size);
+        parser->progress.offset -= size;
+    }
     if (!complete) {
         return parser->error[0] != '\0' ? PARSER_ERROR : PARSER_INCOMPLETE;
     }
-    input->data += parser->progress.offset;
-    input->size -= parser->progress.offset;
     parser->progress = (struct parser_progress){0};
     if (request == NULL) {
         return PARSER_EMPTY;
@@ -285,4 +338,21 @@ enum parser_status parser_next(struct request_parser *parser, struct bytes *inpu
     }
     *out = request;
     return PARSER_REQUEST;
+}
+
+bool parser_may_skip(const struct request_parser *parser)
+{
+    const struct parser_progress *progress = &parser->progress;
+    return progress->skips || (progress->offset > SKIPPED_BYTES_MIN && progress->request == NULL);
+}
+
+void parser_skip(struct request_parser *parser)
+{
+    parser->progress.skips = true;
+}
+
+void parser_deinit(struct request_parser *parser)
+{
+    free(parser->progress.request);
+    parser->progress = (struct parser_progress){0};
 }

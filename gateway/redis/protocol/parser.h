@@ -25,13 +25,25 @@ enum parser_status {
 struct request_parser {
     bool authenticated;
     size_t request_bytes_max; /* of an encoded array */
-    char error[48];           /* after PARSER_ERROR: the text that follows "Protocol error: " */
+    /* Optional: after about this much work, a call returns PARSER_INCOMPLETE and sets `paused`. */
+    size_t turn_bytes_max;
+    /* Optional: called before a request is allocated. False skips the request. */
+    bool (*admit)(void *context, size_t size);
+    void *context;
+    bool paused;    /* the next call makes progress without more input */
+    char error[48]; /* after PARSER_ERROR: the text that follows "Protocol error: " */
     struct parser_progress {
         size_t offset;   /* of the next header; beyond the input while a bulk string arrives */
         size_t searched; /* bytes after `offset` that contain no end of line */
         size_t argc;     /* 0 until the array's header is complete */
         size_t header_count;
         size_t argument_bytes;
+        bool skips;
+        struct request *request; /* being copied, up to: */
+        size_t copied_count;     /* arguments that have been started */
+        size_t copy_offset;      /* in the input */
+        size_t copy_left;        /* bytes of the last such argument */
+        uint8_t *copy_target;
     } progress;
 };
 
@@ -39,5 +51,11 @@ struct request_parser {
  * one. After PARSER_INCOMPLETE, pass the same bytes again with more appended; they may have moved. */
 enum parser_status parser_next(struct request_parser *parser, struct bytes *input,
                                struct request **out);
+/* Whether the parser is inside a large array that it has not begun to copy. */
+bool parser_may_skip(const struct request_parser *parser);
+/* Discards that array: PARSER_INCOMPLETE then advances the input too, and the request is `skipped`. */
+void parser_skip(struct request_parser *parser);
+/* Frees the request of a paused parser. */
+void parser_deinit(struct request_parser *parser);
 
 #endif

@@ -1,5 +1,7 @@
 #include "gateway/redis/protocol/reply.h"
 
+#include "gateway/redis/memory/byte_queue.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -13,6 +15,9 @@ void reply_raw(struct reply *reply, struct bytes encoded)
     }
     if (reply->grows != NULL) {
         reply->grows(reply->context, encoded.size);
+        if (!buffer_try_reserve(&reply->buf, encoded.size)) {
+            reply->grows(reply->context, SIZE_MAX / 2);
+        }
     }
     buf_append_bytes(&reply->buf, encoded);
 }

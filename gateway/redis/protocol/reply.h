@@ -11,7 +11,8 @@ struct reply {
     bool resp3;
     /* If set, it is called when `buf` would exceed REPLY_BYTES_MAX, and must not return. */
     void (*overflow)(void *context);
-    /* If set, it is called before `buf` grows by `size` bytes, and need not return. */
+    /* If set, it is called before `buf` grows by `size` bytes, and need not return. If the
+     * allocation fails, it is called again with an impossible size, and must not return. */
     void (*grows)(void *context, size_t size);
     void *context;
 };

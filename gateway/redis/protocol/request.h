@@ -10,6 +10,7 @@ struct request {
     const struct command *command; /* for the dispatcher */
     size_t memory_bytes;           /* the size of the allocation */
     size_t argc;                   /* at least 1 */
+    bool skipped;                  /* it stands for a request for which there was no memory */
     struct bytes argv[];
 };
 

@@ -2,12 +2,16 @@
 
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/pubsub/subscriber.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
+
+enum { LARGE_MESSAGE_BYTES = 16 * 1024, DRAIN_WAIT_MS = 2000, DRAIN_POLL_MS = 5 };
 
 /* A feed's subscriptions to one topic. */
 struct audience {
     struct topic topic;
     LIST_HEAD(, subscription) subscriptions;
+    TAILQ_ENTRY(audience) link; /* of a pattern */
 };
 
 static struct hash_table feeds; /* those that have not failed */
@@ -25,28 +29,60 @@ static bool is_same_feed(const void *item, const void *key)
            bytes_equal(a->scope.name, b->scope.name);
 }
 
-static void deliver_to(const struct audience *audience, const struct channel_message *message)
+static void remove_if_unused(struct channel_feed *feed, struct audience *audience)
 {
-    for (struct subscription *at = LIST_FIRST(&audience->subscriptions); at != NULL;
-         at = LIST_NEXT(at, link)) {
-        subscription_deliver(at, message);
+    if (LIST_EMPTY(&audience->subscriptions) && audience != feed->current) {
+        if (audience->topic.kind == TOPIC_PATTERN) {
+            TAILQ_REMOVE(&feed->patterns, audience, link);
+        }
+        topic_table_remove(&feed->audiences, &audience->topic);
     }
+}
+
+/* Suspends. Each subscriber gets a copy, so the first ones may have to read before the next fits. */
+static void await_memory(struct channel_feed *feed, size_t size)
+{
+    while (size > LARGE_MESSAGE_BYTES && feed->waited_ms < DRAIN_WAIT_MS &&
+           budget_available(budget_client_memory(), store_account(feed->store)) < size) {
+        fiber_sleep_ms(DRAIN_POLL_MS);
+        feed->waited_ms += DRAIN_POLL_MS;
+    }
+}
+
+/* Suspends. After a pattern, it returns the next one. */
+static struct audience *deliver_to(struct channel_feed *feed, struct audience *audience,
+                                   const struct channel_message *message)
+{
+    feed->current = audience;
+    fiber_yield_if_due();
+    if (audience->topic.kind != TOPIC_PATTERN ||
+        pattern_matches(audience->topic.name, message->channel.name)) {
+        feed->cursor = LIST_FIRST(&audience->subscriptions);
+    }
+    while (feed->cursor != NULL) {
+        const struct subscription *subscription = feed->cursor;
+        feed->cursor = LIST_NEXT(subscription, link);
+        subscription_deliver(subscription, message);
+        await_memory(feed, message->payload.size);
+        fiber_yield_if_due();
+    }
+    struct audience *next = TAILQ_NEXT(audience, link);
+    feed->current = NULL;
+    remove_if_unused(feed, audience);
+    return next;
 }
 
 static void deliver(void *context, const struct channel_message *message)
 {
-    const struct channel_feed *feed = context;
-    const struct audience *audience = topic_table_find(&feed->audiences, message->channel);
+    struct channel_feed *feed = context;
+    feed->waited_ms = 0;
+    struct audience *audience = topic_table_find(&feed->audiences, message->channel);
     if (audience != NULL) {
-        deliver_to(audience, message);
+        (void)deliver_to(feed, audience, message);
     }
-    const struct hash_table *patterns = &feed->audiences.of[TOPIC_PATTERN];
-    for (size_t i = 0; message->channel.kind == TOPIC_CHANNEL && i < hash_table_count(patterns);
-         i++) {
-        audience = hash_table_at(patterns, i);
-        if (pattern_matches(audience->topic.name, message->channel.name)) {
-            deliver_to(audience, message);
-        }
+    audience = message->channel.kind == TOPIC_CHANNEL ? TAILQ_FIRST(&feed->patterns) : NULL;
+    while (audience != NULL) {
+        audience = deliver_to(feed, audience, message);
     }
 }
 
@@ -66,6 +102,7 @@ static void disconnect_all(const struct channel_feed *feed, const char *reason)
 static void on_row_event(void *context, const struct row_event *event)
 {
     struct channel_feed *feed = context;
+    feed->references++;
     if (event->kind == ROW_WATCH_OPEN) {
         feed->open = true;
     } else if (event->kind == ROW_WATCH_FAILED) {
@@ -82,6 +119,7 @@ static void on_row_event(void *context, const struct row_event *event)
         feed->version = event->change->version;
     }
     wait_queue_wake_all(&feed->waiters);
+    channel_feed_release(feed);
 }
 
 struct channel_feed *channel_feed_acquire(struct store *store, struct topic scope)
@@ -91,6 +129,8 @@ struct channel_feed *channel_feed_acquire(struct store *store, struct topic scop
     if (feed == NULL) {
         feed = mem_alloc(sizeof(*feed) + scope.name.size);
         *feed = wanted;
+        TAILQ_INIT(&feed->patterns);
+        feed->reorder.charge = accounting_charge_of(store);
         feed->scope.name.data =
             scope.name.size > 0 ? memcpy(feed + 1, scope.name.data, scope.name.size) : NULL;
         struct buf key = {0};
@@ -142,16 +182,19 @@ void channel_feed_attach(struct subscription *subscription)
     struct audience *audience = topic_table_find(audiences, subscription->topic);
     if (audience == NULL) {
         audience = topic_table_add(audiences, subscription->topic, sizeof(*audience));
+        if (audience->topic.kind == TOPIC_PATTERN) {
+            TAILQ_INSERT_TAIL(&subscription->feed->patterns, audience, link);
+        }
     }
     LIST_INSERT_HEAD(&audience->subscriptions, subscription, link);
 }
 
 void channel_feed_detach(struct subscription *subscription)
 {
-    struct topic_table *audiences = &subscription->feed->audiences;
-    struct audience *audience = topic_table_find(audiences, subscription->topic);
-    LIST_REMOVE(subscription, link);
-    if (LIST_EMPTY(&audience->subscriptions)) {
-        topic_table_remove(audiences, &audience->topic);
+    struct channel_feed *feed = subscription->feed;
+    if (feed->cursor == subscription) {
+        feed->cursor = LIST_NEXT(subscription, link);
     }
+    LIST_REMOVE(subscription, link);
+    remove_if_unused(feed, topic_table_find(&feed->audiences, subscription->topic));
 }

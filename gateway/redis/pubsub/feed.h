@@ -22,6 +22,11 @@ struct channel_feed {
     struct reorder reorder;
     struct wait_queue waiters;
     struct topic_table audiences;
+    TAILQ_HEAD(, audience) patterns;
+    /* A delivery can suspend, and subscriptions can end meanwhile. */
+    struct audience *current;    /* it is not freed, even if it is empty */
+    struct subscription *cursor; /* its next subscription */
+    uint64_t waited_ms;          /* for memory, during this message */
 };
 
 /* Gives a reference to the feed of the rows that `scope` can match. It may still be opening. */

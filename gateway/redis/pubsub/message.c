@@ -109,6 +109,7 @@ static int read_last_messages(struct store *store, const struct bytes *names, si
     struct skv_command *commands = mem_calloc(count, sizeof(*commands));
     struct skv_result *results = mem_calloc(count, sizeof(*results));
     for (size_t i = 0; i < count; i++) {
+        fiber_yield_if_due();
         channel_row_key(&keys[i], (struct topic){TOPIC_CHANNEL, names[i]});
         commands[i] = (struct skv_command){.op = SKV_TTL,
                                            .key = keys[i].data,

@@ -11,6 +11,7 @@ struct pubsub_counts {
 };
 struct pubsub_counts pubsub_session_counts(const struct session *session);
 struct pubsub_counts pubsub_gateway_counts(void);
+size_t pubsub_session_bytes(const struct session *session);
 bool pubsub_is_subscribed(const struct session *session);
 /* Removes all subscriptions without replies, and frees session->subscriber. Does not suspend. It is
  * never called while another command of the session runs. */

@@ -24,6 +24,7 @@ static void take_marker(struct reorder *reorder, const struct row_event *event,
 static void hold(struct reorder *reorder, uint64_t txn, struct channel_message message)
 {
     struct buf data = {0};
+    (void)buf_reserve(&data, message.channel.name.size + message.payload.size + 1);
     buf_append_bytes(&data, message.channel.name);
     buf_append_bytes(&data, message.payload);
     buf_append(&data, "", 1); /* so that the views are never NULL */
@@ -55,6 +56,7 @@ static void drop_messages(struct reorder *reorder)
     }
     ARRAY_DEINIT(&reorder->messages);
     reorder->bytes = 0;
+    charge_release(&reorder->charge);
 }
 
 bool reorder_take(struct reorder *reorder, const struct row_event *event, size_t prefix_size,
@@ -72,7 +74,8 @@ bool reorder_take(struct reorder *reorder, const struct row_event *event, size_t
         take_marker(reorder, event, marker, prefix_size);
     }
     size_t count = reorder->messages.count;
-    if (count > 0 && (reorder->commits.count == 0 || reorder->bytes > REORDER_BYTES_MAX)) {
+    if (count > 0 && (reorder->commits.count == 0 || reorder->bytes > REORDER_BYTES_MAX ||
+                      !accounting_set(&reorder->charge, 2 * reorder->bytes))) {
         qsort(reorder->messages.items, count, sizeof(*reorder->messages.items), compare_messages);
         for (size_t i = 0; i < count; i++) {
             deliver(context, &reorder->messages.items[i].message);

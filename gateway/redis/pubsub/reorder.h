@@ -7,6 +7,7 @@
 #define REDIS_PUBSUB_REORDER_H
 
 #include "base/containers/array.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/message.h"
 
 /* Beyond this, a feed delivers what it has, because a longer burst would disconnect its subscribers. */
@@ -23,11 +24,12 @@ struct waiting_message {
     uint8_t *data; /* of the channel's name and the payload */
 };
 
-/* Zero it first. */
+/* Zero it, and set the account of `charge`. Without memory, it also delivers what it has. */
 struct reorder {
     ARRAY(struct open_commit) commits;
     ARRAY(struct waiting_message) messages;
     size_t bytes;
+    struct charge charge;
 };
 
 typedef void (*reorder_deliver_fn)(void *context, const struct channel_message *message);

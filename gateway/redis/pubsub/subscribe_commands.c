@@ -4,6 +4,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/pubsub/directory.h"
 #include "gateway/redis/pubsub/subscriber.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 
 enum {
@@ -57,6 +58,7 @@ static struct subscription_change begin_change(struct call *call, size_t capacit
                                                enum topic_kind kind)
 {
     reserve_reply(call, kind);
+    (void)fiber_swap_guard((struct fiber_guard){0});
     return (struct subscription_change){
         .subscriber = subscriber_of(call->session),
         .kind = kind,
@@ -124,6 +126,7 @@ static void confirm(struct call *call, const struct bytes *name, size_t count)
 static const char *open_subscriptions(struct call *call, struct subscription_change *change)
 {
     for (size_t i = 1; i < call->argc; i++) {
+        fiber_yield_if_due();
         if (call->argv[i].size > TOPIC_NAME_BYTES_MAX) {
             return ERROR_TOPIC_TOO_LONG;
         }
@@ -153,7 +156,11 @@ static void roll_back(struct call *call, struct subscription_change *change)
         session->transport->send(session->connection, buf_view(&messages));
     }
     buf_deinit(&messages);
+    for (size_t i = 0; i < change->count; i++) { /* so that no further message is held for them */
+        change->subscriptions[i]->start = (struct message_position){UINT64_MAX, UINT64_MAX};
+    }
     while (change->count > 0) {
+        fiber_yield_if_due();
         subscription_remove(change->subscriptions[--change->count]);
     }
 }
@@ -174,13 +181,16 @@ static void subscribe(struct call *call, enum topic_kind kind)
         return;
     }
     for (size_t i = 0; i < change.count; i++) {
+        fiber_yield_if_due();
         subscription_set_counted(change.subscriptions[i], true);
     }
     synchronize(&change);
     for (size_t i = 0; i < change.count; i++) {
         change.subscriptions[i]->start.version = change.versions[i];
     }
+    change.subscriber->confirming = true;
     for (size_t i = 1; i < call->argc; i++) {
+        fiber_yield_if_due();
         struct subscription *subscription = find(&change, call->argv[i]);
         count += !subscription->confirmed;
         subscription->confirmed = true;
@@ -210,6 +220,7 @@ static void unsubscribe(struct call *call, enum topic_kind kind)
     size_t name_count = named ? call->argc - 1 : hash_table_count(all);
     struct subscription_change change = begin_change(call, name_count, kind);
     for (size_t i = 0; i < name_count; i++) {
+        fiber_yield_if_due();
         struct subscription *found =
             named ? find(&change, call->argv[i + 1]) : hash_table_at(all, i);
         if (found != NULL && found->counted) {
@@ -220,6 +231,7 @@ static void unsubscribe(struct call *call, enum topic_kind kind)
     drain(&change);
     const struct bytes *names = named ? call->argv + 1 : change.names;
     for (size_t i = 0; i < name_count; i++) {
+        fiber_yield_if_due();
         struct subscription *found = find(&change, names[i]);
         confirm(call, &names[i], reported_count(call, kind) - (found != NULL));
         if (found != NULL) {

@@ -2,24 +2,25 @@
 
 #include "base/metrics.h"
 #include "gateway/redis/pubsub/directory.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/warning.h"
 
 enum {
     BACKLOG_BYTES_MAX = 32 * 1024 * 1024,
     SUBSCRIBER_BYTES_MAX = 128 * 1024 * 1024,
-    ALL_SUBSCRIBERS_BYTES_MAX = 512 * 1024 * 1024,
+    IMMEDIATE_REMOVALS_MAX = 1024,
+    REUSED_BUFFER_BYTES_MAX = 1024 * 1024,
 };
 
 METRIC(redis_subscriber_disconnect_count, COUNTER,
        "subscribers disconnected because they would have missed messages")
-
-static size_t total_memory_bytes;
 
 struct subscriber *subscriber_of(struct session *session)
 {
     if (session->subscriber == NULL) {
         session->subscriber = mem_calloc(1, sizeof(*session->subscriber));
         session->subscriber->session = session;
+        session->subscriber->charge = accounting_charge_of(session->store);
     }
     return session->subscriber;
 }
@@ -41,14 +42,22 @@ static size_t memory_bytes_of(struct topic topic)
     return 4 * (sizeof(struct subscription) + topic.name.size);
 }
 
+/* Writes of the directory copy the names, and held messages are copied when they are released. */
+static size_t cost_of(const struct subscriber *subscriber)
+{
+    return subscriber->memory_bytes / 2 * 3 + 2 * subscriber->held_bytes.size +
+           subscriber->held.capacity * sizeof(struct held_message);
+}
+
 struct subscription *subscription_add(struct subscriber *subscriber, struct topic topic)
 {
     if (subscriber->memory_bytes > SUBSCRIBER_BYTES_MAX ||
-        total_memory_bytes > ALL_SUBSCRIBERS_BYTES_MAX) {
+        !accounting_set(&subscriber->charge, cost_of(subscriber) + 2 * memory_bytes_of(topic) +
+                                                 row_watch_cost(topic.name.size))) {
         return NULL;
     }
     subscriber->memory_bytes += memory_bytes_of(topic);
-    total_memory_bytes += memory_bytes_of(topic);
+    charge_force(&subscriber->charge, cost_of(subscriber));
     struct topic all_channels = {TOPIC_PATTERN, bytes_of_string("*")};
     struct subscription *subscription =
         topic_table_add(&subscriber->subscriptions, topic, sizeof(*subscription));
@@ -64,7 +73,7 @@ void subscription_remove(struct subscription *subscription)
 {
     struct subscriber *subscriber = subscription->subscriber;
     subscriber->memory_bytes -= memory_bytes_of(subscription->topic);
-    total_memory_bytes -= memory_bytes_of(subscription->topic);
+    charge_force(&subscriber->charge, cost_of(subscriber));
     subscription_set_counted(subscription, false);
     channel_feed_detach(subscription);
     channel_feed_release(subscription->feed);
@@ -117,12 +126,17 @@ void subscription_deliver(const struct subscription *subscription,
     buf_clear(&encoded.buf);
     encoded.resp3 = session->resp3;
     encode(&encoded, subscription->topic, message);
-    if (subscription->confirmed && subscriber->held.count == 0) {
-        session->transport->send(session->connection, buf_view(&encoded.buf));
+    if (subscription->confirmed && subscriber->held.count == 0 && !subscriber->confirming) {
+        session->transport->send_buffer(session->connection, &encoded.buf);
+    } else if (!accounting_set(&subscriber->charge, cost_of(subscriber) + 2 * encoded.buf.size)) {
+        subscriber_disconnect(subscriber, "slow_reader");
     } else {
         ARRAY_PUSH(&subscriber->held,
                    (struct held_message){subscription, message->position, encoded.buf.size});
         buf_append_bytes(&subscriber->held_bytes, buf_view(&encoded.buf));
+    }
+    if (encoded.buf.capacity > REUSED_BUFFER_BYTES_MAX) {
+        buf_deinit(&encoded.buf);
     }
 }
 
@@ -137,6 +151,8 @@ void subscriber_release_held(struct subscriber *subscriber, struct buf *out)
     }
     ARRAY_DEINIT(&subscriber->held);
     buf_deinit(&subscriber->held_bytes);
+    subscriber->confirming = false;
+    charge_force(&subscriber->charge, cost_of(subscriber));
 }
 
 /* ---- pubsub.h ---- */
@@ -166,19 +182,44 @@ bool pubsub_is_subscribed(const struct session *session)
            topic_table_count(&session->subscriber->subscriptions) > 0;
 }
 
+size_t pubsub_session_bytes(const struct session *session)
+{
+    return session->subscriber != NULL ? session->subscriber->charge.amount : 0;
+}
+
+static bool has_many(const struct subscriber *subscriber)
+{
+    return topic_table_count(&subscriber->subscriptions) > IMMEDIATE_REMOVALS_MAX;
+}
+
+static void destroy(void *context)
+{
+    struct subscriber *subscriber = context;
+    for (size_t kind = 0; kind < TOPIC_KINDS; kind++) {
+        const struct hash_table *subscriptions = &subscriber->subscriptions.of[kind];
+        for (size_t i = hash_table_count(subscriptions); i-- > 0;) {
+            subscription_remove(hash_table_at(subscriptions, i));
+            if (has_many(subscriber)) {
+                fiber_yield_if_due();
+            }
+        }
+    }
+    topic_table_clear(&subscriber->subscriptions);
+    charge_release(&subscriber->charge);
+    free(subscriber);
+}
+
 void pubsub_session_reset(struct session *session)
 {
     struct subscriber *subscriber = session->subscriber;
     if (subscriber == NULL) {
         return;
     }
-    for (size_t kind = 0; kind < TOPIC_KINDS; kind++) {
-        const struct hash_table *subscriptions = &subscriber->subscriptions.of[kind];
-        for (size_t i = hash_table_count(subscriptions); i-- > 0;) {
-            subscription_remove(hash_table_at(subscriptions, i));
-        }
-    }
-    topic_table_clear(&subscriber->subscriptions);
-    free(subscriber);
     session->subscriber = NULL;
+    subscriber->disconnected = true; /* nothing uses its session from here on */
+    if (has_many(subscriber)) {
+        fiber_start_for(subscriber->charge.account, destroy, subscriber);
+    } else {
+        destroy(subscriber);
+    }
 }

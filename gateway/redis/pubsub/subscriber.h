@@ -28,6 +28,8 @@ struct subscriber {
     struct session *session;
     struct topic_table subscriptions;
     size_t memory_bytes;
+    struct charge charge;
+    bool confirming; /* SUBSCRIBE is writing its reply, so all messages wait */
     bool restricted; /* it may not read all channels, so each topic needs its own feed */
     bool disconnected;
     uint64_t changed_ms;  /* when a command last changed the subscriptions */

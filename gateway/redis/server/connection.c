@@ -8,6 +8,7 @@
 
 #include "base/assert.h"
 #include "base/containers/hash_table.h"
+#include "gateway/redis/server/eviction.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/server/warning.h"
 
@@ -16,12 +17,12 @@
 
 enum {
     READ_BYTES = 64 * 1024,
-    SMALL_BUFFER_BYTES = 64 * 1024,    /* kept for reuse, and never a reason for eviction */
+    SMALL_BUFFER_BYTES = 64 * 1024,    /* may wait for further replies */
     SUBMITTED_BYTES_MAX = 1024 * 1024, /* parsing pauses here */
     BACKLOG_BYTES_MAX = 128 * 1024,    /* reading pauses here */
     TURN_BYTES_MAX = 256 * 1024,       /* parsed before the other clients get a turn */
-    UNAUTHENTICATED_BYTES_MAX = 1024 * 1024,
-    STALL_TIMEOUT_MS = 60 * 1000, /* of a TLS handshake, or of the final replies */
+    TIGHT_BYTES_MAX = 4096,            /* replaces the first two of these while memory is short */
+    STALL_TIMEOUT_MS = 60 * 1000,      /* of a TLS handshake, or of the final replies */
     LINGER_MS = 1000,
     RECEIPT_POLL_MS = 2,
     HALF_CLOSE_MS = 250, /* a client that closes its side sooner may still read, as netcat does */
@@ -33,41 +34,28 @@ static bool draining;
 
 /* ---- buffers ---- */
 
-static struct bytes queue_view(const struct byte_queue *queue)
+/* Follows an attempt to append `size` bytes to a queue. */
+static void note_growth(struct redis_connection *connection, size_t size, bool was_allocated)
 {
-    size_t size = byte_queue_size(queue);
-    return size > 0 ? bytes_of(queue->buf.data + queue->consumed, size) : BYTES_EMPTY;
-}
-
-static void queue_append(struct byte_queue *queue, struct bytes bytes)
-{
-    buf_append_bytes(&queue->buf, bytes);
-    totals.buffer_bytes += bytes.size;
+    if (was_allocated) {
+        totals.buffer_bytes += size;
+        eviction_enforce_limits(connection);
+        loop_defer(&connection->task);
+    } else {
+        eviction_disconnect(connection, "system");
+    }
 }
 
 static void queue_discard(struct byte_queue *queue)
 {
     totals.buffer_bytes -= byte_queue_size(queue);
-    buf_deinit(&queue->buf);
-    queue->consumed = 0;
+    byte_queue_deinit(queue);
 }
 
 static void queue_consume(struct byte_queue *queue, size_t size)
 {
     totals.buffer_bytes -= size;
-    queue->consumed += size;
-    size_t left = byte_queue_size(queue);
-    if (queue->consumed <= left / 2) {
-        return; /* moving the rest now would take quadratic time overall */
-    }
-    memmove(queue->buf.data, queue->buf.data + queue->consumed, left);
-    queue->buf.size = left;
-    queue->consumed = 0;
-    if (queue->buf.capacity > SMALL_BUFFER_BYTES && left == 0) {
-        buf_deinit(&queue->buf);
-    } else if (queue->buf.capacity > SUBMITTED_BYTES_MAX) {
-        buf_trim(&queue->buf);
-    }
+    byte_queue_consume(queue, size);
 }
 
 /* ---- closing ---- */
@@ -90,10 +78,12 @@ void connection_kill(struct redis_connection *connection)
     }
     queue_discard(&connection->output);
     advance(connection, CONNECTION_CLOSED);
+    charge_release(&connection->charge);
 }
 
 static void close_session(struct redis_connection *connection)
 {
+    parser_deinit(&connection->parser);
     session_close(connection->session);
     connection->session = NULL;
     login_release(connection->login);
@@ -110,6 +100,7 @@ static void destroy(struct redis_connection *connection)
     receipts_close(&connection->receipts, &connection->socket);
     client_socket_close(&connection->socket);
     queue_discard(&connection->output);
+    charge_release(&connection->charge);
     free(connection->labels.name);
     free(connection->labels.library);
     free(connection->labels.library_version);
@@ -125,48 +116,35 @@ size_t connection_memory_bytes(const struct redis_connection *connection)
            (session != NULL ? session->queued_bytes + session_multi_bytes(session) : 0);
 }
 
-static void evict(struct redis_connection *connection, const char *limit)
+static bool admit_request(void *context, size_t size)
 {
-    log_event(LOG_WARN, "redis.client_evicted", "peer=%s limit=%s bytes=%zu unsent_bytes=%zu",
-              connection->socket.peer, limit, connection_memory_bytes(connection),
-              byte_queue_size(&connection->output));
-    totals.evicted++;
-    connection_kill(connection);
+    const struct redis_connection *connection = context;
+    return session_reserve(connection->session, size);
 }
 
-static void evict_largest(void)
+/* A large request that does not fit is skipped, so that its client gets an error and stays connected. */
+static void store_input(struct redis_connection *connection, struct bytes bytes)
 {
-    struct redis_connection *largest = NULL;
-    size_t largest_bytes = SMALL_BUFFER_BYTES;
-    for (size_t i = 0; i < connections_count(); i++) {
-        struct redis_connection *connection = connections_at(i);
-        size_t size = connection_memory_bytes(connection);
-        if (size > largest_bytes && connection->state != CONNECTION_CLOSED) {
-            largest = connection;
-            largest_bytes = size;
-        }
-    }
-    if (largest != NULL) {
-        evict(largest, "total-client-memory");
-    }
-}
-
-/* After the connection's buffers have grown. */
-static void enforce_limits(struct redis_connection *connection)
-{
-    size_t size = connection_memory_bytes(connection);
-    if (size <= SMALL_BUFFER_BYTES) {
+    bool is_one_request = !connection->backlogged && parser_may_skip(&connection->parser);
+    size_t cost = eviction_cost_of(connection, bytes.size);
+    if (is_one_request && !accounting_set(&connection->charge, cost)) {
+        parser_skip(&connection->parser);
+    } else if (!eviction_charge(connection, bytes.size)) {
         return;
     }
-    const struct gateway_options *options = gateway_options();
-    if (!connection->parser.authenticated && size > UNAUTHENTICATED_BYTES_MAX) {
-        evict(connection, "unauthenticated");
-    } else if (size > options->client_bytes_max) {
-        evict(connection, "client-memory");
-    } else if (totals.buffer_bytes + session_totals().queued_bytes >
-               options->all_clients_bytes_max) {
-        evict_largest();
+    note_growth(connection, bytes.size, byte_queue_append(&connection->input, bytes));
+}
+
+/* Spare capacity is no reason to disconnect a client. */
+static void update_charge(struct redis_connection *connection, bool frees_spare)
+{
+    if (frees_spare && byte_queue_size(&connection->input) == 0) {
+        queue_discard(&connection->input);
     }
+    if (frees_spare && byte_queue_size(&connection->output) == 0) {
+        queue_discard(&connection->output);
+    }
+    (void)eviction_charge(connection, 0);
 }
 
 /* ---- the session's transport ---- */
@@ -174,10 +152,17 @@ static void enforce_limits(struct redis_connection *connection)
 static void transport_send(void *context, struct bytes bytes)
 {
     struct redis_connection *connection = context;
-    if (connection->state < CONNECTION_FLUSHING) {
-        queue_append(&connection->output, bytes);
-        enforce_limits(connection);
-        loop_defer(&connection->task);
+    if (connection->state < CONNECTION_FLUSHING && eviction_charge(connection, bytes.size)) {
+        note_growth(connection, bytes.size, byte_queue_append(&connection->output, bytes));
+    }
+}
+
+static void transport_send_buffer(void *context, struct buf *buffer)
+{
+    struct redis_connection *connection = context;
+    size_t size = buffer->size;
+    if (connection->state < CONNECTION_FLUSHING && eviction_charge(connection, size)) {
+        note_growth(connection, size, byte_queue_move(&connection->output, buffer));
     }
 }
 
@@ -212,6 +197,7 @@ static void transport_progress(void *context)
 
 static const struct session_transport transport = {
     .send = transport_send,
+    .send_buffer = transport_send_buffer,
     .send_popped = transport_send_popped,
     .unsent_bytes = transport_unsent_bytes,
     .close = transport_close,
@@ -226,6 +212,12 @@ static bool may_submit(const struct redis_connection *connection)
     if (connection->parsed_bytes >= TURN_BYTES_MAX) {
         return false;
     }
+    if (connection->parser.progress.skips) {
+        return true;
+    }
+    if (connection->tight && session->queued_bytes >= TIGHT_BYTES_MAX) {
+        return false;
+    }
     /* The outcome of a pending AUTH decides which limits apply to the next request. */
     return session->store == NULL ? session->queued_bytes == 0
                                   : session->queued_bytes < SUBMITTED_BYTES_MAX;
@@ -234,19 +226,24 @@ static bool may_submit(const struct redis_connection *connection)
 static void submit_requests(struct redis_connection *connection)
 {
     connection->parser.authenticated = connection->session->store != NULL;
-    struct bytes input = queue_view(&connection->input);
+    struct bytes input = byte_queue_view(&connection->input);
+    connection->tight = connection->charge.amount + connection->session->queued_bytes >
+                            2 * (size_t)TIGHT_BYTES_MAX &&
+                        accounting_is_tight(connection->charge.account);
     enum parser_status status = PARSER_EMPTY;
     while ((status == PARSER_REQUEST || status == PARSER_EMPTY) && may_submit(connection)) {
         struct request *request = NULL;
         size_t before = input.size;
         status = parser_next(&connection->parser, &input, &request);
-        connection->parsed_bytes += before - input.size;
+        connection->parsed_bytes +=
+            connection->parser.paused ? TURN_BYTES_MAX : before - input.size;
         if (status == PARSER_REQUEST) {
             session_submit(connection->session, request);
         }
     }
     queue_consume(&connection->input, byte_queue_size(&connection->input) - input.size);
-    connection->backlogged = status != PARSER_INCOMPLETE && input.size > 0;
+    connection->backlogged =
+        (status != PARSER_INCOMPLETE || connection->parser.paused) && input.size > 0;
     if (status == PARSER_HTTP) {
         LOG_WARN_LIMITED("redis.http_refused", "peer=%s", connection->socket.peer);
         totals.protocol_errors++;
@@ -284,7 +281,7 @@ static bool postpones_write(const struct redis_connection *connection)
 
 static void write_replies(struct redis_connection *connection)
 {
-    struct bytes unsent = queue_view(&connection->output);
+    struct bytes unsent = byte_queue_view(&connection->output);
     if (unsent.size == 0 || connection->socket.full || connection->state == CONNECTION_CLOSED) {
         return;
     }
@@ -297,7 +294,7 @@ static void write_replies(struct redis_connection *connection)
     receipts_note_write(&connection->receipts, size, wire_offset);
     totals.sent_bytes += size;
     connection->active_ms = loop_monotonic_ms();
-    if (connection->state < CONNECTION_FLUSHING && unsent.size >= SESSION_UNSENT_BYTES_MAX) {
+    if (connection->state < CONNECTION_FLUSHING && unsent.size >= SESSION_TIGHT_UNSENT_BYTES_MAX) {
         session_resume(connection->session);
     }
 }
@@ -307,8 +304,9 @@ static bool should_read(const struct redis_connection *connection)
     if (connection->socket.ended || connection->socket.read_needs_write) {
         return false;
     }
+    size_t backlog_bytes_max = connection->tight ? TIGHT_BYTES_MAX : BACKLOG_BYTES_MAX;
     /* Only reading reveals that a blocked client has disconnected. */
-    return !connection->backlogged || byte_queue_size(&connection->input) < BACKLOG_BYTES_MAX ||
+    return !connection->backlogged || byte_queue_size(&connection->input) < backlog_bytes_max ||
            connection->socket.full || session_is_blocked(connection->session);
 }
 
@@ -359,6 +357,7 @@ static void serve(void *context)
         client_socket_shutdown(&connection->socket);
         advance(connection, CONNECTION_LINGERING);
     }
+    update_charge(connection, connection->tight);
     if (is_done(connection)) {
         advance(connection, CONNECTION_CLOSED);
     }
@@ -379,8 +378,7 @@ static void read_requests(struct redis_connection *connection)
     totals.received_bytes += size;
     if (size > 0 && connection->state == CONNECTION_OPEN) {
         connection->active_ms = loop_monotonic_ms();
-        queue_append(&connection->input, bytes_of(data, size));
-        enforce_limits(connection);
+        store_input(connection, bytes_of(data, size));
     } else if (size > 0) {
         connection->discarded_input = true;
     } else if (connection->socket.ended && connection->session != NULL) {
@@ -420,6 +418,10 @@ static struct redis_connection *create(int fd)
     connection->opened_ms = loop_monotonic_ms();
     connection->active_ms = connection->opened_ms;
     connection->parser.request_bytes_max = options->client_bytes_max;
+    connection->parser.turn_bytes_max = SUBMITTED_BYTES_MAX;
+    connection->parser.admit = admit_request;
+    connection->parser.context = connection;
+    connection->charge = accounting_charge_of(login_store(NULL));
     connection->task = (struct loop_task){.run = serve, .context = connection};
     connection->readable = create_event(connection, fd, EV_READ | EV_PERSIST);
     connection->writable = create_event(connection, fd, EV_WRITE);
@@ -430,6 +432,18 @@ static struct redis_connection *create(int fd)
     return connection;
 }
 
+/* Moves the connection to its user's account. It must not displace that user's other clients. */
+static void admit_connection(struct redis_connection *connection)
+{
+    charge_release(&connection->charge);
+    connection->charge = accounting_charge_of(connection->session->store);
+    if (!accounting_set(&connection->charge, eviction_cost_of(connection, 0))) {
+        transport_send(connection, bytes_of_string("-" ERROR_NO_MEMORY "\r\n"));
+        connection->session->quit = true;
+        advance(connection, CONNECTION_FLUSHING);
+    }
+}
+
 void connection_accept(int fd)
 {
     if (totals.clients < totals.clients_max) {
@@ -437,6 +451,7 @@ void connection_accept(int fd)
         connection->session = session_open(&transport, connection, login_store(NULL));
         totals.clients++;
         totals.accepted++;
+        admit_connection(connection);
         return;
     }
     totals.rejected++;
@@ -455,6 +470,7 @@ void connection_set_login(struct redis_connection *connection, struct login *log
     session_set_store(connection->session, login_store(login));
     login_release(connection->login);
     connection->login = login;
+    admit_connection(connection);
 }
 
 /* ---- all connections ---- */
@@ -481,9 +497,8 @@ void connections_tick(void)
         (void)receipts_poll(&connection->receipts, &connection->socket);
         if (has_timed_out(connection) || login_is_revoked(connection->login)) {
             connection_kill(connection);
-        } else if (connection_memory_bytes(connection) == 0) {
-            queue_discard(&connection->input);
-            queue_discard(&connection->output);
+        } else {
+            update_charge(connection, true);
         }
     }
 }
@@ -498,6 +513,7 @@ void connections_drain(void)
 
 struct connection_totals connections_totals(void)
 {
+    totals.evicted = eviction_count();
     return totals;
 }
 

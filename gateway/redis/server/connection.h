@@ -3,6 +3,8 @@
 #define REDIS_SERVER_CONNECTION_H
 
 #include "gateway/redis/dispatch/session.h"
+#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/protocol/parser.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
@@ -20,11 +22,6 @@ enum connection_state {
     CONNECTION_CLOSED,
 };
 
-struct byte_queue {
-    struct buf buf;
-    size_t consumed;
-};
-
 /* Commands may read the fields, and set the labels. A pointer is valid until the fiber suspends. */
 struct redis_connection {
     uint64_t id;
@@ -40,6 +37,7 @@ struct redis_connection {
     uint64_t opened_ms;
     uint64_t active_ms; /* of the last request, reply or change of state */
 
+    struct charge charge; /* see eviction.h */
     struct request_parser parser;
     struct byte_queue input;
     struct byte_queue output;
@@ -47,6 +45,7 @@ struct redis_connection {
     size_t parsed_bytes; /* since the last event */
     bool backlogged;     /* `input` may contain complete requests */
     bool reading;        /* `readable` has been added */
+    bool tight;          /* its user is short of memory, so it reads and parses less in advance */
     bool discarded_input;
     struct event *readable;
     struct event *writable;
@@ -85,10 +84,5 @@ void connection_kill(struct redis_connection *connection);
 /* Takes `login`. NULL restores the access of a new connection. */
 void connection_set_login(struct redis_connection *connection, struct login *login);
 size_t connection_memory_bytes(const struct redis_connection *connection);
-
-static inline size_t byte_queue_size(const struct byte_queue *queue)
-{
-    return queue->buf.size - queue->consumed;
-}
 
 #endif

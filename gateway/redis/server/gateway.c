@@ -4,13 +4,16 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/host.h"
+#include "gateway/redis/memory/resident.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/connection.h"
+#include "gateway/redis/server/eviction.h"
 #include "gateway/redis/server/listener.h"
 #include "gateway/redis/server/metrics.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/server/tls.h"
 #include "gateway/redis/storage/sweeper.h"
+#include "gateway/redis/storage/tx.h"
 
 #include <event2/event.h>
 #include <inttypes.h>
@@ -51,6 +54,14 @@ static uint64_t fit_clients(uint64_t wanted)
     log_event(LOG_WARN, "redis.max_clients_lowered", "max_clients=%" PRIu64 " open_files=%" PRIu64,
               possible, files);
     return possible;
+}
+
+/* Without --memory, the budget is what the other limits allow together: buffers, running commands,
+ * one largest command with the copies of its commit, and scripts. */
+static uint64_t sum_of_limits(const struct gateway_options *options)
+{
+    return 2 * options->all_clients_bytes_max + UINT64_C(4) * TX_MEMORY_BYTES_MAX +
+           4 * options->script_bytes_max;
 }
 
 static void warn_if_exposed(const struct gateway_options *options)
@@ -115,6 +126,7 @@ static void tick(void *context)
         redis_listener_tick();
         connections_tick();
         logins_tick();
+        resident_tick();
     }
 }
 
@@ -168,6 +180,7 @@ int redis_gateway_run(void)
     handle_signal(SIGTERM);
     handle_signal(SIGINT);
     handle_signal(SIGHUP);
+    accounting_init(options->memory_bytes, sum_of_limits(options), eviction_reclaim);
     connections_init(fit_clients(options->clients_max));
     if ((options->listen_tls.key != NULL &&
          !listen_tls_load(&options->listen_tls, why, sizeof(why))) ||

@@ -11,6 +11,7 @@
 METRIC(redis_clients, GAUGE, "connected Redis clients")
 METRIC(redis_blocked_clients, GAUGE, "clients that wait in a blocking command")
 METRIC(redis_client_memory_bytes, GAUGE, "buffered requests and replies")
+METRIC(redis_charged_memory_bytes, GAUGE, "memory that is charged to users")
 METRIC(redis_connections_count, COUNTER, "connections accepted")
 METRIC(redis_rejected_connections_count, COUNTER, "connections refused because of --max-clients")
 METRIC(redis_evicted_clients_count, COUNTER, "clients disconnected because of a memory limit")
@@ -56,6 +57,7 @@ void gateway_metrics_update(void)
     metric_set(&redis_clients, connections.clients);
     metric_set(&redis_blocked_clients, sessions.blocked);
     metric_set(&redis_client_memory_bytes, connections.buffer_bytes + sessions.queued_bytes);
+    metric_set(&redis_charged_memory_bytes, budget_total(budget_client_memory()));
     metric_set(&redis_connections_count, connections.accepted);
     metric_set(&redis_rejected_connections_count, connections.rejected);
     metric_set(&redis_evicted_clients_count, connections.evicted);

@@ -13,7 +13,13 @@
 #include <sys/ioctl.h>
 #include <unistd.h>
 
-enum { KEEPALIVE_PROBES = 3 };
+enum {
+    KEEPALIVE_PROBES = 3,
+    TLS_STATE_BYTES = 16 * 1024,
+    TLS_BUFFER_BYTES = 17 * 1024,
+    TLS_HANDSHAKE_BYTES = 64 * 1024,
+    TLS_TURN_BYTES_MAX = 1024 * 1024, /* encrypted before the other clients get a turn */
+};
 
 static uint16_t describe_address(int fd, bool peer, char text[SOCKET_ADDRESS_BYTES])
 {
@@ -66,6 +72,16 @@ bool client_socket_is_handshaking(const struct client_socket *socket)
     return socket->tls != NULL && !SSL_is_init_finished(socket->tls);
 }
 
+size_t client_socket_memory_bytes(const struct client_socket *socket)
+{
+    if (socket->tls == NULL) {
+        return 0;
+    }
+    size_t buffer_count = (size_t)socket->full + (socket->has_buffered || socket->awaits_record);
+    return client_socket_is_handshaking(socket) ? TLS_HANDSHAKE_BYTES
+                                                : TLS_STATE_BYTES + buffer_count * TLS_BUFFER_BYTES;
+}
+
 static void check_tls_error(struct client_socket *socket, int error)
 {
     socket->failed |= error != SSL_ERROR_WANT_READ && error != SSL_ERROR_WANT_WRITE;
@@ -100,6 +116,7 @@ static size_t read_tls(struct client_socket *socket, uint8_t *data, size_t size)
         total += count;
         socket->has_buffered = SSL_has_pending(socket->tls) == 1;
     } while (socket->has_buffered && total < size);
+    socket->awaits_record = SSL_want_read(socket->tls);
     count_tls_output(socket); /* a handshake writes */
     return total;
 }
@@ -108,7 +125,7 @@ static size_t write_tls(struct client_socket *socket, struct bytes bytes)
 {
     size_t total = 0;
     socket->full = false;
-    while (total < bytes.size) {
+    while (total < bytes.size && !socket->full) {
         size_t count = 0;
         ERR_clear_error();
         if (SSL_write_ex(socket->tls, bytes.data + total, bytes.size - total, &count) != 1) {
@@ -118,6 +135,7 @@ static size_t write_tls(struct client_socket *socket, struct bytes bytes)
             break;
         }
         total += count;
+        socket->full = total >= TLS_TURN_BYTES_MAX && total < bytes.size;
     }
     count_tls_output(socket);
     return total;

@@ -16,6 +16,7 @@ struct client_socket {
     bool full;             /* the last write must be continued when the socket is writable */
     bool read_needs_write; /* TLS: so must the last read */
     bool has_buffered;     /* TLS: a read may return data although the socket is not readable */
+    bool awaits_record;    /* TLS: the last read ended inside a record */
     uint64_t wire_bytes;   /* written to TCP, including the overhead of TLS */
     char peer[SOCKET_ADDRESS_BYTES];
     char local[SOCKET_ADDRESS_BYTES];
@@ -25,6 +26,8 @@ struct client_socket {
 void client_socket_open(struct client_socket *socket, int fd, bool use_tls);
 void client_socket_close(struct client_socket *socket);
 bool client_socket_is_handshaking(const struct client_socket *socket);
+/* An estimate of what OpenSSL holds for it now. */
+size_t client_socket_memory_bytes(const struct client_socket *socket);
 
 /* These return the number of bytes transferred, and update the flags. */
 size_t client_socket_read(struct client_socket *socket, uint8_t *data, size_t size);

@@ -1,4 +1,5 @@
-/* See row_watch.h. One task for each watch delivers all its events, and finally frees it.
+/* See row_watch.h. A watch's task queues it for its store's fiber, which delivers the events. The task
+ * finally frees the watch.
  *
  *   OPENING --check_opening--> OPEN        either --close_watch--> CLOSED
  *
@@ -7,6 +8,8 @@
 
 #include "base/containers/hash_table.h"
 #include "client/watch/watch_polling.h"
+#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
 
@@ -18,6 +21,10 @@ enum {
     OPENING_CHECK_MS = 500, /* the library does not announce every kind of refusal */
     LINGER_MS = 3000,
     LINGERING_WATCHES_MAX = 16384, /* a group accepts a limited number of watches */
+    CLOSES_PER_MS = 32,
+    WATCH_BYTES = 2048, /* here, in the library and in a feed, without the copies of the key */
+    KEY_COPIES = 4,
+    BACKLOG_BYTES_MAX = 16 * 1024 * 1024,
     TURN_EVENTS_MAX = 4096,
     TURN_BYTES_MAX = 256 * 1024,
 };
@@ -45,12 +52,29 @@ struct row_watch {
     uint64_t open_deadline_ms;
     struct loop_task task;
     struct event *timer;
+    struct charge charge;
+    TAILQ_ENTRY(row_watch) ready_link;
+    bool is_ready; /* it is in a delivery_queue */
+    bool is_delivering;
     TAILQ_HEAD(, row_listener) listeners;
     struct row_listener *first_new; /* it and the later ones have not had ROW_WATCH_OPEN */
     struct row_listener *cursor;    /* the next one to get the current event */
 };
 
+/* Exists while its fiber runs. */
+struct delivery_queue {
+    const struct store *store;
+    TAILQ_HEAD(, row_watch) ready;
+};
+
 static struct hash_table watches;
+static struct hash_table queues;
+static size_t lingering_count;
+
+size_t row_watch_cost(size_t key_size)
+{
+    return WATCH_BYTES + KEY_COPIES * key_size;
+}
 
 static uint64_t hash_of(const struct watch_name *name)
 {
@@ -79,6 +103,7 @@ static void set_timer(struct row_watch *watch, uint64_t delay_ms)
 
 static void close_watch(struct row_watch *watch)
 {
+    lingering_count -= TAILQ_EMPTY(&watch->listeners);
     watch->state = STATE_CLOSED;
     hash_table_remove(&watches, hash_of(&watch->name), watch);
     skv_watch_close(watch->source);
@@ -95,6 +120,7 @@ static size_t deliver(struct row_watch *watch, const struct row_event *event)
         struct row_listener *listener = watch->cursor;
         watch->cursor = TAILQ_NEXT(listener, link);
         listener->on_event(listener->context, event);
+        fiber_yield_if_due();
     }
     return count;
 }
@@ -156,19 +182,62 @@ static void deliver_changes(struct row_watch *watch)
     schedule(watch);
 }
 
+static void deliver_ready(void *context)
+{
+    struct delivery_queue *queue = context;
+    while (!TAILQ_EMPTY(&queue->ready)) {
+        struct row_watch *watch = TAILQ_FIRST(&queue->ready);
+        TAILQ_REMOVE(&queue->ready, watch, ready_link);
+        watch->is_ready = false;
+        watch->is_delivering = true;
+        if (watch->state == STATE_OPENING) {
+            check_opening(watch);
+        }
+        if (watch->state == STATE_OPEN) {
+            deliver_changes(watch);
+        }
+        watch->is_delivering = false;
+        if (watch->state == STATE_CLOSED) {
+            schedule(watch);
+        }
+        fiber_yield_if_due();
+    }
+    hash_table_remove(&queues, (uintptr_t)queue->store, queue);
+    free(queue);
+}
+
+static bool has_store(const void *queue, const void *store)
+{
+    return ((const struct delivery_queue *)queue)->store == store;
+}
+
+static struct delivery_queue *queue_of(const struct store *store)
+{
+    struct delivery_queue *queue = hash_table_find(&queues, (uintptr_t)store, has_store, store);
+    if (queue == NULL) {
+        queue = mem_alloc(sizeof(*queue));
+        queue->store = store;
+        TAILQ_INIT(&queue->ready);
+        hash_table_add(&queues, (uintptr_t)store, queue);
+        fiber_start_for(store_account(store), deliver_ready, queue);
+    }
+    return queue;
+}
+
 static void run(void *context)
 {
     struct row_watch *watch = context;
-    if (watch->state == STATE_CLOSED && TAILQ_EMPTY(&watch->listeners)) {
-        store_unref(watch->name.store);
-        free(watch);
+    if (watch->is_ready) {
         return;
     }
-    if (watch->state == STATE_OPENING) {
-        check_opening(watch);
-    }
-    if (watch->state == STATE_OPEN) {
-        deliver_changes(watch);
+    if (watch->state != STATE_CLOSED) {
+        struct delivery_queue *queue = queue_of(watch->name.store);
+        TAILQ_INSERT_TAIL(&queue->ready, watch, ready_link);
+        watch->is_ready = true;
+    } else if (!watch->is_delivering && TAILQ_EMPTY(&watch->listeners)) {
+        charge_release(&watch->charge);
+        store_unref(watch->name.store);
+        free(watch);
     }
 }
 
@@ -177,7 +246,9 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
     (void)fd;
     (void)events;
     struct row_watch *watch = context;
-    if (TAILQ_EMPTY(&watch->listeners)) {
+    if (watch->is_delivering) {
+        set_timer(watch, OPENING_CHECK_MS);
+    } else if (TAILQ_EMPTY(&watch->listeners)) {
         close_watch(watch);
     } else if (watch->state == STATE_OPENING) {
         schedule(watch);
@@ -190,12 +261,16 @@ static struct row_watch *start_watch(struct watch_name name)
     name.key.data = memcpy(watch + 1, name.key.data, name.key.size);
     name.store = store_ref(name.store);
     watch->name = name;
+    watch->charge = accounting_charge_of(name.store);
+    charge_force(&watch->charge, row_watch_cost(name.key.size));
     watch->open_deadline_ms = loop_monotonic_ms() + store_timeout_ms(name.store);
     watch->task = (struct loop_task){.run = run, .context = watch};
     watch->timer = evtimer_new(loop_base(), on_timer, watch);
     TAILQ_INIT(&watch->listeners);
-    struct skv_watch_options options = {
-        .size = sizeof(options), .ready = schedule, .ready_context = watch};
+    struct skv_watch_options options = {.size = sizeof(options),
+                                        .bytes_max = accounting_cache_bytes(BACKLOG_BYTES_MAX),
+                                        .ready = schedule,
+                                        .ready_context = watch};
     if (name.is_prefix) {
         options.prefix = name.key.data;
         options.prefix_size = name.key.size;
@@ -215,6 +290,8 @@ struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bo
     struct row_watch *watch = hash_table_find(&watches, hash_of(&name), has_name, &name);
     if (watch == NULL) {
         watch = start_watch(name);
+    } else {
+        lingering_count -= TAILQ_EMPTY(&watch->listeners);
     }
     struct row_listener *listener = mem_alloc(sizeof(*listener));
     *listener = (struct row_listener){.watch = watch, .on_event = on_event, .context = context};
@@ -240,6 +317,9 @@ void row_watch_remove(struct row_listener *listener)
     if (watch->state == STATE_CLOSED) {
         schedule(watch);
     } else if (TAILQ_EMPTY(&watch->listeners)) {
-        set_timer(watch, hash_table_count(&watches) <= LINGERING_WATCHES_MAX ? LINGER_MS : 0);
+        bool lingers = hash_table_count(&watches) <= LINGERING_WATCHES_MAX &&
+                       !accounting_is_tight(watch->charge.account);
+        /* Closing many watches at one instant would stall the loop. */
+        set_timer(watch, (lingers ? LINGER_MS : 0) + lingering_count++ / CLOSES_PER_MS);
     }
 }

@@ -19,12 +19,14 @@ struct row_event {
     const char *error;               /* ROW_WATCH_FAILED: a Redis error */
     int code;                        /* ROW_WATCH_FAILED */
 };
-/* Runs outside any fiber, for the listeners in the order in which they were added. It may add and
- * remove any listener. */
+/* Runs for the listeners in the order in which they were added. It may add and remove any listener.
+ * It may suspend, which delays all events of that store. */
 typedef void (*row_event_fn)(void *context, const struct row_event *event);
 
 struct row_listener;
 
+/* What a new watch charges to its user. Callers reserve it first. */
+size_t row_watch_cost(size_t key_size);
 /* Gives. Neither function suspends or delivers events. */
 struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bool is_prefix,
                                    row_event_fn on_event, void *context);

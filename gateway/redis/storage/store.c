@@ -4,6 +4,7 @@
 #include "client/batching.h"
 #include "client/reason.h"
 #include "client/request_id.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "proto/access.h"
@@ -14,6 +15,7 @@
 enum {
     WINDOW_COMMANDS = 2048,
     INLINE_COMMANDS = 16,
+    UNCHARGED_VALUE_BYTES = 4096, /* of a window; the charge for its fiber covers them */
     COMBINE_LIMIT_MIN = 4,
     THROTTLE_MEMORY_MS = 5000,
 };
@@ -35,12 +37,16 @@ struct store {
 struct window {
     struct fiber *fiber;
     atomic_size_t left;
+    struct charge empty_charge;
+    atomic_size_t value_bytes;
+    atomic_size_t charged_bytes; /* until the caller gets the results */
 };
 
 struct operation {
     struct window *window;
     struct skv_result *result;
     uint64_t *reply_id; /* or NULL */
+    bool is_get;
 };
 
 static void flush(void *context)
@@ -120,6 +126,18 @@ uint32_t store_timeout_ms(const struct store *store)
     return store->timeout_ms;
 }
 
+/* Any thread. A value's size is known only once it has arrived. */
+static bool charge_value(struct window *window, size_t size)
+{
+    if (atomic_fetch_add(&window->value_bytes, size) + size <= UNCHARGED_VALUE_BYTES) {
+        return true;
+    }
+    struct charge charge = window->empty_charge;
+    bool fits = charge_set(&charge, size);
+    atomic_fetch_add(&window->charged_bytes, charge.amount);
+    return fits;
+}
+
 /* Any thread. */
 static void on_done(void *context, const struct skv_result *result)
 {
@@ -127,7 +145,18 @@ static void on_done(void *context, const struct skv_result *result)
     struct window *window = operation->window;
     struct skv_result *copy = operation->result;
     *copy = *result;
-    copy->owner = result->value_size > 0 ? mem_dup(result->value, result->value_size) : NULL;
+    copy->owner = NULL;
+    if (result->value_size > 0 && !operation->is_get) {
+        copy->owner = mem_dup(result->value, result->value_size);
+    } else if (result->value_size > 0) {
+        copy->owner = charge_value(window, result->value_size) ? malloc(result->value_size) : NULL;
+        if (copy->owner != NULL) {
+            memcpy(copy->owner, result->value, result->value_size);
+        } else {
+            *copy = (struct skv_result){
+                .outcome = SKV_NOT_DONE, .code = STORE_NO_MEMORY, .version = result->value_size};
+        }
+    }
     copy->value = copy->owner;
     if (result->code == SKV_DENIED && result->version == RESULT_QUOTA_FULL) {
         copy->code = STORE_QUOTA_FULL;
@@ -173,13 +202,15 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     struct operation *operations = (void *)(copies + count);
     void **contexts = (void *)(operations + count);
     /* The extra count keeps the callbacks from waking the fiber while it sleeps in start_all. */
-    struct window window = {.fiber = fiber_current(), .left = count + 1};
+    struct window window = {
+        .fiber = fiber_current(), .left = count + 1, .empty_charge = accounting_charge_of(store)};
     uint32_t read_count = 0;
     for (uint32_t i = 0; i < count; i++) {
         copies[i] = commands[i];
         copies[i].timeout_ms = copies[i].timeout_ms != 0 ? copies[i].timeout_ms : store->timeout_ms;
         operations[i] =
-            (struct operation){&window, &results[i], reply_ids != NULL ? &reply_ids[i] : NULL};
+            (struct operation){&window, &results[i], reply_ids != NULL ? &reply_ids[i] : NULL,
+                               commands[i].op == SKV_GET};
         contexts[i] = &operations[i];
         read_count +=
             copies[i].op == SKV_GET || copies[i].op == SKV_GET_EX || copies[i].op == SKV_TTL;
@@ -191,6 +222,9 @@ static void run_window(struct store *store, const struct skv_command *commands, 
         fiber_suspend();
     }
     store->admitted_count += count;
+    struct charge values = window.empty_charge;
+    values.amount = window.charged_bytes;
+    charge_release(&values);
     free(large);
 }
 
@@ -221,7 +255,7 @@ static struct skv_result run_request(struct store *store, const struct skv_comma
 {
     struct skv_result result;
     struct window window = {.fiber = fiber_current(), .left = 1};
-    struct operation operation = {&window, &result, NULL};
+    struct operation operation = {&window, &result, NULL, false};
     metric_add(&redis_cluster_write_count, 1);
     int error = fences ? client__start_fence(store->client, command, id, on_done, &operation)
                        : client__start_once(store->client, command, id, 0, on_done, &operation);
@@ -257,6 +291,10 @@ bool store_is_outage(int code)
 
 void store_error_text(const struct store *store, int code, char text[STORE_ERROR_BYTES])
 {
+    if (code == STORE_NO_MEMORY) {
+        (void)snprintf(text, STORE_ERROR_BYTES, ERROR_NO_MEMORY);
+        return;
+    }
     char why[SKV_ERROR_TEXT_BYTES];
     client__reason(store->client, code == STORE_QUOTA_FULL ? SKV_DENIED : code, why, sizeof(why));
     if (code == SKV_UNSUPPORTED) {

@@ -46,6 +46,8 @@ size_t store_combine_limit(const struct store *store);
 
 /* In results, it replaces SKV_DENIED if the reason is a storage quota. */
 enum { STORE_QUOTA_FULL = 1000 };
+/* A transaction or a get did not fit into the memory budget. A get's `version` is then its size. */
+enum { STORE_NO_MEMORY = 1100 };
 /* Whether the code means that the cluster did not answer in time. */
 bool store_is_outage(int code);
 

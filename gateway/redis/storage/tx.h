@@ -83,7 +83,7 @@ void tx_cleanup(struct tx *tx, void (*run)(void *context, bool committed), void 
 struct store *tx_store(const struct tx *tx);
 int64_t tx_now_ms(struct tx *tx); /* cluster_time.h; constant from its first use in a run */
 
-/* ---- memory: aligned, not zeroed, and limited by TX_MEMORY_BYTES_MAX ---- */
+/* ---- memory: aligned, not zeroed, and limited by TX_MEMORY_BYTES_MAX and the budget ---- */
 
 void *tx_alloc(struct tx *tx, size_t size); /* until the run ends */
 struct bytes tx_copy(struct tx *tx, struct bytes bytes);
@@ -91,10 +91,14 @@ struct bytes tx_copy(struct tx *tx, struct bytes bytes);
 void *tx_scratch(struct tx *tx, size_t count, size_t size);
 size_t tx_scratch_mark(const struct tx *tx);
 void tx_scratch_release(struct tx *tx, size_t mark); /* frees what was allocated after the mark */
-/* A run cannot grow beyond 1 MiB while the other runs together hold more than this. */
+/* The heaviest user's runs cannot grow beyond 1 MiB while the other runs hold more than this. */
 void tx_limit_total_memory(size_t bytes_max);
-/* Counts the caller's own memory towards that total, until the run ends. */
+/* Charges the caller's own memory, until the run ends. The first 2 KiB never abort, so a command
+ * with effects outside the transaction can always report them. */
 void tx_charge(struct tx *tx, size_t size);
+void tx_refund(struct tx *tx, size_t size);
+/* Lets this run allocate beyond the budget. */
+void tx_overdraw(struct tx *tx);
 
 /* ---- keys ---- */
 

@@ -6,6 +6,7 @@
 
 enum {
     PAGE_CACHE_BYTES_MAX = 64 * 1024 * 1024,
+    PAGE_OVERHEAD_BYTES = 96,
     HEAD_SLOTS = 256,
     /* After this time a head is read again, so that the cluster checks the read permission. */
     HEAD_LIFETIME_MS = 200,
@@ -51,7 +52,8 @@ struct bytes page_cache_get(struct bytes row_key)
 
 void page_cache_put(struct bytes row_key, struct bytes page)
 {
-    if (page_cache_get(row_key).size > 0) {
+    if (page.size > accounting_cache_bytes(PAGE_CACHE_BYTES_MAX) / 8 ||
+        page_cache_get(row_key).size > 0) {
         return;
     }
     struct cached_page *cached = mem_alloc(sizeof(*cached) + row_key.size + page.size);
@@ -59,14 +61,14 @@ void page_cache_put(struct bytes row_key, struct bytes page)
     cached->page = bytes_of(memcpy(cached->data + row_key.size, page.data, page.size), page.size);
     hash_table_add(&pages, layout_hash(0, row_key), cached);
     TAILQ_INSERT_TAIL(&least_recent, cached, link);
-    page_bytes += row_key.size + page.size;
+    page_bytes += PAGE_OVERHEAD_BYTES + row_key.size + page.size;
     for (struct cached_page *next = TAILQ_FIRST(&least_recent);
-         next != NULL && page_bytes > PAGE_CACHE_BYTES_MAX;) {
+         next != NULL && page_bytes > accounting_cache_bytes(PAGE_CACHE_BYTES_MAX);) {
         struct cached_page *oldest = next;
         next = TAILQ_NEXT(oldest, link);
         TAILQ_REMOVE(&least_recent, oldest, link);
         hash_table_remove(&pages, layout_hash(0, oldest->key), oldest);
-        page_bytes -= oldest->key.size + oldest->page.size;
+        page_bytes -= PAGE_OVERHEAD_BYTES + oldest->key.size + oldest->page.size;
         free(oldest);
     }
 }
@@ -74,7 +76,7 @@ void page_cache_put(struct bytes row_key, struct bytes page)
 void head_cache_put(const struct tx_entry *entry, uint64_t version)
 {
     struct cached_head *slot = &heads[entry->hash % HEAD_SLOTS];
-    if (version == 0) {
+    if (version == 0 || entry->encoded.size > accounting_cache_bytes(SIZE_MAX) / HEAD_SLOTS / 2) {
         slot->store = slot->hash == entry->hash ? NULL : slot->store;
         return;
     }

@@ -3,6 +3,7 @@
 #define REDIS_STORAGE_TRANSACTION_INTERNAL_H
 
 #include "base/containers/hash_table.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/transaction/head.h"
 #include "proto/transaction.h"
@@ -59,6 +60,8 @@ struct tx_retries {
     uint64_t ticket;      /* its position among claims; 0: none yet */
     uint64_t awaited_ticket;
     uint64_t awaited_since_ms;
+    size_t awaited_bytes;        /* the next run waits for this much memory, */
+    uint64_t memory_deadline_ms; /* until then */
 };
 
 /* For the writes with which a reader replaces an intent or deletes an overdue head. */
@@ -97,6 +100,9 @@ struct tx {
     size_t memory_bytes;
     size_t loaded_bytes; /* the part of it that holds fetched heads */
     size_t charged_bytes;
+    struct charge charge; /* at least the sum of memory_bytes and charged_bytes */
+    bool overdraws;
+    struct tx_value *values;
     uint8_t *free_at;
     size_t free_bytes;
 };
@@ -107,6 +113,10 @@ void tx__push(struct tx *tx, struct tx_list *list, void *item);
 struct buf *tx__buffer(void);
 /* Moves the results' values into the run's memory. */
 void tx__adopt(struct tx *tx, struct skv_result *results, size_t count);
+/* After `size` more bytes were refused: retries if memory may become free soon, or fails. */
+_Noreturn void tx__out_of_memory(struct tx *tx, size_t size);
+/* Suspends, before such a retry. */
+void tx__await_memory(struct store *store, struct tx_retries *retries);
 /* Runs the cleanups, and frees everything. */
 void tx__release(struct tx *tx, bool committed);
 

@@ -1,11 +1,21 @@
 /* The memory of a run. It is freed all at once, so an abort leaks nothing. */
 #include "gateway/redis/storage/transaction/internal.h"
 
+#include "base/min_max.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/runtime/loop.h"
+
 enum {
     ALIGNMENT = _Alignof(max_align_t),
     BLOCK_BYTES = 32 * 1024,
     SMALL_RUN_BYTES = 1024 * 1024, /* exempt from the total limit */
     SHARED_BUFFER_BYTES_MAX = 1024 * 1024,
+    STACK_BYTES = 24 * 1024, /* what a fiber typically touches */
+    INDEX_ENTRY_BYTES = 48,
+    CHARGE_STEP_BYTES = 8 * 1024,
+    UNREFUSED_BYTES = 2048,
+    MEMORY_WAIT_MS = 5000,
+    MEMORY_POLL_MS = 10,
 };
 
 struct tx_block {
@@ -20,6 +30,12 @@ struct tx_cleanup {
     void *context;
 };
 
+/* A large value that the run has taken over. */
+struct tx_value {
+    struct tx_value *next;
+    struct skv_result result;
+};
+
 static size_t total_bytes;
 static size_t total_bytes_max = SIZE_MAX;
 
@@ -28,19 +44,89 @@ void tx_limit_total_memory(size_t bytes_max)
     total_bytes_max = bytes_max;
 }
 
-static void check_total(struct tx *tx, size_t size)
+static size_t cost_of(const struct tx *tx)
 {
+    return STACK_BYTES + tx->memory_bytes + tx->charged_bytes +
+           tx->entries.count * INDEX_ENTRY_BYTES;
+}
+
+/* Waiting helps if other runs will free memory, or if a heavier user has to. A waiting run holds
+ * only its stack, so runs cannot deadlock. A run without objects may have had other effects. */
+void tx__out_of_memory(struct tx *tx, size_t size)
+{
+    struct tx_retries *retries = tx->retries;
+    struct budget *budget = tx->charge.budget;
+    uint64_t now_ms = loop_monotonic_ms();
+    size_t needed = cost_of(tx) + size;
+    if (retries->memory_deadline_ms == 0) {
+        retries->memory_deadline_ms = min_of(now_ms + MEMORY_WAIT_MS, retries->deadline_ms);
+    }
+    bool others_run = total_bytes - tx->memory_bytes - tx->charged_bytes >= size;
+    if (tx->entries.count > 0 && now_ms < retries->memory_deadline_ms &&
+        needed <= budget_limit(budget) / 2 &&
+        (others_run || budget_heaviest(budget) != tx->charge.account)) {
+        retries->awaited_bytes = needed;
+        tx_retry(tx);
+    }
+    tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
+}
+
+void tx__await_memory(struct store *store, struct tx_retries *retries)
+{
+    struct charge charge = accounting_charge_of(store);
+    buf_deinit(&retries->reads);
+    charge_force(&charge, STACK_BYTES);
+    do {
+        fiber_sleep_ms(MEMORY_POLL_MS);
+    } while (!accounting_set(&charge, retries->awaited_bytes) &&
+             loop_monotonic_ms() < retries->memory_deadline_ms);
+    charge_release(&charge);
+    retries->awaited_bytes = 0;
+}
+
+void tx_overdraw(struct tx *tx)
+{
+    tx->overdraws = true;
+}
+
+static void reserve(struct tx *tx, size_t size)
+{
+    if (cost_of(tx) + size <= tx->charge.amount) {
+        return;
+    }
+    size_t amount = cost_of(tx) + size + CHARGE_STEP_BYTES;
     size_t own_bytes = tx->memory_bytes + tx->charged_bytes;
-    if (own_bytes + size > SMALL_RUN_BYTES && total_bytes - own_bytes > total_bytes_max) {
+    if (tx->overdraws) {
+        charge_force(&tx->charge, amount);
+    } else if (own_bytes + size > SMALL_RUN_BYTES && total_bytes - own_bytes > total_bytes_max &&
+               budget_heaviest(tx->charge.budget) == tx->charge.account) {
         tx_abort(tx, "OOM other running commands have used up --total-client-memory; try again");
+    } else if (!accounting_set(&tx->charge, amount)) {
+        tx__out_of_memory(tx, size);
+    }
+}
+
+static void release_surplus(struct tx *tx)
+{
+    if (tx->charge.amount > cost_of(tx) + BLOCK_BYTES) {
+        charge_force(&tx->charge, cost_of(tx) + CHARGE_STEP_BYTES);
     }
 }
 
 void tx_charge(struct tx *tx, size_t size)
 {
-    check_total(tx, size);
+    if (tx->charged_bytes + size > UNREFUSED_BYTES) {
+        reserve(tx, size);
+    }
     tx->charged_bytes += size;
     total_bytes += size;
+}
+
+void tx_refund(struct tx *tx, size_t size)
+{
+    tx->charged_bytes -= size;
+    total_bytes -= size;
+    release_surplus(tx);
 }
 
 static void check_limit(struct tx *tx, size_t size)
@@ -50,12 +136,17 @@ static void check_limit(struct tx *tx, size_t size)
                  "OOM the command needs more than %d MiB in the gateway; process the data in parts",
                  TX_MEMORY_BYTES_MAX >> 20);
     }
-    check_total(tx, size);
+    reserve(tx, size);
 }
 
 static void *push_block(struct tx *tx, struct tx_block **list, size_t size)
 {
-    struct tx_block *block = mem_alloc(sizeof(*block) + size);
+    /* Callers that must not abort need only small blocks. */
+    struct tx_block *block =
+        size > BLOCK_BYTES ? malloc(sizeof(*block) + size) : mem_alloc(sizeof(*block) + size);
+    if (block == NULL) {
+        tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
+    }
     block->next = *list;
     block->size = sizeof(*block) + size;
     *list = block;
@@ -104,8 +195,9 @@ void *tx_scratch(struct tx *tx, size_t count, size_t size)
 {
     size_t total = 0;
     check_limit(tx, __builtin_mul_overflow(count, size, &total) ? SIZE_MAX : total);
+    void *memory = push_block(tx, &tx->scratch, total);
     tx->scratch_count++;
-    return push_block(tx, &tx->scratch, total);
+    return memory;
 }
 
 size_t tx_scratch_mark(const struct tx *tx)
@@ -118,6 +210,7 @@ void tx_scratch_release(struct tx *tx, size_t mark)
     for (; tx->scratch_count > mark; tx->scratch_count--) {
         pop_block(tx, &tx->scratch);
     }
+    release_surplus(tx);
 }
 
 void tx_cleanup(struct tx *tx, void (*run)(void *context, bool committed), void *context)
@@ -155,7 +248,14 @@ void tx__adopt(struct tx *tx, struct skv_result *results, size_t count)
 {
     for (struct skv_result *result = results; result < results + count; result++) {
         struct skv_result owned = *result;
-        if (owned.value_size > 0) {
+        if (owned.value_size > BLOCK_BYTES / 4) {
+            struct tx_value *value = alloc_unchecked(tx, sizeof(*value));
+            *value = (struct tx_value){tx->values, owned};
+            tx->values = value;
+            tx->memory_bytes += owned.value_size;
+            total_bytes += owned.value_size;
+            owned = (struct skv_result){0};
+        } else if (owned.value_size > 0) {
             result->value =
                 memcpy(alloc_unchecked(tx, owned.value_size), owned.value, owned.value_size);
         }
@@ -171,9 +271,14 @@ void tx__release(struct tx *tx, bool committed)
         cleanup->run(cleanup->context, committed);
     }
     total_bytes -= tx->charged_bytes;
+    for (struct tx_value *value = tx->values; value != NULL; value = value->next) {
+        total_bytes -= value->result.value_size;
+        skv_result_free(&value->result);
+    }
     hash_table_deinit(&tx->index);
     tx_scratch_release(tx, 0);
     while (tx->blocks != NULL) {
         pop_block(tx, &tx->blocks);
     }
+    charge_release(&tx->charge);
 }

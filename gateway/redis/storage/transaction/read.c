@@ -1,11 +1,13 @@
 /* Reads heads, and checks that a read-only run saw one state of the cluster. */
 #include "gateway/redis/storage/transaction/internal.h"
 
+#include "base/min_max.h"
 #include "client/client_internal.h"
 #include "gateway/redis/runtime/fiber.h"
 
 enum {
     READ_WINDOW = 2048,
+    OPERATION_BYTES = 256,    /* in the client library, without the key */
     SNAPSHOT_KEYS_PER_MS = 8, /* a snapshot gets time beyond the timeout, for this rate */
 };
 
@@ -15,15 +17,33 @@ uint64_t tx__new_reply_id(void)
     return --last_id;
 }
 
+static size_t refused_bytes(const struct skv_result *results, size_t count)
+{
+    size_t size = 0;
+    for (size_t i = 0; i < count; i++) {
+        size += results[i].code == STORE_NO_MEMORY ? results[i].version : 0;
+    }
+    return size;
+}
+
 struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
                             uint64_t *reply_ids)
 {
     struct skv_result *results = tx_alloc(tx, count * sizeof(*results));
     for (size_t at = 0; at < count; at += READ_WINDOW) {
         size_t size = count - at < READ_WINDOW ? count - at : READ_WINDOW;
+        size_t library_bytes = 0;
+        for (size_t i = at; i < at + size; i++) {
+            library_bytes += OPERATION_BYTES + 2 * commands[i].key_size;
+        }
+        tx_charge(tx, library_bytes);
         int code = store_read(tx->store, commands + at, size, results + at,
                               reply_ids != NULL ? reply_ids + at : NULL);
+        tx_refund(tx, library_bytes);
         tx__adopt(tx, results + at, size);
+        if (code == STORE_NO_MEMORY) {
+            tx__out_of_memory(tx, refused_bytes(results + at, size));
+        }
         if (code != SKV_OK) {
             tx_fail(tx, SKV_NOT_DONE, code);
         }
@@ -46,6 +66,7 @@ struct snapshot_call {
     struct skv_key *keys;
     size_t count;
     uint32_t timeout_ms;
+    size_t value_bytes_max;
     struct skv_result *results;
     int code;
 };
@@ -54,7 +75,25 @@ static void call_snapshot(void *context)
 {
     struct snapshot_call *call = context;
     call->code = client__snapshot(call->client, call->keys, call->count, call->timeout_ms,
-                                  call->results, TX_MEMORY_BYTES_MAX);
+                                  call->results, call->value_bytes_max);
+}
+
+/* The size of the values is unknown, so it reserves this fraction of the user's free memory. */
+static void try_snapshot(struct tx *tx, struct snapshot_call *call, uint64_t divisor)
+{
+    size_t key_bytes = 0;
+    for (size_t i = 0; i < call->count; i++) {
+        key_bytes += OPERATION_BYTES + 2 * call->keys[i].size;
+    }
+    tx_charge(tx, key_bytes);
+    struct charge values = accounting_charge_of(tx->store);
+    call->value_bytes_max =
+        min_of(budget_available(values.budget, values.account) / divisor, TX_MEMORY_BYTES_MAX);
+    charge_force(&values, call->value_bytes_max);
+    fiber_offload(call_snapshot, call);
+    charge_release(&values);
+    tx_refund(tx, key_bytes);
+    tx__adopt(tx, call->results, call->count);
 }
 
 /* NULL: it is too large for the cluster or its version, and not `required`. */
@@ -70,8 +109,10 @@ static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *ent
         const struct tx_entry *entry = entries->items[i];
         call.keys[i] = (struct skv_key){entry->row_key.data, entry->row_key.size};
     }
-    fiber_offload(call_snapshot, &call);
-    tx__adopt(tx, call.results, call.count);
+    try_snapshot(tx, &call, 64);
+    if (call.code == SKV_TOO_LARGE && call.value_bytes_max < TX_MEMORY_BYTES_MAX) {
+        try_snapshot(tx, &call, 3);
+    }
     if (!required && (call.code == SKV_UNSUPPORTED || call.code == SKV_TOO_LARGE)) {
         tx->retries->lacks_snapshots = true;
         return NULL;

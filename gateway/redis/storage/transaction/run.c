@@ -162,6 +162,7 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
         struct tx tx = {.store = store,
                         .result = result,
                         .retries = &retries,
+                        .charge = accounting_charge_of(store),
                         .started_ms = retries.runs == 0 ? now_ms : loop_monotonic_ms(),
                         .free_at = memory,
                         .free_bytes = sizeof(memory)};
@@ -170,11 +171,14 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
         if (committed) {
             result->outcome = SKV_DONE;
             result->code = SKV_OK;
-        } else if (again) {
+        } else if (again && retries.awaited_bytes == 0) {
             metric_add(&redis_retry_count, 1);
             remember_reads(&tx);
         }
         tx__release(&tx, committed);
+        if (again && retries.awaited_bytes > 0) {
+            tx__await_memory(store, &retries);
+        }
     }
     buf_deinit(&retries.reads);
 }
