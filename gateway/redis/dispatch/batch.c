@@ -39,6 +39,7 @@ static void prepare_turn(struct tx *tx, struct session_state *state)
     state->reply.overflow = reply_overflows;
     state->reply.grows = reply_grows;
     state->reply.context = tx;
+    tx_cleanup(tx, session__end_run, state);
     state->turn.done_count = 0;
     state->turn.db = state->session.db;
     state->block.requested = false;

@@ -1,7 +1,9 @@
 #include "gateway/redis/commands/keys/listing.h"
 
 #include "base/assert.h"
+#include "base/min_max.h"
 #include "gateway/redis/commands/pattern.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
@@ -11,6 +13,7 @@
 enum {
     TYPICAL_KEY_BYTES = 256, /* longer keys end a page early */
     READ_AHEAD_BYTES = 8 * 1024 * 1024,
+    READ_AHEAD_BYTES_MIN = 256 * 1024,
     TYPE_BATCH_KEYS = 1024,
 };
 
@@ -20,6 +23,7 @@ struct page_scan {
     struct skv_client *client;
     uint32_t timeout_ms;
     size_t rows_left;
+    size_t read_ahead_bytes;
     uint8_t *memory; /* for the keys */
     size_t memory_left;
     int code;
@@ -42,7 +46,7 @@ static int open_scan(const struct page_scan *page, struct skv_scan **scan)
                                        .from = from.data,
                                        .from_size = from.size,
                                        .limit = page->rows_left + 1,
-                                       .bytes_max = READ_AHEAD_BYTES,
+                                       .bytes_max = page->read_ahead_bytes,
                                        .keys_only = 1};
     char why[SKV_ERROR_TEXT_BYTES];
     int code = skv_scan_open(page->client, &options, scan, why, sizeof(why));
@@ -222,7 +226,12 @@ bool key_listing_next(struct tx *tx, struct key_listing *listing, size_t row_cou
     listing->scratch_mark = tx_scratch_mark(tx);
     listing->keys = tx_scratch(tx, row_count + tx_changed_count(tx), sizeof(*listing->keys));
     page.memory = tx_scratch(tx, page.memory_left, 1);
+    uint64_t share = budget_available(budget_client_memory(), store_account(tx_store(tx))) / 128;
+    page.read_ahead_bytes = min_of(READ_AHEAD_BYTES, max_of(share, READ_AHEAD_BYTES_MIN));
+    size_t charged_bytes = min_of(page.read_ahead_bytes, (row_count + 1) * SKV_KEY_BYTES_MAX);
+    tx_charge(tx, charged_bytes);
     fiber_offload(scan_page, &page);
+    tx_refund(tx, charged_bytes);
     listing->finished = page.code == SKV_NOT_FOUND;
     if (page.code != SKV_OK && !listing->finished) {
         tx_fail(tx, SKV_NOT_DONE, page.code);

@@ -6,6 +6,7 @@
 #include "base/codec.h"
 #include "base/containers/hash_table.h"
 #include "base/metrics.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/sweeper/candidates.h"
@@ -127,7 +128,7 @@ static bool has_store(const void *queue, const void *store)
 
 void sweeper_delete_row(struct store *store, struct bytes row_key)
 {
-    if (queued_bytes >= QUEUED_BYTES_MAX) {
+    if (queued_bytes >= accounting_cache_bytes(QUEUED_BYTES_MAX)) {
         metric_add(&redis_sweep_deferred_rows_count, 1);
         return;
     }
@@ -148,7 +149,7 @@ void sweeper_delete_row(struct store *store, struct bytes row_key)
 void sweeper__delete_patiently(struct store *store, struct bytes row_key)
 {
     /* The rest of the space is for commits, which cannot wait. */
-    while (queued_bytes >= QUEUED_BYTES_MAX / 4) {
+    while (queued_bytes >= accounting_cache_bytes(QUEUED_BYTES_MAX) / 4) {
         fiber_sleep_ms(POLL_MS);
     }
     sweeper_delete_row(store, row_key);

@@ -6,6 +6,7 @@
 #include "base/containers/hash_table.h"
 #include "base/containers/heap.h"
 #include "base/metrics.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
@@ -84,13 +85,14 @@ static bool is_idle(const struct tracked_key *key)
 static bool make_space(void)
 {
     static size_t cursor;
-    for (size_t i = 0; i < EVICTION_TRIES && tracked_bytes >= TRACKED_BYTES_MAX; i++) {
+    for (size_t i = 0;
+         i < EVICTION_TRIES && tracked_bytes >= accounting_cache_bytes(TRACKED_BYTES_MAX); i++) {
         struct tracked_key *key = hash_table_at(&keys, cursor++ % hash_table_count(&keys));
         if (is_idle(key)) {
             forget_key(key);
         }
     }
-    return tracked_bytes < TRACKED_BYTES_MAX;
+    return tracked_bytes < accounting_cache_bytes(TRACKED_BYTES_MAX);
 }
 
 /* NULL: the table is full. */

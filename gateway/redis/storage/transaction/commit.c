@@ -118,8 +118,8 @@ static bool is_large(const struct tx *tx, struct plan plan)
 static struct skv_result run_plan(struct tx *tx, struct plan plan)
 {
     uint64_t timeout_ms = store_timeout_ms(tx->store);
+    tx_charge(tx, 3 * plan.bytes); /* `packed`, and the copies of the library and of gRPC */
     if (is_large(tx, plan)) {
-        tx_charge(tx, 2 * plan.bytes); /* `packed`, and the library's copy */
         metric_add(&redis_large_commit_count, 1);
         timeout_ms += plan.count / STEPS_PER_MS + plan.bytes / BYTES_PER_MS;
     }
