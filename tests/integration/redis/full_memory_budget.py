@@ -1,0 +1,145 @@
+"""The gateway stays within --memory, and only its heaviest user is refused."""
+import contextlib
+import re
+import resource
+import tempfile
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+
+from cluster import wait_until
+from redis_gateway import BIN_DIR, Error, Gateway, encode, free_ports
+from secured_cluster import Cluster
+from server_checks import info, metric
+
+MIB = 1 << 20
+BUDGET = 128 * MIB
+
+
+def setUpModule():
+    global cluster, tokens
+    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
+    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
+    cluster.controllers = cluster.new_group(0, 1)
+    cluster.controllers[0].start()
+    cluster.join(cluster.new_group(1, 1))
+    for command in ("user add root --role=admin", "auth enable", "role add all", "role grant-permission all readwrite redis:",
+                    "role add few", "role grant-permission few read redis:{channels}:a",
+                    "user add heavy --role=all", "user add light --role=all", "user add narrow --role=few"):
+        cluster.ctl(command)
+    tokens = {user: cluster.ctl(f"user token {user}") for user in ("heavy", "light", "narrow")}
+    cluster.await_rules()
+
+
+class MemoryBudget(unittest.TestCase):
+    def setUp(self):
+        self.port = free_ports(1)[0]
+        self.gateway = self.enterContext(Gateway(SimpleNamespace(environment=cluster.environment("root")), f"--memory={BUDGET}",
+                                                 f"--metrics=127.0.0.1:{self.port}"))
+        self.proc = Path(f"/proc/{self.gateway.process.pid}")
+        self.is_sanitized = re.search("lib[at]san", (self.proc / "maps").read_text())
+        self.clients = self.enterContext(contextlib.ExitStack())
+        self.heavy, self.light = self.connect(), self.connect("light")
+
+    def tearDown(self):
+        self.assertEqual(self.light("SET", "light", 1), "OK")
+        self.clients.close()
+        wait_until(lambda: self.charged() < MIB, "the charges are released")
+        if not self.is_sanitized:
+            self.assertLess(self.status("VmHWM"), BUDGET * 1.25)
+
+    def connect(self, user="heavy"):
+        client = self.clients.enter_context(self.gateway.client())
+        self.assertEqual(client("AUTH", tokens[user]), "OK")
+        return client
+
+    def status(self, name):
+        return int(re.search(rf"{name}:\s*(\d+)", (self.proc / "status").read_text())[1]) * 1024
+
+    def charged(self):
+        return metric(self.port, "shardkv_redis_charged_memory_bytes")
+
+    def assert_refused(self, reply):
+        self.assertIs(type(reply), Error)
+        self.assertRegex(reply.text, "^OOM")
+
+    def test_large_results_are_refused(self):
+        self.assertIn(f"memory.budget bytes={BUDGET}", self.gateway.log())
+        self.heavy.pipeline([("SET", "string", "x" * MIB), ("SADD", "set", "x" * 10000), ("HSET", "hash", "x" * 10000, 1),
+                             ("SETRANGE", "sparse", 400 * MIB, "x")])
+        for command in (("MGET", *["string"] * 300), ("SRANDMEMBER", "set", -30000), ("HRANDFIELD", "hash", -30000), ("GET", "sparse"),
+                        ("SORT", "set", "ALPHA", *["GET", "#"] * 30000), ("BLPOP", *range(30000), 0)):
+            with self.subTest(command[0]):
+                self.assert_refused(self.heavy(*command))
+        self.assertTrue(self.heavy("MGET", *["string"] * 40) == [b"x" * MIB] * 40)
+
+    def test_a_refused_transaction_writes_nothing(self):
+        replies = self.heavy.pipeline([("MULTI",), ("SETRANGE", "unwritten", 400 * MIB, "x"), ("GET", "unwritten"), ("EXEC",)])
+        self.assertRegex(replies[-1].text, "^EXECABORT.*OOM")
+        self.assertEqual(self.heavy("EXISTS", "unwritten"), 0)
+
+    def test_large_requests_are_skipped(self):
+        for command in (("ECHO", bytes(40 * MIB)), ("DEL", *[bytes(MIB)] * 200)):
+            refusal, pong = self.heavy.pipeline([command, ("PING",)])
+            self.assert_refused(refusal)
+            self.assertEqual(pong, "PONG")
+
+    def test_reads_of_large_elements_are_bounded(self):
+        for count in range(1, 41):
+            self.assertEqual(self.heavy("RPUSH", "list", bytes(4 * MIB)), count)
+        self.assert_refused(self.heavy("LRANGE", "list", 0, -1))
+
+    def test_a_full_user_can_free_its_memory(self):
+        for start, command, end in (("MULTI", lambda i: ("ECHO", bytes(50000)), "DISCARD"),
+                                    ("PING", lambda i: ("WATCH", *(f"{i}:{j:03900}" for j in range(100))), "UNWATCH")):
+            self.heavy(start)
+            self.assert_refused(next(reply for i in range(4000) if isinstance(reply := self.heavy(*command(i)), Error)))
+            self.assertEqual(self.light("SET", "light", bytes(100000)), "OK")
+            self.assertEqual(self.heavy(end), "OK")
+            wait_until(lambda: self.is_sanitized or self.status("VmRSS") < BUDGET / 2, "the memory is returned")
+
+    def test_a_lighter_user_displaces_clients_that_do_not_read(self):
+        self.heavy("SETRANGE", "unread", 3 * MIB, "x")
+        for client in [self.connect() for _ in range(60)]:
+            client.socket.sendall(encode("GET", "unread") * 10)
+        wait_until(lambda: self.charged() > 50 * MIB, "replies accumulate")
+        self.assertEqual(self.light("SET", "light", bytes(3 * MIB)), "OK")
+        self.assertEqual(len(self.light("GET", "light")), 3 * MIB)
+
+    def test_concurrent_writes_wait_for_each_other(self):
+        clients = [self.connect() for _ in range(24)]
+        for i, client in enumerate(clients):
+            client.send("SET", f"concurrent:{i}", bytes(MIB // 2))
+        self.assertEqual([client.read() for client in clients], ["OK"] * 24)
+
+    def test_a_pop_watches_all_of_many_keys(self):
+        self.heavy.send("BLPOP", *(f"queue:{i}" for i in range(3000)), 0)
+        wait_until(lambda: info(self.light)["blocked_clients"] == "1", "the client blocks")
+        self.light("RPUSH", "queue:2999", "job")
+        self.assertEqual(self.heavy.read(), [b"queue:2999", b"job"])
+
+    def test_subscriptions_are_bounded(self):
+        self.assert_refused(self.heavy("SUBSCRIBE", *(f"{i:03000}" for i in range(4000))))
+        self.assertEqual(self.heavy("PING"), "PONG")
+
+    def test_a_large_message_reaches_many_readers(self):
+        clients = [self.connect() for _ in range(30)]
+        for client in clients:
+            client("SUBSCRIBE", "news")
+        with ThreadPoolExecutor(len(clients)) as pool:
+            sizes = pool.map(lambda client: len(client.read()[2]), clients)
+            self.light("PUBLISH", "news", bytes(4 * MIB))
+            self.assertEqual(list(sizes), [4 * MIB] * len(clients))
+
+    def test_a_failed_allocation_fails_the_command(self):
+        if self.is_sanitized:
+            self.skipTest("a sanitizer needs unlimited memory")
+        self.heavy("SETRANGE", "allocated", 50 * MIB, "x")
+        resource.prlimit(self.gateway.process.pid, resource.RLIMIT_DATA, (self.status("VmData") + 30 * MIB, -1))
+        self.assert_refused(self.heavy("GET", "allocated"))
+        resource.prlimit(self.gateway.process.pid, resource.RLIMIT_DATA, (-1, -1))
+
+
+if __name__ == "__main__":
+    unittest.main()
