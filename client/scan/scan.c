@@ -7,9 +7,11 @@
 #include "client/client_internal.h"
 #include "client/scan/scan_groups.h"
 #include "client/scan/scan_merge.h"
+#include "client/scan/scan_pages.h"
 #include "client/scan/scan_pin.h"
 
 #include "base/assert.h"
+#include "base/min_max.h"
 #include "proto/methods.h"
 
 #include <stddef.h>
@@ -49,6 +51,8 @@ struct skv_scan {
     struct scan_groups *groups; /* NULL: the scan began BY_SHARD */
     uint32_t references;
     bool closed;
+    struct scan_page_limit page_limit;
+    size_t largest_page_bytes;
     void (*notify)(void *context); /* or NULL */
     void *notify_context;
     uint32_t timeouts; /* questions without an answer since there was one */
@@ -149,6 +153,37 @@ static int take_page(struct skv_scan *scan, uint32_t lane, struct msg_scan_respo
     return scan_merge_take(scan->merge, lane, response, bytes, now_ns);
 }
 
+static bool admit_page(struct skv_scan *scan, size_t bytes)
+{
+    pthread_mutex_lock(&scan->mutex);
+    scan->largest_page_bytes = max_of(scan->largest_page_bytes, bytes);
+    bool is_admitted = !scan->closed && bytes <= scan->page_limit.bytes;
+    pthread_mutex_unlock(&scan->mutex);
+    return is_admitted;
+}
+
+/* Mutex held. The application has one reference, and each fetch another. */
+static bool may_fetch(const struct skv_scan *scan)
+{
+    return scan->largest_page_bytes <= scan->page_limit.bytes &&
+           scan->references <= scan->page_limit.in_flight;
+}
+
+void scan_limit_pages(struct skv_scan *scan, struct scan_page_limit limit)
+{
+    pthread_mutex_lock(&scan->mutex);
+    scan->page_limit = limit;
+    pthread_mutex_unlock(&scan->mutex);
+}
+
+size_t scan_largest_page_bytes(struct skv_scan *scan)
+{
+    pthread_mutex_lock(&scan->mutex);
+    size_t bytes = scan->largest_page_bytes;
+    pthread_mutex_unlock(&scan->mutex);
+    return bytes;
+}
+
 static void answered(void *context, int error, const char *text, struct bytes reply)
 {
     struct question *question = context;
@@ -158,7 +193,8 @@ static void answered(void *context, int error, const char *text, struct bytes re
     struct msg_admin_response refusal; /* every response has the header in the same place */
     bool routed = error != 0 && reply.size > 0 && msg_admin_response_decode(reply, &refusal) == 0 &&
                   refusal.header.has_route;
-    if (error == 0) {
+    bool is_admitted = error == 0 && admit_page(scan, reply.size);
+    if (is_admitted) {
         buf_append_bytes(&bytes, reply); /* the rows lie in it */
         error = msg_scan_response_decode(buf_view(&bytes), &response);
     }
@@ -174,7 +210,7 @@ static void answered(void *context, int error, const char *text, struct bytes re
     pthread_mutex_lock(&scan->mutex);
     if (!scan->closed) {
         uint64_t now_ns = clock_now_ns(scan->client->clock);
-        if (error == 0) {
+        if (error == 0 && is_admitted) {
             error = take_page(scan, question->lane, &response, &bytes, now_ns);
         } else {
             fetch_failed(scan, question->lane, now_ns);
@@ -243,7 +279,8 @@ static void ask_all(struct skv_scan *scan, uint64_t now_ns)
     if (scan->consistent && (scan->snapshot == NULL || scan->failure != 0)) {
         return;
     }
-    while (scan->phase != LEAVING_GROUPS && scan_merge_next_fetch(scan->merge, now_ns, &fetch)) {
+    while (scan->phase != LEAVING_GROUPS && may_fetch(scan) &&
+           scan_merge_next_fetch(scan->merge, now_ns, &fetch)) {
         int error = ask(scan, &fetch, now_ns);
         if (error != 0) {
             fetch_failed(scan, fetch.shard, now_ns);
@@ -311,7 +348,7 @@ static uint64_t next_retry_ns(const struct skv_scan *scan)
         return scan_merge_is_fetching(scan->merge) ? UINT64_MAX : 0;
     }
     bool asks = !scan->consistent || scan->snapshot != NULL;
-    return asks ? scan_merge_wake_ns(scan->merge) : UINT64_MAX;
+    return asks && may_fetch(scan) ? scan_merge_wake_ns(scan->merge) : UINT64_MAX;
 }
 
 uint64_t client__scan_wake_ns(struct skv_scan *scan)
@@ -524,6 +561,7 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
     ASSERT(pthread_mutex_init(&scan->mutex, NULL) == 0);
     condition_init(&scan->changed);
     scan->references = 1;
+    scan->page_limit = (struct scan_page_limit){SIZE_MAX, UINT32_MAX};
     create_merge(scan, &options, last, only);
     if (scan->consistent && (error = start_pin(scan)) != 0) {
         (void)snprintf(why, why_size, "cannot start a thread for the scan's snapshot");

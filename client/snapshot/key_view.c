@@ -174,6 +174,15 @@ int key_view_next(struct key_view *view, uint64_t deadline_ns, struct key_view_r
     return 0;
 }
 
+size_t key_view_page_bytes(const struct key_view *view)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < view->part_count; i++) {
+        bytes += view->parts[i].reply.capacity;
+    }
+    return bytes;
+}
+
 void key_view_close(struct key_view *view)
 {
     if (view == NULL) {

@@ -34,6 +34,9 @@ struct key_view_row {
  * repeated. */
 int key_view_next(struct key_view *view, uint64_t deadline_ns, struct key_view_row *out) MUST_USE;
 
+/* The memory that the buffered pages take. */
+size_t key_view_page_bytes(const struct key_view *view);
+
 /* Releases the views. NULL is fine. */
 void key_view_close(struct key_view *view);
 

@@ -154,17 +154,22 @@ static int take_name(struct skv_watch *watch, const struct skv_watch_options *op
 
 /* ---- opening --------------------------------------------------------------------------------- */
 
-static void make_parts(struct skv_watch *watch)
+static int make_parts(struct skv_watch *watch)
 {
     struct bytes name = buf_view(&watch->name);
     struct bytes hashed = shard_hash_tag(name); /* of a tag: itself */
     bool one = watch->what != WATCH_PREFIX || hashed.size < name.size;
     watch->part_count = one ? 1 : watch->shard_count;
+    if (!watch__reserve(watch, 0)) {
+        watch->part_count = 0;
+        return ERR_BUSY;
+    }
     watch->parts = mem_calloc(watch->part_count, sizeof(*watch->parts));
     for (uint32_t i = 0; i < watch->part_count; i++) {
         watch->parts[i].watch = watch;
         watch->parts[i].shard = one ? shard_of_key(hashed, watch->shard_count) : i;
     }
+    return 0;
 }
 
 /* Of these it gets nowhere by waiting. */
@@ -204,6 +209,12 @@ static int wait_for_places(struct skv_watch *watch, uint64_t deadline_ns, char *
 int watch_start(struct skv_client *client, const struct skv_watch_options *given,
                 struct skv_watch **out, char *why, size_t why_size)
 {
+    return watch_start_bounded(client, given, NULL, out, why, why_size);
+}
+
+int watch_start_bounded(struct skv_client *client, const struct skv_watch_options *given,
+                        watch_reserve_fn reserve, struct skv_watch **out, char *why, size_t why_size)
+{
     if (client__is_inherited(client)) {
         (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
         return SKV_SHUTDOWN;
@@ -226,14 +237,15 @@ int watch_start(struct skv_client *client, const struct skv_watch_options *given
     pthread_mutex_unlock(&client->mutex);
     int error = take_options(given, &options, why, why_size);
     error = error != 0 ? error : take_name(watch, &options, why, why_size);
+    watch->reserve = reserve;
+    watch->ready_context = options.ready_context;
+    error = error != 0 ? error : make_parts(watch);
     if (error == 0) {
-        make_parts(watch);
         watch->unplaced = options.token != NULL ? 0 : watch->part_count;
         uint64_t bytes_max = options.bytes_max != 0 ? options.bytes_max : BYTES_MAX_DEFAULT;
         watch->shared_bytes_max = watch->part_count > 1 ? bytes_max / 2 : 0;
         watch->part_bytes_max = (bytes_max - watch->shared_bytes_max) / watch->part_count;
         watch->ready = options.ready;
-        watch->ready_context = options.ready_context;
     }
     if (error == 0 && options.token != NULL) {
         error = watch__token_decode(watch, cluster, bytes_of(options.token, options.token_size));
@@ -348,7 +360,7 @@ static void take_first(struct skv_watch *watch)
                                         .version = first->number,
                                         .time_ms = first->time_ms,
                                         .ttl_ms = first->ttl_ms};
-    if (part->held && part->bytes <= watch->part_bytes_max / 2) {
+    if (part->held && part->refused_bytes == 0 && part->bytes <= watch->part_bytes_max / 2) {
         part->held = false;
         watch__place(watch->room, part);
     }

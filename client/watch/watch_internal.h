@@ -15,6 +15,7 @@
 #define CLIENT_WATCH_INTERNAL_H
 
 #include "client/client_internal.h"
+#include "client/watch/watch_memory.h"
 #include "proto/messages/messages.h"
 
 struct watch_part;
@@ -58,6 +59,8 @@ struct watch_part {
     uint32_t queued; /* changes that the program has not taken yet, */
     uint64_t bytes;  /* and their bytes */
     bool held;       /* there are too many: it waits until the program has taken half */
+    uint32_t refused_bytes; /* it is held because a change of this size got no memory */
+    uint32_t awaited_bytes; /* reserved for that change since the part resumed */
     /* the group that knows what comes behind `after`; 0: the one that the config names */
     uint64_t home;
     uint64_t replacements; /* router_identity's, when the part was last placed */
@@ -83,6 +86,11 @@ struct skv_watch {
     /* Up to this total, a shard may exceed its share. Holding it back discards all that is in flight. */
     uint64_t shared_bytes_max;
     uint64_t bytes; /* of all parts */
+    watch_reserve_fn reserve; /* or NULL */
+    uint64_t reserved_bytes;
+    uint64_t awaited_bytes; /* of all parts */
+    uint32_t paused_count;  /* parts with refused_bytes */
+    uint32_t resume_turn;
     void (*ready)(void *context);
     void *ready_context;
     bool found_nothing;
@@ -154,6 +162,12 @@ bool watch__take(struct watched_group *group, const struct msg_watch_keys_respon
                  struct skv_watch **ready);
 /* Wakes skv_watch_next, and adds the watch to *ready if its callback is due. */
 void watch__wake(struct skv_watch *watch, struct skv_watch **ready);
+
+/* ---- watch_memory.c: with the mutex, once the parts are open ---- */
+bool watch__reserve(struct skv_watch *watch, uint64_t more) MUST_USE;
+/* False: the caller must discard the change, and hold the part back. */
+bool watch__admit_change(struct watch_part *part, const struct msg_key_change *change) MUST_USE;
+void watch__stop_awaiting(struct watch_part *part);
 
 /* ---- watch_outage.c: with the mutex ---- */
 /* Keeps the earlier time if the part is already disconnected. */

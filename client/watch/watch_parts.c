@@ -171,6 +171,11 @@ static void take_change(struct watched_group *group, const struct msg_key_change
         if (part == NULL || !part->begun || change->number <= part->after) {
             continue; /* cancelled meanwhile */
         }
+        if (!watch__admit_change(part, change)) {
+            hold_back(group->room, part);
+            watch__wake(part->watch, ready);
+            continue;
+        }
         add_change(part, change, (enum skv_change_kind)change->kind, ready);
         if (part->bytes > part->watch->part_bytes_max &&
             part->watch->bytes > part->watch->shared_bytes_max) {
@@ -227,6 +232,7 @@ static void part_begun(struct watch_part *part, const struct msg_watch_keys_resp
             watch__wake(watch, ready);
         }
     } else if (message->lost) {
+        watch__stop_awaiting(part);
         add_change(part, &(struct msg_key_change){.number = message->after}, SKV_CHANGE_LOST,
                    ready);
     }
