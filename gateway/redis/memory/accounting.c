@@ -15,7 +15,7 @@ enum {
     EVICTIONS_MAX = 32, /* for one charge, because each one searches all connections */
 };
 
-METRIC(redis_memory_refusal_count, COUNTER, "allocations that the memory budget refused")
+METRIC(redis_memory_refusals_count, COUNTER, "allocations that the memory budget refused")
 
 static uint64_t limit_bytes = BUDGET_UNLIMITED;
 static accounting_evict_fn evict_largest;
@@ -82,7 +82,7 @@ static bool set(struct charge *charge, uint64_t amount, uint64_t overdraft)
         if (amount > limit_bytes ||
             (budget_total(charge->budget) + growth > limit_bytes + overdraft &&
              !reclaim(charge, amount))) {
-            metric_add(&redis_memory_refusal_count, 1);
+            metric_add(&redis_memory_refusals_count, 1);
             return false;
         }
         charge_force(charge, amount);

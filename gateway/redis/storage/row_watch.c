@@ -7,6 +7,8 @@
 #include "gateway/redis/storage/row_watch.h"
 
 #include "base/containers/hash_table.h"
+#include "base/min_max.h"
+#include "client/watch/watch_memory.h"
 #include "client/watch/watch_polling.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
@@ -14,11 +16,13 @@
 #include "gateway/redis/storage/layout.h"
 
 #include <event2/event.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <sys/queue.h>
 
 enum {
     OPENING_CHECK_MS = 500, /* the library does not announce every kind of refusal */
+    MEMORY_RETRY_MS = 100,
     LINGER_MS = 3000,
     LINGERING_WATCHES_MAX = 16384, /* a group accepts a limited number of watches */
     CLOSES_PER_MS = 32,
@@ -53,6 +57,9 @@ struct row_watch {
     struct loop_task task;
     struct event *timer;
     struct charge charge;
+    uint64_t idle_bytes;   /* in the library; `charge` covers them */
+    struct charge backlog; /* the changes that wait in the library */
+    atomic_bool lacks_memory;
     TAILQ_ENTRY(row_watch) ready_link;
     bool is_ready; /* it is in a delivery_queue */
     bool is_delivering;
@@ -95,6 +102,22 @@ static void schedule(void *context)
     loop_post(&watch->task);
 }
 
+/* Any thread. The leader keeps a refused change. Some memory must remain for delivering it. */
+static bool reserve_backlog(void *context, uint64_t bytes)
+{
+    struct row_watch *watch = context;
+    struct charge *charge = &watch->backlog;
+    watch->idle_bytes = watch->idle_bytes != 0 ? watch->idle_bytes : bytes;
+    uint64_t amount = bytes - min_of(bytes, watch->idle_bytes);
+    uint64_t growth = amount - min_of(amount, charge->amount);
+    bool fits = budget_available(charge->budget, charge->account) >= growth * 9 / 4 &&
+                charge_set(charge, amount);
+    if (!fits) {
+        watch->lacks_memory = true;
+    }
+    return fits;
+}
+
 static void set_timer(struct row_watch *watch, uint64_t delay_ms)
 {
     struct timeval delay = loop_timeval(delay_ms);
@@ -107,6 +130,7 @@ static void close_watch(struct row_watch *watch)
     watch->state = STATE_CLOSED;
     hash_table_remove(&watches, hash_of(&watch->name), watch);
     skv_watch_close(watch->source);
+    charge_release(&watch->backlog);
     event_free(watch->timer);
     schedule(watch);
 }
@@ -156,6 +180,16 @@ static void check_opening(struct row_watch *watch)
     }
 }
 
+static void adjust_backlog(struct row_watch *watch)
+{
+    watch->lacks_memory = false;
+    watch_free_change(watch->source);
+    watch_adjust_memory(watch->source);
+    if (watch->lacks_memory) {
+        set_timer(watch, MEMORY_RETRY_MS);
+    }
+}
+
 /* A turn is limited, so that sockets can drain between the parts of a long backlog. */
 static void deliver_changes(struct row_watch *watch)
 {
@@ -199,6 +233,8 @@ static void deliver_ready(void *context)
         watch->is_delivering = false;
         if (watch->state == STATE_CLOSED) {
             schedule(watch);
+        } else if (watch->state == STATE_OPEN) {
+            adjust_backlog(watch);
         }
         fiber_yield_if_due();
     }
@@ -250,7 +286,7 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
         set_timer(watch, OPENING_CHECK_MS);
     } else if (TAILQ_EMPTY(&watch->listeners)) {
         close_watch(watch);
-    } else if (watch->state == STATE_OPENING) {
+    } else if (watch->state == STATE_OPENING || watch->lacks_memory) {
         schedule(watch);
     }
 }
@@ -262,6 +298,7 @@ static struct row_watch *start_watch(struct watch_name name)
     name.store = store_ref(name.store);
     watch->name = name;
     watch->charge = accounting_charge_of(name.store);
+    watch->backlog = watch->charge;
     charge_force(&watch->charge, row_watch_cost(name.key.size));
     watch->open_deadline_ms = loop_monotonic_ms() + store_timeout_ms(name.store);
     watch->task = (struct loop_task){.run = run, .context = watch};
@@ -278,7 +315,8 @@ static struct row_watch *start_watch(struct watch_name name)
         options.key = name.key.data;
         options.key_size = name.key.size;
     }
-    watch->start_code = watch_start(store_client(name.store), &options, &watch->source, NULL, 0);
+    watch->start_code = watch_start_bounded(store_client(name.store), &options, reserve_backlog,
+                                            &watch->source, NULL, 0);
     hash_table_add(&watches, hash_of(&name), watch);
     return watch;
 }

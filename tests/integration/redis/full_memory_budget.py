@@ -132,6 +132,19 @@ class MemoryBudget(unittest.TestCase):
             self.light("PUBLISH", "news", bytes(4 * MIB))
             self.assertEqual(list(sizes), [4 * MIB] * len(clients))
 
+    def test_overlapping_feeds_take_turns(self):
+        client = self.connect("narrow")
+        for size in range(1, 91):
+            self.assertEqual(client("PSUBSCRIBE", "a" * size + ("*" if size == 90 else "?x"))[2], size)
+        for payload in (bytes(2 * MIB), b"last"):
+            self.light("PUBLISH", "a" * 100, payload)
+            self.assertTrue(client.read()[3] == payload)
+
+    def test_a_request_that_is_parsed_in_steps_is_intact(self):
+        values = [b"", *(b"%d" % i for i in range(70000)), bytes(range(251)) * 9000, b""]
+        self.assertEqual(self.heavy("RPUSH", "steps", *values), len(values))
+        self.assertTrue(self.heavy("LRANGE", "steps", 0, -1) == values)
+
     def test_a_failed_allocation_fails_the_command(self):
         if self.is_sanitized:
             self.skipTest("a sanitizer needs unlimited memory")
