@@ -37,7 +37,8 @@ static const struct reference_row limits[] = {
     {"Key", "4,000 bytes, where a zero byte counts twice"},
     {"Element of a collection", "about 8 MB"},
     {"Memory for running one command, transaction or script",
-     "1 GiB; 1 MiB while other commands hold more than `--total-client-memory`"},
+     "1 GiB, within `--memory`; 1 MiB for the heaviest user while other commands hold more than "
+     "`--total-client-memory`"},
     {"Rows in one write: keys read, plus keys and pages written", "4,194,304"},
     {"Missing keys in one read", "4,194,304"},
     {"Argument or reply", "512 MiB"},
