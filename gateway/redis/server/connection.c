@@ -276,7 +276,8 @@ static bool postpones_write(const struct redis_connection *connection)
 {
     size_t size = byte_queue_size(&connection->output);
     return size > 0 && size < SMALL_BUFFER_BYTES && !connection->socket.full &&
-           connection->state == CONNECTION_OPEN && connection->session->queued_bytes > 0;
+           connection->state == CONNECTION_OPEN && connection->session != NULL &&
+           connection->session->queued_bytes > 0;
 }
 
 static void write_replies(struct redis_connection *connection)
