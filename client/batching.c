@@ -35,6 +35,15 @@ uint32_t client_shard_count(struct skv_client *client)
     return count;
 }
 
+void client_shard_groups(struct skv_client *client, uint64_t *group_ids, uint32_t count)
+{
+    pthread_mutex_lock(&client->mutex);
+    for (uint32_t shard = 0; shard < count; shard++) {
+        group_ids[shard] = router_server_id(client->router, shard);
+    }
+    pthread_mutex_unlock(&client->mutex);
+}
+
 uint64_t client_throttled_count(struct skv_client *client)
 {
     struct router_stats stats;

@@ -19,6 +19,8 @@ void client_flush(struct skv_client *client);
 uint64_t client_reply_id(void);
 
 uint32_t client_shard_count(struct skv_client *client);
+/* The ID of the group that serves each of the first `count` shards, as far as is known; 0: none. */
+void client_shard_groups(struct skv_client *client, uint64_t *group_ids, uint32_t count);
 /* How often a rate limit has delayed a command of this client. */
 uint64_t client_throttled_count(struct skv_client *client);
 

@@ -8,6 +8,7 @@
 
 #include "base/assert.h"
 #include "base/containers/hash_table.h"
+#include "base/limits/budget.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/server/warning.h"
 
@@ -385,6 +386,7 @@ static void read_requests(struct redis_connection *connection)
         connection->discarded_input = true;
     } else if (connection->socket.ended && connection->session != NULL) {
         connection->session->gave_up = loop_monotonic_ms() - connection->active_ms >= HALF_CLOSE_MS;
+        connection->session->input_ended = true;
     }
 }
 
@@ -455,6 +457,8 @@ void connection_set_login(struct redis_connection *connection, struct login *log
     session_set_store(connection->session, login_store(login));
     login_release(connection->login);
     connection->login = login;
+    connection->session->user =
+        login != NULL ? account_of_user(bytes_of_string(login_user(login))) : 0;
 }
 
 /* ---- all connections ---- */

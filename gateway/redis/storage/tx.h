@@ -129,6 +129,10 @@ void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose);
 
 /* Lets this run start from heads that the gateway has just written, which saves a read. */
 void tx_expect_writes(struct tx *tx);
+/* From now on, reports each head that the run uses for the first time, and each tx_put_row. The
+ * observer may abort the run, but must not suspend. */
+typedef void (*tx_observer_fn)(void *context, struct bytes row_key);
+void tx_observe_rows(struct tx *tx, tx_observer_fn observer, void *context);
 /* Whether further commands should go into another transaction, to keep the commit small. */
 bool tx_is_full(const struct tx *tx);
 /* The version that was read; 0: the key was absent. UINT64_MAX: this run has changed the object. */

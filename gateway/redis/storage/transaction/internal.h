@@ -88,6 +88,8 @@ struct tx {
     struct tx_list garbage;
     struct tx_list rows;
     tx_enclose_fn enclose;
+    tx_observer_fn observer;
+    void *observer_context;
     uint64_t commit_id;
 
     struct tx_cleanup *cleanups;
@@ -111,6 +113,7 @@ void tx__adopt(struct tx *tx, struct skv_result *results, size_t count);
 void tx__release(struct tx *tx, bool committed);
 
 /* ---- run.c ---- */
+void tx__observe(struct tx *tx, struct bytes row_key);
 _Noreturn void tx__corrupt(struct tx_entry *entry);
 /* Sleeps for a time that grows with the time since `since_ms`. Aborts at the deadline. */
 void tx__wait(struct tx *tx, uint64_t since_ms);

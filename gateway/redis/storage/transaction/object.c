@@ -2,6 +2,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/assert.h"
+#include "gateway/redis/runtime/fiber.h"
 
 enum {
     UNINDEXED_ENTRIES_MAX = 32,
@@ -32,6 +33,7 @@ static struct tx_entry *find_entry(const struct tx *tx, uint64_t hash, const str
 
 static struct tx_entry *entry_of(struct tx *tx, uint32_t db, struct bytes key)
 {
+    fiber_work(FIBER_ITEM_WORK + key.size);
     uint64_t hash = layout_hash(db, key);
     struct tx_entry *entry = find_entry(tx, hash, &(struct object){.db = db, .key = key});
     if (entry != NULL) {
@@ -46,6 +48,7 @@ static struct tx_entry *entry_of(struct tx *tx, uint32_t db, struct bytes key)
     *entry = (struct tx_entry){.object.db = db, .tx = tx, .hash = hash};
     entry->object.key = tx_copy(tx, key);
     entry->row_key = tx_copy(tx, buf_view(row_key));
+    tx__observe(tx, entry->row_key);
     tx__push(tx, &tx->entries, entry);
     while (tx->entries.count > UNINDEXED_ENTRIES_MAX &&
            hash_table_count(&tx->index) < tx->entries.count) {
@@ -251,6 +254,7 @@ int64_t object_ttl_ms(struct object *object)
 
 void tx__encode(struct tx_entry *entry)
 {
+    fiber_work(FIBER_ITEM_WORK + entry->object.data.size);
     struct head *head = &entry->head;
     ASSERT_CMP(entry->object.data.size, <=, OBJECT_DATA_BYTES_MAX);
     head->type = entry->object.type;

@@ -8,6 +8,7 @@ void tx_put_row(struct tx *tx, struct bytes row_key, struct bytes value, uint64_
     if (row_key.size > SKV_KEY_BYTES_MAX || value.size > SKV_VALUE_BYTES_MAX) {
         tx_fail(tx, SKV_NOT_DONE, SKV_TOO_LARGE);
     }
+    tx__observe(tx, row_key);
     tx__push(tx, &tx->rows,
              tx__step(tx, ttl_ms != 0 ? TXN_PUT_TTL : TXN_PUT, tx_copy(tx, row_key),
                       tx_copy(tx, value), ttl_ms));

@@ -114,6 +114,19 @@ void tx_expect_writes(struct tx *tx)
     tx->expects_writes = true;
 }
 
+void tx_observe_rows(struct tx *tx, tx_observer_fn observer, void *context)
+{
+    tx->observer = observer;
+    tx->observer_context = context;
+}
+
+void tx__observe(struct tx *tx, struct bytes row_key)
+{
+    if (tx->observer != NULL) {
+        tx->observer(tx->observer_context, row_key);
+    }
+}
+
 void tx_read_as_stored(struct tx *tx)
 {
     tx->reads_as_stored = true;
@@ -157,6 +170,8 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
                                      now_ms + (store != NULL ? store_timeout_ms(store) : 0)};
     metric_add(&redis_transaction_count, 1);
     result->doubt = NULL;
+    /* A guard aborts the run that set it, which would leak a run inside that one. */
+    struct fiber_guard outer = fiber_swap_guard((struct fiber_guard){0});
     for (bool again = true; again; retries.runs++) {
         _Alignas(max_align_t) uint8_t memory[TX_INLINE_BYTES];
         struct tx tx = {.store = store,
@@ -166,6 +181,7 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
                         .free_at = memory,
                         .free_bytes = sizeof(memory)};
         bool committed = tx_try(&tx, run_and_commit, &(struct body){body, context});
+        fiber_swap_guard((struct fiber_guard){0});
         again = !committed && tx.retry;
         if (committed) {
             result->outcome = SKV_DONE;
@@ -176,5 +192,6 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
         }
         tx__release(&tx, committed);
     }
+    fiber_swap_guard(outer);
     buf_deinit(&retries.reads);
 }

@@ -5,6 +5,7 @@
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/assert.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 
@@ -188,6 +189,7 @@ static struct tree_slot copy_entry(struct tree *tree, struct tree_entry entry)
         entry.value.size > TREE_ENTRY_BYTES_MAX - entry.key.size) {
         tree__fail(tree, TREE_ENTRY_TOO_LARGE);
     }
+    fiber_work(entry.key.size + entry.value.size);
     uint8_t *data = tree->pager->alloc(tree->context, entry.key.size + entry.value.size);
     if (entry.key.size > 0) {
         memcpy(data, entry.key.data, entry.key.size);

@@ -8,6 +8,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 
@@ -173,6 +174,7 @@ void tree__load(struct tree *tree, struct tree_node *const *nodes, size_t count)
     }
     tree->pager->load(tree->context, ids, count, pages);
     for (size_t i = 0; i < count; i++) {
+        fiber_work(pages[i].size);
         struct tree_node node = {.id = ids[i]};
         if (!decode(tree, &node, pages[i]) || node.height != nodes[i]->height ||
             node.entry_count != nodes[i]->entry_count) {
@@ -230,6 +232,7 @@ static uint8_t *encode_slot(uint8_t *at, const struct tree_slot *slot)
 static struct bytes encode(struct tree *tree, const struct tree_node *node)
 {
     size_t capacity = HEADER_BYTES_MAX + node->weight;
+    fiber_work(capacity);
     uint8_t *page = tree->pager->alloc(tree->context, capacity);
     uint8_t *at = page;
     *at++ = node->height;

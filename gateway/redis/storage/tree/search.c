@@ -2,6 +2,7 @@
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/assert.h"
+#include "gateway/redis/runtime/fiber.h"
 
 /* Makes `rank` relative to the child. The position after the last entry belongs to the last child. */
 static uint32_t child_of_rank(const struct tree_node *node, uint64_t *rank)
@@ -57,6 +58,7 @@ static struct tree_node *descend(struct tree *tree, struct tree_path *path, stru
 
 void tree__seek_rank(struct tree *tree, uint64_t rank, struct tree_path *path)
 {
+    fiber_work(FIBER_ITEM_WORK);
     ASSERT_CMP(rank, <=, tree_count(tree));
     struct tree_node *node = tree->root;
     while (node->height > 0) {
@@ -68,6 +70,7 @@ void tree__seek_rank(struct tree *tree, uint64_t rank, struct tree_path *path)
 
 bool tree__seek_key(struct tree *tree, struct bytes key, struct tree_path *path)
 {
+    fiber_work(FIBER_ITEM_WORK + key.size);
     struct tree_node *node = tree->root;
     while (node->height > 0) {
         node = descend(tree, path, node, upper_bound(tree, node, key) - 1);
@@ -111,6 +114,7 @@ struct tree_entry tree_at(struct tree *tree, uint64_t rank)
         tree->recent_rank = rank - path.indexes[0];
     }
     const struct tree_slot *slot = &tree->recent_leaf->slots[rank - tree->recent_rank];
+    fiber_work(FIBER_ITEM_WORK + slot_key(slot).size + slot_value(slot).size);
     return (struct tree_entry){slot_key(slot), slot_value(slot)};
 }
 
@@ -155,6 +159,7 @@ static void batch_flush(struct tree *tree, struct load_batch *batch)
 
 static void batch_add(struct tree *tree, struct load_batch *batch, struct tree_node *node)
 {
+    fiber_work(FIBER_ITEM_WORK);
     if (node->slots == NULL && !node->queued) {
         node->queued = true;
         batch->nodes[batch->count++] = node;
