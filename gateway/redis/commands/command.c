@@ -4,6 +4,7 @@
 #include "base/containers/hash_table.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -164,6 +165,7 @@ void command_prefetch(struct call *call)
 
 void command_run(struct call *call)
 {
+    fiber_work(FIBER_ITEM_WORK);
     size_t mark = tx_scratch_mark(call->tx);
     if (call->argc > 2) { /* otherwise it has at most one key */
         command_prefetch(call);

@@ -285,6 +285,15 @@ void fiber_work(size_t amount)
     }
 }
 
+void fiber_fill(void *memory, int byte, size_t size)
+{
+    for (size_t at = 0; at < size; at += WORK_PER_CHECK) {
+        size_t part = size - at < WORK_PER_CHECK ? size - at : WORK_PER_CHECK;
+        memset((uint8_t *)memory + at, byte, part);
+        fiber_work(part);
+    }
+}
+
 struct fiber_guard fiber_swap_guard(struct fiber_guard guard)
 {
     struct fiber_guard previous = {0};

@@ -41,6 +41,8 @@ void fiber_yield_if_due(void);
  * nanosecond: a byte, or FIBER_ITEM_WORK for an element of a collection. */
 void fiber_work(size_t amount);
 enum { FIBER_ITEM_WORK = 128 };
+/* A memset that yields. */
+void fiber_fill(void *memory, int byte, size_t size);
 
 /* Cancels a computation by aborting its transaction (storage/tx.h). A zeroed guard does nothing. */
 struct fiber_guard {

@@ -1,6 +1,9 @@
 /* See algebra.h. */
 #include "gateway/redis/commands/collections/algebra.h"
 
+#include "gateway/redis/commands/merge_sort.h"
+#include "gateway/redis/runtime/fiber.h"
+
 #include <math.h>
 #include <stdlib.h>
 
@@ -48,6 +51,7 @@ static int compare_names(const void *left, const void *right)
 {
     const struct member *a = left;
     const struct member *b = right;
+    fiber_work(a->name.size);
     int order = bytes_compare(a->name, b->name);
     return order != 0 ? order : (a->order > b->order) - (a->order < b->order);
 }
@@ -67,15 +71,18 @@ static struct members unite(const struct algebra *algebra, struct tx *tx)
         next += read_weighted(tx, source, (struct rank_range){0, source->size}, next).count;
     }
     for (size_t i = 0; i < total; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         all.items[i].order = (int64_t)i;
     }
-    qsort(all.items, total, sizeof(struct member), compare_names);
+    merge_sort(tx, all.items, total, sizeof(struct member), compare_names);
     struct members result = {all.items, 0};
     for (size_t i = 0; i < total;) {
         struct member member = all.items[i++];
         for (; i < total && bytes_equal(all.items[i].name, member.name); i++) {
+            fiber_work(FIBER_ITEM_WORK + member.name.size);
             member.score = aggregate(algebra, member.score, all.items[i].score);
         }
+        fiber_work(FIBER_ITEM_WORK + member.name.size);
         result.items[result.count++] = member;
     }
     return result;
@@ -155,6 +162,7 @@ static struct members subtract(const struct algebra *algebra, struct tx *tx)
     }
     struct members result = {all.items, 0};
     for (size_t i = 0; i < all.count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (!isnan(all.items[i].score)) {
             result.items[result.count++] = all.items[i];
         }
@@ -178,6 +186,7 @@ struct members algebra_evaluate(struct algebra *algebra, struct tx *tx)
         return subtract(algebra, tx);
     }
     /* A union needs this order too: Redis adds the scores in it, which decides the rounding. */
-    qsort(algebra->sources, algebra->source_count, sizeof(*algebra->sources), compare_sizes);
+    merge_sort(tx, algebra->sources, algebra->source_count, sizeof(*algebra->sources),
+               compare_sizes);
     return algebra->operation == ALGEBRA_UNION ? unite(algebra, tx) : intersect(algebra, tx);
 }

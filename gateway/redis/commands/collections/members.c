@@ -4,6 +4,7 @@
 #include "base/codec.h"
 #include "gateway/redis/commands/collections/collections.h"
 #include "gateway/redis/commands/collections/zset.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -25,6 +26,7 @@ static void store_position(uint8_t *at, uint64_t position)
 
 static struct bytes store_key(uint8_t *at, struct bytes name)
 {
+    fiber_work(FIBER_ITEM_WORK + name.size);
     store_position(at, member_position(name));
     if (name.size > 0) {
         memcpy(at + POSITION_BYTES, name.data, name.size);
@@ -60,6 +62,7 @@ static struct bytes *names_of(struct tx *tx, struct members members)
 {
     struct bytes *names = tx_scratch(tx, members.count, sizeof(*names));
     for (size_t i = 0; i < members.count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         names[i] = members.items[i].name;
     }
     return names;
@@ -75,6 +78,7 @@ struct bytes *call_member_keys(struct call *call, struct object *object, size_t 
     size_t count = (call->argc - first + step - 1) / step;
     struct bytes *names = tx_scratch(call->tx, count, sizeof(*names));
     for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         names[i] = call->argv[first + i * step];
     }
     return names_to_keys(call->tx, object, names, count);

@@ -1,6 +1,7 @@
 /* Random members, for HRANDFIELD, SRANDMEMBER, ZRANDMEMBER and SPOP. */
 #include "base/rng.h"
 #include "gateway/redis/commands/collections/generic.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 
@@ -14,6 +15,7 @@ static uint64_t random_below(uint64_t bound)
         rng_init(&rng, rng_seed_from_system());
         seeded = true;
     }
+    fiber_work(FIBER_ITEM_WORK);
     return rng_below(&rng, bound);
 }
 
@@ -24,7 +26,7 @@ static uint64_t *distinct_ranks(struct tx *tx, size_t count, uint64_t size)
     uint64_t *ranks = tx_scratch(tx, count, sizeof(*ranks));
     size_t slots = 2 * count;
     uint64_t *drawn = tx_scratch(tx, slots, sizeof(*drawn));
-    memset(drawn, 0xff, slots * sizeof(*drawn));
+    fiber_fill(drawn, 0xff, slots * sizeof(*drawn));
     for (size_t found = 0; found < count;) {
         uint64_t rank = random_below(size);
         size_t slot = rank % slots;

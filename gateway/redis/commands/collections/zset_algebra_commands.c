@@ -2,6 +2,8 @@
 #include "gateway/redis/commands/collections/algebra.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/merge_sort.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <stdlib.h>
 
@@ -89,6 +91,7 @@ static int compare_scores(const void *left, const void *right)
     if (a->score != b->score) {
         return a->score < b->score ? -1 : 1;
     }
+    fiber_work(a->name.size);
     return bytes_compare(a->name, b->name);
 }
 
@@ -107,7 +110,7 @@ static void combine(struct call *call, enum algebra_operation operation, enum zs
     struct members result = algebra_evaluate(&query.algebra, call->tx);
     switch (output) {
     case OUTPUT_MEMBERS:
-        qsort(result.items, result.count, sizeof(struct member), compare_scores);
+        merge_sort(call->tx, result.items, result.count, sizeof(struct member), compare_scores);
         members_reply_array(call->reply, result, query.with_scores ? MEMBER_SCORE : 0);
         break;
     case OUTPUT_STORE:

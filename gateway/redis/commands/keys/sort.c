@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/collections/collections.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/commands/strings/value.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
@@ -10,8 +11,6 @@
 #include <math.h>
 #include <stdlib.h>
 #include <string.h>
-
-enum { ITEMS_ON_LOOP_MAX = 4096 };
 
 /* The argument of BY or GET: "#", or PREFIX "*" SUFFIX ["->" FIELD]. */
 struct sort_pattern {
@@ -89,6 +88,7 @@ static void prefetch(struct call *call, const struct sort *sort, const struct so
     uint8_t memory[LAYOUT_KEY_BYTES_MAX];
     struct bytes key;
     for (size_t i = 0; i < sort->count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (substitute(pattern, sort->items[i].element, memory, &key)) {
             tx_prefetch(call->tx, call->db, key);
         }
@@ -101,6 +101,7 @@ static struct sort_value look_up(struct call *call, const struct sort_pattern *p
     uint8_t memory[LAYOUT_KEY_BYTES_MAX];
     struct bytes key;
     struct bytes value;
+    fiber_work(FIBER_ITEM_WORK);
     if (pattern->is_element) {
         return (struct sort_value){true, element};
     }
@@ -124,6 +125,7 @@ static bool parse_options(struct call *call, struct sort *sort)
     sort->gets = tx_scratch(call->tx, call->argc / 2, sizeof(*sort->gets));
     for (size_t i = 2; i < call->argc; i++) {
         struct bytes word = call->argv[i];
+        fiber_work(FIBER_ITEM_WORK + word.size);
         size_t left = call->argc - i - 1;
         if (argument_is(word, "asc") || argument_is(word, "desc")) {
             sort->descending = argument_is(word, "desc");
@@ -173,6 +175,7 @@ static void load_items(struct tx *tx, struct sort *sort, struct object *source,
         tree_prefetch_range(tree, range.first, range.count);
     }
     for (size_t i = 0; i < sort->count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         sort->items[reversed ? sort->count - 1 - i : i] = (struct sort_item){
             .element = members != NULL ? members[i].name : tree_at(tree, range.first + i).value};
     }
@@ -185,6 +188,7 @@ static bool parse_score(struct tx *tx, struct bytes text, double *score)
         *score = 0;
         return true;
     }
+    fiber_work(text.size);
     size_t mark = tx_scratch_mark(tx);
     char *copy = memcpy(tx_scratch(tx, text.size + 1, 1), text.data, text.size);
     char *end = NULL;
@@ -196,27 +200,22 @@ static bool parse_score(struct tx *tx, struct bytes text, double *score)
     return valid;
 }
 
-static int compare_items(const void *first, const void *second, void *context)
+/* With ALPHA, all scores are 0. Otherwise the weights have been replaced with the elements. */
+static int compare_ascending(const void *first, const void *second)
 {
-    const struct sort *sort = context;
-    const struct sort_item *a = sort->descending ? second : first;
-    const struct sort_item *b = sort->descending ? first : second;
-    if (sort->alpha) {
-        return a->weight.exists != b->weight.exists
-                   ? a->weight.exists - b->weight.exists
-                   : bytes_compare(a->weight.bytes, b->weight.bytes);
-    }
+    const struct sort_item *a = first;
+    const struct sort_item *b = second;
     if (a->score != b->score) {
         return a->score < b->score ? -1 : 1;
     }
-    return bytes_compare(a->element, b->element);
+    fiber_work(a->weight.bytes.size);
+    return a->weight.exists != b->weight.exists ? a->weight.exists - b->weight.exists
+                                                : bytes_compare(a->weight.bytes, b->weight.bytes);
 }
 
-/* Any thread. */
-static void order_items(void *context)
+static int compare_descending(const void *a, const void *b)
 {
-    struct sort *sort = context;
-    qsort_r(sort->items, sort->count, sizeof(*sort->items), compare_items, sort);
+    return compare_ascending(b, a);
 }
 
 static bool sort_items(struct call *call, struct sort *sort)
@@ -228,12 +227,12 @@ static bool sort_items(struct call *call, struct sort *sort)
             reply_error(call->reply, "ERR One or more scores can't be converted into double");
             return false;
         }
+        if (!sort->alpha) {
+            item->weight = (struct sort_value){true, item->element};
+        }
     }
-    if (sort->count > ITEMS_ON_LOOP_MAX) {
-        fiber_offload(order_items, sort);
-    } else {
-        order_items(sort);
-    }
+    merge_sort(call->tx, sort->items, sort->count, sizeof(*sort->items),
+               sort->descending ? compare_descending : compare_ascending);
     return true;
 }
 
@@ -281,6 +280,7 @@ static void output(struct call *call, const struct sort *sort)
     }
     reply_array(call->reply, count);
     for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK + values[i].bytes.size);
         if (values[i].exists) {
             reply_bulk(call->reply, values[i].bytes);
         } else {

@@ -1,6 +1,7 @@
 /* CLIENT. A user sees and affects only its own connections to this gateway. */
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/pubsub.h"
@@ -77,7 +78,7 @@ static bool parse_ids(struct call *call, size_t first, size_t count, const char 
             return false;
         }
     }
-    qsort(ids, count, sizeof(*ids), compare_ids);
+    merge_sort(call->tx, ids, count, sizeof(*ids), compare_ids);
     filter->ids = ids;
     filter->id_count = count;
     return true;

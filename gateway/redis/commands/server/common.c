@@ -1,6 +1,8 @@
 /* See common.h. */
 #include "gateway/redis/commands/server/common.h"
 
+#include "gateway/redis/runtime/fiber.h"
+
 #include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
@@ -58,6 +60,7 @@ struct bytes call_lowercase(struct call *call, size_t index)
     struct bytes argument = call->argv[index];
     uint8_t *copy = tx_scratch(call->tx, argument.size, 1);
     for (size_t i = 0; i < argument.size; i++) {
+        fiber_work(1);
         copy[i] = (uint8_t)tolower(argument.data[i]);
     }
     return bytes_of(copy, argument.size);

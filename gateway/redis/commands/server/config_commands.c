@@ -8,6 +8,7 @@
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/listener.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/layout.h"
@@ -125,6 +126,7 @@ static void run_get(struct call *call)
     struct bytes selected[NAME_COUNT] = {0}; /* an exact name keeps the client's spelling */
     size_t count = 0;
     for (size_t argument = 2; argument < call->argc; argument++) {
+        fiber_work(FIBER_ITEM_WORK);
         struct bytes pattern = call_lowercase(call, argument);
         for (size_t i = 0; i < NAME_COUNT; i++) {
             if (selected[i].size == 0 && name_at(i) != NULL &&

@@ -1,6 +1,7 @@
 /* Commands that count, search and combine ranges of bits. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/strings/value.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 
@@ -218,7 +219,7 @@ static void run_bitop(struct call *call)
     }
     size_t size = operation == BIT_AND ? shortest : longest; /* only zeros follow */
     uint8_t *result = tx_scratch(call->tx, size, 1);
-    memset(result, operation == BIT_AND || operation == BIT_NOT ? 0xff : 0, size);
+    fiber_fill(result, operation == BIT_AND || operation == BIT_NOT ? 0xff : 0, size);
     for (size_t i = 3; i < call->argc; i++) {
         struct object *source = tx_get(call->tx, call->db, call->argv[i]);
         size_t length = operation == BIT_AND ? size : string_length(call->tx, source);

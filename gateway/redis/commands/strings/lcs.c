@@ -8,7 +8,7 @@
 
 enum {
     CELLS_MAX = STRING_BYTES_MAX / 4, /* Redis's limit, which also bounds the time */
-    CELLS_ON_LOOP_MAX = 256 * 1024,
+    CELLS_PER_REPORT = 4096,
 };
 
 struct lcs_options {
@@ -38,6 +38,7 @@ struct lcs {
 static bool parse_options(struct call *call, struct lcs_options *options)
 {
     for (size_t i = 3; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (argument_is(call->argv[i], "len")) {
             options->length = true;
         } else if (argument_is(call->argv[i], "idx")) {
@@ -59,16 +60,17 @@ static bool parse_options(struct call *call, struct lcs_options *options)
     return true;
 }
 
-/* Any thread. */
-static void fill_table(void *context)
+static void fill_table(struct lcs *lcs)
 {
-    struct lcs *lcs = context;
     uint32_t *row = lcs->row;
-    memset(row, 0, (lcs->b.size + 1) * sizeof(*row));
-    memset(lcs->skips_a, 0, lcs->a.size * lcs->b.size / 8 + 1);
-    for (size_t i = 0, cell = 0; i < lcs->a.size; i++) {
+    fiber_fill(row, 0, (lcs->b.size + 1) * sizeof(*row));
+    fiber_fill(lcs->skips_a, 0, lcs->a.size * lcs->b.size / 8 + 1);
+    for (size_t i = 0, cell = 0; cell < lcs->a.size * lcs->b.size; i++) {
         uint32_t diagonal = 0;
         for (size_t j = 0; j < lcs->b.size; j++, cell++) {
+            if (cell % CELLS_PER_REPORT == 0) {
+                fiber_work(CELLS_PER_REPORT);
+            }
             uint32_t above = row[j + 1];
             if (lcs->a.data[i] == lcs->b.data[j]) {
                 row[j + 1] = diagonal + 1;
@@ -90,6 +92,7 @@ static void trace_back(struct tx *tx, struct lcs *lcs, int64_t match_length_min)
     size_t i = lcs->a.size;
     size_t j = lcs->b.size;
     for (size_t left = lcs->length; left > 0;) {
+        fiber_work(1);
         size_t size = 0;
         for (; left > 0 && lcs->a.data[i - 1] == lcs->b.data[j - 1]; i--, j--, size++) {
             lcs->text[--left] = lcs->a.data[i - 1];
@@ -151,11 +154,7 @@ static void run_lcs(struct call *call)
     struct lcs lcs = {.a = string_view(tx, strings[0]), .b = string_view(tx, strings[1])};
     lcs.row = tx_scratch(tx, lcs.b.size + 1, sizeof(*lcs.row));
     lcs.skips_a = tx_scratch(tx, cells / 8 + 1, 1);
-    if (cells > CELLS_ON_LOOP_MAX) {
-        fiber_offload(fill_table, &lcs);
-    } else {
-        fill_table(&lcs);
-    }
+    fill_table(&lcs);
     if (options.length) {
         reply_integer(call->reply, (int64_t)lcs.length);
         return;

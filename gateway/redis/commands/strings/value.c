@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { LENGTH_BYTES = 8, CHUNK_KEY_BYTES = 4, PREFETCH_CHUNKS = 1024, PARTS_PER_YIELD = 2048 };
+enum { LENGTH_BYTES = 8, CHUNK_KEY_BYTES = 4, PREFETCH_CHUNKS = 1024 };
 
 static const uint8_t zeros[STRING_CHUNK_BYTES];
 
@@ -101,9 +101,6 @@ bool string_reader_next(struct string_reader *reader, struct bytes *part)
     if (reader->offset >= reader->end) {
         return false;
     }
-    if (++reader->part_count % PARTS_PER_YIELD == 0) {
-        fiber_sleep_ms(0); /* a long string must not stall the other clients */
-    }
     struct bytes stored = bytes_of(zeros, 0);
     size_t start = find_stored(reader, &stored);
     if (start > reader->offset) {
@@ -113,6 +110,7 @@ bool string_reader_next(struct string_reader *reader, struct bytes *part)
         *part = bytes_of(stored.data + skipped, stored.size - skipped);
     }
     part->size = smaller(part->size, reader->end - reader->offset);
+    fiber_work(FIBER_ITEM_WORK + part->size);
     reader->offset += part->size;
     return true;
 }
@@ -139,6 +137,7 @@ struct bytes string_view(struct tx *tx, struct object *string)
 void string_reply(struct call *call, struct object *string, size_t offset, size_t size)
 {
     if (!is_chunked(string)) {
+        fiber_work(size);
         reply_bulk(call->reply, bytes_of(size > 0 ? string->data.data + offset : NULL, size));
         return;
     }
@@ -155,6 +154,7 @@ void string_reply(struct call *call, struct object *string, size_t offset, size_
 /* The capacity doubles, so that many appends in one transaction take linear time and memory. */
 static void write_inline(struct tx *tx, struct object *string, size_t offset, struct bytes bytes)
 {
+    fiber_work(FIBER_ITEM_WORK + bytes.size);
     struct bytes old = string->data;
     size_t length = old.size > offset + bytes.size ? old.size : offset + bytes.size;
     uint8_t *data = (uint8_t *)old.data;
@@ -201,14 +201,12 @@ static void write_chunk(struct tx *tx, struct object *string, size_t offset, str
 
 static void write_chunks(struct tx *tx, struct object *string, size_t offset, struct bytes bytes)
 {
-    for (size_t at = 0, count = 1; at < bytes.size; count++) {
+    for (size_t at = 0; at < bytes.size;) {
         size_t size =
             smaller(bytes.size - at, STRING_CHUNK_BYTES - (offset + at) % STRING_CHUNK_BYTES);
         write_chunk(tx, string, offset + at, bytes_of(bytes.data + at, size));
         at += size;
-        if (count % PARTS_PER_YIELD == 0) {
-            fiber_sleep_ms(0);
-        }
+        fiber_work(size);
     }
 }
 

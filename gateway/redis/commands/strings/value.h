@@ -46,7 +46,6 @@ struct string_reader {
     uint64_t rank; /* of the next chunk */
     uint64_t end_rank;
     uint64_t prefetched_rank;
-    size_t part_count;
 };
 struct string_reader string_reader_of(struct tx *tx, struct object *string, size_t offset,
                                       size_t size);
