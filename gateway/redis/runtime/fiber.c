@@ -329,8 +329,10 @@ void fiber_compute(fiber_fn run, void *context)
 {
     static struct permits cores = {.budget = BUDGET_INITIALIZER(1)};
     struct computation computation = {run, context, 0};
+    int64_t waited_ns = current->times.waited_ns;
     permits_acquire(&cores);
     fiber_offload(compute, &computation);
     permits_release(&cores);
     current->times.used_ns += computation.used_ns;
+    current->times.waited_ns = waited_ns;
 }

@@ -56,7 +56,7 @@ struct fiber_guard fiber_swap_guard(struct fiber_guard guard);
  * the kernel ran other threads. */
 struct fiber_times {
     int64_t used_ns;
-    int64_t waited_ns; /* suspended, except by a yield */
+    int64_t waited_ns; /* suspended, except by a yield or fiber_compute */
 };
 struct fiber_times fiber_times(void);
 

@@ -22,16 +22,26 @@ struct estimate {
     double sparse_safe;
 };
 
-static int call_library(lua_State *lua)
+struct library_call {
+    lua_State *lua;
+    int status;
+};
+
+static void call_protected(void *context)
+{
+    struct library_call *call = context;
+    call->status = lua_pcall(call->lua, lua_gettop(call->lua) - 1, LUA_MULTRET, 0);
+}
+
+static int call_library(lua_State *lua, size_t text_bytes)
 {
     struct vm *vm = vm_of(lua);
     lua_pushvalue(lua, lua_upvalueindex(1));
     lua_insert(lua, 1);
-    vm->defer_abort = true;
-    int status = lua_pcall(lua, lua_gettop(lua) - 1, LUA_MULTRET, 0);
-    vm->defer_abort = false;
+    struct library_call call = {.lua = lua};
+    vm_compute(vm, text_bytes, call_protected, &call);
     vm_require_memory(vm, 0);
-    return status == 0 ? lua_gettop(lua) : luaL_error(lua, "%s", lua_tostring(lua, -1));
+    return call.status == 0 ? lua_gettop(lua) : luaL_error(lua, "%s", lua_tostring(lua, -1));
 }
 
 static void check_text_size(lua_State *lua, size_t bytes)
@@ -46,6 +56,7 @@ static size_t escaped_size(struct bytes text)
 {
     size_t size = text.size;
     for (size_t i = 0; i < text.size; i++) {
+        fiber_work(1);
         uint8_t byte = text.data[i];
         if (byte == '"' || byte == '\\' || byte == '/' || byte == '\n' || byte == '\r' ||
             byte == '\t') {
@@ -64,7 +75,7 @@ static void add_value(lua_State *lua, struct estimate *estimate, int index)
         bytes += escaped_size(vm_check_bytes(lua, index));
     }
     estimate->bytes += bytes;
-    vm_work(vm_of(lua), bytes);
+    fiber_work(bytes);
     check_text_size(lua, estimate->bytes);
 }
 
@@ -89,7 +100,7 @@ static void estimate_text(lua_State *lua, struct estimate *estimate, int depth)
         }
         estimate_text(lua, estimate, depth + 1);
     }
-    vm_check_time(vm_of(lua));
+    fiber_yield_if_due();
     bool fills_gaps = estimate->sparse_ratio == 0 || length <= count * estimate->sparse_ratio ||
                       length <= estimate->sparse_safe;
     if (fills_gaps && length > count) {
@@ -114,7 +125,7 @@ static int encode(lua_State *lua)
     lua_getfield(lua, lua_upvalueindex(2), "encode_keep_buffer");
     lua_pushboolean(lua, false);
     lua_call(lua, 1, 0);
-    return call_library(lua);
+    return call_library(lua, estimate.bytes);
 }
 
 static int decode(lua_State *lua)
@@ -125,6 +136,7 @@ static int decode(lua_State *lua)
     size_t bytes = text.size;
     bool quoted = false;
     for (size_t i = 0; i < text.size; i++) {
+        fiber_work(1);
         uint8_t character = text.data[i];
         if (character == '"') {
             quoted = !quoted;
@@ -137,13 +149,13 @@ static int decode(lua_State *lua)
         }
     }
     vm_require_memory(vm_of(lua), bytes);
-    return call_library(lua);
+    return call_library(lua, text.size);
 }
 
 static int configure(lua_State *lua)
 {
     vm_of(lua)->tainted |= lua_gettop(lua) > 0;
-    return call_library(lua);
+    return call_library(lua, 0);
 }
 
 static int new_instance(lua_State *lua);
@@ -176,7 +188,7 @@ static void wrap_instance(lua_State *lua)
 
 static int new_instance(lua_State *lua)
 {
-    call_library(lua);
+    call_library(lua, 0);
     wrap_instance(lua);
     return 1;
 }

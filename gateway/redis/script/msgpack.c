@@ -1,5 +1,6 @@
 /* The `cmsgpack` library: MessagePack without extension types. */
 #include "base/codec.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/script/libraries.h"
 
 #include <string.h>
@@ -43,7 +44,7 @@ union wide {
 
 static void emit(struct vm *vm, struct bytes bytes)
 {
-    vm_work(vm, bytes.size);
+    fiber_work(bytes.size);
     vm_require_memory(vm, vm->buffer.size + bytes.size);
     buf_append_bytes(&vm->buffer, bytes);
 }
@@ -88,11 +89,12 @@ static void pack_table(lua_State *lua, int table, int depth)
     int count = 0;
     int64_t length = 0; /* the largest key, if all are positive integers */
     for (lua_pushnil(lua); lua_next(lua, table) != 0; lua_pop(lua, 1), count++) {
+        fiber_work(FIBER_ITEM_WORK);
         double key = lua_type(lua, -2) == LUA_TNUMBER ? lua_tonumber(lua, -2) : 0;
         int64_t position = key >= 1 && (double)vm_integer_of(key) == key ? (int64_t)key : INT64_MAX;
         length = position > length ? position : length;
     }
-    vm_check_time(vm_of(lua));
+    fiber_yield_if_due();
     bool is_array = length == count;
     if (count < TAG_FIXARRAY - TAG_FIXMAP) {
         emit_tag(vm_of(lua), (is_array ? TAG_FIXARRAY : TAG_FIXMAP) + (uint64_t)count, 0, 0);
@@ -155,7 +157,7 @@ static struct bytes take(lua_State *lua, struct reader *reader, size_t size)
     if (size > reader_left(reader)) {
         luaL_error(lua, "Missing bytes in input.");
     }
-    vm_work(vm_of(lua), size);
+    fiber_work(size);
     return get_bytes(reader, size);
 }
 

@@ -30,7 +30,6 @@ struct choice {
 
 struct matcher {
     lua_State *lua;
-    struct vm *vm;
     const uint8_t *begin;
     const uint8_t *end;
     const uint8_t *pattern; /* up to a NUL */
@@ -72,7 +71,7 @@ static const uint8_t *item_end(const struct matcher *matcher, const uint8_t *ite
             luaL_error(matcher->lua, "malformed pattern (missing ']')");
         }
     }
-    vm_work(matcher->vm, (size_t)(at - item));
+    fiber_work((size_t)(at - item));
     return at + 1;
 }
 
@@ -99,7 +98,7 @@ static bool item_has(const uint8_t *item, const uint8_t *end, uint8_t character)
 
 static bool consume(struct matcher *matcher, const uint8_t *item, const uint8_t *end)
 {
-    vm_work(matcher->vm, (size_t)(end - item));
+    fiber_work((size_t)(end - item));
     if (matcher->now.at == matcher->end || !item_has(item, end, *matcher->now.at)) {
         return false;
     }
@@ -176,7 +175,7 @@ static bool step_balanced(struct matcher *matcher)
     }
     int64_t depth = 1;
     for (; depth > 0 && now->at < matcher->end; now->at++) {
-        vm_work(matcher->vm, 1);
+        fiber_work(1);
         depth += *now->at == pair[1] ? -1 : *now->at == pair[0];
     }
     now->pattern = pair + 2;
@@ -207,7 +206,7 @@ static bool step_back_reference(struct matcher *matcher)
         return false;
     }
     size_t size = (size_t)(capture.end - capture.start);
-    vm_work(matcher->vm, size);
+    fiber_work(size);
     now->pattern += 2;
     now->at += size;
     return memcmp(capture.start, now->at - size, size) == 0;
@@ -216,7 +215,7 @@ static bool step_back_reference(struct matcher *matcher)
 static bool step(struct matcher *matcher)
 {
     const uint8_t *pattern = matcher->now.pattern;
-    vm_work(matcher->vm, 1);
+    fiber_work(1);
     if (*pattern == '(' || *pattern == ')') {
         return *pattern == '(' ? step_open(matcher) : step_close(matcher);
     }
@@ -274,7 +273,6 @@ static void matcher_init(struct matcher *matcher, lua_State *lua, bool may_ancho
     struct bytes subject = vm_check_bytes(lua, 1);
     const uint8_t *pattern = vm_check_bytes(lua, 2).data;
     matcher->lua = lua;
-    matcher->vm = vm_of(lua);
     matcher->begin = subject.data;
     matcher->end = subject.data + subject.size;
     matcher->anchored = may_anchor && *pattern == '^';
@@ -288,7 +286,7 @@ static ptrdiff_t next_offset(const struct matcher *matcher)
 
 static void push_range(lua_State *lua, const uint8_t *start, const uint8_t *end)
 {
-    vm_work(vm_of(lua), (size_t)(end - start) + 1);
+    fiber_work((size_t)(end - start) + 1);
     lua_pushlstring(lua, (const char *)start, (size_t)(end - start));
 }
 
@@ -330,10 +328,33 @@ static ptrdiff_t initial_offset(const struct matcher *matcher)
     return offset < size ? offset : size;
 }
 
+struct plain_search {
+    struct bytes subject;
+    struct bytes text;
+    const uint8_t *found;
+};
+
+static void find_text(void *context)
+{
+    struct plain_search *plain = context;
+    plain->found =
+        memmem(plain->subject.data, plain->subject.size, plain->text.data, plain->text.size);
+}
+
+/* A loop over a long subject usually finds each match nearby, which needs no pool thread. */
 static bool search_plain(struct matcher *matcher, ptrdiff_t offset, struct bytes text)
 {
+    enum { NEARBY_BYTES = 64 * 1024 };
     const uint8_t *from = matcher->begin + offset;
-    matcher->start = memmem(from, (size_t)(matcher->end - from), text.data, text.size);
+    size_t size = (size_t)(matcher->end - from);
+    struct plain_search plain = {bytes_of(from, size < NEARBY_BYTES ? size : NEARBY_BYTES), text,
+                                 NULL};
+    find_text(&plain);
+    if (plain.found == NULL && size > NEARBY_BYTES) {
+        plain.subject.size = size;
+        vm_compute(vm_of(matcher->lua), size, find_text, &plain);
+    }
+    matcher->start = plain.found;
     if (matcher->start == NULL) {
         return false;
     }
@@ -397,7 +418,7 @@ static int string_gmatch(lua_State *lua)
 static void add_template(const struct matcher *matcher, luaL_Buffer *out)
 {
     struct bytes text = vm_check_bytes(matcher->lua, 3);
-    vm_work(matcher->vm, text.size + 1);
+    fiber_work(text.size + 1);
     for (size_t i = 0; i < text.size; i++) {
         bool escaped = text.data[i] == '%';
         i += escaped;

@@ -118,12 +118,13 @@ static int base_pairs(lua_State *lua)
 /* Some sources take quadratic time to compile. Small chunks keep the time limit in force. */
 static const char *read_chunk(lua_State *lua, void *context, size_t *size)
 {
+    (void)lua;
     struct bytes *rest = context;
     const char *chunk = (const char *)rest->data;
     *size = rest->size < SOURCE_CHUNK_BYTES ? rest->size : SOURCE_CHUNK_BYTES;
     if (*size > 0) {
         *rest = bytes_of(chunk + *size, rest->size - *size);
-        vm_work(vm_of(lua), *size * WORK_PER_SOURCE_BYTE);
+        fiber_work(*size * WORK_PER_SOURCE_BYTE);
     }
     return chunk;
 }

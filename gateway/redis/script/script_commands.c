@@ -28,8 +28,10 @@ static struct bytes split(struct bytes *rest, const char *separators)
 {
     struct bytes word = bytes_of(rest->data, 0);
     while (word.size < rest->size && strchr(separators, rest->data[word.size]) == NULL) {
+        fiber_work(FIBER_ITEM_WORK);
         word.size++;
     }
+    fiber_work(FIBER_ITEM_WORK);
     size_t used = word.size + (word.size < rest->size);
     *rest = bytes_of(rest->data + used, rest->size - used);
     return word;
@@ -108,7 +110,7 @@ static void compile(struct vm *vm, void *context)
         lua_pushvalue(lua, -1);
         lua_setfield(lua, LUA_REGISTRYINDEX, script->id.hex);
     }
-    script_source_cache(&script->id, script->source);
+    script_source_cache(script->call, &script->id, script->source);
     script->compiled = true;
 }
 
@@ -141,6 +143,7 @@ static void set_array(lua_State *lua, const char *name, const struct bytes *item
 {
     lua_createtable(lua, (int)count, 0);
     for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         vm_push_bytes(lua, items[i]);
         lua_rawseti(lua, -2, (int)i + 1);
     }
@@ -206,7 +209,7 @@ static void run_evalsha(struct call *call)
         return;
     }
     if (script_id_parse(call->argv[1], &script.id) &&
-        script_source_find(call->tx, &script.id, &script.source)) {
+        script_source_find(call, &script.id, &script.source)) {
         vm_run(call, execute, &script);
     } else {
         reply_error(call->reply, ERROR_NO_SCRIPT);
@@ -220,7 +223,7 @@ static void run_load(struct call *call)
     struct script script = {call, script_id_of(call->argv[2]), .source = call->argv[2]};
     vm_run(call, compile, &script);
     if (script.compiled) {
-        script_source_store(call->tx, &script.id, script.source);
+        script_source_store(call, &script.id, script.source);
         reply_text(call->reply, script.id.hex);
     }
 }
@@ -229,9 +232,10 @@ static void run_exists(struct call *call)
 {
     reply_array(call->reply, call->argc - 2);
     for (size_t i = 2; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         struct script_id id;
-        reply_integer(call->reply, script_id_parse(call->argv[i], &id) &&
-                                       script_source_find(call->tx, &id, NULL));
+        reply_integer(call->reply,
+                      script_id_parse(call->argv[i], &id) && script_source_find(call, &id, NULL));
     }
 }
 
@@ -244,7 +248,7 @@ static bool has_valid_flush_mode(const struct call *call)
 static void run_flush(struct call *call)
 {
     if (has_valid_flush_mode(call)) {
-        script_source_flush(call->tx);
+        script_source_flush(call);
         reply_ok(call->reply);
     } else {
         reply_error(call->reply, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
@@ -292,14 +296,14 @@ const struct command script_commands[] = {
          "`redis.acl_check_cmd` is not supported."},
     {"eval_ro", run_eval, -3, READING, .keys = {.count_at = 2}},
     {"evalsha", run_evalsha, -3, WRITING, .keys = {.count_at = 2},
-     .difference = "A script that was only sent with EVAL is known only to that gateway, which "
-                   "caches the most recently used 64 MiB of scripts."},
+     .difference = "A script that was only sent with EVAL is known only to that user and gateway. "
+                   "A gateway caches up to 64 MiB, and evicts from the user with the most."},
     {"evalsha_ro", run_evalsha, -3, READING, .keys = {.count_at = 2}},
     {"script", NULL, .arity = -2},
     {"script|exists", run_exists, -3, .flags = MANAGING},
     {"script|flush", run_flush, -2, MANAGING,
-     .difference = "Needs permission to read and write `redis:script:`. Other gateways keep the "
-                   "scripts that they have cached."},
+     .difference = "Empties the user's cache on this gateway. It also deletes the stored scripts, "
+                   "if the user may read and write `redis:script:`."},
     {"script|help", call_list_subcommands, .arity = 2},
     {"script|kill", run_kill, 2, MANAGING,
      .difference = "Stops the scripts on this gateway that use the caller's credentials and have "

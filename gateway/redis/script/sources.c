@@ -1,9 +1,15 @@
 #include "gateway/redis/script/sources.h"
 
 #include "base/containers/hash_table.h"
+#include "base/limits/budget.h"
+#include "base/min_max.h"
+#include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/script/script.h"
 #include "gateway/redis/storage/layout.h"
+
+/* The newer interface allocates, which an abort would leak. */
+#define OPENSSL_SUPPRESS_DEPRECATED
 
 #include <ctype.h>
 #include <openssl/sha.h>
@@ -12,6 +18,8 @@
 
 enum {
     CACHE_BYTES_MAX = 64 * 1024 * 1024,
+    CACHE_MEMORY_DIVISOR = 8,
+    HASH_CHUNK_BYTES = 16 * 1024,
     ENTRY_OVERHEAD_BYTES = 256,
     ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + sizeof("script:") + SCRIPT_ID_DIGITS,
 };
@@ -20,17 +28,33 @@ struct entry {
     TAILQ_ENTRY(entry) link;
     struct script_id id;
     struct blob *source;
+    struct charge memory;
 };
 
-static struct hash_table entries;
-static TAILQ_HEAD(, entry) by_use = TAILQ_HEAD_INITIALIZER(by_use); /* least recent first */
+/* It exists while it has entries. */
+struct user_cache {
+    uint64_t user;
+    size_t bytes;
+    struct hash_table entries;
+    TAILQ_HEAD(, entry) by_use; /* least recent first */
+};
+
+static struct hash_table caches;
+static size_t entry_count;
 static size_t cache_bytes;
 
 struct script_id script_id_of(struct bytes source)
 {
     uint8_t digest[SHA_DIGEST_LENGTH];
     struct script_id id = {0};
-    SHA1(source.data, source.size, digest);
+    SHA_CTX state;
+    SHA1_Init(&state);
+    for (size_t at = 0; at < source.size; at += HASH_CHUNK_BYTES) {
+        size_t size = min_of(source.size - at, HASH_CHUNK_BYTES);
+        SHA1_Update(&state, source.data + at, size);
+        fiber_work(size);
+    }
+    SHA1_Final(digest, &state);
     for (size_t i = 0; i < SCRIPT_ID_DIGITS; i++) {
         id.hex[i] = "0123456789abcdef"[i % 2 == 0 ? digest[i / 2] >> 4 : digest[i / 2] & 15];
     }
@@ -60,45 +84,96 @@ static bool has_id(const void *entry, const void *hex)
     return strcmp(((const struct entry *)entry)->id.hex, hex) == 0;
 }
 
-static struct entry *touch(const struct script_id *id)
+static bool has_user(const void *cache, const void *user)
 {
-    struct entry *entry = hash_table_find(&entries, hash_of(id), has_id, id->hex);
+    return ((const struct user_cache *)cache)->user == *(const uint64_t *)user;
+}
+
+static struct user_cache *find_cache(const struct call *call)
+{
+    return hash_table_find(&caches, call->session->user, has_user, &call->session->user);
+}
+
+static struct entry *touch(const struct call *call, const struct script_id *id)
+{
+    struct user_cache *cache = find_cache(call);
+    struct entry *entry =
+        cache != NULL ? hash_table_find(&cache->entries, hash_of(id), has_id, id->hex) : NULL;
     if (entry != NULL) {
-        TAILQ_REMOVE(&by_use, entry, link);
-        TAILQ_INSERT_TAIL(&by_use, entry, link);
+        TAILQ_REMOVE(&cache->by_use, entry, link);
+        TAILQ_INSERT_TAIL(&cache->by_use, entry, link);
     }
     return entry;
 }
 
-static void shrink_cache(size_t bytes_max)
+static void evict_oldest(struct user_cache *cache)
 {
-    for (struct entry *next = TAILQ_FIRST(&by_use); next != NULL && cache_bytes > bytes_max;) {
-        struct entry *entry = next;
-        next = TAILQ_NEXT(entry, link);
-        TAILQ_REMOVE(&by_use, entry, link);
-        hash_table_remove(&entries, hash_of(&entry->id), entry);
-        cache_bytes -= blob_view(entry->source).size + ENTRY_OVERHEAD_BYTES;
-        blob_unref(entry->source);
-        free(entry);
+    struct entry *entry = TAILQ_FIRST(&cache->by_use);
+    TAILQ_REMOVE(&cache->by_use, entry, link);
+    hash_table_remove(&cache->entries, hash_of(&entry->id), entry);
+    cache->bytes -= entry->memory.amount;
+    cache_bytes -= entry->memory.amount;
+    entry_count--;
+    charge_release(&entry->memory);
+    blob_unref(entry->source);
+    free(entry);
+    if (cache->bytes == 0) {
+        hash_table_remove(&caches, cache->user, cache);
+        hash_table_deinit(&cache->entries);
+        free(cache);
     }
+    fiber_work(FIBER_ITEM_WORK);
 }
 
-void script_source_cache(const struct script_id *id, struct bytes source)
+/* Evicts the scripts of the users who have the most. False: the new script alone would be more. */
+static bool make_space(const struct call *call, size_t bytes)
 {
-    if (touch(id) != NULL) {
+    uint64_t bytes_max =
+        min_of(budget_limit(budget_client_memory()) / CACHE_MEMORY_DIVISOR, CACHE_BYTES_MAX);
+    while (bytes <= bytes_max && cache_bytes + bytes > bytes_max) {
+        struct user_cache *largest = find_cache(call);
+        size_t largest_bytes = bytes + (largest != NULL ? largest->bytes : 0);
+        for (size_t i = 0; i < hash_table_count(&caches); i++) {
+            struct user_cache *cache = hash_table_at(&caches, i);
+            if (cache->bytes > largest_bytes) {
+                largest = cache;
+                largest_bytes = cache->bytes;
+            }
+        }
+        if (largest == NULL) {
+            return false;
+        }
+        evict_oldest(largest);
+    }
+    return bytes <= bytes_max;
+}
+
+void script_source_cache(const struct call *call, const struct script_id *id, struct bytes source)
+{
+    size_t bytes = source.size + ENTRY_OVERHEAD_BYTES;
+    struct charge memory = {.budget = budget_client_memory(), .account = fiber_account()};
+    if (touch(call, id) != NULL || !make_space(call, bytes) || !charge_set(&memory, bytes)) {
         return;
     }
+    struct user_cache *cache = find_cache(call);
+    if (cache == NULL) {
+        cache = mem_calloc(1, sizeof(*cache));
+        cache->user = call->session->user;
+        TAILQ_INIT(&cache->by_use);
+        hash_table_add(&caches, cache->user, cache);
+    }
     struct entry *entry = mem_alloc(sizeof(*entry));
-    *entry = (struct entry){.id = *id, .source = blob_copy(source)};
-    TAILQ_INSERT_TAIL(&by_use, entry, link);
-    hash_table_add(&entries, hash_of(id), entry);
-    cache_bytes += source.size + ENTRY_OVERHEAD_BYTES;
-    shrink_cache(CACHE_BYTES_MAX);
+    *entry = (struct entry){.id = *id, .source = blob_copy(source), .memory = memory};
+    TAILQ_INSERT_TAIL(&cache->by_use, entry, link);
+    hash_table_add(&cache->entries, hash_of(id), entry);
+    cache->bytes += bytes;
+    cache_bytes += bytes;
+    entry_count++;
 }
 
 uint64_t script_cached_count(void)
 {
-    return hash_table_count(&entries);
+    return entry_count;
 }
 
 /* ---- rows ---- */
@@ -137,22 +212,12 @@ static struct skv_result run_on_row(struct tx *tx, enum skv_op op, const struct 
     return result;
 }
 
-void script_source_store(struct tx *tx, const struct script_id *id, struct bytes source)
+void script_source_store(const struct call *call, const struct script_id *id, struct bytes source)
 {
-    run_on_row(tx, SKV_PUT, id, source);
-}
-
-/* Checks the SHA1, so that permission to write the row does not let a user run code as another. */
-static struct entry *fetch(struct tx *tx, const struct script_id *id)
-{
-    struct skv_result result = run_on_row(tx, SKV_GET, id, BYTES_EMPTY);
-    struct bytes source = bytes_of(result.value, result.value_size);
-    struct script_id actual = script_id_of(source);
-    if (result.code == SKV_OK && strcmp(actual.hex, id->hex) == 0) {
-        script_source_cache(id, source);
+    if (run_on_row(call->tx, SKV_PUT, id, source).code != SKV_OK && touch(call, id) == NULL) {
+        tx_abort(call->tx, "OOM the gateway has no memory left for this user's scripts; use SCRIPT "
+                           "FLUSH, or raise --memory");
     }
-    skv_result_free(&result);
-    return touch(id);
 }
 
 static void release_source(void *source, bool committed)
@@ -161,17 +226,37 @@ static void release_source(void *source, bool committed)
     blob_unref(source);
 }
 
-bool script_source_find(struct tx *tx, const struct script_id *id, struct bytes *out)
+/* Checks the SHA1, so that permission to write the row does not let a user run code as another. */
+static bool fetch(const struct call *call, const struct script_id *id, struct bytes *out)
 {
-    struct entry *entry = touch(id);
+    struct skv_result result = run_on_row(call->tx, SKV_GET, id, BYTES_EMPTY);
+    if (result.code != SKV_OK) {
+        return false;
+    }
+    struct blob *source = blob_copy(bytes_of(result.value, result.value_size));
+    skv_result_free(&result);
+    tx_cleanup(call->tx, release_source, source);
+    *out = blob_view(source);
+    tx_charge(call->tx, out->size);
+    struct script_id actual = script_id_of(*out);
+    if (strcmp(actual.hex, id->hex) != 0) {
+        return false;
+    }
+    script_source_cache(call, id, *out);
+    return true;
+}
+
+bool script_source_find(const struct call *call, const struct script_id *id, struct bytes *out)
+{
+    struct entry *entry = touch(call, id);
     if (entry == NULL) {
-        entry = fetch(tx, id);
+        return fetch(call, id, out != NULL ? out : &(struct bytes){0});
     }
-    if (entry != NULL && out != NULL) {
+    if (out != NULL) {
         *out = blob_view(entry->source);
-        tx_cleanup(tx, release_source, blob_ref(entry->source));
+        tx_cleanup(call->tx, release_source, blob_ref(entry->source));
     }
-    return entry != NULL;
+    return true;
 }
 
 struct deletion {
@@ -193,12 +278,15 @@ static void delete_rows(void *context)
     deletion->code = skv_delete_range(deletion->client, &options, &progress, why, sizeof(why));
 }
 
-void script_source_flush(struct tx *tx)
+void script_source_flush(const struct call *call)
 {
+    struct tx *tx = call->tx;
     struct deletion deletion = {store_client(tx_store(tx)), store_timeout_ms(tx_store(tx)), SKV_OK};
     fiber_offload(delete_rows, &deletion);
-    if (deletion.code != SKV_OK) { /* other users rely on the cache, so this needs permission */
+    if (deletion.code != SKV_OK && deletion.code != SKV_DENIED) {
         tx_fail(tx, SKV_NOT_DONE, deletion.code);
     }
-    shrink_cache(0);
+    for (struct user_cache *cache = find_cache(call); cache != NULL; cache = find_cache(call)) {
+        evict_oldest(cache);
+    }
 }

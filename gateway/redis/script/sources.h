@@ -1,14 +1,14 @@
-/* The sources of scripts, by SHA1: a cache in memory, and rows that all gateways share.
+/* The sources of scripts, by SHA1: a cache in memory for each user, and rows that all gateways share.
  *
  *   row key   PREFIX "script:" SHA1 in lowercase hexadecimal
  *   value     the source
  *
  * The rows are not part of the transaction; each operation on them can safely be repeated. A user who
- * has no permission for them has only the cache. Functions with a tx suspend, and may abort it. */
+ * has no permission for them has only the cache. These functions may suspend, and abort the transaction. */
 #ifndef REDIS_SCRIPT_SOURCES_H
 #define REDIS_SCRIPT_SOURCES_H
 
-#include "gateway/redis/storage/tx.h"
+#include "gateway/redis/commands/command.h"
 
 enum { SCRIPT_ID_DIGITS = 40 };
 
@@ -19,11 +19,12 @@ struct script_id {
 struct script_id script_id_of(struct bytes source);
 bool script_id_parse(struct bytes text, struct script_id *out); /* ignores case */
 
-void script_source_cache(const struct script_id *id, struct bytes source);
-void script_source_store(struct tx *tx, const struct script_id *id, struct bytes source);
+/* Does nothing if the user is out of memory. */
+void script_source_cache(const struct call *call, const struct script_id *id, struct bytes source);
+void script_source_store(const struct call *call, const struct script_id *id, struct bytes source);
 /* The view lives until the transaction's run ends. `out` may be NULL. */
-bool script_source_find(struct tx *tx, const struct script_id *id, struct bytes *out);
-/* Deletes the rows, and empties this gateway's cache. */
-void script_source_flush(struct tx *tx);
+bool script_source_find(const struct call *call, const struct script_id *id, struct bytes *out);
+/* Empties the user's cache, and deletes the rows if the user may. */
+void script_source_flush(const struct call *call);
 
 #endif

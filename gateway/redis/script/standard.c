@@ -42,7 +42,12 @@ static int base_unpack(lua_State *lua)
 static int base_collectgarbage(lua_State *lua)
 {
     const char *option = luaL_optstring(lua, 1, "collect");
-    vm_of(lua)->tainted |= strcmp(option, "collect") != 0 && strcmp(option, "count") != 0;
+    if (strcmp(option, "collect") == 0) {
+        vm_collect(lua);
+        lua_pushinteger(lua, 0);
+        return 1;
+    }
+    vm_of(lua)->tainted |= strcmp(option, "count") != 0;
     return sandbox_call_original(lua);
 }
 
@@ -67,7 +72,7 @@ static int writable_length(lua_State *lua)
 
 static void move_element(lua_State *lua, int from, int to)
 {
-    vm_work(vm_of(lua), 1);
+    fiber_work(1);
     lua_rawgeti(lua, 1, from);
     lua_rawseti(lua, 1, to);
 }
@@ -97,6 +102,18 @@ static int table_remove(lua_State *lua)
     for (int i = position; i <= length; i++) {
         move_element(lua, i + 1, i);
     }
+    return 1;
+}
+
+static int table_maxn(lua_State *lua)
+{
+    double largest = 0;
+    luaL_checktype(lua, 1, LUA_TTABLE);
+    for (lua_pushnil(lua); lua_next(lua, 1) != 0; lua_pop(lua, 1)) {
+        fiber_work(FIBER_ITEM_WORK);
+        largest = lua_type(lua, -2) == LUA_TNUMBER ? fmax(largest, lua_tonumber(lua, -2)) : largest;
+    }
+    lua_pushnumber(lua, largest);
     return 1;
 }
 
@@ -159,8 +176,11 @@ void script__guard_standard(lua_State *lua)
                                     {"collectgarbage", base_collectgarbage},
                                     {0}};
     static const luaL_Reg string[] = {{"rep", string_rep}, {0}};
-    static const luaL_Reg table[] = {
-        {"insert", table_insert}, {"remove", table_remove}, {"sort", table_sort}, {0}};
+    static const luaL_Reg table[] = {{"insert", table_insert},
+                                     {"remove", table_remove},
+                                     {"sort", table_sort},
+                                     {"maxn", table_maxn},
+                                     {0}};
     static const luaL_Reg math[] = {{"random", math_random}, {"randomseed", math_randomseed}, {0}};
     static const luaL_Reg bit[] = {{"tohex", bit_tohex}, {0}};
     sandbox_replace(lua, "_G", base);

@@ -68,7 +68,7 @@ static size_t read_size(struct format *format)
 static bool next_field(struct format *format, size_t offset)
 {
     while (*format->at != '\0') {
-        vm_work(vm_of(format->lua), 1);
+        fiber_work(1);
         format->type = *format->at++;
         if (format->type == '<' || format->type == '>') {
             format->big_endian = format->type == '>';

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -49,6 +50,7 @@ static void push_aggregate(lua_State *lua, struct reader *reader, uint8_t type, 
     luaL_checkstack(lua, SLOTS_PER_LEVEL, "reply");
     lua_createtable(lua, type == '*' ? count : 0, 0);
     for (int i = 1; i <= count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (type == '*') {
             lua_pushinteger(lua, i);
         } else {
@@ -81,7 +83,7 @@ static void push_value(lua_State *lua, struct reader *reader)
     const uint8_t *end = memchr(reader->at, '\r', reader_left(reader));
     ASSERT(end != NULL);
     struct bytes line = get_line(reader, (size_t)(end - reader->at));
-    vm_work(vm_of(lua), WORK_PER_VALUE);
+    fiber_work(WORK_PER_VALUE);
     if (type == '+' || type == '-') {
         vm_push_bytes(lua, line);
         script__wrap(lua, type == '+' ? "ok" : "err");
@@ -165,9 +167,10 @@ static void write_keys(lua_State *lua, struct reply *reply, bool with_values)
     int table = lua_gettop(lua);
     size_t count = 0;
     for (lua_pushnil(lua); lua_next(lua, table) != 0; lua_pop(lua, 1)) {
+        fiber_work(FIBER_ITEM_WORK);
         count++;
     }
-    vm_check_time(vm_of(lua));
+    fiber_yield_if_due();
     (with_values ? reply_map : reply_set)(reply, count);
     for (lua_pushnil(lua); lua_next(lua, table) != 0; lua_settop(lua, table + 1), count--) {
         lua_pushvalue(lua, -2);
@@ -187,10 +190,11 @@ static void write_array(lua_State *lua, struct reply *reply)
     int count = 0;
     for (lua_rawgeti(lua, -1, 1); !lua_isnil(lua, -1); lua_rawgeti(lua, -1, count + 1)) {
         lua_pop(lua, 1);
+        fiber_work(FIBER_ITEM_WORK);
         count++;
     }
     lua_pop(lua, 1);
-    vm_work(vm_of(lua), (size_t)count);
+    fiber_work((size_t)count);
     reply_array(reply, (size_t)count);
     for (int i = 1; i <= count; i++) {
         lua_rawgeti(lua, -1, i);
@@ -255,7 +259,7 @@ void script__pop_reply(lua_State *lua, struct reply *reply)
         reply_null(reply);
     }
     lua_settop(lua, top - 1);
-    vm_work(vm_of(lua), reply->buf.size - start);
+    fiber_work(reply->buf.size - start);
 }
 
 /* NOLINTEND(misc-no-recursion) */

@@ -1,44 +1,39 @@
 #include "gateway/redis/script/vm.h"
 
-#include "base/assert.h"
 #include "base/clock.h"
-#include "base/containers/array.h"
+#include "base/min_max.h"
 #include "base/rng.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/runtime/permits.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/script.h"
 
 #include <inttypes.h>
-#include <time.h>
+#include <stdlib.h>
 
 enum {
-    STATES_MAX = 128,
+    /* Scripts keep their states while they wait for the cluster, so an account may have many. */
+    STATES_MAX = 1024,
+    MEMORY_BYTES_PER_STATE = 512 * 1024, /* a small memory budget allows fewer */
+    POOL_BYTES_MAX = 128 * 1024 * 1024,
+    POOL_MEMORY_DIVISOR = 8,
+    CHARGE_STEP_BYTES = 64 * 1024,
+    COMPUTE_ON_LOOP_BYTES_MAX = 128 * 1024,
     IDLE_BYTES_MAX = 4 * 1024 * 1024, /* of a state in the pool; this bounds its compiled scripts */
     IDLE_BUFFER_BYTES_MAX = 64 * 1024,
-    LARGE_SCRIPTS_MAX = 4, /* together, scripts may use this multiple of the memory limit */
     HOOK_INSTRUCTIONS_MIN = 4,
     HOOK_INSTRUCTIONS_MAX = 200,
     HOOK_STRING_BYTES = 32 * 1024 * 1024, /* that instructions may process between two hooks */
-    WORK_PER_CHECK = 16 * 1024,
-    SLICE_NS = 2 * 1000 * 1000,
     KILLABLE_NS = 50 * 1000 * 1000,
-    /* The charge for a command that waited. It makes an endless loop of reads reach the limit. */
+    /* The least charge for a command that waited. It makes an endless loop of reads reach the limit. */
     WAITING_COMMAND_NS = 50 * 1000,
-};
-
-struct waiter {
-    struct fiber *fiber;
-    struct vm *vm;
 };
 
 static uint64_t limit_ms = 5000;
 static uint64_t limit_bytes = 256 * 1024 * 1024;
-static struct vm states[STATES_MAX];
-static size_t state_count;
-static size_t total_bytes;
-static ARRAY(struct vm *) idle;
-static ARRAY(struct waiter *) waiters;
+static struct permits states = {.budget = BUDGET_INITIALIZER(STATES_MAX)};
+static LIST_HEAD(, vm) running;
+static LIST_HEAD(, vm) idle;
+static uint64_t idle_bytes;
 static struct rng seeds;
 
 void script_configure(uint64_t timeout_ms, uint64_t memory_bytes)
@@ -57,93 +52,55 @@ struct vm *vm_of(lua_State *lua)
 
 /* ---- time ---- */
 
-/* A slice is a period in which a fiber keeps the loop from polling. It can span many short scripts.
- * A deferred task ends it, so a change of its number shows that the fiber has suspended. */
-static uint64_t slice_number;
-static uint64_t slice_started_ns;
-
-static void end_slice(void *context)
+/* The fiber's guard while a script runs. */
+static void check_limits(void *context)
 {
-    (void)context;
-    slice_number++;
-}
-
-static void start_clock(struct vm *vm)
-{
-    static struct loop_task task = {.run = end_slice};
-    static const struct fiber *owner;
-    vm->checked_ns = clock_now_ns(clock_system());
-    if (!task.queued || owner != fiber_current()) {
-        owner = fiber_current();
-        slice_started_ns = vm->checked_ns;
-        loop_defer(&task);
-    }
-}
-
-static uint64_t thread_cpu_ns(void)
-{
-    struct timespec now = {0};
-    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
-    return (uint64_t)now.tv_sec * NS_PER_S + (uint64_t)now.tv_nsec;
-}
-
-/* A busy machine must not make a script fail. The CPU clock takes a system call, so only this
- * function reads it, and refunds the time since its last call in which the thread did not run. */
-static void yield(struct vm *vm)
-{
-    uint64_t used_ns = thread_cpu_ns() - vm->cpu_origin_ns;
-    if (vm->cpu_origin_ns != 0 && used_ns < vm->used_ns) {
-        vm->used_ns = used_ns;
-    }
-    fiber_sleep_ms(0);
-    vm->cpu_origin_ns = thread_cpu_ns() - vm->used_ns;
-    start_clock(vm);
-}
-
-void vm_check_time(struct vm *vm)
-{
-    uint64_t now_ns = clock_now_ns(clock_system());
-    vm->used_ns += now_ns - vm->checked_ns;
-    vm->checked_ns = now_ns;
-    vm->work = 0;
-    if (now_ns - slice_started_ns >= SLICE_NS) {
-        yield(vm);
-    }
+    struct vm *vm = context;
+    vm->used_ns = fiber_times().used_ns - vm->started.used_ns;
     if (vm->defer_abort) {
         return;
     }
     if (vm->killed) {
         tx_abort(vm->call.tx, "ERR Script killed by user with SCRIPT KILL...");
     }
-    if (vm->used_ns / NS_PER_MS >= limit_ms) {
+    if (vm->used_ns / (int64_t)NS_PER_MS >= (int64_t)limit_ms) {
         tx_abort(vm->call.tx,
                  "ERR the script exceeded the time limit of %" PRIu64
                  " ms (--script-timeout), and had no effect",
                  limit_ms);
     }
+    if (vm->outer_guard.check != NULL) {
+        vm->outer_guard.check(vm->outer_guard.context);
+    }
 }
 
-void vm_work(struct vm *vm, size_t amount)
+void vm_compute(struct vm *vm, size_t input_bytes, fiber_fn run, void *context)
 {
-    vm->work += amount;
-    if (vm->work >= WORK_PER_CHECK) {
-        vm_check_time(vm);
+    vm->defer_abort = true;
+    if (input_bytes > COMPUTE_ON_LOOP_BYTES_MAX) {
+        vm->offloaded = true;
+        fiber_compute(run, context);
+        vm->offloaded = false;
+    } else {
+        run(context);
     }
+    vm->defer_abort = false;
+    check_limits(vm);
 }
 
 void vm_run_command(struct vm *vm)
 {
-    uint64_t slice = slice_number;
+    struct fiber_times before = fiber_times();
     command_run(&vm->call);
-    if (slice == slice_number) {
+    struct fiber_times after = fiber_times();
+    if (after.waited_ns == before.waited_ns) {
         return;
     }
-    uint64_t started_ns = vm->checked_ns;
-    start_clock(vm);
-    vm->used_ns += WAITING_COMMAND_NS;
-    vm->waited_ns += vm->checked_ns - started_ns;
+    int64_t surcharge_ns = WAITING_COMMAND_NS - (after.used_ns - before.used_ns);
+    vm->started.used_ns -= surcharge_ns > 0 ? surcharge_ns : 0;
+    check_limits(vm);
     uint32_t timeout_ms = store_timeout_ms(tx_store(vm->call.tx));
-    if (vm->waited_ns / NS_PER_MS > timeout_ms) {
+    if ((uint64_t)(after.waited_ns - vm->started.waited_ns) / NS_PER_MS > timeout_ms) {
         tx_abort(vm->call.tx,
                  "TRYAGAIN the script had no effect: its commands waited for the cluster for more "
                  "than %" PRIu32 " ms (--timeout)",
@@ -154,9 +111,8 @@ void vm_run_command(struct vm *vm)
 bool vm_kill(const struct store *store)
 {
     bool found = false;
-    for (size_t i = 0; i < state_count; i++) {
-        struct vm *vm = &states[i];
-        if (vm->call.tx != NULL && tx_store(vm->call.tx) == store && vm->used_ns >= KILLABLE_NS) {
+    for (struct vm *vm = LIST_FIRST(&running); vm != NULL; vm = LIST_NEXT(vm, link)) {
+        if (tx_store(vm->call.tx) == store && vm->used_ns >= KILLABLE_NS) {
             vm->killed = true;
             found = true;
         }
@@ -166,6 +122,17 @@ bool vm_kill(const struct store *store)
 
 /* ---- memory ---- */
 
+static uint64_t charge_for(size_t bytes)
+{
+    return (bytes / CHARGE_STEP_BYTES + 1) * CHARGE_STEP_BYTES;
+}
+
+static _Noreturn void fail_out_of_memory(struct vm *vm)
+{
+    tx_abort(vm->call.tx, "OOM the script had no effect: the gateway has no memory left for this "
+                          "user; try again, or raise --memory");
+}
+
 void vm_require_memory(struct vm *vm, size_t bytes)
 {
     if (bytes > limit_bytes || vm->bytes + bytes > vm->start_bytes + limit_bytes) {
@@ -174,10 +141,9 @@ void vm_require_memory(struct vm *vm, size_t bytes)
                  " MiB (--script-memory), and had no effect",
                  limit_bytes >> 20);
     }
-    if (vm->bytes + bytes > vm->start_bytes + IDLE_BYTES_MAX &&
-        total_bytes + bytes > LARGE_SCRIPTS_MAX * limit_bytes + state_count * IDLE_BYTES_MAX) {
-        tx_abort(vm->call.tx,
-                 "TRYAGAIN the script had no effect: other scripts are using too much memory");
+    size_t total = vm->bytes + vm->buffer.size + bytes;
+    if (total > vm->memory.amount && !charge_set(&vm->memory, charge_for(total))) {
+        fail_out_of_memory(vm);
     }
 }
 
@@ -217,44 +183,63 @@ static void set_hook(lua_State *lua, size_t string_bytes)
 static void *allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct vm *vm = context;
+    if (size == 0) {
+        vm->bytes -= old_size;
+        free(block);
+        if (vm->call.tx == NULL) {
+            fiber_work(FIBER_ITEM_WORK + old_size); /* closing a large state takes long */
+        }
+        return NULL;
+    }
     if (size > old_size && vm->call.tx != NULL) {
         if (old_size == 0 && size > vm->string_bytes_max) { /* Lua never resizes a string */
             vm->string_bytes_max = size;
             set_hook(vm->lua, size);
         }
-        vm_work(vm, size - old_size);
+        if (!vm->offloaded) {
+            fiber_work(size - old_size);
+        }
         if (!vm->defer_abort) {
             vm_require_memory(vm, size - old_size);
         }
     }
-    vm->bytes = vm->bytes - old_size + size;
-    total_bytes = total_bytes - old_size + size;
-    if (size == 0) {
-        free(block);
-        return NULL;
+    void *resized = realloc(block, size);
+    if (resized == NULL && size > old_size && vm->call.tx != NULL && !vm->defer_abort) {
+        fail_out_of_memory(vm);
     }
-    return mem_realloc(block, size);
+    vm->bytes = vm->bytes - old_size + size;
+    return resized != NULL ? resized : mem_realloc(block, size);
+}
+
+/* The cycle in progress may keep garbage, so it takes two. */
+void vm_collect(lua_State *lua)
+{
+    for (int cycles = 0; cycles < 2; cycles += lua_gc(lua, LUA_GCSTEP, 0)) {
+        fiber_yield_if_due();
+    }
 }
 
 /* Lua 5.1 cannot collect inside an allocation, so the hook does it halfway to the limit. */
 static void plan_collection(struct vm *vm)
 {
-    vm->collect_at_bytes = (vm->bytes + vm->start_bytes + limit_bytes) / 2;
+    uint64_t affordable =
+        vm->memory.amount + budget_available(vm->memory.budget, vm->memory.account);
+    vm->collect_at_bytes = (vm->bytes + min_of(vm->start_bytes + limit_bytes, affordable)) / 2;
 }
 
 static void on_hook(lua_State *lua, lua_Debug *event)
 {
     struct vm *vm = vm_of(lua);
     (void)event;
-    if (vm->call.tx == NULL) {
+    if (vm->call.tx == NULL || vm->offloaded) {
         return;
     }
     if (lua != vm->lua) {
         set_hook(lua, SIZE_MAX); /* `allocate` cannot reach a coroutine's hook */
     }
-    vm_check_time(vm);
+    fiber_yield_if_due();
     if (vm->bytes > vm->collect_at_bytes) {
-        lua_gc(lua, LUA_GCCOLLECT, 0);
+        vm_collect(lua);
         plan_collection(vm);
     }
 }
@@ -263,17 +248,22 @@ static void on_hook(lua_State *lua, lua_Debug *event)
 
 static struct vm *acquire(void)
 {
-    if (idle.count > 0) {
-        return idle.items[--idle.count];
+    uint64_t affordable = budget_limit(budget_client_memory()) / MEMORY_BYTES_PER_STATE;
+    budget_set_limit(&states.budget, min_of(affordable, STATES_MAX));
+    permits_acquire(&states);
+    struct vm *vm = LIST_FIRST(&idle);
+    if (vm != NULL) {
+        LIST_REMOVE(vm, link);
+        idle_bytes -= vm->memory.amount;
+    } else {
+        vm = mem_calloc(1, sizeof(*vm));
+        vm->memory.budget = budget_client_memory();
     }
-    if (state_count < STATES_MAX) {
-        return &states[state_count++];
+    if (vm->memory.account != fiber_account()) {
+        charge_release(&vm->memory);
+        vm->memory.account = fiber_account();
     }
-    struct waiter waiter = {.fiber = fiber_current()};
-    ARRAY_PUSH(&waiters, &waiter);
-    fiber_suspend();
-    ASSERT(waiter.vm != NULL);
-    return waiter.vm;
+    return vm;
 }
 
 static void clean(struct vm *vm)
@@ -282,31 +272,33 @@ static void clean(struct vm *vm)
     if (!vm->tainted) {
         lua_settop(vm->lua, 0);
         if (vm->bytes > IDLE_BYTES_MAX) {
-            lua_gc(vm->lua, LUA_GCCOLLECT, 0);
+            vm_collect(vm->lua);
             vm->tainted = vm->bytes > IDLE_BYTES_MAX / 2;
         }
     }
+    uint64_t pool_bytes =
+        min_of(budget_limit(vm->memory.budget) / POOL_MEMORY_DIVISOR, POOL_BYTES_MAX);
+    vm->tainted |= idle_bytes + vm->bytes > pool_bytes;
     if (vm->tainted || vm->buffer.capacity + vm->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX) {
         buf_deinit(&vm->buffer);
         buf_deinit(&vm->reply.buf);
-    }
-    if (vm->tainted) {
-        lua_close(vm->lua);
-        total_bytes -= vm->bytes;
-        *vm = (struct vm){0};
     }
 }
 
 static void release(struct vm *vm)
 {
     clean(vm);
-    if (waiters.count == 0) {
-        ARRAY_PUSH(&idle, vm);
-        return;
+    if (vm->tainted) {
+        lua_close(vm->lua);
+        charge_release(&vm->memory);
+        free(vm);
+    } else {
+        charge_force(&vm->memory,
+                     charge_for(vm->bytes + vm->buffer.capacity + vm->reply.buf.capacity));
+        idle_bytes += vm->memory.amount;
+        LIST_INSERT_HEAD(&idle, vm, link);
     }
-    waiters.items[0]->vm = vm;
-    fiber_wake(waiters.items[0]->fiber);
-    ARRAY_REMOVE(&waiters, 0);
+    permits_release(&states);
 }
 
 static void prepare(struct vm *vm, const struct call *call)
@@ -332,11 +324,9 @@ static void prepare(struct vm *vm, const struct call *call)
     memcpy(vm->random, &seed, sizeof(vm->random));
     vm->killed = false;
     vm->used_ns = 0;
-    vm->waited_ns = 0;
-    vm->cpu_origin_ns = 0;
+    vm->started = fiber_times();
     vm->start_bytes = vm->bytes;
     plan_collection(vm);
-    start_clock(vm);
 }
 
 struct attempt {
@@ -349,16 +339,25 @@ static void run_attempt(struct tx *tx, void *context)
 {
     const struct attempt *attempt = context;
     (void)tx;
+    vm_require_memory(attempt->vm, 0);
     attempt->body(attempt->vm, attempt->context);
 }
 
 void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void *context)
 {
+    /* Nothing may abort the transaction outside tx_try, because that would leak the state. */
+    struct fiber_guard outer = fiber_swap_guard((struct fiber_guard){0});
     struct vm *vm = acquire();
     prepare(vm, call);
+    vm->outer_guard = outer;
+    LIST_INSERT_HEAD(&running, vm, link);
+    fiber_swap_guard((struct fiber_guard){check_limits, vm});
     bool returned = tx_try(call->tx, run_attempt, &(struct attempt){vm, body, context});
+    fiber_swap_guard((struct fiber_guard){0});
+    LIST_REMOVE(vm, link);
     vm->tainted |= !returned;
     release(vm);
+    fiber_swap_guard(outer);
     if (!returned) {
         tx_rethrow(call->tx);
     }

@@ -7,13 +7,18 @@
 #ifndef REDIS_SCRIPT_VM_H
 #define REDIS_SCRIPT_VM_H
 
+#include "base/limits/budget.h"
 #include "gateway/redis/commands/command.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <lauxlib.h>
 #include <lua.h>
+#include <sys/queue.h>
 
 struct vm {
+    LIST_ENTRY(vm) link;
     lua_State *lua;
+    struct charge memory;    /* to its latest user */
     size_t bytes;            /* that Lua has allocated */
     size_t string_bytes_max; /* no string in the state is longer */
     struct buf buffer;       /* for a library function that calls no Lua code */
@@ -25,15 +30,14 @@ struct vm {
     bool read_only;
     bool killed;
     bool defer_abort; /* library code holds memory that a longjmp would leak */
+    bool offloaded;   /* a pool thread is using the state */
     unsigned short random[3];
     size_t start_bytes;
     size_t collect_at_bytes;
     size_t reply_bytes_charged; /* to the transaction, for `reply` */
-    size_t work;                /* since the latest check of the time */
-    uint64_t used_ns;
-    uint64_t waited_ns; /* in commands */
-    uint64_t checked_ns;
-    uint64_t cpu_origin_ns; /* the thread's CPU time minus `used_ns` at the latest yield, or 0 */
+    struct fiber_guard outer_guard;
+    struct fiber_times started;
+    int64_t used_ns; /* at the latest check */
 };
 
 /* Suspends. Runs `body` with a state from the pool, under the limits. */
@@ -42,10 +46,11 @@ struct vm *vm_of(lua_State *lua);
 /* Runs vm->call. Its waits for the cluster count towards the store's timeout instead of the time
  * limit. */
 void vm_run_command(struct vm *vm);
-/* A loop in C reports its work, in steps or bytes. May suspend, or abort the script. */
-void vm_work(struct vm *vm, size_t amount);
-/* The same after work of unknown size, such as traversing a table with many empty slots. */
-void vm_check_time(struct vm *vm);
+/* A full garbage collection that yields. Like any yield in a script, it may abort the script. */
+void vm_collect(lua_State *lua);
+/* Runs library code that cannot yield and raises no Lua error; on a pool thread if its input is
+ * large. */
+void vm_compute(struct vm *vm, size_t input_bytes, fiber_fn run, void *context);
 /* Aborts the script unless it may use this much more memory. */
 void vm_require_memory(struct vm *vm, size_t bytes);
 /* Aborts this user's slow scripts. False: there is none. */
