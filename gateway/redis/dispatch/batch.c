@@ -4,6 +4,11 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "gateway/redis/dispatch/placement.h"
+#include "gateway/redis/runtime/fiber.h"
+
+/* How long a read may still compute after its client has left, or has only closed its side. */
+enum { DEPARTED_GRACE_NS = 10 * 1000 * 1000, HALF_CLOSED_GRACE_NS = 1000 * 1000 * 1000 };
 
 METRIC(redis_unknown_outcome_count, COUNTER, "connections closed because an outcome was unknown")
 METRIC_TIMES(redis_command_seconds, "time from the start of a command's transaction to its end")
@@ -68,10 +73,47 @@ static bool is_abandoned_pop(const struct session_state *state)
             (state->session.gave_up && starts_with(state, COMMAND_WRITE)));
 }
 
+/* The fiber's guard. As in Redis, the writes of a client that has left still run. */
+static void cancel_abandoned_read(void *context)
+{
+    struct batch *batch = context;
+    if (batch->current == NULL) {
+        return;
+    }
+    const struct session_state *state = batch->current_state;
+    bool has_left = state->session.connection == NULL || state->session.gave_up;
+    bool only_reads = (batch->current->command->flags & COMMAND_READONLY) != 0 ||
+                      (!state->turn.writes && !state->turn.alone);
+    if (!only_reads || (!has_left && !state->session.input_ended)) {
+        return;
+    }
+    int64_t used_ns = fiber_times().used_ns;
+    batch->abandoned_ns = batch->abandoned_ns != 0 ? batch->abandoned_ns : used_ns;
+    if (used_ns - batch->abandoned_ns > (has_left ? DEPARTED_GRACE_NS : HALF_CLOSED_GRACE_NS)) {
+        tx_abort(batch->tx,
+                 "ERR the command was canceled because the client closed the connection");
+    }
+}
+
+/* A script can use keys that it does not name. Other clients must not depend on their groups, so a
+ * shared batch then fails, and its turns run again separately. */
+static void note_row(void *context, struct bytes row_key)
+{
+    struct batch *batch = context;
+    if (batch->current == NULL || batch->current_state->turn.blind) {
+        return;
+    }
+    uint64_t group = placement_row_group(placement_of(batch->store), row_key);
+    if ((group & ~batch->groups) != 0 && TAILQ_NEXT(TAILQ_FIRST(&batch->sessions), link) != NULL) {
+        tx_fail(batch->tx, SKV_NOT_DONE, SKV_CANCELED);
+    }
+    batch->groups |= group;
+}
+
 /* Requests that do not fit stay in the queue for the next turn. */
 static void run_turn(struct tx *tx, struct batch *batch, struct session_state *state)
 {
-    const struct request *request = state->queue.first;
+    struct request *request = state->queue.first;
     if (is_abandoned_pop(state)) {
         state->session.quit = true;
         return;
@@ -84,6 +126,7 @@ static void run_turn(struct tx *tx, struct batch *batch, struct session_state *s
         struct call call = call_of(tx, state, request);
         batch->current = request;
         batch->current_state = state;
+        batch->abandoned_ns = 0;
         command_run(&call);
         state->turn.db = call.db;
         state->turn.done_count++;
@@ -101,7 +144,10 @@ static void run_turns(struct tx *tx, void *context)
 {
     struct batch *batch = context;
     batch->current = NULL;
+    batch->tx = tx;
+    fiber_swap_guard((struct fiber_guard){cancel_abandoned_read, batch});
     if (batch->writes) {
+        tx_observe_rows(tx, note_row, batch);
         tx_cleanup(tx, notify_changes, tx);
     }
     struct session_state *first = TAILQ_FIRST(&batch->sessions);
@@ -126,6 +172,18 @@ static void run_turns(struct tx *tx, void *context)
     }
 }
 
+void batch_abort_request(struct session_state *state, struct request *request, const char *error)
+{
+    if (state->abort_error == NULL || strcmp(state->abort_error, error) != 0) {
+        for (struct request *other = state->queue.first; other != NULL; other = other->next) {
+            other->aborted = false; /* it runs again, because its error is lost */
+        }
+        free(state->abort_error);
+        state->abort_error = mem_strdup(error);
+    }
+    request->aborted = true;
+}
+
 /* One command's failure must not fail the others in its batch, so they run again. */
 static void deliver_failure(const struct batch *batch, struct session_state *state,
                             const struct tx_result *result)
@@ -136,17 +194,14 @@ static void deliver_failure(const struct batch *batch, struct session_state *sta
         /* RESP has no reply for this, and a client would take an error to mean "not done". */
         metric_add(&redis_unknown_outcome_count, 1);
         state->session.quit = true;
-    } else if (batch->request_count == 1 || store_is_outage(result->code) ||
-               result->code == SKV_NO_SPACE) {
+    } else if (batch->request_count == 1 || store_is_outage(result->code)) {
         for (size_t i = 0; i < count; i++) {
             session__refuse(state, result->error);
         }
     } else if (result->code != SKV_INVALID || batch->current == NULL) {
         state->solo_count = count;
     } else if (state == batch->current_state) {
-        free(state->abort_error);
-        state->abort_error = mem_strdup(result->error);
-        state->aborted = batch->current;
+        batch_abort_request(state, batch->current, result->error);
     }
     session__complete(state, 0);
 }
@@ -183,13 +238,18 @@ void batch_run(void *context)
         log_event(LOG_WARN, "redis.unknown_outcome", "reason=\"%s\"", skv_code_text(result.code));
     }
     scheduler_release(batch);
+    bool runs_again = result.outcome == SKV_NOT_DONE && store_is_outage(result.code) &&
+                      batch->request_count > 1 && outage_abort_affected(batch, result.error);
     struct popped *unsent = hand_over_pops(batch, result.outcome);
     for (struct session_state *next = TAILQ_FIRST(&batch->sessions); next != NULL;) {
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);
         state->reply.overflow = NULL;
         state->reply.grows = NULL;
-        if (result.outcome != SKV_DONE) {
+        if (runs_again) {
+            buf_clear(&state->reply.buf);
+            session__complete(state, 0);
+        } else if (result.outcome != SKV_DONE) {
             deliver_failure(batch, state, &result);
         } else if (state->block.requested) {
             block_park(state);

@@ -44,7 +44,16 @@ struct interesting_key {
     struct bytes name;
 };
 
+/* A key that a turn writes. */
+struct turn_key {
+    uint64_t hash;        /* also of the user */
+    struct batch *holder; /* NULL unless it is in the scheduler's table */
+    LIST_ENTRY(turn_key) link;
+};
+
 struct turn {
+    uint64_t groups; /* of its keys (placement.h) */
+    size_t key_count;
     size_t request_count;
     size_t bytes;
     bool writes; /* or reads a key on which clients are blocked, which are served first */
@@ -88,10 +97,9 @@ struct session_state {
     struct reply reply;
     TAILQ_ENTRY(session_state) link; /* in the scheduler's queue, or in a batch */
     struct turn turn;
-    ARRAY(uint64_t) key_hashes; /* of the turn */
-    size_t solo_count;          /* the next so many requests each get a transaction of their own */
-    const struct request *aborted; /* it has aborted a batch, and its reply is `abort_error` */
-    char *abort_error;
+    ARRAY(struct turn_key) keys; /* of the turn */
+    size_t solo_count;           /* the next so many requests each get a transaction of their own */
+    char *abort_error;           /* the reply to the requests that are marked as aborted */
     size_t interest_bytes;
     struct multi multi;
     struct block block;
@@ -102,12 +110,18 @@ struct batch {
     struct store *store;
     size_t request_count;
     size_t bytes;
+    struct batch_class *class;
+    size_t key_count;
+    uint64_t groups; /* of the keys that its turns name, and of those that it has used */
+    uint64_t opened_ms;
     uint64_t pass; /* of the scheduler; the batch accepts turns only during that pass */
     bool writes;
     bool alone;
     /* The request that is running, if any. */
     struct session_state *current_state;
-    const struct request *current;
+    struct request *current;
+    struct tx *tx;
+    int64_t abandoned_ns; /* the fiber's time when its client was first seen to have closed, or 0 */
 };
 
 /* ---- session.c ---- */
@@ -129,6 +143,12 @@ void scheduler_release(struct batch *batch);
 
 /* ---- batch.c ---- */
 void batch_run(void *context); /* a fiber; takes the batch */
+/* The request gets this error instead of running again. */
+void batch_abort_request(struct session_state *state, struct request *request, const char *error);
+
+/* ---- outage.c ---- */
+/* Suspends. Aborts the requests that name an unavailable key. False: there is none. */
+bool outage_abort_affected(struct batch *batch, const char *error);
 
 /* ---- interest.c ---- */
 struct interesting_key *interest_find_key(uint32_t db, struct bytes name); /* or NULL */

@@ -2,40 +2,82 @@
  *
  * A batch that writes holds its keys until it ends. Turns that write those keys wait, and then run
  * as one batch, so a hot key costs one commit for all its clients and causes no conflicts. This is
- * only an optimization: the transactions are correct without it. Reads neither hold keys nor wait. */
+ * only an optimization: the transactions are correct without it. Reads neither hold keys nor wait.
+ *
+ * Only the cluster knows the permissions, so a hold affects only the turns of the same user. A batch
+ * fails as a whole, so only turns of one *class* share it: the same user and the same replica groups. */
 #include "gateway/redis/dispatch/internal.h"
 
+#include "base/limits/budget.h"
+#include "base/min_max.h"
+#include "gateway/redis/dispatch/placement.h"
+#include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <event2/event.h>
 
-enum { SLOT_COUNT = 1 << 17, BATCHES_MAX = 4096, BULK_WAIT_MS = 20 };
-
-/* Keys that share a slot count as one key. */
-struct slot {
-    struct batch *holder;
-    uint64_t reserved_pass; /* in that pass, an earlier turn is waiting for the key */
+enum {
+    SLOT_COUNT = 1 << 16,
+    TURN_KEYS_MAX = 2048, /* further keys are not held */
+    IDLE_KEYS_MAX = 128,
+    /* Beyond this, only classes with few batches open more. */
+    BATCHES_MAX = 4096,
+    CLASS_BATCHES_MIN = 16,
+    /* Pipelines for a group that is down must not fill the client's window. */
+    CLASS_KEYS_MAX = STORE_OUTSTANDING_MAX / 4,
+    BULK_WAIT_MS = 20,
+    STALLED_MS = 100, /* an older batch may be waiting for a group that is down */
 };
+
+/* It exists while it has batches. */
+struct batch_class {
+    const struct store *store;
+    uint64_t groups;
+    size_t batch_count;
+    size_t key_count;
+    struct batch *bulk; /* the newest batch of pipelined blind writes */
+};
+
+struct slot {
+    LIST_HEAD(, turn_key) held;
+    /* In that pass, an earlier turn is waiting for the key with this hash. */
+    uint64_t reserved_pass;
+    uint64_t reserved_hash;
+    bool reserved_by_blocking; /* blocked clients are served strictly in order */
+};
+
+enum admission { ADMIT_NOW, ADMIT_SOON, ADMIT_AFTER_STALL };
 
 static void run_pass(void *context);
 
 static struct slot slots[SLOT_COUNT];
+static struct hash_table classes;
 static TAILQ_HEAD(, session_state) waiting = TAILQ_HEAD_INITIALIZER(waiting);
 static struct loop_task pass_task = {.run = run_pass};
 static uint64_t pass;
+static uint64_t pass_ms;
 static size_t batch_count;
-static struct batch
-    *bulk; /* the newest batch of pipelined blind writes, while others wait for it */
-static struct event *bulk_timer;
+static const struct placement *placement; /* during scheduler_submit */
 
 /* ---- turns ---- */
+
+static uint64_t hash_of_store(const struct store *store)
+{
+    return (uintptr_t)store * UINT64_C(0x9e3779b97f4a7c15);
+}
 
 static void add_key(void *context, struct bytes key)
 {
     struct session_state *state = context;
-    ARRAY_PUSH(&state->key_hashes, layout_hash(state->session.db, key));
+    if (state->keys.count == TURN_KEYS_MAX || key.size > LAYOUT_KEY_BYTES_MAX) {
+        state->turn.groups = placement != NULL ? UINT64_MAX : 0;
+        return;
+    }
+    uint64_t hash = layout_hash(state->session.db, key) ^ hash_of_store(state->session.store);
+    ARRAY_PUSH(&state->keys, (struct turn_key){.hash = hash});
+    state->turn.groups |= placement_key_group(placement, state->session.db, key);
     if (!state->turn.writes && session__totals.blocked > 0) {
         const struct interesting_key *found = interest_find_key(state->session.db, key);
         state->turn.writes = found != NULL && found->blocked_count > 0;
@@ -52,6 +94,9 @@ static void add_request(struct session_state *state, const struct request *reque
     turn->blind =
         turn->blind && command->is_blind != NULL && command->is_blind(request->argc, request->argv);
     command_visit_keys(command, request->argc, request->argv, add_key, state);
+    if (command->flags == COMMAND_MAY_WRITE) { /* PUBLISH and SPUBLISH */
+        turn->groups |= placement_row_group(placement, bytes_of_string(CHANNELS_TAG));
+    }
 }
 
 static size_t request_limit(const struct store *store)
@@ -65,9 +110,9 @@ static void extend_turn(struct session_state *state)
 {
     size_t limit = request_limit(state->session.store);
     for (const struct request *next = state->queue.first->next;
-         next != NULL && next->command != NULL && next != state->aborted &&
+         next != NULL && next->command != NULL && !next->aborted &&
          (next->command->flags & (COMMAND_ALONE | COMMAND_NO_QUEUE | COMMAND_BLOCKING)) == 0 &&
-         state->turn.request_count < limit && state->key_hashes.count < BATCH_REQUESTS_MAX &&
+         state->turn.request_count < limit && state->keys.count < BATCH_REQUESTS_MAX &&
          state->turn.bytes + next->memory_bytes <= BATCH_BYTES_MAX;
          next = next->next) {
         add_request(state, next);
@@ -79,19 +124,24 @@ void scheduler_submit(struct session_state *state)
 {
     const struct request *first = state->queue.first;
     state->turn = (struct turn){.request_count = 1, .blind = true, .alone = state->solo_count > 0};
-    state->key_hashes.count = 0;
+    state->keys.count = 0;
+    placement = placement_of(state->session.store);
     add_request(state, first);
     if (multi_is_exec(first)) {
         for (struct request *queued = state->multi.queue.first; queued; queued = queued->next) {
             add_request(state, queued);
+        }
+        for (const struct interest *watch = state->multi.watches; watch; watch = watch->next) {
+            state->turn.groups |= placement_key_group(placement, watch->key->db, watch->key->name);
         }
     } else if (first->next != NULL && !state->turn.alone &&
                (first->command->flags & (COMMAND_NO_QUEUE | COMMAND_BLOCKING)) == 0 &&
                !pubsub_is_subscribed(&state->session)) {
         extend_turn(state);
     }
+    state->turn.key_count = min_of(state->keys.count, BATCH_REQUESTS_MAX);
     if (!state->turn.writes) {
-        state->key_hashes.count = 0;
+        state->keys.count = 0;
     }
     session__set_phase(state, SESSION_WAITING);
     TAILQ_INSERT_TAIL(&waiting, state, link);
@@ -106,44 +156,119 @@ void scheduler_prioritize(struct session_state *state)
 
 /* ---- batches ---- */
 
-static struct slot *slot_of(const struct session_state *state, size_t index)
+static uint64_t hash_of_class(const struct store *store, uint64_t groups)
 {
-    return &slots[state->key_hashes.items[index] % SLOT_COUNT];
+    return hash_of_store(store) ^ groups;
+}
+
+static bool is_class_of(const void *item, const void *key)
+{
+    const struct batch_class *class = item;
+    const struct session_state *state = key;
+    return class->store == state->session.store && class->groups == state->turn.groups;
+}
+
+static struct batch_class *find_class(const struct session_state *state)
+{
+    return hash_table_find(&classes, hash_of_class(state->session.store, state->turn.groups),
+                           is_class_of, state);
+}
+
+static bool is_stalled(const struct batch *batch)
+{
+    return pass_ms - batch->opened_ms >= STALLED_MS;
+}
+
+/* Ignores a batch that may be waiting for a group that the turn does not need. */
+static struct batch *find_holder(const struct turn *turn, uint64_t hash)
+{
+    for (const struct turn_key *key = LIST_FIRST(&slots[hash % SLOT_COUNT].held); key != NULL;
+         key = LIST_NEXT(key, link)) {
+        if (key->hash == hash &&
+            (!is_stalled(key->holder) || (key->holder->groups & ~turn->groups) == 0)) {
+            return key->holder;
+        }
+    }
+    return NULL;
 }
 
 static bool accepts(const struct batch *batch, const struct session_state *state)
 {
-    return batch->pass == pass && batch->store == state->session.store && !batch->alone &&
+    return batch->pass == pass && is_class_of(batch->class, state) && !batch->alone &&
            !state->turn.alone && batch->bytes + state->turn.bytes <= BATCH_BYTES_MAX &&
            batch->request_count + state->turn.request_count <= request_limit(batch->store);
 }
 
-/* False: the turn must wait. Otherwise *out is the batch that it must join, or NULL. */
-static bool find_batch(const struct session_state *state, struct batch **out)
+/* With ADMIT_NOW, *out is the batch that the turn must join, or NULL. */
+static enum admission check_keys(const struct session_state *state, struct batch **out)
 {
-    *out = NULL;
-    for (size_t i = 0; i < state->key_hashes.count; i++) {
-        const struct slot *slot = slot_of(state, i);
-        if (slot->reserved_pass == pass ||
-            (slot->holder != NULL && *out != NULL && slot->holder != *out)) {
-            return false;
+    bool must_wait = false;
+    for (size_t i = 0; i < state->keys.count; i++) {
+        uint64_t hash = state->keys.items[i].hash;
+        const struct slot *slot = &slots[hash % SLOT_COUNT];
+        struct batch *holder = find_holder(&state->turn, hash);
+        if (holder != NULL && is_stalled(holder)) {
+            return ADMIT_AFTER_STALL;
         }
-        *out = slot->holder != NULL ? slot->holder : *out;
+        /* Joining the key's holder does not delay the turn that has reserved it. */
+        must_wait |= slot->reserved_pass == pass && slot->reserved_hash == hash &&
+                     (holder == NULL || slot->reserved_by_blocking);
+        must_wait |= holder != NULL && *out != NULL && holder != *out;
+        *out = holder != NULL ? holder : *out;
     }
-    return *out != NULL ? accepts(*out, state) : batch_count < BATCHES_MAX;
+    return must_wait || (*out != NULL && !accepts(*out, state)) ? ADMIT_SOON : ADMIT_NOW;
+}
+
+static bool is_bulk(const struct turn *turn)
+{
+    return turn->blind && turn->request_count > 1;
+}
+
+/* A cross-shard commit costs two operations for each shard, however many keys it has there. So
+ * pipelines of blind writes, which cannot conflict, share a batch even without common keys. They
+ * also wait briefly for the previous such batch, so that more of them gather. */
+static enum admission check_class(const struct session_state *state, struct batch **out)
+{
+    const struct batch_class *class = find_class(state);
+    if (class == NULL) {
+        return ADMIT_NOW;
+    }
+    if ((batch_count >= BATCHES_MAX && class->batch_count >= CLASS_BATCHES_MIN) ||
+        (class->groups != 0 && state->turn.key_count > 1 && class->key_count >= CLASS_KEYS_MAX)) {
+        return ADMIT_AFTER_STALL;
+    }
+    if (!is_bulk(&state->turn) || class->bulk == NULL) {
+        return ADMIT_NOW;
+    }
+    *out = accepts(class->bulk, state) ? class->bulk : NULL;
+    return class->bulk->pass != pass && pass_ms - class->bulk->opened_ms < BULK_WAIT_MS ? ADMIT_SOON
+                                                                                        : ADMIT_NOW;
 }
 
 static struct batch *open_batch(const struct session_state *state)
 {
-    struct batch *batch = mem_alloc(sizeof(*batch));
     struct store *store = state->session.store;
+    struct batch_class *class = find_class(state);
+    if (class == NULL) {
+        class = mem_alloc(sizeof(*class));
+        *class = (struct batch_class){.store = store, .groups = state->turn.groups};
+        hash_table_add(&classes, hash_of_class(store, class->groups), class);
+    }
+    struct batch *batch = mem_alloc(sizeof(*batch));
     *batch = (struct batch){.store = store != NULL ? store_ref(store) : NULL,
+                            .class = class,
+                            .groups = class->groups,
+                            .opened_ms = pass_ms,
                             .pass = pass,
                             .writes = state->turn.writes,
                             .alone = state->turn.alone};
     TAILQ_INIT(&batch->sessions);
+    class->bulk = is_bulk(&state->turn) ? batch : class->bulk;
+    class->batch_count++;
     batch_count++;
-    fiber_start(batch_run, batch);
+    /* All clients without a login share one account. */
+    fiber_start_for(store != NULL ? store_account(store) : account_of_address(BYTES_EMPTY),
+                    batch_run, batch);
     return batch;
 }
 
@@ -154,58 +279,74 @@ static void join(struct batch *batch, struct session_state *state)
     session__set_phase(state, SESSION_RUNNING);
     batch->request_count += state->turn.request_count;
     batch->bytes += state->turn.bytes;
-    for (size_t i = 0; i < state->key_hashes.count; i++) {
-        slot_of(state, i)->holder = batch;
+    batch->key_count += state->turn.key_count;
+    batch->class->key_count += state->turn.key_count;
+    for (size_t i = 0; i < state->keys.count; i++) {
+        struct turn_key *key = &state->keys.items[i];
+        if (find_holder(&state->turn, key->hash) != batch) {
+            key->holder = batch;
+            LIST_INSERT_HEAD(&slots[key->hash % SLOT_COUNT].held, key, link);
+        }
     }
 }
 
-static void stop_awaiting_bulk(evutil_socket_t fd, short events, void *context)
+static void reserve_keys(const struct session_state *state)
+{
+    bool blocks = (state->queue.first->command->flags & COMMAND_BLOCKING) != 0;
+    for (size_t i = 0; i < state->keys.count; i++) {
+        struct slot *slot = &slots[state->keys.items[i].hash % SLOT_COUNT];
+        if (slot->reserved_pass != pass || blocks) {
+            slot->reserved_pass = pass;
+            slot->reserved_hash = state->keys.items[i].hash;
+            slot->reserved_by_blocking = blocks;
+        }
+    }
+}
+
+static void on_timer(evutil_socket_t fd, short events, void *context)
 {
     (void)fd;
     (void)events;
     (void)context;
-    bulk = NULL;
     loop_defer(&pass_task);
 }
 
-/* A cross-shard commit costs two operations for each shard, however many keys it has there. So
- * pipelines of blind writes, which cannot conflict, share a batch even without common keys. They
- * also wait briefly for the previous such batch, so that more of them gather. */
-static bool find_bulk_batch(const struct session_state *state, struct batch **out)
+/* A wait can also end because a batch has grown old. */
+static void schedule_pass(void)
 {
-    if (*out != NULL || !state->turn.blind || state->turn.request_count == 1) {
-        return true;
+    static struct event *timer;
+    if (timer == NULL) {
+        timer = evtimer_new(loop_base(), on_timer, NULL);
     }
-    if (bulk != NULL && bulk->pass != pass && bulk->store == state->session.store) {
-        return false;
-    }
-    if (bulk == NULL || !accepts(bulk, state)) {
+    if (!evtimer_pending(timer, NULL)) {
         struct timeval delay = loop_timeval(BULK_WAIT_MS);
-        if (bulk_timer == NULL) {
-            bulk_timer = evtimer_new(loop_base(), stop_awaiting_bulk, NULL);
-        }
-        evtimer_add(bulk_timer, &delay);
-        bulk = open_batch(state);
+        evtimer_add(timer, &delay);
     }
-    *out = bulk;
-    return true;
 }
 
 static void run_pass(void *context)
 {
     (void)context;
     pass++;
+    pass_ms = loop_monotonic_ms();
     for (struct session_state *next = TAILQ_FIRST(&waiting); next != NULL;) {
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);
         struct batch *batch = NULL;
-        if (!find_batch(state, &batch) || !find_bulk_batch(state, &batch)) {
-            for (size_t i = 0; i < state->key_hashes.count; i++) {
-                slot_of(state, i)->reserved_pass = pass;
-            }
-            continue;
+        enum admission admission = check_keys(state, &batch);
+        if (admission == ADMIT_NOW && batch == NULL) {
+            admission = check_class(state, &batch);
         }
-        join(batch != NULL ? batch : open_batch(state), state);
+        /* A turn that needs several groups must not pass one group's stall on to the others. */
+        bool spans_groups = __builtin_popcountll(state->turn.groups) > 1;
+        if (admission == ADMIT_NOW) {
+            join(batch != NULL ? batch : open_batch(state), state);
+        } else if (admission == ADMIT_SOON || !spans_groups) {
+            reserve_keys(state);
+        }
+    }
+    if (!TAILQ_EMPTY(&waiting)) {
+        schedule_pass();
     }
 }
 
@@ -213,14 +354,22 @@ void scheduler_release(struct batch *batch)
 {
     for (struct session_state *state = TAILQ_FIRST(&batch->sessions); state != NULL;
          state = TAILQ_NEXT(state, link)) {
-        for (size_t i = 0; i < state->key_hashes.count; i++) {
-            slot_of(state, i)->holder = NULL;
+        for (size_t i = 0; i < state->keys.count; i++) {
+            if (state->keys.items[i].holder != NULL) {
+                LIST_REMOVE(&state->keys.items[i], link);
+            }
         }
-        if (state->key_hashes.capacity > 2 * BATCH_REQUESTS_MAX) {
-            ARRAY_DEINIT(&state->key_hashes);
+        if (state->keys.capacity > IDLE_KEYS_MAX) {
+            ARRAY_DEINIT(&state->keys);
         }
     }
-    bulk = bulk == batch ? NULL : bulk;
+    struct batch_class *class = batch->class;
+    class->bulk = class->bulk == batch ? NULL : class->bulk;
+    class->key_count -= batch->key_count;
+    if (--class->batch_count == 0) {
+        hash_table_remove(&classes, hash_of_class(class->store, class->groups), class);
+        free(class);
+    }
     batch_count--;
     loop_defer(&pass_task);
 }

@@ -23,6 +23,7 @@ struct session_totals session_totals(void)
 void request_queue_push(struct request_queue *queue, struct request *request)
 {
     request->next = NULL;
+    request->aborted = false;
     *(queue->first == NULL ? &queue->first : &queue->last->next) = request;
     queue->last = request;
     queue->count++;
@@ -53,9 +54,6 @@ static void retire_first(struct session_state *state)
     struct request *request = request_queue_pop(&state->queue);
     if (multi_is_exec(request) && state->multi.open) {
         multi_clear(state);
-    }
-    if (request == state->aborted) {
-        state->aborted = NULL;
     }
     state->solo_count -= state->solo_count > 0;
     free(request);
@@ -110,7 +108,7 @@ static bool must_queue(const struct session_state *state, const struct command *
 static const char *check(struct session_state *state, struct request *request, struct reply *text)
 {
     const struct command *command = request->command;
-    if (request == state->aborted) {
+    if (request->aborted) {
         return state->abort_error;
     }
     if (command == NULL) {
@@ -164,7 +162,7 @@ static void destroy(struct session_state *state)
     session_reset(&state->session);
     store_unref(state->session.store);
     buf_deinit(&state->reply.buf);
-    ARRAY_DEINIT(&state->key_hashes);
+    ARRAY_DEINIT(&state->keys);
     free(state->abort_error);
     free(state);
 }

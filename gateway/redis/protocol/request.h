@@ -9,6 +9,7 @@ struct request {
     struct request *next;          /* for the dispatcher */
     const struct command *command; /* for the dispatcher */
     size_t memory_bytes;           /* the size of the allocation */
+    bool aborted;                  /* the dispatcher's */
     size_t argc;                   /* at least 1 */
     struct bytes argv[];
 };
