@@ -13,6 +13,8 @@
 
 /* Up to this much matching is cheaper than asking the cluster for the permission. */
 enum { UNCHECKED_WORK_MAX = 256 * 1024 };
+/* A user who may only subscribe must not be able to stall a channel's publishers. */
+enum { FOREIGN_MATCHING_NS_MAX = 20 * 1000 * 1000 };
 
 /* Iterates over a table that can change whenever the fiber yields. It misses no topic that stays. */
 struct topic_cursor {
@@ -67,6 +69,7 @@ static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
 {
     int64_t count = topic_tally_get(tallies, channel);
     size_t work = 0;
+    int64_t deadline_ns = fiber_times().used_ns + FOREIGN_MATCHING_NS_MAX;
     struct topic_cursor cursor;
     cursor_init(&cursor, &tallies->of[TOPIC_PATTERN]);
     while (channel.kind == TOPIC_CHANNEL && cursor_next(&cursor)) {
@@ -75,6 +78,10 @@ static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
             continue;
         }
         bool is_checked = work > UNCHECKED_WORK_MAX;
+        if (is_checked && logins_are_supported() && fiber_times().used_ns > deadline_ns &&
+            subscriber_directory_own_count(tx_store(tx), cursor.tally.topic) == 0) {
+            continue;
+        }
         work += pattern.size * channel.name.size;
         if (!is_checked && work > UNCHECKED_WORK_MAX && !is_permitted(tx, SKV_CAS, channel)) {
             tx_fail(tx, SKV_NOT_DONE, SKV_DENIED);
@@ -217,7 +224,8 @@ const struct command publish_commands[] = {
          "A message has at most 8 MB. It is a replicated write, which needs permission "
          "for the key `redis:{channels}:CHANNEL`. It may reach subscribers after the "
          "reply. If one transaction publishes more than 16 MiB, only each channel's own "
-         "messages keep their order. Other gateways' subscribers are counted as in PUBSUB NUMSUB."},
+         "messages keep their order. Other gateways' subscribers are counted as in PUBSUB NUMSUB. "
+         "After 20 ms of matching, the count omits further patterns of other users and gateways."},
     {"spublish", run_spublish, 3, COMMAND_MAY_WRITE, .difference = "As PUBLISH."},
     {"pubsub", NULL, .arity = -2},
     {"pubsub|channels", run_channels, .arity = -2},

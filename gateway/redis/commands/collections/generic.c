@@ -2,10 +2,12 @@
 #include "gateway/redis/commands/collections/generic.h"
 
 #include "gateway/redis/commands/collections/zset.h"
+#include "gateway/redis/runtime/fiber.h"
 
 void members_reply(struct reply *reply, struct members members, unsigned format)
 {
     for (size_t i = 0; i < members.count; i++) {
+        fiber_work(FIBER_ITEM_WORK + members.items[i].name.size + members.items[i].value.size);
         if ((format & MEMBER_NESTED) != 0) {
             reply_array(reply, 2);
         }
@@ -58,6 +60,7 @@ void collection_run_remove(struct call *call, enum object_type type)
     }
     struct members members = members_alloc(call->tx, call->argc - 2);
     for (size_t i = 0; i < members.count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         members.items[i] = (struct member){.name = call->argv[2 + i]};
     }
     reply_integer(call->reply, (int64_t)members_remove(call->tx, object, members));

@@ -2,6 +2,7 @@
  * returns a member that exists throughout exactly once, and can continue on another gateway. */
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/pattern.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 
@@ -56,6 +57,7 @@ static void reply_page(struct call *call, enum object_type type, uint64_t cursor
     reply_bulk(call->reply, text_of_integer(call->tx, (int64_t)cursor));
     reply_array(call->reply, type == OBJECT_SET ? members.count : 2 * members.count);
     for (size_t i = 0; i < members.count; i++) {
+        fiber_work(FIBER_ITEM_WORK + members.items[i].name.size + members.items[i].value.size);
         reply_bulk(call->reply, members.items[i].name);
         if (type == OBJECT_HASH) {
             reply_bulk(call->reply, members.items[i].value);

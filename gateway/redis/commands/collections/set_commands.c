@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/collections/algebra.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/runtime/fiber.h"
 
 static bool add_member(struct object *set, struct bytes key)
 {
@@ -108,6 +109,7 @@ static void run_sintercard(struct call *call)
         return;
     }
     for (size_t i = 2 + algebra.source_count; i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         if (i + 1 == call->argc || !argument_is(call->argv[i], "limit")) {
             reply_error(call->reply, ERROR_SYNTAX);
             return;

@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
 
@@ -55,6 +56,7 @@ static bool parse_zadd(struct call *call, struct zadd_options *options, struct m
 {
     size_t at = 2;
     while (at < call->argc && parse_option(call->argv[at], options)) {
+        fiber_work(FIBER_ITEM_WORK);
         at++;
     }
     const char *error = check_options(options, call->argc - at);
@@ -64,6 +66,7 @@ static bool parse_zadd(struct call *call, struct zadd_options *options, struct m
     }
     *updates = members_alloc(call->tx, (call->argc - at) / 2);
     for (size_t i = 0; i < updates->count; i++, at += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         updates->items[i] = (struct member){.name = call->argv[at + 1]};
         if (!call_double(call, at, &updates->items[i].score)) {
             return false;

@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 
@@ -13,6 +14,7 @@ static void undo_with_zadd(struct call *call, const struct object *zset, struct 
     }
     call_undo_argument(call, bytes_of_string("nx")); /* a later ZADD of the member wins */
     for (size_t i = 0; i < members.count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         char score[32];
         (void)snprintf(score, sizeof(score), "%.17g", members.items[i].score);
         call_undo_argument(call, bytes_of_string(score));

@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -132,6 +133,7 @@ static bool parse_options(struct call *call, struct range_query *query)
 {
     query->limit = -1;
     for (size_t i = query->stores ? 5 : 4; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (i + 2 < call->argc && argument_is(call->argv[i], "limit")) {
             if (!call_integer(call, i + 1, &query->offset) ||
                 !call_integer(call, i + 2, &query->limit)) {

@@ -3,6 +3,7 @@
 
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/runtime/fiber.h"
 
 struct expiry_conditions {
     bool nx;
@@ -39,6 +40,7 @@ bool call_expiry_time(struct call *call, size_t index, enum expiry_form form, in
 static bool parse_conditions(struct call *call, struct expiry_conditions *out)
 {
     for (size_t i = 3; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (argument_is(call->argv[i], "nx")) {
             out->nx = true;
         } else if (argument_is(call->argv[i], "xx")) {

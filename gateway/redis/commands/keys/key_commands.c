@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/type_name.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
 static struct object *object_at(struct call *call, size_t index)
@@ -103,6 +104,7 @@ static void run_copy(struct call *call)
     uint32_t db = call->db;
     bool replace = false;
     for (size_t i = 3; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (argument_is(call->argv[i], "replace")) {
             replace = true;
         } else if (!argument_is(call->argv[i], "db") || i + 1 == call->argc) {

@@ -2,6 +2,7 @@
  * of its elements, from the left. */
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/runtime/fiber.h"
 
 enum { WINDOW_ELEMENTS_MIN = 8, WINDOW_ELEMENTS_MAX = 32768, WINDOW_GROWTH = 4 };
 
@@ -244,6 +245,7 @@ static void run_lpos(struct call *call)
 {
     struct lpos_options options = {.rank = 1, .count = -1};
     for (size_t at = 3; at < call->argc; at += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         if (!parse_lpos_option(call, at, &options)) {
             return;
         }

@@ -5,6 +5,7 @@
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/pubsub.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -74,6 +75,7 @@ static bool parse_ids(struct call *call, size_t first, size_t count, const char 
 {
     int64_t *ids = tx_scratch(call->tx, count, sizeof(*ids));
     for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (!call_integer_between(call, first + i, INT64_MIN, INT64_MAX, error, &ids[i])) {
             return false;
         }
@@ -169,6 +171,10 @@ static void run_list(struct call *call)
     for (size_t i = 0; i < connections_count(); i++) {
         if (matches(&filter, connections_at(i))) {
             describe(connections_at(i), text);
+            fiber_work(FIBER_ITEM_WORK);
+            if (!find_caller(call, &filter)) {
+                return;
+            }
         }
     }
     call_reply_text_buffer(call, text);
@@ -211,6 +217,7 @@ static void run_kill(struct call *call)
     struct client_filter filter = {.skip_caller = !by_address,
                                    .peer = by_address ? &call->argv[2] : NULL};
     for (size_t i = 2; !by_address && i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         if (!parse_kill_option(call, i, &filter)) {
             return;
         }

@@ -202,11 +202,13 @@ static void run_set(struct call *call)
         return;
     }
     for (size_t i = 2; i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         if (!check_assignment(call, i)) {
             return;
         }
     }
     for (size_t i = 2; i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         struct parameter *parameter = find_parameter(call->argv[i]);
         if (parameter->max != 0) {
             text_to_integer(call->argv[i + 1], &parameter->number);

@@ -5,6 +5,7 @@
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/pubsub.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/gateway.h"
 #include "gateway/redis/server/warning.h"
 #include "gateway/redis/storage/layout.h"
@@ -131,6 +132,7 @@ static bool parse_hello(struct call *call, struct hello *out)
         return false;
     }
     for (size_t i = 2; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (argument_is(call->argv[i], "auth") && i + 2 < call->argc) {
             out->credentials = &call->argv[i + 1];
             i += 2;

@@ -6,6 +6,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/pubsub/pubsub.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/script/script.h"
 #include "gateway/redis/server/gateway.h"
 #include "gateway/redis/server/listener.h"
@@ -169,6 +170,7 @@ static const struct {
 static bool is_requested(const struct call *call, const char *title)
 {
     for (size_t i = 1; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         struct bytes name = call->argv[i];
         if (argument_is(name, title) || argument_is(name, "default") || argument_is(name, "all") ||
             argument_is(name, "everything")) {

@@ -8,6 +8,7 @@
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/reference.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <ctype.h>
 
@@ -155,6 +156,7 @@ static void run_info(struct call *call)
     }
     reply_array(call->reply, call->argc - 2);
     for (size_t i = 2; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         const struct catalog_entry *entry = find_entry(call->argv[i]);
         if (entry != NULL) {
             reply_info(call->reply, entry);
@@ -195,10 +197,12 @@ static void run_docs(struct call *call)
     }
     size_t count = 0;
     for (size_t i = 2; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         count += find_entry(call->argv[i]) != NULL;
     }
     reply_map(call->reply, count);
     for (size_t i = 2; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         const struct catalog_entry *entry = find_entry(call->argv[i]);
         if (entry != NULL) {
             reply_docs(call->reply, entry);

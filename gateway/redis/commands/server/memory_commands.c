@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/runtime/fiber.h"
 
 enum { SAMPLES_DEFAULT = 5, SAMPLES_MAX = 1000 };
 
@@ -22,6 +23,7 @@ static void run_usage(struct call *call)
 {
     int64_t wanted = SAMPLES_DEFAULT;
     for (size_t i = 3; i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         bool is_samples = i + 1 < call->argc && argument_is(call->argv[i], "samples");
         if (is_samples && !call_integer(call, i + 1, &wanted)) {
             return;

@@ -1,6 +1,7 @@
 /* XLEN, XRANGE, XREVRANGE and XREAD. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/streams/stream.h"
+#include "gateway/redis/runtime/fiber.h"
 
 enum { BLOCKED_COUNT_DEFAULT = 1000 };
 
@@ -45,6 +46,7 @@ static void read_range(struct call *call, bool reverse)
     }
     int64_t limit = INT64_MAX;
     for (size_t i = 4; i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         if (i + 1 == call->argc || !argument_is(call->argv[i], "count")) {
             reply_error(call->reply, ERROR_SYNTAX);
             return;
@@ -117,6 +119,7 @@ static const char *parse_block(struct bytes value, int64_t *timeout_ms)
 static const char *parse_xread(const struct call *call, struct xread_options *options)
 {
     for (size_t i = 1; i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         struct bytes name = call->argv[i];
         size_t left = call->argc - i - 1;
         const char *error = ERROR_SYNTAX;
@@ -185,6 +188,7 @@ static void wait_for_entries(struct call *call, const struct xread_options *opti
         return;
     }
     for (size_t i = 0; i < options->key_count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         size_t index = options->first_key + options->key_count + i;
         char text[STREAM_ID_TEXT_BYTES];
         if (argument_is(call->argv[index], "$")) {

@@ -1,6 +1,7 @@
 #include "gateway/redis/commands/streams/stream.h"
 
 #include "base/codec.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -178,6 +179,7 @@ void redis_stream_append(struct redis_stream *stream, struct stream_id id,
     uint8_t *entry = tx_scratch(stream->tx, capacity, 1);
     size_t size = 0;
     for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         size += put_varint_at(entry + size, words[i].size);
         if (words[i].size > 0) {
             memcpy(entry + size, words[i].data, words[i].size);
@@ -209,6 +211,7 @@ void reply_stream_entry(struct reply *reply, const struct redis_stream *stream, 
     struct reader words = reader_of(entry.value);
     size_t count = 0;
     for (; reader_left(&words) > 0; count++) {
+        fiber_work(FIBER_ITEM_WORK);
         (void)get_sized(&words, TREE_ENTRY_BYTES_MAX);
     }
     require_valid(stream, entry.key.size == ID_BYTES && !words.failed && count % 2 == 0);

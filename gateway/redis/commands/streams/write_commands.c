@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/config_commands.h"
 #include "gateway/redis/commands/streams/stream.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 
@@ -117,6 +118,7 @@ static void run_xtrim(struct call *call)
 {
     struct trim_options trim = {0};
     for (size_t i = 2; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (!require(call, is_trim_option(call, i), ERROR_SYNTAX) ||
             !parse_trim_option(call, &i, &trim)) {
             return;
@@ -153,6 +155,7 @@ static bool parse_add_options(struct call *call, struct add_options *options)
 {
     size_t i = 2;
     for (; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (argument_is(call->argv[i], "nomkstream")) {
             options->must_exist = true;
         } else if (!is_trim_option(call, i)) {
@@ -222,6 +225,7 @@ static void run_xdel(struct call *call)
     size_t count = stream.object->type != OBJECT_NONE ? call->argc - 2 : 0;
     struct stream_id *ids = tx_scratch(call->tx, call->argc, sizeof(*ids));
     for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         if (!call_stream_id(call, call->argv[2 + i], 0, &ids[i])) {
             return;
         }
@@ -246,6 +250,7 @@ static bool parse_setid_options(struct call *call, struct setid_options *options
 {
     bool valid = call_stream_id(call, call->argv[2], 0, &options->last_id);
     for (size_t i = 3; valid && i < call->argc; i += 2) {
+        fiber_work(FIBER_ITEM_WORK);
         bool has_value = i + 1 < call->argc;
         if (has_value && argument_is(call->argv[i], "entriesadded")) {
             valid = call_integer(call, i + 1, &options->added_count) &&

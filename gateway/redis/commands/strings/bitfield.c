@@ -1,6 +1,7 @@
 /* Commands on single bits and on integers within a string. Bit 0 is the first byte's highest. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/strings/value.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #define STRING_BITS_MAX  ((int64_t)STRING_BYTES_MAX * 8)
 #define ERROR_BIT_OFFSET "ERR bit offset is not an integer or out of range"
@@ -181,6 +182,7 @@ static const char *parse_plan(struct call *call, struct field_plan *plan)
     const char *error = NULL;
     plan->operations = tx_scratch(call->tx, call->argc / 3, sizeof(operation));
     for (size_t i = 2; i < call->argc && error == NULL;) {
+        fiber_work(FIBER_ITEM_WORK);
         if (i + 1 < call->argc && argument_is(call->argv[i], "overflow")) {
             error = parse_overflow(call->argv[i + 1], &operation.overflow);
             i += 2;

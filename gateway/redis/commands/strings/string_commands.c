@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/expiry.h"
 #include "gateway/redis/commands/strings/value.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "proto/counter.h"
 
 #include <math.h>
@@ -51,6 +52,7 @@ static bool parse_options(size_t argc, const struct bytes *argv, size_t first,
 {
     *out = (struct set_arguments){0};
     for (size_t i = first; i < argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         const struct set_option *option = set_options;
         while (option->name != NULL && !argument_is(argv[i], option->name)) {
             option++;
