@@ -1,0 +1,103 @@
+"""Slow commands, other users and unavailable groups do not affect a client's own commands."""
+import json
+import signal
+import socket
+import unittest
+
+import test_security as secured
+from cluster import wait_until
+from redis_gateway import BIN_DIR, Gateway, encode
+from server_checks import client_list
+from two_groups import TwoGroups
+
+FOREVER = "while true do end"
+SLOW_SCAN = ("SSCAN", "shop:set", 0, "MATCH", "*" + "a" * 500_000 + "b")
+
+
+class Users(secured.SecurityTest):
+    @classmethod
+    def setUpClass(cls):
+        secured.setUpModule()
+        secured.cluster.ctl("role add news")
+        secured.cluster.ctl("role grant-permission news readwrite redis:{channels}:news")
+        secured.tokens["editor"] = secured.add_user("editor", "news")
+
+    def start(self, script_timeout="1h"):
+        self.server = self.enterContext(secured.gateway_as("root", f"--script-timeout={script_timeout}"))
+        return self.login("ann"), self.login("viewer")
+
+    def login(self, user):
+        return self.connect(secured.tokens[user], self.server)
+
+    def test_time_limit_stops_a_command_in_a_script(self):
+        ann, _ = self.start("100ms")
+        ann("SADD", "shop:set", "a" * 1_000_000)
+        self.assert_error(ann("EVAL", "return redis.call(unpack(ARGV))", 0, *SLOW_SCAN), "time limit")
+
+    def test_closing_cancels_reads_but_not_writes(self):
+        ann, _ = self.start()
+        ann("SADD", "shop:set", "a" * 1_000_000)
+        ann.socket.sendall(encode(*SLOW_SCAN) + encode("INCR", "shop:after"))
+        ann.socket.shutdown(socket.SHUT_WR)
+        self.assert_error(ann.read(), "canceled")
+        self.assertEqual(ann.read(), 1)
+
+    def test_endless_scripts_hold_neither_keys_nor_states(self):
+        ann, viewer = self.start()
+        for number, client in enumerate([self.login("viewer") for _ in range(140)]):
+            client.send("EVAL", FOREVER, 1, f"shop:{number}")
+        wait_until(lambda: sum(each["cmd"] == "eval" for each in client_list(viewer)) == 140, "the scripts run")
+        self.assertEqual(ann("EVAL", "return redis.call('incr', KEYS[1])", 1, "shop:0"), 1)
+        self.assert_error(ann("SCRIPT", "KILL"), "^NOTBUSY")
+
+    def test_library_calls_on_large_inputs(self):
+        ann, _ = self.start()
+        script = """local s = cjson.decode(cjson.encode({ARGV[1]}))[1] collectgarbage()
+            return {(s:find('b', 1, true)), (pcall(cjson.decode, s)), table.maxn({[7]=1})}"""
+        self.assertEqual(ann("EVAL", script, 0, "a" * 999_999 + "b"), [1_000_000, None, 7])
+
+    def test_cached_scripts_are_private(self):
+        ann, viewer = self.start()
+        sha = ann("SCRIPT", "LOAD", "return 'secret'")
+        self.assert_error(viewer("EVALSHA", sha, 0), "^NOSCRIPT")
+        self.assertEqual(viewer.pipeline([("SCRIPT", "EXISTS", sha), ("SCRIPT", "FLUSH")]), [[0], "OK"])
+        self.assertEqual(self.login("ann")("EVALSHA", sha, 0), b"secret")
+        self.assertEqual(ann.pipeline([("SCRIPT", "FLUSH"), ("SCRIPT", "EXISTS", sha)]), ["OK", [0]])
+
+    def test_channels_need_permission(self):
+        ann, viewer = self.start()
+        editor, long_name = self.login("editor"), "news" + "a" * 1000
+        viewer.pipeline([("SUBSCRIBE", "news"), ("PSUBSCRIBE", "*" + "a" * 1000)])
+        self.assertEqual([each("PUBSUB", "NUMSUB", "news")[1] for each in (ann, editor)], [0, 1])
+        self.assertEqual([each("PUBSUB", "CHANNELS") for each in (ann, self.login("viewer"))], [[], [b"news"]])
+        self.assert_error(ann("PUBLISH", long_name, "refused"), "^NOPERM")
+        self.assertEqual(editor("PUBLISH", long_name, "sent"), 1)
+        self.assertEqual(viewer.read()[-1], b"sent")
+
+
+class Outage(secured.SecurityTest):
+    def test_commands_fail_only_for_their_own_keys(self):
+        cluster = self.enterContext(TwoGroups(BIN_DIR))
+        for number in (1, 2):  # the tag 'session' is in shard 1, and 'cart' in shard 2
+            if int(json.loads(cluster.must("query", "--json"))["owners"][number]) != number:
+                cluster.migrate(number)
+        server = self.enterContext(Gateway(cluster, "--timeout=3s"))
+        healthy, writer, spanning, mixed = (self.connect(server=server) for _ in range(4))
+        wait_until(lambda: healthy("MGET", "{session}n", "{cart}n") == [None, None], "both groups serve")
+        for number in (1, 2, 3):
+            cluster.processes[f"g2r{number}"].kill()
+            cluster.processes[f"g2r{number}"].wait()
+        server.process.send_signal(signal.SIGSTOP)  # so that all requests arrive together
+        writer.socket.sendall(encode("SET", "{cart}a", 1) * 2)
+        spanning.send("DEL", "{session}a", "{cart}b")
+        healthy.socket.sendall(encode("SET", "{session}a", 1) * 2)
+        mixed.socket.sendall(encode("GET", "{cart}n") + encode("INCR", "{session}n"))
+        server.process.send_signal(signal.SIGCONT)
+        self.assertEqual([healthy.read(), healthy.read()], ["OK", "OK"])
+        self.assert_error(spanning.read(), "^TRYAGAIN")
+        self.assert_error(mixed.read(), "^TRYAGAIN")
+        self.assertEqual(mixed.read(), 1)
+
+
+if __name__ == "__main__":
+    unittest.main()
