@@ -28,6 +28,7 @@ struct session_totals session_totals(void)
 void request_queue_push(struct request_queue *queue, struct request *request)
 {
     request->next = NULL;
+    request->aborted = false;
     *(queue->first == NULL ? &queue->first : &queue->last->next) = request;
     queue->last = request;
     queue->count++;
@@ -58,7 +59,7 @@ static size_t cost_of(const struct session_state *state, bool with_buffers)
     size_t size = state->queue.bytes + state->multi.queue.bytes + state->reserved_bytes +
                   (state->queue.count + state->multi.queue.count) * MALLOC_OVERHEAD_BYTES;
     if (with_buffers && state->phase != SESSION_RUNNING) { /* a run charges them itself */
-        size += state->reply.buf.capacity + state->key_hashes.capacity * sizeof(uint64_t);
+        size += state->reply.buf.capacity + state->keys.capacity * sizeof(struct turn_key);
     }
     return (size / CHARGE_STEP_BYTES + 1) * CHARGE_STEP_BYTES;
 }
@@ -85,9 +86,6 @@ static void retire_first(struct session_state *state)
     struct request *request = request_queue_pop(&state->queue);
     if (multi_is_exec(request) && state->multi.open) {
         multi_clear(state);
-    }
-    if (request == state->aborted) {
-        state->aborted = NULL;
     }
     state->solo_count -= state->solo_count > 0;
     free(request);
@@ -118,7 +116,7 @@ void session__complete(struct session_state *state, size_t count)
     if (state->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX ||
         !charge_set(&state->charge, cost_of(state, true))) {
         buf_deinit(&state->reply.buf);
-        ARRAY_DEINIT(&state->key_hashes);
+        ARRAY_DEINIT(&state->keys);
         charge_force(&state->charge, cost_of(state, true));
     }
     if (state->queue.first != NULL || session->connection == NULL) {
@@ -147,7 +145,7 @@ static bool must_queue(const struct session_state *state, const struct command *
 static const char *check(struct session_state *state, struct request *request, struct reply *text)
 {
     const struct command *command = request->command;
-    if (request == state->aborted) {
+    if (request->aborted) {
         return state->abort_error;
     }
     if (request->skipped ||
@@ -206,7 +204,7 @@ static void destroy(struct session_state *state)
     session_reset(&state->session);
     store_unref(state->session.store);
     buf_deinit(&state->reply.buf);
-    ARRAY_DEINIT(&state->key_hashes);
+    ARRAY_DEINIT(&state->keys);
     free(state->abort_error);
     charge_release(&state->charge);
     free(state);

@@ -297,6 +297,15 @@ void fiber_work(size_t amount)
     }
 }
 
+void fiber_fill(void *memory, int byte, size_t size)
+{
+    for (size_t at = 0; at < size; at += WORK_PER_CHECK) {
+        size_t part = size - at < WORK_PER_CHECK ? size - at : WORK_PER_CHECK;
+        memset((uint8_t *)memory + at, byte, part);
+        fiber_work(part);
+    }
+}
+
 struct fiber_guard fiber_swap_guard(struct fiber_guard guard)
 {
     struct fiber_guard previous = {0};
@@ -332,8 +341,10 @@ void fiber_compute(fiber_fn run, void *context)
 {
     static struct permits cores = {.budget = BUDGET_INITIALIZER(1)};
     struct computation computation = {run, context, 0};
+    int64_t waited_ns = current->times.waited_ns;
     permits_acquire(&cores);
     fiber_offload(compute, &computation);
     permits_release(&cores);
     current->times.used_ns += computation.used_ns;
+    current->times.waited_ns = waited_ns;
 }

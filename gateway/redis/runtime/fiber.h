@@ -43,6 +43,8 @@ void fiber_yield_if_due(void);
  * nanosecond: a byte, or FIBER_ITEM_WORK for an element of a collection. */
 void fiber_work(size_t amount);
 enum { FIBER_ITEM_WORK = 128 };
+/* A memset that yields. */
+void fiber_fill(void *memory, int byte, size_t size);
 
 /* Cancels a computation by aborting its transaction (storage/tx.h). A zeroed guard does nothing. */
 struct fiber_guard {
@@ -56,7 +58,7 @@ struct fiber_guard fiber_swap_guard(struct fiber_guard guard);
  * the kernel ran other threads. */
 struct fiber_times {
     int64_t used_ns;
-    int64_t waited_ns; /* suspended, except by a yield */
+    int64_t waited_ns; /* suspended, except by a yield or fiber_compute */
 };
 struct fiber_times fiber_times(void);
 

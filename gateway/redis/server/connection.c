@@ -10,6 +10,7 @@
 #include "base/containers/hash_table.h"
 #include "base/limits/budget.h"
 #include "base/limits/port_gate.h"
+#include "base/min_max.h"
 #include "gateway/redis/server/eviction.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/server/warning.h"
@@ -392,6 +393,7 @@ static void read_requests(struct redis_connection *connection)
         connection->discarded_input = true;
     } else if (connection->socket.ended && connection->session != NULL) {
         connection->session->gave_up = loop_monotonic_ms() - connection->active_ms >= HALF_CLOSE_MS;
+        connection->session->input_ended = true;
     }
 }
 
@@ -516,6 +518,8 @@ void connection_set_login(struct redis_connection *connection, struct login *log
     login_release(connection->login);
     connection->login = login;
     admit_connection(connection);
+    connection->session->user =
+        login != NULL ? account_of_user(bytes_of_string(login_user(login))) : 0;
 }
 
 /* ---- all connections ---- */
@@ -523,8 +527,11 @@ void connection_set_login(struct redis_connection *connection, struct login *log
 bool connections_init(uint64_t clients_max)
 {
     totals.clients_max = clients_max;
-    const struct port_gate_options options = {.name = "redis",
-                                              .pending_per_address_max = PENDING_PER_ADDRESS_MAX};
+    /* Pending connections, at 64 KiB for a TLS handshake, leave half of the memory to users. */
+    uint64_t affordable = budget_limit(budget_client_memory()) / 256 / 1024;
+    const struct port_gate_options options = {
+        .name = "redis",
+        .pending_per_address_max = (uint32_t)min_of(affordable, PENDING_PER_ADDRESS_MAX)};
     if (port_gate_create(&options, &gate) != 0) {
         return false;
     }

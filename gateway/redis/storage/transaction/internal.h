@@ -91,6 +91,8 @@ struct tx {
     struct tx_list garbage;
     struct tx_list rows;
     tx_enclose_fn enclose;
+    tx_observer_fn observer;
+    void *observer_context;
     uint64_t commit_id;
 
     struct tx_cleanup *cleanups;
@@ -121,6 +123,7 @@ void tx__await_memory(struct store *store, struct tx_retries *retries);
 void tx__release(struct tx *tx, bool committed);
 
 /* ---- run.c ---- */
+void tx__observe(struct tx *tx, struct bytes row_key);
 _Noreturn void tx__corrupt(struct tx_entry *entry);
 /* Sleeps for a time that grows with the time since `since_ms`. Aborts at the deadline. */
 void tx__wait(struct tx *tx, uint64_t since_ms);
