@@ -7,11 +7,14 @@
 #include "shardkv/store/store_failure.h"
 
 enum {
-    REST_TICKS = 60, /* between two rounds over all shards */
+    REST_TICKS = 60, /* between two rounds over all shards, unless stale entries pile up: */
+    PILE_BYTES_MIN = 4 * 1024 * 1024,
+    PILE_SHARE = 4, /* of the store */
     /* In one tick. A step is fruitless if it finds few stale entries. */
-    STEPS_MAX = 128,
+    STEPS_MAX = 512,
     FRUITLESS_STEPS_MAX = 4,
     FRUITFUL_ENTRIES_MIN = KV_ENDED_ROWS_MAX / 8,
+    FRUITFUL_BYTES_MIN = 16 * 1024,
     PROPOSAL_WAIT_MS = 5000,
 };
 
@@ -88,6 +91,8 @@ static int search_and_drop(struct expiry_sweep *sweep)
     if (error != 0 || sweep->search.stale_count == 0) {
         return error;
     }
+    sweep->round_bytes += sweep->search.stale.size;
+    sweep->dropped_bytes += sweep->search.stale.size;
     return propose(sweep, &(struct kv_command){.kind = KV_COMMAND_DROP_STALE_ENDS,
                                                .shard = sweep->shard,
                                                .rows = buf_view(&sweep->search.stale)});
@@ -96,7 +101,8 @@ static int search_and_drop(struct expiry_sweep *sweep)
 static void end_round(struct expiry_sweep *sweep)
 {
     sweep->shard = 0;
-    sweep->rested_ticks = 0;
+    sweep->rested_ticks = sweep->round_bytes >= PILE_BYTES_MIN ? REST_TICKS : 0;
+    sweep->round_bytes = 0;
     buf_clear(&sweep->search.next);
 }
 
@@ -115,15 +121,24 @@ static bool step(struct expiry_sweep *sweep)
     return true;
 }
 
-void expiry_sweep_tick(struct expiry_sweep *sweep)
+void expiry_sweep_tick(struct expiry_sweep *sweep, uint64_t store_bytes)
 {
+    bool has_grown =
+        store_bytes > sweep->store_bytes + sweep->store_bytes / PILE_SHARE + PILE_BYTES_MIN;
+    if (has_grown || store_bytes < sweep->store_bytes) {
+        sweep->store_bytes = store_bytes;
+    }
+    if (has_grown) {
+        sweep->rested_ticks = REST_TICKS;
+    }
     if (sweep->rested_ticks < REST_TICKS) {
         sweep->rested_ticks++;
         return;
     }
     uint32_t fruitless = 0;
     for (uint32_t i = 0; i < STEPS_MAX && fruitless < FRUITLESS_STEPS_MAX && step(sweep); i++) {
-        fruitless += sweep->search.stale_count < FRUITFUL_ENTRIES_MIN;
+        fruitless += sweep->search.stale_count < FRUITFUL_ENTRIES_MIN &&
+                     sweep->search.stale.size < FRUITFUL_BYTES_MIN;
     }
 }
 

@@ -18,10 +18,14 @@ struct expiry_sweep { /* the owner sets the first three fields, and zeroes the r
     struct expiry_search search;
     ARRAY(uint64_t) swept_versions; /* by shard: an unchanged shard is not searched again */
     uint32_t rested_ticks;
+    uint64_t store_bytes;   /* the least since growth last started a round */
+    uint64_t round_bytes;   /* of the entries that this round has dropped */
+    uint64_t dropped_bytes; /* the same since the owner last zeroed it */
 };
 
-/* Call it once a second. It does little unless it finds many stale entries. */
-void expiry_sweep_tick(struct expiry_sweep *sweep);
+/* Call it once a second, with the size of the store's files. It does little unless it finds many
+ * stale entries. */
+void expiry_sweep_tick(struct expiry_sweep *sweep, uint64_t store_bytes);
 /* Searches all shards now. */
 void expiry_sweep_all(struct expiry_sweep *sweep);
 /* On the leader, proposes a command that changes no key and that every release can apply. */

@@ -35,9 +35,15 @@ uint64_t reclaim_threshold_bytes(const struct reclaim_state *state)
     return reclaim_is_urgent(&state->space) && urgent_bytes < bytes ? urgent_bytes : bytes;
 }
 
+/* No quota covers stale expiry index entries, and their tombstones are as large as they are. */
+static bool is_bloated(const struct reclaim_state *state)
+{
+    return state->stale_bytes >= larger(GARBAGE_BYTES_MIN, state->space.file_bytes / BUSY_SHARE);
+}
+
 static uint64_t pause_ms(const struct reclaim_state *state)
 {
-    if (reclaim_is_urgent(&state->space) || state->space.backlogged) {
+    if (reclaim_is_urgent(&state->space) || state->space.backlogged || is_bloated(state)) {
         uint64_t first_ms = larger(URGENT_PAUSE_MS, state->last_pass_ms);
         return backoff_delay(first_ms, first_ms << BACKOFF_DOUBLINGS_MAX, state->failures);
     }
@@ -49,6 +55,6 @@ static uint64_t pause_ms(const struct reclaim_state *state)
 bool reclaim_is_due(const struct reclaim_state *state)
 {
     return state->rested_ms >= pause_ms(state) &&
-           (state->space.backlogged ||
+           (state->space.backlogged || is_bloated(state) ||
             state->space.garbage_bytes >= reclaim_threshold_bytes(state));
 }

@@ -10,6 +10,7 @@ struct reclaim_state {
     uint64_t rested_ms;       /* since the last pass ended, or since the server started */
     uint64_t last_pass_ms;    /* its duration */
     uint32_t failures;        /* of passes in a row */
+    uint64_t stale_bytes; /* of the expiry index entries that were dropped since the last pass */
 };
 
 /* Whether writes are refused, or will be soon. */

@@ -81,6 +81,8 @@ static struct pass_result run_pass(struct reclaimer *reclaimer, bool requested)
     uint64_t after = state->space.file_bytes;
 
     reclaimer->buffered_garbage_bytes = 0;
+    reclaimer->sweep.dropped_bytes = 0;
+    state->stale_bytes = 0;
     reclaimer->left_garbage_bytes = state->space.garbage_bytes;
     reclaimer->rested_since_ms = now_ms();
     reclaimer->nudge_until_ms = reclaimer->rested_since_ms + 2 * (uint64_t)KV_HOLD_UNUSED_MS;
@@ -166,7 +168,8 @@ static void tick(struct reclaimer *reclaimer)
         (state->space.pinned || now_ms() < reclaimer->nudge_until_ms)) {
         expiry_sweep_advance_time(&reclaimer->sweep);
     }
-    expiry_sweep_tick(&reclaimer->sweep);
+    expiry_sweep_tick(&reclaimer->sweep, state->space.file_bytes);
+    state->stale_bytes = reclaimer->sweep.dropped_bytes;
 }
 
 static void *run(void *context)
