@@ -268,7 +268,8 @@ struct replica {
     enum node_room room; /* of this replica's disk */
     uint64_t snapshot_room_bytes;
     uint64_t snapshot_warn_tick; /* no warning about a snapshot that does not fit before it */
-    bool stores_no_more;         /* it leads, and refuses what would store more */
+    enum node_shortage shortage;
+    uint64_t shortage_tick; /* since when no majority has had space */
     uint64_t room_handover_tick; /* when it last tried to hand over for want of room; 0: never */
 
     uint64_t greeted_tick;         /* when all members were last sent something */

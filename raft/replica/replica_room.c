@@ -18,6 +18,8 @@
 
 /* Election timeouts between two attempts to hand over: who is to lead may not be able to. */
 enum { HANDOVER_PAUSE_ELECTIONS = 20 };
+/* Until a shortage counts as lasting. It takes longer if a silent replica's return would end it. */
+enum { SHORTAGE_TICKS = 100, SILENT_SHORTAGE_TICKS = 1000 };
 enum { EARLY_FLUSH_SHARE = 8, WARNING_PAUSE_TICKS = 6000 };
 
 void replica_set_room(struct replica *replica, enum node_room room)
@@ -32,12 +34,18 @@ void replica_set_snapshot_room(struct replica *replica, uint64_t bytes)
 
 bool replica_stores_more(const struct replica *replica)
 {
-    return !replica->stores_no_more;
+    return replica->shortage == NODE_SHORTAGE_NONE;
+}
+
+enum node_shortage replica_shortage(const struct replica *replica)
+{
+    return replica->shortage;
 }
 
 struct voters_room {
     uint32_t voter_count;
-    uint32_t roomy_count; /* they have room, and are there */
+    uint32_t roomy_count;  /* they have room, and are there */
+    uint32_t silent_count; /* they had space when they were last heard */
     bool anyone_has_little;
     uint64_t other; /* one of the roomy, not this replica; 0: there is none */
 };
@@ -62,6 +70,8 @@ static struct voters_room look_at_voters(const struct replica *replica)
         if (!little && replica__is_there(replica, seen)) {
             room.roomy_count++;
             room.other = member->id;
+        } else if (!little) {
+            room.silent_count++;
         }
     }
     return room;
@@ -72,6 +82,19 @@ static void handed_over(void *context, int error)
     const struct replica *replica = context;
     log_event(LOG_INFO, "disk.handed_over", "group=%" PRIu64 " replica=%" PRIu64 " error=%s",
               replica->options.group_id, replica->options.replica_id, err_name(error));
+}
+
+static void set_shortage(struct replica *replica, struct voters_room room, bool refuses)
+{
+    if (!refuses || room.roomy_count > room.voter_count / 2) {
+        replica->shortage = refuses ? NODE_SHORTAGE_HANDOVER : NODE_SHORTAGE_NONE;
+        replica->shortage_tick = replica->tick_count;
+        return;
+    }
+    bool awaits_silent = room.roomy_count + room.silent_count > room.voter_count / 2;
+    bool lasts = replica->tick_count - replica->shortage_tick >=
+                 (awaits_silent ? SILENT_SHORTAGE_TICKS : SHORTAGE_TICKS);
+    replica->shortage = lasts ? NODE_SHORTAGE_LASTING : NODE_SHORTAGE_RECENT;
 }
 
 void replica__room_tick(struct replica *replica)
@@ -91,13 +114,13 @@ void replica__room_tick(struct replica *replica)
     bool majority_has_room = room.roomy_count > room.voter_count / 2;
     /* Silence alone is no lack of room. */
     bool no_more = room.anyone_has_little && (has_little || !majority_has_room);
-    if (leads && no_more != replica->stores_no_more) {
+    if (leads && no_more == replica_stores_more(replica)) {
         log_event(no_more ? LOG_WARN : LOG_INFO, no_more ? "writes.refused" : "writes.go_on",
                   "group=%" PRIu64 " replica=%" PRIu64 " replicas_with_room=%u of=%u",
                   replica->options.group_id, replica->options.replica_id, room.roomy_count,
                   room.voter_count);
     }
-    replica->stores_no_more = no_more;
+    set_shortage(replica, room, no_more);
     replica->sender.little_room = leads ? no_more : has_little;
 
     uint64_t pause = (uint64_t)HANDOVER_PAUSE_ELECTIONS * replica->options.election_ticks;

@@ -69,6 +69,14 @@ struct node_options {
 };
 struct node_options node_options_default(void);
 
+/* Why a leader refuses writes that store more. */
+enum node_shortage {
+    NODE_SHORTAGE_NONE = 0,
+    NODE_SHORTAGE_HANDOVER, /* a majority has space, and one of them is about to lead */
+    NODE_SHORTAGE_RECENT,   /* no majority has space, but a compaction or restart may change that */
+    NODE_SHORTAGE_LASTING,
+};
+
 /* On the disk of a replica. What each means is told at the top of replica_room.c. */
 enum node_room {
     NODE_ROOM_ENOUGH = 0,

@@ -471,7 +471,14 @@ uint64_t node_promised_bytes(struct node *node)
 
 bool node_stores_more(struct node *node)
 {
-    return !atomic_load_explicit(&node->stores_no_more, memory_order_relaxed);
+    return atomic_load_explicit(&node->shortage, memory_order_relaxed) == NODE_SHORTAGE_NONE;
+}
+
+struct node_space node_space(struct node *node)
+{
+    return (struct node_space){.shortage = (enum node_shortage)atomic_load(&node->shortage),
+                               .room = (enum node_room)atomic_load(&node->room),
+                               .usable_bytes = atomic_load(&node->snapshot_room_bytes)};
 }
 
 static const char *role_text(enum node_role role)

@@ -98,6 +98,12 @@ void node_set_snapshot_rate(struct node *node, uint64_t bytes_per_s);
 /* False: commands that store more than there is are to be refused with ERR_NO_SPACE, since this leader's disk, or those
  * of a majority, are nearly full. Any thread, no waiting. */
 bool node_stores_more(struct node *node);
+struct node_space {
+    enum node_shortage shortage;
+    enum node_room room;   /* of this replica's disk */
+    uint64_t usable_bytes; /* below the reserve, half of its free space; 0: unknown */
+};
+struct node_space node_space(struct node *node); /* any thread, no waiting */
 /* state_machine_ops.promised_bytes. Any thread, no waiting. */
 uint64_t node_promised_bytes(struct node *node);
 /* How long programs wait for their commands here: those that this replica proposed since it began, from their coming

@@ -164,7 +164,7 @@ struct node {
     bool woken; /* under sleep_lock: the loop's thread has to look */
 
     atomic_bool leader;
-    atomic_bool stores_no_more;
+    _Atomic int shortage; /* enum node_shortage */
     _Atomic int room; /* enum node_room: what the replica is told in the next round */
     _Atomic uint64_t yield_ticks; /* for the next round; 0: no request */
     _Atomic uint64_t snapshot_room_bytes;

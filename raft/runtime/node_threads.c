@@ -444,7 +444,7 @@ void node__publish(struct node *node)
     struct node_status status;
     replica_status(node->replica, &status);
     atomic_store_explicit(&node->leader, status.role == NODE_LEADER, memory_order_release);
-    atomic_store_explicit(&node->stores_no_more, !replica_stores_more(node->replica),
+    atomic_store_explicit(&node->shortage, (int)replica_shortage(node->replica),
                           memory_order_relaxed);
     if (node->seeks != (status.raft.leader == 0)) {
         node->seeks = !node->seeks;

@@ -140,6 +140,12 @@ bool __wrap_rpc_server_accepts_plaintext(struct rpc_server *server)
     return false;
 }
 
+struct node_space __wrap_node_space(struct node *node);
+struct node_space __wrap_node_space(struct node *node)
+{
+    return (struct node_space){.shortage = (enum node_shortage)(node->index / 8 % 4)};
+}
+
 bool __wrap_node_stores_more(struct node *node);
 bool __wrap_node_stores_more(struct node *node)
 {

@@ -231,6 +231,12 @@ bool __wrap_node_is_leader(struct node *node)
     return node->role == NODE_LEADER;
 }
 
+struct node_space __wrap_node_space(struct node *node);
+struct node_space __wrap_node_space(struct node *node)
+{
+    return (struct node_space){.shortage = replica_shortage(node->replica)};
+}
+
 bool __wrap_node_stores_more(struct node *node);
 bool __wrap_node_stores_more(struct node *node)
 {
