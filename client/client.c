@@ -354,6 +354,7 @@ static struct router_command make_routed(const struct skv_command *command, uint
     } else {
         client__translate(command, &routed);
     }
+    routed.options |= (manner & CLIENT_OVERDRAFT) != 0 ? OP_OPTION_OVERDRAFT : 0;
     if (!op_is(routed.kind, OP_TAKES_VALUE)) {
         routed.value = BYTES_EMPTY;
     }
@@ -417,7 +418,7 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
         struct txn_across *across = NULL;
         int error = client__across_create(client, command, done, context, &across);
         if (error == ERR_TOO_LARGE) {
-            return client__large_txn_start(client, command, id, done, context);
+            return client__large_txn_start(client, command, id, manner, done, context);
         }
         if (error != 0 || across != NULL) {
             return error != 0 ? error : client__across_start(across, id, manner);

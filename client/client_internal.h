@@ -113,6 +113,7 @@ enum {                      /* how to start a command; any of these, or 0 */
        CLIENT_WAITS = 1,    /* for room, until the deadline; else there may be none: ERR_BUSY */
        CLIENT_DEFERS = 64,  /* only queue it: the caller will call client__pump */
        CLIENT_GROUP_TXN = 128, /* OP_OPTION_GROUP_TXN */
+       CLIENT_OVERDRAFT = 256, /* OP_OPTION_OVERDRAFT */
        CLIENT_GIVES_WAY = 2 /* router_command.gives_way */
 };
 /* skv_start, but told how. */
@@ -139,7 +140,7 @@ struct skv_result client__txn_resolved(const struct skv_result *answer);
 /* ---- large_txn.c ---- */
 /* As client__start_once, for a command SKV_TXN of any size. */
 int client__large_txn_start(struct skv_client *client, const struct skv_command *command,
-                            struct request_id id, skv_done_fn done, void *context);
+                            struct request_id id, uint32_t manner, skv_done_fn done, void *context);
 
 /* ---- group_txn.c ---- */
 /* As client__start for SKV_TXN. The command's key and value must stay valid until `done`. */

@@ -87,6 +87,8 @@ static inline uint64_t result_slow_down(uint32_t wait_ms)
 /* An operation that would exceed a storage quota fails with ERR_NO_SPACE, which every client treats as
  * not executed. This version tells the client that an early retry is useless. */
 #define RESULT_QUOTA_FULL 1ull
+/* The same for full disks. With version 0, the shortage may be brief, and the client retries. */
+#define RESULT_DISK_FULL 2ull
 /* Returns 0 if the result is not a rate limit. */
 static inline uint32_t result_wait_ms(int error, uint64_t version)
 {

@@ -76,7 +76,8 @@ static size_t tag_bytes(enum op_kind kind)
 
 static uint64_t wire_options(const struct op *op)
 {
-    return op->options | (op->request != NULL ? OP_OPTION_REQUEST : 0);
+    return op->options | (op->request != NULL ? OP_OPTION_REQUEST : 0) |
+           (op->overdraft ? OP_OPTION_OVERDRAFT : 0);
 }
 
 /* Makes room once and stores the fields there: a client does this for every command. */
@@ -197,6 +198,7 @@ static int read_op(struct reader *reader, struct op *out)
     enum op_kind kind = (enum op_kind)get_u8(reader);
     uint64_t options = 0;
     const uint8_t *request = NULL;
+    bool overdraft = false;
     if (!op_is_known(kind)) {
         kind = (enum op_kind)((unsigned)kind ^ OP_KIND_HAS_OPTIONS);
         options = get_varint(reader);
@@ -204,7 +206,12 @@ static int read_op(struct reader *reader, struct op *out)
             options ^= OP_OPTION_REQUEST;
             request = get_bytes(reader, tag_bytes(kind)).data;
         }
-        if ((request == NULL || options != 0) && !options_are_valid(kind, options)) {
+        if ((options & OP_OPTION_OVERDRAFT) != 0 && op_is(kind, OP_IS_WRITE)) {
+            options ^= OP_OPTION_OVERDRAFT;
+            overdraft = true;
+        }
+        if (((request == NULL && !overdraft) || options != 0) &&
+            !options_are_valid(kind, options)) {
             return ERR_PROTOCOL;
         }
     }
@@ -233,6 +240,7 @@ static int read_op(struct reader *reader, struct op *out)
         }
     }
     out->kind = kind;
+    out->overdraft = overdraft;
     out->options = options;
     out->request = request;
     out->sequence = sequence;

@@ -43,6 +43,7 @@ enum {
     OP_OPTION_REQUEST = 8,    /* any write; block_next clears it and sets op.request */
     OP_OPTION_GROUP_TXN = 16, /* TXN, instead of V0_3_STEPS: keys may be in any shards of the group */
     OP_OPTION_LARGE_TXN = 32, /* TXN_PART, instead of V0_3_STEPS; needs NODE_LEVEL_V0_4 */
+    OP_OPTION_OVERDRAFT = 64, /* any write, from NODE_LEVEL_V0_4; becomes op.overdraft */
     OP_OPTION_TTL_SHIFT = 8,  /* PUT, CAS, INCR: the bits from here on are the TTL to set */
     RESULT_TTL_BYTES = 8,
 };
@@ -51,6 +52,7 @@ struct op {
     enum op_kind kind;
     uint64_t sequence;
     uint32_t shard;
+    bool overdraft; /* it is part of a removal, and may add a little to a full quota or disk */
     union {
         uint64_t expected_version; /* OP_TAKES_VERSION */
         uint64_t ttl_ms;           /* OP_TAKES_TTL: 1 .. TTL_MS_MAX, from when it is executed */
@@ -89,7 +91,7 @@ static inline uint64_t op_ttl_options(uint64_t ttl_ms, bool keep_ttl)
 
 static inline uint32_t op_level_with(enum op_kind kind, uint64_t options)
 {
-    if ((options & OP_OPTION_LARGE_TXN) != 0) {
+    if ((options & (OP_OPTION_LARGE_TXN | OP_OPTION_OVERDRAFT)) != 0) {
         return NODE_LEVEL_V0_4;
     }
     return options != 0 ? NODE_LEVEL_V0_3 : op_level(kind);

@@ -331,8 +331,10 @@ static void settle_one(struct router *router, struct settlement *settlement,
                         command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_DENIED);
             break;
         }
-        if ((command->options & OP_OPTION_LARGE_TXN) != 0) {
-            /* Its own chunks may be what fills the disk, and others wait for that space. */
+        /* A large transaction's own chunks may fill the disk, and others wait for that space. A
+         * write that may have executed keeps asking, because only an admitted retry finds out. */
+        if ((command->options & OP_OPTION_LARGE_TXN) != 0 ||
+            (result->version == RESULT_DISK_FULL && !command->maybe_executed)) {
             router__end(router, command,
                         command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_NO_SPACE);
             break;

@@ -18,6 +18,7 @@
 #include "base/rng.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "client/transaction/overdraft.h"
 #include "client/transaction/txn_plan.h"
 
 #include <stdlib.h>
@@ -55,6 +56,7 @@ struct large_txn {
     uint64_t deadline_ns;
     uint32_t shard_count;
     struct request_id request;
+    uint32_t overdraft;             /* CLIENT_OVERDRAFT or 0 */
     struct request_tag request_tag; /* names the result at the home */
     struct request_tag version_tag; /* names the version in the shard of the last write */
     struct buf packed;
@@ -227,9 +229,9 @@ static uint32_t run_round(struct large_txn *txn, uint32_t manner)
     txn->answered = 0;
     for (uint32_t at = 0; at < count;) {
         atomic_uint started = 0;
-        int error =
-            client__start_together(txn->client, &txn->commands[at], &txn->tags[at], count - at,
-                                   manner | CLIENT_WAITS, answered, &contexts[at], &started);
+        int error = client__start_together(txn->client, &txn->commands[at], &txn->tags[at],
+                                           count - at, manner | txn->overdraft | CLIENT_WAITS,
+                                           answered, &contexts[at], &started);
         at += started;
         for (; error != 0 && at < count; at++) {
             answered(&txn->calls[at],
@@ -618,7 +620,11 @@ static void *drive(void *context)
     while (attempt(txn) == START_AGAIN) {
     }
     resolve_version(txn);
-    tell(txn);
+    if (!txn->told) {
+        const struct ended_txn ended = {txn->client, txn->request, txn->overdraft, txn->deadline_ns,
+                                        txn->result, txn->done,    txn->context};
+        client__txn_deliver(&ended, &txn->packed);
+    }
     pthread_mutex_lock(&txn->mutex);
     while (txn->renewing) {
         pthread_cond_wait(&txn->changed, &txn->mutex);
@@ -657,7 +663,7 @@ static int txn_create(struct skv_client *client, struct large_txn **out)
 }
 
 int client__large_txn_start(struct skv_client *client, const struct skv_command *command,
-                            struct request_id id, skv_done_fn done, void *context)
+                            struct request_id id, uint32_t manner, skv_done_fn done, void *context)
 {
     struct large_txn *txn = NULL;
     int error = txn_create(client, &txn);
@@ -667,6 +673,7 @@ int client__large_txn_start(struct skv_client *client, const struct skv_command 
     txn->done = done;
     txn->context = context;
     txn->request = id;
+    txn->overdraft = manner & CLIENT_OVERDRAFT;
     txn->deadline_ns = now_ns(txn) + command->timeout_ms * NS_PER_MS;
     buf_append(&txn->packed, command->value, command->value_size);
     error = txn_read_large(buf_view(&txn->packed), &txn->steps, &txn->step_count);

@@ -28,6 +28,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/rng.h"
+#include "client/transaction/overdraft.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 
@@ -62,6 +63,8 @@ struct txn_across {
     uint32_t part_count;
     uint32_t last_write; /* the part that has the last change, */
     bool writes;         /* if there is one */
+    uint32_t overdraft;  /* CLIENT_OVERDRAFT or 0 */
+    struct request_id request_id;
     bool has_request;
     struct request_tag request;     /* names the result at the home */
     struct request_tag version_tag; /* names the version at the part `last_write` */
@@ -301,6 +304,14 @@ static void send_resolve(struct part *part, int failure, uint64_t failed_step, s
 /* FORGET is sent first: who is told may close the client at once. */
 static void end(struct txn_across *across)
 {
+    if (across->result.outcome == SKV_NOT_DONE && !across->told) {
+        const struct ended_txn txn = {across->client,      across->request_id, across->overdraft,
+                                      across->deadline_ns, across->result,     across->done,
+                                      across->context};
+        client__txn_deliver(&txn, &across->packed);
+        across_free(across);
+        return;
+    }
     struct txn_part part = {.verb = TXN_FORGET, .id = across->id};
     bool forget = across->finishing && atomic_load(&across->all_done);
     struct txn_across last = {.done = across->done,
@@ -529,7 +540,7 @@ static void decide(struct txn_across *across)
                               .keys = buf_view(&keys),
                               .key_count = across->part_count,
                               .steps = buf_view(&home->steps)};
-    int error = send(home, &packed, left_ms(across), 0, decided);
+    int error = send(home, &packed, left_ms(across), across->overdraft, decided);
     buf_deinit(&keys);
     go_on(across, home, error);
 }
@@ -575,8 +586,8 @@ static int ask(struct txn_across *across, uint32_t manner)
         tags[count] = tag_of(part, part->asked);
         parts[count++] = part;
     }
-    int error = client__start_together(across->client, commands, tags, count, manner, answered,
-                                       parts, &across->left);
+    int error = client__start_together(across->client, commands, tags, count,
+                                       manner | across->overdraft, answered, parts, &across->left);
     for (uint32_t i = 0; i < count; i++) {
         buf_deinit(&values[i]);
     }
@@ -670,6 +681,8 @@ static void met(void *context, const struct skv_result *result)
 
 int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner)
 {
+    across->overdraft = manner & CLIENT_OVERDRAFT;
+    across->request_id = id;
     if (request_id_is_set(id)) {
         uint64_t fingerprint = request_fingerprint(0, buf_view(&across->packed));
         across->has_request = true;
