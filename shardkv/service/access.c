@@ -66,10 +66,25 @@ static uint32_t judge_rights(struct kv_service *service, const struct rpc_caller
     return refused;
 }
 
-static bool needs_room(struct kv_service *service, const struct op *op)
+/* Refuses what nearly full disks do not admit; returns how many. */
+static uint32_t refuse_for_disks(struct kv_service *service, struct bytes block,
+                                 struct refusals *refusals)
 {
-    (void)service;
-    return quota_op_grows(op);
+    struct block_reader reader;
+    struct op op;
+    uint32_t refused = 0;
+    int error = block_open(block, &reader);
+    ASSERT(error == 0); /* block_check passed */
+    struct disk_check check = {.space = node_space(service->options.node),
+                               .now_ms = node_log_time(service->options.node),
+                               .age_ms = reader.header.age_ms};
+    for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
+        if (refusals->refused[i].error == 0) {
+            refusals->refused[i] = disk_gate_admit(service->disks, &op, &check);
+            refused += refusals->refused[i].error != 0;
+        }
+    }
+    return refused;
 }
 
 bool service__is_braked(struct kv_service *service, const struct op *op)
@@ -177,7 +192,7 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
     uint32_t refused =
         auth_is_on(service->guard) ? judge_rights(service, caller, *block, refusals) : 0;
     if (!node_stores_more(service->options.node)) {
-        uint32_t roomless = judge_each(service, *block, needs_room, ERR_NO_SPACE, refusals);
+        uint32_t roomless = refuse_for_disks(service, *block, refusals);
         if (refused == 0) {
             snprintf(refusals->text, sizeof(refusals->text), "%s", service_no_room_text);
         }

@@ -54,7 +54,9 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     service->guard = options->auth != NULL ? auth_guard(options->auth) : NULL;
     if (options->auth != NULL && options->clock != NULL) {
         service->quotas = quota_gate_create(options->auth);
+        quota_gate_measure_in(service->quotas, options->machine);
     }
+    service->disks = disk_gate_create(options->machine);
     if (options->clock != NULL) {
         service->operations = op_metrics_create();
         service->shards =
@@ -182,6 +184,7 @@ void kv_service_destroy(struct kv_service *service)
     kv_scan_hints_destroy(service->scan_hints);
     brakes_destroy(service->brakes);
     quota_gate_destroy(service->quotas);
+    disk_gate_destroy(service->disks);
     shard_metrics_destroy(service->shards);
     op_metrics_destroy(service->operations);
     slow_calls_destroy(service->slow_calls);

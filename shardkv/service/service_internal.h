@@ -13,6 +13,7 @@
 #include "shardkv/service/metrics/op_metrics.h"
 #include "shardkv/service/quota/quota.h"
 #include "shardkv/service/service.h"
+#include "shardkv/service/space/disk_gate.h"
 #include "shardkv/service/metrics/slow_calls.h"
 #include "shardkv/service/migration/strain.h"
 
@@ -30,6 +31,7 @@ struct kv_service {
     struct kv_service_options options;
     struct key_watch *watch;
     struct brakes *brakes;
+    struct disk_gate *disks;
     struct finish_pace finish_pace;
     struct deferral *deferral; /* every client write is proposed through it */
     const struct rpc_guard *guard; /* of options.auth, or NULL */

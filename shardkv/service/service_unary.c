@@ -208,6 +208,20 @@ static bool is_over_quota(const struct unary *unary)
     return true;
 }
 
+/* The same for nearly full disks. */
+static bool is_out_of_space(const struct unary *unary, const struct op *op, uint64_t age_ms)
+{
+    struct node *node = unary->service->options.node;
+    struct disk_check check = {
+        .space = node_space(node), .now_ms = node_log_time(node), .age_ms = age_ms};
+    struct quota_refusal refusal = disk_gate_admit(unary->service->disks, op, &check);
+    if (refusal.error != 0) {
+        struct op_result result = {.error = refusal.error, .version = refusal.version};
+        reply(unary, &result, service_no_room_text);
+    }
+    return refusal.error != 0;
+}
+
 /* takes `unary` if it returns 0 */
 static int propose(struct unary *unary)
 {
@@ -260,8 +274,7 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     if (asked->begun_ns != 0) {
         op_metrics_see_key(service->operations, op->key);
     }
-    if (!node_stores_more(service->options.node) && quota_op_grows(op)) {
-        refuse(asked, ERR_NO_SPACE, service_no_room_text);
+    if (!node_stores_more(service->options.node) && is_out_of_space(asked, op, header->age_ms)) {
         return;
     }
     if (service__pauses_writes(service)) {

@@ -150,7 +150,7 @@ static bool another_leads(void *context)
 static bool put_is(struct disk_test *test, int code)
 {
     struct skv_result result;
-    (void)skv_put(test->filler, "room", 4, "value", 5, 1000, &result);
+    (void)skv_append(test->filler, "room", 4, "value", 5, 1000, &result);
     return result.code == code;
 }
 

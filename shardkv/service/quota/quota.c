@@ -6,9 +6,9 @@
 
 #include "base/assert.h"
 #include "proto/shard_hash.h"
-#include "proto/counter.h"
 #include "proto/transaction.h"
 #include "shardkv/service/quota/bucket.h"
+#include "shardkv/service/quota/excess.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -52,12 +52,15 @@ struct entry {
     uint64_t chunked;        /* as `written`, for chunks */
     uint64_t chunked_before;
     struct waiting_txn waiting;
+    struct excess excess;
+    uint32_t shard_count; /* in the last count */
     uint64_t counted_ns;
     uint64_t next_count_ns;
 };
 
 struct quota_gate {
     struct auth *auth;
+    struct kv_machine *machine; /* or NULL */
     const _Atomic uint32_t *number;
     pthread_mutex_t mutex; /* guards the rest */
     uint32_t known;        /* the number that `entries` are of */
@@ -210,6 +213,11 @@ struct quota_gate *quota_gate_create(struct auth *auth)
     return gate;
 }
 
+void quota_gate_measure_in(struct quota_gate *gate, struct kv_machine *machine)
+{
+    gate->machine = machine;
+}
+
 void quota_gate_destroy(struct quota_gate *gate)
 {
     if (gate != NULL) {
@@ -226,82 +234,11 @@ bool quota_gate_is_on(const struct quota_gate *gate)
 
 /* ---- what an operation touches ---- */
 
-struct touched {
-    uint32_t count;
-    struct touched_key {
-        struct bytes key;
-        uint64_t grows; /* by so many bytes at most; 0: it does not */
-        bool is_txn_write;
-    } * keys;
-    struct touched_key one;
-    bool is_group_txn;
-    bool is_chunk;
-    struct txn_id id; /* of the chunk */
-};
-
-static void touch_steps(struct touched *touched, struct bytes packed)
-{
-    struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
-    uint32_t count = 0;
-    if (txn_read(packed, steps, &count) == 0) { /* else it is refused where it is applied */
-        touched->keys = mem_calloc(count, sizeof(*touched->keys));
-        touched->count = count;
-    }
-    for (uint32_t i = 0; i < touched->count; i++) {
-        bool grows = txn_step_writes(&steps[i]) && steps[i].kind != TXN_DELETE;
-        touched->keys[i] = (struct touched_key){
-            .key = steps[i].key, .grows = grows ? steps[i].key.size + steps[i].value.size : 0};
-        touched->keys[i].is_txn_write = txn_step_writes(&steps[i]);
-    }
-    free(steps);
-}
-
-/* Of what ends a transaction nothing: it has to come through. */
-static void touch(struct touched *touched, const struct op *op)
-{
-    *touched = (struct touched){0};
-    if (op->kind == OP_TXN) {
-        touch_steps(touched, op->value);
-        touched->is_group_txn = op->options == OP_OPTION_GROUP_TXN;
-    } else if (op->kind == OP_TXN_PART) {
-        struct txn_part part;
-        if (txn_part_read(op->value, &part) != 0) {
-            return;
-        }
-        if (part.verb == TXN_BEGIN) {
-            touched->one.key = op->key;
-            touched->count = 1;
-            touched->keys = &touched->one;
-        } else if (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE) {
-            touch_steps(touched, part.steps);
-            touched->is_chunk = part.large;
-            touched->id = part.id;
-        }
-    } else {
-        bool grows = op_is(op->kind, OP_TAKES_VALUE) || op->kind == OP_INCR;
-        size_t value_bytes = op->kind == OP_INCR ? COUNTER_BYTES_MAX : op->value.size;
-        touched->one = (struct touched_key){.key = op->key,
-                                            .grows = grows ? op->key.size + value_bytes : 0};
-        touched->count = 1;
-        touched->keys = &touched->one;
-    }
-}
-
-static void touched_deinit(struct touched *touched)
-{
-    if (touched->keys != &touched->one) {
-        free(touched->keys);
-    }
-}
-
 bool quota_op_grows(const struct op *op)
 {
     struct touched touched;
-    bool grows = false;
-    touch(&touched, op);
-    for (uint32_t i = 0; i < touched.count; i++) {
-        grows = grows || touched.keys[i].grows > 0;
-    }
+    touched_init(&touched, op);
+    bool grows = touched_written_bytes(&touched) > 0;
     touched_deinit(&touched);
     return grows;
 }
@@ -376,11 +313,32 @@ static enum room room_for_chunk(struct entry *entry, struct txn_id id, uint64_t 
     return ROOM_UNKNOWN;
 }
 
+static struct growth growth_in(const struct entry *entry, const struct touched *touched)
+{
+    return growth_of(touched,
+                     entry->quota.user[0] != '\0' ? BYTES_EMPTY : quota_prefix(&entry->quota));
+}
+
+/* Whether the operation does not fit if all that it writes is new. */
+static bool is_tight(const struct entry *entry, const struct touched *touched, uint64_t grows)
+{
+    return is_full(entry) ||
+           (touched->is_chunk && entry->quota.bytes > 0 && entry->is_counted &&
+            used_bytes(entry) + entry->prepared + entry->chunked + grows > entry->quota.bytes);
+}
+
 static enum room room_for(struct entry *entry, const struct touched *touched, uint64_t grows,
                           uint64_t now_ns)
 {
     if (grows == 0) {
         return ROOM_ENOUGH;
+    }
+    if (touched->is_measured && is_tight(entry, touched, grows)) {
+        struct growth growth = growth_in(entry, touched);
+        if (excess_allows(&entry->excess, entry->quota.bytes, growth)) {
+            return excess_awaits_count(&entry->excess, entry->quota.bytes, growth) ? ROOM_UNKNOWN
+                                                                                   : ROOM_ENOUGH;
+        }
     }
     if (is_full(entry)) {
         return ROOM_NONE;
@@ -428,6 +386,7 @@ struct judged {
     uint64_t now_ns;
     uint32_t count;
     bool found_full;
+    uint64_t lookup_cost;
     char *text;
 };
 
@@ -437,7 +396,7 @@ static void charge_further_writes(struct entry *entry, const struct touched *tou
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < touched->count; i++) {
-        count += touched->keys[i].is_txn_write &&
+        count += touched->keys[i].kind >= TXN_PUT &&
                  (entry->quota.user[0] != '\0' ||
                   bytes_has_prefix(touched->keys[i].key, quota_prefix(&entry->quota)));
     }
@@ -446,6 +405,24 @@ static void charge_further_writes(struct entry *entry, const struct touched *tou
         entry->done += count - 1;
         bucket_borrow(&entry->bucket, count - 1, now_ns);
     }
+}
+
+/* Looks up the rows if a quota is tight, and releases the mutex for that. False: not now. */
+static bool measure(struct quota_gate *gate, struct touched *touched, struct judged *judged)
+{
+    for (uint32_t i = 0; gate->machine != NULL && i < gate->count; i++) {
+        const struct entry *entry = &gate->entries[i];
+        uint64_t grows;
+        if ((touched->is_chunk || is_full(entry)) &&
+            concerns(entry, judged->user, touched, &grows) && (grows > 0 || touched->overdraft) &&
+            is_tight(entry, touched, grows)) {
+            pthread_mutex_unlock(&gate->mutex);
+            bool measured = touched_measure(touched, gate->machine, &judged->lookup_cost);
+            pthread_mutex_lock(&gate->mutex);
+            return measured;
+        }
+    }
+    return true;
 }
 
 static void judge(struct quota_gate *gate, const struct touched *touched, struct judged *judged,
@@ -492,7 +469,11 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
         struct entry *entry = &gate->entries[i];
         if (concerns(entry, judged->user, touched, &grows)) {
             entry->done++;
-            *(touched->is_chunk ? &entry->chunked : &entry->written) += grows;
+            if (touched->is_measured && is_tight(entry, touched, grows)) {
+                excess_admit(&entry->excess, growth_in(entry, touched));
+            } else {
+                *(touched->is_chunk ? &entry->chunked : &entry->written) += grows;
+            }
             bucket_take(&entry->bucket, judged->now_ns);
             if (touched->is_group_txn) {
                 charge_further_writes(entry, touched, judged->now_ns);
@@ -520,8 +501,13 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
     for (uint32_t i = 0; gate->count > 0 && block_next(&reader, &op) == 0; i++) {
         if (refusals[i].error == 0) {
             struct touched touched;
-            touch(&touched, &op);
-            judge(gate, &touched, &judged, &refusals[i]);
+            touched_init(&touched, &op);
+            if (measure(gate, &touched, &judged)) {
+                judge(gate, &touched, &judged, &refusals[i]);
+            } else {
+                refusals[i] = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
+                judged.count++;
+            }
             touched_deinit(&touched);
         }
     }
@@ -546,7 +532,7 @@ bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *ca
     while (!limited && block_next(&reader, &op) == 0) {
         struct touched touched;
         uint64_t grows;
-        touch(&touched, &op);
+        touched_init(&touched, &op);
         for (uint32_t i = 0; i < gate->count && !limited; i++) {
             const struct entry *entry = &gate->entries[i];
             limited = entry->quota.operations > 0 && concerns(entry, user, &touched, &grows);
@@ -649,7 +635,7 @@ void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
 static bool is_due(const struct entry *entry, uint64_t now_ns)
 {
     return entry->quota.bytes > 0 && now_ns >= entry->next_count_ns &&
-           (!entry->is_counted || entry->prepared + entry->chunked > 0 ||
+           (!entry->is_counted || entry->prepared + entry->chunked > 0 || entry->excess.uncounted_bytes > 0 ||
             entry->waiting.state == WAITING_FOR_COUNT || entry->waiting.state == WAITING_COUNTING ||
             entry->bytes + entry->written + entry->others_bytes >= entry->quota.bytes ||
             now_ns - entry->counted_ns >= QUOTA_COUNT_MAX_NS);
@@ -691,6 +677,22 @@ bool quota_gate_next_count(struct quota_gate *gate, uint64_t now_ns, struct quot
     return next != NULL;
 }
 
+/* Ordinary writes and migrations do not add to the excess. */
+static void count_excess(struct entry *entry, const struct quota_count *count, uint64_t bytes)
+{
+    uint64_t explained = entry->bytes + entry->written + entry->chunked;
+    struct growth change = {0};
+    if (entry->is_counted && entry->shard_count == count->shard_count) {
+        change.added_bytes = bytes > explained ? bytes - explained : 0;
+        change.freed_bytes = entry->bytes > bytes ? entry->bytes - bytes : 0;
+    }
+    entry->shard_count = count->shard_count;
+    excess_counted(&entry->excess, change, count->prepared_bytes);
+    if (count->prepared_bytes == 0 && bytes + entry->others_bytes < entry->quota.bytes) {
+        entry->excess = (struct excess){0};
+    }
+}
+
 void quota_gate_counted(struct quota_gate *gate, const struct quota_count *count, int error,
                         uint64_t bytes, uint64_t now_ns)
 {
@@ -705,6 +707,7 @@ void quota_gate_counted(struct quota_gate *gate, const struct quota_count *count
     if (entry != NULL && !has_keys(entry, count->keys, count->key_count)) {
         entry->next_count_ns = 0; /* of a user whose rights are others now */
     } else if (entry != NULL && error == 0) {
+        count_excess(entry, count, bytes);
         if (entry->is_counted && entry->written_before > 0) {
             double grown = bytes > entry->bytes ? (double)(bytes - entry->bytes) : 0;
             double part = grown / (double)entry->written_before;

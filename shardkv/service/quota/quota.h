@@ -8,6 +8,7 @@
  *               was written since could have filled the quota. Between two counts, of what is
  *               written such a part counts as was new between the last two: the rest took the
  *               place of former values. So a put costs neither a scan nor a look at the old value.
+ *   when full   the leader does look at the old values, and admits what space/growth.h allows.
  *   chunks      of large transactions must fit beside the rows and the other prepared chunks. One
  *               that seems not to fit waits for a new count, which omits what has since been
  *               canceled or overwritten. Only then is it refused. Every chunk waits for a
@@ -15,7 +16,7 @@
  *
  * A user's bytes are those of all keys that he has the right to write, whoever wrote them.
  *
- * Time comes from outside, in ns. Thread-safe; nothing here blocks. */
+ * Time comes from outside, in ns. Thread-safe; only those lookups may block. */
 #ifndef SHARDKV_SERVICE_QUOTA_H
 #define SHARDKV_SERVICE_QUOTA_H
 
@@ -29,6 +30,8 @@ struct quota_gate;
 
 struct quota_gate *quota_gate_create(struct auth *auth); /* gives; `auth` outlives it */
 void quota_gate_destroy(struct quota_gate *gate);        /* NULL is fine */
+/* Call it before the first operation. Without it, a full quota treats every row as new. */
+void quota_gate_measure_in(struct quota_gate *gate, struct kv_machine *machine);
 
 /* Whether it stores more than there is. What ends a transaction does not: it has to come through. `op` as block_check
  * lets it through. */
@@ -81,6 +84,7 @@ struct quota_count {
     uint32_t key_count;
     struct quota_keys *keys; /* no prefix of them begins with another */
     uint64_t begun_ns;
+    uint32_t shard_count;    /* that this group serves; the counter sets it */
     uint64_t prepared_bytes; /* in chunks of large transactions; the counter adds them */
 };
 /* The quota whose bytes are to be counted next; false: none is. No other is given until

@@ -70,6 +70,7 @@ static bool count_slice(void *context, bool stopping)
            counting->slice_rows < SLICE_ROWS && counting->slice_bytes < SLICE_BYTES) {
         if (kv_table_serves(table, counting->shard) != 0 ||
             counting->keys == counting->count.key_count) {
+            counting->count.shard_count += counting->keys > 0;
             counting->shard++;
             counting->keys = 0;
             counting->has_prepared = false;

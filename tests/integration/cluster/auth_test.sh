@@ -120,7 +120,7 @@ refuse 1 "read & '{orders}x'" bob txn 'if {orders}x = 1' 'put {orders}y 2'
 refuse 1 "no admin permission" bob quota set --prefix=orders/ --bytes=4
 allow root quota set --prefix=orders/ --bytes=4
 refuse 4 "no user & 'eve'" root quota set --user=eve --ops=1
-full() { ! as bob "$ctl" put orders/1 more >"$work/said" 2>&1 && has_keywords "quota & 'orders/' & full" "$work/said"; }
+full() { as bob "$ctl" put orders/1 two >"$work/said" 2>&1 && ! as bob "$ctl" put orders/1 more >"$work/said" 2>&1 && has_keywords "quota & 'orders/' & full" "$work/said"; }
 until_true 15 full || fail "a quota of bytes does not hold: $(cat "$work/said")"
 allow bob get orders/1
 allow root put other 1

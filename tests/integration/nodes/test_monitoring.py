@@ -37,7 +37,7 @@ class Monitoring(NodesTest):
             wait_for(lambda: "shardkv_cluster_report_up" not in scrape(other), "only nodes with a controller export the report")
 
             def put_and_report():
-                cluster.run("--timeout=2s", "put", "hot", "value")
+                cluster.run("--timeout=2s", "append", "hot", "value")
                 return cluster.report()
             wait_for(lambda: [hot["share"] for hot in put_and_report()["hot_shards"]] == [1], "one shard has all operations")
 

@@ -225,7 +225,7 @@ class Permissions(SecurityTest):
         client = self.connect(tokens["ann"])
         self.assertEqual(client("RPUSH", "shop:full:list", *["x" * 1000] * 300), 300)
         cluster.ctl("quota set --prefix=redis:0:shop:full: --bytes=200KiB")
-        eventually(lambda: self.assert_error(client("SET", "shop:full:more", 1), "quota"))
+        eventually(lambda: self.assert_error(client("APPEND", "shop:full:more", 1), "quota"))
         self.assertEqual(client.pipeline([("SET", "shop:free", 1), ("LLEN", "shop:full:list"), ("DEL", "shop:full:list")]), ["OK", 300, 1])
 
     def test_rate_quota(self):

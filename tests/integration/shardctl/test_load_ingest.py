@@ -183,7 +183,7 @@ class Quotas(Fixture):
         rows = [{"key": f"{full}{number}", "value": "v" * 1000} for number in range(100)]
         self.assertEqual(self.finish(self.start(rows, *FORCED))["ingested"], len(rows))
         self.ctl("quota", "set", f"--prefix={full}", "--bytes=50KiB")
-        wait_until(lambda: "quota" in self.cluster.ctl("put", rows[0]["key"], rows[0]["value"]).stderr,
+        wait_until(lambda: "quota" in self.cluster.ctl("cas", rows[0]["key"], "0", "v" * 1001).stderr,
                    "the ingested rows count toward the quota")
         allowed = self.rows(1000)
         report = self.finish(self.start([*allowed, {"key": full + "new", "value": "v"}], *FORCED), code=1)

@@ -178,6 +178,9 @@ class Quotas(Workload):
         if not self.stored:
             expect(calm_s < SETTLE_S + RECOUNT_S, "the quota is still full long after its rows were deleted")
             return False
+        for row in self.stored[:-1][:2]:  # the last one may have a delete in flight
+            if self.db.get(row):  # a write with an unknown outcome may not have stored it
+                expect(not is_denied(functools.partial(self.db.put, row, "q")), f"the full quota refused to shrink {row}")
         while self.stored:
             if not Write().perform(lambda: self.db.delete(self.stored[-1])):
                 return False

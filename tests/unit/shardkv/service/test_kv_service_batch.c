@@ -134,7 +134,7 @@ static void test_kv_service_batch_nearly_full_disk_refuses_what_grows(void **sta
     assert_int_equal(service_put(fixture, &header, key_in(2), "there").header.error, 0);
     node_set_room(fixture->node, NODE_ROOM_LITTLE);
     uint64_t end_ns = now_ns() + LIMIT_NS;
-    while (node_stores_more(fixture->node) && now_ns() < end_ns) {
+    while (node_space(fixture->node).shortage != NODE_SHORTAGE_LASTING && now_ns() < end_ns) {
         nanosleep(&(struct timespec){0, 2000000}, NULL); /* between looks at a condition */
     }
     assert_false(node_stores_more(fixture->node));
@@ -160,7 +160,7 @@ static void test_kv_service_batch_nearly_full_disk_refuses_what_grows(void **sta
         struct op_result result;
         assert_int_equal(results_next(&reader, OP_PUT, &result), 0);
         assert_int_equal(result.error, wanted[i]);
-        assert_true(wanted[i] == 0 || result.version == 0); /* no quota: to be tried again */
+        assert_true(wanted[i] == 0 || result.version == RESULT_DISK_FULL);
     }
     msg_batch_response_deinit(&response);
     assert_int_equal(service_get(fixture, key_in(2), value).header.error, ERR_NOT_FOUND);

@@ -225,13 +225,14 @@ static void test_kv_service_quota_counts_bytes_and_refuses_what_grows(void **sta
     }
     set_quota(0, bytes);
     wait_counted(fixture, bytes);
-    struct msg_write_response put = service_put(fixture, &no_header, key_in(2), "more");
+    struct msg_write_response put = service_put(fixture, &no_header, key_in(2), "0123456789+");
     assert_int_equal(put.header.error, ERR_NO_SPACE);
     assert_int_equal(put.version, RESULT_QUOTA_FULL);
     assert_keywords(put.header.message, "quota & prefix 'key' & full");
     assert_int_equal(service_append(fixture, &no_header, key_in(2), "x").header.error, ERR_NO_SPACE);
     assert_int_equal(service_get(fixture, key_in(2), value).header.error, 0);
     assert_string_equal(value, "0123456789");
+    assert_int_equal(service_put(fixture, &no_header, key_in(2), "9876543210").header.error, 0);
     struct buf request = {0};
     msg_delete_request_encode(&(struct msg_delete_request){.key = bytes_of_string(key_in(2))},
                               &request);

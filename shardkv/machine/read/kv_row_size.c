@@ -1,0 +1,26 @@
+#include "shardkv/machine/read/kv_row_size.h"
+
+#include "shardkv/machine/kv_machine_internal.h"
+
+int kv_machine_row_size(struct kv_machine *machine, uint32_t shard, struct bytes key,
+                        struct kv_row_size *out)
+{
+    *out = (struct kv_row_size){0};
+    int error = kv__gate_enter(machine);
+    if (error != 0) {
+        return error;
+    }
+    const struct store *store = &machine->store;
+    struct store_key store_key;
+    struct store_value value = {0};
+    key_of_data(shard, key, &store_key);
+    error = store->ops->get(store->store, NULL, store_key_view(&store_key), &value);
+    if (error == 0) {
+        struct data_row row = {0};
+        error = data_row_decode(value.bytes, &row);
+        *out = (struct kv_row_size){key.size + row.value.size, row.version};
+        store->ops->value_release(store->store, &value);
+    }
+    kv__gate_leave(machine);
+    return error == ERR_NOT_FOUND ? 0 : error;
+}
