@@ -4,7 +4,7 @@
  *   PREFIX "cursor:" DB ":" CURSOR    the Redis key at which the scan continues
  *
  * If the row cannot be written, for example by a read-only user, this gateway keeps the position in
- * memory instead. */
+ * memory instead. It also does so if the write is slow, and lets it finish in the background. */
 #ifndef REDIS_COMMANDS_KEYS_CURSOR_H
 #define REDIS_COMMANDS_KEYS_CURSOR_H
 
