@@ -4,6 +4,7 @@
 #include "base/containers/hash_table.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/removals.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -168,6 +169,6 @@ void command_run(struct call *call)
     if (call->argc > 2) { /* otherwise it has at most one key */
         command_prefetch(call);
     }
-    call->command->run(call);
+    removals_run(call);
     tx_scratch_release(call->tx, mark);
 }

@@ -136,8 +136,7 @@ static void deliver_failure(const struct batch *batch, struct session_state *sta
         /* RESP has no reply for this, and a client would take an error to mean "not done". */
         metric_add(&redis_unknown_outcome_count, 1);
         state->session.quit = true;
-    } else if (batch->request_count == 1 || store_is_outage(result->code) ||
-               result->code == SKV_NO_SPACE) {
+    } else if (batch->request_count == 1 || store_is_outage(result->code)) {
         for (size_t i = 0; i < count; i++) {
             session__refuse(state, result->error);
         }

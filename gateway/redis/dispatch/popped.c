@@ -6,6 +6,7 @@
 #include "base/metrics.h"
 #include "gateway/redis/dispatch/internal.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/shortage.h"
 
 enum { RETRY_MS = 200, PATIENCE_MS = 5 * 60 * 1000 };
 
@@ -91,6 +92,9 @@ static void run_push(struct tx *tx, void *context)
                                .db = popped->db});
     if (push->reply.buf.data[0] == '-') { /* "-TEXT\r\n" */
         tx_abort(tx, "%.*s", (int)push->reply.buf.size - 3, (const char *)push->reply.buf.data + 1);
+    }
+    if (tx_shortage(tx) != NULL) {
+        tx_shortage(tx)->adds_data = false; /* it only returns what the pop has freed */
     }
     if (creates && popped->expire_at_ms != 0) {
         object_expire_at(object, popped->expire_at_ms);

@@ -2,6 +2,7 @@
 
 #include "base/metrics.h"
 #include "client/batching.h"
+#include "client/client_internal.h"
 #include "client/reason.h"
 #include "client/request_id.h"
 #include "gateway/redis/runtime/fiber.h"
@@ -217,14 +218,15 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
 }
 
 static struct skv_result run_request(struct store *store, const struct skv_command *command,
-                                     struct request_id id, bool fences)
+                                     struct request_id id, bool fences, uint32_t manner)
 {
     struct skv_result result;
     struct window window = {.fiber = fiber_current(), .left = 1};
     struct operation operation = {&window, &result, NULL};
     metric_add(&redis_cluster_write_count, 1);
-    int error = fences ? client__start_fence(store->client, command, id, on_done, &operation)
-                       : client__start_once(store->client, command, id, 0, on_done, &operation);
+    int error = fences
+                    ? client__start_fence(store->client, command, id, on_done, &operation)
+                    : client__start_once(store->client, command, id, manner, on_done, &operation);
     if (error != 0) {
         return (struct skv_result){.outcome = SKV_NOT_DONE, .code = -error};
     }
@@ -239,15 +241,23 @@ static struct skv_result run_request(struct store *store, const struct skv_comma
 struct skv_result store_run_once(struct store *store, struct skv_command command,
                                  struct request_id id)
 {
-    return run_request(store, &command, id, false);
+    return run_request(store, &command, id, false, 0);
+}
+
+struct skv_result store_run_removal(struct store *store, struct skv_command command,
+                                    struct request_id id)
+{
+    struct skv_result result = run_request(store, &command, id, false, CLIENT_OVERDRAFT);
+    bool needs_upgrade = result.outcome == SKV_NOT_DONE && result.code == SKV_UNSUPPORTED;
+    return needs_upgrade ? store_run_once(store, command, id) : result;
 }
 
 struct skv_result store_settle(struct store *store, struct skv_command command,
                                struct request_id id)
 {
-    struct skv_result result = run_request(store, &command, id, true);
+    struct skv_result result = run_request(store, &command, id, true, 0);
     bool has_record = result.code == SKV_INVALID && result.version == RESULT_ID_REUSED;
-    return has_record ? store_run_once(store, command, id) : result;
+    return has_record ? store_run_removal(store, command, id) : result;
 }
 
 bool store_is_outage(int code)

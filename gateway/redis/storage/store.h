@@ -34,6 +34,9 @@ int store_read(struct store *store, const struct skv_command *commands, size_t c
  * the first result. */
 struct skv_result store_run_once(struct store *store, struct skv_command command,
                                  struct request_id id);
+/* The same for a write that may overdraw a full quota or disk (shortage.h). `id` may be zero. */
+struct skv_result store_run_removal(struct store *store, struct skv_command command,
+                                    struct request_id id);
 /* Suspends. Returns the result of an earlier store_run_once, and never executes the write. If it had
  * none, it now fails with SKV_VERSION_MISMATCH. After any other failure, its outcome is still unknown. */
 struct skv_result store_settle(struct store *store, struct skv_command command,
@@ -46,6 +49,10 @@ size_t store_combine_limit(const struct store *store);
 
 /* In results, it replaces SKV_DENIED if the reason is a storage quota. */
 enum { STORE_QUOTA_FULL = 1000 };
+static inline bool store_is_full(int code)
+{
+    return code == STORE_QUOTA_FULL || code == SKV_NO_SPACE;
+}
 /* Whether the code means that the cluster did not answer in time. */
 bool store_is_outage(int code);
 

@@ -75,10 +75,27 @@ static void add_step(struct plan *plan, struct txn_step step)
     plan->bytes += step.key.size + step.value.size + STEP_OVERHEAD_BYTES;
 }
 
+struct shortage *tx_shortage(struct tx *tx)
+{
+    return tx->retries->lacks_space ? &tx->shortage : NULL;
+}
+
+bool tx__may_overdraw(const struct tx *tx)
+{
+    return tx->retries->lacks_space && !tx->shortage.adds_data;
+}
+
+/* How many replaced pages the commit deletes itself. Their readers run again. */
+static size_t deletion_count(const struct tx *tx)
+{
+    return tx->retries->lacks_space ? tx->garbage.count : 0;
+}
+
 /* The first steps match tx->reads. The last one is a head, so that the result has its version. */
 static struct plan make_plan(struct tx *tx)
 {
     size_t count = tx->reads.count + tx->pages.count + tx->rows.count + tx->changes.count;
+    count += deletion_count(tx);
     if (count > SKV_TXN_STEPS_MAX) {
         tx_abort(tx,
                  "ERR the command reads and writes %zu rows, but one transaction is limited to %d; "
@@ -88,6 +105,9 @@ static struct plan make_plan(struct tx *tx)
     struct plan plan = {.steps = tx_alloc(tx, count * sizeof(*plan.steps))};
     for (size_t i = 0; i < tx->reads.count; i++) {
         add_step(&plan, tx__version_step(tx->reads.items[i]));
+    }
+    for (size_t i = 0; i < deletion_count(tx); i++) {
+        add_step(&plan, *(struct txn_step *)tx->garbage.items[i]);
     }
     for (size_t i = 0; i < tx->pages.count; i++) {
         add_step(&plan, *(struct txn_step *)tx->pages.items[i]);
@@ -130,6 +150,8 @@ static struct skv_result run_plan(struct tx *tx, struct plan plan)
     struct skv_result result;
     if (tx->tracks_outcome) {
         result = tx__write_tracked(tx, command);
+    } else if (tx__may_overdraw(tx)) {
+        result = store_run_removal(tx->store, command, (struct request_id){{0, 0}});
     } else {
         (void)store_run(tx->store, &command, 1, &result);
     }
@@ -146,7 +168,7 @@ static void after_commit(struct tx *tx, uint64_t last_version)
         const struct txn_step *page = tx->pages.items[i];
         page_cache_put(page->key, page->value);
     }
-    for (size_t i = 0; i < tx->garbage.count; i++) {
+    for (size_t i = deletion_count(tx); i < tx->garbage.count; i++) {
         sweeper_delete_row(tx->store, ((struct txn_step *)tx->garbage.items[i])->key);
     }
     for (size_t i = 0; i < tx->changes.count; i++) {
@@ -162,6 +184,18 @@ static void after_commit(struct tx *tx, uint64_t last_version)
             int64_t left_ms = entry->head.expire_at_ms - tx_now_ms(tx);
             sweeper_track_key(tx->store, entry->row_key,
                               left_ms > 0 ? (uint64_t)left_ms : entry->head.expire_at_ms != 0);
+        }
+    }
+}
+
+/* If another client has deleted a key meanwhile, the cluster takes a removal from it for growth. */
+static void retry_if_stale(struct tx *tx)
+{
+    const struct skv_result *heads = tx__read_heads(tx, &tx->reads, SKV_GET, NULL);
+    for (size_t i = 0; i < tx->reads.count; i++) {
+        struct tx_entry *entry = tx->reads.items[i];
+        if (entry->version != 0 && heads[i].version == 0) {
+            tx__conflict(tx, entry);
         }
     }
 }
@@ -191,6 +225,14 @@ void tx__commit(struct tx *tx)
     if (result.outcome == SKV_NOT_DONE && result.code == SKV_BUSY &&
         loop_monotonic_ms() < tx->retries->deadline_ms) {
         tx_retry(tx); /* the client had no capacity for a later phase */
+    }
+    if (result.outcome == SKV_NOT_DONE && store_is_full(result.code) &&
+        loop_monotonic_ms() < tx->retries->deadline_ms) {
+        if (!tx->retries->lacks_space) {
+            tx->retries->lacks_space = true;
+            tx_retry(tx);
+        }
+        retry_if_stale(tx);
     }
     tx_fail(tx, result.outcome, result.code);
 }

@@ -67,6 +67,12 @@ static void claim(struct tx *tx, const struct tx_list *entries)
         commands[i] = tx__pack(tx, steps, 2);
     }
     (void)store_run(tx->store, commands, entries->count, results);
+    for (size_t i = 0; i < entries->count; i++) {
+        if (store_is_full(results[i].code)) { /* a pop or the sweeper must still get its turn */
+            commands[i].timeout_ms = TX_REPAIR_TIMEOUT_MS;
+            (void)store_run_removal(tx->store, commands[i], (struct request_id){{0, 0}});
+        }
+    }
 }
 
 void tx__conflict(struct tx *tx, struct tx_entry *entry)

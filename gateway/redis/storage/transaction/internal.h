@@ -4,6 +4,7 @@
 
 #include "base/containers/hash_table.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/shortage.h"
 #include "gateway/redis/storage/transaction/head.h"
 #include "proto/transaction.h"
 
@@ -53,6 +54,7 @@ struct tx_retries {
     uint64_t deadline_ms;
     uint32_t runs;
     uint32_t conflicts;
+    bool lacks_space;     /* shortage.h */
     bool wants_snapshot;  /* a read-only run has failed its validation */
     bool lacks_snapshots; /* the cluster has refused one of this size */
     struct buf reads;     /* of the previous run: { varint db, sized key } */
@@ -76,6 +78,7 @@ struct tx {
     bool expects_writes;
     bool reads_as_stored;
     bool tracks_outcome;
+    struct shortage shortage;
     uint64_t started_ms;
     int64_t now_ms;
 
@@ -163,6 +166,7 @@ bool head_cache_load(struct tx_entry *entry);
 
 /* ---- commit.c ---- */
 void tx__commit(struct tx *tx);
+bool tx__may_overdraw(const struct tx *tx);
 /* The cheapest command that runs these steps atomically. */
 struct skv_command tx__pack(struct tx *tx, const struct txn_step *steps, size_t count);
 /* Puts a head with this TTL (0: none), or deletes it if `value` is empty. */

@@ -1,0 +1,42 @@
+#include "gateway/redis/commands/removals.h"
+
+#include "gateway/redis/storage/shortage.h"
+
+#include <stdio.h>
+#include <string.h>
+
+/* The writes that Redis allows at maxmemory, and the moves with which workers take a job. */
+static const char REMOVALS[] =
+    " del unlink getdel getex flushall flushdb move rename renamenx"
+    " expire expireat persist pexpire pexpireat hdel smove spop srem xdel xtrim"
+    " lpop rpop lmpop blpop brpop blmpop lrem ltrim lmove blmove rpoplpush brpoplpush"
+    " zrem zremrangebylex zremrangebyrank zremrangebyscore"
+    " zmpop zpopmax zpopmin bzmpop bzpopmax bzpopmin ";
+
+static bool is_removal(const struct command *command)
+{
+    char word[64];
+    (void)snprintf(word, sizeof(word), " %s ", command->name);
+    return strstr(REMOVALS, word) != NULL;
+}
+
+void removals_run(struct call *call)
+{
+    const struct command *command = call->command;
+    struct shortage *shortage = tx_shortage(call->tx);
+    if (shortage == NULL) {
+        command->run(call);
+        return;
+    }
+    /* As in Redis, a script's first write decides for the whole script. */
+    if ((command->flags & COMMAND_WRITE) != 0 && !shortage->script_has_written) {
+        shortage->adds_data |= !is_removal(command);
+        shortage->script_has_written = shortage->in_script;
+    }
+    bool is_script = strncmp(command->name, "eval", 4) == 0;
+    shortage->in_script |= is_script;
+    command->run(call);
+    if (is_script) {
+        *shortage = (struct shortage){.adds_data = shortage->adds_data};
+    }
+}

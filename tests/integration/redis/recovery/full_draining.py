@@ -1,0 +1,121 @@
+"""At a full quota or disk, removals work until the backlog is gone, and other writes are refused."""
+import itertools
+import os
+import subprocess
+import sys
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import Cluster
+from redis_gateway import BIN_DIR, Error, Gateway
+
+JOBS = [b"%04d" % i + bytes(996) for i in range(1500)]
+SIZES = {"small": 20, "paged": 2000, "{}untagged": 2000}
+REMOVALS = ["LPOP @l", "BRPOP @l 1", "LMPOP 1 @l LEFT COUNT 2", "LREM @l 0 7", "LTRIM @l 1 -2", "RPOPLPUSH @l @l2",
+            "HDEL @h 1", "SMOVE @s @s2 3", "SPOP @s", "BZPOPMIN @z 1", "ZREMRANGEBYRANK @z 0 5", "XDEL @x 9-1",
+            "XTRIM @x MAXLEN 5", "EXPIRE @h 600", "PERSIST @h", "GETEX @v EX 600", "GETDEL @v", "RENAME @s @renamed", "DEL @h"]
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+class SmallDisks(Cluster):
+    def start_replica(self, number):
+        disk = Path(self.work, f"r{number}")
+        disk.mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", disk], check=True)
+        super().start_replica(number)
+
+    def __exit__(self, *error):
+        for disk in Path(self.work).glob("r?"):
+            subprocess.run(["umount", "--lazy", disk], check=True)
+        super().__exit__()
+
+    def fill(self, number):
+        disk = Path(self.work, f"r{number}")
+        space = os.statvfs(disk)
+        subprocess.run(["fallocate", "-l", str(space.f_bavail * space.f_frsize - (13 << 20)), disk / "other"], check=True)
+
+
+class Draining(unittest.TestCase):
+    def start(self, cluster):
+        self.cluster = self.enterContext(cluster)
+        # A refusal that waits for this timeout fails the test at its socket.
+        self.gateways = [self.enterContext(Gateway(cluster, "--timeout=200s")) for _ in range(2)]
+        self.client = self.enterContext(self.gateways[0].client())
+        self.numbers = itertools.count()
+        self.client("RPUSH", "jobs", *JOBS)
+        for name, size in SIZES.items():
+            pairs = [i // 2 for i in range(2 * size)]
+            self.client.pipeline([("RPUSH", name + "l", *range(size)), ("SADD", name + "s", *range(size)),
+                                  ("HSET", name + "h", *pairs), ("ZADD", name + "z", *pairs), ("SET", name + "v", "v" * 50 * size),
+                                  *[("XADD", name + "x", f"{i}-1", "f", i) for i in range(size)]])
+        self.assertEqual(self.txn(f"put redis:a{i} value" for i in range(1200)), 0)
+
+    def txn(self, steps):
+        return subprocess.run([f"{BIN_DIR}/shardctl", "txn", "--timeout=200s"], input="\n".join(steps), text=True, timeout=90,
+                              env=self.cluster.environment, check=False, stdout=subprocess.DEVNULL).returncode
+
+    def is_full(self):
+        reply = self.client("SET", f"probe{next(self.numbers)}", 1)
+        return isinstance(reply, Error) and reply.text.startswith("OOM")
+
+    def check_native_writes(self):
+        self.cluster.ctl("put", "redis:a0", "other").check_returncode()
+        self.assertEqual(self.cluster.ctl("put", "redis:a0", "longer").returncode, 1)
+        for old, new, count in ("a", "b", 1200), ("b", "c", 3):
+            deletes = [f"delete redis:{old}{i}" for i in range(count)]
+            self.assertEqual(self.txn(deletes + [f"put redis:{new}{i} longer" for i in range(count)]), 1)
+            self.assertEqual(self.txn(deletes + [f"put redis:{new}{i} value" for i in range(count)]), 0)
+
+    def work(self, gateway):
+        with gateway.client() as client:
+            return [job for jobs in iter(lambda: client("LPOP", "jobs", 7), None) for job in jobs]
+
+    def drain(self):
+        client = self.client
+        wait_until(self.is_full)
+        self.check_native_writes()
+        for name, command in itertools.product(SIZES, REMOVALS):
+            self.assertNotIsInstance(client(*command.replace("@", name).split()), Error, (name, command))
+        popped, pushed = client.pipeline([("LPOP", "jobs"), ("RPUSH", "jobs", bytes(5000))])
+        self.assertEqual((popped, pushed.text[:3]), (JOBS[0], "OOM"))
+        self.assertEqual(client.pipeline([("MULTI",), ("LPOP", "jobs"), ("EXPIRE", "pagedz", 600), ("EXEC",)])[-1], [JOBS[1], 1])
+        self.assertEqual(client("EVAL", "return redis.call('SET', 'taken', redis.call('LPOP', 'jobs'))", 0), "OK")
+        self.assertRegex(client("EVAL", "return redis.call('SET', 'new', 1)", 0).text, "^OOM")
+        with ThreadPoolExecutor() as pool:
+            self.assertEqual(sorted(itertools.chain(*pool.map(self.work, self.gateways))), JOBS[3:])
+
+    def test_quota(self):
+        self.start(Cluster(BIN_DIR))
+        self.cluster.ctl("quota", "set", "--prefix=redis:", "--bytes=100KiB").check_returncode()
+        self.drain()
+        hoard = "redis.call('DEL', 'none') return redis.call('SET', ARGV[1], string.rep('x', 50000))"
+        self.assertTrue(any(isinstance(self.client("EVAL", hoard, 0, i), Error) for i in range(200)))
+        self.assertEqual([self.client("EXPIRE", "pagedl", 600), self.client("FLUSHDB")], [1, "OK"])
+        wait_until(lambda: not self.is_full())
+
+    @unittest.skipUnless("OWN_MOUNTS" in os.environ, "cannot create a mount namespace")
+    def test_disk(self):
+        self.start(SmallDisks(BIN_DIR))
+        leader = self.cluster.leader()
+        self.cluster.fill(leader)
+        wait_until(lambda: self.assertFalse(self.is_full()) or self.cluster.leader() != leader)
+        for number in {1, 2, 3} - {leader}:
+            self.cluster.fill(number)
+        self.drain()
+        for file in Path(self.cluster.work).glob("r?/other"):
+            file.unlink()
+        wait_until(lambda: not self.is_full())
+
+
+if __name__ == "__main__":
+    if "OWN_MOUNTS" not in os.environ and subprocess.run(["unshare", "-rm", "true"], check=False).returncode == 0:
+        os.execvpe("unshare", ["unshare", "-rm", sys.executable, *sys.argv], os.environ | {"OWN_MOUNTS": "1"})
+    unittest.main()
