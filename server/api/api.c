@@ -21,6 +21,9 @@ static const struct {
 enum {
     SINGLE_KEY_COUNT = sizeof(SINGLE_KEY_METHODS) / sizeof(SINGLE_KEY_METHODS[0]),
     UNARY_COUNT = SINGLE_KEY_COUNT + 3,
+    /* Below the RPC server's own limit, so that calls that wait for an unavailable shard cannot
+     * lock out health checks, migrations and administrators. */
+    CALLS_MAX = 3072,
     DRAIN_POLL_NS = 2 * NS_PER_MS,
 };
 
@@ -38,8 +41,9 @@ struct api {
 struct api *api_create(const struct api_clients_options *options)
 {
     struct api *api = mem_calloc(1, sizeof(*api));
+    api->unary.calls = (struct budget)BUDGET_INITIALIZER(CALLS_MAX);
     api->unary.clients = api_clients_create(options);
-    api->unary.compression = api_compression_create(&api->unary.budget);
+    api->unary.compression = api_compression_create(&api->unary.calls);
     api->streams = api_streams_create(api->unary.clients, api->unary.compression);
     return api;
 }
@@ -82,8 +86,7 @@ void api_stop(struct api *api, uint64_t grace_ns)
 {
     uint64_t deadline_ns = clock_now_ns(clock_system()) + grace_ns;
     atomic_store(&api->unary.stopping, true);
-    while (atomic_load(&api->unary.budget.calls) > 0 &&
-           clock_now_ns(clock_system()) < deadline_ns) {
+    while (budget_total(&api->unary.calls) > 0 && clock_now_ns(clock_system()) < deadline_ns) {
         (void)nanosleep(&(struct timespec){.tv_nsec = DRAIN_POLL_NS}, NULL);
     }
     api_streams_stop(api->streams);

@@ -7,6 +7,7 @@
 #include "base/threads/ticker.h"
 #include "client/client_internal.h"
 #include "client/embedded.h"
+#include "server/api/memory.h"
 #include "server/api/status.h"
 
 #include <stdlib.h>
@@ -15,6 +16,7 @@
 #include <time.h>
 
 enum { CLIENTS_MAX_DEFAULT = 1024, SWEEP_NS = 500 * NS_PER_MS };
+enum { CLIENT_BYTES = 256 * 1024 }; /* an estimate, with its connections to a few groups */
 #define IDLE_NS_DEFAULT (300 * NS_PER_S)
 
 struct api_client {
@@ -24,6 +26,7 @@ struct api_client {
     uint64_t idle_since_ns; /* 0: used since the last sweep */
     struct skv_client *library;
     struct auth_identity identity;
+    struct charge memory;
 };
 TAILQ_HEAD(client_list, api_client);
 
@@ -69,6 +72,7 @@ static void sweep(void *context)
     struct api_clients *clients = context;
     uint64_t now_ns = clock_now_ns(clock_system());
     struct api_client *next = NULL;
+    uint64_t cached_max = budget_limit(budget_client_memory()) / 4 / CLIENT_BYTES;
     pthread_mutex_lock(&clients->mutex);
     for (struct api_client *at = TAILQ_FIRST(&clients->open); at != NULL; at = next) {
         next = TAILQ_NEXT(at, link);
@@ -76,7 +80,9 @@ static void sweep(void *context)
             continue;
         }
         at->idle_since_ns = at->idle_since_ns != 0 ? at->idle_since_ns : now_ns;
-        if (clients->stopped || now_ns - at->idle_since_ns >= clients->options.idle_ns) {
+        bool is_surplus = clients->open_count > cached_max && at->idle_since_ns != now_ns;
+        if (clients->stopped || is_surplus ||
+            now_ns - at->idle_since_ns >= clients->options.idle_ns) {
             retire(clients, at);
         }
     }
@@ -88,6 +94,7 @@ static void sweep(void *context)
         next = TAILQ_NEXT(retired, link);
         client_embedded_close(retired->library);
         auth_identity_deinit(&retired->identity);
+        charge_release(&retired->memory);
         free(retired);
     }
 }
@@ -210,7 +217,16 @@ int api_clients_acquire(struct api_clients *clients, const struct rpc_caller *ca
     }
     int error = clients->stopped ? ERR_SHUTDOWN : 0;
     if (error == 0 && client == NULL) {
-        error = open_client(clients, &identity, hash, &client);
+        struct charge memory =
+            api_charge(budget_client_memory(), auth_account(clients->options.auth, caller));
+        error = api_charge_set(&memory, CLIENT_BYTES)
+                    ? open_client(clients, &identity, hash, &client)
+                    : ERR_BUSY;
+        if (error == 0) {
+            client->memory = memory;
+        } else {
+            charge_release(&memory);
+        }
     }
     if (error == 0) {
         TAILQ_REMOVE(&clients->open, client, link);

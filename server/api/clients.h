@@ -30,7 +30,7 @@ void api_clients_stop(struct api_clients *clients);
 void api_clients_destroy(struct api_clients *clients);
 
 /* gives a reference. ERR_UNAVAILABLE: no config yet. ERR_BUSY: `clients_max` other clients are in
- * use. ERR_SHUTDOWN. A NULL `caller` is anonymous. */
+ * use, or the caller's memory budget is exhausted. ERR_SHUTDOWN. A NULL `caller` is anonymous. */
 int api_clients_acquire(struct api_clients *clients, const struct rpc_caller *caller,
                         struct api_client **out) MUST_USE;
 /* The same from a handler. NULL: the call or stream has been failed as not executed. */

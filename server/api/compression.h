@@ -1,15 +1,16 @@
 /* Compressed requests (gzip, deflate) and replies (gzip). The RPC threads also carry Raft messages,
- * so all but small messages are processed by a worker thread, which starts on first use. */
+ * so all but small messages are processed by a worker thread, which starts on first use. It also
+ * decodes large uncompressed requests. */
 #ifndef API_COMPRESSION_H
 #define API_COMPRESSION_H
 
 #include "base/rpc/service.h"
-#include "server/api/budget.h"
+#include "server/api/memory.h"
 
 struct api_compression;
 
-/* gives. Messages that wait for the worker count against `budget`. */
-struct api_compression *api_compression_create(struct api_budget *budget);
+/* gives. Messages that wait for the worker count against `calls`. */
+struct api_compression *api_compression_create(struct budget *calls);
 /* takes; after the server has shut down. */
 void api_compression_destroy(struct api_compression *compression);
 

@@ -3,7 +3,8 @@
 #include "server/api/status.h"
 #include "server/api/streams/task.h"
 
-enum { STEP_MS = 100, PROGRESS_NS = 100 * NS_PER_MS, SLOT_POLL_NS = 20 * NS_PER_MS };
+enum { STEP_MS = 100, PROGRESS_NS = 100 * NS_PER_MS };
+enum { DELETION_BYTES = 6 * 1024 * 1024 }; /* the keys that it reads ahead, and one batch */
 
 struct delete_task {
     struct task task;
@@ -30,11 +31,12 @@ static uint64_t open_deletion(struct delete_task *self, uint64_t now_ns)
         return task_fail(task, SKV_TIMEOUT, NULL);
     }
     if (!task_take_slot(task, SLOT_DELETION)) {
-        return task_may_wait(task, SKV_BUSY, now_ns)
-                   ? now_ns + SLOT_POLL_NS
-                   : task_fail(task, SKV_BUSY,
-                               "this server is deleting too many ranges; try again or use another "
-                               "server");
+        return task_await_capacity(
+            task, "this server is deleting too many ranges; try again or use another server",
+            now_ns);
+    }
+    if (!task_reserve(task, DELETION_BYTES)) {
+        return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
     }
     const struct skv_deletion_options options = {
         .size = sizeof(options),

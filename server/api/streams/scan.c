@@ -1,9 +1,17 @@
 /* KeyValue.Scan, as a task (task.h). */
+#include "base/min_max.h"
 #include "client/client_internal.h"
+#include "client/scan/scan_pages.h"
 #include "proto/messages/messages_api_streams.h"
 #include "server/api/streams/task.h"
 
-enum { READ_AHEAD_BYTES = 8 * 1024 * 1024, SLOT_POLL_NS = 10 * NS_PER_MS };
+enum {
+    READ_AHEAD_BYTES_MIN = 256 * 1024,
+    READ_AHEAD_BYTES_MAX = 8 * 1024 * 1024,
+    READ_AHEAD_DIVISOR = 24,  /* of the memory that is available to the account */
+    PAGE_COPIES = 3,          /* of a large row: in flight, in the scan and in the response */
+    RESPONSE_ROWS_MAX = 2048, /* keeps a step short */
+};
 
 struct scan_task {
     struct task task;
@@ -12,7 +20,50 @@ struct scan_task {
     struct buf cursor;          /* after the last row that is in a response */
     uint64_t row_count;
     uint64_t limit;
+    size_t read_ahead_bytes;
+    size_t page_bytes; /* the largest page for which memory is reserved */
 };
+
+static bool reserve(struct scan_task *self, size_t page_bytes)
+{
+    if (!task_reserve(&self->task, self->read_ahead_bytes + PAGE_COPIES * page_bytes)) {
+        return false;
+    }
+    self->page_bytes = page_bytes;
+    return true;
+}
+
+static void limit_pages(struct scan_task *self)
+{
+    uint32_t in_flight = (uint32_t)max_of(2 * self->read_ahead_bytes / self->page_bytes, 1);
+    scan_limit_pages(self->scan, (struct scan_page_limit){self->page_bytes, in_flight});
+}
+
+static void park(struct task *task)
+{
+    struct scan_task *self = (struct scan_task *)task;
+    if (!task->close_blocks) { /* a consistent scan must keep its snapshot */
+        skv_scan_close(self->scan);
+        self->scan = NULL;
+        self->held = NULL;
+        task_release_slot(task);
+        (void)task_reserve(task, 0);
+    }
+}
+
+static uint64_t grow_pages(struct scan_task *self, uint64_t now_ns)
+{
+    size_t page_bytes = scan_largest_page_bytes(self->scan) / 8 * 9;
+    if (reserve(self, page_bytes)) {
+        limit_pages(self);
+        return TASK_AGAIN;
+    }
+    park(&self->task); /* scans that kept their memory would wait for each other */
+    if (self->scan == NULL) {
+        self->page_bytes = page_bytes;
+    }
+    return task_await_capacity(&self->task, API_MEMORY_TEXT, now_ns);
+}
 
 static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
 {
@@ -22,11 +73,14 @@ static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
         return task_fail(task, SKV_INVALID, "the request is not a valid ScanRequest");
     }
     if (!task_take_slot(task, request.consistent ? SLOT_CONSISTENT_SCAN : SLOT_SCAN)) {
-        return task_may_wait(task, SKV_BUSY, now_ns)
-                   ? now_ns + SLOT_POLL_NS
-                   : task_fail(
-                         task, SKV_BUSY,
-                         "this server is running too many scans; try again or use another server");
+        return task_await_capacity(
+            task, "this server is running too many scans; try again or use another server", now_ns);
+    }
+    uint64_t share = budget_available(budget_client_memory(), task->account) / READ_AHEAD_DIVISOR;
+    self->read_ahead_bytes = min_of(max_of(share, READ_AHEAD_BYTES_MIN), READ_AHEAD_BYTES_MAX);
+    if (!reserve(self, max_of(self->page_bytes, self->read_ahead_bytes / 4))) {
+        task_release_slot(task);
+        return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
     }
     struct bytes cursor = self->row_count > 0 ? buf_view(&self->cursor) : request.cursor;
     const struct skv_scan_options options = {
@@ -42,7 +96,7 @@ static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
         .cursor = task_option(cursor),
         .cursor_size = cursor.size,
         .limit = request.limit != 0 ? request.limit - self->row_count : 0,
-        .bytes_max = READ_AHEAD_BYTES,
+        .bytes_max = self->read_ahead_bytes,
         .keys_only = request.keys_only,
         .backward = request.reverse,
         .consistent = request.consistent,
@@ -53,6 +107,7 @@ static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
     if (code != SKV_OK) {
         return task_fail(task, code, why);
     }
+    limit_pages(self);
     client__scan_notify(self->scan, task_wake, task);
     self->limit = request.limit;
     task->close_blocks = request.consistent;
@@ -82,7 +137,8 @@ static uint64_t step(struct task *task, uint64_t now_ns)
     struct buf *response = &task->response;
     const struct skv_row *row = self->held != NULL ? self->held : skv_scan_next(self->scan, 0);
     self->held = NULL;
-    while (row->code == SKV_OK &&
+    uint64_t end_count = self->row_count + RESPONSE_ROWS_MAX;
+    while (row->code == SKV_OK && self->row_count < end_count &&
            (response->size == 0 ||
             response->size + row->key_size + row->value_size <= TASK_RESPONSE_BYTES)) {
         add_row(self, row);
@@ -98,6 +154,9 @@ static uint64_t step(struct task *task, uint64_t now_ns)
     if (response->size > 0 || task->complete) {
         return TASK_AGAIN;
     }
+    if (scan_largest_page_bytes(self->scan) > self->page_bytes) {
+        return grow_pages(self, now_ns);
+    }
     if (task_may_wait(task, row->code, now_ns)) {
         uint64_t wake_ns = client__scan_wake_ns(self->scan);
         return wake_ns < task->give_up_ns ? wake_ns : task->give_up_ns;
@@ -105,17 +164,6 @@ static uint64_t step(struct task *task, uint64_t now_ns)
     char why[SKV_ERROR_TEXT_BYTES];
     int error = client__scan_error(self->scan, why, sizeof(why));
     return task_fail(task, row->code, client__code(error) == row->code ? why : NULL);
-}
-
-static void park(struct task *task)
-{
-    struct scan_task *self = (struct scan_task *)task;
-    if (!task->close_blocks) { /* a consistent scan must keep its snapshot */
-        skv_scan_close(self->scan);
-        self->scan = NULL;
-        self->held = NULL;
-        task_release_slot(task);
-    }
 }
 
 static void close_scan(struct task *task)

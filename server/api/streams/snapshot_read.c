@@ -2,6 +2,7 @@
  * so that reads of an unavailable shard neither keep the threads nor delay a shutdown until their
  * deadlines. */
 #include "base/containers/array.h"
+#include "base/min_max.h"
 #include "client/snapshot/key_view.h"
 #include "proto/messages/messages_api_streams.h"
 #include "proto/messages/messages_snapshot.h"
@@ -14,6 +15,12 @@ enum {
     KEYS_PER_EXTRA_MS = 20, /* of an attempt */
     RETRY_NS = 20 * NS_PER_MS,
     VALUES_BYTES_MAX = 16 * 1024 * 1024,
+    /* A read first reserves a small share of the available memory, and more if that was too little. */
+    VALUES_BYTES_MIN = 64 * 1024,
+    VALUES_DIVISOR = 64,
+    VALUES_GROWTH = 8,
+    KEY_OVERHEAD_BYTES = 64, /* in `keys` and the library's indexes */
+    FIRST_PAGES_BYTES = 4 * 1024 * 1024,
 };
 
 struct snapshot_task {
@@ -23,6 +30,8 @@ struct snapshot_task {
     bool counted;
     bool admitted;
     int last_code;
+    size_t keys_bytes;   /* reserved for as long as the task lives */
+    size_t values_bytes; /* that the next attempt of a read may return */
     /* Of a stream: */
     struct key_view *view;
     uint32_t sent_count;
@@ -46,7 +55,7 @@ static int take_key(void *context, struct bytes key)
     return 0;
 }
 
-/* Checks the keys, and waits for a slot if the snapshot is large. */
+/* Checks the keys, and waits for memory, and for a slot if the snapshot is large. */
 static uint64_t admit(struct snapshot_task *self, uint64_t now_ns)
 {
     struct task *task = &self->task;
@@ -58,13 +67,24 @@ static uint64_t admit(struct snapshot_task *self, uint64_t now_ns)
     self->counted = true;
     if (task->stream != NULL || self->key_count > SNAPSHOT_REQUEST_KEYS_MAX) {
         if (!task_take_slot(task, SLOT_LARGE_SNAPSHOT)) {
-            return task_may_wait(task, SKV_BUSY, now_ns)
-                       ? now_ns + RETRY_NS
-                       : task_fail(task, SKV_BUSY,
-                                   "this server is running too many large snapshot reads; try "
-                                   "again or use another server");
+            return task_await_capacity(task,
+                                       "this server is running too many large snapshot reads; try "
+                                       "again or use another server",
+                                       now_ns);
         }
     }
+    size_t result_bytes = task->call != NULL ? sizeof(struct skv_result) : 0;
+    self->keys_bytes = self->key_count * (KEY_OVERHEAD_BYTES + result_bytes);
+    if (self->keys_bytes > budget_limit(budget_client_memory())) {
+        return task_fail(
+            task, SKV_BUSY,
+            "the snapshot exceeds the server's memory budget; read fewer keys, or raise --memory");
+    }
+    if (!task_reserve(task, self->keys_bytes + (task->stream != NULL ? FIRST_PAGES_BYTES : 0))) {
+        return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
+    }
+    uint64_t share = budget_available(budget_client_memory(), task->account) / VALUES_DIVISOR;
+    self->values_bytes = min_of(max_of(share, VALUES_BYTES_MIN), VALUES_BYTES_MAX);
     if (msg_api_snapshot_decode(task->request, take_key, self) != 0) {
         return task_fail(task, SKV_INVALID, NULL);
     }
@@ -110,7 +130,7 @@ static int read_all(struct snapshot_task *self, uint32_t timeout_ms)
 {
     struct skv_result *rows = mem_calloc(self->keys.count + 1, sizeof(*rows));
     int code = client__snapshot(api_client_library(self->task.client), self->keys.items,
-                                self->keys.count, timeout_ms, rows, VALUES_BYTES_MAX);
+                                self->keys.count, timeout_ms, rows, self->values_bytes);
     for (size_t i = 0; i < self->keys.count && code == SKV_OK; i++) {
         struct bytes value = bytes_of(rows[i].value, rows[i].value_size);
         add_entry(self, i, (struct key_view_row){rows[i].version, value});
@@ -127,7 +147,18 @@ static uint64_t step_read(struct task *task, uint64_t now_ns)
         return admit(self, now_ns);
     }
     if (task_may_wait(task, self->last_code, now_ns)) {
+        /* The response repeats the keys and the values. */
+        if (!task_reserve(task, self->keys_bytes + task->request.size + 2 * self->values_bytes)) {
+            return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
+        }
         self->last_code = read_all(self, attempt_ms(self, now_ns));
+        (void)task_reserve(task, self->keys_bytes);
+    }
+    if (self->last_code == SKV_TOO_LARGE && task->response.size == 0 &&
+        self->values_bytes < VALUES_BYTES_MAX) {
+        self->values_bytes = min_of(VALUES_GROWTH * self->values_bytes, VALUES_BYTES_MAX);
+        self->last_code = SKV_TIMEOUT;
+        return TASK_AGAIN;
     }
     task->complete = self->last_code == SKV_OK;
     return task->complete ? TASK_AGAIN : retry_or_fail(self);
@@ -173,6 +204,12 @@ static uint64_t step_stream(struct task *task, uint64_t now_ns)
     int error = self->view == NULL && self->key_count > 0 ? open_view(self, deadline_ns) : 0;
     error = error != 0 ? error : fill_response(self, deadline_ns);
     task->complete = self->sent_count == self->key_count;
+    if (self->view != NULL &&
+        !task_reserve(task, self->keys_bytes +
+                                max_of(key_view_page_bytes(self->view) + task->response.size,
+                                       FIRST_PAGES_BYTES))) {
+        return task_fail(task, SKV_BUSY, API_MEMORY_TEXT); /* waiting would keep the pages */
+    }
     if (task->response.size > 0 || task->complete) { /* an error shows again in the next step */
         task->give_up_ns = 0;
         self->last_code = SKV_TIMEOUT;

@@ -1,7 +1,8 @@
-/* Schedules tasks: see task.h. No other lock is taken under streams->mutex. */
+/* Schedules tasks: see task.h. Only the locks of budgets are taken under streams->mutex. */
 #include "server/api/streams/task.h"
 
 #include "base/assert.h"
+#include "base/min_max.h"
 #include "base/threads/thread.h"
 #include "client/reason.h"
 #include "server/api/status.h"
@@ -10,8 +11,11 @@
 
 enum {
     QUICK_THREADS_MAX = 2,
-    BLOCKING_THREADS_MAX = 32,
-    REQUEST_BYTES_MAX = 64 * 1024 * 1024, /* of all tasks together */
+    ACCOUNT_THREADS_MAX = 32,
+    BLOCKING_THREADS_MAX = ACCOUNT_THREADS_MAX / 8 * 9, /* with the budget's reserve */
+    QUICK_REQUEST_BYTES_MAX = 1024 * 1024, /* above any valid one; bounds the time to decode it */
+    CAPACITY_POLL_MS = 10,
+    CAPACITY_POLL_MAX_MS = 200,
     PARK_AFTER_NS = 500 * NS_PER_MS,
 };
 
@@ -19,8 +23,7 @@ static const uint32_t SLOTS_MAX[SLOT_KINDS] = {
     [SLOT_SCAN] = 16,
     [SLOT_CONSISTENT_SCAN] = 64, /* each has a thread that renews its snapshot */
     [SLOT_DELETION] = 16,        /* half of the blocking threads */
-    [SLOT_SNAPSHOT_READ] =
-        768, /* with server/api/budget.h, below the RPC server's limit on calls */
+    [SLOT_SNAPSHOT_READ] = 768,
     [SLOT_LARGE_SNAPSHOT] = 16, /* each pins a view, and may have a million keys */
 };
 
@@ -29,7 +32,7 @@ TAILQ_HEAD(task_list, task);
 struct pool {
     struct api_streams *streams;
     pthread_cond_t work;
-    struct task_list queue;
+    struct fair_queue queue;
     uint32_t load; /* tasks that are queued or running */
     uint32_t thread_count;
     uint32_t threads_max;
@@ -40,35 +43,48 @@ struct api_streams {
     struct api_clients *clients;
     struct api_compression *compression;
     atomic_bool stopping;
-    atomic_uint slots_taken[SLOT_KINDS];
+    struct budget slots[SLOT_KINDS];
+    struct budget blocking_threads;
 
     pthread_mutex_t mutex; /* guards the rest */
     struct task_list all;
-    size_t request_bytes;
-    struct pool pools[2]; /* indexed by task.on_blocking_pool */
+    struct task_list deferred; /* their accounts have no blocking thread left */
+    struct pool pools[2];      /* indexed by task.on_blocking_pool */
 };
 
 /* ---- steps ---- */
 
 bool task_take_slot(struct task *task, enum task_slot slot)
 {
-    atomic_uint *taken = &task->streams->slots_taken[slot];
-    for (unsigned count = atomic_load(taken); count < SLOTS_MAX[slot];) {
-        if (atomic_compare_exchange_weak(taken, &count, count + 1)) {
-            task_release_slot(task);
-            task->slot = slot;
-            return true;
-        }
+    struct charge taken = api_charge(&task->streams->slots[slot], task->account);
+    if (task->slot.amount > 0 && task->slot.budget == taken.budget) {
+        return true;
     }
-    return false;
+    if (!charge_set(&taken, 1)) {
+        return false;
+    }
+    task_release_slot(task);
+    task->slot = taken;
+    return true;
 }
 
 void task_release_slot(struct task *task)
 {
-    if (task->slot != SLOT_NONE) {
-        atomic_fetch_sub(&task->streams->slots_taken[task->slot], 1);
-        task->slot = SLOT_NONE;
+    charge_release(&task->slot);
+}
+
+bool task_reserve(struct task *task, uint64_t bytes)
+{
+    return api_charge_stream(&task->buffers, bytes, API_HEADROOM_FOR_CALLS);
+}
+
+uint64_t task_await_capacity(struct task *task, const char *text, uint64_t now_ns)
+{
+    if (!task_may_wait(task, SKV_BUSY, now_ns)) {
+        return task_fail(task, SKV_BUSY, text);
     }
+    uint64_t poll_ms = min_of(CAPACITY_POLL_MS + task->refusal_count++, CAPACITY_POLL_MAX_MS);
+    return min_of(now_ns + poll_ms * NS_PER_MS, task->give_up_ns);
 }
 
 uint64_t task_fail(struct task *task, int code, const char *text)
@@ -114,8 +130,10 @@ static bool flush(struct task *task)
         return true;
     }
     if (task->stream != NULL && task->response.size > 0) {
+        charge_release(&task->unsent); /* the stream charges what it accepts */
         int error = rpc_stream_send(task->stream, &task->response);
         if (error == ERR_BUSY) {
+            charge_force(&task->unsent, task->response.size);
             return false;
         }
         if (error != 0) {
@@ -123,6 +141,7 @@ static bool flush(struct task *task)
             return true;
         }
         task->park_ns = 0;
+        task->refusal_count = 0;
     }
     if (task->complete && task->stream != NULL) {
         rpc_stream_finish(task->stream);
@@ -136,8 +155,7 @@ static bool flush(struct task *task)
 static uint64_t await_reader(struct task *task, uint64_t now_ns)
 {
     bool slot_is_wanted =
-        task->slot != SLOT_NONE &&
-        atomic_load(&task->streams->slots_taken[task->slot]) == SLOTS_MAX[task->slot];
+        task->slot.amount > 0 && budget_available(task->slot.budget, task->account) == 0;
     task->park_ns = task->park_ns != 0 ? task->park_ns : now_ns + PARK_AFTER_NS;
     if (now_ns < task->park_ns && !slot_is_wanted) {
         return task->park_ns;
@@ -149,12 +167,14 @@ static uint64_t await_reader(struct task *task, uint64_t now_ns)
 }
 
 /* Returns when to run the task again. */
-static uint64_t advance(struct task *task)
+static uint64_t advance(struct task *task, uint64_t now_ns)
 {
-    uint64_t now_ns = clock_now_ns(clock_system());
     task->ended = task->ended || atomic_load(&task->cancelled);
     if (!task->ended && atomic_load(&task->streams->stopping)) {
         return task_fail(task, SKV_SHUTDOWN, NULL);
+    }
+    if (!task->ended && task->call != NULL && rpc_call_is_abandoned(task->call)) {
+        return task_fail(task, SKV_TIMEOUT, NULL);
     }
     if (!flush(task)) {
         return await_reader(task, now_ns);
@@ -179,6 +199,9 @@ static void close_task(struct task *task)
     rpc_timer_destroy(task->timer);
     buf_deinit(&task->response);
     blob_unref(task->owner);
+    charge_release(&task->buffers);
+    charge_release(&task->unsent);
+    charge_release(&task->memory);
     if (task->stream != NULL) {
         rpc_stream_unref(task->stream);
     }
@@ -187,7 +210,7 @@ static void close_task(struct task *task)
 
 static void *pool_main(void *context);
 
-/* Mutex held, as for the next three. False: the pool has no thread, and cannot start one. */
+/* Mutex held, as for the next five. False: the pool has no thread, and cannot start one. */
 static bool staff(struct pool *pool)
 {
     if (pool->load >= pool->thread_count && pool->thread_count < pool->threads_max &&
@@ -197,16 +220,41 @@ static bool staff(struct pool *pool)
     return pool->thread_count > 0;
 }
 
-static void enqueue(struct task *task)
+static void make_runnable(struct task *task)
 {
     struct pool *pool = &task->streams->pools[task->on_blocking_pool];
     if (!staff(pool)) {
         pool = &task->streams->pools[task->kind->blocks]; /* task_start has staffed this one */
     }
-    task->scheduled = true;
-    TAILQ_INSERT_TAIL(&pool->queue, task, queue_link);
+    fair_queue_push(&pool->queue, &task->item);
     pool->load++;
     pthread_cond_signal(&pool->work);
+}
+
+/* A blocking step may wait for seconds, so the order of the queue alone would not be fair. */
+static void enqueue(struct task *task)
+{
+    task->scheduled = true;
+    if (!task->on_blocking_pool || charge_set(&task->thread, 1)) {
+        make_runnable(task);
+    } else {
+        TAILQ_INSERT_TAIL(&task->streams->deferred, task, deferred_link);
+    }
+}
+
+static void release_thread(struct task *task)
+{
+    struct task_list *deferred = &task->streams->deferred;
+    charge_release(&task->thread);
+    uint64_t refused_account = ACCOUNT_CLUSTER;
+    for (struct task *at = TAILQ_FIRST(deferred); at != NULL; at = TAILQ_NEXT(at, deferred_link)) {
+        if (at->account != refused_account && charge_set(&at->thread, 1)) {
+            TAILQ_REMOVE(deferred, at, deferred_link);
+            make_runnable(at);
+            return;
+        }
+        refused_account = at->account;
+    }
 }
 
 static void wake(struct task *task)
@@ -223,14 +271,13 @@ static bool is_drained(struct api_streams *streams)
 }
 
 /* Mutex held, but released while the task runs. */
-static void run_first(struct pool *pool)
+static void run(struct pool *pool, struct task *task)
 {
     struct api_streams *streams = pool->streams;
-    struct task *task = TAILQ_FIRST(&pool->queue);
-    TAILQ_REMOVE(&pool->queue, task, queue_link);
     task->woken = false;
     pthread_mutex_unlock(&streams->mutex);
-    uint64_t wake_ns = advance(task);
+    uint64_t began_ns = clock_now_ns(clock_system());
+    uint64_t wake_ns = advance(task, began_ns);
     bool closes = task->ended && (task->on_blocking_pool || !task->close_blocks);
     if (closes) {
         close_task(task);
@@ -239,9 +286,12 @@ static void run_first(struct pool *pool)
     }
     pthread_mutex_lock(&streams->mutex);
     pool->load--;
+    fair_queue_bill(&pool->queue, task->account, clock_now_ns(clock_system()) - began_ns);
+    if (task->on_blocking_pool) {
+        release_thread(task);
+    }
     if (closes) {
         TAILQ_REMOVE(&streams->all, task, all_link);
-        streams->request_bytes -= task->request.size;
         unref(task);
     } else if (task->ended || task->woken || wake_ns == TASK_AGAIN) {
         task->on_blocking_pool = task->on_blocking_pool || task->ended;
@@ -263,10 +313,11 @@ static void *pool_main(void *context)
     struct api_streams *streams = pool->streams;
     pthread_mutex_lock(&streams->mutex);
     while (!is_drained(streams)) {
-        if (TAILQ_EMPTY(&pool->queue)) {
+        const struct fair_item *item = fair_queue_pop(&pool->queue);
+        if (item == NULL) {
             pthread_cond_wait(&pool->work, &streams->mutex);
         } else {
-            run_first(pool);
+            run(pool, item->context);
         }
     }
     wake_threads(streams);
@@ -290,18 +341,25 @@ void task_cancel(struct task *task)
     unref(task);
 }
 
-/* Mutex held. Returns an skv_code. */
-static int admit(struct api_streams *streams, struct task *task)
+/* Mutex held. Returns an skv_code, and may set *text. */
+static int admit(struct api_streams *streams, struct task *task, const char **text)
 {
     if (atomic_load(&streams->stopping)) {
         return SKV_SHUTDOWN;
     }
-    if (task->request.size > REQUEST_BYTES_MAX - streams->request_bytes ||
-        (task->call != NULL && !task_take_slot(task, SLOT_SNAPSHOT_READ)) ||
+    if (!task->kind->blocks && task->request.size > QUICK_REQUEST_BYTES_MAX) {
+        *text = "the request exceeds 1 MiB; a key or prefix has at most 4096 bytes";
+        return SKV_TOO_LARGE;
+    }
+    bool is_charged = task->call != NULL && rpc_call_encoding(task->call) == RPC_ENCODING_IDENTITY;
+    if (!api_charge_set(&task->memory, task->kind->size + (is_charged ? 0 : task->request.size))) {
+        *text = API_MEMORY_TEXT;
+        return SKV_BUSY;
+    }
+    if ((task->call != NULL && !task_take_slot(task, SLOT_SNAPSHOT_READ)) ||
         !staff(&streams->pools[task->kind->blocks])) {
         return SKV_BUSY;
     }
-    streams->request_bytes += task->request.size;
     TAILQ_INSERT_TAIL(&streams->all, task, all_link);
     enqueue(task);
     return SKV_OK;
@@ -312,6 +370,12 @@ void task_start(const struct task *model)
     struct api_streams *streams = model->streams;
     struct task *task = mem_calloc(1, model->kind->size);
     *task = *model;
+    uint64_t account =
+        task->stream != NULL ? rpc_stream_account(task->stream) : rpc_call_account(task->call);
+    task->memory = task->buffers = task->unsent = api_charge(budget_client_memory(), account);
+    task->thread = api_charge(&streams->blocking_threads, account);
+    task->account = task->memory.account;
+    task->item = (struct fair_item){.account = task->account, .context = task};
     task->owner = blob_ref(model->owner);
     task->on_blocking_pool = task->kind->blocks;
     task->timer = rpc_timer_create(api_clients_rpc(streams->clients), task_wake, task);
@@ -322,10 +386,11 @@ void task_start(const struct task *model)
     }
     start_waiting(task, clock_now_ns(clock_system()));
     pthread_mutex_lock(&streams->mutex);
-    int code = admit(streams, task);
+    const char *text = NULL;
+    int code = admit(streams, task, &text);
     pthread_mutex_unlock(&streams->mutex);
     if (code != SKV_OK) {
-        (void)task_fail(task, code, NULL);
+        (void)task_fail(task, code, text);
         close_task(task);
         unref(task);
     }
@@ -341,12 +406,16 @@ struct api_streams *api_streams_create(struct api_clients *clients,
     streams->compression = compression;
     pthread_mutex_init(&streams->mutex, NULL);
     TAILQ_INIT(&streams->all);
+    TAILQ_INIT(&streams->deferred);
+    streams->blocking_threads = (struct budget)BUDGET_INITIALIZER(ACCOUNT_THREADS_MAX);
+    for (size_t i = 0; i < SLOT_KINDS; i++) {
+        streams->slots[i] = (struct budget)BUDGET_INITIALIZER(SLOTS_MAX[i]);
+    }
     for (size_t i = 0; i < 2; i++) {
         struct pool *pool = &streams->pools[i];
         pool->streams = streams;
         pool->threads_max = i == 0 ? QUICK_THREADS_MAX : BLOCKING_THREADS_MAX;
         pthread_cond_init(&pool->work, NULL);
-        TAILQ_INIT(&pool->queue);
     }
     return streams;
 }
@@ -380,8 +449,10 @@ void api_streams_destroy(struct api_streams *streams)
     }
     ASSERT(TAILQ_EMPTY(&streams->all));
     pthread_mutex_unlock(&streams->mutex);
-    pthread_cond_destroy(&streams->pools[0].work);
-    pthread_cond_destroy(&streams->pools[1].work);
+    for (size_t i = 0; i < 2; i++) {
+        pthread_cond_destroy(&streams->pools[i].work);
+        fair_queue_deinit(&streams->pools[i].queue);
+    }
     pthread_mutex_destroy(&streams->mutex);
     free(streams);
 }

@@ -1,6 +1,6 @@
 /* A task serves one call in short steps, and occupies no thread between them. Its steps never
  * overlap. Tasks whose steps wait for the network have a separate pool of threads, so they cannot
- * delay scans and watches.
+ * delay scans and watches. Accounts get fair shares of the threads, slots and memory.
  *
  * Flow control: a step produces at most one response, and the next step runs only after the stream
  * has accepted it. A task whose reader stalls is parked: it frees its read-ahead buffers and later
@@ -8,6 +8,7 @@
 #ifndef API_STREAMS_TASK_H
 #define API_STREAMS_TASK_H
 
+#include "base/limits/fair_queue.h"
 #include "server/api/streams/streams.h"
 
 #include <stdatomic.h>
@@ -32,7 +33,6 @@ extern const struct task_kind API_SCAN_TASK, API_WATCH_TASK, API_DELETE_RANGE_TA
 
 /* Costly activities, each with its own limit. */
 enum task_slot {
-    SLOT_NONE,
     SLOT_SCAN,
     SLOT_CONSISTENT_SCAN,
     SLOT_DELETION,
@@ -50,6 +50,7 @@ struct task {
     struct blob *owner; /* of `request` */
     struct bytes request;
     uint64_t deadline_ns;
+    uint64_t account; /* set by task_start */
 
     /* Set by steps. */
     struct buf response;
@@ -59,7 +60,11 @@ struct task {
     uint64_t give_up_ns; /* of task_may_wait; a step that makes progress clears it */
 
     /* Private to task.c. */
-    enum task_slot slot;
+    struct charge slot;
+    struct charge buffers;  /* see task_reserve */
+    struct charge memory;   /* of the task and its request */
+    struct charge unsent;   /* of `response`, while the stream is full */
+    uint32_t refusal_count; /* since the last response */
     bool ended;
     bool on_blocking_pool;
     uint64_t park_ns; /* 0: the reader is keeping up */
@@ -69,7 +74,9 @@ struct task {
     bool scheduled; /* queued, running or closed; this and the rest are under the mutex */
     bool woken;
     TAILQ_ENTRY(task) all_link;
-    TAILQ_ENTRY(task) queue_link;
+    struct fair_item item;
+    struct charge thread; /* of the blocking pool */
+    TAILQ_ENTRY(task) deferred_link;
 };
 
 /* Starts a task with the first eight fields of `model`, and takes its client. A stream's task becomes
@@ -84,9 +91,13 @@ void task_wake(void *context);
 uint64_t task_fail(struct task *task, int code, const char *text);
 /* Whether the failure `code` is temporary, and the caller's deadline allows more waiting. */
 bool task_may_wait(struct task *task, int code, uint64_t now_ns);
-/* Replaces the task's slot. False: all of that kind are taken. Closing a task releases its slot. */
+/* Replaces the task's slot. False: its account gets no more. Closing a task releases its slot. */
 bool task_take_slot(struct task *task, enum task_slot slot);
 void task_release_slot(struct task *task);
+/* Sets the charge for what the steps and the library hold. False: it is unchanged. */
+bool task_reserve(struct task *task, uint64_t bytes);
+/* After a slot or memory was refused: returns when to try again, or fails the call with `text`. */
+uint64_t task_await_capacity(struct task *task, const char *text, uint64_t now_ns);
 
 struct api_clients *api_streams_clients(const struct api_streams *streams);
 

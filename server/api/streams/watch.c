@@ -1,5 +1,6 @@
 /* KeyValue.Watch, as a task (task.h). */
 #include "base/backoff.h"
+#include "client/watch/watch_memory.h"
 #include "client/watch/watch_polling.h"
 #include "proto/messages/messages_api_streams.h"
 #include "server/api/streams/task.h"
@@ -14,12 +15,26 @@ struct watch_task {
     struct task task;
     struct skv_watch *watch; /* NULL: not opened yet, or parked */
     struct buf token;        /* of the last response */
+    struct charge memory;    /* while the watch is open, only `reserve` uses it */
+    uint64_t idle_bytes;     /* stays reserved while the task is parked, so that it can resume */
     uint64_t refresh_ns;
     uint64_t poll_ns;
     bool resumed;
     bool established;
     bool in_outage; /* as last reported */
 };
+
+/* watch_reserve_fn */
+static bool reserve(void *context, uint64_t bytes)
+{
+    struct watch_task *self = context;
+    if (self->idle_bytes != 0) {
+        return api_charge_stream(&self->memory, bytes, API_HEADROOM_FOR_CALLS);
+    }
+    self->memory = api_charge(budget_client_memory(), self->task.account);
+    self->idle_bytes = bytes;
+    return api_charge_stream(&self->memory, bytes, API_HEADROOM_FOR_CHANGES);
+}
 
 static uint64_t open_watch(struct watch_task *self)
 {
@@ -44,11 +59,12 @@ static uint64_t open_watch(struct watch_task *self)
         .ready_context = task,
     };
     char why[SKV_ERROR_TEXT_BYTES];
-    int code =
-        watch_start(api_client_library(task->client), &options, &self->watch, why, sizeof(why));
+    int code = watch_start_bounded(api_client_library(task->client), &options, reserve,
+                                   &self->watch, why, sizeof(why));
     self->resumed = token.size > 0;
     self->poll_ns = NS_PER_MS / 2;
-    return code == SKV_OK ? TASK_AGAIN : task_fail(task, code, why);
+    return code == SKV_OK ? TASK_AGAIN
+                          : task_fail(task, code, code == SKV_BUSY ? API_MEMORY_TEXT : why);
 }
 
 static struct bytes current_token(struct watch_task *self)
@@ -122,12 +138,14 @@ static uint64_t step(struct task *task, uint64_t now_ns)
         self->in_outage = !self->in_outage;
         return respond(self, self->in_outage ? MSG_API_OUTAGE : MSG_API_RECOVERED, now_ns);
     }
+    watch_adjust_memory(self->watch); /* the stream has taken over the previous response */
     const struct skv_change *change = skv_watch_next(self->watch, 0);
     if (change->outcome == SKV_DONE && change->kind == SKV_CHANGE_LOST) {
         return respond(self, MSG_API_LOST, now_ns);
     }
     if (change->outcome == SKV_DONE) {
         add_changes(self, change);
+        watch_free_change(self->watch); /* its reservation now covers the response */
         return respond(self, MSG_API_CHANGES, now_ns);
     }
     if (change->code == SKV_DENIED) {
@@ -148,12 +166,15 @@ static void park(struct task *task)
     struct watch_task *self = (struct watch_task *)task;
     skv_watch_close(self->watch);
     self->watch = NULL;
+    charge_force(&self->memory, self->idle_bytes);
 }
 
 static void close_watch(struct task *task)
 {
-    park(task);
-    buf_deinit(&((struct watch_task *)task)->token);
+    struct watch_task *self = (struct watch_task *)task;
+    skv_watch_close(self->watch);
+    buf_deinit(&self->token);
+    charge_release(&self->memory);
 }
 
 const struct task_kind API_WATCH_TASK = {

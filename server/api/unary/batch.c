@@ -12,6 +12,7 @@ enum {
     WINDOW = 512,
     GET_WINDOW_MIN = 16,
     GET_WINDOW_MAX = 128,
+    CHARGE_STEP_BYTES = 4096, /* so that small values rarely take the budget's lock */
     RESULT_TYPICAL_BYTES = 32,
     RESULT_OVERHEAD_BYTES = RPC_ERROR_TEXT_BYTES_MAX + 128,
 };
@@ -40,9 +41,11 @@ struct batch {
 static const char *reserve_value(struct batch *batch, size_t bytes)
 {
     const char *why = NULL;
-    if (atomic_fetch_add(&batch->values_bytes, bytes) + bytes > VALUES_BYTES_MAX) {
+    size_t before = atomic_fetch_add(&batch->values_bytes, bytes);
+    size_t steps = (before + bytes) / CHARGE_STEP_BYTES - before / CHARGE_STEP_BYTES;
+    if (before + bytes > VALUES_BYTES_MAX) {
         why = "the values of this batch exceed 16 MiB; read this key in another call";
-    } else if (!api_call_reserve(&batch->call, bytes)) {
+    } else if (steps > 0 && !api_call_reserve(&batch->call, steps * CHARGE_STEP_BYTES)) {
         why = "the server is short of memory for replies; try again";
     }
     if (why != NULL) {
@@ -88,6 +91,9 @@ static void fill_window(struct batch *batch)
         }
         batch->started++;
         batch->gets_started += is_get;
+        if (batch->started % GET_WINDOW_MAX == 0 && rpc_call_is_abandoned(batch->call.rpc)) {
+            batch->full = "the call was cancelled";
+        }
         if (is_get && batch->full != NULL) {
             refuse_get(operation, batch->full);
         } else {

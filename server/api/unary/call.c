@@ -14,19 +14,24 @@ static _Thread_local struct api_client *flush_scheduled;
 void *api_call_open(struct api_unary *unary, struct rpc_call *rpc, struct blob *request,
                     size_t size)
 {
-    size_t bytes = size + blob_view(request).size;
-    if (!api_budget_reserve(&unary->budget, 1, bytes)) {
-        api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, NULL);
-        return NULL;
-    }
+    struct charge slot = api_charge(&unary->calls, rpc_call_account(rpc));
+    struct charge memory = api_charge(budget_client_memory(), slot.account);
+    /* The RPC server has charged the request, but not the library's copy or a decompressed one. */
+    size_t copies = rpc_call_encoding(rpc) == RPC_ENCODING_IDENTITY ? 1 : 2;
+    size_t bytes = size + copies * blob_view(request).size;
     struct api_client *client = NULL;
-    if (atomic_load(&unary->stopping)) {
+    if (!api_charge_set(&slot, 1)) {
+        api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, NULL);
+    } else if (!api_charge_set(&memory, bytes)) {
+        api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, API_MEMORY_TEXT);
+    } else if (atomic_load(&unary->stopping)) {
         api_call_fail(rpc, SKV_SHUTDOWN, SKV_NOT_DONE, NULL);
     } else {
         client = api_clients_for_call(unary->clients, rpc);
     }
     if (client == NULL) {
-        api_budget_release(&unary->budget, 1, bytes);
+        charge_release(&memory);
+        charge_release(&slot);
         return NULL;
     }
     uint64_t now_ns = clock_now_ns(clock_system());
@@ -37,6 +42,7 @@ void *api_call_open(struct api_unary *unary, struct rpc_call *rpc, struct blob *
         .client = client,
         .request = blob_ref(request),
         .deadline_ns = now_ns + api_timeout_ms(rpc_call_deadline_ns(rpc), now_ns) * NS_PER_MS,
+        .slot = slot,
         .reserved_bytes = bytes,
         .references = 1,
     };
@@ -57,14 +63,18 @@ void api_call_unref(struct api_call *call)
         call->finish(call);
     }
     blob_unref(call->request);
-    api_budget_release(&call->unary->budget, 1, call->reserved_bytes);
+    charge_release(
+        &(struct charge){budget_client_memory(), call->slot.account, call->reserved_bytes});
+    charge_release(&call->slot);
     api_client_release(call->client);
     free(call);
 }
 
 bool api_call_reserve(struct api_call *call, size_t bytes)
 {
-    if (!api_budget_reserve(&call->unary->budget, 0, bytes)) {
+    /* Several threads may add to a call, so it keeps only the sum of their charges. */
+    struct charge more = api_charge(budget_client_memory(), call->slot.account);
+    if (!api_charge_set(&more, bytes)) {
         return false;
     }
     atomic_fetch_add(&call->reserved_bytes, bytes);

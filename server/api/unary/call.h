@@ -14,6 +14,7 @@ struct api_call {
     struct api_client *client;
     struct blob *request;
     uint64_t deadline_ns; /* for its commands */
+    struct charge slot;
     atomic_size_t reserved_bytes;
     atomic_uint references;
     void (*finish)(struct api_call *call); /* runs before the call is freed; may be NULL */

@@ -141,10 +141,9 @@ void api_unary_transaction(void *context, struct rpc_call *rpc, struct bytes req
     } else {
         rpc_call_fail_status(rpc, &failure);
     }
-    /* The library keeps a copy of the steps, and an index of them. */
-    if (call != NULL &&
-        !api_call_reserve(call, packed.size + operations.count * sizeof(struct txn_step))) {
-        api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, NULL);
+    /* The library keeps an index of the steps. */
+    if (call != NULL && !api_call_reserve(call, operations.count * sizeof(struct txn_step))) {
+        api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, API_MEMORY_TEXT);
         api_call_unref(call);
     } else if (call != NULL) {
         struct skv_command command = {.op = SKV_TXN,

@@ -6,11 +6,13 @@
 #include "server/api/clients.h"
 #include "server/api/compression.h"
 
+#include <stdatomic.h>
+
 /* What all calls share. */
 struct api_unary {
     struct api_clients *clients;
     struct api_compression *compression;
-    struct api_budget budget;
+    struct budget calls; /* in flight */
     atomic_bool stopping;
 };
 

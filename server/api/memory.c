@@ -1,0 +1,50 @@
+/* See memory.h. */
+#include "server/api/memory.h"
+
+#include "base/log.h"
+#include "base/metrics.h"
+#include "base/min_max.h"
+
+#include <inttypes.h>
+
+enum { IDLE_PROCESS_BYTES = 24 << 20, CLIENT_BYTES_MIN = 64 << 20 };
+
+METRIC(api_overload_count, COUNTER,
+       "times that the KeyValue service reached its limit of calls or memory")
+
+struct charge api_charge(struct budget *budget, uint64_t account)
+{
+    return (struct charge){.budget = budget,
+                           .account =
+                               account != ACCOUNT_CLUSTER ? account : account_of_user(BYTES_EMPTY)};
+}
+
+bool api_charge_set(struct charge *charge, uint64_t amount)
+{
+    bool fits = charge_set(charge, amount);
+    if (!fits) {
+        metric_add(&api_overload_count, 1);
+    }
+    return fits;
+}
+
+bool api_charge_stream(struct charge *charge, uint64_t bytes, enum api_headroom headroom)
+{
+    struct budget *budget = charge->budget;
+    if (bytes > charge->amount &&
+        budget_available(budget, charge->account) <
+            bytes - charge->amount + budget_limit(budget) / headroom &&
+        budget_heaviest(budget) == charge->account) {
+        metric_add(&api_overload_count, 1);
+        return false;
+    }
+    return api_charge_set(charge, bytes);
+}
+
+void api_set_process_memory(uint64_t bytes)
+{
+    /* The last quarter is for the budget's reserve, short-lived copies and fragmentation. */
+    uint64_t limit = max_of((bytes - min_of(bytes, IDLE_PROCESS_BYTES)) / 4 * 3, CLIENT_BYTES_MIN);
+    budget_set_limit(budget_client_memory(), limit);
+    log_event(LOG_INFO, "memory.budget", "bytes=%" PRIu64 " client_bytes=%" PRIu64, bytes, limit);
+}

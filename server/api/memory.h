@@ -1,0 +1,27 @@
+/* How the KeyValue service charges its callers to budget_client_memory(). Any thread. */
+#ifndef API_MEMORY_H
+#define API_MEMORY_H
+
+#include "base/limits/budget.h"
+
+#define API_MEMORY_TEXT                                                                            \
+    "the server's memory budget for this user is exhausted; read or close open streams, send "     \
+    "fewer calls at a time, or raise --memory"
+
+/* An empty charge. The cluster does not call this service, so a server's certificate has limits too. */
+struct charge api_charge(struct budget *budget, uint64_t account);
+/* As charge_set, and counts a refusal in the metrics. */
+bool api_charge_set(struct charge *charge, uint64_t amount) MUST_USE;
+
+/* Streams hold memory for long, so the heaviest account must leave a part of the budget available.
+ * Each value is the divisor of that part. */
+enum api_headroom {
+    API_HEADROOM_FOR_CALLS = 8,
+    API_HEADROOM_FOR_CHANGES = 3, /* so that idle watches cannot block their own changes */
+};
+bool api_charge_stream(struct charge *charge, uint64_t bytes, enum api_headroom headroom) MUST_USE;
+
+/* For a process without a store: derives the clients' limit from the process's budget, and logs it. */
+void api_set_process_memory(uint64_t bytes);
+
+#endif
