@@ -80,7 +80,7 @@ skv_fuzz(node/web 10000 test-http-host node-web test-fake-vfs -Wl,--wrap=http_op
 set(json_wraps clock_system rng_seed_from_system rpc_server_add_unary rpc_call_caller rpc_call_peer rpc_call_outcome rpc_call_reply
     rpc_channel_create)
 set(enrollment_wraps agent__wake controller_client_call controller_client_call_wait PKCS5_PBKDF2_HMAC)
-set(placement_wraps node_propose node_read node_status thread_start condition_wait_for pthread_cond_wait)
+set(placement_wraps node_propose node_read node_status thread_start condition_wait_for pthread_cond_wait rpc_call_account rpc_call_is_abandoned)
 set(heartbeat_wraps controller_client_create controller_client_call_wait child_find_programs child_read_settings node_backups_report node_backups_follow worker_create
     vfs_make_dirs issuer_save rpc_reload_tls)
 foreach(wraps json_wraps enrollment_wraps heartbeat_wraps placement_wraps)

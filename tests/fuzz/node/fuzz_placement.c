@@ -76,6 +76,21 @@ void __wrap_node_status(struct node *node, struct node_status *out)
         (struct raft_member){.id = 1, .role = RAFT_VOTER, .address = "a.test:7402"};
 }
 
+/* ---- the client ---- */
+
+uint64_t __wrap_rpc_call_account(const struct rpc_call *call);
+uint64_t __wrap_rpc_call_account(const struct rpc_call *call)
+{
+    return account_of_address(bytes_of_string(call->caller.peer));
+}
+
+bool __wrap_rpc_call_is_abandoned(const struct rpc_call *call);
+bool __wrap_rpc_call_is_abandoned(const struct rpc_call *call)
+{
+    (void)call;
+    return false;
+}
+
 /* ---- the placement thread runs on ours, and gets the next request whenever it would wait ---- */
 
 static void check_last_request(void)
