@@ -1,7 +1,9 @@
 /* shardctrler: one replica of the shard controller. */
 #include "base/rpc/openssl_exit.h"
 #include "server/api/api.h"
+#include "server/api/memory.h"
 #include "base/log.h"
+#include "base/metrics.h"
 #include "server/monitor/monitor.h"
 #include "proto/limits.h"
 #include "server/recover_command.h"
@@ -18,7 +20,11 @@
 enum {
     CONTROLLER_GROUP_ID = 0, /* groups of shards start at 1 */
     SHARDS_DEFAULT = 64,
+    MEMORY_BYTES_MIN = 96 << 20,
+    MEMORY_BYTES_DEFAULT = 1 << 30,
 };
+
+METRIC(controller_memory_budget_bytes, GAUGE, "memory budget of the controller")
 
 /* Nobody else knows whether there are controllers already, but they speak up by themselves: a member that
  * is away is called again and again, at least once in this time. Who is one of the first three or more needs
@@ -92,6 +98,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
     if (error == 0) {
         error = service_attach(service, node, server->rpc_server);
     }
+    error = error != 0 ? error : service_start_workers(service);
     error = error != 0 ? error : api_add_methods(controller->api, server->rpc_server);
     struct balancer *balancer = NULL;
     if (error == 0) {
@@ -137,6 +144,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
     placement_destroy(controller->placement);
     host_tracker_destroy(hosts);
     balancer_destroy(balancer);
+    service_stop_workers(service);
     node_destroy(node);
     return exit_code;
 }
@@ -149,6 +157,7 @@ int main(int argc, char **argv)
     }
     uint64_t shards = SHARDS_DEFAULT;
     bool is_new = false;
+    uint64_t memory_bytes = MEMORY_BYTES_DEFAULT;
     const struct flag flags[] = {
         {.name = "shards",
          .kind = FLAG_UINT,
@@ -162,6 +171,13 @@ int main(int argc, char **argv)
          .value = &is_new,
          .help = "declare that these controllers have never had data, so that one or two of them "
                  "start without first listening for others"},
+        {.name = "memory",
+         .kind = FLAG_BYTES,
+         .value = &memory_bytes,
+         .min = MEMORY_BYTES_MIN,
+         .max = (uint64_t)4 << 40,
+         .placeholder = "SIZE",
+         .help = "memory budget, which limits the calls and streams of clients"},
     };
     const struct server_program program = {
         .name = "shardctrler",
@@ -186,6 +202,8 @@ int main(int argc, char **argv)
     if (exit_code != SERVER_EXIT_OK) {
         return (int)exit_code;
     }
+    api_set_process_memory(memory_bytes);
+    metric_set(&controller_memory_budget_bytes, memory_bytes);
     char why[512] = "";
     struct config_machine *machine = NULL;
     int error = config_machine_open(server.node.vfs, server.node.dir, &machine, why, sizeof(why));

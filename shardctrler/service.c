@@ -8,6 +8,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/log.h"
+#include "base/threads/worker.h"
 #include "base/node/link.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -31,6 +32,10 @@ struct service {
     struct quota_sums *quotas;
     struct node *node;
     const struct rpc_server *server;
+    struct worker *reader; /* NULL: reads run on the calling thread */
+    struct worker *pusher; /* of the hub */
+    uint64_t hash;         /* of the state at `hashed`; only read jobs use these two */
+    struct raft_position hashed;
     atomic_bool replaying; /* with TLS, until this replica has led and applied its whole log */
     pthread_mutex_t certificate_mutex;
     struct certificate_id certificate;
@@ -70,6 +75,19 @@ static void reply_change(struct service *service, struct rpc_call *call, int err
 static int check_cluster(const struct service *service, uint64_t cluster_id)
 {
     return cluster_id == 0 || cluster_id == service->options.cluster_id ? 0 : ERR_WRONG_CLUSTER;
+}
+
+/* `job` runs exactly once. If the account has too many waiting, that is at once, with `stopping`. */
+static void run_read(struct service *service, struct rpc_call *call, worker_job_fn job, void *context)
+{
+    if (service->reader == NULL || worker_add_for(service->reader, rpc_call_account(call), job, context) != 0) {
+        (void)job(context, service->reader != NULL);
+    }
+}
+
+static int read_refusal(const struct rpc_call *call, bool stopping)
+{
+    return stopping || rpc_call_is_abandoned(call) ? ERR_BUSY : 0;
 }
 
 /* ---- what the log has come to ---------------------------------------------------------------- */
@@ -338,9 +356,9 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
     free(response.moved);
 }
 
-static void query_serve(void *context, int error)
+/* takes `query` */
+static void finish_query(struct query_call *query, int error)
 {
-    struct query_call *query = context;
     struct config *config = NULL;
     if (error == 0) {
         error = query->latest ? config_machine_latest(query->service->machine, &config)
@@ -353,13 +371,30 @@ static void query_serve(void *context, int error)
     free(query);
 }
 
+static bool query_job(void *context, bool stopping)
+{
+    struct query_call *query = context;
+    finish_query(query, read_refusal(query->call, stopping));
+    return true;
+}
+
+static void query_serve(void *context, int error)
+{
+    struct query_call *query = context;
+    if (error != 0) {
+        finish_query(query, error);
+    } else {
+        run_read(query->service, query->call, query_job, query);
+    }
+}
+
 static void handle_query(void *context, struct rpc_call *call, struct bytes request,
                          struct blob *owner)
 {
     (void)owner;
     struct service *service = context;
     struct msg_query_request message;
-    int error = msg_query_request_decode(request, &message);
+    int error = request.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL : msg_query_request_decode(request, &message);
     if (error == 0) {
         error = check_cluster(service, message.header.cluster_id);
     }
@@ -552,17 +587,22 @@ static void handle_plan(void *context, struct rpc_call *call, struct bytes reque
 
 /* ---- status ---------------------------------------------------------------------------------- */
 
-static void handle_status(void *context, struct rpc_call *call, struct bytes request,
-                          struct blob *owner)
+/* Hashing locks and encodes the whole state, so it is done at most once per log entry. */
+static int fill_hash(struct service *service, struct msg_status_response *response)
 {
-    (void)owner;
-    struct service *service = context;
-    struct msg_status_request message;
-    struct msg_status_response *response = mem_calloc(1, sizeof(*response));
-    int error = msg_status_request_decode(request, &message);
-    if (error == 0) {
-        error = check_cluster(service, message.cluster_id);
+    const struct state_machine sm = config_machine_interface(service->machine);
+    int error = 0;
+    if (service->hashed.index == 0 || service->hashed.index != sm.ops->applied(sm.sm).index) {
+        error = sm.ops->hash(sm.sm, &service->hash, &service->hashed);
     }
+    response->state_hash = service->hash;
+    response->state_hash_applied = service->hashed.index;
+    return error;
+}
+
+static void reply_status(struct service *service, struct rpc_call *call, int error, bool with_hash)
+{
+    struct msg_status_response *response = mem_calloc(1, sizeof(*response));
     if (error == 0) {
         node_fill_status(service->node, response);
         response->unix_time_ns = clock_wall_ns(clock_system());
@@ -571,12 +611,7 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
             response->roles_version = auth_roles_version(service->options.auth);
         }
         snprintf(response->version, sizeof(response->version), "%s", SHARDKV_VERSION);
-        if (message.with_hash) {
-            const struct state_machine sm = config_machine_interface(service->machine);
-            struct raft_position position;
-            error = sm.ops->hash(sm.sm, &response->state_hash, &position);
-            response->state_hash_applied = position.index;
-        }
+        error = with_hash ? fill_hash(service, response) : 0;
     }
     msg_response_header_set(&response->header, error, NULL);
     struct buf bytes;
@@ -586,6 +621,30 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     rpc_call_reply(call, &bytes);
     buf_deinit(&bytes);
     free(response);
+}
+
+static bool hash_job(void *context, bool stopping)
+{
+    struct query_call *query = context;
+    reply_status(query->service, query->call, read_refusal(query->call, stopping), true);
+    free(query);
+    return true;
+}
+
+static void handle_status(void *context, struct rpc_call *call, struct bytes request,
+                          struct blob *owner)
+{
+    (void)owner;
+    struct service *service = context;
+    struct msg_status_request message;
+    int error = request.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL : msg_status_request_decode(request, &message);
+    error = error != 0 ? error : check_cluster(service, message.cluster_id);
+    if (error == 0 && message.with_hash) {
+        const struct query_call query = {.service = service, .call = call};
+        run_read(service, call, hash_job, mem_dup(&query, sizeof(query)));
+    } else {
+        reply_status(service, call, error, false);
+    }
 }
 
 /* ---- role ------------------------------------------------------------------------------------ */
@@ -772,6 +831,21 @@ int service_attach(struct service *service, struct node *node, struct rpc_server
     }
     struct rpc_stream_events events = watch_hub_events();
     return rpc_server_add_stream(server, METHOD_CONTROLLER_WATCH, &events, service->hub);
+}
+
+int service_start_workers(struct service *service)
+{
+    int error = worker_create(&service->reader);
+    error = error != 0 ? error : worker_create(&service->pusher);
+    watch_hub_set_worker(service->hub, service->pusher);
+    return error;
+}
+
+void service_stop_workers(struct service *service)
+{
+    watch_hub_set_worker(service->hub, NULL);
+    worker_destroy(service->pusher);
+    worker_destroy(service->reader);
 }
 
 void service_destroy(struct service *service)

@@ -27,6 +27,10 @@ struct service *service_create(const struct service_options *options,
 struct node_observer service_observer(struct service *service);
 /* Adds the methods. Before the server starts. The node must outlive every call. */
 int service_attach(struct service *service, struct node *node, struct rpc_server *server) MUST_USE;
+/* Moves the queries and watches of clients from the RPC and apply threads to threads that accounts
+ * share fairly. Start them before the server, and stop them after the server and the node. */
+int service_start_workers(struct service *service) MUST_USE;
+void service_stop_workers(struct service *service);
 /* A server_access_fn whose context is the service. It reads `certificate_file`. */
 void service_access_tick(void *context, bool changed);
 /* After the node stopped and the server was shut down. */

@@ -7,6 +7,9 @@
 #include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/limits/budget.h"
+#include "base/limits/fair_queue.h"
+#include "base/threads/worker.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "raft/runtime/node.h"
@@ -15,7 +18,9 @@
 #include <stdlib.h>
 
 struct watcher {
-    struct watcher *next;
+    LIST_ENTRY(watcher) link;
+    struct fair_item item;
+    bool is_due; /* in hub->due */
     struct rpc_stream *stream;
     bool asked; /* its request came */
     bool latest_only;
@@ -33,7 +38,11 @@ struct watch_hub {
     struct node *node; /* set before the server starts */
 
     pthread_mutex_t mutex; /* guards what follows */
-    struct watcher *watchers;
+    LIST_HEAD(, watcher) watchers;
+    struct worker *worker;
+    bool is_working;
+    struct fair_queue due;   /* watchers that wait for the worker */
+    struct watcher *current; /* whose config the worker is encoding; cleared if it closes */
     bool leading;
     bool holds_servers;
     char leader_address[ADDRESS_BYTES_MAX];
@@ -55,12 +64,20 @@ void watch_hub_set_node(struct watch_hub *hub, struct node *node)
     hub->node = node;
 }
 
+void watch_hub_set_worker(struct watch_hub *hub, struct worker *worker)
+{
+    pthread_mutex_lock(&hub->mutex);
+    hub->worker = worker;
+    pthread_mutex_unlock(&hub->mutex);
+}
+
 void watch_hub_destroy(struct watch_hub *hub)
 {
     if (hub == NULL) {
         return;
     }
-    ASSERT(hub->watchers == NULL);
+    ASSERT(LIST_EMPTY(&hub->watchers));
+    fair_queue_deinit(&hub->due);
     pthread_mutex_destroy(&hub->mutex);
     free(hub);
 }
@@ -116,11 +133,11 @@ static bool advance_roles(struct watch_hub *hub, struct watcher *watcher)
     return sent;
 }
 
-/* Sends what the watcher lacks, up to a turn. True when more is left and its stream has room. */
-static bool advance(struct watch_hub *hub, struct watcher *watcher)
+/* Authorizes the watcher, and sends it new roles. True: it lacks the config `next_number`. */
+static bool prepare(struct watch_hub *hub, struct watcher *watcher)
 {
     uint64_t newest = config_machine_latest_number(hub->machine);
-    if (watcher->with_roles && hub->holds_servers) {
+    if (!watcher->asked || (watcher->with_roles && hub->holds_servers)) {
         return false;
     }
     /* To a server, a config without roles means that there are none. */
@@ -136,45 +153,88 @@ static bool advance(struct watch_hub *hub, struct watcher *watcher)
     if (watcher->latest_only && watcher->next_number < newest) {
         watcher->next_number = newest;
     }
-    for (uint32_t sent = 0; watcher->next_number <= newest; sent++) {
-        if (sent == WATCH_CONFIGS_PER_TURN) {
-            return true;
-        }
-        struct config *config = NULL;
-        if (config_machine_get(hub->machine, watcher->next_number, &config) != 0) {
-            return false; /* not created yet: pushed when it is */
-        }
-        struct msg_watch_response response = {.config = config};
-        if (watcher->next_number == newest) {
-            watch_list_controllers(hub->node, &response.header);
-        }
-        int error = send_response(watcher, &response);
-        config_free(config);
-        if (error != 0) {
-            return false;
-        }
-        watcher->next_number++;
-    }
-    return false;
+    return watcher->next_number <= newest;
 }
 
-static void advance_all(struct watch_hub *hub)
+/* Needs no mutex. gives an empty message if the cluster is not created yet. */
+static struct buf encode_config(struct watch_hub *hub, uint64_t number)
 {
-    for (bool more = true; more;) {
-        more = false;
-        for (struct watcher *watcher = hub->watchers; watcher != NULL; watcher = watcher->next) {
-            if (watcher->asked) {
-                more |= advance(hub, watcher);
-            }
+    struct buf message = {0};
+    struct config *config = NULL;
+    if (config_machine_get(hub->machine, number, &config) == 0) {
+        struct msg_watch_response response = {.config = config};
+        if (number == config_machine_latest_number(hub->machine)) {
+            watch_list_controllers(hub->node, &response.header);
         }
+        msg_watch_response_encode(&response, &message);
+        config_free(config);
+    }
+    return message;
+}
+
+/* takes `message`. False: a push or the `writable` event continues. */
+static bool send_config(struct watcher *watcher, struct buf message)
+{
+    bool is_sent = watcher != NULL && message.size > 0 && rpc_stream_send(watcher->stream, &message) == 0;
+    if (is_sent) {
+        watcher->next_number++;
+    }
+    buf_deinit(&message);
+    return is_sent;
+}
+
+static void make_due(struct watch_hub *hub, struct watcher *watcher)
+{
+    if (!watcher->is_due) {
+        watcher->is_due = true;
+        fair_queue_push(&hub->due, &watcher->item);
+    }
+}
+
+/* worker_job_fn. Sends one config, and encodes it without the mutex, which RPC threads need. */
+static bool serve_next(void *context, bool stopping)
+{
+    struct watch_hub *hub = context;
+    pthread_mutex_lock(&hub->mutex);
+    const struct fair_item *item = stopping ? NULL : fair_queue_pop(&hub->due);
+    struct watcher *watcher = item != NULL ? item->context : NULL;
+    bool is_done = watcher == NULL;
+    hub->is_working = !is_done;
+    if (!is_done) {
+        watcher->is_due = false;
+    }
+    if (!is_done && prepare(hub, watcher)) {
+        uint64_t number = watcher->next_number;
+        hub->current = watcher;
+        pthread_mutex_unlock(&hub->mutex);
+        struct buf message = encode_config(hub, number);
+        pthread_mutex_lock(&hub->mutex);
+        if (send_config(hub->current, message)) {
+            make_due(hub, watcher);
+        }
+        hub->current = NULL;
+    }
+    pthread_mutex_unlock(&hub->mutex);
+    return is_done;
+}
+
+/* Sends what the watcher lacks: at once to a server, and through the worker to a client. */
+static void advance(struct watch_hub *hub, struct watcher *watcher)
+{
+    if (hub->worker != NULL && watcher->item.account != ACCOUNT_CLUSTER) {
+        make_due(hub, watcher);
+        hub->is_working = hub->is_working || worker_add(hub->worker, serve_next, hub) == 0;
+        return;
+    }
+    while (prepare(hub, watcher) && send_config(watcher, encode_config(hub, watcher->next_number))) {
     }
 }
 
 void watch_hub_push(struct watch_hub *hub)
 {
     pthread_mutex_lock(&hub->mutex);
-    if (hub->leading) {
-        advance_all(hub);
+    for (struct watcher *at = LIST_FIRST(&hub->watchers); at != NULL; at = LIST_NEXT(at, link)) {
+        advance(hub, at);
     }
     pthread_mutex_unlock(&hub->mutex);
 }
@@ -193,7 +253,7 @@ void watch_hub_set_leading(struct watch_hub *hub, bool leading, const char *lead
     hub->leading = leading;
     snprintf(hub->leader_address, sizeof(hub->leader_address), "%s", leader_address);
     if (!leading) {
-        for (struct watcher *watcher = hub->watchers; watcher != NULL; watcher = watcher->next) {
+        for (struct watcher *watcher = LIST_FIRST(&hub->watchers); watcher != NULL; watcher = LIST_NEXT(watcher, link)) {
             if (watcher->asked) {
                 watcher->asked = false;
                 refuse(hub, watcher, ERR_NOT_LEADER, NULL);
@@ -210,10 +270,10 @@ static int watch_opened(void *context, struct rpc_stream *stream)
     struct watch_hub *hub = context;
     struct watcher *watcher = mem_calloc(1, sizeof(*watcher));
     watcher->stream = stream;
+    watcher->item = (struct fair_item){.account = rpc_stream_account(stream), .context = watcher};
     pthread_mutex_lock(&hub->mutex);
     rpc_stream_set_user(stream, watcher);
-    watcher->next = hub->watchers;
-    hub->watchers = watcher;
+    LIST_INSERT_HEAD(&hub->watchers, watcher, link);
     pthread_mutex_unlock(&hub->mutex);
     return 0;
 }
@@ -225,7 +285,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
     struct watch_hub *hub = context;
     struct watcher *watcher = rpc_stream_user(stream);
     struct msg_watch_request request;
-    int error = msg_watch_request_decode(message, &request);
+    int error = message.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL : msg_watch_request_decode(message, &request);
     error = error != 0 ? error : node_check_instance(hub->node, request.instance_id);
     const char *why = NULL;
     pthread_mutex_lock(&hub->mutex);
@@ -247,8 +307,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         watcher->format = roles_format_wanted(request.with_quotas, request.with_credentials);
         watcher->caller = hub->auth != NULL ? rpc_stream_caller(stream) : NULL;
         watcher->next_number = request.from_number;
-        while (advance(hub, watcher)) {
-        }
+        advance(hub, watcher);
     }
     pthread_mutex_unlock(&hub->mutex);
     return true;
@@ -260,8 +319,7 @@ static void watch_writable(void *context, struct rpc_stream *stream)
     struct watcher *watcher = rpc_stream_user(stream);
     pthread_mutex_lock(&hub->mutex);
     if (hub->leading && watcher->asked) {
-        while (advance(hub, watcher)) {
-        }
+        advance(hub, watcher);
     }
     pthread_mutex_unlock(&hub->mutex);
 }
@@ -285,11 +343,11 @@ static void watch_closed(void *context, struct rpc_stream *stream, int error, co
     struct watch_hub *hub = context;
     struct watcher *watcher = rpc_stream_user(stream);
     pthread_mutex_lock(&hub->mutex);
-    struct watcher **link = &hub->watchers;
-    while (*link != watcher) {
-        link = &(*link)->next;
+    LIST_REMOVE(watcher, link);
+    if (watcher->is_due) {
+        fair_queue_remove(&hub->due, &watcher->item);
     }
-    *link = watcher->next;
+    hub->current = hub->current == watcher ? NULL : hub->current;
     pthread_mutex_unlock(&hub->mutex);
     free(watcher);
 }

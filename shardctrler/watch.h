@@ -11,9 +11,8 @@
 struct auth;
 struct watch_hub;
 
-enum {
-    WATCH_CONFIGS_PER_TURN = 64, /* sent to one watcher before the next one has its turn */
-};
+/* Of Watch, Query, Status and Report. Decoding megabytes of unknown fields would stall a thread. */
+enum { READ_REQUEST_BYTES_MAX = 256 * 1024 };
 
 /* `auth`: who may go on watching, and who may know the roles; NULL: everybody. gives */
 struct watch_hub *watch_hub_create(struct config_machine *machine, uint64_t cluster_id,
@@ -21,6 +20,9 @@ struct watch_hub *watch_hub_create(struct config_machine *machine, uint64_t clus
 struct node;
 /* Before the server starts. */
 void watch_hub_set_node(struct watch_hub *hub, struct node *node);
+struct worker;
+/* The thread that sends to clients; it must have no other jobs. NULL: the calling thread sends. */
+void watch_hub_set_worker(struct watch_hub *hub, struct worker *worker);
 /* While held, servers receive nothing: a log that is still being replayed may lack the roles. */
 void watch_hub_hold_servers(struct watch_hub *hub, bool held);
 void watch_hub_destroy(

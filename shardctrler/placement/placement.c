@@ -197,6 +197,7 @@ static void finish(struct placement *placement, struct request *request, int err
                               });
     json_decref(request->body);
     blob_unref(request->bytes);
+    charge_release(&request->slot);
     free(request);
 }
 
@@ -221,19 +222,39 @@ static int serve(struct placement *placement, struct request *request)
     return error != 0 ? error : request->handler(placement, request);
 }
 
+/* Mutex held. */
+static int add_request(struct placement *placement, struct request *request)
+{
+    if (request->handler != placement__report) {
+        if (placement->requests.count >= REQUESTS_MAX) {
+            return ERR_BUSY;
+        }
+        ARRAY_PUSH(&placement->requests, request);
+        return 0;
+    }
+    if (blob_view(request->bytes).size > READ_REQUEST_BYTES_MAX) {
+        return ERR_TOO_LARGE;
+    }
+    if (!charge_set(&request->slot, 1)) {
+        return ERR_BUSY;
+    }
+    fair_queue_push(&placement->reports, &request->item);
+    return 0;
+}
+
 static void enqueue(struct placement *placement, placement_handler_fn handler,
-                    struct rpc_call *call, struct bytes bytes)
+                    struct rpc_call *call, struct blob *bytes)
 {
     struct request *request = mem_calloc(1, sizeof(*request));
-    *request = (struct request){.call = call, .handler = handler, .bytes = blob_copy(bytes)};
+    uint64_t account = rpc_call_account(call);
+    *request = (struct request){.call = call,
+                                .handler = handler,
+                                .bytes = blob_ref(bytes),
+                                .item = {.account = account, .context = request},
+                                .slot = {.budget = &placement->report_slots, .account = account}};
     pthread_mutex_lock(&placement->mutex);
-    int error = placement->stopping                         ? ERR_SHUTDOWN
-                : placement->requests.count >= REQUESTS_MAX ? ERR_BUSY
-                                                            : 0;
-    if (error == 0) {
-        ARRAY_PUSH(&placement->requests, request);
-        pthread_cond_signal(&placement->wake);
-    }
+    int error = placement->stopping ? ERR_SHUTDOWN : add_request(placement, request);
+    pthread_cond_signal(&placement->wake);
     pthread_mutex_unlock(&placement->mutex);
     if (error != 0) {
         finish(placement, request, error);
@@ -244,8 +265,8 @@ static void enqueue(struct placement *placement, placement_handler_fn handler,
     static void handle_##word(void *context, struct rpc_call *call, struct bytes request,          \
                               struct blob *owner)                                                  \
     {                                                                                              \
-        (void)owner;                                                                               \
-        enqueue(context, placement__##word, call, request);                                        \
+        (void)request;                                                                             \
+        enqueue(context, placement__##word, call, owner);                                          \
     }
 METHODS_PLACEMENT(DEFINE_HANDLER)
 #undef DEFINE_HANDLER
@@ -257,13 +278,29 @@ static bool has_rounds(const struct placement *placement)
     return placement->term != 0 && placement->topology.nodes.count > 0;
 }
 
+/* False: none is waiting. */
+static bool serve_report(struct placement *placement, bool stopping)
+{
+    pthread_mutex_lock(&placement->mutex);
+    const struct fair_item *item = fair_queue_pop(&placement->reports);
+    pthread_mutex_unlock(&placement->mutex);
+    if (item == NULL) {
+        return false;
+    }
+    struct request *request = item->context;
+    int error = stopping ? ERR_SHUTDOWN : rpc_call_is_abandoned(request->call) ? ERR_BUSY : 0;
+    finish(placement, request, error != 0 ? error : serve(placement, request));
+    return true;
+}
+
 static void *run(void *context)
 {
     struct placement *placement = context;
     for (bool stopping = false; !stopping;) {
         pthread_mutex_lock(&placement->mutex);
         uint64_t now_ns = clock_now_ns(clock_system());
-        if (placement->requests.count == 0 && !placement->stopping) {
+        if (placement->requests.count == 0 && placement->reports.count == 0 &&
+            !placement->stopping) {
             if (!has_rounds(placement)) {
                 pthread_cond_wait(&placement->wake, &placement->mutex);
             } else if (now_ns < placement->next_round_ns) {
@@ -282,6 +319,7 @@ static void *run(void *context)
             finish(placement, requests[i], stopping ? ERR_SHUTDOWN : serve(placement, requests[i]));
         }
         free(requests);
+        (void)serve_report(placement, stopping);
         now_ns = clock_now_ns(clock_system());
         if (!stopping && has_rounds(placement) && now_ns >= placement->next_round_ns) {
             placement->next_round_ns = now_ns + 100 * NS_PER_MS;
@@ -289,6 +327,8 @@ static void *run(void *context)
                 placement__run_round(placement);
             }
         }
+    }
+    while (serve_report(placement, true)) {
     }
     forget_term(placement);
     return NULL;
@@ -299,6 +339,7 @@ int placement_create(const struct placement_options *options, struct rpc_server 
 {
     struct placement *placement = mem_calloc(1, sizeof(*placement));
     placement->options = *options;
+    placement->report_slots = (struct budget)BUDGET_INITIALIZER(REQUESTS_MAX);
     pthread_mutex_init(&placement->mutex, NULL);
     condition_init(&placement->wake);
     int error = 0;

@@ -2,6 +2,8 @@
 #ifndef SHARDCTRLER_PLACEMENT_PLACEMENT_INTERNAL_H
 #define SHARDCTRLER_PLACEMENT_PLACEMENT_INTERNAL_H
 
+#include "base/limits/budget.h"
+#include "base/limits/fair_queue.h"
 #include "cluster/control/issuer.h"
 #include "cluster/control/json_call.h"
 #include "cluster/control/settings.h"
@@ -67,6 +69,8 @@ typedef int (*placement_handler_fn)(struct placement *placement, struct request 
 struct request {
     struct rpc_call *call;
     placement_handler_fn handler;
+    struct fair_item item; /* of a report, as the next */
+    struct charge slot;
     struct blob *bytes;
     struct msg_json_request message;
     json_t *body;
@@ -80,9 +84,11 @@ struct placement {
     struct placement_options options;
     pthread_t thread;
     struct ticker *moved_peers;
-    pthread_mutex_t mutex; /* guards the next three */
+    struct budget report_slots;
+    pthread_mutex_t mutex; /* guards the next four */
     pthread_cond_t wake;
     ARRAY(struct request *) requests;
+    struct fair_queue reports; /* any user may request one, so they yield to all other work */
     bool stopping;
 
     /* The rest belongs to one term of leadership. */
