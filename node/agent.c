@@ -11,8 +11,10 @@
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"
 #include "node/discovery.h"
+#include "node/memory/shares.h"
 #include "node/recent_logs.h"
 #include "node/recovery/recovery.h"
+#include "server/api/memory.h"
 #include "server/server_limits.h"
 #include "server/tls/trust.h"
 
@@ -190,6 +192,7 @@ static bool start(struct agent *agent)
     agent__set_problem(agent, NULL, "the node is starting");
     log_event(LOG_INFO, "node.starting", "address=%s data=%s tls=%s", agent->address, agent->dir,
               json_text(agent->state, "tls"));
+    api_set_process_memory(memory_shares_default(agent->settings.memory_bytes).node);
     bool has_joined = agent->security == AGENT_BUILTIN_CA
                           ? agent__open_enrollment(agent) && agent__join(agent) && open_ports(agent)
                           : open_ports(agent) && agent__join(agent);

@@ -3,6 +3,7 @@
 
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
+#include "base/min_max.h"
 #include "node/recent_logs.h"
 
 #include <errno.h>
@@ -18,11 +19,14 @@ enum { SETTINGS_BYTES_MAX = 128 * 1024, EXIT_NOT_STARTED = 127 };
 
 /* The flags that the node sets. Neither a settings file nor the environment may. */
 static const char *const reserved[] = {
-    "cluster",      "id",         "listen",   "peers",   "data",          "group",
-    "controllers",  "new-group",  "shards",   "memory",  "snapshot-rate", "metrics",
-    "metrics-tls",  "tls-ca",     "tls-cert", "tls-key", "log-level",     "log-format",
-    "cpu-priority", "join-token", NULL,
+    "cluster",   "id",          "listen",       "peers",      "data",
+    "group",     "controllers", "new-group",    "shards",     "snapshot-rate",
+    "metrics",   "metrics-tls", "tls-ca",       "tls-cert",   "tls-key",
+    "log-level", "log-format",  "cpu-priority", "join-token", NULL,
 };
+
+/* The settings file of a controller or gateway may replace its share. */
+static const char *const memory_flags[] = {"memory", NULL};
 
 /* The gateway has the node's certificate, so its clients must never act as its own user. */
 static const char *const anonymous_flags[] = {"allow-anonymous", NULL};
@@ -85,7 +89,8 @@ static bool is_inherited(const char *variable)
 {
     size_t size = strcspn(variable, "=");
     if (strncmp(variable, "SHARDKV_", 8) == 0) {
-        return !is_among(reserved, variable + 8, size - 8);
+        return !is_among(reserved, variable + 8, size - 8) &&
+               !is_among(memory_flags, variable + 8, size - 8);
     }
     return strncmp(variable, "NOTIFY_SOCKET=", 14) != 0 && strncmp(variable, "WATCHDOG_", 9) != 0;
 }
@@ -320,6 +325,7 @@ static bool read_settings(const struct child_common *common, enum child_kind kin
     }
     *buf_reserve(out, 1) = '\0';
     struct bytes name = find_setting(out, reserved);
+    name = name.size == 0 && kind == CHILD_SERVER ? find_setting(out, memory_flags) : name;
     if (name.size > 0) {
         server_main_complain("%s: the node sets '%.*s' itself; remove that line", path,
                              (int)name.size, (const char *)name.data);
@@ -348,19 +354,41 @@ bool child_read_settings(struct child_common *common)
     return valid;
 }
 
-uint64_t child_disk_reserve(const struct child_common *common)
+static uint64_t size_setting(const struct buf *settings, const char *flag, uint64_t default_bytes)
 {
-    static const char *const flags[] = {"disk-reserve", NULL};
-    struct bytes name = find_setting(&common->extra_settings[CHILD_SERVER], flags);
-    const char *value = getenv("SHARDKV_DISK_RESERVE");
+    struct bytes name = find_setting(settings, (const char *const[]){flag, NULL});
     char text[64] = "";
     uint64_t bytes = 0;
     if (name.size > 0) {
         (void)sscanf((const char *)name.data + name.size, "%*[ \t=\"']%63[^ \t\r\n\"'#]", text);
     }
-    return parse_size_bytes(value != NULL && value[0] != '\0' ? value : text, &bytes) == 0
-               ? bytes
-               : SERVER_DISK_RESERVE_DEFAULT;
+    return parse_size_bytes(text, &bytes) == 0 ? bytes : default_bytes;
+}
+
+uint64_t child_disk_reserve(const struct child_common *common)
+{
+    const char *value = getenv("SHARDKV_DISK_RESERVE");
+    uint64_t bytes = 0;
+    if (value != NULL && parse_size_bytes(value, &bytes) == 0) {
+        return bytes;
+    }
+    return size_setting(&common->extra_settings[CHILD_SERVER], "disk-reserve",
+                        SERVER_DISK_RESERVE_DEFAULT);
+}
+
+struct memory_shares child_memory_shares(const struct child_common *common)
+{
+    const struct agent_settings *settings = common->options.settings;
+    const struct buf *gateway = &common->extra_settings[CHILD_GATEWAY];
+    struct memory_shares shares = memory_shares_default(settings->memory_bytes);
+    /* The gateway's budget must not undercut a limit that the operator has set. */
+    uint64_t client_bytes = max_of(size_setting(gateway, "total-client-memory", 0),
+                                   size_setting(gateway, "client-memory", 0));
+    shares.gateway = size_setting(gateway, "memory", max_of(shares.gateway, 2 * client_bytes));
+    shares.gateway = settings->redis_listen != NULL ? shares.gateway : 0;
+    shares.controller =
+        size_setting(&common->extra_settings[CHILD_CONTROLLER], "memory", shares.controller);
+    return shares;
 }
 
 int child_write_settings(const struct child_common *common, struct replica_name name)
@@ -378,8 +406,11 @@ int child_write_settings(const struct child_common *common, struct replica_name 
     if (kind != CHILD_GATEWAY && find_setting(extra, timing_flags).size == 0) {
         buf_append_bytes(&text, bytes_of_string(TIMING));
     }
-    if (kind == CHILD_SERVER) {
-        buf_printf(&text, "memory = %" PRIu64 "\n", common->memory_bytes);
+    if (find_setting(extra, memory_flags).size == 0) {
+        const uint64_t shares[] = {[CHILD_SERVER] = common->memory.replica,
+                                   [CHILD_CONTROLLER] = common->memory.controller,
+                                   [CHILD_GATEWAY] = common->memory.gateway};
+        buf_printf(&text, "memory = %" PRIu64 "\n", shares[kind]);
     }
     child_path(common, name, ".conf", path);
     int error = 0;

@@ -2,6 +2,7 @@
 #ifndef AGENT_CHILD_H
 #define AGENT_CHILD_H
 
+#include "node/memory/shares.h"
 #include "node/supervisor.h"
 
 #include <sys/types.h>
@@ -21,7 +22,7 @@ struct child_common {
     struct buf extra_settings[CHILD_KIND_COUNT]; /* from --server-config and the like */
     char *cluster;
     uint64_t snapshot_bytes_per_s;
-    uint64_t memory_bytes; /* of each data replica */
+    struct memory_shares memory;
 };
 
 /* Finds the programs beside this one. False: the message is printed. */
@@ -31,6 +32,8 @@ bool child_find_programs(struct child_common *common) MUST_USE;
 bool child_read_settings(struct child_common *common) MUST_USE;
 void child_common_deinit(struct child_common *common);
 
+/* The default shares, as changed by the operator's settings files. */
+struct memory_shares child_memory_shares(const struct child_common *common);
 /* The --disk-reserve of the data replicas. */
 uint64_t child_disk_reserve(const struct child_common *common);
 

@@ -50,7 +50,7 @@ static void describe_flags(struct agent_settings *s, struct texts *texts,
          "--data is not a clone whose original may still start"},
         {"memory", FLAG_BYTES, &s->memory_bytes, 0, (uint64_t)4 << 40, false, "SHARDKV_MEMORY",
          "SIZE",
-         "memory budget, divided among the replicas; 0: half of the machine's memory, and at most "
+         "memory budget of all the node's processes; 0: half of the machine's memory, and at most "
          "three quarters of the cgroup's limit"},
         {"web", FLAG_STRING, &s->web, 0, 0, false, "SHARDKV_WEB", "ADDR",
          "HOST:PORT on which to serve the read-only status page; disabled if not set"},

@@ -39,6 +39,7 @@ struct child {
 struct supervisor {
     struct child_common common;
     bool must_reload;
+    uint64_t missing_memory_bytes; /* as last logged */
     uint64_t measure_due_ns;
     struct worker *deleter;
     pthread_mutex_t mutex; /* held while the main thread changes the array or a status */
@@ -309,15 +310,22 @@ uint64_t supervisor_disk_reserve(const struct supervisor *supervisor)
 
 static void divide_memory(struct supervisor *supervisor)
 {
-    uint64_t count = 0;
+    uint32_t count = 0;
     for (size_t i = 0; i < supervisor->children.count; i++) {
         count += supervisor->children.items[i].status.name.group_id != 0;
     }
     uint64_t budget = supervisor->common.options.settings->memory_bytes;
-    uint64_t share = (budget - TOPOLOGY_NODE_OVERHEAD_BYTES) / (count > 0 ? count : 1);
-    share = share > TOPOLOGY_REPLICA_BYTES_MIN ? share : TOPOLOGY_REPLICA_BYTES_MIN;
-    supervisor->must_reload |= share != supervisor->common.memory_bytes;
-    supervisor->common.memory_bytes = share;
+    struct memory_shares shares = child_memory_shares(&supervisor->common);
+    shares.controller = count < supervisor->children.count ? shares.controller : 0;
+    uint64_t missing_bytes = memory_shares_fill(&shares, budget, count);
+    if (missing_bytes > supervisor->missing_memory_bytes) {
+        log_event(LOG_WARN, "node.memory_overcommitted",
+                  "bytes=%" PRIu64 " needed_bytes=%" PRIu64 " advice=\"raise --memory\"", budget,
+                  budget + missing_bytes);
+    }
+    supervisor->missing_memory_bytes = missing_bytes;
+    supervisor->must_reload |= shares.replica != supervisor->common.memory.replica;
+    supervisor->common.memory = shares;
 }
 
 static void reload_children(struct supervisor *supervisor)

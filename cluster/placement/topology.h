@@ -35,7 +35,7 @@ enum {
     TOPOLOGY_NODE_REPLICAS_MAX = TOPOLOGY_PORT_METRICS - TOPOLOGY_PORT_FIRST,
 };
 
-/* A node keeps this much of its memory budget for itself and a controller. */
+/* Placement leaves this much of a memory budget to an idle node and controller. */
 #define TOPOLOGY_NODE_OVERHEAD_BYTES ((uint64_t)64 << 20)
 #define TOPOLOGY_REPLICA_BYTES_MIN   ((uint64_t)128 << 20)
 

@@ -1,0 +1,31 @@
+/* See shares.h. */
+#include "node/memory/shares.h"
+
+#include "base/min_max.h"
+#include "cluster/placement/topology.h"
+
+#define MIB              (UINT64_C(1) << 20)
+#define SERVER_BYTES_MIN (96 * MIB) /* the program, and one request of the largest size */
+
+struct memory_shares memory_shares_default(uint64_t total_bytes)
+{
+    /* Larger machines gain more from the replicas' caches than from buffers for clients. */
+    uint64_t sixteenth = total_bytes / 16;
+    uint64_t frontend = max_of(min_of(3 * sixteenth, sixteenth + 256 * MIB), SERVER_BYTES_MIN);
+    return (struct memory_shares){
+        .node = frontend,
+        .gateway = frontend,
+        .controller = min_of(max_of(sixteenth, SERVER_BYTES_MIN), 1024 * MIB),
+        .backups = min_of(sixteenth, 256 * MIB),
+    };
+}
+
+uint64_t memory_shares_fill(struct memory_shares *shares, uint64_t total_bytes,
+                            uint32_t replica_count)
+{
+    uint64_t used = shares->node + shares->controller + shares->gateway + shares->backups;
+    uint64_t rest = total_bytes - min_of(used, total_bytes);
+    shares->replica = max_of(rest / max_of(replica_count, 1), TOPOLOGY_REPLICA_BYTES_MIN);
+    used += replica_count * shares->replica;
+    return used - min_of(used, total_bytes);
+}
