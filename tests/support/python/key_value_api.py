@@ -37,9 +37,10 @@ class KeyValue:
     """One connection. Keyword arguments that are not call options are the fields of the request."""
 
     def __init__(self, address: str, credentials: grpc.ChannelCredentials | None = None,
-                 compression: grpc.Compression | None = None) -> None:
-        self.channel = (grpc.secure_channel(address, credentials, OPTIONS, compression) if credentials
-                        else grpc.insecure_channel(address, OPTIONS, compression))
+                 compression: grpc.Compression | None = None, small_window: bool = False) -> None:
+        options = [*OPTIONS, ("grpc.http2.bdp_probe", int(not small_window))]
+        self.channel = (grpc.secure_channel(address, credentials, options, compression) if credentials
+                        else grpc.insecure_channel(address, options, compression))
 
     def close(self) -> None:
         self.channel.close()
