@@ -1,10 +1,12 @@
 /* One thread for jobs that read the disk, or take long for another reason, and must not keep the thread that asks for
- * them: most of all one of rpc's. Jobs run in order; a long one does a slice and goes behind the others again. */
+ * them: most of all one of rpc's. Accounts (base/limits/budget.h) get equal shares of its time. An account's jobs run
+ * in order; a long one does a slice and goes behind the others again. */
 #ifndef BASE_WORKER_H
 #define BASE_WORKER_H
 
 #include "base/error.h"
 #include <stdbool.h>
+#include <stdint.h>
 
 struct worker;
 
@@ -21,6 +23,9 @@ int worker_create_background(struct worker **out) MUST_USE;
 /* ERR_BUSY: too many jobs wait; ERR_SHUTDOWN: it is being destroyed; then `job` never runs. Any
  * thread. */
 int worker_add(struct worker *worker, worker_job_fn job, void *context) MUST_USE;
+/* The same for a client's job. WORKER_JOBS_MAX is a budget that the accounts share. */
+int worker_add_for(struct worker *worker, uint64_t account, worker_job_fn job,
+                   void *context) MUST_USE;
 /* Waits: every job that was added gets to its end. */
 void worker_destroy(struct worker *worker);
 

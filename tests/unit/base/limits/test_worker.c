@@ -1,0 +1,47 @@
+/* A worker's slots and time are shared among accounts. */
+#include "support/base_test.h"
+
+#include "base/threads/worker.h"
+
+#include <pthread.h>
+
+enum { HEAVY = 1, LIGHT = 2 };
+
+static pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
+static uint32_t finished_count;
+
+static bool record_turn(void *context, bool stopping)
+{
+    (void)stopping;
+    pthread_mutex_lock(&gate);
+    *(uint32_t *)context = ++finished_count;
+    pthread_mutex_unlock(&gate);
+    return true;
+}
+
+static void test_worker_filled_by_one_account_serves_another_next(void **state)
+{
+    (void)state;
+    struct worker *worker = NULL;
+    uint32_t heavy_turn = 0;
+    uint32_t light_turn = 0;
+    assert_int_equal(worker_create(&worker), 0);
+    pthread_mutex_lock(&gate);
+    for (uint32_t i = 0; i < WORKER_JOBS_MAX; i++) {
+        assert_int_equal(worker_add_for(worker, HEAVY, record_turn, &heavy_turn), 0);
+    }
+    assert_int_equal(worker_add_for(worker, HEAVY, record_turn, &heavy_turn), ERR_BUSY);
+    assert_int_equal(worker_add_for(worker, LIGHT, record_turn, &light_turn), 0);
+    pthread_mutex_unlock(&gate);
+    worker_destroy(worker);
+    assert_int_equal(light_turn, 2);
+    assert_int_equal(heavy_turn, WORKER_JOBS_MAX + 1);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_worker_filled_by_one_account_serves_another_next),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
