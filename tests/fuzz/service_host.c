@@ -188,6 +188,14 @@ int __wrap_worker_add(struct worker *worker, worker_job_fn job, void *context)
     return 0;
 }
 
+int __wrap_worker_add_for(struct worker *worker, uint64_t account, worker_job_fn job,
+                          void *context);
+int __wrap_worker_add_for(struct worker *worker, uint64_t account, worker_job_fn job, void *context)
+{
+    (void)account;
+    return __wrap_worker_add(worker, job, context);
+}
+
 /* ---- rpc.h: methods and unary calls ---- */
 
 struct rpc_call {
