@@ -148,3 +148,21 @@ bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct k
     free(steps);
     return paused;
 }
+
+bool kv_renewals_delays_writer(struct kv_machine *machine, const struct op *op, uint64_t now_ms)
+{
+    struct txn_part part;
+    if (op->kind != OP_TXN_PART || now_ms >= kv_renewals_pause_until(machine) ||
+        txn_part_read(op->value, &part) != 0 || part.verb != TXN_PREPARE || part.large) {
+        return false;
+    }
+    uint32_t count;
+    struct txn_step *steps = read_steps(part.steps, &count);
+    bool delays = false;
+    for (uint32_t i = 0; i < count && !delays; i++) {
+        delays =
+            !txn_step_writes(&steps[i]) && is_wanted(machine->renewals.awaited, &steps[i], now_ms);
+    }
+    free(steps);
+    return delays;
+}

@@ -8,7 +8,7 @@
  * once. So after a chunk is refused, the leader admits no conflicting small PREPARE until its retry
  * has run.
  *
- * Overlapping large transactions of a user who may only read a key could starve its writer. So while
+ * Overlapping transactions of a user who may only read a key could starve its writer. So while
  * a write waits for such a transaction, the leader admits no further one that read-locks the key.
  *
  * This only affects which commands enter the log. It is not replicated, and needs no feature
@@ -44,5 +44,8 @@ void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct 
 uint64_t kv_renewals_pause_until(struct kv_machine *machine);
 /* Whether `op` is to be refused with BUSY. Any thread. */
 bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time);
+/* Whether `op` is a small PREPARE that read-locks a key for which a write is waiting. It does not
+ * record whether it yields, so the caller checks its user's permissions. Any thread. */
+bool kv_renewals_delays_writer(struct kv_machine *machine, const struct op *op, uint64_t now_ms);
 
 #endif

@@ -408,6 +408,32 @@ static bool admits_lease(const struct txn_table *table, const struct txn_entry *
             counted_leases(table->shards, table->shard_count, user) < TXN_GROUP_LEASES_MAX);
 }
 
+static size_t decision_count(const struct txn_entry *entry)
+{
+    return is_of_home(entry) && !is_lease(entry);
+}
+
+static size_t step_count(const struct txn_entry *entry)
+{
+    return counted_steps(entry);
+}
+
+/* How much of what `measure` counts in `count` shards limits `user`. */
+static uint64_t counted(const struct txn_shard *shards, uint32_t count,
+                        size_t (*measure)(const struct txn_entry *), uint64_t user)
+{
+    struct user_usage usage = {0};
+    for (uint32_t i = 0; i < count; i++) {
+        const struct txn_entry *const lists[] = {shards[i].prepared, shards[i].decided};
+        for (size_t k = 0; k < sizeof(lists) / sizeof(lists[0]); k++) {
+            for (const struct txn_entry *entry = lists[k]; entry != NULL; entry = entry->next) {
+                user_usage_add(&usage, (struct user_amount){entry->part.user, measure(entry)});
+            }
+        }
+    }
+    return user_usage_finish(&usage, user);
+}
+
 static bool has_room(const struct txn_table *table, const struct txn_entry *entry)
 {
     if (table->shards == NULL || entry->role == TXN_ROLE_EPOCH) {
@@ -418,9 +444,22 @@ static bool has_room(const struct txn_table *table, const struct txn_entry *entr
         return entry->role == TXN_ROLE_DECIDED || admits_lease(table, entry);
     }
     size_t bytes = entry_bytes(entry);
-    return shard->step_count + entry->step_count <= TXN_LOCKED_STEPS_MAX &&
-           (!is_of_home(entry) || shard->decided_count < TXN_DECIDED_MAX) &&
-           (table->bytes == 0 || table->bytes + bytes <= TXN_TABLE_BYTES_MAX);
+    uint64_t steps = shard->step_count;
+    uint64_t decisions = is_of_home(entry) ? shard->decided_count : 0;
+    uint64_t table_bytes = table->bytes;
+    /* Commands name a user only from NODE_LEVEL_V0_4 on, so older replicas decide alike. */
+    uint64_t user = entry->part.user;
+    if (user != 0 && steps + entry->step_count > TXN_LOCKED_STEPS_MAX) {
+        steps = counted(shard, 1, step_count, user);
+    }
+    if (user != 0 && decisions >= TXN_DECIDED_MAX) {
+        decisions = counted(shard, 1, decision_count, user);
+    }
+    if (user != 0 && table_bytes + bytes > TXN_TABLE_BYTES_MAX) {
+        table_bytes = counted(table->shards, table->shard_count, entry_bytes, user);
+    }
+    return steps + entry->step_count <= TXN_LOCKED_STEPS_MAX && decisions < TXN_DECIDED_MAX &&
+           (table_bytes == 0 || table_bytes + bytes <= TXN_TABLE_BYTES_MAX);
 }
 
 struct txn_entry *txn_table_add(struct txn_table *table, uint32_t shard_count,
@@ -536,6 +575,8 @@ bool txn_table_note_writer(struct txn_table *table, uint32_t shard, struct bytes
             entry->blocks_since_ms = entry->blocks_since_ms != 0 ? entry->blocks_since_ms : time_ms;
             found = true;
         }
+        found = found || (!entry->part.large && entry->part.user != 0 && entry != own &&
+                          txn_entry_lock(entry, key) == TXN_READ_ONLY);
     }
     return found;
 }

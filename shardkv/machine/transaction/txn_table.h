@@ -20,8 +20,8 @@ enum {
     /* of one shard's prepared transactions: each command may compare them all */
     TXN_LOCKED_STEPS_MAX = 4096,
     TXN_DECIDED_MAX = 4096, /* of one shard */
-    /* The homes of large transactions count only toward these. Only BEGIN is refused. Like the limit on
-     * their locks, these omit the other user who holds the most (user_usage.h). */
+    /* The homes of large transactions count only toward these. Only BEGIN is refused. Like the other
+     * limits, these omit the other user who holds the most (user_usage.h). */
     TXN_SHARD_LEASES_MAX = 256,
     TXN_GROUP_LEASES_MAX = 1024,
     TXN_LEASE_AGE_MS_MAX = 2 * 3600 * 1000, /* an older lease is not renewed */
@@ -129,7 +129,7 @@ enum txn_lock txn_table_lock(const struct txn_table *table, uint32_t shard, stru
 enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t shard,
                                        struct bytes key, const struct txn_entry *own);
 /* Records that a write to `key` has to wait. The write is a step of `own`, which may be NULL.
- * True: a transaction that yields is in its way. */
+ * True: a transaction that yields, or a user's small one, has read-locked the key. */
 bool txn_table_note_writer(struct txn_table *table, uint32_t shard, struct bytes key,
                            const struct txn_entry *own, uint64_t time_ms);
 /* The locked key that a reader meets first behind all that are `before`: the least (backward: the greatest) key in

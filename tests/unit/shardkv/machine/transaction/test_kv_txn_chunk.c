@@ -615,6 +615,41 @@ static void test_waiting_writer_pauses_the_read_locks_that_yield(void **state)
     assert_false(prepare_is_paused(0, 0, &read, 1));
 }
 
+static void test_waiting_writer_is_noted_behind_a_small_read_lock(void **state)
+{
+    (void)state;
+    const struct txn_step read = STEP(TXN_IF_VERSION, "c", "");
+    struct buf packed_steps = {0};
+    struct buf packed = {0};
+    user = 1;
+    const struct txn_part part = prepare_of(3, UINT32_MAX, &read, 1, &packed_steps);
+    const struct op op = op_of(&part, &packed);
+    assert_int_equal(prepare(LARGE, UINT32_MAX, &read, 1).error, 0);
+    assert_false(kv_renewals_delays_writer(single.replica.machine, &op, single.log.time_ms));
+    assert_int_equal(prepare(OTHER, UINT32_MAX, STEPS(PUT("c", "1"))).error, ERR_BUSY);
+    assert_true(kv_renewals_delays_writer(single.replica.machine, &op, single.log.time_ms));
+    buf_deinit(&packed);
+    buf_deinit(&packed_steps);
+}
+
+static void test_small_locks_of_one_user_do_not_fill_the_shard(void **state)
+{
+    (void)state;
+    const struct txn_step read = STEP(TXN_IF_VERSION, "c", "");
+    static struct txn_step reads[TXN_STEPS_MAX];
+    for (size_t i = 0; i < TXN_STEPS_MAX; i++) {
+        reads[i] = read;
+    }
+    uint64_t id = 1;
+    user = 1;
+    for (; id <= TXN_LOCKED_STEPS_MAX / TXN_STEPS_MAX; id++) {
+        assert_int_equal(prepare(id, UINT32_MAX, reads, TXN_STEPS_MAX).error, 0);
+    }
+    assert_int_equal(prepare(id, UINT32_MAX, reads, 1).error, ERR_BUSY);
+    user = 2;
+    assert_int_equal(prepare(id, UINT32_MAX, reads, 1).error, 0);
+}
+
 static void test_refused_chunk_pauses_the_small_transactions_in_its_way(void **state)
 {
     (void)state;
@@ -733,6 +768,8 @@ int main(void)
         TEST(test_read_lock_without_write_permission_yields_to_a_writer),
         TEST(test_large_ask_ends_a_lease_but_not_a_decision),
         TEST(test_waiting_writer_pauses_the_read_locks_that_yield),
+        TEST(test_waiting_writer_is_noted_behind_a_small_read_lock),
+        TEST(test_small_locks_of_one_user_do_not_fill_the_shard),
         TEST(test_retry_as_another_user_is_not_executed_again),
         TEST(test_prepared_bytes_are_the_unfinished_writes_under_a_prefix),
         TEST(test_large_part_without_its_option_is_invalid),
