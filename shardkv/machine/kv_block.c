@@ -498,9 +498,14 @@ static bool is_undecided(const struct kv_machine *machine, const struct op *op,
            (lock == TXN_READ_ONLY && !row->found && row->filed_ms != 0);
 }
 
+struct read_bytes {
+    size_t answered;
+    size_t discarded; /* of values that did not fit */
+};
+
 /* Appends one get's result. A value that does not fit any more is answered BUSY: it was not read,
  * ask again. */
-static int read_one(struct kv_machine *machine, const struct op *op, size_t *value_bytes,
+static int read_one(struct kv_machine *machine, const struct op *op, struct read_bytes *bytes,
                     uint8_t *flags, struct buf *out)
 {
     struct op_result result = {0};
@@ -515,6 +520,8 @@ static int read_one(struct kv_machine *machine, const struct op *op, size_t *val
                                                         : kv__serves(machine, record);
     if (result.error != 0) {
         *flags |= KV_RESULT_REFUSED;
+    } else if (bytes->discarded > VALUE_BYTES_MAX) {
+        result.error = ERR_BUSY; /* or one batch could make the apply thread read 64 GiB */
     } else {
         int error = kv__row_read(machine, op->shard, op->key, lookup, &row);
         if (error != 0) {
@@ -527,10 +534,11 @@ static int read_one(struct kv_machine *machine, const struct op *op, size_t *val
         } else {
             result.error = ERR_NOT_FOUND;
         }
-        if (result.value.size > VALUE_BYTES_MAX - *value_bytes) {
+        if (result.value.size > VALUE_BYTES_MAX - bytes->answered) {
+            bytes->discarded += result.value.size;
             result = (struct op_result){.error = ERR_BUSY};
         }
-        *value_bytes += result.value.size;
+        bytes->answered += result.value.size;
     }
     bool with_ttl = op->options == OP_OPTION_RETURN_TTL && result.error == 0;
     uint64_t ttl_ms = with_ttl ? read_ttl_ms(machine, op, &row.row) : 0;
@@ -589,7 +597,7 @@ int kv_machine_read(struct kv_machine *machine, struct bytes bytes, struct buf *
     size_t flags_at = out->size;
     put_u8(out, 0);
     results_put_count(out, reader.header.count);
-    size_t value_bytes = 0;
+    struct read_bytes value_bytes = {0};
     uint8_t flags = 0;
     machine->read_until_ms = UINT64_MAX;
     machine->read_all_well = true;

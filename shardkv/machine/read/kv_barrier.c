@@ -1,6 +1,7 @@
 /* See kv_barrier.h. Lock order: the apply lock, then barriers.mutex. */
 #include "shardkv/machine/read/kv_barrier.h"
 
+#include "base/limits/budget.h"
 #include "base/mutant.h"
 #include "base/rng.h"
 #include "proto/shard_hash.h"
@@ -25,6 +26,7 @@ struct barrier {
     struct barrier *next;
     uint64_t id;
     uint64_t user;
+    struct charge memory;
     uint64_t raised_ms;
     uint32_t pause_ms;
     uint64_t pause_until_ms; /* 0: it has not been asked to pause */
@@ -120,6 +122,7 @@ static size_t barrier_count(const struct barrier *barrier)
 static void barrier_destroy(struct barrier *barrier)
 {
     if (barrier != NULL) {
+        charge_release(&barrier->memory);
         free(barrier->shards);
         free(barrier->keys);
         key_filter_destroy(barrier->filter);
@@ -331,6 +334,7 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
     pthread_mutex_lock(&set->mutex);
     struct barrier *former = take_out(set, request->id);
     barrier->user = call.user;
+    barrier->memory = (struct charge){.budget = budget_client_memory(), .account = call.account};
     barrier->raised_ms = call.now_ms;
     if (former != NULL && former->filter_count == barrier->filter_count) {
         barrier->filter = former->filter;
@@ -346,7 +350,8 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
     }
     bool fits =
         used(set, barrier_count, call.user) < KV_BARRIERS_MAX &&
-        used(set, barrier_bytes, call.user) + barrier_bytes(barrier) <= KV_BARRIERS_BYTES_MAX;
+        used(set, barrier_bytes, call.user) + barrier_bytes(barrier) <= KV_BARRIERS_BYTES_MAX &&
+        charge_set(&barrier->memory, barrier_bytes(barrier));
     if (fits) {
         put_in(set, barrier);
     }
@@ -354,6 +359,14 @@ int kv_barrier_raise(struct kv_machine *machine, const struct msg_snapshot_reque
     barrier_destroy(former);
     barrier_destroy(fits ? NULL : barrier);
     return fits ? 0 : ERR_BUSY;
+}
+
+bool kv_barrier_exists(struct kv_machine *machine, uint64_t id)
+{
+    pthread_mutex_lock(&machine->barriers.mutex);
+    bool exists = find(&machine->barriers, id) != NULL;
+    pthread_mutex_unlock(&machine->barriers.mutex);
+    return exists;
 }
 
 void kv_barrier_remove(struct kv_machine *machine, uint64_t id)

@@ -50,6 +50,7 @@ bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request);
 struct kv_barrier_call {
     uint64_t now_ms;
     uint64_t user;
+    uint64_t account; /* pays for the barrier's keys and shards (budget_client_memory) */
 };
 
 /* Creates the barrier `request->id` without shards, or adds keys to it. A repeated request has no
@@ -83,6 +84,7 @@ bool kv_barrier_has_conflict(struct kv_machine *machine,
 int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_request *request,
                         struct msg_snapshot_response *out, struct buf *values) MUST_USE;
 
+bool kv_barrier_exists(struct kv_machine *machine, uint64_t id);
 void kv_barrier_remove(struct kv_machine *machine, uint64_t id);
 
 /* No write is paused from this time on; 0: none is now. */
