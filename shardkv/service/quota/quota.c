@@ -557,6 +557,29 @@ bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *ca
     return limited;
 }
 
+bool quota_gate_count_snapshot(struct quota_gate *gate, const struct rpc_caller *caller,
+                               struct quota_snapshot snapshot, uint64_t now_ns)
+{
+    enum { PAUSE_MS_PER_OPERATION = 10 };
+    uint32_t count = 1 + snapshot.pause_ms / PAUSE_MS_PER_OPERATION;
+    struct quota of_user = {0};
+    bool admitted = true;
+    auth_user_of(gate->auth, caller, of_user.user);
+    pthread_mutex_lock(&gate->mutex);
+    refresh(gate);
+    struct entry *entry = of_user.user[0] != '\0' ? find(gate, &of_user) : NULL;
+    if (entry != NULL) {
+        admitted = !snapshot.is_new || entry->bucket.spent_ns <= now_ns;
+        entry->asked += count;
+        if (admitted) {
+            entry->done += count;
+            bucket_borrow(&entry->bucket, count, now_ns);
+        }
+    }
+    pthread_mutex_unlock(&gate->mutex);
+    return admitted;
+}
+
 /* ---- the other groups ---- */
 
 /* The part of a quota's keys that this group serves, as shards tell it. */

@@ -51,6 +51,16 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
                           struct bytes block, uint64_t now_ns, struct quota_refusal *refusals,
                           char text[RPC_ERROR_TEXT_BYTES_MAX]);
 
+struct quota_snapshot {
+    bool is_new; /* the first request of a snapshot */
+    uint32_t pause_ms;
+};
+/* Counts one operation, and one for every 10 ms of pause, against the caller's user quota. It borrows
+ * them, because a snapshot that waited halfway would prolong its pauses in other groups. False: the
+ * snapshot is new and the user is in debt, and nothing is counted. */
+bool quota_gate_count_snapshot(struct quota_gate *gate, const struct rpc_caller *caller,
+                               struct quota_snapshot snapshot, uint64_t now_ns);
+
 /* Whether a rate limit applies to any operation of a checked block. Counts nothing. */
 bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *caller,
                             struct bytes block);

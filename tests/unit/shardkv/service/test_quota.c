@@ -373,6 +373,25 @@ static void test_begin_counts_toward_a_rate_and_renew_does_not(void **state)
     assert_int_equal(run_large(fixture, TXN_RENEW, 1), 0);
 }
 
+static void test_snapshot_and_its_pause_count_toward_a_user_rate(void **state)
+{
+    struct fixture *fixture = *state;
+    struct quota_gate *gate = fixture->gates[0];
+    const struct rpc_caller bob = {
+        .common_name = "bob", .token = "", .peer = "", .is_certified = true};
+    const struct op op = {.kind = OP_PUT, .key = bytes_of_string("x")};
+    const struct quota_snapshot first = {.is_new = true, .pause_ms = 50};
+    change(fixture, (struct roles_change){.kind = ROLES_USER_ADD, .user = "bob"});
+    set_quota(fixture, "bob", "", 10, 0);
+    assert_true(quota_gate_count_snapshot(gate, &bob, first, fixture->now_ns));
+    assert_int_equal(ask(fixture, 0, &bob, op, 10), 6);
+    assert_true(quota_gate_count_snapshot(gate, &bob, first, fixture->now_ns));
+    assert_false(quota_gate_count_snapshot(gate, &bob, first, fixture->now_ns));
+    assert_true(quota_gate_count_snapshot(gate, &bob, (struct quota_snapshot){0}, fixture->now_ns));
+    assert_true(quota_gate_count_snapshot(gate, NULL, first, fixture->now_ns));
+    assert_true(quota_gate_count_snapshot(gate, &bob, first, fixture->now_ns + NS_PER_S));
+}
+
 static void test_a_user_is_bounded_wherever_he_writes(void **state)
 {
     struct fixture *fixture = *state;
@@ -540,6 +559,7 @@ int main(void)
         TEST(test_chunk_is_refused_only_if_a_new_count_leaves_no_room),
         TEST(test_chunk_waits_for_the_first_count_which_precedes_the_others),
         TEST(test_begin_counts_toward_a_rate_and_renew_does_not),
+        TEST(test_snapshot_and_its_pause_count_toward_a_user_rate),
         TEST(test_a_user_is_bounded_wherever_he_writes),
         TEST(test_groups_share_a_rate_by_what_is_asked_of_them),
         TEST(test_shares_stay_while_a_group_is_silent_for_a_moment),
