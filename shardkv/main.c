@@ -1,20 +1,21 @@
 /* shardkv: one replica of one shard group. See server_main.h for what every server does. */
-#include "base/rpc/openssl_exit.h"
-#include "node/agent.h"
-#include "server/api/api.h"
-#include "server/auth/rules_exchange.h"
 #include "base/assert.h"
+#include "base/interpose/server_unlink.h"
+#include "base/limits/budget.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "base/rpc/openssl_exit.h"
 #include "client/controller/controller_client.h"
-#include "server/monitor/monitor.h"
+#include "node/agent.h"
 #include "raft/replica/storage/damage.h"
+#include "server/api/api.h"
+#include "server/auth/rules_exchange.h"
+#include "server/monitor/monitor.h"
 #include "server/recover_command.h"
 #include "server/server_access.h"
 #include "server/server_main.h"
 #include "server/server_reload.h"
 #include "server/server_room.h"
-#include "base/interpose/server_unlink.h"
 #include "shardkv/move/founding_guard.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/move/mover_runtime.h"
@@ -231,6 +232,7 @@ static int apply_memory(void *context, uint64_t budget_bytes, char *why, size_t 
     const struct system_memory system = system_memory_read("");
     program->memory_plan = memory_plan_make(&settings, &system);
     memory_governor_set_plan(program->governor, &program->memory_plan);
+    budget_set_limit(budget_client_memory(), program->memory_plan.client_bytes);
     log_budget(&settings, &program->memory_plan);
     return 0;
 }
@@ -624,6 +626,7 @@ int main(int argc, char **argv)
     }
     const struct system_memory system = system_memory_read("");
     program.memory_plan = memory_plan_make(&program.memory, &system);
+    budget_set_limit(budget_client_memory(), program.memory_plan.client_bytes);
     program.server.memtable_bytes = program.memory_plan.sizes.memtable_bytes;
     program.server.controllers = program.controllers;
     code = server_main_open(&program.server, program.group_id);

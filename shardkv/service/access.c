@@ -25,6 +25,9 @@ const char service_braked_text[] = "writes are throttled while the shard migrate
 const char service_paused_text[] = "paused for a snapshot, a waiting writer or a lagging watcher: "
                                    "not executed, try again shortly";
 
+const char service_snapshot_rate_text[] = "the snapshot exceeds the user's rate limit: slow down, "
+                                          "or raise it with 'shardctl quota set'";
+
 struct refusals {
     uint32_t count; /* of all operations */
     uint32_t rest;  /* of those that are not refused */
@@ -126,9 +129,36 @@ bool service__pauses_writes(struct kv_service *service)
            (until_ms != 0 && node_log_time(service->options.node) < until_ms);
 }
 
+bool service__barrier_pauses(struct kv_service *service, struct bytes block)
+{
+    struct kv_machine *machine = service->options.machine;
+    uint64_t now_ms = node_log_time(service->options.node);
+    struct block_reader reader;
+    struct op op;
+    if (now_ms >= kv_barriers_pause_until(machine) || block_open(block, &reader) != 0) {
+        return false;
+    }
+    const struct kv_write_time time = {.now_ms = now_ms, .age_ms = reader.header.age_ms};
+    while (block_next(&reader, &op) == 0) {
+        if (kv_barriers_pause(machine, &op, time)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool service__yields_to_writer(struct kv_service *service, const struct rpc_caller *caller,
+                               const struct op *op, struct kv_write_time time)
+{
+    struct kv_machine *machine = service->options.machine;
+    return kv_renewals_pause(machine, op, time) ||
+           (auth_is_on(service->guard) && kv_renewals_delays_writer(machine, op, time.now_ms) &&
+            !auth_may_write_all(service->options.auth, caller, op));
+}
+
 /* Refuses the writes that a snapshot's barrier, a waiting writer or the pace of FINISH pauses; returns how many. */
-static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
-                              struct refusals *refusals)
+static uint32_t refuse_paused(struct kv_service *service, const struct rpc_caller *caller,
+                              struct bytes block, struct refusals *refusals)
 {
     struct block_reader reader;
     struct op op;
@@ -140,7 +170,7 @@ static uint32_t refuse_paused(struct kv_service *service, struct bytes block,
     for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
         if (refusals->refused[i].error == 0 &&
             (kv_barriers_pause(service->options.machine, &op, time) ||
-             kv_renewals_pause(service->options.machine, &op, time) ||
+             service__yields_to_writer(service, caller, &op, time) ||
              finish_pace_pauses(&service->finish_pace, &op, time.now_ms, time.age_ms))) {
             refusals->refused[i] = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
             refused++;
@@ -187,7 +217,7 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
         if (refused == 0) {
             snprintf(refusals->text, sizeof(refusals->text), "%s", service_paused_text);
         }
-        refused += refuse_paused(service, *block, refusals);
+        refused += refuse_paused(service, caller, *block, refusals);
     }
     if (brakes_are_on(service->brakes)) {
         if (refused == 0) {
@@ -247,6 +277,14 @@ bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes
 void service__refusals_free(struct refusals *refusals)
 {
     free(refusals);
+}
+
+bool service__count_snapshot(struct kv_service *service, const struct rpc_caller *caller,
+                             struct quota_snapshot snapshot)
+{
+    return !quota_gate_is_on(service->quotas) ||
+           quota_gate_count_snapshot(service->quotas, caller, snapshot,
+                                     clock_now_ns(service->options.clock));
 }
 
 uint64_t service__user_of(const struct kv_service *service, const struct rpc_caller *caller)

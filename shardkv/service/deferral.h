@@ -2,7 +2,7 @@
  * (docs/internals/snapshots.md).
  *
  * A deferred write waits here, and is proposed in its order of arrival when the deferral ends. Its
- * client sees only latency. The limits on a client's unanswered requests bound the memory. Safety
+ * client sees only latency. Each account's window (limits/admission.h) bounds the memory. Safety
  * does not depend on this module: a write that passes it makes the snapshot retry.
  *
  * Any thread. */

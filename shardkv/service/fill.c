@@ -16,10 +16,16 @@
 
 #include <stdlib.h>
 
+/* The limit is just short of another call, so that the budget's reserve admits one of a second account. */
+enum { CALL_SLOTS = 16, SLOTS_MAX = (FILL_CALLS_MAX + 1) * CALL_SLOTS - 1 };
+
 struct fill {
     struct kv_service *service;
     struct rpc_call *call;
     struct blob *owner; /* of the request's bytes */
+    struct blob *command; /* while it is being proposed */
+    struct charge slots;
+    struct charge memory; /* of `command` */
     struct msg_fill_request request;
     struct fill_rows rows;
     int outcome; /* until they are read back: 0, or ERR_EXISTS */
@@ -38,7 +44,8 @@ static void finish(struct fill *fill, int error, const char *text)
     response->shard_version = fill->same ? fill->shard_version : 0;
     response->version_below = fill->version_below;
     msg_fill_response_encode(response, &bytes);
-    (void)atomic_fetch_sub(&fill->service->fill_count, 1);
+    charge_release(&fill->slots);
+    charge_release(&fill->memory);
     rpc_call_outcome(fill->call, error);
     rpc_call_reply(fill->call, &bytes);
     buf_deinit(&bytes);
@@ -75,10 +82,14 @@ static void applied(void *context, int error, struct raft_position position, str
 {
     (void)position;
     struct fill *fill = context;
+    blob_unref(fill->command);
+    fill->command = NULL;
+    charge_release(&fill->memory);
     error = error != 0 ? error : kv_command_result(result);
     if (error != 0) {
         refuse(fill, error);
-    } else if (worker_add(fill->service->options.worker, compare_job, fill) != 0) {
+    } else if (worker_add_for(fill->service->options.worker, fill->memory.account, compare_job,
+                              fill) != 0) {
         finish(fill, 0, NULL);
     }
 }
@@ -111,7 +122,8 @@ static bool make_job(void *context, bool stopping)
     struct fill *fill = context;
     const struct kv_service_options *options = &fill->service->options;
     const char *why = NULL;
-    int error = stopping ? ERR_SHUTDOWN : check_rows(fill, &why);
+    int error = stopping ? ERR_SHUTDOWN : service__check_call(fill->call, 0);
+    error = error != 0 ? error : check_rows(fill, &why);
     if (error == ERR_INVALID && fill->request.rows.size == 0) {
         fill->version_below = kv_machine_shard_version(options->machine, fill->request.shard) + 1;
     }
@@ -128,23 +140,30 @@ static bool make_job(void *context, bool stopping)
         error = ERR_VERSION_MISMATCH;
     }
     if (error == 0) {
-        error = deferral_propose(fill->service->deferral, blob_view(blob), blob, applied, fill);
+        const struct admission_request request = {.account = fill->memory.account,
+                                                  .payload = blob_view(blob),
+                                                  .owner = blob,
+                                                  .context = fill,
+                                                  .done = applied};
+        fill->command = blob;
+        admission_submit(fill->service->admission, &request);
+        return true;
     }
     blob_unref(blob);
     if (error == ERR_EXISTS) {
         fill->outcome = error;
         return compare_job(fill, false);
     }
-    if (error != 0) {
-        refuse(fill, error);
-    }
+    refuse(fill, error);
     return true;
 }
 
 static void leads(void *context, int error)
 {
     struct fill *fill = context;
-    error = error != 0 ? error : worker_add(fill->service->options.worker, make_job, fill);
+    error = error != 0 ? error
+                       : worker_add_for(fill->service->options.worker, fill->memory.account,
+                                        make_job, fill);
     if (error != 0) {
         finish(fill, error, NULL);
     }
@@ -230,7 +249,7 @@ static int begin_floor(struct fill *fill, const char **why)
         *why = "the group's upgrade is not finalized; run 'shardctl upgrade finish'";
         return ERR_UNSUPPORTED;
     }
-    return worker_add(service->options.worker, floor_job, fill);
+    return worker_add_for(service->options.worker, fill->memory.account, floor_job, fill);
 }
 
 /* ---- requests ---- */
@@ -261,7 +280,10 @@ static void handle_fill(void *context, struct rpc_call *call, struct bytes reque
     struct kv_service *service = context;
     struct fill *fill = mem_calloc(1, sizeof(*fill));
     *fill = (struct fill){.service = service, .call = call, .owner = blob_ref(owner)};
-    bool too_many = atomic_fetch_add(&service->fill_count, 1) >= FILL_CALLS_MAX;
+    fill->memory = charge_for_memory(rpc_call_account(call));
+    fill->slots = charge_for_slots(&service->fill_slots, fill->memory.account);
+    bool too_many =
+        !charge_set(&fill->slots, CALL_SLOTS) || !charge_set(&fill->memory, request.size);
     const char *why = NULL;
     int error = msg_fill_request_decode(request, &fill->request);
     error = error != 0 ? error : service__check_cluster(service, fill->request.header.cluster_id);
@@ -283,5 +305,6 @@ static void handle_fill(void *context, struct rpc_call *call, struct bytes reque
 
 int service__add_fill(struct kv_service *service, struct rpc_server *server)
 {
+    service->fill_slots = (struct budget)BUDGET_INITIALIZER(SLOTS_MAX);
     return rpc_server_add_unary(server, METHOD_KV_FILL, handle_fill, service);
 }

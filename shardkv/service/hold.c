@@ -18,7 +18,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define COUNT_SLICE_BYTES (8ull * 1024 * 1024) /* before others get their turn */
+#define COUNT_SLICE_BYTES (1ull * 1024 * 1024) /* before others get their turn */
 #define COUNT_TIMEOUT_NS  (60 * NS_PER_S)      /* for another replica to count a shard */
 
 struct hold {
@@ -26,6 +26,7 @@ struct hold {
     struct rpc_call *call;
     uint32_t shard;
     uint64_t moment;
+    uint64_t user; /* kv_pin.user */
     struct comparison *comparison;
     struct kv_hold_sums sums; /* this replica's; once its own are added to the comparison */
 };
@@ -65,6 +66,8 @@ static void held(void *context, int error, struct raft_position position, struct
     if (error == 0) {
         hold->moment = position.index;
         kv_hold_keep(hold->service->options.machine, hold->moment);
+        kv_pin_adopt(hold->service->options.machine,
+                     (struct kv_pin){.moment = hold->moment, .user = hold->user});
     }
     finish(hold, error, NULL);
 }
@@ -80,6 +83,13 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
                 "servers, then run `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
+    struct kv_service *service = hold->service;
+    const struct rpc_caller *caller = rpc_call_caller(hold->call);
+    if (!service__count_snapshot(service, caller, (struct quota_snapshot){.is_new = true})) {
+        *text = service_snapshot_rate_text;
+        return ERR_BUSY;
+    }
+    hold->user = service__user_of(service, caller);
     return service__propose(
         hold->service,
         &(struct kv_command){.kind = KV_COMMAND_HOLD, .shard = hold->shard, .number = until_shard},
@@ -127,8 +137,8 @@ static bool count_job(void *context, bool stopping)
 {
     struct hold *hold = context;
     struct kv_machine *machine = hold->service->options.machine;
-    int error =
-        stopping ? ERR_SHUTDOWN : kv_hold_sums(machine, hold->shard, hold->moment, &hold->sums);
+    int error = stopping ? ERR_SHUTDOWN : service__check_call(hold->call, 0);
+    error = error != 0 ? error : kv_hold_sums(machine, hold->shard, hold->moment, &hold->sums);
     if (error == ERR_BUSY) {
         error = kv_live_count(machine, hold->shard, hold->moment, COUNT_SLICE_BYTES);
         error = store_failure_stop(error, "hold");
@@ -150,7 +160,8 @@ static void count(struct hold *hold, bool hurry)
         &(struct compared_rows){
             .shard = hold->shard, .mark_index = hold->moment, .held = true, .hurry = hurry},
         COUNT_TIMEOUT_NS, is_decided, compared, hold);
-    int error = worker_add(hold->service->options.worker, count_job, hold);
+    int error = worker_add_for(hold->service->options.worker, rpc_call_account(hold->call),
+                               count_job, hold);
     if (error != 0) {
         comparison_add_own(hold->comparison, error, &hold->sums.rows);
     }

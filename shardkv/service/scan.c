@@ -8,7 +8,8 @@
  * rows of a shard that left before it tells so: the check waits for it.
  *
  * Scans that come while others are on that way wait until the last of those begins to read. Then one ReadIndex is for
- * all of them: its round of heartbeats costs the group as much as reading a hundred rows.
+ * all of them: its round of heartbeats costs the group as much as reading a hundred rows. Only scans of one
+ * account wait for each other like this.
  *
  * Pieces of one moment that is held (kv_hold.c) need none of that. */
 #include "shardkv/service/service_internal.h"
@@ -19,13 +20,14 @@
 #include <stdlib.h>
 
 enum { ANSWER_BYTES = 32 * 1024 }; /* enough for the usual piece */
-/* Each holds a page while it yields the worker, so further ones run to their end at once. */
-enum { YIELDING_GROUP_SCANS_MAX = 16 };
+/* Each holds a page while it yields the worker, so further ones wait. */
+enum { GROUP_SCANS_MAX = 16 };
 
 struct scan {
     struct scan *next; /* which is read together with it */
     struct kv_service *service;
     struct rpc_call *call;
+    uint64_t account;
     struct msg_scan_request request; /* its keys point into `owner` */
     struct blob *owner;
     uint64_t number; /* of the shard's record when the read was served */
@@ -33,6 +35,8 @@ struct scan {
     bool versioned;
     bool time_passed;            /* for its sake: see service__is_over */
     struct kv_group_scan *group; /* while several shards are being read */
+    struct charge group_slot;
+    struct charge group_memory;
 };
 
 struct scan_rows {
@@ -145,7 +149,7 @@ static int fill_agreed(struct kv_machine *machine, uint32_t shard, uint64_t numb
 
 static void scan_serve(void *context, int error);
 
-static void scan_in_new_time(void *context, int error)
+static void read_alone(void *context, int error)
 {
     struct scan *scan = context;
     error = error != 0 ? error : node_read(scan->service->options.node, scan_serve, scan);
@@ -188,7 +192,7 @@ static void finish_group(struct scan *scan, struct kv_group_scan *group)
         finish(scan, current ? error : service__view_error(service, error), NULL);
     } else if (current && !scan->time_passed && service__is_over(service, page.until_ms)) {
         scan->time_passed = true;
-        service__let_time_pass(service, scan_in_new_time, scan);
+        service__let_time_pass(service, read_alone, scan);
     } else {
         place_rows(rows, current ? node_log_time(service->options.node) : 0);
         rows->response.end = page.end;
@@ -198,27 +202,30 @@ static void finish_group(struct scan *scan, struct kv_group_scan *group)
     rows_free(rows);
 }
 
-static bool group_scan_job(struct scan *scan, bool stopping)
+/* An `error` ends the scan. */
+static bool group_scan_job(struct scan *scan, int error)
 {
     struct kv_service *service = scan->service;
     if (service->scan_hints == NULL) {
         service->scan_hints = kv_scan_hints_create();
     }
     if (scan->group == NULL) {
-        scan->group =
-            kv_group_scan_create(service->options.machine, service->scan_hints, &scan->request);
-        service->group_scan_count++;
-    }
-    while (!stopping && !kv_group_scan_step(scan->group)) {
-        if (service->group_scan_count <= YIELDING_GROUP_SCANS_MAX) {
+        if (!charge_set(&scan->group_slot, 1)) {
             return false;
         }
+        scan->group =
+            kv_group_scan_create(service->options.machine, service->scan_hints, &scan->request);
+    }
+    if (error == 0 && !kv_group_scan_step(scan->group)) {
+        charge_force(&scan->group_memory, scan->request.bytes_max);
+        return false;
     }
     struct kv_group_scan *group = scan->group;
     scan->group = NULL;
-    service->group_scan_count--;
-    if (stopping) {
-        finish(scan, ERR_SHUTDOWN, NULL);
+    charge_release(&scan->group_slot);
+    charge_release(&scan->group_memory);
+    if (error != 0) {
+        finish(scan, error, NULL);
     } else {
         finish_group(scan, group);
     }
@@ -229,12 +236,14 @@ static bool group_scan_job(struct scan *scan, bool stopping)
 static bool scan_job(void *context, bool stopping)
 {
     struct scan *scan = context;
-    if (stopping && scan->group == NULL) {
-        finish(scan, ERR_SHUTDOWN, NULL);
+    size_t reply_bytes = scan->group == NULL ? scan->request.bytes_max : 0;
+    int error = stopping ? ERR_SHUTDOWN : service__check_call(scan->call, reply_bytes);
+    if (error != 0 && scan->group == NULL) {
+        finish(scan, error, NULL);
         return true;
     }
     if (scan->request.shards.size > 0) {
-        return group_scan_job(scan, stopping);
+        return group_scan_job(scan, error);
     }
     struct scan_rows *rows = rows_create(scan);
     struct kv_machine *machine = scan->service->options.machine;
@@ -246,8 +255,8 @@ static bool scan_job(void *context, bool stopping)
                                    .moment = scan->request.moment,
                                    .rows = rows->rows_max};
     uint64_t until_ms = 0;
-    int error = kv_machine_scan(machine, scan->request.shard, &range, take_row, rows,
-                                &rows->response.end, &until_ms);
+    error = kv_machine_scan(machine, scan->request.shard, &range, take_row, rows,
+                            &rows->response.end, &until_ms);
     error = store_failure_stop(error, "scan");
     if (range.moment != 0) { /* was this group's, whatever became of the shard since */
         place_rows(rows, 0);
@@ -261,7 +270,7 @@ static bool scan_job(void *context, bool stopping)
     if (error == 0 && !scan->time_passed && service__is_over(scan->service, until_ms)) {
         rows_free(rows);
         scan->time_passed = true;
-        service__let_time_pass(scan->service, scan_in_new_time, scan);
+        service__let_time_pass(scan->service, read_alone, scan);
         return true;
     }
     place_rows(rows, node_log_time(scan->service->options.node));
@@ -299,7 +308,7 @@ static void scan_serve(void *context, int error)
         kv_table_unref(table);
     }
     if (error == 0) {
-        error = worker_add(scan->service->options.worker, scan_job, scan);
+        error = worker_add_for(scan->service->options.worker, scan->account, scan_job, scan);
     }
     if (error != 0) {
         finish(scan, error, NULL);
@@ -323,7 +332,8 @@ static void serve_together(void *context, int error)
     bool waits = false; /* somebody else will go on with the next */
     while (scan != NULL) {
         struct scan *next = scan->next;
-        waits = next == NULL && worker_add(service->options.worker, next_job, service) == 0;
+        waits = next == NULL &&
+                worker_add_for(service->options.worker, scan->account, next_job, service) == 0;
         scan_serve(scan, error);
         scan = next;
     }
@@ -352,6 +362,12 @@ static void read_soon(struct scan *scan)
 {
     struct kv_service *service = scan->service;
     pthread_mutex_lock(&service->mutex);
+    if (service->scans_are_read && service->scans_account != scan->account) {
+        pthread_mutex_unlock(&service->mutex);
+        read_alone(scan, 0);
+        return;
+    }
+    service->scans_account = scan->account;
     if (service->scans_last != NULL) {
         service->scans_last->next = scan;
     } else {
@@ -409,12 +425,15 @@ static void handle_scan(void *context, struct rpc_call *call, struct bytes reque
     struct scan *scan = mem_alloc(sizeof(*scan));
     *scan = (struct scan){
         .service = service, .call = call, .request = message, .owner = blob_ref(owner)};
+    scan->account = rpc_call_account(call);
+    scan->group_slot = charge_for_slots(&service->group_scan_slots, scan->account);
+    scan->group_memory = charge_for_memory(scan->account);
     if (message.moment == 0) {
         read_soon(scan);
         return;
     }
     /* A moment that is held is in the log, and over: nobody need be asked whether it is the newest. */
-    error = worker_add(service->options.worker, scan_job, scan);
+    error = worker_add_for(service->options.worker, scan->account, scan_job, scan);
     if (error != 0) {
         finish(scan, error, NULL);
     }
@@ -422,5 +441,6 @@ static void handle_scan(void *context, struct rpc_call *call, struct bytes reque
 
 int service__add_scan(struct kv_service *service, struct rpc_server *server)
 {
+    service->group_scan_slots = (struct budget)BUDGET_INITIALIZER(GROUP_SCANS_MAX);
     return rpc_server_add_unary(server, METHOD_KV_SCAN, handle_scan, service);
 }

@@ -66,6 +66,7 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     service->watch = create_watch(service);
     service->brakes = brakes_create();
     service->deferral = deferral_create(options->node, options->rpc, options->clock);
+    service->admission = admission_create(options->node, options->machine, service->deferral);
     return service;
 }
 
@@ -177,7 +178,10 @@ void kv_service_destroy(struct kv_service *service)
     if (service == NULL) {
         return;
     }
+    admission_stop(service->admission);
     deferral_destroy(service->deferral);
+    admission_destroy(service->admission);
+    pause_allowance_deinit(&service->pauses);
     key_watch_destroy(service->watch);
     kv_scan_hints_destroy(service->scan_hints);
     brakes_destroy(service->brakes);
@@ -250,6 +254,15 @@ void service__note_slow(const struct kv_service *service, struct bytes block, ui
 int service__check_level(const struct kv_service *service, uint32_t level)
 {
     return level == 0 || node_members_level(service->options.node) >= level ? 0 : ERR_UNSUPPORTED;
+}
+
+int service__check_call(struct rpc_call *call, size_t reply_bytes)
+{
+    if (rpc_call_is_abandoned(call)) {
+        return ERR_TIMEOUT;
+    }
+    uint64_t available = budget_available(budget_client_memory(), rpc_call_account(call));
+    return available >= reply_bytes ? 0 : ERR_BUSY;
 }
 
 int service__view_error(const struct kv_service *service, int error)

@@ -24,6 +24,7 @@ struct status_call {
     struct kv_service *service;
     struct rpc_call *call;
     struct msg_status_response *response;
+    struct charge memory; /* of `response`, while shards are being sized */
     bool with_hash;
     uint32_t next_shard;
     uint32_t sized;
@@ -43,6 +44,7 @@ static void status_finish(struct status_call *status, int error)
     buf_deinit(&bytes);
     free(status->response->shards);
     free(status->response);
+    charge_release(&status->memory);
     free(status);
 }
 
@@ -97,8 +99,9 @@ static bool size_shards(void *context, bool stopping)
 {
     struct status_call *status = context;
     struct msg_status_response *response = status->response;
-    if (stopping) {
-        status_finish(status, ERR_SHUTDOWN);
+    int error = stopping ? ERR_SHUTDOWN : service__check_call(status->call, 0);
+    if (error != 0) {
+        status_finish(status, error);
         return true;
     }
     while (status->next_shard < response->shard_count && status->sized < SHARDS_SIZED_MAX) {
@@ -276,7 +279,13 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     if (service->options.clock != NULL) {
         status->count_until_ns = clock_now_ns(service->options.clock) + STATUS_SIZES_NS;
     }
-    error = worker_add(service->options.worker, size_shards, status);
+    size_t bytes = sizeof(*status->response) +
+                   status->response->cluster_shards * sizeof(*status->response->shards);
+    status->memory = charge_for_memory(rpc_call_account(call));
+    error =
+        charge_set(&status->memory, bytes)
+            ? worker_add_for(service->options.worker, status->memory.account, size_shards, status)
+            : ERR_BUSY;
     if (error != 0) {
         status_finish(status, error);
     }

@@ -19,7 +19,14 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum {
+    BLOCK_OVERHEAD_BYTES = 512, /* what tracks a block until its answer */
+    UNCHARGED_BYTES_MAX =
+        4096, /* of a stream's only block: the stream's fixed charge covers them */
+};
+
 struct waiting_answer {
+    struct charge memory;
     struct buf bytes;
     size_t charged_bytes;
     struct waiting_answer *next;
@@ -43,6 +50,8 @@ struct batch_stream {
 struct block_call {
     struct batch_stream *stream;
     uint64_t batch_id;
+    struct charge memory;     /* of the message */
+    const char *refusal_text; /* NULL: the error's own */
     bool reads;
     bool wants_notices;
     bool time_passed; /* for its sake: see service__is_over */
@@ -94,7 +103,8 @@ static bool uncount(struct batch_stream *stream, size_t bytes)
 }
 
 /* Sends, or keeps until the stream is writable. Takes the memory of `bytes`. */
-static void answer_send(struct batch_stream *stream, struct buf *bytes, size_t charged_bytes)
+static void answer_send(struct batch_stream *stream, uint64_t account, struct buf *bytes,
+                        size_t charged_bytes)
 {
     bool resume = false;
     pthread_mutex_lock(&stream->mutex);
@@ -102,6 +112,8 @@ static void answer_send(struct batch_stream *stream, struct buf *bytes, size_t c
     if (error == ERR_BUSY && !stream->closed) {
         struct waiting_answer *answer = mem_alloc(sizeof(*answer));
         *answer = (struct waiting_answer){.bytes = *bytes, .charged_bytes = charged_bytes};
+        answer->memory = charge_for_memory(account);
+        charge_force(&answer->memory, sizeof(*answer) + bytes->capacity);
         *bytes = (struct buf){0};
         stream->waiting_bytes += answer->bytes.size;
         *stream->waiting_end = answer;
@@ -135,6 +147,7 @@ static void stream_writable(void *context, struct rpc_stream *handle)
         }
         resume = uncount(stream, answer->charged_bytes) || resume;
         buf_deinit(&answer->bytes);
+        charge_release(&answer->memory);
         free(answer);
     }
     pthread_mutex_unlock(&stream->mutex);
@@ -209,13 +222,15 @@ static void call_answer(struct block_call *call, struct buf *bytes)
 {
     struct batch_stream *stream = call->stream;
     size_t charged_bytes = call->charged_bytes;
+    uint64_t account = call->memory.account;
     if (call->wants_notices && bytes->size >= BATCH_LARGE_BYTES) {
         send_notice(call, bytes->size);
     }
     service__refusals_free(call->refusals);
     blob_unref(call->owner);
+    charge_release(&call->memory);
     free(call);
-    answer_send(stream, bytes, charged_bytes);
+    answer_send(stream, account, bytes, charged_bytes);
     stream_unref(stream);
 }
 
@@ -258,7 +273,8 @@ static void call_finish(struct block_call *call, int error, struct bytes answer)
         error = right ? 0 : ERR_PROTOCOL;
     }
     if (error != 0) {
-        service__fill_header(service, first_shard(call->block), error, NULL, &response->header);
+        service__fill_header(service, first_shard(call->block), error, call->refusal_text,
+                             &response->header);
     }
     struct buf bytes = {0};
     msg_batch_response_encode(response, &bytes);
@@ -286,22 +302,37 @@ static int check_answers_read(struct batch_stream *stream)
     return closed ? ERR_CANCELED : bytes < STREAM_BYTES_MAX ? 0 : ERR_BUSY;
 }
 
-static void read_soon(void *context, int error);
-
-static int read_start(struct block_call *call)
+/* admission_request.recheck. A write that slipped past a barrier would make its snapshot retry. */
+static int recheck(void *context)
 {
-    struct node *node = call->stream->service->options.node;
-    return call->replica.allowed ? node_read_any(node, call->replica.staleness_ms, read_soon, call)
-                                 : node_read(node, read_soon, call);
+    const struct block_call *call = context;
+    int error = check_answers_read(call->stream);
+    if (call->reads || error == ERR_CANCELED) {
+        return error;
+    }
+    return service__barrier_pauses(call->stream->service, call->block) ? ERR_BUSY : 0;
 }
 
-static void read_again(void *context)
+static size_t read_serve(void *context, int error);
+
+/* takes the call */
+static void submit(void *context)
 {
     struct block_call *call = context;
-    int error = read_start(call);
-    if (error != 0) {
-        call_finish(call, error, BYTES_EMPTY);
-    }
+    struct block_reader reader;
+    int error = block_open(call->block, &reader);
+    ASSERT(error == 0); /* block_check passed */
+    const struct admission_request request = {.account = call->memory.account,
+                                              .payload = call->block,
+                                              .owner = call->owner,
+                                              .operation_count = reader.header.count,
+                                              .context = call,
+                                              .recheck = recheck,
+                                              .done = call->reads ? NULL : write_done,
+                                              .serve = call->reads ? read_serve : NULL,
+                                              .any_role = call->replica.allowed,
+                                              .staleness_ms = call->replica.staleness_ms};
+    admission_submit(call->stream->service->admission, &request);
 }
 
 static void read_in_new_time(void *context, int error)
@@ -309,7 +340,7 @@ static void read_in_new_time(void *context, int error)
     if (error != 0) {
         call_finish(context, error, BYTES_EMPTY);
     } else {
-        read_again(context);
+        submit(context);
     }
 }
 
@@ -334,7 +365,7 @@ static void read_finish(struct block_call *call, int error, struct buf *message,
 }
 
 /* Apply thread. */
-static void read_serve(void *context, int error)
+static size_t read_serve(void *context, int error)
 {
     struct block_call *call = context;
     struct kv_service *service = call->stream->service;
@@ -350,36 +381,28 @@ static void read_serve(void *context, int error)
         error = store_failure_stop(kv_machine_read(service->options.machine, call->block, &answer),
                                    "get");
     }
+    size_t read_bytes = answer.size;
     if (error == 0 && !call->time_passed && !call->replica.allowed &&
         service__is_over(service, kv_machine_read_until(service->options.machine))) {
         buf_deinit(&answer);
         call->time_passed = true;
         service__let_time_pass(service, read_in_new_time, call);
-        return;
+        return read_bytes;
     }
     if (error == 0) {
-        switch (rpc_stream_room(call->stream->stream, answer.size, read_again, call)) {
+        switch (rpc_stream_room(call->stream->stream, answer.size, submit, call)) {
         case RPC_ROOM_NOW:
             break;
         case RPC_ROOM_LATER:
             buf_deinit(&answer);
-            return;
+            return read_bytes;
         case RPC_ROOM_NONE:
             error = ERR_BUSY;
             break;
         }
     }
     read_finish(call, error, &answer, begun_size);
-}
-
-static void read_soon(void *context, int error)
-{
-    struct block_call *call = context;
-    if (error != 0) {
-        read_serve(call, error);
-    } else {
-        kv_machine_read_soon(call->stream->service->options.machine, call->block, read_serve, call);
-    }
+    return read_bytes;
 }
 
 /* ---- blocks ---- */
@@ -471,15 +494,10 @@ static void call_start(struct block_call *call, const struct msg_batch_request *
     }
     if (error == 0 && !serves_any(table, call->block, &refusal)) {
         call_finish(call, 0, buf_view(&refusal));
+    } else if (error == 0) {
+        submit(call);
     } else {
-        if (error == 0) {
-            error = call->reads ? read_start(call)
-                                : deferral_propose(service->deferral, call->block, call->owner,
-                                                   write_done, call);
-        }
-        if (error != 0) {
-            call_finish(call, error, BYTES_EMPTY);
-        }
+        call_finish(call, error, BYTES_EMPTY);
     }
     buf_deinit(&refusal);
     kv_table_unref(table);
@@ -512,6 +530,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         return true;
     }
     pthread_mutex_lock(&stream->mutex);
+    bool is_free = stream->blocks == 0 && message.size <= UNCHARGED_BYTES_MAX;
     stream->blocks++;
     stream->bytes += request.operations.size;
     bool pause = stream->blocks >= STREAM_BLOCKS_MAX || stream->bytes >= STREAM_BYTES_MAX;
@@ -522,6 +541,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
     *call = (struct block_call){
         .stream = stream,
         .batch_id = request.batch_id,
+        .memory = charge_for_memory(rpc_stream_account(handle)),
         .reads = request.reads,
         .wants_notices = request.wants_notices,
         .replica = service__replica_read(stream->service, &request),
@@ -534,7 +554,12 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
     if (request.alone) {
         rpc_stream_rest(handle); /* until the answer leaves */
     }
-    call_start(call, &request);
+    if (is_free || charge_set(&call->memory, BLOCK_OVERHEAD_BYTES + message.size)) {
+        call_start(call, &request);
+    } else {
+        call->refusal_text = CLIENT_MEMORY_FULL_TEXT;
+        call_finish(call, ERR_BUSY, BYTES_EMPTY);
+    }
     return !pause;
 }
 
@@ -561,6 +586,7 @@ static void stream_closed(void *context, struct rpc_stream *handle, int error, c
         stream->waiting = answer->next;
         (void)uncount(stream, answer->charged_bytes);
         buf_deinit(&answer->bytes);
+        charge_release(&answer->memory);
         free(answer);
     }
     stream->waiting_end = &stream->waiting;

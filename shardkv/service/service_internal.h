@@ -9,6 +9,9 @@
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/service/deferral.h"
 #include "shardkv/service/finish_pace.h"
+#include "shardkv/service/limits/admission.h"
+#include "shardkv/service/limits/charges.h"
+#include "shardkv/service/limits/pause_allowance.h"
 #include "shardkv/service/migration/brakes.h"
 #include "shardkv/service/metrics/op_metrics.h"
 #include "shardkv/service/quota/quota.h"
@@ -32,12 +35,14 @@ struct kv_service {
     struct brakes *brakes;
     struct finish_pace finish_pace;
     struct deferral *deferral; /* every client write is proposed through it */
+    struct admission *admission; /* client reads and writes pass it first */
     const struct rpc_guard *guard; /* of options.auth, or NULL */
     struct quota_gate *quotas;     /* NULL: without options.auth or options.clock */
     struct op_metrics *operations; /* NULL: without options.clock, as the next */
     struct shard_metrics *shards;
     struct slow_calls *slow_calls;
-    atomic_uint fill_count;         /* under way: fill.c */
+    struct budget fill_slots;       /* fill.c */
+    struct budget group_scan_slots; /* scan.c */
     pthread_mutex_t mutex;          /* guards the rest */
     char attention[TEXT_BYTES_MAX]; /* see kv_service_set_attention */
     struct move_delays *delays;     /* [SHARD_COUNT_MAX]; NULL: there never was one */
@@ -45,12 +50,13 @@ struct kv_service {
     struct scan *scans_first;       /* that wait for the next read: see scan.c */
     struct scan *scans_last;
     bool scans_are_read; /* those before them */
+    uint64_t scans_account; /* of all those scans */
+    struct pause_allowance pauses;
     struct strain strain;
     struct write_rate write_rate;
 
     /* Worker thread only: */
     struct kv_scan_hints *scan_hints; /* NULL before the first scan of several shards */
-    uint32_t group_scan_count;        /* in progress */
 };
 
 /* service.c */
@@ -75,6 +81,9 @@ void service__let_time_pass(struct kv_service *service, service_again_fn again, 
 /* `error` of reading a view. A follower may lack one that the leader has, after a restart or
  * because it lags: its ERR_NOT_FOUND becomes ERR_NOT_LEADER. */
 int service__view_error(const struct kv_service *service, int error);
+/* Whether to start work that has waited, and whose reply takes about `reply_bytes`. ERR_TIMEOUT: the
+ * client has left. ERR_BUSY: its account has no memory for the reply. */
+int service__check_call(struct rpc_call *call, size_t reply_bytes);
 /* As node_propose. */
 int service__propose(struct kv_service *service, const struct kv_command *command,
                      node_done_fn done, void *context) MUST_USE;
@@ -120,6 +129,11 @@ bool service__is_braked(struct kv_service *service, const struct op *op);
 extern const char service_paused_text[];
 /* Whether a snapshot's barrier or a lock's renewal pauses some writes. Two atomic loads if neither does. */
 bool service__pauses_writes(struct kv_service *service);
+/* Whether a snapshot's barrier pauses any write of a checked block. */
+bool service__barrier_pauses(struct kv_service *service, struct bytes block);
+/* Whether `op` would take a lock that another write is waiting for (kv_renewals.h). */
+bool service__yields_to_writer(struct kv_service *service, const struct rpc_caller *caller,
+                               const struct op *op, struct kv_write_time time);
 struct refusals;
 /* NULL: there are none. Else `block` becomes one without them, and `owner`, a reference, its
  * owner. *rest: so many are left, and with 0 the block stays as it is. gives */
@@ -130,6 +144,10 @@ struct refusals *service__refuse(struct kv_service *service, const struct rpc_ca
 bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes results,
                              struct buf *out, char message[TEXT_BYTES_MAX]);
 void service__refusals_free(struct refusals *refusals); /* NULL is fine */
+/* Counts a snapshot's request against the caller's rate limit. False: refuse it with ERR_BUSY. */
+bool service__count_snapshot(struct kv_service *service, const struct rpc_caller *caller,
+                             struct quota_snapshot snapshot);
+extern const char service_snapshot_rate_text[];
 /* The caller as a user of user_usage.h. */
 uint64_t service__user_of(const struct kv_service *service, const struct rpc_caller *caller);
 /* Writes the caller into each command of two-phase commit. If there is one, the checked `block` becomes a

@@ -1,6 +1,5 @@
 /* Kv's unary methods, one for each row of proto/operations.h. Each call is a block of one operation
  * and goes the way of all blocks. */
-#include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -12,14 +11,17 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { UNCHARGED_BYTES_MAX = 1024 }; /* of a block: the call's fixed charge covers them */
+
 struct unary {
     struct kv_service *service;
     struct rpc_call *call;
     enum op_kind kind;
     uint32_t shard;
     uint64_t begun_ns;
-    struct blob *block; /* NULL: there is none yet */
-    bool time_passed;   /* for its sake: see service__is_over */
+    struct blob *block;   /* NULL: there is none yet */
+    struct charge memory; /* of `block` */
+    bool time_passed;     /* for its sake: see service__is_over */
 };
 
 /* ---- answers ---- */
@@ -61,6 +63,13 @@ static void refuse(const struct unary *unary, int error, const char *text)
     reply(unary, &result, text);
 }
 
+static void unary_destroy(struct unary *unary)
+{
+    blob_unref(unary->block);
+    charge_release(&unary->memory);
+    free(unary);
+}
+
 /* takes `unary` */
 static void finish(struct unary *unary, int error, struct bytes answer)
 {
@@ -78,8 +87,7 @@ static void finish(struct unary *unary, int error, struct bytes answer)
         }
     }
     reply(unary, &result, NULL);
-    blob_unref(unary->block);
-    free(unary);
+    unary_destroy(unary);
 }
 
 static void write_done(void *context, int error, struct raft_position position, struct bytes result)
@@ -93,15 +101,32 @@ static void write_done(void *context, int error, struct raft_position position, 
     finish(context, error, result);
 }
 
-static void read_soon(void *context, int error);
+/* admission_request.recheck */
+static int recheck(void *context)
+{
+    const struct unary *unary = context;
+    if (rpc_call_is_abandoned(unary->call)) {
+        return ERR_TIMEOUT;
+    }
+    return service__barrier_pauses(unary->service, blob_view(unary->block)) ? ERR_BUSY : 0;
+}
 
-static void read_again(void *context)
+static size_t read_serve(void *context, int error);
+
+/* takes the call */
+static void submit(void *context)
 {
     struct unary *unary = context;
-    int error = node_read(unary->service->options.node, read_soon, unary);
-    if (error != 0) {
-        finish(unary, error, BYTES_EMPTY);
-    }
+    bool reads = op_reads(unary->kind);
+    const struct admission_request request = {.account = unary->memory.account,
+                                              .payload = blob_view(unary->block),
+                                              .owner = unary->block,
+                                              .operation_count = 1,
+                                              .context = unary,
+                                              .recheck = recheck,
+                                              .done = reads ? NULL : write_done,
+                                              .serve = reads ? read_serve : NULL};
+    admission_submit(unary->service->admission, &request);
 }
 
 static void read_in_new_time(void *context, int error)
@@ -109,12 +134,12 @@ static void read_in_new_time(void *context, int error)
     if (error != 0) {
         finish(context, error, BYTES_EMPTY);
     } else {
-        read_again(context);
+        submit(context);
     }
 }
 
 /* Apply thread. */
-static void read_serve(void *context, int error)
+static size_t read_serve(void *context, int error)
 {
     struct unary *unary = context;
     struct kv_machine *machine = unary->service->options.machine;
@@ -123,20 +148,21 @@ static void read_serve(void *context, int error)
         error =
             store_failure_stop(kv_machine_read(machine, blob_view(unary->block), &answer), "get");
     }
+    size_t read_bytes = answer.size;
     if (error == 0 && !unary->time_passed &&
         service__is_over(unary->service, kv_machine_read_until(machine))) {
         buf_deinit(&answer);
         unary->time_passed = true;
         service__let_time_pass(unary->service, read_in_new_time, unary);
-        return;
+        return read_bytes;
     }
     if (error == 0) {
-        switch (rpc_call_room(unary->call, answer.size, read_again, unary)) {
+        switch (rpc_call_room(unary->call, answer.size, submit, unary)) {
         case RPC_ROOM_NOW:
             break;
         case RPC_ROOM_LATER:
             buf_deinit(&answer);
-            return;
+            return read_bytes;
         case RPC_ROOM_NONE:
             error = ERR_BUSY;
             break;
@@ -144,17 +170,7 @@ static void read_serve(void *context, int error)
     }
     finish(unary, error, buf_view(&answer));
     buf_deinit(&answer);
-}
-
-static void read_soon(void *context, int error)
-{
-    struct unary *unary = context;
-    if (error != 0) {
-        read_serve(unary, error);
-    } else {
-        kv_machine_read_soon(unary->service->options.machine, blob_view(unary->block), read_serve,
-                             unary);
-    }
+    return read_bytes;
 }
 
 /* ---- requests ---- */
@@ -208,8 +224,8 @@ static bool is_over_quota(const struct unary *unary)
     return true;
 }
 
-/* takes `unary` if it returns 0 */
-static int propose(struct unary *unary)
+/* takes `unary` */
+static void propose(struct unary *unary)
 {
     struct kv_service *service = unary->service;
     struct bytes block = blob_view(unary->block);
@@ -218,12 +234,14 @@ static int propose(struct unary *unary)
     struct op op;
     if (unary->kind == OP_TXN_PART && block_open(block, &reader) == 0 &&
         block_next(&reader, &op) == 0 &&
-        kv_renewals_pause(service->options.machine, &op,
-                          (struct kv_write_time){.now_ms = node_log_time(service->options.node),
-                                                 .age_ms = reader.header.age_ms})) {
-        return ERR_BUSY;
+        service__yields_to_writer(
+            service, rpc_call_caller(unary->call), &op,
+            (struct kv_write_time){.now_ms = node_log_time(service->options.node),
+                                   .age_ms = reader.header.age_ms})) {
+        finish(unary, ERR_BUSY, BYTES_EMPTY);
+    } else {
+        submit(unary);
     }
-    return deferral_propose(service->deferral, block, unary->block, write_done, unary);
 }
 
 /* The key and the value's size were checked by the decoder. */
@@ -277,21 +295,23 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
         refuse(asked, ERR_BUSY, service_braked_text);
         return;
     }
+    size_t bytes = op->key.size + op->value.size;
+    asked->memory = charge_for_memory(rpc_call_account(asked->call));
+    if (bytes > UNCHARGED_BYTES_MAX && !charge_set(&asked->memory, bytes)) {
+        refuse(asked, ERR_BUSY, CLIENT_MEMORY_FULL_TEXT);
+        return;
+    }
     struct unary *unary = mem_alloc(sizeof(*unary));
     *unary = *asked;
     unary->block = make_block(header, op);
     if (quota_gate_is_on(service->quotas) && is_over_quota(unary)) {
-        blob_unref(unary->block);
-        free(unary);
+        unary_destroy(unary);
         return;
     }
     if (op_reads(op->kind)) {
-        error = node_read(service->options.node, read_soon, unary);
+        submit(unary);
     } else {
-        error = propose(unary);
-    }
-    if (error != 0) {
-        finish(unary, error, BYTES_EMPTY);
+        propose(unary);
     }
 }
 

@@ -7,6 +7,7 @@
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
+#include "base/min_max.h"
 #include "proto/methods.h"
 
 #include <stdlib.h>
@@ -18,8 +19,10 @@ struct snapshot_call {
     struct msg_snapshot_request request;
     struct msg_snapshot_response response;
     struct buf values;
-    uint32_t shard; /* that a refusal is about */
-    uint64_t user;  /* kv_pin.user */
+    uint32_t shard;       /* that a refusal is about */
+    uint64_t user;        /* kv_pin.user */
+    uint64_t begun_ms;    /* of OBSERVE; log time */
+    struct charge memory; /* of the decoded request */
 };
 
 static void remove_barrier(const struct snapshot_call *call)
@@ -53,6 +56,7 @@ static void finish(struct snapshot_call *call, int error, const char *text)
     msg_snapshot_response_deinit(response);
     msg_snapshot_request_deinit(&call->request);
     blob_unref(call->owner);
+    charge_release(&call->memory);
     free(call);
 }
 
@@ -69,7 +73,8 @@ static uint64_t user_of(const struct snapshot_call *call)
 static struct kv_barrier_call barrier_call(const struct snapshot_call *call)
 {
     return (struct kv_barrier_call){.now_ms = node_log_time(call->service->options.node),
-                                    .user = user_of(call)};
+                                    .user = user_of(call),
+                                    .account = call->memory.account};
 }
 
 /* ---- OBSERVE ---- */
@@ -79,15 +84,43 @@ static void observed(void *context, int error, struct raft_position position, st
     (void)result;
     struct snapshot_call *call = context;
     if (error == 0) {
+        struct kv_service *service = call->service;
+        uint64_t now_ms = max_of(node_log_time(service->options.node), call->begun_ms);
+        pthread_mutex_lock(&service->mutex);
+        service->pauses.commit_ms = now_ms - call->begun_ms;
+        pthread_mutex_unlock(&service->mutex);
         error = kv_barrier_observe(call->service->options.machine, call->request.id, position.index,
                                    &call->response);
     }
     finish(call, error, NULL);
 }
 
+/* Shortens the pause of a user who keeps pausing a group that others use too. */
+static void limit_pause(struct snapshot_call *call)
+{
+    struct kv_service *service = call->service;
+    struct msg_snapshot_request *request = &call->request;
+    const struct pause_request wanted = {
+        .account = call->memory.account,
+        .now_ms = call->begun_ms,
+        .pause_ms = (uint32_t)max_of(request->pause_ms, request->defer_ms)};
+    if (wanted.pause_ms == 0 || !auth_is_on(service->guard) ||
+        auth_is_staff(service->options.auth, rpc_call_caller(call->call)) ||
+        !admission_is_shared(service->admission, wanted.account)) {
+        return;
+    }
+    pthread_mutex_lock(&service->mutex);
+    uint32_t granted_ms = pause_allowance_grant(&service->pauses, wanted);
+    pthread_mutex_unlock(&service->mutex);
+    request->pause_ms = (uint32_t)min_of(request->pause_ms, granted_ms);
+    request->defer_ms = (uint32_t)min_of(request->defer_ms, granted_ms);
+}
+
 static int observe(struct snapshot_call *call)
 {
     struct kv_service *service = call->service;
+    call->begun_ms = node_log_time(service->options.node);
+    limit_pause(call);
     int error = kv_barrier_raise(service->options.machine, &call->request, barrier_call(call),
                                  &call->shard);
     if (error != 0) {
@@ -119,6 +152,9 @@ static void validated(void *context, int error, struct raft_position position, s
 {
     struct snapshot_call *call = context;
     struct kv_machine *machine = call->service->options.machine;
+    if (error == 0 && call->request.keys.count > 0) {
+        error = service__check_call(call->call, KV_VIEW_PAGE_BYTES);
+    }
     if (error == 0 && kv_command_result(result) != 0) {
         call->response.conflict = true; /* the first shard has left */
     } else if (error == 0) {
@@ -220,9 +256,13 @@ static int add_keys(struct snapshot_call *call)
 static bool read_job(void *context, bool stopping)
 {
     struct snapshot_call *call = context;
-    int error = stopping ? ERR_SHUTDOWN
-                         : kv_view_read(call->service->options.machine, &call->request,
-                                        &call->response, &call->values);
+    int error = stopping ? ERR_SHUTDOWN : service__check_call(call->call, KV_VIEW_PAGE_BYTES);
+    if (error != 0) {
+        finish(call, error, NULL);
+        return true;
+    }
+    error = kv_view_read(call->service->options.machine, &call->request, &call->response,
+                         &call->values);
     finish(call, service__view_error(call->service, store_failure_stop(error, "snapshot")), NULL);
     return true;
 }
@@ -233,7 +273,7 @@ static int read_view(struct snapshot_call *call)
     if (request->keys.count == 0 || request->known_versions.count != request->keys.count) {
         return ERR_INVALID;
     }
-    return worker_add(call->service->options.worker, read_job, call);
+    return worker_add_for(call->service->options.worker, call->memory.account, read_job, call);
 }
 
 /* ---- requests ---- */
@@ -259,6 +299,32 @@ static int check_request(const struct snapshot_call *call, const char **text)
         *text = "the group cannot take a snapshot before its upgrade is finished: start all "
                 "servers with this version, then run `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
+    }
+    return 0;
+}
+
+/* Charges the request's memory, and counts it against the rate limit. */
+static int admit(struct snapshot_call *call, const char **text)
+{
+    const struct msg_snapshot_request *request = &call->request;
+    size_t number_count = (size_t)request->shards.capacity + request->coordinators.capacity +
+                          request->known_versions.capacity;
+    size_t bytes = sizeof(*call) + number_count * sizeof(uint64_t) +
+                   request->keys.capacity * sizeof(struct bytes);
+    if (request->step != SNAPSHOT_OBSERVE && request->step != SNAPSHOT_ADD_KEYS) {
+        charge_force(&call->memory, bytes); /* the later steps release what a snapshot holds */
+        return 0;
+    }
+    if (!charge_set(&call->memory, bytes)) {
+        *text = CLIENT_MEMORY_FULL_TEXT;
+        return ERR_BUSY;
+    }
+    const struct quota_snapshot snapshot = {
+        .is_new = !kv_barrier_exists(call->service->options.machine, request->id),
+        .pause_ms = (uint32_t)max_of(request->pause_ms, request->defer_ms)};
+    if (!service__count_snapshot(call->service, rpc_call_caller(call->call), snapshot)) {
+        *text = service_snapshot_rate_text;
+        return ERR_BUSY;
     }
     return 0;
 }
@@ -294,9 +360,11 @@ static void handle_snapshot(void *context, struct rpc_call *rpc_call, struct byt
     call->service = context;
     call->call = rpc_call;
     call->owner = blob_ref(owner);
+    call->memory = charge_for_memory(rpc_call_account(rpc_call));
     const char *text = NULL;
     int error = msg_snapshot_request_decode(request, &call->request);
     error = error != 0 ? error : check_request(call, &text);
+    error = error != 0 ? error : admit(call, &text);
     error = error != 0 ? error : start(call);
     if (error != 0) {
         finish(call, error, text);

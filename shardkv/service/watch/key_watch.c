@@ -6,11 +6,18 @@
 #include "base/assert.h"
 #include "base/metrics.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 METRIC(watched_keys, GAUGE, "active watches: one per key, and one per shard for a prefix")
 
 enum { REQUESTS_RESUME = 512 }; /* below REQUESTS_MAX of watch_stream.c */
+enum {
+    EVENTS_A_TURN = 4096,
+    GUARANTEED_MEMORY_SHARE = 16, /* of the client memory: less than the budget's reserve */
+    WATCH_BYTES = sizeof(struct watch) + 64, /* with its entries in the hash tables */
+};
 
 uint64_t watch__now_ms(const struct key_watch *hub)
 {
@@ -39,6 +46,43 @@ void watch__list_remove(struct watch *watch)
     watch->link = NULL;
 }
 
+int watch__charge(struct watch *watch, char text[TEXT_BYTES_MAX])
+{
+    struct watcher *watcher = watch->watcher;
+    struct charge *slots = &watcher->slots;
+    struct charge *names = &watcher->names;
+    if (budget_available(slots->budget, slots->account) == 0 ||
+        budget_available(names->budget, names->account) < watch->name_size) {
+        (void)snprintf(text, TEXT_BYTES_MAX,
+                       "too many watches: this server has %" PRIu64
+                       " (keys and shards of prefixes); "
+                       "the limit is %" PRIu64 ", or 64 MiB of names",
+                       budget_total(slots->budget), budget_limit(slots->budget));
+        return ERR_BUSY;
+    }
+    /* A refusal ends the client's watch, so a passing burst of other requests must not cause one. */
+    uint64_t all_bytes = budget_total(slots->budget) * WATCH_BYTES + budget_total(names->budget);
+    uint64_t bytes = watcher->memory.amount + WATCH_BYTES + watch->name_size;
+    if (all_bytes < budget_limit(watcher->memory.budget) / GUARANTEED_MEMORY_SHARE) {
+        charge_force(&watcher->memory, bytes);
+    } else if (!charge_set(&watcher->memory, bytes)) {
+        (void)snprintf(text, TEXT_BYTES_MAX, CLIENT_MEMORY_FULL_TEXT);
+        return ERR_BUSY;
+    }
+    charge_force(slots, slots->amount + 1);
+    charge_force(names, names->amount + watch->name_size);
+    watch->charged = true;
+    return 0;
+}
+
+static void refund(const struct watch *watch)
+{
+    struct watcher *watcher = watch->watcher;
+    charge_force(&watcher->slots, watcher->slots.amount - 1);
+    charge_force(&watcher->names, watcher->names.amount - watch->name_size);
+    charge_force(&watcher->memory, watcher->memory.amount - WATCH_BYTES - watch->name_size);
+}
+
 void watch__end(struct key_watch *hub, struct watch *watch)
 {
     if (watch->state == WATCH_LIVE) {
@@ -52,7 +96,9 @@ void watch__end(struct key_watch *hub, struct watch *watch)
         watch->next_of_watcher->link_of_watcher = watch->link_of_watcher;
     }
     hub->watch_count--;
-    hub->name_bytes -= watch->name_size;
+    if (watch->charged) {
+        refund(watch);
+    }
     free(watch);
 }
 
@@ -165,19 +211,25 @@ static void take_request(struct key_watch *hub, struct watcher *watcher,
     }
 }
 
-static void take_events(struct key_watch *hub)
+/* Takes up to `count_max` events. True: more may be waiting. */
+static bool take_events(struct key_watch *hub, size_t count_max)
 {
-    pthread_mutex_lock(&hub->mutex);
-    struct watch_event *event = hub->inbox;
-    hub->inbox = NULL;
-    hub->inbox_end = &hub->inbox;
-    pthread_mutex_unlock(&hub->mutex);
-    while (event != NULL) {
-        struct watch_event *next = event->next;
+    for (size_t i = 0; i < count_max; i++) {
+        pthread_mutex_lock(&hub->mutex);
+        const struct fair_item *item = fair_queue_pop(&hub->inbox);
+        pthread_mutex_unlock(&hub->mutex);
+        if (item == NULL) {
+            return false;
+        }
+        struct watch_event *event = item->context;
+        charge_release(&event->memory);
         struct watcher *watcher = event->watcher;
         switch (event->kind) {
         case WATCH_REQUEST:
             take_request(hub, watcher, &event->request);
+            if (event->pauses) {
+                rpc_stream_resume(watcher->stream);
+            }
             break;
         case WATCH_WRITABLE:
             watcher->full = false;
@@ -194,8 +246,8 @@ static void take_events(struct key_watch *hub)
             finish_if_done(watcher);
         }
         free(event);
-        event = next;
     }
+    return true;
 }
 
 /* ---- the job --------------------------------------------------------------------------------- */
@@ -236,14 +288,13 @@ static void restart_keep_timer(struct key_watch *hub)
 static bool job(void *context, bool stopping)
 {
     struct key_watch *hub = context;
-    bool more = false;
     atomic_store(&hub->woken, false);
-    take_events(hub);
+    bool more = take_events(hub, stopping ? SIZE_MAX : EVENTS_A_TURN);
     restart_keep_timer(hub);
     if (!stopping && node_is_leader(hub->options.node)) {
         watch__judge_again(hub);
         watch__begin_asked(hub);
-        more = watch__tell(hub);
+        more = watch__tell(hub) || more;
         watch__answer_asking(hub);
         watch__end_keeping(hub);
     } else if (!stopping) {
@@ -295,7 +346,9 @@ struct key_watch *key_watch_create(const struct key_watch_options *options)
     hub->options = *options;
     hub->guard = options->auth != NULL ? auth_guard(options->auth) : NULL;
     hub->changes = kv_machine_changes(options->machine);
-    hub->inbox_end = &hub->inbox;
+    uint32_t watches_max = options->watches_max != 0 ? options->watches_max : WATCHES_MAX;
+    hub->slots = (struct budget)BUDGET_INITIALIZER(watches_max);
+    hub->names = (struct budget)BUDGET_INITIALIZER(WATCH_NAMES_BYTES_MAX);
     atomic_init(&hub->woken, false);
     atomic_init(&hub->watched, false);
     atomic_init(&hub->proposing, false);
@@ -313,7 +366,7 @@ void key_watch_destroy(struct key_watch *hub)
     if (hub == NULL) {
         return;
     }
-    take_events(hub); /* the last streams have closed since the worker stopped */
+    (void)take_events(hub, SIZE_MAX); /* the last streams have closed since the worker stopped */
     ASSERT(hub->watchers == NULL);
     change_piece_release(&hub->piece);
     watch_index_deinit(&hub->index);

@@ -7,8 +7,8 @@
  * concerns, and sending, is the job's. Only committed entries are applied, so nothing is told that could be taken back.
  *
  * Memory. A client that reads slowly costs its stream's send queue; behind that it costs a number a watch, and is told
- * what the log has kept when it reads on, or that something is lost. There are WATCHES_MAX watches at most, and their
- * names have WATCH_NAMES_BYTES_MAX; who comes later is refused at once. */
+ * what the log has kept when it reads on, or that something is lost. WATCHES_MAX and WATCH_NAMES_BYTES_MAX are budgets
+ * (base/limits/budget.h), and watches are also charged to the client memory. One that does not fit is refused at once. */
 #ifndef SHARDKV_SERVICE_KEY_WATCH_H
 #define SHARDKV_SERVICE_KEY_WATCH_H
 

@@ -7,8 +7,10 @@
 #ifndef SHARDKV_SERVICE_KEY_WATCH_INTERNAL_H
 #define SHARDKV_SERVICE_KEY_WATCH_INTERNAL_H
 
+#include "base/limits/fair_queue.h"
 #include "shardkv/machine/watch/change_log.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/service/limits/charges.h"
 #include "shardkv/service/watch/journal_readers.h"
 #include "shardkv/service/watch/key_watch.h"
 #include "shardkv/service/watch/watch_index.h"
@@ -23,6 +25,7 @@ struct watcher {
     const struct rpc_caller *caller; /* the stream's */
     atomic_uint waiting; /* requests in the inbox; over REQUESTS_MAX the stream is not read */
     struct watch *watches;
+    struct charge slots, names, memory; /* of `watches` */
     bool full;     /* it takes nothing just now; `writable` follows */
     bool finished; /* the client asks for nothing more */
     bool ended;    /* it is told nothing more */
@@ -43,7 +46,9 @@ struct watcher {
 
 enum watch_event_kind { WATCH_REQUEST, WATCH_WRITABLE, WATCH_FINISHED, WATCH_CLOSED };
 struct watch_event {
-    struct watch_event *next;
+    struct fair_item item;
+    struct charge memory;
+    bool pauses; /* it exceeds the account's memory, so the stream is not read until it is taken */
     enum watch_event_kind kind;
     struct watcher *watcher;
     struct msg_watch_keys_request request; /* `name` points behind the event */
@@ -69,8 +74,7 @@ struct key_watch {
     _Atomic uint64_t keep_requests; /* kv_machine_keep_requests when the job last ran */
 
     pthread_mutex_t mutex; /* guards what follows, up to the next comment */
-    struct watch_event *inbox;
-    struct watch_event **inbox_end;
+    struct fair_queue inbox;
     bool scheduled;
     bool reading;     /* node_read is under way for `reads`, */
     uint64_t read_ms; /* since then; unix time, 0: there is no clock */
@@ -81,7 +85,8 @@ struct key_watch {
     struct watcher *watchers;
     uint32_t rules; /* the guard's, by which all watches were let in */
     uint32_t watch_count;
-    uint64_t name_bytes;
+    struct budget slots, names;
+    size_t out_bytes; /* in `out` of all watchers */
     struct watch *asked;  /* waiting for the next read */
     struct watch *reads;  /* waiting for the one that is under way */
     struct watch *behind; /* WATCH_BEHIND */
@@ -105,6 +110,8 @@ struct key_watch {
 uint64_t watch__now_ms(const struct key_watch *hub);
 void watch__list_add(struct watch **list, struct watch *watch);
 void watch__list_remove(struct watch *watch);
+/* Charges a new watch until watch__end. ERR_BUSY with `text`: it exceeds a limit, and must end. */
+int watch__charge(struct watch *watch, char text[TEXT_BYTES_MAX]);
 /* Takes it off every list and frees it. */
 void watch__end(struct key_watch *hub, struct watch *watch);
 /* A response about one watch. A stream that does not even take that is ended. */

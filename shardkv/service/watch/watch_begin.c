@@ -12,7 +12,6 @@
 #include "base/mutant.h"
 #include "proto/methods.h"
 
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -70,8 +69,6 @@ void watch__end_keeping(struct key_watch *hub)
 static int check(const struct key_watch *hub, const struct kv_table *table,
                  const struct msg_watch_keys_request *request, char text[TEXT_BYTES_MAX])
 {
-    uint64_t max = hub->options.watches_max;
-    max = max == 0 ? WATCHES_MAX : max;
     text[0] = '\0';
     bool of_another = request->cluster_id != 0 && request->cluster_id != hub->options.cluster_id;
     int error = of_another ? ERR_WRONG_CLUSTER
@@ -83,15 +80,6 @@ static int check(const struct key_watch *hub, const struct kv_table *table,
     }
     if (error == 0 && request->shard >= SHARD_COUNT_MAX) {
         error = ERR_SHARD_RANGE;
-    }
-    if (error == 0 &&
-        (hub->watch_count >= max || hub->name_bytes + request->name.size > WATCH_NAMES_BYTES_MAX)) {
-        (void)snprintf(
-            text, TEXT_BYTES_MAX,
-            "too many watches: this server has %u (keys and shards of prefixes); the limit is "
-            "%" PRIu64 ", or 64 MiB of names",
-            (unsigned)hub->watch_count, max);
-        error = ERR_BUSY;
     }
     return error;
 }
@@ -159,9 +147,9 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
     watcher->watches = watch;
     watch_ids_add(&hub->ids, watch);
     hub->watch_count++;
-    hub->name_bytes += watch->name_size;
     watch__list_add(&hub->asked, watch);
     error = error != 0 ? error : judge(hub, watch, text);
+    error = error != 0 ? error : watch__charge(watch, text);
     if (error == ERR_DENIED && !node_is_leader(hub->options.node)) {
         error = ERR_NOT_LEADER; /* a denial ends the watch, and a follower's rules may be stale */
         text[0] = '\0';

@@ -31,6 +31,7 @@ struct watch {
     uint64_t id;
     uint32_t shard;
     bool resume;
+    bool charged;   /* to its watcher */
     uint64_t after; /* BEHIND: all up to it was told; LIVE: where that began */
     enum watch_what what;
     size_t name_size;

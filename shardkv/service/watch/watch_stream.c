@@ -11,12 +11,19 @@
 
 enum { REQUESTS_MAX = 1024 };
 
-static void post(struct key_watch *hub, struct watcher *watcher, enum watch_event_kind kind,
+/* Returns watch_event.pauses. */
+static bool post(struct key_watch *hub, struct watcher *watcher, enum watch_event_kind kind,
                  const struct msg_watch_keys_request *request)
 {
     size_t name_size = request != NULL ? request->name.size : 0;
     struct watch_event *event = mem_alloc(sizeof(*event) + name_size);
-    *event = (struct watch_event){.kind = kind, .watcher = watcher};
+    uint64_t account = watcher->memory.account;
+    *event = (struct watch_event){.item = {.account = account, .context = event},
+                                  .memory = charge_for_memory(account),
+                                  .kind = kind,
+                                  .watcher = watcher};
+    bool pauses = request != NULL && !charge_set(&event->memory, sizeof(*event) + name_size);
+    event->pauses = pauses;
     if (request != NULL) {
         event->request = *request;
         event->request.progress = BYTES_EMPTY;
@@ -26,10 +33,10 @@ static void post(struct key_watch *hub, struct watcher *watcher, enum watch_even
         }
     }
     pthread_mutex_lock(&hub->mutex);
-    *hub->inbox_end = event;
-    hub->inbox_end = &event->next;
+    fair_queue_push(&hub->inbox, &event->item);
     pthread_mutex_unlock(&hub->mutex);
     key_watch_wake(hub);
+    return pauses;
 }
 
 static struct journal_horizon horizon_of(struct key_watch *hub)
@@ -73,10 +80,14 @@ static void take_progress(struct key_watch *hub, struct rpc_stream *stream,
 
 static int watch_opened(void *context, struct rpc_stream *stream)
 {
-    (void)context;
+    struct key_watch *hub = context;
+    uint64_t account = rpc_stream_account(stream);
     struct watcher *watcher = mem_calloc(1, sizeof(*watcher));
     watcher->stream = rpc_stream_ref(stream);
     watcher->caller = rpc_stream_caller(stream);
+    watcher->slots = charge_for_slots(&hub->slots, account);
+    watcher->names = charge_for_slots(&hub->names, account);
+    watcher->memory = charge_for_memory(account);
     atomic_init(&watcher->waiting, 0);
     rpc_stream_set_user(stream, watcher);
     return 0;
@@ -97,7 +108,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         return true;
     }
     bool pause = atomic_fetch_add(&watcher->waiting, 1) + 1 >= REQUESTS_MAX;
-    post(context, watcher, WATCH_REQUEST, &request);
+    pause = post(context, watcher, WATCH_REQUEST, &request) || pause;
     return !pause; /* the job resumes it when it has taken them all */
 }
 

@@ -15,8 +15,9 @@ METRIC(watch_lost_count, COUNTER, "watches whose next change was no longer in th
 
 enum {
     PIECES_A_TURN = 16,
-    STEPS_A_TURN = 1024,
-    OUT_BYTES = 256 * 1024, /* one message, unless a single change is larger */
+    STEPS_A_TURN = 1024,             /* of each account */
+    OUT_BYTES = 256 * 1024,          /* one message, unless a single change is larger */
+    ALL_OUT_BYTES = 8 * 1024 * 1024, /* unsent messages of all watchers, which are not charged */
     POSITIONS_EVERY_MS = 1000,
     POSITIONS_SHARE = 20, /* of the time goes to telling them, at most */
 };
@@ -73,13 +74,14 @@ static void shard_falls_behind(struct key_watch *hub, uint32_t shard)
 /* What is in `out` are changes among the first `done` of the piece. */
 static void flush(struct key_watch *hub, struct watcher *watcher, uint32_t done)
 {
+    hub->out_bytes -= watcher->out.size;
     if (watcher->out.size > 0 && rpc_stream_send(watcher->stream, &watcher->out) != 0) {
         watcher->full = true;
         watcher_falls_behind(hub, watcher, done);
     }
     watcher->out_to = done;
     watcher->out_piece = hub->piece_number;
-    buf_clear(&watcher->out);
+    buf_deinit(&watcher->out);
 }
 
 static void flush_all(struct key_watch *hub, uint32_t done)
@@ -89,7 +91,6 @@ static void flush_all(struct key_watch *hub, uint32_t done)
         hub->due = watcher->due;
         watcher->is_due = false;
         flush(hub, watcher, done);
-        buf_deinit(&watcher->out);
     }
 }
 
@@ -173,14 +174,16 @@ static void tell_change(struct key_watch *hub, uint32_t i)
     while (hub->found != NULL) {
         struct watcher *watcher = hub->found;
         hub->found = watcher->found;
+        hub->out_bytes -= watcher->out.size;
         put_change(hub, change, watcher->ids, watcher->id_count, &watcher->out);
+        hub->out_bytes += watcher->out.size;
         watcher->id_count = 0;
         if (!watcher->is_due) {
             watcher->is_due = true;
             watcher->due = hub->due;
             hub->due = watcher;
         }
-        if (watcher->out.size >= OUT_BYTES) {
+        if (watcher->out.size >= OUT_BYTES || hub->out_bytes >= ALL_OUT_BYTES) {
             flush(hub, watcher, i + 1);
         }
     }
@@ -270,18 +273,34 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
     change_piece_release(piece);
 }
 
+struct account_steps {
+    uint64_t account;
+    uint32_t count;
+};
+
 /* True: there is more to do. */
 static bool catch_up(struct key_watch *hub, const struct kv_table *table, bool all_told)
 {
+    ARRAY(struct account_steps) steps = {0};
     struct watch *watch = hub->behind;
-    for (uint32_t steps = 0; watch != NULL && steps < STEPS_A_TURN;) {
-        struct watch *next = watch->next;
-        if (!watch->watcher->full && !watch->watcher->ended) {
-            step(hub, watch, table, all_told);
-            steps++;
+    for (struct watch *next = NULL; watch != NULL; watch = next) {
+        const struct watcher *watcher = watch->watcher;
+        next = watch->next;
+        if (watcher->full || watcher->ended) {
+            continue;
         }
-        watch = next;
+        size_t i = 0;
+        while (i < steps.count && steps.items[i].account != watcher->memory.account) {
+            i++;
+        }
+        if (i == steps.count) {
+            ARRAY_PUSH(&steps, (struct account_steps){.account = watcher->memory.account});
+        }
+        if (steps.items[i].count++ < STEPS_A_TURN) {
+            step(hub, watch, table, all_told);
+        }
     }
+    ARRAY_DEINIT(&steps);
     for (watch = hub->behind; watch != NULL; watch = watch->next) {
         if (!watch->watcher->full && !watch->watcher->ended) {
             return true;

@@ -11,6 +11,7 @@
 #define MEMTABLE_BYTES_MAX    (256 * MIB) /* a restart replays about as much of the Raft log */
 #define LARGE_BUDGET_BYTES    (2048 * MIB)
 #define CACHES_BYTES_MIN      (8 * MIB)
+#define CLIENT_BYTES_MIN      (64 * MIB) /* the largest request and its copies fit */
 #define UNKNOWN_MACHINE_BYTES (4096 * MIB)
 
 /* A share of N is one Nth. */
@@ -21,6 +22,7 @@ enum {
     BUFFER_SHARE = 16,       /* of the budget, for a memtable and for the watch history */
     MEMTABLE_SHARE = 24,     /* of the budget, for a memtable above BUFFER_BYTES_MAX */
     HEADROOM_SHARE = 10,     /* of the budget, for growth between two adjustments */
+    CLIENT_SHARE = 4,        /* of the budget, for requests, replies and watches */
     MEMTABLES = 3,           /* two, and the memory to sort and write one */
     TABLE_SHARE = 8,         /* of a memtable, for the smallest SST file that is ingested */
     DATA_BLOCK_SHARE = 8,    /* of the caches */
@@ -115,6 +117,7 @@ struct memory_plan memory_plan_make(const struct memory_settings *settings,
         sizes->budget_bytes = needed;
         plan.source = "size_flags";
     }
+    plan.client_bytes = larger(sizes->budget_bytes / CLIENT_SHARE, CLIENT_BYTES_MIN);
     plan.table_bytes_min = smaller(sizes->memtable_bytes, BUFFER_BYTES_MAX) / TABLE_SHARE;
     /* A second one absorbs a slow flush, such as one that grows the row cache. */
     plan.queued_memtables_max =

@@ -27,6 +27,7 @@ struct memory_plan {
     const char *source;            /* what determined the budget; static */
     uint32_t queued_memtables_max; /* that wait for a flush before writes stall */
     uint64_t table_bytes_min;      /* see store_rocksdb_options */
+    uint64_t client_bytes; /* the limit of budget_client_memory(); caches use what is free */
 };
 /* The budget is lowered to what the system allows, and raised if the explicit sizes need more. */
 struct memory_plan memory_plan_make(const struct memory_settings *settings,

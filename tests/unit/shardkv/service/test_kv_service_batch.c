@@ -2,6 +2,7 @@
  * readers that do not read. */
 #include "unit/shardkv/service/kv_service_fixture.h"
 
+#include "base/limits/budget.h"
 #include "proto/command.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -441,6 +442,30 @@ static void test_kv_service_batch_answers_all_before_it_ends_with_its_client(voi
     }
 }
 
+static void test_kv_service_batch_above_the_memory_budget_is_refused(void **state)
+{
+    static const uint8_t value[2 * 1024 * 1024];
+    struct waiter waiter;
+    struct rpc_stream *stream = open_batch(*state, &waiter);
+    struct buf block = {0};
+    block_put_header(&block, &(struct block_header){.count = 1});
+    block_put_op(&block, &(struct op){.kind = OP_PUT,
+                                      .key = bytes_of_string(key_in(0)),
+                                      .value = bytes_of(value, sizeof(value))});
+    for (uint32_t id = 1; id <= 2; id++) {
+        struct msg_batch_response response;
+        budget_set_limit(budget_client_memory(), id == 1 ? sizeof(value) : BUDGET_UNLIMITED);
+        waiter_reset(&waiter);
+        send_block(stream, id, false, &block);
+        waiter_wait(&waiter, 1);
+        first_answer(&waiter, &response);
+        assert_int_equal(response.header.error, id == 1 ? ERR_BUSY : 0);
+        msg_batch_response_deinit(&response);
+    }
+    buf_deinit(&block);
+    close_batch(stream, &waiter);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -452,6 +477,7 @@ int main(void)
         SERVICE_TEST(test_kv_service_batch_answers_nobody_reads_are_bounded),
         SERVICE_TEST(test_kv_service_batch_closed_with_blocks_under_way_leaves_nothing),
         SERVICE_TEST(test_kv_service_batch_answers_all_before_it_ends_with_its_client),
+        SERVICE_TEST(test_kv_service_batch_above_the_memory_budget_is_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

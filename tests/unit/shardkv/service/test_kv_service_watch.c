@@ -247,6 +247,21 @@ static void test_kv_watch_refuses_what_it_cannot_tell(void **state)
     client_close(&client);
 }
 
+static void test_kv_watch_is_admitted_while_another_account_has_the_limit(void **state)
+{
+    struct service_fixture *fixture = *state;
+    struct charge other = charge_for_slots(&fixture->service->watch->slots, ACCOUNT_CLUSTER);
+    struct client client;
+    assert_true(charge_set(&other, WATCHES_MAX));
+    assert_false(charge_set(&other, WATCHES_MAX + 1));
+    client_open(fixture, &client);
+    client_watch(&client, 1, WATCH_PREFIX, "a");
+    client_expect(&client, "1:from0 ");
+    assert_int_equal(budget_total(other.budget), WATCHES_MAX + 1);
+    client_close(&client);
+    charge_release(&other);
+}
+
 /* Shard 0 is given away by config 2: all of it is told, and who has it next. */
 static void test_kv_watch_ends_when_the_shard_leaves(void **state)
 {
@@ -357,14 +372,16 @@ static void test_kv_watch_ignores_progress_without_permission_to_read_all(void *
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        SERVICE_TEST(test_kv_watch_is_admitted_while_another_account_has_the_limit),
         SERVICE_TEST(test_kv_watch_tells_each_watch_its_changes),
         SERVICE_TEST(test_kv_watch_goes_on_where_it_was_or_says_what_is_lost),
         cmocka_unit_test_setup_teardown(test_kv_watch_refuses_what_it_cannot_tell, set_up_for_two,
                                         service_tear_down),
         SERVICE_TEST(test_kv_watch_ends_when_the_shard_leaves),
         SERVICE_TEST(test_kv_watch_takes_progress_silently_unless_it_is_malformed),
-        cmocka_unit_test_setup_teardown(test_kv_watch_ignores_progress_without_permission_to_read_all,
-                                        set_up_with_auth, tear_down_with_auth),
+        cmocka_unit_test_setup_teardown(
+            test_kv_watch_ignores_progress_without_permission_to_read_all, set_up_with_auth,
+            tear_down_with_auth),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,0 +1,316 @@
+/* See admission.h. */
+#include "shardkv/service/limits/admission.h"
+
+#include "base/assert.h"
+#include "base/limits/budget.h"
+#include "base/min_max.h"
+
+#include <stdatomic.h>
+#include <stdlib.h>
+#include <sys/queue.h>
+
+/* Costs are in bytes, or in the bytes that take as long to process. */
+enum {
+    REQUEST_COST = 2048,
+    OPERATION_COST = 256,
+    NARROW_WINDOW = 2 * 1024 * 1024,
+    /* Half of the node's limits on queued requests and on uncommitted bytes. */
+    WIDE_WINDOW = 32 * 1024 * 1024,
+    WINDOW_MEMORY_SHARE = 4, /* the log copies the writes in flight */
+    SLICE = 2 * NARROW_WINDOW,
+    SHARED_MS = 5000, /* how long windows stay narrow after another account's request */
+};
+
+struct ticket {
+    TAILQ_ENTRY(ticket) link;
+    struct admission_request request;
+    struct admission *admission;
+    struct lane *lane;
+    uint64_t cost;
+    uint64_t served_before; /* lane.served when it started */
+};
+
+struct lane {
+    struct account *account;
+    TAILQ_HEAD(, ticket) tickets; /* in order of arrival */
+    struct ticket *next;          /* the first that has not started; NULL: none */
+    uint64_t in_flight;           /* cost */
+    uint64_t served;              /* cost of the finished requests, and their answers */
+    bool starting;                /* a thread is in start_waiting; one at a time keeps the order */
+    bool yielding;                /* nothing starts until every read in flight is back */
+};
+
+/* Exists while it has requests. */
+struct account {
+    uint64_t id;
+    struct lane reads;
+    struct lane writes;
+};
+
+struct admission {
+    struct node *node;
+    struct kv_machine *machine;
+    struct deferral *deferral;
+    atomic_bool stopped;
+    pthread_mutex_t mutex; /* guards the rest, and all lanes */
+    struct hash_table accounts;
+    uint64_t latest_account;  /* ACCOUNT_CLUSTER: none yet */
+    uint64_t shared_until_ms; /* log time */
+};
+
+/* ---- accounts; with the mutex held ---- */
+
+static bool has_id(const void *item, const void *key)
+{
+    return ((const struct account *)item)->id == *(const uint64_t *)key;
+}
+
+static struct account *open_account(struct admission *admission, uint64_t id)
+{
+    if (id != ACCOUNT_CLUSTER && id != admission->latest_account) {
+        if (admission->latest_account != ACCOUNT_CLUSTER) {
+            admission->shared_until_ms = node_log_time(admission->node) + SHARED_MS;
+        }
+        admission->latest_account = id;
+    }
+    struct account *account = hash_table_find(&admission->accounts, id, has_id, &id);
+    if (account == NULL) {
+        account = mem_alloc(sizeof(*account));
+        *account = (struct account){.id = id, .reads.account = account, .writes.account = account};
+        TAILQ_INIT(&account->reads.tickets);
+        TAILQ_INIT(&account->writes.tickets);
+        hash_table_add(&admission->accounts, id, account);
+    }
+    return account;
+}
+
+static bool is_idle(const struct lane *lane)
+{
+    return TAILQ_EMPTY(&lane->tickets) && !lane->starting;
+}
+
+static bool may_start(const struct admission *admission, const struct lane *lane)
+{
+    if (lane->yielding) {
+        return false;
+    }
+    if (lane->in_flight < NARROW_WINDOW || lane->account->id == ACCOUNT_CLUSTER ||
+        admission->stopped) {
+        return true;
+    }
+    uint64_t memory = budget_limit(budget_client_memory()) / WINDOW_MEMORY_SHARE;
+    return lane->in_flight < min_of(memory, (uint64_t)WIDE_WINDOW) &&
+           node_log_time(admission->node) >= admission->shared_until_ms;
+}
+
+static void enter_window(struct ticket *ticket)
+{
+    ticket->lane->in_flight += ticket->cost;
+    ticket->served_before = ticket->lane->served;
+}
+
+/* takes `ticket`, which is in flight */
+static void remove_ticket(struct ticket *ticket, size_t answer_bytes)
+{
+    struct lane *lane = ticket->lane;
+    ASSERT_CMP(lane->in_flight, >=, ticket->cost);
+    lane->in_flight -= ticket->cost;
+    lane->served += ticket->cost + answer_bytes;
+    TAILQ_REMOVE(&lane->tickets, ticket, link);
+    free(ticket);
+}
+
+/* NULL: no request may start now. */
+static struct ticket *take_next(const struct admission *admission, struct lane *lane)
+{
+    if (lane->yielding && lane->in_flight == 0) {
+        lane->yielding = false;
+        lane->next = TAILQ_FIRST(&lane->tickets);
+    }
+    struct ticket *ticket = lane->next;
+    if (ticket == NULL || !may_start(admission, lane)) {
+        return NULL;
+    }
+    lane->next = TAILQ_NEXT(ticket, link);
+    enter_window(ticket);
+    return ticket;
+}
+
+/* ---- requests ---- */
+
+static void written(void *context, int error, struct raft_position position, struct bytes result);
+static void confirmed(void *context, int error);
+
+/* takes `ticket` if it returns 0 */
+static int start(struct ticket *ticket)
+{
+    const struct admission *admission = ticket->admission;
+    const struct admission_request *request = &ticket->request;
+    if (admission->stopped) {
+        return ERR_SHUTDOWN;
+    }
+    if (request->done != NULL) {
+        return deferral_propose(admission->deferral, request->payload, request->owner, written,
+                                ticket);
+    }
+    return request->any_role
+               ? node_read_any(admission->node, request->staleness_ms, confirmed, ticket)
+               : node_read(admission->node, confirmed, ticket);
+}
+
+static void report_error(const struct admission_request *request, int error)
+{
+    if (request->done != NULL) {
+        request->done(request->context, error, (struct raft_position){0}, BYTES_EMPTY);
+    } else {
+        (void)request->serve(request->context, error);
+    }
+}
+
+/* With the mutex held, which it releases around each start. May free the lane. */
+static void start_waiting(struct admission *admission, struct lane *lane)
+{
+    if (lane->starting) {
+        return;
+    }
+    lane->starting = true;
+    struct ticket *ticket = NULL;
+    while ((ticket = take_next(admission, lane)) != NULL) {
+        pthread_mutex_unlock(&admission->mutex);
+        const struct admission_request *request = &ticket->request;
+        bool rechecks = request->recheck != NULL && !admission->stopped;
+        int error = rechecks ? request->recheck(request->context) : 0;
+        error = error != 0 ? error : start(ticket);
+        if (error != 0) {
+            report_error(request, error);
+        }
+        pthread_mutex_lock(&admission->mutex);
+        if (error != 0) {
+            remove_ticket(ticket, 0);
+        }
+    }
+    lane->starting = false;
+    struct account *account = lane->account;
+    if (is_idle(&account->reads) && is_idle(&account->writes)) {
+        hash_table_remove(&admission->accounts, account->id, account);
+        free(account);
+    }
+}
+
+/* takes `ticket`, whose last callback has run */
+static void finish(struct ticket *ticket, size_t answer_bytes)
+{
+    struct admission *admission = ticket->admission;
+    struct lane *lane = ticket->lane;
+    pthread_mutex_lock(&admission->mutex);
+    remove_ticket(ticket, answer_bytes);
+    start_waiting(admission, lane);
+    pthread_mutex_unlock(&admission->mutex);
+}
+
+static void written(void *context, int error, struct raft_position position, struct bytes result)
+{
+    struct ticket *ticket = context;
+    ticket->request.done(ticket->request.context, error, position, result);
+    finish(ticket, 0);
+}
+
+/* takes `ticket` if it returns true */
+static bool yield_read(struct ticket *ticket)
+{
+    struct admission *admission = ticket->admission;
+    struct lane *lane = ticket->lane;
+    pthread_mutex_lock(&admission->mutex);
+    bool yields = lane->served - ticket->served_before >= SLICE &&
+                  hash_table_count(&admission->accounts) > 1 &&
+                  lane->account->id != ACCOUNT_CLUSTER;
+    if (yields) {
+        lane->yielding = true;
+        lane->in_flight -= ticket->cost;
+        start_waiting(admission, lane);
+    }
+    pthread_mutex_unlock(&admission->mutex);
+    return yields;
+}
+
+static void looked_up(void *context, int error)
+{
+    struct ticket *ticket = context;
+    if (error != 0 || !yield_read(ticket)) {
+        finish(ticket, ticket->request.serve(ticket->request.context, error));
+    }
+}
+
+static void confirmed(void *context, int error)
+{
+    struct ticket *ticket = context;
+    if (error != 0) {
+        looked_up(ticket, error);
+    } else if (!yield_read(ticket)) {
+        kv_machine_read_soon(ticket->admission->machine, ticket->request.payload, looked_up,
+                             ticket);
+    }
+}
+
+void admission_submit(struct admission *admission, const struct admission_request *request)
+{
+    ASSERT((request->done == NULL) != (request->serve == NULL));
+    struct ticket *ticket = mem_alloc(sizeof(*ticket));
+    *ticket = (struct ticket){.request = *request,
+                              .admission = admission,
+                              .cost = REQUEST_COST + request->payload.size +
+                                      (uint64_t)request->operation_count * OPERATION_COST};
+    pthread_mutex_lock(&admission->mutex);
+    struct account *account = open_account(admission, request->account);
+    struct lane *lane = request->done != NULL ? &account->writes : &account->reads;
+    ticket->lane = lane;
+    TAILQ_INSERT_TAIL(&lane->tickets, ticket, link);
+    bool starts = lane->next == NULL && !lane->starting && may_start(admission, lane);
+    if (starts) {
+        enter_window(ticket);
+    } else if (lane->next == NULL) {
+        lane->next = ticket;
+    }
+    pthread_mutex_unlock(&admission->mutex);
+    int error = starts ? start(ticket) : 0;
+    if (error != 0) {
+        report_error(request, error);
+        finish(ticket, 0);
+    }
+}
+
+bool admission_is_shared(struct admission *admission, uint64_t account)
+{
+    pthread_mutex_lock(&admission->mutex);
+    bool shared =
+        (admission->latest_account != account && admission->latest_account != ACCOUNT_CLUSTER) ||
+        node_log_time(admission->node) < admission->shared_until_ms;
+    pthread_mutex_unlock(&admission->mutex);
+    return shared;
+}
+
+/* ---- lifecycle ---- */
+
+struct admission *admission_create(struct node *node, struct kv_machine *machine,
+                                   struct deferral *deferral)
+{
+    struct admission *admission = mem_calloc(1, sizeof(*admission));
+    admission->node = node;
+    admission->machine = machine;
+    admission->deferral = deferral;
+    pthread_mutex_init(&admission->mutex, NULL);
+    return admission;
+}
+
+void admission_stop(struct admission *admission)
+{
+    admission->stopped = true;
+}
+
+void admission_destroy(struct admission *admission)
+{
+    ASSERT_CMP(hash_table_count(&admission->accounts), ==, 0);
+    hash_table_deinit(&admission->accounts);
+    pthread_mutex_destroy(&admission->mutex);
+    free(admission);
+}

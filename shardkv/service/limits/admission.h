@@ -1,0 +1,50 @@
+/* Shares the Raft log and the apply thread among accounts (base/limits/budget.h).
+ *
+ * Both serve requests in their order of arrival. So each account may have only a *window* of writes,
+ * and one of reads, in flight there. Its further requests wait here, in order. The window is wide
+ * while the account is alone, and narrow while others are active. It always admits one request.
+ *
+ * The cost of a read is known only afterward. An account that has used a *slice* of the apply thread
+ * while another has requests therefore yields: its remaining reads start again.
+ *
+ * Requests of ACCOUNT_CLUSTER never wait. The caller charges a request's memory. Any thread. */
+#ifndef SHARDKV_SERVICE_LIMITS_ADMISSION_H
+#define SHARDKV_SERVICE_LIMITS_ADMISSION_H
+
+#include "shardkv/machine/kv_machine.h"
+#include "shardkv/service/deferral.h"
+
+struct admission;
+
+struct admission_request {
+    uint64_t account;
+    struct bytes payload; /* borrowed until the last callback, as is `owner` */
+    struct blob *owner;
+    uint32_t operation_count;
+    void *context;
+    /* Called before a request that has waited starts. An error ends the request. May be NULL. */
+    int (*recheck)(void *context);
+
+    /* A write, as for node_propose: */
+    node_done_fn done;
+
+    /* Or a read, as for kv_machine_read_soon. Returns the number of bytes that it has read. */
+    size_t (*serve)(void *context, int error);
+    bool any_role; /* as for node_read_any */
+    uint32_t staleness_ms;
+};
+
+/* gives */
+struct admission *admission_create(struct node *node, struct kv_machine *machine,
+                                   struct deferral *deferral);
+/* From now on, a request fails with ERR_SHUTDOWN instead of starting. */
+void admission_stop(struct admission *admission);
+/* Every request must have ended. */
+void admission_destroy(struct admission *admission);
+
+/* `done` or `serve` runs exactly once. With an error, it may run before this returns. */
+void admission_submit(struct admission *admission, const struct admission_request *request);
+/* Whether another account has sent the latest request, or a recent one. */
+bool admission_is_shared(struct admission *admission, uint64_t account);
+
+#endif

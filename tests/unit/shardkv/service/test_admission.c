@@ -1,0 +1,119 @@
+/* How accounts share a real node (shardkv/service/limits/). */
+#include "unit/shardkv/service/kv_service_fixture.h"
+
+#include "shardkv/service/service_internal.h"
+
+enum { HEAVY = 1, LIGHT = 2, FLOOD = 12 };
+
+struct request {
+    struct waiter *waiter;
+    int recheck_error;
+    int error;
+    uint32_t turn;
+};
+
+static pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
+static uint32_t finished_count;
+
+static size_t served(void *context, int error)
+{
+    struct request *request = context;
+    pthread_mutex_lock(&gate);
+    request->error = error;
+    request->turn = ++finished_count;
+    pthread_mutex_unlock(&gate);
+    waiter_add(request->waiter, error, BYTES_EMPTY);
+    return VALUE_BYTES_MAX;
+}
+
+static void written(void *context, int error, struct raft_position position, struct bytes result)
+{
+    (void)position;
+    (void)result;
+    (void)served(context, error);
+}
+
+static int recheck(void *context)
+{
+    return ((const struct request *)context)->recheck_error;
+}
+
+/* The last of `requests` is another account's. None finishes before all are submitted. */
+static void flood(struct service_fixture *fixture, struct admission_request form,
+                  struct request requests[FLOOD + 1])
+{
+    waiter_reset(&fixture->waiter);
+    pthread_mutex_lock(&gate);
+    finished_count = 0;
+    for (uint32_t i = 0; i <= FLOOD; i++) {
+        requests[i].waiter = &fixture->waiter;
+        form.account = i < FLOOD ? HEAVY : LIGHT;
+        form.context = &requests[i];
+        form.recheck = recheck;
+        admission_submit(fixture->service->admission, &form);
+    }
+    pthread_mutex_unlock(&gate);
+    waiter_wait(&fixture->waiter, FLOOD + 1);
+}
+
+static void test_writes_of_a_shared_group_wait_in_order(void **state)
+{
+    struct request requests[FLOOD + 1] = {0};
+    struct buf payload = {0};
+    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_TIME}, &payload);
+    struct blob *blob = blob_take_buf(&payload);
+    const struct admission_request form = {.payload = blob_view(blob),
+                                           .owner = blob,
+                                           .operation_count = BLOCK_OPERATIONS_MAX,
+                                           .done = written};
+    requests[FLOOD - 1].recheck_error = ERR_CANCELED;
+    flood(*state, form, requests);
+    assert_int_equal(requests[FLOOD].turn, FLOOD + 1); /* the first account was alone */
+    assert_int_equal(requests[FLOOD - 1].error, 0);
+
+    flood(*state, form, requests);
+    assert_in_range(requests[FLOOD].turn, 1, 2);
+    for (uint32_t i = 1; i < FLOOD; i++) {
+        assert_true(requests[i].turn > requests[i - 1].turn);
+        assert_int_equal(requests[i].error, requests[i].recheck_error);
+    }
+    blob_unref(blob);
+}
+
+static void test_large_reads_yield_to_another_account(void **state)
+{
+    struct request requests[FLOOD + 1] = {0};
+    flood(*state, (struct admission_request){.serve = served}, requests);
+    assert_in_range(requests[FLOOD].turn, 1, 3);
+    for (uint32_t i = 0; i <= FLOOD; i++) {
+        assert_int_equal(requests[i].error, 0);
+    }
+}
+
+static void test_long_pauses_beyond_the_allowance_are_shortened(void **state)
+{
+    (void)state;
+    const struct {
+        struct pause_request request;
+        uint32_t granted_ms;
+    } cases[] = {
+        {{HEAVY, 0, 500}, 500},    {{HEAVY, 100, 500}, 500},
+        {{HEAVY, 500, 500}, 500},  {{HEAVY, 1000, 500}, PAUSE_SHORT_MS},
+        {{LIGHT, 1000, 500}, 500}, {{HEAVY, PAUSE_PERIOD_MS, 500}, 500},
+    };
+    struct pause_allowance allowance = {0};
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        assert_int_equal(pause_allowance_grant(&allowance, cases[i].request), cases[i].granted_ms);
+    }
+    pause_allowance_deinit(&allowance);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        SERVICE_TEST(test_writes_of_a_shared_group_wait_in_order),
+        SERVICE_TEST(test_large_reads_yield_to_another_account),
+        cmocka_unit_test(test_long_pauses_beyond_the_allowance_are_shortened),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
