@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 enum {
+    CHANGE_COPIES = 2, /* the owner encodes each change again */
     STEP_BYTES = 1024, /* an idle watch has one step, so a small change needs no reservation */
     PART_OVERHEAD_BYTES = 48, /* its slot, and its position in tokens */
 };
@@ -13,7 +14,7 @@ static uint64_t needed_bytes(const struct skv_watch *watch, uint64_t more)
 {
     /* Each part's request to its leader repeats the name. */
     uint64_t part_bytes = sizeof(struct watch_part) + PART_OVERHEAD_BYTES + watch->name.size;
-    uint64_t steps = (watch->bytes + watch->awaited_bytes + more) / STEP_BYTES + 1;
+    uint64_t steps = CHANGE_COPIES * (watch->bytes + watch->awaited_bytes + more) / STEP_BYTES + 1;
     return sizeof(*watch) + watch->part_count * part_bytes + steps * STEP_BYTES;
 }
 
@@ -53,14 +54,10 @@ bool watch__admit_change(struct watch_part *part, const struct msg_key_change *c
     return false;
 }
 
-void watch_free_change(struct skv_watch *watch)
+void watch_adjust_memory(struct skv_watch *watch)
 {
     free(watch->given);
     watch->given = NULL;
-}
-
-void watch_adjust_memory(struct skv_watch *watch)
-{
     pthread_mutex_lock(&watch->room->mutex);
     (void)resize(watch, needed_bytes(watch, 0));
     for (; watch->paused_count > 0; watch->resume_turn++) {

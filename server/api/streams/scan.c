@@ -9,6 +9,7 @@ enum {
     READ_AHEAD_BYTES_MIN = 256 * 1024,
     READ_AHEAD_BYTES_MAX = 8 * 1024 * 1024,
     READ_AHEAD_DIVISOR = 24,  /* of the memory that is available to the account */
+    CONSISTENT_DIVISOR = 6,   /* more of those may be open, and they cannot be parked */
     PAGE_COPIES = 3,          /* of a large row: in flight, in the scan and in the response */
     RESPONSE_ROWS_MAX = 2048, /* keeps a step short */
 };
@@ -77,6 +78,7 @@ static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
             task, "this server is running too many scans; try again or use another server", now_ns);
     }
     uint64_t share = budget_available(budget_client_memory(), task->account) / READ_AHEAD_DIVISOR;
+    share /= request.consistent ? CONSISTENT_DIVISOR : 1;
     self->read_ahead_bytes = min_of(max_of(share, READ_AHEAD_BYTES_MIN), READ_AHEAD_BYTES_MAX);
     if (!reserve(self, max_of(self->page_bytes, self->read_ahead_bytes / 4))) {
         task_release_slot(task);
@@ -120,6 +122,7 @@ static void add_row(struct scan_task *self, const struct skv_row *row)
                                         .value = bytes_of(row->value, row->value_size),
                                         .version = row->version,
                                         .ttl_ms = row->ttl_ms};
+    task_size_response(&self->task, 2 * row->key_size + row->value_size);
     msg_api_add_entry(&entry, &self->task.response);
     size_t size = 0;
     const void *cursor = skv_scan_cursor(self->scan, &size);

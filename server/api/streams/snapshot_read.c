@@ -20,7 +20,10 @@ enum {
     VALUES_DIVISOR = 64,
     VALUES_GROWTH = 8,
     KEY_OVERHEAD_BYTES = 64, /* in `keys` and the library's indexes */
-    FIRST_PAGES_BYTES = 4 * 1024 * 1024,
+    FETCH_BYTES_MIN = 4 * 1024 * 1024,
+    FETCH_BYTES_MAX =
+        4 * SKV_VALUE_BYTES_MAX, /* the copies of a value on its way to the response */
+    FETCH_DIVISOR = 5,           /* of a small budget */
 };
 
 struct snapshot_task {
@@ -80,7 +83,7 @@ static uint64_t admit(struct snapshot_task *self, uint64_t now_ns)
             task, SKV_BUSY,
             "the snapshot exceeds the server's memory budget; read fewer keys, or raise --memory");
     }
-    if (!task_reserve(task, self->keys_bytes + (task->stream != NULL ? FIRST_PAGES_BYTES : 0))) {
+    if (!task_reserve(task, self->keys_bytes)) {
         return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
     }
     uint64_t share = budget_available(budget_client_memory(), task->account) / VALUES_DIVISOR;
@@ -146,14 +149,14 @@ static uint64_t step_read(struct task *task, uint64_t now_ns)
     if (!self->admitted) {
         return admit(self, now_ns);
     }
-    if (task_may_wait(task, self->last_code, now_ns)) {
-        /* The response repeats the keys and the values. */
-        if (!task_reserve(task, self->keys_bytes + task->request.size + 2 * self->values_bytes)) {
-            return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
-        }
-        self->last_code = read_all(self, attempt_ms(self, now_ns));
-        (void)task_reserve(task, self->keys_bytes);
+    /* The response repeats the keys and the values. */
+    if (!task_reserve(task, self->keys_bytes + task->request.size + 2 * self->values_bytes)) {
+        return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
     }
+    if (task_may_wait(task, self->last_code, now_ns)) {
+        self->last_code = read_all(self, attempt_ms(self, now_ns));
+    }
+    (void)task_reserve(task, self->keys_bytes);
     if (self->last_code == SKV_TOO_LARGE && task->response.size == 0 &&
         self->values_bytes < VALUES_BYTES_MAX) {
         self->values_bytes = min_of(VALUES_GROWTH * self->values_bytes, VALUES_BYTES_MAX);
@@ -191,11 +194,28 @@ static int fill_response(struct snapshot_task *self, uint64_t deadline_ns)
     return 0;
 }
 
+static bool reserve_pages(struct snapshot_task *self, size_t bytes_min)
+{
+    size_t held = self->view != NULL ? key_view_page_bytes(self->view) : 0;
+    return task_reserve(&self->task, self->keys_bytes + max_of(held, bytes_min));
+}
+
+/* The size of the next page is unknown, so the heaviest account must reserve the largest. */
+static bool reserve_fetch(struct snapshot_task *self)
+{
+    struct budget *budget = budget_client_memory();
+    return reserve_pages(self, min_of(FETCH_BYTES_MAX, budget_limit(budget) / FETCH_DIVISOR)) ||
+           (budget_heaviest(budget) != self->task.account && reserve_pages(self, FETCH_BYTES_MIN));
+}
+
 static uint64_t step_stream(struct task *task, uint64_t now_ns)
 {
     struct snapshot_task *self = (struct snapshot_task *)task;
     if (!self->admitted) {
         return admit(self, now_ns);
+    }
+    if (!reserve_fetch(self)) {
+        return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
     }
     if (!task_may_wait(task, self->last_code, now_ns)) {
         return retry_or_fail(self);
@@ -204,10 +224,7 @@ static uint64_t step_stream(struct task *task, uint64_t now_ns)
     int error = self->view == NULL && self->key_count > 0 ? open_view(self, deadline_ns) : 0;
     error = error != 0 ? error : fill_response(self, deadline_ns);
     task->complete = self->sent_count == self->key_count;
-    if (self->view != NULL &&
-        !task_reserve(task, self->keys_bytes +
-                                max_of(key_view_page_bytes(self->view) + task->response.size,
-                                       FIRST_PAGES_BYTES))) {
+    if (!reserve_pages(self, 0)) {
         return task_fail(task, SKV_BUSY, API_MEMORY_TEXT); /* waiting would keep the pages */
     }
     if (task->response.size > 0 || task->complete) { /* an error shows again in the next step */

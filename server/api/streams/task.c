@@ -14,6 +14,7 @@ enum {
     ACCOUNT_THREADS_MAX = 32,
     BLOCKING_THREADS_MAX = ACCOUNT_THREADS_MAX / 8 * 9, /* with the budget's reserve */
     QUICK_REQUEST_BYTES_MAX = 1024 * 1024, /* above any valid one; bounds the time to decode it */
+    FRAMING_BYTES = 256,
     CAPACITY_POLL_MS = 10,
     CAPACITY_POLL_MAX_MS = 200,
     PARK_AFTER_NS = 500 * NS_PER_MS,
@@ -76,6 +77,11 @@ void task_release_slot(struct task *task)
 bool task_reserve(struct task *task, uint64_t bytes)
 {
     return api_charge_stream(&task->buffers, bytes, API_HEADROOM_FOR_CALLS);
+}
+
+void task_size_response(struct task *task, size_t payload_bytes)
+{
+    (void)buf_reserve(&task->response, payload_bytes + FRAMING_BYTES);
 }
 
 uint64_t task_await_capacity(struct task *task, const char *text, uint64_t now_ns)

@@ -96,6 +96,8 @@ bool task_take_slot(struct task *task, enum task_slot slot);
 void task_release_slot(struct task *task);
 /* Sets the charge for what the steps and the library hold. False: it is unchanged. */
 bool task_reserve(struct task *task, uint64_t bytes);
+/* Call it before adding a row, so that a trailing cursor or token does not double a large buffer. */
+void task_size_response(struct task *task, size_t payload_bytes);
 /* After a slot or memory was refused: returns when to try again, or fails the call with `text`. */
 uint64_t task_await_capacity(struct task *task, const char *text, uint64_t now_ns);
 

@@ -106,6 +106,7 @@ static uint64_t establish(struct watch_task *self, uint64_t now_ns)
 static void add_changes(struct watch_task *self, const struct skv_change *change)
 {
     struct buf *response = &self->task.response;
+    task_size_response(&self->task, change->key_size + change->value_size + 2 * self->token.size);
     for (;; change = skv_watch_next(self->watch, 0)) {
         const struct msg_api_event event = {
             .type = (uint32_t)change->kind,
@@ -138,20 +139,20 @@ static uint64_t step(struct task *task, uint64_t now_ns)
         self->in_outage = !self->in_outage;
         return respond(self, self->in_outage ? MSG_API_OUTAGE : MSG_API_RECOVERED, now_ns);
     }
-    watch_adjust_memory(self->watch); /* the stream has taken over the previous response */
     const struct skv_change *change = skv_watch_next(self->watch, 0);
     if (change->outcome == SKV_DONE && change->kind == SKV_CHANGE_LOST) {
         return respond(self, MSG_API_LOST, now_ns);
     }
     if (change->outcome == SKV_DONE) {
         add_changes(self, change);
-        watch_free_change(self->watch); /* its reservation now covers the response */
+        watch_adjust_memory(self->watch);
         return respond(self, MSG_API_CHANGES, now_ns);
     }
     if (change->code == SKV_DENIED) {
         (void)watch_connection_state(self->watch, why, sizeof(why));
         return task_fail(task, SKV_DENIED, why);
     }
+    watch_adjust_memory(self->watch);
     if (now_ns >= self->refresh_ns) {
         if (!bytes_equal(current_token(self), buf_view(&self->token))) {
             return respond(self, MSG_API_CHANGES, now_ns);
