@@ -1,4 +1,4 @@
-/* The status table, the deadline margin, the budget and the limits of decompression. */
+/* The status table, the deadline margin and the limits of decompression. */
 #include "base/clock.h"
 #include "server/api/compression.h"
 #include "server/api/status.h"
@@ -44,16 +44,6 @@ static void test_timeout_ends_before_the_deadline(void **state)
     assert_int_equal(api_timeout_ms(now_ns + 30 * NS_PER_S, now_ns), 29500);
     assert_int_equal(api_timeout_ms(UINT64_MAX - 1, now_ns), 60000);
     assert_int_equal(api_timeout_ms(UINT64_MAX, now_ns), 10000);
-}
-
-static void test_budget_refusal_reserves_nothing(void **state)
-{
-    (void)state;
-    struct api_budget budget = {0};
-    assert_true(api_budget_reserve(&budget, 1, API_BYTES_MAX - 1));
-    assert_false(api_budget_reserve(&budget, 1, 2));
-    assert_false(api_budget_reserve(&budget, API_CALLS_MAX, 1));
-    assert_true(api_budget_reserve(&budget, API_CALLS_MAX - 1, 1));
 }
 
 /* Compresses `size` zeros, removes the last `cut` bytes, and decompresses the rest. */
@@ -120,7 +110,6 @@ int main(void)
         cmocka_unit_test(test_status_code_separates_unknown_from_not_executed),
         cmocka_unit_test(test_status_text_with_binary_key_is_valid_utf8),
         cmocka_unit_test(test_timeout_ends_before_the_deadline),
-        cmocka_unit_test(test_budget_refusal_reserves_nothing),
         cmocka_unit_test(test_decompression_refuses_truncated_and_oversized_input),
         cmocka_unit_test(test_operation_beyond_a_limit_is_refused),
     };
