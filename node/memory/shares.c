@@ -14,7 +14,7 @@ struct memory_shares memory_shares_default(uint64_t total_bytes)
     uint64_t frontend = max_of(min_of(3 * sixteenth, sixteenth + 256 * MIB), SERVER_BYTES_MIN);
     return (struct memory_shares){
         .node = frontend,
-        .gateway = frontend,
+        .gateway = min_of(max_of(total_bytes / 4, SERVER_BYTES_MIN), 4096 * MIB),
         .controller = min_of(max_of(sixteenth, SERVER_BYTES_MIN), 1024 * MIB),
         .backups = min_of(sixteenth, 256 * MIB),
     };

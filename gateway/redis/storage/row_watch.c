@@ -110,7 +110,7 @@ static bool reserve_backlog(void *context, uint64_t bytes)
     watch->idle_bytes = watch->idle_bytes != 0 ? watch->idle_bytes : bytes;
     uint64_t amount = bytes - min_of(bytes, watch->idle_bytes);
     uint64_t growth = amount - min_of(amount, charge->amount);
-    bool fits = budget_available(charge->budget, charge->account) >= growth * 9 / 4 &&
+    bool fits = budget_available(charge->budget, charge->account) >= growth * 9 / 8 &&
                 charge_set(charge, amount);
     if (!fits) {
         watch->lacks_memory = true;
@@ -183,7 +183,6 @@ static void check_opening(struct row_watch *watch)
 static void adjust_backlog(struct row_watch *watch)
 {
     watch->lacks_memory = false;
-    watch_free_change(watch->source);
     watch_adjust_memory(watch->source);
     if (watch->lacks_memory) {
         set_timer(watch, MEMORY_RETRY_MS);
