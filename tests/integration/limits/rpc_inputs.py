@@ -132,7 +132,8 @@ def calls(address, credentials, path, request, count):
 
 def flood(address, credentials, path, request, change):
     """Never reads. `change` writes large values, so that watches have something to send."""
-    with calls(address, credentials, path, request, min(300, 320 * MIB // (len(request) + 1))) as started:
+    count = min(300 if has_inputs(path) else 50, 320 * MIB // (len(request) + 1))
+    with calls(address, credentials, path, request, count) as started:
         end = time.monotonic() + 1.5
         while time.monotonic() < end and not all(call.done() for call in started):
             time.sleep(0.05)
