@@ -70,7 +70,7 @@ skv_fuzz(node/topology 20000 cluster-placement)
 
 # The HTTP server, without a network (node/http_host.h).
 set(http_wraps bind listen MHD_start_daemon MHD_stop_daemon MHD_lookup_connection_value MHD_basic_auth_get_username_password
-    MHD_queue_response)
+    MHD_queue_response MHD_get_connection_info)
 list(TRANSFORM http_wraps PREPEND "-Wl,--wrap=")
 add_library(test-http-host OBJECT node/http_host.c)
 target_link_libraries(test-http-host PUBLIC server-monitor-http PkgConfig::MICROHTTPD ${http_wraps})

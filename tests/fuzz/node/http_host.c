@@ -86,6 +86,18 @@ char *__wrap_MHD_basic_auth_get_username_password(struct MHD_Connection *connect
     return mem_strdup("user");
 }
 
+__typeof__(MHD_get_connection_info) __wrap_MHD_get_connection_info;
+const union MHD_ConnectionInfo *__wrap_MHD_get_connection_info(struct MHD_Connection *connection,
+                                                               enum MHD_ConnectionInfoType type,
+                                                               ...)
+{
+    (void)connection;
+    static union MHD_ConnectionInfo info;
+    ASSERT(type == MHD_CONNECTION_INFO_CONNECTION_FD);
+    info.connect_fd = server.listener; /* any socket will do */
+    return &info;
+}
+
 __typeof__(MHD_queue_response) __wrap_MHD_queue_response;
 enum MHD_Result __wrap_MHD_queue_response(struct MHD_Connection *connection, unsigned status,
                                           struct MHD_Response *response)

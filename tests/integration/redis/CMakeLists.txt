@@ -1,6 +1,6 @@
 # Each test_NAME.py is the test redis.NAME of the integration tier, and each full_NAME.py one of the full tier.
 # A build with a sanitizer tests its own gateway.
-file(GLOB scripts CONFIGURE_DEPENDS test_*.py full_*.py recovery/test_*.py recovery/full_*.py)
+file(GLOB scripts CONFIGURE_DEPENDS test_*.py full_*.py recovery/test_*.py limits/full_*.py)
 foreach(script ${scripts})
     string(REGEX MATCH "/(test|full)_([a-z_]+)[.]py$" match ${script})
     set(options integration TIMEOUT 600)
@@ -8,6 +8,7 @@ foreach(script ${scripts})
         set(options full TIMEOUT 1800)
     endif()
     skv_test(redis.${CMAKE_MATCH_2} ${options}
-        ENV PYTHONPATH=${tests}/support/python PYTHONDONTWRITEBYTECODE=1 SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis
+        ENV PYTHONPATH=${tests}/support/python:${CMAKE_CURRENT_SOURCE_DIR} PYTHONDONTWRITEBYTECODE=1
+            SHARDKV_REDIS_PROGRAM=${CMAKE_BINARY_DIR}/bin/shardkv-redis
         COMMAND ${PYTHON3} ${script})
 endforeach()
