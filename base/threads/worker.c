@@ -20,6 +20,7 @@ struct worker {
     pthread_t thread;
     bool gives_way;
     struct budget slots;
+    struct budget own_slots; /* separate, so that clients cannot use them up */
     pthread_cond_t changed;
     pthread_mutex_t mutex; /* guards the rest */
     struct fair_queue jobs;
@@ -87,6 +88,7 @@ static int create(bool gives_way, struct worker **out)
     struct worker *worker = mem_calloc(1, sizeof(*worker));
     worker->gives_way = gives_way;
     worker->slots = (struct budget)BUDGET_INITIALIZER(WORKER_JOBS_MAX);
+    worker->own_slots = (struct budget)BUDGET_INITIALIZER(WORKER_JOBS_MAX);
     pthread_cond_init(&worker->changed, NULL);
     pthread_mutex_init(&worker->mutex, NULL);
     int error = thread_start(&worker->thread, "kv-worker", worker_run, worker);
@@ -117,9 +119,10 @@ int worker_add_for(struct worker *worker, uint64_t account, worker_job_fn run, v
 {
     /* The process's own jobs are limited too. */
     uint64_t payer = account != ACCOUNT_CLUSTER ? account : account_of_address(BYTES_EMPTY);
+    struct budget *slots = account != ACCOUNT_CLUSTER ? &worker->slots : &worker->own_slots;
     struct job *job = mem_alloc(sizeof(*job));
     *job = (struct job){.item = {.account = account, .context = job},
-                        .slot = {.budget = &worker->slots, .account = payer},
+                        .slot = {.budget = slots, .account = payer},
                         .run = run,
                         .context = context};
     pthread_mutex_lock(&worker->mutex);

@@ -38,9 +38,29 @@ static void test_worker_filled_by_one_account_serves_another_next(void **state)
     assert_int_equal(heavy_turn, WORKER_JOBS_MAX + 1);
 }
 
+static void test_worker_filled_by_many_accounts_accepts_its_own_job(void **state)
+{
+    (void)state;
+    struct worker *worker = NULL;
+    uint32_t turn = 0;
+    uint32_t added_count = 0;
+    assert_int_equal(worker_create(&worker), 0);
+    pthread_mutex_lock(&gate);
+    for (uint64_t i = 0; i < (uint64_t)8 * WORKER_JOBS_MAX; i++) {
+        added_count += worker_add_for(worker, HEAVY + i / WORKER_JOBS_MAX, record_turn, &turn) == 0;
+    }
+    int error = worker_add(worker, record_turn, &turn);
+    pthread_mutex_unlock(&gate);
+    worker_destroy(worker);
+    finished_count = 0;
+    assert_int_equal(error, 0);
+    assert_int_equal(turn, added_count + 1);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_worker_filled_by_many_accounts_accepts_its_own_job),
         cmocka_unit_test(test_worker_filled_by_one_account_serves_another_next),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
