@@ -608,9 +608,7 @@ static uint64_t guard_account(void *context, const char *name, const struct rpc_
 {
     enum method_for whom = request_method_find(name)->whom;
     /* Without authorization, only the method shows that the caller is a server. */
-    if ((whom == METHOD_FOR_NODE || whom == METHOD_FOR_STAFF ||
-         strcmp(name, METHOD_CONTROLLER_REPORT) == 0) &&
-        auth_is_server(context, caller)) {
+    if ((whom == METHOD_FOR_NODE || whom == METHOD_FOR_STAFF) && auth_is_server(context, caller)) {
         return ACCOUNT_CLUSTER;
     }
     uint64_t account = auth_account(context, caller);

@@ -4,15 +4,16 @@
 #include "support/keywords.h"
 #include "support/base_test.h"
 
+#include "base/limits/budget.h"
+#include "proto/command.h"
+#include "proto/messages/messages.h"
+#include "proto/messages/messages_json.h"
+#include "proto/methods.h"
 #include "server/auth/audit.h"
 #include "server/auth/auth.h"
 #include "server/auth/request.h"
 #include "server/auth/rules_file.h"
 #include "server/auth/token.h"
-#include "proto/command.h"
-#include "proto/messages/messages.h"
-#include "proto/messages/messages_json.h"
-#include "proto/methods.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -331,10 +332,23 @@ static void test_audit_description_omits_keys(void **state)
     buf_deinit(&request);
 }
 
+static void test_reports_are_limited_while_authorization_is_off(void **state)
+{
+    struct fixture *fixture = *state;
+    tell(fixture, ROLES_DISABLE, "", "");
+    const struct rpc_guard *guard = auth_guard(fixture->auth);
+    const struct rpc_caller bob = named("bob", "");
+    assert_int_not_equal(guard->account(guard->context, METHOD_CONTROLLER_REPORT, &bob),
+                         ACCOUNT_CLUSTER);
+    assert_int_equal(guard->account(guard->context, METHOD_CONTROLLER_HEARTBEAT, &bob),
+                     ACCOUNT_CLUSTER);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
+        TEST(test_reports_are_limited_while_authorization_is_off),
         TEST(test_refusals_name_user_right_and_key),
         TEST(test_a_token_says_who_comes_whatever_the_certificate),
         TEST(test_servers_are_known_by_the_hosts_of_their_certificates),
