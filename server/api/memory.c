@@ -4,10 +4,12 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "proto/limits.h"
 
 #include <inttypes.h>
 
 enum { IDLE_PROCESS_BYTES = 24 << 20, CLIENT_BYTES_MIN = 64 << 20 };
+enum { CHANGE_BYTES_MAX = 2 * VALUE_BYTES_MAX + (1 << 20) }; /* a watch reserves two copies */
 
 METRIC(api_overload_count, COUNTER,
        "times that the KeyValue service reached its limit of calls or memory")
@@ -28,12 +30,19 @@ bool api_charge_set(struct charge *charge, uint64_t amount)
     return fits;
 }
 
+static uint64_t headroom_bytes(uint64_t limit, enum api_headroom headroom)
+{
+    uint64_t for_calls = limit / 8;
+    return headroom == API_HEADROOM_FOR_CALLS ? for_calls
+                                              : max_of(limit / 3, for_calls + CHANGE_BYTES_MAX);
+}
+
 bool api_charge_stream(struct charge *charge, uint64_t bytes, enum api_headroom headroom)
 {
     struct budget *budget = charge->budget;
     if (bytes > charge->amount &&
         budget_available(budget, charge->account) <
-            bytes - charge->amount + budget_limit(budget) / headroom &&
+            bytes - charge->amount + headroom_bytes(budget_limit(budget), headroom) &&
         budget_heaviest(budget) == charge->account) {
         metric_add(&api_overload_count, 1);
         return false;

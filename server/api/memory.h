@@ -13,11 +13,10 @@ struct charge api_charge(struct budget *budget, uint64_t account);
 /* As charge_set, and counts a refusal in the metrics. */
 bool api_charge_set(struct charge *charge, uint64_t amount) MUST_USE;
 
-/* Streams hold memory for long, so the heaviest account must leave a part of the budget available.
- * Each value is the divisor of that part. */
+/* Streams hold memory for long, so the heaviest account must leave a part of the budget available. */
 enum api_headroom {
-    API_HEADROOM_FOR_CALLS = 8,
-    API_HEADROOM_FOR_CHANGES = 3, /* so that idle watches cannot block their own changes */
+    API_HEADROOM_FOR_CALLS,
+    API_HEADROOM_FOR_CHANGES, /* so that idle watches cannot block their own changes */
 };
 bool api_charge_stream(struct charge *charge, uint64_t bytes, enum api_headroom headroom) MUST_USE;
 

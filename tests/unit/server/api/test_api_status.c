@@ -1,4 +1,4 @@
-/* The status table, the deadline margin and the limits of decompression. */
+/* The status table, the deadline margin and the limits of memory and decompression. */
 #include "base/clock.h"
 #include "server/api/compression.h"
 #include "server/api/status.h"
@@ -104,9 +104,24 @@ static void test_operation_beyond_a_limit_is_refused(void **state)
     free(data);
 }
 
+static void test_idle_watches_leave_memory_for_the_largest_change(void **state)
+{
+    (void)state;
+    struct budget budget = BUDGET_INITIALIZER(64 << 20); /* the smallest of a server */
+    struct charge idle = api_charge(&budget, 1);
+    struct charge change = idle;
+    while (api_charge_stream(&idle, idle.amount + 20000, API_HEADROOM_FOR_CHANGES)) {
+    }
+    uint64_t bytes = SKV_KEY_BYTES_MAX + SKV_VALUE_BYTES_MAX;
+    assert_true(api_charge_stream(&change, 2 * bytes, API_HEADROOM_FOR_CALLS));
+    charge_release(&change);
+    charge_release(&idle);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_idle_watches_leave_memory_for_the_largest_change),
         cmocka_unit_test(test_status_code_separates_unknown_from_not_executed),
         cmocka_unit_test(test_status_text_with_binary_key_is_valid_utf8),
         cmocka_unit_test(test_timeout_ends_before_the_deadline),
