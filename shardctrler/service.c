@@ -3,16 +3,16 @@
  * its rpc_call. */
 #include "shardctrler/service.h"
 
-#include "server/auth/auth.h"
-#include "server/auth/certificate.h"
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/log.h"
-#include "base/threads/worker.h"
 #include "base/node/link.h"
+#include "base/rpc/rpc.h"
+#include "base/threads/worker.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "base/rpc/rpc.h"
+#include "server/auth/auth.h"
+#include "server/auth/certificate.h"
 #include "shardctrler/change.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/roles_request.h"
@@ -78,9 +78,11 @@ static int check_cluster(const struct service *service, uint64_t cluster_id)
 }
 
 /* `job` runs exactly once. If the account has too many waiting, that is at once, with `stopping`. */
-static void run_read(struct service *service, struct rpc_call *call, worker_job_fn job, void *context)
+static void run_read(struct service *service, struct rpc_call *call, worker_job_fn job,
+                     void *context)
 {
-    if (service->reader == NULL || worker_add_for(service->reader, rpc_call_account(call), job, context) != 0) {
+    if (service->reader == NULL ||
+        worker_add_for(service->reader, rpc_call_account(call), job, context) != 0) {
         (void)job(context, service->reader != NULL);
     }
 }
@@ -394,7 +396,8 @@ static void handle_query(void *context, struct rpc_call *call, struct bytes requ
     (void)owner;
     struct service *service = context;
     struct msg_query_request message;
-    int error = request.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL : msg_query_request_decode(request, &message);
+    int error = request.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL
+                                                      : msg_query_request_decode(request, &message);
     if (error == 0) {
         error = check_cluster(service, message.header.cluster_id);
     }
@@ -637,7 +640,9 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     (void)owner;
     struct service *service = context;
     struct msg_status_request message;
-    int error = request.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL : msg_status_request_decode(request, &message);
+    int error = request.size > READ_REQUEST_BYTES_MAX
+                    ? ERR_PROTOCOL
+                    : msg_status_request_decode(request, &message);
     error = error != 0 ? error : check_cluster(service, message.cluster_id);
     if (error == 0 && message.with_hash) {
         const struct query_call query = {.service = service, .call = call};

@@ -4,15 +4,15 @@
  * costs a number, not memory. */
 #include "shardctrler/watch.h"
 
-#include "server/auth/auth.h"
 #include "base/assert.h"
-#include "base/log.h"
 #include "base/limits/budget.h"
 #include "base/limits/fair_queue.h"
+#include "base/log.h"
 #include "base/threads/worker.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "raft/runtime/node.h"
+#include "server/auth/auth.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -175,7 +175,8 @@ static struct buf encode_config(struct watch_hub *hub, uint64_t number)
 /* takes `message`. False: a push or the `writable` event continues. */
 static bool send_config(struct watcher *watcher, struct buf message)
 {
-    bool is_sent = watcher != NULL && message.size > 0 && rpc_stream_send(watcher->stream, &message) == 0;
+    bool is_sent =
+        watcher != NULL && message.size > 0 && rpc_stream_send(watcher->stream, &message) == 0;
     if (is_sent) {
         watcher->next_number++;
     }
@@ -226,7 +227,8 @@ static void advance(struct watch_hub *hub, struct watcher *watcher)
         hub->is_working = hub->is_working || worker_add(hub->worker, serve_next, hub) == 0;
         return;
     }
-    while (prepare(hub, watcher) && send_config(watcher, encode_config(hub, watcher->next_number))) {
+    while (prepare(hub, watcher) &&
+           send_config(watcher, encode_config(hub, watcher->next_number))) {
     }
 }
 
@@ -253,7 +255,8 @@ void watch_hub_set_leading(struct watch_hub *hub, bool leading, const char *lead
     hub->leading = leading;
     snprintf(hub->leader_address, sizeof(hub->leader_address), "%s", leader_address);
     if (!leading) {
-        for (struct watcher *watcher = LIST_FIRST(&hub->watchers); watcher != NULL; watcher = LIST_NEXT(watcher, link)) {
+        for (struct watcher *watcher = LIST_FIRST(&hub->watchers); watcher != NULL;
+             watcher = LIST_NEXT(watcher, link)) {
             if (watcher->asked) {
                 watcher->asked = false;
                 refuse(hub, watcher, ERR_NOT_LEADER, NULL);
@@ -285,7 +288,8 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
     struct watch_hub *hub = context;
     struct watcher *watcher = rpc_stream_user(stream);
     struct msg_watch_request request;
-    int error = message.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL : msg_watch_request_decode(message, &request);
+    int error = message.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL
+                                                      : msg_watch_request_decode(message, &request);
     error = error != 0 ? error : node_check_instance(hub->node, request.instance_id);
     const char *why = NULL;
     pthread_mutex_lock(&hub->mutex);

@@ -59,7 +59,7 @@ enum {
     RPC_CALL_BYTES = 16 * 1024, /* the memory of a call or stream, mostly inside gRPC */
 };
 
-#define RPC_NO_MEMORY_TEXT \
+#define RPC_NO_MEMORY_TEXT                                                                         \
     "this user or address has used its share of the server's memory: not executed, try again"
 
 #define RPC_CONTAINER_OF(pointer, type, member)                                                    \
@@ -333,7 +333,7 @@ struct rpc__method {
     _Atomic uint32_t slot_count; /* posted ahead, in all queues */
     uint32_t stream_count;       /* the server's lock */
     struct budget streams;
-    atomic_bool is_slow; /* its last call was */
+    atomic_bool is_slow;         /* its last call was */
     struct outcomes calls;       /* unary ones that were answered */
 };
 /* A unary call: `error` as its answer says. */
@@ -375,7 +375,7 @@ struct rpc_server {
     struct rpc__link waits; /* answers that have to be made anew, oldest first */
     bool is_tight[2];       /* the first of them waits for room: of those who do not read, who do */
     uint64_t look;          /* so many looks were taken */
-    uint64_t pass; /* counts the passes over `waits` */
+    uint64_t pass;          /* counts the passes over `waits` */
     struct rpc_timer *look_timer;
     struct rpc_timer *wake_timer;
 
@@ -406,7 +406,7 @@ struct rpc__reader {
     char *peer;
     uint32_t refs;        /* answers on their way, and waiting */
     uint64_t reply_bytes; /* of unary calls, on their way */
-    struct charge kept;  /* room kept for answers that are being made anew .. */
+    struct charge kept;   /* room kept for answers that are being made anew .. */
     uint32_t kept_count;  /* .. and how many these are */
     uint64_t asked_look;  /* the server's `look` when it last asked for room */
     uint64_t read_look;   /* and when it last took a large one */
@@ -446,7 +446,8 @@ void rpc__reply_unlink(struct rpc_server *server, struct rpc__reply *reply, bool
 /* A message of so many bytes has left. */
 void rpc__stream_was_read(struct rpc_stream *stream, uint64_t bytes);
 
-enum rpc_room rpc__call_room(struct rpc_server *server, struct rpc_call *call, size_t bytes, void (*again)(void *context), void *context);
+enum rpc_room rpc__call_room(struct rpc_server *server, struct rpc_call *call, size_t bytes,
+                             void (*again)(void *context), void *context);
 /* Lets those make their answers who may now; calls them. On a thread of this room, no lock is held;
  * for rpc__room_changed too. */
 void rpc__room_wake(void *server);
@@ -455,7 +456,8 @@ void rpc__room_wake_soon(struct rpc_server *server); /* on the timers' thread */
 void rpc__room_changed(struct rpc_server *server);
 
 /* The server's lock. NULL: not there. */
-struct rpc__reader *rpc__reader_find_locked(struct rpc_server *server, const char *peer, uint64_t account);
+struct rpc__reader *rpc__reader_find_locked(struct rpc_server *server, const char *peer,
+                                            uint64_t account);
 /* It has taken a large answer lately. The server's lock. */
 bool rpc__reader_reads(const struct rpc_server *server, const struct rpc__reader *reader);
 

@@ -16,7 +16,7 @@
 #include <string.h>
 
 enum { TRACE_DIGITS = 32, SMALL_REQUEST_BYTES = 1024 };
-#define WATCH_CLOSE_AFTER_NS (50 * NS_PER_MS)
+#define WATCH_CLOSE_AFTER_NS  (50 * NS_PER_MS)
 #define SLOW_TOLD_INTERVAL_NS (100 * NS_PER_MS)
 
 METRIC(rpc_server_call_refused_count, COUNTER,
@@ -156,8 +156,8 @@ static void answer_start(struct rpc_call *call)
         rpc__status_op(&ops[count++], GRPC_STATUS_OK, NULL);
     }
     if (!atomic_exchange(&call->is_close_requested, true)) {
- close_op(call, &ops[count++]);
-}
+        close_op(call, &ops[count++]);
+    }
     rpc__batch(call->call, ops, count, &call->answer, answer_run);
 }
 
@@ -219,7 +219,8 @@ static void count_answer(struct rpc_call *call, int error)
 {
     struct rpc_server *server = call->server;
     uint64_t took_ns = rpc__method_answered(call->method, error, call->begun_ns);
-    atomic_store_explicit(&call->method->is_slow, took_ns >= WATCH_CLOSE_AFTER_NS, memory_order_relaxed);
+    atomic_store_explicit(&call->method->is_slow, took_ns >= WATCH_CLOSE_AFTER_NS,
+                          memory_order_relaxed);
     if (server->options.slow_ns == 0 || took_ns < server->options.slow_ns) {
         return;
     }
@@ -313,8 +314,7 @@ enum rpc_room rpc_call_room(struct rpc_call *call, size_t bytes, void (*again)(v
     /* One that waits for room is done with all that `calls_max` is a bound for. And from here on it
      * may be answered at any moment. */
     answer_uncount(call);
-    return rpc__call_room(call->server, call, bytes,
-                          again, context);
+    return rpc__call_room(call->server, call, bytes, again, context);
 }
 
 void rpc_call_fail(struct rpc_call *call, int error, const char *text)
@@ -479,8 +479,8 @@ void rpc__call_post(struct rpc_server *server, struct rpc__method *method, struc
     grpc_metadata_array_init(&call->initial);
     rpc__tag_arm(&call->begin, begin_run);
     grpc_call_error refused = grpc_server_request_registered_call(
-        server->server, method->handle, &call->call, &call->deadline, &call->initial,
-        NULL, queue->queue, queue->queue, &call->begin);
+        server->server, method->handle, &call->call, &call->deadline, &call->initial, NULL,
+        queue->queue, queue->queue, &call->begin);
     ASSERT_CMP(refused, ==, GRPC_CALL_OK);
 }
 

@@ -126,7 +126,8 @@ static void look(void *context)
     }
     enum health_status with_leader = status_of(health, true);
     enum health_status without_leader = status_of(health, false);
-    for (struct watcher *watcher = LIST_FIRST(&health->watchers); watcher != NULL; watcher = LIST_NEXT(watcher, link)) {
+    for (struct watcher *watcher = LIST_FIRST(&health->watchers); watcher != NULL;
+         watcher = LIST_NEXT(watcher, link)) {
         tell(watcher, watcher->needs_leader ? with_leader : without_leader);
     }
     set_timer(health);

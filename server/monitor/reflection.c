@@ -70,7 +70,8 @@ static bool take_message(void *context, struct rpc_stream *stream, struct bytes 
     const enum method_server *kind = context;
     struct msg_reflection_request asked;
     struct buf reply = {0};
-    int error = message.size > REQUEST_BYTES_MAX ? ERR_TOO_LARGE : msg_reflection_request_decode(message, &asked);
+    int error = message.size > REQUEST_BYTES_MAX ? ERR_TOO_LARGE
+                                                 : msg_reflection_request_decode(message, &asked);
     if (error == 0) {
         answer(message, &asked, *kind, &reply);
         error = rpc_stream_send(stream, &reply);
