@@ -7,6 +7,7 @@
 
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/counter.h"
@@ -500,7 +501,7 @@ static bool is_undecided(const struct kv_machine *machine, const struct op *op,
 
 struct read_bytes {
     size_t answered;
-    size_t discarded; /* of values that did not fit */
+    size_t discarded; /* of rows that were read but not returned, as for a TTL or a locked key */
 };
 
 /* Appends one get's result. A value that does not fit any more is answered BUSY: it was not read,
@@ -535,10 +536,10 @@ static int read_one(struct kv_machine *machine, const struct op *op, struct read
             result.error = ERR_NOT_FOUND;
         }
         if (result.value.size > VALUE_BYTES_MAX - bytes->answered) {
-            bytes->discarded += result.value.size;
             result = (struct op_result){.error = ERR_BUSY};
         }
         bytes->answered += result.value.size;
+        bytes->discarded += max_of(row.pinned.bytes.size, result.value.size) - result.value.size;
     }
     bool with_ttl = op->options == OP_OPTION_RETURN_TTL && result.error == 0;
     uint64_t ttl_ms = with_ttl ? read_ttl_ms(machine, op, &row.row) : 0;
@@ -620,6 +621,7 @@ int kv_machine_read(struct kv_machine *machine, struct bytes bytes, struct buf *
         }
     }
     out->data[flags_at] = flags;
+    machine->read_row_bytes = value_bytes.answered + value_bytes.discarded;
     return 0;
 }
 
@@ -635,6 +637,11 @@ int kv_machine_read_before(struct kv_machine *machine, struct bytes block, uint6
 bool kv_machine_read_all_well(const struct kv_machine *machine)
 {
     return machine->read_all_well;
+}
+
+size_t kv_machine_read_row_bytes(const struct kv_machine *machine)
+{
+    return machine->read_row_bytes;
 }
 
 uint64_t kv_machine_read_until(const struct kv_machine *machine)

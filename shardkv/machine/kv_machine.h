@@ -97,6 +97,8 @@ int kv_machine_read_before(struct kv_machine *machine, struct bytes block, uint6
 uint64_t kv_machine_read_until(const struct kv_machine *machine);
 /* Whether every operation that kv_machine_read has just answered ended without an error. Apply thread. */
 bool kv_machine_read_all_well(const struct kv_machine *machine);
+/* The size of the rows that kv_machine_read has just read, returned or not. Apply thread. */
+size_t kv_machine_read_row_bytes(const struct kv_machine *machine);
 /* For a callback of node_read that wants to read this block (checked before by block_check). Calls
  * `serve(context, 0)`, now or before the apply thread does anything else; `block` must live until
  * then. By that time the rows have been looked up together with those of other reads, and

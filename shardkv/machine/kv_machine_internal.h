@@ -109,6 +109,7 @@ struct kv_machine {
     _Atomic uint64_t keep_requests;   /* see kv_machine_keep_requests */
     uint64_t read_until_ms;           /* see kv_machine_read_until */
     uint64_t read_horizon_ms;         /* during kv_machine_read_before; else 0 */
+    size_t read_row_bytes;            /* see kv_machine_read_row_bytes */
     bool read_all_well;               /* see kv_machine_read_all_well */
     char ttl_text[24];                /* the value of the ttl that was read last */
     /* Written with apply_mutex held. */

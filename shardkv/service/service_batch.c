@@ -381,7 +381,7 @@ static size_t read_serve(void *context, int error)
         error = store_failure_stop(kv_machine_read(service->options.machine, call->block, &answer),
                                    "get");
     }
-    size_t read_bytes = answer.size;
+    size_t read_bytes = error == 0 ? kv_machine_read_row_bytes(service->options.machine) : 0;
     if (error == 0 && !call->time_passed && !call->replica.allowed &&
         service__is_over(service, kv_machine_read_until(service->options.machine))) {
         buf_deinit(&answer);

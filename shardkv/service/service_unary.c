@@ -148,7 +148,7 @@ static size_t read_serve(void *context, int error)
         error =
             store_failure_stop(kv_machine_read(machine, blob_view(unary->block), &answer), "get");
     }
-    size_t read_bytes = answer.size;
+    size_t read_bytes = error == 0 ? kv_machine_read_row_bytes(machine) : 0;
     if (error == 0 && !unary->time_passed &&
         service__is_over(unary->service, kv_machine_read_until(machine))) {
         buf_deinit(&answer);

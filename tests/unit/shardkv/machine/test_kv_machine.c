@@ -267,6 +267,36 @@ static void test_kv_append_over_limit_is_refused_and_changes_nothing(void **stat
     test_free(large);
 }
 
+static void test_kv_batch_of_ttls_reads_a_bounded_amount(void **state)
+{
+    enum { COUNT = 16 };
+    struct fixture *fixture = *state;
+    struct kv_machine *machine = fixture->single.replica.machine;
+    uint8_t *large = test_calloc(1, VALUE_BYTES_MAX);
+    const struct op put = {
+        .kind = OP_PUT, .shard = 1, .key = KEY("k"), .value = bytes_of(large, VALUE_BYTES_MAX)};
+    assert_int_equal(kv_single_op(&fixture->single, 0, &put).error, 0);
+    struct buf block = {0};
+    struct buf answer = {0};
+    block_put_header(&block, &(struct block_header){.count = COUNT});
+    for (uint32_t i = 0; i < COUNT; i++) {
+        block_put_op(&block, &(struct op){.kind = OP_TTL, .shard = 1, .key = KEY("k")});
+    }
+    assert_int_equal(kv_machine_read(machine, buf_view(&block), &answer), 0);
+    assert_in_range(kv_machine_read_row_bytes(machine), VALUE_BYTES_MAX, 2 * VALUE_BYTES_MAX);
+    struct reader reader;
+    uint32_t count = 0;
+    assert_int_equal(results_open(bytes_of(answer.data + 1, answer.size - 1), &reader, &count), 0);
+    for (uint32_t i = 0; i < COUNT; i++) {
+        struct op_result result;
+        assert_int_equal(results_next(&reader, OP_TTL, &result), 0);
+        assert_int_equal(result.error, i == 0 ? 0 : ERR_BUSY);
+    }
+    buf_deinit(&block);
+    buf_deinit(&answer);
+    test_free(large);
+}
+
 static void test_kv_version_after_delete_is_never_used_again(void **state)
 {
     struct fixture *fixture = *state;
@@ -662,6 +692,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_kv_machine_random_commands_agree_with_model),
         cmocka_unit_test_setup_teardown(test_kv_append_over_limit_is_refused_and_changes_nothing,
+                                        set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_kv_batch_of_ttls_reads_a_bounded_amount,
                                         set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_kv_version_after_delete_is_never_used_again, set_up,
                                         tear_down),
