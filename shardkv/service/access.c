@@ -144,7 +144,7 @@ bool service__pauses_writes(struct kv_service *service)
            (until_ms != 0 && node_log_time(service->options.node) < until_ms);
 }
 
-bool service__barrier_pauses(struct kv_service *service, struct bytes block)
+static bool barrier_pauses(struct kv_service *service, struct bytes block)
 {
     struct kv_machine *machine = service->options.machine;
     uint64_t now_ms = node_log_time(service->options.node);
@@ -160,6 +160,13 @@ bool service__barrier_pauses(struct kv_service *service, struct bytes block)
         }
     }
     return false;
+}
+
+int service__recheck_write(struct kv_service *service, struct bytes block, bool had_space)
+{
+    /* The waiting writes may be larger than the disk's reserve. */
+    bool missed_disk_gate = had_space && !node_stores_more(service->options.node);
+    return missed_disk_gate || barrier_pauses(service, block) ? ERR_BUSY : 0;
 }
 
 bool service__yields_to_writer(struct kv_service *service, const struct rpc_caller *caller,

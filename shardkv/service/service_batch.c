@@ -54,6 +54,7 @@ struct block_call {
     const char *refusal_text; /* NULL: the error's own */
     bool reads;
     bool wants_notices;
+    bool had_space; /* node_stores_more when it arrived */
     bool time_passed; /* for its sake: see service__is_over */
     struct replica_read replica;
     uint64_t begun_ns;
@@ -302,7 +303,7 @@ static int check_answers_read(struct batch_stream *stream)
     return closed ? ERR_CANCELED : bytes < STREAM_BYTES_MAX ? 0 : ERR_BUSY;
 }
 
-/* admission_request.recheck. A write that slipped past a barrier would make its snapshot retry. */
+/* admission_request.recheck */
 static int recheck(void *context)
 {
     const struct block_call *call = context;
@@ -310,7 +311,7 @@ static int recheck(void *context)
     if (call->reads || error == ERR_CANCELED) {
         return error;
     }
-    return service__barrier_pauses(call->stream->service, call->block) ? ERR_BUSY : 0;
+    return service__recheck_write(call->stream->service, call->block, call->had_space);
 }
 
 static size_t read_serve(void *context, int error);
@@ -544,6 +545,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         .memory = charge_for_memory(rpc_stream_account(handle)),
         .reads = request.reads,
         .wants_notices = request.wants_notices,
+        .had_space = node_stores_more(stream->service->options.node),
         .replica = service__replica_read(stream->service, &request),
         .begun_ns = service__begun_ns(stream->service),
         .block = request.operations,

@@ -131,8 +131,9 @@ bool service__is_braked(struct kv_service *service, const struct op *op);
 extern const char service_paused_text[];
 /* Whether a snapshot's barrier or a lock's renewal pauses some writes. Two atomic loads if neither does. */
 bool service__pauses_writes(struct kv_service *service);
-/* Whether a snapshot's barrier pauses any write of a checked block. */
-bool service__barrier_pauses(struct kv_service *service, struct bytes block);
+/* For a checked block that has waited in admission. ERR_BUSY: a snapshot's barrier now pauses one of
+ * its writes, or the disks have filled since it arrived. */
+int service__recheck_write(struct kv_service *service, struct bytes block, bool had_space);
 /* Whether `op` would take a lock that another write is waiting for (kv_renewals.h). */
 bool service__yields_to_writer(struct kv_service *service, const struct rpc_caller *caller,
                                const struct op *op, struct kv_write_time time);

@@ -21,6 +21,7 @@ struct unary {
     uint64_t begun_ns;
     struct blob *block;   /* NULL: there is none yet */
     struct charge memory; /* of `block` */
+    bool had_space;       /* node_stores_more when it arrived */
     bool time_passed;     /* for its sake: see service__is_over */
 };
 
@@ -108,7 +109,10 @@ static int recheck(void *context)
     if (rpc_call_is_abandoned(unary->call)) {
         return ERR_TIMEOUT;
     }
-    return service__barrier_pauses(unary->service, blob_view(unary->block)) ? ERR_BUSY : 0;
+    if (op_reads(unary->kind)) {
+        return 0;
+    }
+    return service__recheck_write(unary->service, blob_view(unary->block), unary->had_space);
 }
 
 static size_t read_serve(void *context, int error);
@@ -292,7 +296,8 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     if (asked->begun_ns != 0) {
         op_metrics_see_key(service->operations, op->key);
     }
-    if (!node_stores_more(service->options.node) && is_out_of_space(asked, op, header->age_ms)) {
+    asked->had_space = node_stores_more(service->options.node);
+    if (!asked->had_space && is_out_of_space(asked, op, header->age_ms)) {
         return;
     }
     if (service__pauses_writes(service)) {
