@@ -101,6 +101,9 @@ uint64_t server_room_tend(const struct server *server, struct node *node, enum n
         server_room_judge(spare_bytes, reserve_bytes, *room) != NODE_ROOM_ENOUGH) {
         now = NODE_ROOM_LITTLE;
     }
+    /* First, because the replica records these bytes when NODE_ROOM_NONE begins. */
+    uint64_t kept_bytes = (free_bytes < reserve_bytes ? free_bytes : reserve_bytes) / 2;
+    node_set_snapshot_room(node, free_bytes - kept_bytes + 1);
     if (now != *room) {
         *room = now;
         log_event(now == NODE_ROOM_ENOUGH ? LOG_INFO : LOG_WARN, "disk.room",
@@ -108,8 +111,6 @@ uint64_t server_room_tend(const struct server *server, struct node *node, enum n
                   room_name(now), free_bytes, reserve_bytes, server->settings.data);
         node_set_room(node, now);
     }
-    uint64_t kept_bytes = (free_bytes < reserve_bytes ? free_bytes : reserve_bytes) / 2;
-    node_set_snapshot_room(node, free_bytes - kept_bytes + 1);
     if (now != NODE_ROOM_ENOUGH) {
         return now == NODE_ROOM_LITTLE && reserve_bytes < LOOK_FULL_NS ? LOOK_MIN_NS : LOOK_FULL_NS;
     }

@@ -719,6 +719,7 @@ struct msg_frame {
     uint64_t members_index;
     bool keeps_level;
     bool little_room;
+    bool disk_exhausted;
     bool apply_slow;
     uint64_t leader_term; /* 0: log_time_ms is not set */
     uint64_t log_time_ms;

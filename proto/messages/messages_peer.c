@@ -38,6 +38,7 @@ void msg_frame_encode(const struct msg_frame *message, struct buf *out)
     pb.members_index = message->members_index;
     pb.keeps_level = message->keeps_level;
     pb.little_room = message->little_room;
+    pb.disk_exhausted = message->disk_exhausted;
     pb.apply_slow = message->apply_slow;
     pb.leader_term = message->leader_term;
     pb.log_time_ms = message->log_time_ms;
@@ -160,6 +161,7 @@ int msg_frame_decode(struct bytes bytes, struct msg_frame *out)
     out->members_index = pb.members_index;
     out->keeps_level = pb.keeps_level;
     out->little_room = pb.little_room;
+    out->disk_exhausted = pb.disk_exhausted;
     out->apply_slow = pb.apply_slow;
     out->leader_term = pb.leader_term;
     out->log_time_ms = pb.log_time_ms;

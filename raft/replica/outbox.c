@@ -117,6 +117,7 @@ void outbox_flush(struct outbox *outbox, const struct outbox_sender *sender, out
         about.empty = sender->empty;
         about.keeps_level = sender->keeps_level;
         about.little_room = sender->little_room;
+        about.disk_exhausted = sender->disk_exhausted;
         about.apply_slow = sender->apply_slow;
         about.leader_term = sender->leader_term;
         about.log_time_ms = sender->log_time_ms;

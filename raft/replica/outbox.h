@@ -28,6 +28,7 @@ struct outbox_sender {
     bool empty;                   /* it has no log and no membership */
     bool keeps_level;             /* see node_options */
     bool little_room;             /* see replica_room.c */
+    bool disk_exhausted;          /* the same */
     bool apply_slow;              /* see replica_stall.c */
     struct raft_position members; /* where its newest membership stands */
     uint64_t leader_term;         /* 0: the frames carry no log time */

@@ -205,6 +205,8 @@ bool replica_leads(const struct replica *replica);
  * than there is. They are to be refused: the replica itself takes any. */
 bool replica_stores_more(const struct replica *replica);
 enum node_shortage replica_shortage(const struct replica *replica);
+/* During a shortage: whether a follower's disk cannot even take overwrites. */
+bool replica_follower_exhausted(const struct replica *replica);
 struct node_waits replica_waits(const struct replica *replica); /* node_waits; any thread */
 /* It follows, its leader has served reads lately, and another member is away: so each read waits
  * until this replica has answered a heartbeat, which has nothing to do with its disk. */

@@ -213,6 +213,7 @@ struct peer_seen {
     uint32_t reads; /* enum node_level */
     bool keeps_level;
     bool little_room;
+    bool disk_exhausted;
     bool apply_slow;
     bool empty;
     bool knows_us; /* it was an answer to somebody who has heard this very disk */
@@ -270,6 +271,8 @@ struct replica {
     uint64_t snapshot_warn_tick; /* no warning about a snapshot that does not fit before it */
     enum node_shortage shortage;
     uint64_t shortage_tick; /* since when no majority has had space */
+    uint64_t floor_bytes; /* half of snapshot_room_bytes when NODE_ROOM_NONE began; else 0 */
+    bool follower_exhausted;
     uint64_t room_handover_tick; /* when it last tried to hand over for want of room; 0: never */
 
     uint64_t greeted_tick;         /* when all members were last sent something */

@@ -139,6 +139,7 @@ static struct peer_seen *see(struct replica *replica, const struct msg_frame *fr
                                .reads = frame->reads,
                                .keeps_level = frame->keeps_level,
                                .little_room = frame->little_room,
+                               .disk_exhausted = frame->disk_exhausted,
                                .apply_slow = frame->apply_slow,
                                .empty = frame->empty,
                                .knows_us = frame->to_incarnation == own};

@@ -5,6 +5,7 @@
  *   the leader                   lets nothing be stored while it has little itself, or fewer than a majority has room
  *   one with none                takes no commands from a leader who does let more be stored: to Raft
  *                                they are lost on the way, and come again until there is room
+ *   one that fills even further  reports that its disk is exhausted, and the leader stops overwrites too
  *   any replica                  takes a snapshot only if it fits
  *
  * So one full disk costs its group a replica, as a dead one would, and no writes; a majority of them costs writes, and
@@ -40,6 +41,11 @@ bool replica_stores_more(const struct replica *replica)
 enum node_shortage replica_shortage(const struct replica *replica)
 {
     return replica->shortage;
+}
+
+bool replica_follower_exhausted(const struct replica *replica)
+{
+    return replica->follower_exhausted;
 }
 
 struct voters_room {
@@ -97,6 +103,27 @@ static void set_shortage(struct replica *replica, struct voters_room room, bool 
     replica->shortage = lasts ? NODE_SHORTAGE_LASTING : NODE_SHORTAGE_RECENT;
 }
 
+/* During a shortage followers take every command, so only the leader can protect their disks. */
+static void track_exhaustion(struct replica *replica)
+{
+    if (replica->room != NODE_ROOM_NONE) {
+        replica->floor_bytes = 0;
+    } else if (replica->floor_bytes == 0) {
+        replica->floor_bytes = replica->snapshot_room_bytes / 2;
+    }
+    replica->sender.disk_exhausted = replica->snapshot_room_bytes < replica->floor_bytes;
+
+    const struct raft_membership *membership = &replica->status.membership;
+    replica->follower_exhausted = false;
+    for (uint32_t i = 0; !replica_stores_more(replica) && i < membership->count; i++) {
+        const struct peer_seen *seen = replica__seen(replica, membership->members[i].id);
+        if (seen != NULL && seen->little_room && replica__is_there(replica, seen)) {
+            /* An older release cannot report it. */
+            replica->follower_exhausted |= seen->disk_exhausted || seen->reads < NODE_LEVEL_V0_4;
+        }
+    }
+}
+
 void replica__room_tick(struct replica *replica)
 {
     bool has_little = replica->room != NODE_ROOM_ENOUGH;
@@ -121,6 +148,7 @@ void replica__room_tick(struct replica *replica)
                   room.voter_count);
     }
     set_shortage(replica, room, no_more);
+    track_exhaustion(replica);
     replica->sender.little_room = leads ? no_more : has_little;
 
     uint64_t pause = (uint64_t)HANDOVER_PAUSE_ELECTIONS * replica->options.election_ticks;

@@ -478,7 +478,8 @@ struct node_space node_space(struct node *node)
 {
     return (struct node_space){.shortage = (enum node_shortage)atomic_load(&node->shortage),
                                .room = (enum node_room)atomic_load(&node->room),
-                               .usable_bytes = atomic_load(&node->snapshot_room_bytes)};
+                               .usable_bytes = atomic_load(&node->snapshot_room_bytes),
+                               .follower_exhausted = atomic_load(&node->follower_exhausted)};
 }
 
 static const char *role_text(enum node_role role)

@@ -100,8 +100,9 @@ void node_set_snapshot_rate(struct node *node, uint64_t bytes_per_s);
 bool node_stores_more(struct node *node);
 struct node_space {
     enum node_shortage shortage;
-    enum node_room room;   /* of this replica's disk */
-    uint64_t usable_bytes; /* below the reserve, half of its free space; 0: unknown */
+    enum node_room room;     /* of this replica's disk */
+    uint64_t usable_bytes;   /* below the reserve, half of its free space; 0: unknown */
+    bool follower_exhausted; /* replica_follower_exhausted */
 };
 struct node_space node_space(struct node *node); /* any thread, no waiting */
 /* state_machine_ops.promised_bytes. Any thread, no waiting. */

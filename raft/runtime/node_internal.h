@@ -165,6 +165,7 @@ struct node {
 
     atomic_bool leader;
     _Atomic int shortage; /* enum node_shortage */
+    atomic_bool follower_exhausted;
     _Atomic int room; /* enum node_room: what the replica is told in the next round */
     _Atomic uint64_t yield_ticks; /* for the next round; 0: no request */
     _Atomic uint64_t snapshot_room_bytes;

@@ -444,6 +444,8 @@ void node__publish(struct node *node)
     struct node_status status;
     replica_status(node->replica, &status);
     atomic_store_explicit(&node->leader, status.role == NODE_LEADER, memory_order_release);
+    atomic_store_explicit(&node->follower_exhausted, replica_follower_exhausted(node->replica),
+                          memory_order_relaxed);
     atomic_store_explicit(&node->shortage, (int)replica_shortage(node->replica),
                           memory_order_relaxed);
     if (node->seeks != (status.raft.leader == 0)) {
@@ -492,10 +494,10 @@ static void run_round(struct node *node)
 {
     size_t count = queue_pop(node->mailbox, node->items, NODE_EVENTS_PER_ROUND, 0);
     size_t requests = 0;
+    /* In this order, the usable bytes are at least as recent as the state. */
+    replica_set_room(node->replica, (enum node_room)atomic_load(&node->room));
     replica_set_snapshot_room(node->replica, atomic_load(&node->snapshot_room_bytes));
     replica_set_snapshot_rate(node->replica, atomic_load(&node->snapshot_bytes_per_s));
-    replica_set_room(node->replica,
-                     (enum node_room)atomic_load_explicit(&node->room, memory_order_relaxed));
     uint64_t ticks = node->replica_stopped ? 0 : run_quiet_ticks(node);
     if (atomic_load_explicit(&node->yield_ticks, memory_order_relaxed) != 0) {
         replica_yield_leadership(node->replica, atomic_exchange(&node->yield_ticks, 0));

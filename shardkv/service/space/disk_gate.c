@@ -78,7 +78,8 @@ static struct quota_refusal admit(struct disk_gate *gate, const struct touched *
     if (written > 0) {
         /* The log has a copy, and a chunk is written once more when its transaction finishes. */
         uint64_t promised = touched->is_chunk ? kv_machine_promised_bytes(gate->machine) : 0;
-        if (gate->floor_bytes + 2 * (written + promised) > usable) {
+        if (check->space.follower_exhausted ||
+            gate->floor_bytes + 2 * (written + promised) > usable) {
             return no_space(lasts && check->age_ms >= COMPACTION_WAIT_MS);
         }
         uint64_t now_us = check->now_ms * 1000;

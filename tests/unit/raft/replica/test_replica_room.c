@@ -92,6 +92,24 @@ static void test_majority_with_little_room_stores_no_more_until_there_is_room(vo
     harness_destroy(harness);
 }
 
+static void test_leader_learns_that_a_full_follower_keeps_filling(void **state)
+{
+    (void)state;
+    struct harness *harness = begin(79);
+    int leader = harness_leader(harness);
+    int full = (leader + 1) % 3;
+    set_room(harness, full, NODE_ROOM_NONE);
+    set_room(harness, (leader + 2) % 3, NODE_ROOM_LITTLE);
+    const uint64_t usable_bytes[] = {1000, 600, 400, 700};
+    for (size_t i = 0; i < sizeof(usable_bytes) / sizeof(usable_bytes[0]); i++) {
+        replica_set_snapshot_room(harness_replica(harness, (uint32_t)full), usable_bytes[i]);
+        harness_run_for(harness, 2 * SIM_S);
+        assert_int_equal(replica_follower_exhausted(harness_replica(harness, (uint32_t)leader)),
+                         usable_bytes[i] < usable_bytes[0] / 2);
+    }
+    harness_destroy(harness);
+}
+
 /* Silence is no lack of room: a replica that is down must not cost the group its writes. */
 static void test_dead_replica_is_not_taken_for_a_full_one(void **state)
 {
@@ -200,6 +218,7 @@ int main(void)
         cmocka_unit_test(test_full_follower_takes_nothing_and_catches_up_with_room),
         cmocka_unit_test(test_group_without_room_elects_and_reads),
         cmocka_unit_test(test_the_only_one_with_room_can_lead),
+        cmocka_unit_test(test_leader_learns_that_a_full_follower_keeps_filling),
         cmocka_unit_test(test_little_room_ends_with_a_margin),
     };
     log_set_level((enum log_level)(LOG_ERROR + 1));
