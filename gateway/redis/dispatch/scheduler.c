@@ -24,6 +24,7 @@ enum {
     IDLE_KEYS_MAX = 128,
     /* Beyond this, only classes with few batches open more. */
     BATCHES_MAX = 4096,
+    MEMORY_BYTES_PER_BATCH = 96 * 1024, /* a small budget allows fewer, so a burst is not refused */
     CLASS_BATCHES_MIN = 16,
     /* Pipelines for a group that is down must not fill the client's window. */
     CLASS_KEYS_MAX = STORE_OUTSTANDING_MAX / 4,
@@ -59,6 +60,7 @@ static struct loop_task pass_task = {.run = run_pass};
 static uint64_t pass;
 static uint64_t pass_ms;
 static size_t batch_count;
+static size_t batch_count_max;
 static const struct placement *placement; /* during scheduler_submit */
 
 /* ---- turns ---- */
@@ -233,7 +235,7 @@ static enum admission check_class(const struct session_state *state, struct batc
     if (class == NULL) {
         return ADMIT_NOW;
     }
-    if ((batch_count >= BATCHES_MAX && class->batch_count >= CLASS_BATCHES_MIN) ||
+    if ((batch_count >= batch_count_max && class->batch_count >= CLASS_BATCHES_MIN) ||
         (class->groups != 0 && state->turn.key_count > 1 && class->key_count >= CLASS_KEYS_MAX)) {
         return ADMIT_AFTER_STALL;
     }
@@ -329,6 +331,8 @@ static void run_pass(void *context)
     (void)context;
     pass++;
     pass_ms = loop_monotonic_ms();
+    batch_count_max =
+        min_of(budget_limit(budget_client_memory()) / MEMORY_BYTES_PER_BATCH, BATCHES_MAX);
     for (struct session_state *next = TAILQ_FIRST(&waiting); next != NULL;) {
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);

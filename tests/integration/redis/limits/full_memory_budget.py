@@ -2,6 +2,7 @@
 import contextlib
 import re
 import resource
+import signal
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -112,6 +113,15 @@ class MemoryBudget(unittest.TestCase):
         for i, client in enumerate(clients):
             client.send("SET", f"concurrent:{i}", bytes(MIB // 2))
         self.assertEqual([client.read() for client in clients], ["OK"] * 24)
+
+    def test_a_burst_of_small_commands_waits(self):
+        self.gateway = self.enterContext(Gateway(SimpleNamespace(environment=cluster.environment("root")), "--memory=64MiB"))
+        clients = [self.connect() for _ in range(800)]
+        self.gateway.process.send_signal(signal.SIGSTOP)  # so that all requests arrive together
+        for i, client in enumerate(clients):
+            client.send("INCR", f"burst:{i}")
+        self.gateway.process.send_signal(signal.SIGCONT)
+        self.assertEqual({client.read() for client in clients}, {1})
 
     def test_a_pop_watches_all_of_many_keys(self):
         self.heavy.send("BLPOP", *(f"queue:{i}" for i in range(3000)), 0)
