@@ -16,11 +16,16 @@ enum { UNCHECKED_WORK_MAX = 256 * 1024 };
 /* A user who may only subscribe must not be able to stall a channel's publishers. */
 enum { FOREIGN_MATCHING_NS_MAX = 20 * 1000 * 1000 };
 
-/* Iterates over a table that can change whenever the fiber yields. It misses no topic that stays. */
+enum { MATCH_BYTES = 32 }; /* in a hash table */
+
+/* Iterates over a table that can change whenever the fiber yields. It misses no topic that stays,
+ * but a removal can move a visited topic in front of the cursor. */
 struct topic_cursor {
     const struct hash_table *topics;
     size_t index;
-    struct topic_tally tally; /* a copy of the current item */
+    void *item;                 /* only an identity, because it may have been freed */
+    struct hash_table *matches; /* such identities; NULL before the first */
+    struct topic_tally tally;   /* a copy of the current item */
     uint8_t name[TOPIC_NAME_BYTES_MAX];
 };
 
@@ -28,18 +33,52 @@ static void cursor_init(struct topic_cursor *cursor, const struct hash_table *to
 {
     cursor->topics = topics;
     cursor->index = SIZE_MAX;
+    cursor->matches = NULL;
 }
 
-static bool cursor_next(struct topic_cursor *cursor)
+static bool cursor_next(struct tx *tx, struct topic_cursor *cursor)
 {
     fiber_work(FIBER_ITEM_WORK);
     cursor->index = min_of(cursor->index, hash_table_count(cursor->topics));
     if (cursor->index == 0) {
+        if (cursor->matches != NULL) {
+            tx_refund(tx, hash_table_count(cursor->matches) * MATCH_BYTES);
+            hash_table_deinit(cursor->matches);
+        }
         return false;
     }
-    cursor->tally = *(struct topic_tally *)hash_table_at(cursor->topics, --cursor->index);
+    cursor->item = hash_table_at(cursor->topics, --cursor->index);
+    cursor->tally = *(struct topic_tally *)cursor->item;
     struct bytes *name = &cursor->tally.topic.name;
     name->data = memcpy(cursor->name, name->data, name->size);
+    return true;
+}
+
+static void free_matches(void *matches, bool committed)
+{
+    (void)committed;
+    hash_table_deinit(matches);
+}
+
+static bool is_same_item(const void *item, const void *other)
+{
+    return item == other;
+}
+
+/* False: the current topic has matched before. */
+static bool cursor_add_match(struct tx *tx, struct topic_cursor *cursor)
+{
+    if (cursor->matches == NULL) {
+        cursor->matches = tx_alloc(tx, sizeof(*cursor->matches));
+        *cursor->matches = (struct hash_table){0};
+        tx_cleanup(tx, free_matches, cursor->matches);
+    }
+    uint64_t hash = (uintptr_t)cursor->item;
+    if (hash_table_find(cursor->matches, hash, is_same_item, cursor->item) != NULL) {
+        return false;
+    }
+    tx_charge(tx, MATCH_BYTES);
+    hash_table_add(cursor->matches, hash, cursor->item);
     return true;
 }
 
@@ -72,7 +111,7 @@ static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
     int64_t deadline_ns = fiber_times().used_ns + FOREIGN_MATCHING_NS_MAX;
     struct topic_cursor cursor;
     cursor_init(&cursor, &tallies->of[TOPIC_PATTERN]);
-    while (channel.kind == TOPIC_CHANNEL && cursor_next(&cursor)) {
+    while (channel.kind == TOPIC_CHANNEL && cursor_next(tx, &cursor)) {
         struct bytes pattern = cursor.tally.topic.name;
         if (!bytes_has_prefix(channel.name, pattern_literal_prefix(pattern))) {
             continue;
@@ -86,7 +125,9 @@ static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
         if (!is_checked && work > UNCHECKED_WORK_MAX && !is_permitted(tx, SKV_CAS, channel)) {
             tx_fail(tx, SKV_NOT_DONE, SKV_DENIED);
         }
-        count += pattern_matches(pattern, channel.name) ? cursor.tally.count : 0;
+        if (pattern_matches(pattern, channel.name) && cursor_add_match(tx, &cursor)) {
+            count += cursor.tally.count;
+        }
     }
     return count;
 }
@@ -126,12 +167,12 @@ static size_t list_topics(struct tx *tx, struct topic filter, struct listed_topi
     for (size_t table = 0; table < (remote != NULL ? 2U : 1U); table++) {
         struct topic_cursor cursor;
         cursor_init(&cursor, &(table == 0 ? local : remote)->of[filter.kind]);
-        while (cursor_next(&cursor)) {
+        while (cursor_next(tx, &cursor)) {
             struct topic topic = cursor.tally.topic;
             bool repeated = table > 0 && topic_table_find(local, topic) != NULL;
             bool visible = sees_all || subscriber_directory_own_count(tx_store(tx), topic) > 0;
             if (repeated || (!visible && remote == NULL) ||
-                !pattern_matches(filter.name, topic.name) ||
+                !pattern_matches(filter.name, topic.name) || !cursor_add_match(tx, &cursor) ||
                 (!visible && !is_permitted(tx, SKV_TTL, topic))) {
                 continue;
             }

@@ -74,6 +74,20 @@ class Users(secured.SecurityTest):
         self.assertEqual(editor("PUBLISH", long_name, "sent"), 1)
         self.assertEqual(viewer.read()[-1], b"sent")
 
+    def test_channels_are_listed_once_while_others_are_removed(self):
+        _, viewer = self.start()
+        leaving, staying = self.login("viewer"), self.login("viewer")
+        names = [b"a" * 3000 + b"%02d" % number for number in range(40)]
+        leaving("SUBSCRIBE", "first")
+        staying("SUBSCRIBE", *names)
+        viewer("PUBSUB", "NUMPAT")  # loads the directory
+        observer = self.login("viewer")
+        viewer.send("PUBSUB", "CHANNELS", "*" + "a" * 1500 + "??")
+        wait_until(lambda: any(each["cmd"] == "pubsub|channels" for each in client_list(observer)), "the listing starts")
+        observer("GET", "shop:none")  # takes as long as the listing's permission check
+        leaving("UNSUBSCRIBE")
+        self.assertEqual(sorted(map(names.index, viewer.read())), list(range(40)))
+
 
 class Outage(secured.SecurityTest):
     def test_commands_fail_only_for_their_own_keys(self):
