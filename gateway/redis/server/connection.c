@@ -585,3 +585,13 @@ struct redis_connection *connections_at(size_t index)
 {
     return hash_table_at(&connections, index);
 }
+
+static bool has_id(const void *connection, const void *id)
+{
+    return ((const struct redis_connection *)connection)->id == *(const uint64_t *)id;
+}
+
+struct redis_connection *connections_find(uint64_t id)
+{
+    return hash_table_find(&connections, id, has_id, &id);
+}

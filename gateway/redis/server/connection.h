@@ -79,6 +79,7 @@ struct connection_totals connections_totals(void);
 /* Includes those that are closing. */
 size_t connections_count(void);
 struct redis_connection *connections_at(size_t index);
+struct redis_connection *connections_find(uint64_t id); /* or NULL */
 
 void connection_accept(int fd); /* takes */
 /* Discards the replies, and the requests that have not started. It is freed later. */

@@ -168,9 +168,16 @@ static void run_list(struct call *call)
     if (!parse_list(call, &filter) || !find_caller(call, &filter)) {
         return;
     }
-    for (size_t i = 0; i < connections_count(); i++) {
-        if (matches(&filter, connections_at(i))) {
-            describe(connections_at(i), text);
+    /* A connection that closes during a yield changes the indexes of others. */
+    size_t count = connections_count();
+    uint64_t *ids = tx_scratch(call->tx, count, sizeof(*ids));
+    for (size_t i = 0; i < count; i++) {
+        ids[i] = connections_at(i)->id;
+    }
+    for (size_t i = 0; i < count; i++) {
+        const struct redis_connection *connection = connections_find(ids[i]);
+        if (connection != NULL && matches(&filter, connection)) {
+            describe(connection, text);
             fiber_work(FIBER_ITEM_WORK);
             if (!find_caller(call, &filter)) {
                 return;
