@@ -163,7 +163,10 @@ static void run_turns(struct tx *tx, void *context)
     }
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
         run_turn(tx, batch, state);
-        multi_note_reads(tx, &state->multi);
+        /* It can yield, and no message may overtake the reply of SUBSCRIBE, which reads no key. */
+        if (!starts_with(state, COMMAND_SUBSCRIBED | COMMAND_ALONE)) {
+            multi_note_reads(tx, &state->multi);
+        }
     }
     batch->current = NULL;
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
