@@ -7,7 +7,8 @@
 
 enum {
     READ_WINDOW = 2048,
-    OPERATION_BYTES = 256,    /* in the client library, without the key */
+    HEAD_BYTES = 2 * OBJECT_DATA_BYTES_MAX, /* enough for its roots and claims too */
+    OPERATION_BYTES = 256,                  /* in the client library, without the key */
     SNAPSHOT_KEYS_PER_MS = 8, /* a snapshot gets time beyond the timeout, for this rate */
 };
 
@@ -66,19 +67,25 @@ struct snapshot_call {
     struct skv_key *keys;
     size_t count;
     uint32_t timeout_ms;
+    uint64_t divisor;
     size_t value_bytes_max;
+    struct charge values;
     struct skv_result *results;
     int code;
 };
 
+/* Pool thread. Any number of calls can wait for a thread, so only a running one reserves memory. */
 static void call_snapshot(void *context)
 {
     struct snapshot_call *call = context;
+    uint64_t available = budget_available(call->values.budget, call->values.account);
+    call->value_bytes_max = min_of(available / call->divisor, TX_MEMORY_BYTES_MAX);
+    charge_force(&call->values, min_of(call->value_bytes_max, call->count * HEAD_BYTES));
     call->code = client__snapshot(call->client, call->keys, call->count, call->timeout_ms,
                                   call->results, call->value_bytes_max);
 }
 
-/* The size of the values is unknown, so it reserves this fraction of the user's free memory. */
+/* The size of the values is unknown, so it reserves up to this fraction of the user's free memory. */
 static void try_snapshot(struct tx *tx, struct snapshot_call *call, uint64_t divisor)
 {
     size_t key_bytes = 0;
@@ -86,12 +93,10 @@ static void try_snapshot(struct tx *tx, struct snapshot_call *call, uint64_t div
         key_bytes += OPERATION_BYTES + 2 * call->keys[i].size;
     }
     tx_charge(tx, key_bytes);
-    struct charge values = accounting_charge_of(tx->store);
-    call->value_bytes_max =
-        min_of(budget_available(values.budget, values.account) / divisor, TX_MEMORY_BYTES_MAX);
-    charge_force(&values, call->value_bytes_max);
+    call->values = accounting_charge_of(tx->store);
+    call->divisor = divisor;
     fiber_offload(call_snapshot, call);
-    charge_release(&values);
+    charge_release(&call->values);
     tx_refund(tx, key_bytes);
     tx__adopt(tx, call->results, call->count);
 }
