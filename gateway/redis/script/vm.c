@@ -3,6 +3,7 @@
 #include "base/clock.h"
 #include "base/min_max.h"
 #include "base/rng.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/permits.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/script.h"
@@ -142,7 +143,7 @@ void vm_require_memory(struct vm *vm, size_t bytes)
                  limit_bytes >> 20);
     }
     size_t total = vm->bytes + vm->buffer.size + bytes;
-    if (total > vm->memory.amount && !charge_set(&vm->memory, charge_for(total))) {
+    if (total > vm->memory.amount && !accounting_set(&vm->memory, charge_for(total))) {
         fail_out_of_memory(vm);
     }
 }
