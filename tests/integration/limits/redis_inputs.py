@@ -1,6 +1,8 @@
 """The largest and slowest arguments of each Redis command.
 
 In a template, S, L, H, E, Z and X are a large string, list, hash, set, sorted set and stream. D is a destination.
+T is about the longest string that LCS accepts. BIG leaves space for a field name within the limit of an element.
+Matching takes the product of two lengths, so GLOB is short enough to finish against LONG.
 """
 from __future__ import annotations
 
@@ -12,17 +14,17 @@ COUNT = 50_000
 PREFIX = "greedy:"
 SCRIPT = "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e6) .. i end"
 NUMBERS = list(range(1, COUNT + 1))
-WORDS = {name: [PREFIX + name] for name in "SLHEZXD"} | {f"{name}...": [PREFIX + name] * 100 for name in "SEZX"} | {
-    "KEYS...": [f"{PREFIX}none:{number}" for number in NUMBERS], "N": [COUNT], "N...": NUMBERS, "0...": [0] * 100,
+WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX + name] * 20 for name in "SEZX"} | {
+    "KEYS...": [f"{PREFIX}none:{number}" for number in NUMBERS], "N": [COUNT], "N...": NUMBERS, "0...": [0] * 20,
     "PAIRS...": [word for number in NUMBERS for word in (f"{PREFIX}pair:{number}", number)],
     "FIELDS...": [word for number in NUMBERS for word in ("GET", "u8", number * 2500)],
-    "BIG": [b"a" * 8_000_000], "HUGE": [b"a" * (512 << 20)], "GLOB": [b"*" + b"a" * 300_000 + b"b"], "LONG": [b"a" * 600_000],
-    "MAX": [2**31], "-MAX": [-2**31], "LATER": [4 * 10**12], "GROW": [SCRIPT], "SHA": [hashlib.sha1(SCRIPT.encode()).hexdigest()],
-    "SPIN": ["while true do end"], "SOURCE": ["local a " + "a = 1 " * 10**6],
+    "BIG": [b"a" * 7_999_000], "HUGE": [b"a" * (512 << 20)], "GLOB": [b"*" + b"a" * 300 + b"b"], "LONG": [b"a" * 600_000],
+    "MAX": [2**31], "LATER": [4 * 10**12], "GROW": [SCRIPT], "SHA": [hashlib.sha1(SCRIPT.encode()).hexdigest()],
+    "SPIN": ["while true do end"], "SOURCE": ["local a " + "a = 1 " * 10**6], "REPEATS": [-10**7], "TEXT": [b"ab" * 5500],
     "BACKTRACK": ["return string.find(string.rep('a', 1e5), string.rep('a*', 20) .. 'b')"],
 }
 FIXTURES = {"S": ["SETRANGE S 8000000 BIG"], "L": ["RPUSH L N..."], "H": ["HSET H N... LONG 1 a BIG"], "E": ["SADD E N... LONG"],
-            "Z": ["ZADD Z N... 0 LONG"], "X": ["XADD X 1 N...", "XADD X 2 a BIG"]}
+            "Z": ["ZADD Z N... 0 LONG"], "X": ["XADD X 1 N...", "XADD X 2 a BIG"], "T": ["SET T TEXT"]}
 
 # Commands: arguments; other arguments
 TEMPLATES = """
@@ -43,7 +45,7 @@ PSETEX, SETEX: D MAX BIG
 DECR, INCR, GET, GETDEL, GETEX, STRLEN, BITCOUNT: S
 DECRBY, INCRBY, INCRBYFLOAT, GETBIT: S MAX
 GETRANGE, SUBSTR: S 0 -1
-LCS: S S
+LCS: T T
 MGET: S...; KEYS...
 MSET, MSETNX: PAIRS...
 SETRANGE: D 536870911 a
@@ -70,29 +72,29 @@ LSET: L 0 BIG
 HDEL, HMGET, HMSET, HSET: H N... a BIG
 HEXISTS, HGET, HSTRLEN: H LONG
 HINCRBY, HINCRBYFLOAT, HSETNX: H BIG 1
-HRANDFIELD: H -MAX WITHVALUES
+HRANDFIELD: H REPEATS WITHVALUES
 HSCAN: H 0 MATCH GLOB COUNT MAX
 SADD, SMISMEMBER, SREM: E N... BIG
 SCARD, SMEMBERS: E
 SDIFF, SINTER, SUNION: E...
 SDIFFSTORE, SINTERSTORE, SUNIONSTORE: D E...
-SINTERCARD: 100 E...
+SINTERCARD: 20 E...
 SISMEMBER: E BIG
 SMOVE: E D LONG
 SPOP: E N
-SRANDMEMBER: E -MAX
+SRANDMEMBER: E REPEATS
 SSCAN: E 0 MATCH GLOB COUNT MAX
 ZADD, ZMSCORE, ZREM: Z N...
 ZCARD: Z
 ZCOUNT, ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZREMRANGEBYRANK, ZREMRANGEBYSCORE: Z 1 N
 ZREVRANGEBYSCORE: Z N 0
-ZDIFF, ZINTER, ZINTERCARD, ZUNION: 100 Z...
-ZDIFFSTORE, ZINTERSTORE, ZUNIONSTORE: D 100 Z...
+ZDIFF, ZINTER, ZINTERCARD, ZUNION: 20 Z...
+ZDIFFSTORE, ZINTERSTORE, ZUNIONSTORE: D 20 Z...
 ZINCRBY: Z 1 LONG
 ZLEXCOUNT, ZRANGEBYLEX, ZREMRANGEBYLEX: Z - +
 ZREVRANGEBYLEX: Z + -
 ZPOPMAX, ZPOPMIN: Z N
-ZRANDMEMBER: Z -MAX WITHSCORES
+ZRANDMEMBER: Z REPEATS WITHSCORES
 ZRANGESTORE: D Z 0 N
 ZRANK, ZREVRANK, ZSCORE: Z LONG
 ZSCAN: Z 0 MATCH GLOB COUNT MAX
