@@ -135,7 +135,10 @@ class Walk:
 
         def attempt():
             with contextlib.suppress(OSError), self.log_in() as client:
-                return not any(isinstance(client(*redis_inputs.expand(command)), Error) for command in commands)
+                replies = [client(*redis_inputs.expand(command)) for command in commands]
+                errors = [reply.text for reply in replies if isinstance(reply, Error)]
+                assert all(text.startswith(("OOM", "TRYAGAIN")) for text in errors), errors
+                return not errors
         wait_for(attempt, "the user can write again")
 
     def run_redis(self, templates):
