@@ -16,6 +16,8 @@ from two_groups import TwoGroups
 
 STALL_S = 120
 FAULT_INTERVAL_S = 5
+INSPECTION_TIMEOUT_S = 10
+REPORT_CHARACTERS = 16000
 BATCHES = 4
 JOBS_PER_LINE = 100
 PYTHON = sys.executable
@@ -79,12 +81,36 @@ def await_jobs(applications, seconds):
     return not pending
 
 
+def inspect(gateway, database, *command):
+    try:
+        with gateway.client(timeout=INSPECTION_TIMEOUT_S) as client:
+            reply = client.pipeline([("SELECT", database), command])[1]
+    except OSError as error:
+        reply = error
+    return f"{' '.join(command)}: {reply.decode(errors='replace') if isinstance(reply, bytes) else reply}"[:REPORT_CHARACTERS]
+
+
+@contextlib.contextmanager
+def reporting_state(gateways, applications):
+    """After a failure, prints what distinguishes a lost job from a stuck client or gateway."""
+    try:
+        yield
+    except AssertionError:
+        for gateway in gateways:
+            print(f"Gateway on port {gateway.port}:", gateway.log()[-REPORT_CHARACTERS:], inspect(gateway, 0, "CLIENT", "LIST"), sep="\n")
+        for database, application in enumerate(applications):
+            print(f"{application.library} (database {database}) ran {len(set(application.executed()))} of {application.submitted} jobs.",
+                  inspect(gateways[0], database, "KEYS", "*"), flush=True)
+        raise
+
+
 def process_jobs(libraries, jobs, workers, **variables):
     """Runs the libraries at once, each in a database of its own. Raises AssertionError if a job is lost."""
     with TwoGroups() as cluster, Gateway(cluster) as one, Gateway(cluster) as other, contextlib.ExitStack() as stack:
         gateways = [one] + [other] * workers
         applications = [Application(stack, library, [url_of(gateway, database) for gateway in gateways], variables)
                         for database, library in enumerate(libraries)]
+        stack.enter_context(reporting_state([one, other], applications))
         for application in applications:
             application.submit_up_to(1)
         await_jobs(applications, float("inf"))  # the faults must not be over before the workers have started
