@@ -54,6 +54,8 @@ class Application:
         for first in range(self.submitted, count, JOBS_PER_LINE):
             self.processes[0].stdin.write(f"{list(range(first, count)[:JOBS_PER_LINE])}\n".encode())
         self.submitted = count
+        # Setup is not a stall: installing the packages of another library can take minutes.
+        self.progress = (self.progress[0], time.monotonic())
 
     def executed(self):
         return [int(line) for line in self.record.read_text().split("\n")[:-1]]
