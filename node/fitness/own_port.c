@@ -52,20 +52,20 @@ static bool is_blocked(const char *address)
     return has_failed;
 }
 
-static bool answers(struct rpc *rpc, const char *address)
+static int call(struct rpc *rpc, const char *address)
 {
     struct rpc_channel *channel = NULL;
     struct buf request = {0};
     struct buf reply = {0};
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     if (rpc_channel_create(rpc, address, &channel) != 0) {
-        return false;
+        return ERR_INVALID;
     }
     int error = rpc_call_wait(channel, METHOD_HEALTH_CHECK, &request,
                               clock_now_ns(clock_system()) + CALL_NS, &reply, text, sizeof(text));
     buf_deinit(&reply);
     rpc_channel_destroy(channel);
-    return error == 0;
+    return error;
 }
 
 bool own_port_should_answer(struct rpc *rpc, const char *address, uint32_t port_offset)
@@ -74,5 +74,12 @@ bool own_port_should_answer(struct rpc *rpc, const char *address, uint32_t port_
     char named[ADDRESS_BYTES_MAX];
     agent_listen_address(address, port_offset, bound);
     topology_address(address, port_offset, named);
-    return is_blocked(bound) || answers(rpc, named);
+    return is_blocked(bound) || call(rpc, named) == 0;
+}
+
+bool own_port_is_overloaded(struct rpc *rpc, const char *address)
+{
+    char bound[ADDRESS_BYTES_MAX];
+    agent_listen_address(address, 0, bound);
+    return !is_blocked(bound) && call(rpc, bound) == ERR_TIMEOUT;
 }

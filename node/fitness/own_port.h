@@ -7,5 +7,8 @@
 /* Whether the network is the cause if others get no answer from this port of the node at `address`.
  * Blocks for up to half a second. */
 bool own_port_should_answer(struct rpc *rpc, const char *address, uint32_t port_offset);
+/* Whether the node is too slow to answer a new local connection. Probes that time out then say
+ * nothing about the network. Blocks as long. */
+bool own_port_is_overloaded(struct rpc *rpc, const char *address);
 
 #endif

@@ -231,8 +231,11 @@ static void ask(const struct reachability *reachability, struct neighbor *neighb
 
 static bool should_answer(const struct reachability *reachability)
 {
-    return reachability->port_offset == 0 ||
-           own_port_should_answer(reachability->rpc, reachability->address,
+    if (reachability->port_offset == 0) {
+        return reachability->has_failed ||
+               !own_port_is_overloaded(reachability->rpc, reachability->address);
+    }
+    return own_port_should_answer(reachability->rpc, reachability->address,
                                   reachability->port_offset);
 }
 
@@ -268,6 +271,18 @@ static bool is_reached_by_most(struct reachability *reachability, size_t count)
     return !is_isolated && answers[ANSWER_FAILED] <= answers[ANSWER_REACHED];
 }
 
+/* A failure counts only if the port answers locally, both before and after the probes. */
+static enum answer probe_port(struct reachability *reachability, size_t count)
+{
+    if (!should_answer(reachability)) {
+        return ANSWER_NONE;
+    }
+    if (is_reached_by_most(reachability, count)) {
+        return ANSWER_REACHED;
+    }
+    return should_answer(reachability) ? ANSWER_FAILED : ANSWER_NONE;
+}
+
 static bool is_reachable(struct reachability *reachability, size_t count)
 {
     struct neighbor *preferred = &reachability->neighbors[reachability->preferred % count];
@@ -279,16 +294,13 @@ static bool is_reachable(struct reachability *reachability, size_t count)
             return true;
         }
     }
-    /* A replica's port counts only if the replica ran both before and after the probes. */
-    if (should_answer(reachability)) {
-        bool is_reached = is_reached_by_most(reachability, count);
-        if (is_reached || should_answer(reachability)) {
-            return is_reached;
-        }
+    enum answer answer = probe_port(reachability, count);
+    if (answer != ANSWER_NONE || reachability->port_offset == 0) {
+        return answer != ANSWER_FAILED;
     }
     uint32_t skipped = reachability->port_offset;
     reachability->port_offset = 0;
-    bool is_reached = is_reached_by_most(reachability, count);
+    bool is_reached = probe_port(reachability, count) != ANSWER_FAILED;
     reachability->port_offset = is_reached ? skipped : 0;
     reachability->port_checks = CHECKS_PER_PORT;
     return is_reached;

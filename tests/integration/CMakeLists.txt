@@ -138,7 +138,7 @@ nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
     SurvivorWithNewAddress)
 nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn MissedIncomingShard LostGroupIsStillListed)
-nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders)
+nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders SlowNodeIsNotUnreachable)
 nodes_tests(full test_firewalls.py Firewalls BlockedReplicaPortsOfControllerLeader BlockedNewConnectionsToReplicas
     CutLinkToControllerLeader RejectedReplicaPorts)
 nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorWasDeclaredDead SurvivorIsNoNeighbor FencingWithOwnCa

@@ -1,6 +1,7 @@
 """Verdicts on real nodes. The mixed workload (half_broken.py) has the faults of one machine under load."""
 import os
 import signal
+import time
 
 from fixture import NodesTest, main
 from nodes import wait_for
@@ -50,6 +51,19 @@ class Fitness(NodesTest):
             wait_for(lambda: any(job["reason"] == "node_unfit" and job["step"] == "done" for job in cluster.history()), "a transfer")
             wait_for(lambda: cluster.node(cluster[3])["leaders"] == 0, "its other groups follow")
             self.assertEqual(signals(cluster), [[], [], ["unreachable"]])
+
+    def test_SlowNodeIsNotUnreachable(self):
+        """The node gets too little CPU time to complete a TLS handshake within a probe's timeout."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=4")
+            slow = cluster[2]
+            for _ in range(40):
+                slow.process.send_signal(signal.SIGSTOP)
+                time.sleep(0.7)
+                slow.process.send_signal(signal.SIGCONT)
+                time.sleep(0.002)
+            self.assertFalse(slow.logged("node.unreachable"))
+            cluster.settle(3)
 
 
 if __name__ == "__main__":
