@@ -17,6 +17,7 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <string.h>
@@ -61,7 +62,7 @@ static bool exceeds_allowance(int file, ssize_t bytes)
     if (allowance->cookie != 0 && allowance->cookie != socket_cookie(file)) {
         allowance->cookie = 0;
     }
-    return allowance->cookie != 0 && (allowance->bytes -= bytes) < 0;
+    return allowance->cookie != 0 && atomic_fetch_sub(&allowance->bytes, bytes) < bytes;
 }
 
 void server_reads_take_turns(void)
