@@ -36,11 +36,12 @@ enum {
 static bool takes_turns;
 static void (*read_observer)(int socket, size_t bytes);
 
-/* Written before the core reads the file for the first time, so by that order nobody reads half of
- * it. */
+/* Written before gRPC first reads the file. The fields are atomic, because only the kernel orders the
+ * two threads. */
 static struct bell {
-    int epoll; /* 0: never asked for */
-    struct epoll_event event;
+    _Atomic int epoll; /* 0: never asked for */
+    _Atomic uint32_t events;
+    _Atomic uint64_t data;
 } bells[FILES_MAX];
 
 static struct allowance {
@@ -79,14 +80,17 @@ __attribute__((visibility("default"))) int epoll_ctl(int epoll, int operation, i
                                                      struct epoll_event *event)
 {
     if (operation == EPOLL_CTL_ADD && file >= 0 && file < FILES_MAX && event != NULL) {
-        bells[file] = (struct bell){.epoll = epoll, .event = *event};
+        bells[file].events = event->events;
+        bells[file].data = event->data.u64;
+        bells[file].epoll = epoll;
     }
     return (int)syscall(SYS_epoll_ctl, epoll, operation, file, event);
 }
 
 static bool ring_again(int file)
 {
-    return syscall(SYS_epoll_ctl, bells[file].epoll, EPOLL_CTL_MOD, file, &bells[file].event) == 0;
+    struct epoll_event event = {.events = bells[file].events, .data.u64 = bells[file].data};
+    return syscall(SYS_epoll_ctl, (int)bells[file].epoll, EPOLL_CTL_MOD, file, &event) == 0;
 }
 
 /* Where the kernel has put how many bytes are left to read, or NULL. */
