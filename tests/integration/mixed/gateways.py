@@ -65,9 +65,9 @@ class Connection(redis_gateway.Client):
             self.socket.sendall(b"".join(redis_gateway.encode(*command) for command in commands))
         self.gateway.command_sent.set()
 
-    def log_in(self, token: str) -> None:
+    def log_in(self, token: str, user: str = "redis") -> None:
         """A gateway that has just started, or that reaches no group either, cannot verify a token without the controllers."""
-        self.send("AUTH", "redis", token)
+        self.send("AUTH", user, token)
         self.read(refusals=("TRYAGAIN", "CLUSTERDOWN"))
 
     def read(self, refusals: tuple[str, ...] = ("TRYAGAIN",)) -> Any:

@@ -27,7 +27,7 @@ def send_unread(gateways: Gateways, token: str, rng: random.Random) -> None:
     with contextlib.suppress(Disconnected, Refused), contextlib.ExitStack() as stack:
         for command in COMMANDS:
             connection = stack.enter_context(Connection(rng.choice(gateways.pair), gateways._tls))
-            connection.log_in(token)
+            connection.log_in(token, "greedy")
             connection.send_all([tuple(redis_inputs.expand(template)) for template in ("SADD E LONG", command)])
         time.sleep(1)
 
