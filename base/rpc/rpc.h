@@ -207,7 +207,7 @@ struct rpc_guard {
      * once the rules are others. */
     _Atomic uint32_t rules;
     /* 0, or the error and the text that the caller is refused with. What is put into *note,
-     * which is NULL before, is told to `answered`. For a stream or an rpc_service there is no
+     * which is NULL before, is passed to `answered`. For a stream or an rpc_service there is no
      * `request`, and `note` may be NULL. Must not block. */
     int (*admit)(void *context, const char *method, const struct rpc_caller *caller,
                  struct bytes request, void **note, char text[RPC_ERROR_TEXT_BYTES_MAX]);

@@ -406,8 +406,8 @@ struct rpc__reader {
     char *peer;
     uint32_t refs;        /* answers on their way, and waiting */
     uint64_t reply_bytes; /* of unary calls, on their way */
-    struct charge kept;   /* room kept for answers that are being made anew .. */
-    uint32_t kept_count;  /* .. and how many these are */
+    struct charge kept;   /* reserved for replies that are being rebuilt */
+    uint32_t kept_count;  /* of those replies */
     uint64_t asked_look;  /* the server's `look` when it last asked for room */
     uint64_t read_look;   /* and when it last took a large one */
     uint64_t ended_look;  /* and when some of its answers were given up, unread */

@@ -173,7 +173,7 @@ static void on_command(struct world *world, struct event *event)
         code = kv_command_result(buf_view(&world->groups[event->group].single.result));
         struct kv_command command;
         assert_int_equal(kv_command_decode(buf_view(&event->action.payload), &command), 0);
-        world->seen->anew += command.kind == KV_COMMAND_PULL_ANEW && code == 0;
+        world->seen->again += command.kind == KV_COMMAND_PULL_ANEW && code == 0;
         world->copied_again += code == ERR_CORRUPT;
         if (fault(world, 10)) {
             into_log(world, event->group, buf_view(&event->action.payload)); /* and once more */
@@ -206,7 +206,7 @@ static void flip_now_and_then(struct world *world, struct mover_reply *reply, st
     reply->rows_crc32c = crc32c_extend(fault(world, 20) ? 1 : 0, rows.data, rows.size);
 }
 
-/* While the source serves the shard; now and then it is told that it can only be copied frozen. */
+/* Serves a live copy. Sometimes the source replies that the shard must be frozen first. */
 static int serve_live(struct world *world, uint32_t source, const struct mover_action *action,
                       struct mover_reply *reply, struct kv_move_rows *rows)
 {

@@ -1,6 +1,6 @@
 /* Whole moves: several groups, each one state machine over a lossy store with its driver, in one
  * thread under virtual time. A made-up controller joins, leaves and shuffles; calls and answers get
- * lost, doubled and late; leaders change while things are under way; replicas crash and replay.
+ * lost, doubled and late; leaders change during migrations; replicas crash and replay.
  * Groups of the first release go over to this one, whatever moves just then.
  * Clients append all the while; others put, append and delete without a session. */
 #ifndef TESTS_MOVE_WORLD_H
@@ -65,7 +65,7 @@ struct group {
 };
 
 struct client {
-    uint64_t sequence; /* of the append that is under way */
+    uint64_t sequence; /* of the append in flight */
     uint32_t acknowledged;
     uint32_t shard;
     char key[16];
@@ -76,7 +76,7 @@ struct client {
 struct seen {
     uint32_t moved;
     uint32_t taken_back; /* shards that nobody took */
-    uint32_t anew;       /* copies whose source had given up notes that they needed */
+    uint32_t again;      /* copies that restarted because the source had discarded their changes */
     /* of a group of the first release, when it was upgraded */
     uint32_t in_state[SHARD_DROPPING + 1];
 };

@@ -73,7 +73,7 @@ static void test_kv_moves_random_faults_lose_and_double_nothing(void **state)
     if (only == NULL) {
         assert_in_range(seen.moved, 10 * last, UINT32_MAX);
         assert_in_range(seen.taken_back, 1, UINT32_MAX);
-        assert_in_range(seen.anew, 1, UINT32_MAX);
+        assert_in_range(seen.again, 1, UINT32_MAX);
         assert_in_range(seen.in_state[SHARD_PULLING], 1, UINT32_MAX);
         assert_in_range(seen.in_state[SHARD_FROZEN], 1, UINT32_MAX);
         assert_in_range(seen.in_state[SHARD_DROPPING], 1, UINT32_MAX);
