@@ -1,8 +1,9 @@
 /* Runs one YCSB core workload (Cooper et al., 2010) through the library, and prints JSON.
  * The cluster must hold the keys that `shardkv-bench --preload-only` writes.
  *
- * Each worker has one operation in flight. Scans block, so their workers are threads. The other
- * workers start their next operation from the callback of the last one. */
+ * Each worker has one operation in flight. Scans and transactions block, so their workers are
+ * threads. The other workers start their next operation from the callback of the last one.
+ * SHARDKV_TLS_CA, SHARDKV_TLS_CERT and SHARDKV_TLS_KEY enable TLS. */
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/clock.h"
@@ -11,6 +12,7 @@
 #include "bench/load/histogram.h"
 #include "bench/load/keys.h"
 #include "client/shardkv.h"
+#include "proto/shard_hash.h"
 #include <inttypes.h>
 #include <pthread.h>
 #include <semaphore.h>
@@ -19,7 +21,19 @@
 #include <string.h>
 
 enum { KEY_BYTES = 16, VALUE_BYTES = 128, VALUE_SPREAD = 4096, TIMEOUT_MS = 30000 };
-enum operation { READ, READ_LATEST, UPDATE, INSERT, READ_MODIFY_WRITE, SCAN, SCAN_TEN, SCAN_FIRST };
+enum operation {
+    READ,
+    READ_LATEST,
+    UPDATE,
+    INSERT,
+    READ_MODIFY_WRITE,
+    SCAN,
+    SCAN_TEN,
+    SCAN_FIRST,
+    SCAN_FIFTY,
+    TXN_ONE_GROUP,
+    TXN_TWO_GROUPS
+};
 
 struct workload {
     const char *name;
@@ -37,6 +51,9 @@ static const struct workload workloads[] = {
     {"F", READ, READ_MODIFY_WRITE, 50, 1000},
     {"ten", SCAN_TEN, SCAN_TEN, 100, 1},       /* not in YCSB: the latency of a short scan */
     {"first", SCAN_FIRST, SCAN_FIRST, 100, 1}, /* the same from the first key */
+    {"fifty", SCAN_FIFTY, SCAN_FIFTY, 100, 16},
+    {"one-group", TXN_ONE_GROUP, TXN_ONE_GROUP, 100, 1}, /* two puts in different shards */
+    {"two-groups", TXN_TWO_GROUPS, TXN_TWO_GROUPS, 100, 1},
 };
 
 struct run {
@@ -44,6 +61,8 @@ struct run {
     struct skv_client *client;
     struct zipf zipf;
     uint64_t key_count;
+    char **owners; /* the group of each shard */
+    uint32_t shard_count;
     uint64_t start_ns, end_ns; /* the measured interval */
     uint8_t values[VALUE_BYTES + VALUE_SPREAD];
     atomic_uint_fast64_t inserts_started, inserts_done;
@@ -74,7 +93,7 @@ static uint64_t choose_key(struct worker *worker)
     if (worker->operation == INSERT) {
         return run->key_count + atomic_fetch_add(&run->inserts_started, 1);
     }
-    if (worker->operation == SCAN_TEN) {
+    if (worker->operation >= SCAN_TEN) {
         return rng_below(&worker->rng, run->key_count);
     }
     uint64_t rank = zipf_next(&run->zipf, &worker->rng);
@@ -144,7 +163,8 @@ static void on_done(void *context, const struct skv_result *result)
 
 static void scan_rows(struct worker *worker, uint64_t limit)
 {
-    struct skv_scan_options options = {.size = sizeof(options), .limit = limit};
+    struct skv_scan_options options = {
+        .size = sizeof(options), .prefix = "0", .prefix_size = 1, .limit = limit};
     if (worker->operation != SCAN_FIRST) {
         options.from = worker->key;
         options.from_size = KEY_BYTES;
@@ -161,7 +181,35 @@ static void scan_rows(struct worker *worker, uint64_t limit)
     skv_scan_close(scan);
 }
 
-static void *run_scanner(void *context)
+static void choose_second_key(struct worker *worker, char key[KEY_BYTES])
+{
+    const struct run *run = worker->run;
+    uint32_t first = shard_of_key(bytes_of(worker->key, KEY_BYTES), run->shard_count);
+    for (int attempt = 0; attempt < 100000; attempt++) {
+        key_write(key, KEY_BYTES, choose_key(worker));
+        uint32_t second = shard_of_key(bytes_of(key, KEY_BYTES), run->shard_count);
+        bool is_same_group = strcmp(run->owners[first], run->owners[second]) == 0;
+        if (second != first && is_same_group == (worker->operation == TXN_ONE_GROUP)) {
+            return;
+        }
+    }
+    (void)fputs("error: the cluster has too few shards or groups for this workload\n", stderr);
+    _Exit(1);
+}
+
+static void put_pair(struct worker *worker)
+{
+    char second[KEY_BYTES];
+    choose_second_key(worker, second);
+    const struct skv_step steps[] = {
+        {SKV_THEN_PUT, worker->key, KEY_BYTES, choose_value(worker), VALUE_BYTES, 0},
+        {SKV_THEN_PUT, second, KEY_BYTES, choose_value(worker), VALUE_BYTES, 0}};
+    struct skv_result result;
+    check(skv_txn(worker->run->client, steps, 2, sizeof(steps[0]), TIMEOUT_MS, &result));
+    skv_result_free(&result);
+}
+
+static void *run_blocking(void *context)
 {
     struct worker *worker = context;
     while (advance(worker)) {
@@ -169,6 +217,10 @@ static void *run_scanner(void *context)
             struct skv_result result;
             check(skv_put(worker->run->client, worker->key, KEY_BYTES, choose_value(worker),
                           VALUE_BYTES, TIMEOUT_MS, &result));
+        } else if (worker->operation >= TXN_ONE_GROUP) {
+            put_pair(worker);
+        } else if (worker->operation == SCAN_FIFTY) {
+            scan_rows(worker, 50);
         } else {
             scan_rows(worker, worker->operation == SCAN ? 1 + rng_below(&worker->rng, 100) : 10);
         }
@@ -185,7 +237,7 @@ static void run_workers(struct run *run, struct rng *rng)
         rng_init(&workers[i].rng, rng_next(rng));
         if (run->workload->main >= SCAN) {
             pthread_t thread;
-            int error = pthread_create(&thread, NULL, run_scanner, &workers[i]);
+            int error = pthread_create(&thread, NULL, run_blocking, &workers[i]);
             ASSERT(error == 0);
             pthread_detach(thread);
         } else if (advance(&workers[i])) {
@@ -202,19 +254,29 @@ int main(int argc, char **argv)
 {
     static struct run run = {.mutex = PTHREAD_MUTEX_INITIALIZER};
     uint64_t seconds = 0;
-    for (size_t i = 0; argc == 5 && i < sizeof(workloads) / sizeof(workloads[0]); i++) {
+    for (size_t i = 0; argc >= 5 && i < sizeof(workloads) / sizeof(workloads[0]); i++) {
         if (strcmp(argv[2], workloads[i].name) == 0) {
             run.workload = &workloads[i];
         }
     }
     if (run.workload == NULL || parse_uint(argv[3], &run.key_count) != 0 || run.key_count == 0 ||
-        parse_uint(argv[4], &seconds) != 0 || seconds == 0) {
-        (void)fputs("usage: shardkv-ycsb CONTROLLERS A|B|C|D|E|F|ten|first KEYS SECONDS\n", stderr);
+        parse_uint(argv[4], &seconds) != 0 || seconds == 0 ||
+        (run.workload->main >= TXN_ONE_GROUP && argc == 5)) {
+        (void)fputs("usage: shardkv-ycsb CONTROLLERS A|B|C|D|E|F|ten|first|fifty KEYS SECONDS\n"
+                    "       shardkv-ycsb CONTROLLERS one-group|two-groups KEYS SECONDS "
+                    "GROUP_OF_EACH_SHARD...\n",
+                    stderr);
         return 2;
     }
     server_abseil_disable_deadlock_detection();
     char why[256];
-    if (skv_open(&(struct skv_options){.controllers = argv[1]}, &run.client, why, sizeof(why))) {
+    run.owners = argv + 5;
+    run.shard_count = (uint32_t)argc - 5;
+    const struct skv_options options = {.controllers = argv[1],
+                                        .tls_ca_file = getenv("SHARDKV_TLS_CA"),
+                                        .tls_certificate_file = getenv("SHARDKV_TLS_CERT"),
+                                        .tls_key_file = getenv("SHARDKV_TLS_KEY")};
+    if (skv_open(&options, &run.client, why, sizeof(why))) {
         (void)fprintf(stderr, "error: %s\n", why);
         return 1;
     }

@@ -3,6 +3,7 @@
 #define TESTS_BENCH_OPTIONS_H
 
 #include "bench/load/keys.h"
+#include "client/client_rpc.h"
 #include "client/shardkv.h"
 #include <stdint.h>
 #include <stdio.h>
@@ -40,6 +41,7 @@ struct bench_options {
     const char *cluster;     /* NULL: not checked */
     const char *endpoints;   /* of etcd */
     const char *via;         /* the one server that gets all calls, or NULL */
+    struct client_tls_files tls;
     struct bench_mix mix;
     enum key_distribution distribution;
     uint64_t zipf_hundredths;

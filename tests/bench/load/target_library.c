@@ -172,6 +172,9 @@ int target_library_create(const struct bench_options *options, struct target **o
     uint64_t least = 64ull * 1024 * 1024;
     struct skv_options skv = {.controllers = options->controllers,
                               .cluster = options->cluster,
+                              .tls_ca_file = options->tls.ca,
+                              .tls_certificate_file = options->tls.certificate,
+                              .tls_key_file = options->tls.key,
                               .outstanding_max = (uint32_t)commands,
                               .outstanding_bytes_max = bytes > least ? bytes : least};
     struct library *library = mem_calloc(1, sizeof(*library));

@@ -587,10 +587,8 @@ int target_unary_create(const struct bench_options *options, struct target **out
                         size_t why_size)
 {
     struct unary *unary = mem_calloc(1, sizeof(*unary));
-    struct rpc_options rpc_options = rpc_options_default();
-    int error = rpc_create(&rpc_options, &unary->rpc);
+    int error = client__rpc_create(&options->tls, &unary->rpc, why, why_size);
     if (error != 0) {
-        snprintf(why, why_size, "gRPC cannot be started: %s", err_text(error));
         free(unary);
         return error;
     }

@@ -1,0 +1,115 @@
+"""The systems that run.py compares. Each function starts one on loopback, and its stack stops it."""
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import ssl
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
+from cluster import Cluster, free_ports
+from nodes import Nodes, wait_for
+from redis_gateway import Client
+
+
+@dataclasses.dataclass
+class Deployment:
+    """How the load generators reach it. A field is empty if the system lacks that interface."""
+    bench_flags: list[str] = dataclasses.field(default_factory=list)
+    redis_flags: list[str] = dataclasses.field(default_factory=list)
+    controllers: str = ""
+    owners: list[int] = dataclasses.field(default_factory=list)
+    environment: dict[str, str] = dataclasses.field(default_factory=dict)
+
+
+def start(stack, *command, **options):
+    process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options))
+    stack.callback(process.kill)
+
+
+def succeeds(*command):
+    return subprocess.run(command, capture_output=True, check=False, timeout=60).returncode == 0
+
+
+def tls_environment(ca, certificate, key):
+    return {"SHARDKV_TLS_CA": str(ca), "SHARDKV_TLS_CERT": str(certificate), "SHARDKV_TLS_KEY": str(key)}
+
+
+def one_group(stack, build):
+    cluster = stack.enter_context(Cluster(f"{build}/bin", shards=64))
+    port = str(free_ports(1)[0])
+    start(stack, f"{build}/bin/shardkv-redis", f"--listen=127.0.0.1:{port}", env=cluster.environment)
+    wait_for(lambda: succeeds("valkey-cli", "-p", port, "ping"), "the gateway listens")
+    return Deployment([f"--controllers={cluster.controllers}"], ["-p", port], cluster.controllers, [1] * 64)
+
+
+def start_nodes(stack, build, is_secure):
+    cluster = stack.enter_context(Nodes(build))
+    cluster.common_flags = ["--memory=4GiB"]
+    join = [f"--join={cluster.join}", *[f"--token={cluster.token}"] * is_secure]
+    for number in (1, 2, 3):
+        cluster[number].start(*join, *["--insecure"] * (not is_secure), f"--redis-listen={cluster[number].host}:6379")
+    cluster.ctl("init", *join)
+    cluster.ctl_flags = [f"--controllers={cluster.addresses}"] * (not is_secure)
+    cluster.settle(3)
+    return cluster, Deployment([f"--controllers={cluster.addresses}"], ["-h", cluster[1].host], cluster.addresses,
+                               json.loads(cluster.ctl("query", "--json"))["owners"])
+
+
+def insecure(stack, build):
+    return start_nodes(stack, build, is_secure=False)[1]
+
+
+def secure(stack, build):
+    cluster, deployment = start_nodes(stack, build, is_secure=True)
+    certs = cluster.work / "certs"
+    for command in ("role add app", "role grant-permission app readwrite 0", "role grant-permission app readwrite redis:",
+                    "user add app --role=app", f"cert issue app --dir={certs}"):
+        cluster.ctl(*command.split())
+    deployment.redis_flags += ["--tls", "--cacert", f"{certs}/ca.pem", "-a", cluster.ctl("user", "token", "app")]
+    deployment.environment = tls_environment(certs / "ca.pem", certs / "app.pem", certs / "app.key")
+    wait_for(lambda: json.loads(cluster.ctl("auth", "status", "--json"))["servers_behind"] == 0, "all servers know the user")
+    return deployment
+
+
+def peer_files(stack):
+    """A directory, and a self-signed certificate with its key, of the type that nodes use."""
+    work = stack.enter_context(tempfile.TemporaryDirectory(prefix="shardkv-bench-"))
+    certificate, key = f"{work}/peer.pem", f"{work}/peer.key"
+    assert succeeds("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=peer",
+                    "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate)
+    return work, certificate, key
+
+
+def etcd(stack, _build):
+    work, certificate, key = peer_files(stack)
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(6)]
+    clients, peers = addresses[:3], addresses[3:]
+    tls = [f"--{side}{flag}" for side in ("", "peer-")
+           for flag in (f"cert-file={certificate}", f"key-file={key}", f"trusted-ca-file={certificate}", "client-cert-auth")]
+    members = ",".join(f"n{number}=https://{peer}" for number, peer in enumerate(peers))
+    for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
+        start(stack, "etcd", f"--name=n{number}", f"--data-dir={work}/{number}", f"--initial-cluster={members}", *tls,
+              f"--listen-client-urls=https://{client}", f"--advertise-client-urls=https://{client}",
+              f"--listen-peer-urls=https://{peer}", f"--initial-advertise-peer-urls=https://{peer}")
+    return Deployment(["--target=etcd", f"--endpoints={','.join(clients)}"], environment=tls_environment(certificate, certificate, key))
+
+
+def valkey(stack, _build):
+    work, certificate, key = peer_files(stack)
+    ports = [str(port) for port in free_ports(3)]
+    for port in ports:
+        os.mkdir(f"{work}/{port}")
+        start(stack, "valkey-server", "--bind", "127.0.0.1", "--port", "0", "--tls-port", port, "--tls-cert-file", certificate,
+              "--tls-key-file", key, "--tls-ca-cert-file", certificate, "--tls-auth-clients", "no", "--tls-replication", "yes",
+              "--dir", f"{work}/{port}", "--appendonly", "yes", "--appendfsync", "always", "--save", "",
+              "--repl-diskless-sync-delay", "0", *["--replicaof", "127.0.0.1", ports[0]] * (port != ports[0]))
+    flags = ["-p", ports[0], "--tls", "--cacert", certificate]
+    wait_for(lambda: succeeds("valkey-cli", *flags, "ping"), "Valkey listens")
+    with Client(int(ports[0]), "127.0.0.1", ssl.create_default_context(cafile=certificate)) as client:
+        wait_for(lambda: client("SET", "ready", 1) == "OK" and client("WAIT", 2, 100) == 2, "two replicas")
+    return Deployment(redis_flags=flags)
