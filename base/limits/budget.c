@@ -27,6 +27,11 @@ uint64_t account_of_user(struct bytes name)
     return account_of(name, 1);
 }
 
+bool account_is_user(uint64_t account)
+{
+    return (account & 3) == 1;
+}
+
 uint64_t account_of_address(struct bytes address)
 {
     return account_of(address, 2);

@@ -18,6 +18,7 @@
 uint64_t account_of_user(struct bytes name);
 /* `address` has no port. */
 uint64_t account_of_address(struct bytes address);
+bool account_is_user(uint64_t account);
 
 #define BUDGET_UNLIMITED (UINT64_C(1) << 56)
 
