@@ -5,11 +5,13 @@
 
 #include "shardkv/service/space/growth.h"
 
-struct excess {               /* all zero while the quota has space */
-    uint64_t counted_bytes;   /* growth since the lowest count */
-    uint64_t estimated_bytes; /* net growth that no count has seen */
-    uint64_t admitted_bytes;  /* the sum of all `added_bytes` */
-    uint64_t uncounted_bytes; /* the same since the last count */
+struct excess {                /* all zero while the quota has space */
+    uint64_t counted_bytes;    /* growth since the lowest count */
+    uint64_t estimated_bytes;  /* net growth that no count has seen */
+    uint64_t admitted_bytes;   /* the sum of all `added_bytes` */
+    uint64_t uncounted_bytes;  /* the same since the last count */
+    struct top_account grower; /* of the counted and estimated bytes */
+    struct top_account mover;  /* of the uncounted bytes */
 };
 
 bool excess_allows(const struct excess *excess, uint64_t quota_bytes, struct growth growth);

@@ -319,12 +319,17 @@ static struct growth growth_in(const struct entry *entry, const struct touched *
                      entry->quota.user[0] != '\0' ? BYTES_EMPTY : quota_prefix(&entry->quota));
 }
 
+static bool would_overflow(const struct entry *entry, size_t bytes)
+{
+    return entry->quota.bytes > 0 && entry->is_counted &&
+           used_bytes(entry) + entry->prepared + entry->chunked + bytes > entry->quota.bytes;
+}
+
 /* Whether the operation does not fit if all that it writes is new. */
 static bool is_tight(const struct entry *entry, const struct touched *touched, uint64_t grows)
 {
     return is_full(entry) ||
-           (touched->is_chunk && entry->quota.bytes > 0 && entry->is_counted &&
-            used_bytes(entry) + entry->prepared + entry->chunked + grows > entry->quota.bytes);
+(touched->is_chunk && would_overflow(entry, grows));
 }
 
 static enum room room_for(struct entry *entry, const struct touched *touched, uint64_t grows,
@@ -382,6 +387,8 @@ static void say_slow(const struct entry *entry, uint32_t wait_ms,
 }
 
 struct judged {
+    const struct rpc_caller *caller;
+    uint64_t account; /* set by the first lookup */
     const char *user;
     uint64_t now_ns;
     uint32_t count;
@@ -417,6 +424,10 @@ static bool measure(struct quota_gate *gate, struct touched *touched, struct jud
             concerns(entry, judged->user, touched, &grows) && (grows > 0 || touched->overdraft) &&
             is_tight(entry, touched, grows)) {
             pthread_mutex_unlock(&gate->mutex);
+            if (judged->account == 0) {
+                judged->account = auth_account(gate->auth, judged->caller);
+            }
+            touched->account = judged->account;
             bool measured = touched_measure(touched, gate->machine, &judged->lookup_cost);
             pthread_mutex_lock(&gate->mutex);
             return measured;
@@ -487,7 +498,7 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
                           char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     char user[ROLES_NAME_BYTES_MAX] = "";
-    struct judged judged = {.user = user, .now_ns = now_ns, .text = text};
+    struct judged judged = {.caller = caller, .user = user, .now_ns = now_ns, .text = text};
     struct block_reader reader;
     struct op op;
     text[0] = '\0';
@@ -515,32 +526,55 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
     return judged.count;
 }
 
-bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *caller,
-                            struct bytes block)
+/* Whether a quota that `matches` applies to an operation of the block. */
+static bool any_applies(struct quota_gate *gate, const struct rpc_caller *caller, struct bytes block,
+                        bool (*matches)(const struct entry *entry, size_t block_bytes))
 {
     char user[ROLES_NAME_BYTES_MAX] = "";
     struct block_reader reader;
     struct op op;
-    bool limited = false;
+    bool applies = false;
+    uint32_t first = 0;
     pthread_mutex_lock(&gate->mutex);
     refresh(gate);
-    if (gate->has_users) {
+    while (first < gate->count && !matches(&gate->entries[first], block.size)) {
+        first++;
+    }
+    if (first < gate->count && gate->has_users) {
         auth_user_of(gate->auth, caller, user);
     }
     int error = block_open(block, &reader);
     ASSERT(error == 0); /* block_check passed */
-    while (!limited && block_next(&reader, &op) == 0) {
+    while (first < gate->count && !applies && block_next(&reader, &op) == 0) {
         struct touched touched;
         uint64_t grows;
         touched_init(&touched, &op);
-        for (uint32_t i = 0; i < gate->count && !limited; i++) {
+        for (uint32_t i = first; i < gate->count && !applies; i++) {
             const struct entry *entry = &gate->entries[i];
-            limited = entry->quota.operations > 0 && concerns(entry, user, &touched, &grows);
+            applies = matches(entry, block.size) && concerns(entry, user, &touched, &grows);
         }
         touched_deinit(&touched);
     }
     pthread_mutex_unlock(&gate->mutex);
-    return limited;
+    return applies;
+}
+
+static bool has_rate(const struct entry *entry, size_t block_bytes)
+{
+    (void)block_bytes;
+    return entry->quota.operations > 0;
+}
+
+bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *caller,
+                            struct bytes block)
+{
+    return any_applies(gate, caller, block, has_rate);
+}
+
+bool quota_gate_may_measure(struct quota_gate *gate, const struct rpc_caller *caller,
+                            struct bytes block)
+{
+    return any_applies(gate, caller, block, would_overflow);
 }
 
 bool quota_gate_count_snapshot(struct quota_gate *gate, const struct rpc_caller *caller,

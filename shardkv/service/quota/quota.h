@@ -67,6 +67,9 @@ bool quota_gate_count_snapshot(struct quota_gate *gate, const struct rpc_caller 
 /* Whether a rate limit applies to any operation of a checked block. Counts nothing. */
 bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *caller,
                             struct bytes block);
+/* Whether a storage limit is so near that quota_gate_judge may look up rows. Counts nothing. */
+bool quota_gate_may_measure(struct quota_gate *gate, const struct rpc_caller *caller,
+                            struct bytes block);
 
 /* To be called once a second at a leader: what this group sees of each quota since the last time. */
 void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, uint64_t now_ns,

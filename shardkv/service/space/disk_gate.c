@@ -1,6 +1,7 @@
 /* See disk_gate.h. */
 #include "shardkv/service/space/disk_gate.h"
 
+#include "base/min_max.h"
 #include "proto/access.h"
 #include "shardkv/service/space/growth.h"
 
@@ -20,9 +21,11 @@ struct disk_gate {
     struct kv_machine *machine;
     pthread_mutex_t mutex; /* guards the rest */
     uint64_t paced_until_us;
-    uint64_t floor_bytes; /* half of what was usable when NODE_ROOM_NONE began; else 0 */
+    struct top_account writer; /* of the time until then */
+    uint64_t floor_bytes;      /* half of what was usable when NODE_ROOM_NONE began; else 0 */
     uint64_t period;
-    uint64_t overdrawn_bytes; /* in that period */
+    uint64_t overdrawn_bytes;  /* in that period */
+    struct top_account grower; /* of those bytes */
 };
 
 static const struct quota_refusal TRY_AGAIN = {ERR_BUSY, RESULT_LOCKED};
@@ -70,8 +73,9 @@ static struct quota_refusal admit(struct disk_gate *gate, const struct touched *
     uint64_t usable = refresh(gate, check);
     bool lasts = check->space.shortage == NODE_SHORTAGE_LASTING;
     struct growth growth = growth_of(touched, BYTES_EMPTY);
-    if (!growth_is_allowed(growth,
-                           (struct overdraft){gate->overdrawn_bytes, usable / OVERDRAFT_SHARE})) {
+    gate->grower.lead = min_of(gate->grower.lead, gate->overdrawn_bytes);
+    uint64_t used = top_account_discount(gate->grower, check->account, gate->overdrawn_bytes);
+    if (!growth_is_allowed(growth, (struct overdraft){used, usable / OVERDRAFT_SHARE})) {
         return no_space(lasts);
     }
     uint64_t written = touched_written_bytes(touched);
@@ -83,13 +87,17 @@ static struct quota_refusal admit(struct disk_gate *gate, const struct touched *
             return no_space(lasts && check->age_ms >= COMPACTION_WAIT_MS);
         }
         uint64_t now_us = check->now_ms * 1000;
-        if (gate->paced_until_us > now_us + BURST_US) {
+        uint64_t backlog_us = max_of(gate->paced_until_us, now_us) - now_us;
+        gate->writer.lead = min_of(gate->writer.lead, backlog_us);
+        if (top_account_discount(gate->writer, check->account, backlog_us) > BURST_US) {
             return TRY_AGAIN;
         }
         uint64_t rate = usable < RATE_BYTES_MAX ? usable : RATE_BYTES_MAX;
-        gate->paced_until_us = (gate->paced_until_us > now_us ? gate->paced_until_us : now_us) +
-                               written * 1000 * 1000 / rate;
+        uint64_t cost_us = written * 1000 * 1000 / rate;
+        gate->paced_until_us = now_us + backlog_us + cost_us;
+        top_account_add(&gate->writer, check->account, cost_us);
     }
+    top_account_add(&gate->grower, check->account, growth_net_bytes(growth));
     growth_apply(growth, &gate->overdrawn_bytes);
     return (struct quota_refusal){0};
 }

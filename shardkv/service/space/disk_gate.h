@@ -14,6 +14,7 @@ void disk_gate_destroy(struct disk_gate *gate);
 
 struct disk_check { /* of one block */
     struct node_space space;
+    uint64_t account;
     uint64_t now_ms;
     uint64_t age_ms;
     uint64_t lookup_cost; /* starts at 0 */

@@ -1,6 +1,7 @@
 /* See growth.h. */
 #include "shardkv/service/space/growth.h"
 
+#include "base/min_max.h"
 #include "proto/counter.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/read/kv_row_size.h"
@@ -134,7 +135,7 @@ bool touched_measure(struct touched *touched, struct kv_machine *machine, uint64
 
 struct growth growth_of(const struct touched *touched, struct bytes prefix)
 {
-    struct growth growth = {.overdraft = touched->overdraft};
+    struct growth growth = {.overdraft = touched->overdraft, .account = touched->account};
     for (uint32_t i = 0; i < touched->count && !touched->will_fail; i++) {
         const struct touched_key *row = &touched->keys[i];
         if (!bytes_has_prefix(row->key, prefix)) {
@@ -155,7 +156,7 @@ bool growth_is_allowed(struct growth growth, struct overdraft overdraft)
     if (growth.added_bytes <= growth.freed_bytes) {
         return growth.added_bytes == 0 || overdraft.used_bytes / 2 <= overdraft.limit_bytes;
     }
-    uint64_t bytes = growth.added_bytes - growth.freed_bytes;
+    uint64_t bytes = growth_net_bytes(growth);
     return growth.overdraft && overdraft.used_bytes + bytes <=
                                    overdraft.limit_bytes / (bytes <= SMALL_GROWTH_BYTES ? 1 : 2);
 }
@@ -164,4 +165,25 @@ void growth_apply(struct growth growth, uint64_t *bytes)
 {
     *bytes += growth.added_bytes;
     *bytes -= growth.freed_bytes < *bytes ? growth.freed_bytes : *bytes;
+}
+
+uint64_t growth_net_bytes(struct growth growth)
+{
+    return growth.added_bytes - min_of(growth.added_bytes, growth.freed_bytes);
+}
+
+void top_account_add(struct top_account *top, uint64_t account, uint64_t amount)
+{
+    if (account == top->account) {
+        top->lead += amount;
+    } else if (amount <= top->lead) {
+        top->lead -= amount;
+    } else {
+        *top = (struct top_account){account, amount - top->lead};
+    }
+}
+
+uint64_t top_account_discount(struct top_account top, uint64_t account, uint64_t total)
+{
+    return account == top.account ? total : total - min_of(total, top.lead);
 }

@@ -32,6 +32,7 @@ struct touched {
     bool is_chunk;
     struct txn_id id; /* of the chunk */
     bool overdraft;
+    uint64_t account; /* the caller sets it */
     bool is_measured;
     bool will_fail; /* a version is outdated, or a shard is not served here */
 };
@@ -49,6 +50,7 @@ struct growth {
     uint64_t added_bytes; /* to the rows that grow */
     uint64_t freed_bytes; /* from those that shrink */
     bool overdraft;
+    uint64_t account;
 };
 /* Of the measured keys with this prefix. */
 struct growth growth_of(const struct touched *touched, struct bytes prefix);
@@ -60,5 +62,17 @@ struct overdraft {
 bool growth_is_allowed(struct growth growth, struct overdraft overdraft);
 /* Adds the net growth to *bytes, which stays at least 0. */
 void growth_apply(struct growth growth, uint64_t *bytes);
+/* 0 if it frees as much as it adds. */
+uint64_t growth_net_bytes(struct growth growth);
+
+/* Keeps one account from using up a shared allowance. It tracks the account that has used more than
+ * all others together (Boyer and Moore's majority vote). Its lead does not count for the others. */
+struct top_account {
+    uint64_t account;
+    uint64_t lead;
+};
+void top_account_add(struct top_account *top, uint64_t account, uint64_t amount);
+/* The part of `total` that counts for `account`. */
+uint64_t top_account_discount(struct top_account top, uint64_t account, uint64_t total);
 
 #endif

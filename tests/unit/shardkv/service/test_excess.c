@@ -50,11 +50,28 @@ static void test_excess_spent_overdraft_leaves_space_for_smaller_removals(void *
     assert_true(excess_allows(&excess, QUOTA, TRANSFER));
 }
 
+static void test_excess_one_account_cannot_block_the_removals_of_another(void **state)
+{
+    (void)state;
+    const struct growth greedy[] = {{.added_bytes = 32, .overdraft = true}, TRANSFER};
+    const struct growth removal = {.added_bytes = 32, .overdraft = true, .account = 1};
+    for (size_t i = 0; i < 2; i++) {
+        struct excess excess = {0};
+        uint64_t bytes = admit_all(&excess, greedy[i]);
+        assert_false(excess_awaits_count(&excess, QUOTA, removal));
+        excess_counted(&excess, (struct growth){.added_bytes = bytes}, 0);
+        assert_int_equal(admit_all(&excess, removal), MIB);
+        excess_counted(&excess, (struct growth){.added_bytes = MIB}, 0);
+        assert_int_equal(admit_all(&excess, removal) + admit_all(&excess, greedy[i]), 0);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_excess_transfers_that_really_grow_stop_until_repaid),
         cmocka_unit_test(test_excess_spent_overdraft_leaves_space_for_smaller_removals),
+        cmocka_unit_test(test_excess_one_account_cannot_block_the_removals_of_another),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
