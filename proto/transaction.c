@@ -141,6 +141,7 @@ bool txn_part_key(struct bytes *keys, struct bytes *key)
 void txn_part_put(struct buf *out, const struct txn_part *part)
 {
     unsigned form = part->large ? TXN_VERB_LARGE : part->user != 0 ? TXN_VERB_USER : 0;
+    form += form == TXN_VERB_USER && part->yields ? TXN_VERB_YIELDS : 0;
     put_u8(out, (uint8_t)(part->verb + form));
     put_u64(out, part->id.part[0]);
     put_u64(out, part->id.part[1]);
@@ -223,7 +224,8 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
     }
     if (verb >= TXN_VERB_USER) {
         out->user = get_u64(&reader);
-        verb -= out->user != 0 ? TXN_VERB_USER : 0;
+        out->yields = (verb & TXN_VERB_YIELDS) != 0;
+        verb = out->user != 0 ? verb % TXN_VERB_YIELDS : verb;
         out->verb = (enum txn_verb)verb;
     }
     bool right = verb >= TXN_PREPARE && verb <= TXN_FORGET;

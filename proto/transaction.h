@@ -51,7 +51,8 @@
  *
  * A small command with a user adds TXN_VERB_USER to the verb, has the u64 user after the ID, and also needs
  * OP_OPTION_LARGE_TXN. A command that meets another user's transaction gets DENIED, except that ASK answers
- * TXN_ABORTED, and a small DECIDE or a large PREPARE gets NOT_FOUND. User 0 matches every user. */
+ * TXN_ABORTED, and a small DECIDE or a large PREPARE gets NOT_FOUND. User 0 matches every user.
+ * TXN_VERB_YIELDS is the `yields` of a small command with a user. */
 #ifndef PROTO_TRANSACTION_H
 #define PROTO_TRANSACTION_H
 
@@ -156,7 +157,7 @@ enum txn_verb {
     TXN_BEGIN = 8,
     TXN_RENEW = 9,
 };
-enum { TXN_VERB_USER = 0x40, TXN_VERB_LARGE = 0x80 };
+enum { TXN_VERB_YIELDS = 0x20, TXN_VERB_USER = 0x40, TXN_VERB_LARGE = 0x80 };
 
 struct txn_id { /* drawn at random for each attempt */
     uint64_t part[2];
@@ -179,7 +180,7 @@ struct txn_part {
     uint64_t failed_step;
     bool large;           /* BEGIN and DECIDE then have their lease in owner_ms */
     uint64_t user;        /* whose transaction it is; 0: unknown */
-    bool yields;          /* if large: it read-locks a key that its user may not write */
+    bool yields;          /* it read-locks a key that its user may not write */
     uint32_t chunk;       /* of a large PREPARE, and: */
     bool reports_version; /* its FINISH returns the version of its last write, and not 0 */
 };

@@ -55,6 +55,7 @@ struct program {
     struct kv_machine *machine;
     struct worker *worker;
     struct worker *watch_worker;
+    struct worker *write_worker;
     struct worker *move_worker;  /* of its own: a frozen shard must not wait behind scans, */
     struct worker *count_worker; /* nor behind the sums of others that are served */
     struct comparer *comparer;
@@ -388,6 +389,7 @@ static enum server_exit open_services(struct program *program)
 {
     int error = worker_create(&program->worker);
     error = error != 0 ? error : worker_create(&program->watch_worker);
+    error = error != 0 ? error : worker_create(&program->write_worker);
     error = error != 0 ? error : worker_create(&program->move_worker);
     error = error != 0 ? error : worker_create_background(&program->count_worker);
     error = error != 0 ? error
@@ -412,6 +414,7 @@ static enum server_exit open_services(struct program *program)
             .rpc = program->server.rpc,
             .worker = program->worker,
             .watch_worker = program->watch_worker,
+            .write_worker = program->write_worker,
             .comparer = program->comparer,
             .reclaimer = program->reclaimer,
             .clock = clock_system(),
@@ -508,8 +511,10 @@ static void close_all(struct program *program)
     quota_exchange_destroy(program->quotas);
     mover_runtime_destroy(program->mover);
     founding_guard_destroy(program->guard);
+    kv_service_stop(program->service);
     worker_destroy(program->worker);
     worker_destroy(program->watch_worker);
+    worker_destroy(program->write_worker);
     worker_destroy(program->move_worker);
     worker_destroy(program->count_worker);
     struct scrubber *scrubber = atomic_load(&program->scrubber);

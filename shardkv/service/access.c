@@ -1,7 +1,7 @@
-/* Batch, when rights are switched on, there are quotas, disks are nearly full, or a shard's writes are slowed down.
- * A block may hold operations on many keys, of which its client may touch some, or some now. Those are put into a block
- * of their own, which goes the way of all blocks; the others are refused, each in its place. Sequences stay as they are,
- * so a retry finds what was executed. */
+/* Checks operations against permissions, disk space, pauses, migration brakes and quotas.
+ *
+ * Each operation of a batch is refused by itself, and the others are copied into a smaller block. Their
+ * sequence numbers stay the same, so a retry finds what was executed. */
 #include "server/auth/auth.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/machine/watch/change_log.h"
@@ -19,10 +19,10 @@
 const char service_no_room_text[] = "the group's disks are nearly full: free disk space or move "
                                     "shards away; gets and deletes still work";
 
-const char service_braked_text[] = "writes are throttled while the shard migrates: not executed, "
+static const char braked_text[] = "writes are throttled while the shard migrates: not executed, "
                                    "try again in a few milliseconds";
 
-const char service_paused_text[] = "paused for a snapshot, a waiting writer or a lagging watcher: "
+static const char paused_text[] = "paused for a snapshot, a waiting writer or a lagging watcher: "
                                    "not executed, try again shortly";
 
 const char service_snapshot_rate_text[] = "the snapshot exceeds the user's rate limit: slow down, "
@@ -69,28 +69,7 @@ static uint32_t judge_rights(struct kv_service *service, const struct rpc_caller
     return refused;
 }
 
-/* Refuses what nearly full disks do not admit; returns how many. */
-static uint32_t refuse_for_disks(struct kv_service *service, struct bytes block,
-                                 struct refusals *refusals)
-{
-    struct block_reader reader;
-    struct op op;
-    uint32_t refused = 0;
-    int error = block_open(block, &reader);
-    ASSERT(error == 0); /* block_check passed */
-    struct disk_check check = {.space = node_space(service->options.node),
-                               .now_ms = node_log_time(service->options.node),
-                               .age_ms = reader.header.age_ms};
-    for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
-        if (refusals->refused[i].error == 0) {
-            refusals->refused[i] = disk_gate_admit(service->disks, &op, &check);
-            refused += refusals->refused[i].error != 0;
-        }
-    }
-    return refused;
-}
-
-bool service__is_braked(struct kv_service *service, const struct op *op)
+static bool is_braked(struct kv_service *service, const struct op *op)
 {
     /* A migrating shard declines a group transaction, and throttles the two-phase commit that follows. */
     return brakes_are_on(service->brakes) && op->options != OP_OPTION_GROUP_TXN &&
@@ -98,25 +77,6 @@ bool service__is_braked(struct kv_service *service, const struct op *op)
            !brakes_let_through(service->brakes,
                                (struct shard_bytes){op->shard, op->key.size + op->value.size},
                                node_log_time(service->options.node));
-}
-
-/* Refuses with `refusal` what is not refused yet, and `is_meant`; returns how many. */
-static uint32_t judge_each(struct kv_service *service, struct bytes block,
-                           bool (*is_meant)(struct kv_service *service, const struct op *op),
-                           int refusal, struct refusals *refusals)
-{
-    struct block_reader reader;
-    struct op op;
-    uint32_t refused = 0;
-    int error = block_open(block, &reader);
-    ASSERT(error == 0); /* block_check passed */
-    for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
-        if (refusals->refused[i].error == 0 && is_meant(service, &op)) {
-            refusals->refused[i].error = refusal;
-            refused++;
-        }
-    }
-    return refused;
 }
 
 static bool paces_finish(struct kv_service *service)
@@ -135,7 +95,7 @@ static bool paces_finish(struct kv_service *service)
     return finish_pace_update(&service->finish_pace, progress);
 }
 
-bool service__pauses_writes(struct kv_service *service)
+static bool pauses_writes(struct kv_service *service)
 {
     uint64_t until_ms = kv_barriers_pause_until(service->options.machine);
     uint64_t renewal_ms = kv_renewals_pause_until(service->options.machine);
@@ -144,61 +104,45 @@ bool service__pauses_writes(struct kv_service *service)
            (until_ms != 0 && node_log_time(service->options.node) < until_ms);
 }
 
-static bool barrier_pauses(struct kv_service *service, struct bytes block)
+static bool is_paused(struct kv_service *service, const struct op *op, struct kv_write_time time)
 {
-    struct kv_machine *machine = service->options.machine;
-    uint64_t now_ms = node_log_time(service->options.node);
-    struct block_reader reader;
+    return kv_barriers_pause(service->options.machine, op, time) ||
+           kv_renewals_pause(service->options.machine, op, time) ||
+           finish_pace_pauses(&service->finish_pace, op, time.now_ms, time.age_ms);
+}
+
+static void refuse_writes(struct kv_service *service, const struct rpc_caller *caller,
+                          struct block_reader reader, struct refusals *refusals)
+{
+    struct node *node = service->options.node;
+    bool is_full = !node_stores_more(node);
+    bool pauses = pauses_writes(service);
+    const struct kv_write_time time = {.now_ms = node_log_time(node), .age_ms = reader.header.age_ms};
+    struct disk_check disk = {.space = node_space(node),
+                              .account = is_full ? auth_account(service->options.auth, caller) : 0,
+                              .now_ms = time.now_ms,
+                              .age_ms = time.age_ms};
     struct op op;
-    if (now_ms >= kv_barriers_pause_until(machine) || block_open(block, &reader) != 0) {
-        return false;
-    }
-    const struct kv_write_time time = {.now_ms = now_ms, .age_ms = reader.header.age_ms};
-    while (block_next(&reader, &op) == 0) {
-        if (kv_barriers_pause(machine, &op, time)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-int service__recheck_write(struct kv_service *service, struct bytes block, bool had_space)
-{
-    /* The waiting writes may be larger than the disk's reserve. */
-    bool missed_disk_gate = had_space && !node_stores_more(service->options.node);
-    return missed_disk_gate || barrier_pauses(service, block) ? ERR_BUSY : 0;
-}
-
-bool service__yields_to_writer(struct kv_service *service, const struct rpc_caller *caller,
-                               const struct op *op, struct kv_write_time time)
-{
-    struct kv_machine *machine = service->options.machine;
-    return kv_renewals_pause(machine, op, time) ||
-           (auth_is_on(service->guard) && kv_renewals_delays_writer(machine, op, time.now_ms) &&
-            !auth_may_write_all(service->options.auth, caller, op));
-}
-
-/* Refuses the writes that a snapshot's barrier, a waiting writer or the pace of FINISH pauses; returns how many. */
-static uint32_t refuse_paused(struct kv_service *service, const struct rpc_caller *caller,
-                              struct bytes block, struct refusals *refusals)
-{
-    struct block_reader reader;
-    struct op op;
-    uint32_t refused = 0;
-    int error = block_open(block, &reader);
-    ASSERT(error == 0); /* block_check passed */
-    const struct kv_write_time time = {.now_ms = node_log_time(service->options.node),
-                                       .age_ms = reader.header.age_ms};
     for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
-        if (refusals->refused[i].error == 0 &&
-            (kv_barriers_pause(service->options.machine, &op, time) ||
-             service__yields_to_writer(service, caller, &op, time) ||
-             finish_pace_pauses(&service->finish_pace, &op, time.now_ms, time.age_ms))) {
-            refusals->refused[i] = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
-            refused++;
+        struct quota_refusal *refusal = &refusals->refused[i];
+        const char *text = service_no_room_text;
+        if (refusal->error != 0) {
+            continue;
+        }
+        /* The disk comes last, so that retries do not use up its overdraft. */
+        if (pauses && is_paused(service, &op, time)) {
+            *refusal = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
+            text = paused_text;
+        } else if (is_braked(service, &op)) {
+            refusal->error = ERR_BUSY;
+            text = braked_text;
+        } else if (is_full) {
+            *refusal = disk_gate_admit(service->disks, &op, &disk);
+        }
+        if (refusal->error != 0 && refusals->rest-- == refusals->count) {
+            snprintf(refusals->text, sizeof(refusals->text), "%s", text);
         }
     }
-    return refused;
 }
 
 /* The block that is counted when it is answered no longer contains these. */
@@ -216,63 +160,119 @@ static void count_refused(struct kv_service *service, struct bytes block,
     }
 }
 
-struct refusals *service__refuse(struct kv_service *service, const struct rpc_caller *caller,
-                                 struct bytes *block, struct blob **owner, uint32_t *rest)
+/* Those of `checks` that could refuse an operation now. */
+static unsigned active_checks(struct kv_service *service, unsigned checks)
+{
+    bool writes = (checks & CHECK_WRITES) != 0 &&
+                  (!node_stores_more(service->options.node) || brakes_are_on(service->brakes) ||
+                   pauses_writes(service));
+    return checks & ((auth_is_on(service->guard) ? CHECK_PERMISSIONS : 0u) | (writes ? CHECK_WRITES : 0u) |
+                     (quota_gate_is_on(service->quotas) ? CHECK_QUOTAS : 0u));
+}
+
+/* gives. NULL: every operation is admitted. */
+static struct refusals *run_checks(struct kv_service *service, const struct rpc_caller *caller,
+                                   unsigned checks, struct bytes block)
 {
     struct block_reader reader;
-    int error = block_open(*block, &reader);
+    int error = block_open(block, &reader);
     ASSERT(error == 0);
     uint32_t count = reader.header.count;
     struct refusals *refusals =
         mem_calloc(1, sizeof(*refusals) + count * sizeof(*refusals->refused));
     refusals->count = count;
-    uint32_t refused =
-        auth_is_on(service->guard) ? judge_rights(service, caller, *block, refusals) : 0;
-    if (!node_stores_more(service->options.node)) {
-        uint32_t roomless = refuse_for_disks(service, *block, refusals);
-        if (refused == 0) {
-            snprintf(refusals->text, sizeof(refusals->text), "%s", service_no_room_text);
-        }
-        refused += roomless;
+    refusals->rest = count;
+    if ((checks & CHECK_PERMISSIONS) != 0) {
+        refusals->rest -= judge_rights(service, caller, block, refusals);
     }
-    if (service__pauses_writes(service)) {
-        if (refused == 0) {
-            snprintf(refusals->text, sizeof(refusals->text), "%s", service_paused_text);
-        }
-        refused += refuse_paused(service, caller, *block, refusals);
+    if ((checks & CHECK_WRITES) != 0) {
+        refuse_writes(service, caller, reader, refusals);
     }
-    if (brakes_are_on(service->brakes)) {
-        if (refused == 0) {
-            snprintf(refusals->text, sizeof(refusals->text), "%s", service_braked_text);
-        }
-        refused += judge_each(service, *block, service__is_braked, ERR_BUSY, refusals);
+    if ((checks & CHECK_QUOTAS) != 0) {
+        char unused[RPC_ERROR_TEXT_BYTES_MAX];
+        char *text = refusals->rest == count ? refusals->text : unused;
+        refusals->rest -= quota_gate_judge(service->quotas, caller, block,
+                                           clock_now_ns(service->options.clock), refusals->refused, text);
     }
-    if (quota_gate_is_on(service->quotas)) {
-        char text[RPC_ERROR_TEXT_BYTES_MAX];
-        uint32_t over =
-            quota_gate_judge(service->quotas, caller, *block, clock_now_ns(service->options.clock),
-                             refusals->refused, text);
-        if (refused == 0) {
-            snprintf(refusals->text, sizeof(refusals->text), "%s", text);
-        }
-        refused += over;
-    }
-    if (refused == 0) {
+    if (refusals->rest == count) {
         free(refusals);
         return NULL;
     }
-    if (service__begun_ns(service) != 0) {
-        count_refused(service, *block, refusals);
+    return refusals;
+}
+
+struct quota_refusal service__refuse_one(struct kv_service *service, struct rpc_call *call,
+                                         unsigned checks, struct bytes block,
+                                         char text[RPC_ERROR_TEXT_BYTES_MAX])
+{
+    checks = active_checks(service, checks);
+    struct refusals *found = checks != 0 ? run_checks(service, rpc_call_caller(call), checks, block) : NULL;
+    struct quota_refusal refusal = {0};
+    if (found != NULL) {
+        refusal = found->refused[0];
+        memcpy(text, found->text, sizeof(found->text));
+        free(found);
     }
-    refusals->rest = count - refused;
-    *rest = refusals->rest;
-    if (*rest > 0) {
-        struct blob *smaller = without(refusals, *block, *rest);
+    return refusal;
+}
+
+/* takes `later`, which is about the operations that `earlier` has left. */
+static struct refusals *merge(struct refusals *earlier, struct refusals *later)
+{
+    ASSERT_CMP(earlier->rest, ==, later->count);
+    for (uint32_t i = 0, next = 0; i < earlier->count; i++) {
+        if (earlier->refused[i].error == 0) {
+            earlier->refused[i] = later->refused[next++];
+        }
+    }
+    earlier->rest = later->rest;
+    memcpy(earlier->text, later->text, sizeof(later->text));
+    free(later);
+    return earlier;
+}
+
+bool service__refuse(struct kv_service *service, const struct rpc_caller *caller, unsigned checks,
+                     struct bytes *block, struct blob **owner, struct refusals **refusals)
+{
+    checks = active_checks(service, checks);
+    struct refusals *found = checks != 0 ? run_checks(service, caller, checks, *block) : NULL;
+    if (found == NULL) {
+        return true;
+    }
+    if (service__begun_ns(service) != 0) {
+        count_refused(service, *block, found);
+    }
+    if (found->rest > 0) {
+        struct blob *smaller = without(found, *block, found->rest);
         blob_unref(*owner);
         *owner = smaller;
         *block = blob_view(smaller);
     }
-    return refusals;
+    *refusals = *refusals != NULL ? merge(*refusals, found) : found;
+    return (*refusals)->rest > 0;
+}
+
+bool service__check_reads_disk(struct kv_service *service, const struct rpc_caller *caller,
+                               struct bytes block)
+{
+    return !node_stores_more(service->options.node) ||
+           (quota_gate_is_on(service->quotas) && quota_gate_may_measure(service->quotas, caller, block));
+}
+
+uint32_t service__rules(const struct kv_service *service)
+{
+    return service->guard != NULL ? service->guard->rules : 0;
+}
+
+int service__reauthorize(const struct kv_service *service, struct rpc_call *call, const char *method,
+                         struct blob *request)
+{
+    const struct rpc_guard *guard = service->guard;
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    if (!auth_is_on(guard)) {
+        return 0;
+    }
+    return guard->admit(guard->context, method, rpc_call_caller(call), blob_view(request), NULL, text);
 }
 
 bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes results,
@@ -345,7 +345,7 @@ void service__set_user(const struct kv_service *service, const struct rpc_caller
         struct txn_part part;
         if (takes_user(service, caller, &op, &part)) {
             part.user = service__user_of(service, caller);
-            part.yields = part.large && !auth_may_write_all(service->options.auth, caller, &op);
+            part.yields = part.verb == TXN_PREPARE && !auth_may_write_all(service->options.auth, caller, &op);
             buf_append(&copy, copied, (size_t)(at - copied));
             txn_part_put_op(&copy, &op, &part);
             copied = reader.reader.at;

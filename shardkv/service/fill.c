@@ -117,6 +117,23 @@ static int check_rows(struct fill *fill, const char **why)
     return error != 0 ? error : fill_rows_check(&fill->rows, shard_count, request->prefix, why);
 }
 
+static int check_group(struct kv_service *service, const char **why);
+
+/* admission_request.check */
+static bool check_write(struct admission_request *request)
+{
+    struct fill *fill = request->context;
+    const char *why = NULL;
+    int error = service__reauthorize(fill->service, fill->call, METHOD_KV_FILL, fill->owner);
+    error = error != 0 ? error : service__check_call(fill->call, 0);
+    error = error != 0 ? error : check_group(fill->service, &why);
+    if (error != 0) {
+        blob_unref(fill->command);
+        finish(fill, error, why);
+    }
+    return error == 0;
+}
+
 static bool make_job(void *context, bool stopping)
 {
     struct fill *fill = context;
@@ -144,7 +161,8 @@ static bool make_job(void *context, bool stopping)
                                                   .payload = blob_view(blob),
                                                   .owner = blob,
                                                   .context = fill,
-                                                  .done = applied};
+                                                  .check = check_write,
+.done = applied};
         fill->command = blob;
         admission_submit(fill->service->admission, &request);
         return true;

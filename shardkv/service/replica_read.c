@@ -10,11 +10,6 @@ METRIC(follower_read_count, COUNTER, "gets that this replica looked up as a foll
 /* Limits how long a partitioned replica serves reads under access rules that may have changed. */
 enum { STALENESS_MS_MAX = 10000 };
 
-static uint32_t rules_number(const struct kv_service *service)
-{
-    return service->guard != NULL ? service->guard->rules : 0;
-}
-
 struct replica_read service__replica_read(const struct kv_service *service,
                                           const struct msg_batch_request *request)
 {
@@ -22,7 +17,7 @@ struct replica_read service__replica_read(const struct kv_service *service,
     return (struct replica_read){
         .allowed = request->reads && (request->follower_read || staleness_ms != 0),
         .staleness_ms = staleness_ms < STALENESS_MS_MAX ? staleness_ms : STALENESS_MS_MAX,
-        .rules = rules_number(service),
+        .rules = service__rules(service),
     };
 }
 
@@ -42,7 +37,7 @@ int service__replica_admit(struct kv_service *service, const struct replica_read
 int service__replica_serve(struct kv_service *service, const struct replica_read *read,
                            struct bytes block, struct buf *answer)
 {
-    if (read->rules != rules_number(service)) {
+    if (read->rules != service__rules(service)) {
         return ERR_NOT_LEADER; /* newer rules arrived with the data that the read waited for */
     }
     /* The leader's log time came with the read index. Ours is behind it by no more than that

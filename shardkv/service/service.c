@@ -68,7 +68,8 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     service->watch = create_watch(service);
     service->brakes = brakes_create();
     service->deferral = deferral_create(options->node, options->rpc, options->clock);
-    service->admission = admission_create(options->node, options->machine, service->deferral);
+    service->admission = admission_create(options->node, options->machine, service->deferral,
+ options->write_worker != NULL ? options->write_worker : options->worker);
     return service;
 }
 
@@ -172,6 +173,13 @@ void kv_service_role_changed(struct kv_service *service)
 {
     if (service != NULL) {
         key_watch_wake(service->watch);
+    }
+}
+
+void kv_service_stop(struct kv_service *service)
+{
+    if (service != NULL) {
+        admission_stop(service->admission);
     }
 }
 

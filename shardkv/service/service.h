@@ -28,6 +28,8 @@ struct kv_service_options {
     struct worker *worker; /* for what reads the disk */
     /* Of its own, so that those who watch keys do not wait for the disk; NULL: `worker` does. */
     struct worker *watch_worker;
+    /* The same for writes that wait in limits/admission.h. */
+    struct worker *write_worker;
     uint32_t watches_max;      /* 0: WATCHES_MAX */
     struct comparer *comparer; /* destroyed after the worker, and before the service */
     struct reclaimer *reclaimer; /* space/reclaimer.h; NULL: Admin.Compact is refused */
@@ -81,5 +83,7 @@ void kv_service_learn_quotas(struct kv_service *service, struct bytes uses, uint
 void kv_service_tell_metrics(struct kv_service *service, struct buf *out);
 /* After the node and the server have stopped. */
 void kv_service_destroy(struct kv_service *service);
+/* Call it before the workers are destroyed. NULL is fine. */
+void kv_service_stop(struct kv_service *service);
 
 #endif

@@ -54,15 +54,13 @@ struct block_call {
     const char *refusal_text; /* NULL: the error's own */
     bool reads;
     bool wants_notices;
-    bool had_space; /* node_stores_more when it arrived */
     bool time_passed; /* for its sake: see service__is_over */
     struct replica_read replica;
     uint64_t begun_ns;
     struct bytes block;
     struct blob *owner;   /* of block */
     size_t charged_bytes; /* of the block as it came */
-    const struct rpc_caller
-        *caller;               /* while rights are switched on, or writes are audited; else NULL */
+    const struct rpc_caller *caller;
     struct refusals *refusals; /* of operations that are not in `block` any more; NULL: none */
 };
 
@@ -262,7 +260,7 @@ static void call_finish(struct block_call *call, int error, struct bytes answer)
     if (error == 0 && (flags & KV_RESULT_REFUSED) != 0) {
         add_routes(service, call, response->results, response);
     }
-    if (error == 0 && call->caller != NULL && !call->reads) {
+    if (error == 0 && !call->reads && auth_is_on(service->guard)) {
         auth_block_answered(service->options.auth, call->caller, call->block, response->results);
     }
     struct buf merged = {0};
@@ -303,15 +301,73 @@ static int check_answers_read(struct batch_stream *stream)
     return closed ? ERR_CANCELED : bytes < STREAM_BYTES_MAX ? 0 : ERR_BUSY;
 }
 
-/* admission_request.recheck */
-static int recheck(void *context)
+/* True when this group serves at least one of the block's shards. Otherwise `answer` becomes what
+ * every operation is refused with, and nothing goes into the log. */
+static bool serves_any(const struct kv_table *table, struct bytes block, struct buf *answer)
 {
-    const struct block_call *call = context;
-    int error = check_answers_read(call->stream);
-    if (call->reads || error == ERR_CANCELED) {
-        return error;
+    struct block_reader reader;
+    struct op op;
+    int error = block_open(block, &reader);
+    ASSERT(error == 0); /* block_check passed */
+    put_u8(answer, KV_RESULT_REFUSED);
+    results_put_count(answer, reader.header.count);
+    while (block_next(&reader, &op) == 0) {
+        struct op_result result = {.error = kv_table_serves(table, op.shard)};
+        if (result.error == 0) {
+            return true;
+        }
+        results_put(answer, op.kind, &result);
     }
-    return service__recheck_write(call->stream->service, call->block, call->had_space);
+    return false;
+}
+
+/* Removes the operations that `checks` refuse. False: none is left to execute, and the call has ended. */
+static bool filter(struct block_call *call, unsigned checks)
+{
+    struct kv_service *service = call->stream->service;
+    if (!service__refuse(service, call->caller, checks, &call->block, &call->owner, &call->refusals)) {
+        const uint8_t none[2] = {0}; /* no flags, no results */
+        call->begun_ns = 0;
+        call_finish(call, 0, bytes_of(none, sizeof(none)));
+        return false;
+    }
+    struct kv_table *table = kv_machine_table(service->options.machine);
+    struct buf refusal = {0};
+    bool serves = serves_any(table, call->block, &refusal);
+    kv_table_unref(table);
+    if (!serves) {
+        call_finish(call, 0, buf_view(&refusal));
+    }
+    buf_deinit(&refusal);
+    return serves;
+}
+
+static bool check_read(struct admission_request *request)
+{
+    struct block_call *call = request->context;
+    int error = check_answers_read(call->stream);
+    if (error != 0) {
+        call_finish(call, error, BYTES_EMPTY);
+    }
+    return error == 0;
+}
+
+static bool check_write(struct admission_request *request)
+{
+    struct block_call *call = request->context;
+    struct kv_service *service = call->stream->service;
+    bool closed = check_answers_read(call->stream) == ERR_CANCELED;
+    if (closed || !node_is_leader(service->options.node)) {
+        call_finish(call, closed ? ERR_CANCELED : ERR_NOT_LEADER, BYTES_EMPTY);
+        return false;
+    }
+    service__set_user(service, call->caller, &call->block, &call->owner);
+    if (!filter(call, CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS)) {
+        return false;
+    }
+    request->payload = call->block;
+    request->owner = call->owner;
+    return true;
 }
 
 static size_t read_serve(void *context, int error);
@@ -323,12 +379,14 @@ static void submit(void *context)
     struct block_reader reader;
     int error = block_open(call->block, &reader);
     ASSERT(error == 0); /* block_check passed */
+    bool slow = !call->reads && service__check_reads_disk(call->stream->service, call->caller, call->block);
     const struct admission_request request = {.account = call->memory.account,
                                               .payload = call->block,
                                               .owner = call->owner,
                                               .operation_count = reader.header.count,
                                               .context = call,
-                                              .recheck = recheck,
+                                              .check = call->reads ? check_read : check_write,
+.check_reads_disk = slow,
                                               .done = call->reads ? NULL : write_done,
                                               .serve = call->reads ? read_serve : NULL,
                                               .any_role = call->replica.allowed,
@@ -370,6 +428,13 @@ static size_t read_serve(void *context, int error)
 {
     struct block_call *call = context;
     struct kv_service *service = call->stream->service;
+    if (error == 0 && !call->replica.allowed && call->replica.rules != service__rules(service)) {
+        call->replica.rules = service__rules(service);
+        if (filter(call, CHECK_PERMISSIONS)) {
+            submit(call); /* the rows were looked up for the former block */
+        }
+        return 0;
+    }
     struct buf answer = {0};
     msg_batch_response_begin(call->batch_id, &answer);
     size_t begun_size = answer.size;
@@ -408,26 +473,6 @@ static size_t read_serve(void *context, int error)
 
 /* ---- blocks ---- */
 
-/* True when this group serves at least one of the block's shards. Otherwise `answer` becomes what
- * every operation is refused with, and nothing goes into the log. */
-static bool serves_any(const struct kv_table *table, struct bytes block, struct buf *answer)
-{
-    struct block_reader reader;
-    struct op op;
-    int error = block_open(block, &reader);
-    ASSERT(error == 0); /* block_check passed */
-    put_u8(answer, KV_RESULT_REFUSED);
-    results_put_count(answer, reader.header.count);
-    while (block_next(&reader, &op) == 0) {
-        struct op_result result = {.error = kv_table_serves(table, op.shard)};
-        if (result.error == 0) {
-            return true;
-        }
-        results_put(answer, op.kind, &result);
-    }
-    return false;
-}
-
 static int check_block(struct kv_service *service, const struct kv_table *table,
                        const struct msg_batch_request *request, bool any_role)
 {
@@ -452,56 +497,20 @@ static int check_block(struct kv_service *service, const struct kv_table *table,
     return error;
 }
 
-/* Takes out of the block what the caller has no right to, is over a quota, has no room, or is slowed down. False: that
- * was all of it, and the call is over. */
-static bool take_out_refused(struct block_call *call)
-{
-    struct kv_service *service = call->stream->service;
-    uint32_t rest = 0;
-    const struct rpc_caller *caller = rpc_stream_caller(call->stream->stream);
-    call->caller = auth_is_on(service->guard) ? caller : NULL;
-    call->refusals = service__refuse(service, caller, &call->block, &call->owner, &rest);
-    if (call->refusals == NULL || rest > 0) {
-        return true;
-    }
-    const uint8_t none[2] = {0}; /* no flags, no results */
-    call->caller = NULL;
-    call->begun_ns = 0;
-    call_finish(call, 0, bytes_of(none, sizeof(none)));
-    return false;
-}
-
 static void call_start(struct block_call *call, const struct msg_batch_request *request)
 {
     struct kv_service *service = call->stream->service;
     struct kv_table *table = kv_machine_table(service->options.machine);
-    struct buf refusal = {0};
     int error = check_block(service, table, request, call->replica.allowed);
-    if (error == 0 && call->replica.allowed) {
-        error = service__replica_admit(service, &call->replica,
-                                       rpc_stream_caller(call->stream->stream), call->block);
-    }
-    if (error == 0 && !call->reads) {
-        service__set_user(service, rpc_stream_caller(call->stream->stream), &call->block,
-                          &call->owner);
-    }
-    if (error == 0 &&
-        (auth_is_on(service->guard) || quota_gate_is_on(service->quotas) ||
-         !node_stores_more(service->options.node) || brakes_are_on(service->brakes) ||
-         (!call->reads && service__pauses_writes(service))) &&
-        !take_out_refused(call)) {
-        kv_table_unref(table);
-        return;
-    }
-    if (error == 0 && !serves_any(table, call->block, &refusal)) {
-        call_finish(call, 0, buf_view(&refusal));
-    } else if (error == 0) {
-        submit(call);
-    } else {
-        call_finish(call, error, BYTES_EMPTY);
-    }
-    buf_deinit(&refusal);
     kv_table_unref(table);
+    if (error == 0 && call->replica.allowed) {
+        error = service__replica_admit(service, &call->replica, call->caller, call->block);
+    }
+    if (error != 0) {
+        call_finish(call, error, BYTES_EMPTY);
+    } else if (!call->reads || filter(call, CHECK_PERMISSIONS | CHECK_QUOTAS)) {
+        submit(call);
+    }
 }
 
 /* ---- the stream's events --------------------------------------------------------------------- */
@@ -545,7 +554,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         .memory = charge_for_memory(rpc_stream_account(handle)),
         .reads = request.reads,
         .wants_notices = request.wants_notices,
-        .had_space = node_stores_more(stream->service->options.node),
+        .caller = rpc_stream_caller(handle),
         .replica = service__replica_read(stream->service, &request),
         .begun_ns = service__begun_ns(stream->service),
         .block = request.operations,

@@ -111,7 +111,7 @@ bool service__split_result(struct bytes result, uint8_t *flags, struct bytes *re
 struct replica_read {
     bool allowed; /* by the request; false: only the leader answers it */
     uint32_t staleness_ms;
-    uint32_t rules; /* the number of the access rules when the request arrived */
+    uint32_t rules; /* the number of the access rules that authorized the request */
 };
 struct replica_read service__replica_read(const struct kv_service *service,
                                           const struct msg_batch_request *request);
@@ -125,23 +125,28 @@ int service__replica_serve(struct kv_service *service, const struct replica_read
 /* access.c: operations of a block that the caller has no right to, that are over a quota, for which there is no
  * room, or that have to let a copy of their shard catch up. */
 extern const char service_no_room_text[];
-extern const char service_braked_text[];
-/* True: it is to be refused, with ERR_BUSY. Else it has been counted. */
-bool service__is_braked(struct kv_service *service, const struct op *op);
-extern const char service_paused_text[];
-/* Whether a snapshot's barrier or a lock's renewal pauses some writes. Two atomic loads if neither does. */
-bool service__pauses_writes(struct kv_service *service);
-/* For a checked block that has waited in admission. ERR_BUSY: a snapshot's barrier now pauses one of
- * its writes, or the disks have filled since it arrived. */
-int service__recheck_write(struct kv_service *service, struct bytes block, bool had_space);
-/* Whether `op` would take a lock that another write is waiting for (kv_renewals.h). */
-bool service__yields_to_writer(struct kv_service *service, const struct rpc_caller *caller,
-                               const struct op *op, struct kv_write_time time);
+/* Changes whenever a caller's permissions may have changed. */
+uint32_t service__rules(const struct kv_service *service);
+/* Authorizes a unary call again after it has waited. `request`: the handler's `owner`. */
+int service__reauthorize(const struct kv_service *service, struct rpc_call *call, const char *method,
+                         struct blob *request);
+/* Whether CHECK_WRITES and CHECK_QUOTAS will probably look up rows for a block of writes. */
+bool service__check_reads_disk(struct kv_service *service, const struct rpc_caller *caller,
+                               struct bytes block);
+enum {
+    CHECK_PERMISSIONS = 1,
+    CHECK_WRITES = 2, /* disk space, pauses and brakes */
+    CHECK_QUOTAS = 4,
+};
+/* Checks and counts the only operation of a unary call. Error 0: it is admitted. */
+struct quota_refusal service__refuse_one(struct kv_service *service, struct rpc_call *call,
+                                         unsigned checks, struct bytes block,
+                                         char text[RPC_ERROR_TEXT_BYTES_MAX]);
 struct refusals;
-/* NULL: there are none. Else `block` becomes one without them, and `owner`, a reference, its
- * owner. *rest: so many are left, and with 0 the block stays as it is. gives */
-struct refusals *service__refuse(struct kv_service *service, const struct rpc_caller *caller,
-                                 struct bytes *block, struct blob **owner, uint32_t *rest);
+/* The same for a batch. Refused operations are added to *refusals, which starts as NULL. Then `block`
+ * becomes a copy without them, and `owner`, a reference, its owner. False: none is left. */
+bool service__refuse(struct kv_service *service, const struct rpc_caller *caller, unsigned checks,
+                     struct bytes *block, struct blob **owner, struct refusals **refusals);
 /* What all operations are answered with, from what the rest is: `results` into `out`, and why
  * into `message`. takes `refusals`. False: the results are none. */
 bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes results,

@@ -21,7 +21,7 @@ struct unary {
     uint64_t begun_ns;
     struct blob *block;   /* NULL: there is none yet */
     struct charge memory; /* of `block` */
-    bool had_space;       /* node_stores_more when it arrived */
+    uint32_t rules;       /* service__rules when it arrived */
     bool time_passed;     /* for its sake: see service__is_over */
 };
 
@@ -102,17 +102,36 @@ static void write_done(void *context, int error, struct raft_position position, 
     finish(context, error, result);
 }
 
-/* admission_request.recheck */
-static int recheck(void *context)
+/* Also checks the permission if the rules have changed. False: the call has been refused, and has ended. */
+static bool passes(struct unary *unary, unsigned checks)
 {
-    const struct unary *unary = context;
-    if (rpc_call_is_abandoned(unary->call)) {
-        return ERR_TIMEOUT;
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    checks |= unary->rules != service__rules(unary->service) ? CHECK_PERMISSIONS : 0u;
+    struct quota_refusal refusal =
+        service__refuse_one(unary->service, unary->call, checks, blob_view(unary->block), text);
+    if (refusal.error != 0) {
+        reply(unary, &(struct op_result){.error = refusal.error, .version = refusal.version}, text);
+        unary_destroy(unary);
+    }
+    return refusal.error == 0;
+}
+
+/* admission_request.check */
+static bool check(struct admission_request *request)
+{
+    struct unary *unary = request->context;
+    bool abandoned = rpc_call_is_abandoned(unary->call);
+    if (abandoned || !node_is_leader(unary->service->options.node)) {
+        finish(unary, abandoned ? ERR_TIMEOUT : ERR_NOT_LEADER, BYTES_EMPTY);
+        return false;
     }
     if (op_reads(unary->kind)) {
-        return 0;
+        return true;
     }
-    return service__recheck_write(unary->service, blob_view(unary->block), unary->had_space);
+    service__set_user(unary->service, rpc_call_caller(unary->call), &request->payload,
+                      &unary->block);
+    request->owner = unary->block;
+    return passes(unary, CHECK_WRITES | CHECK_QUOTAS);
 }
 
 static size_t read_serve(void *context, int error);
@@ -122,12 +141,15 @@ static void submit(void *context)
 {
     struct unary *unary = context;
     bool reads = op_reads(unary->kind);
+    bool slow = !reads && service__check_reads_disk(unary->service, rpc_call_caller(unary->call),
+                                                    blob_view(unary->block));
     const struct admission_request request = {.account = unary->memory.account,
                                               .payload = blob_view(unary->block),
                                               .owner = unary->block,
                                               .operation_count = 1,
                                               .context = unary,
-                                              .recheck = recheck,
+                                              .check = check,
+                                              .check_reads_disk = slow,
                                               .done = reads ? NULL : write_done,
                                               .serve = reads ? read_serve : NULL};
     admission_submit(unary->service->admission, &request);
@@ -147,6 +169,9 @@ static size_t read_serve(void *context, int error)
 {
     struct unary *unary = context;
     struct kv_machine *machine = unary->service->options.machine;
+    if (error == 0 && !passes(unary, 0)) {
+        return 0;
+    }
     struct buf answer = {0};
     if (error == 0) {
         error =
@@ -213,55 +238,6 @@ static struct blob *make_block(const struct msg_request_header *header, const st
     return blob_take_buf(&block);
 }
 
-/* True: it is over a quota, and has been answered so. */
-static bool is_over_quota(const struct unary *unary)
-{
-    struct kv_service *service = unary->service;
-    struct quota_refusal refusal = {0};
-    char text[RPC_ERROR_TEXT_BYTES_MAX];
-    if (quota_gate_judge(service->quotas, rpc_call_caller(unary->call), blob_view(unary->block),
-                         clock_now_ns(service->options.clock), &refusal, text) == 0) {
-        return false;
-    }
-    struct op_result result = {.error = refusal.error, .version = refusal.version};
-    reply(unary, &result, text);
-    return true;
-}
-
-/* The same for nearly full disks. */
-static bool is_out_of_space(const struct unary *unary, const struct op *op, uint64_t age_ms)
-{
-    struct node *node = unary->service->options.node;
-    struct disk_check check = {
-        .space = node_space(node), .now_ms = node_log_time(node), .age_ms = age_ms};
-    struct quota_refusal refusal = disk_gate_admit(unary->service->disks, op, &check);
-    if (refusal.error != 0) {
-        struct op_result result = {.error = refusal.error, .version = refusal.version};
-        reply(unary, &result, service_no_room_text);
-    }
-    return refusal.error != 0;
-}
-
-/* takes `unary` */
-static void propose(struct unary *unary)
-{
-    struct kv_service *service = unary->service;
-    struct bytes block = blob_view(unary->block);
-    service__set_user(service, rpc_call_caller(unary->call), &block, &unary->block);
-    struct block_reader reader;
-    struct op op;
-    if (unary->kind == OP_TXN_PART && block_open(block, &reader) == 0 &&
-        block_next(&reader, &op) == 0 &&
-        service__yields_to_writer(
-            service, rpc_call_caller(unary->call), &op,
-            (struct kv_write_time){.now_ms = node_log_time(service->options.node),
-                                   .age_ms = reader.header.age_ms})) {
-        finish(unary, ERR_BUSY, BYTES_EMPTY);
-    } else {
-        submit(unary);
-    }
-}
-
 /* The key and the value's size were checked by the decoder. */
 static void start(struct unary *asked, const struct msg_request_header *header, struct op *op)
 {
@@ -296,23 +272,6 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     if (asked->begun_ns != 0) {
         op_metrics_see_key(service->operations, op->key);
     }
-    asked->had_space = node_stores_more(service->options.node);
-    if (!asked->had_space && is_out_of_space(asked, op, header->age_ms)) {
-        return;
-    }
-    if (service__pauses_writes(service)) {
-        const struct kv_write_time time = {.now_ms = node_log_time(service->options.node),
-                                           .age_ms = header->age_ms};
-        if (kv_barriers_pause(service->options.machine, op, time) ||
-            finish_pace_pauses(&service->finish_pace, op, time.now_ms, time.age_ms)) {
-            refuse(asked, ERR_BUSY, service_paused_text);
-            return;
-        }
-    }
-    if (service__is_braked(service, op)) {
-        refuse(asked, ERR_BUSY, service_braked_text);
-        return;
-    }
     size_t bytes = op->key.size + op->value.size;
     asked->memory = charge_for_memory(rpc_call_account(asked->call));
     if (bytes > UNCHARGED_BYTES_MAX && !charge_set(&asked->memory, bytes)) {
@@ -322,14 +281,8 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     struct unary *unary = mem_alloc(sizeof(*unary));
     *unary = *asked;
     unary->block = make_block(header, op);
-    if (quota_gate_is_on(service->quotas) && is_over_quota(unary)) {
-        unary_destroy(unary);
-        return;
-    }
-    if (op_reads(op->kind)) {
+    if (!op_reads(op->kind) || passes(unary, CHECK_QUOTAS)) {
         submit(unary);
-    } else {
-        propose(unary);
     }
 }
 
@@ -370,8 +323,11 @@ static int read_request(struct bytes request, struct msg_request_header *header,
 static void handle(struct kv_service *service, struct rpc_call *call, struct bytes request,
                    enum op_kind kind)
 {
-    struct unary asked = {
-        .service = service, .call = call, .kind = kind, .begun_ns = service__begun_ns(service)};
+    struct unary asked = {.service = service,
+                          .call = call,
+                          .kind = kind,
+                          .rules = service__rules(service),
+                          .begun_ns = service__begun_ns(service)};
     struct msg_request_header header;
     struct op op = {.kind = kind};
     int error = read_request(request, &header, &op);

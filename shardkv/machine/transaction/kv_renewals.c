@@ -1,6 +1,7 @@
 #include "shardkv/machine/transaction/kv_renewals.h"
 
 #include "base/crc32c.h"
+#include "base/min_max.h"
 #include "proto/keys/lock_key.h"
 #include "shardkv/machine/kv_machine_internal.h"
 
@@ -11,6 +12,9 @@ enum {
     /* An older PREPARE is admitted. It may be a retry whose first attempt holds the read lock. */
     OVERTAKE_MS = 1000,
     CHUNK_PAUSE_MS = 500, /* longer than a client's backoff on a busy server */
+    FREE_WAIT_MS = 100,   /* behind each read lock: enough for a client that does not stall */
+    DEBT_PER_WAIT = 5,    /* so a user delays writers for a fifth of the time */
+    DEBT_MS_MAX = (DEBT_PER_WAIT - 1) * TXN_YIELD_MS, /* one stalled transaction stays below it */
     WANTED_TIME_SHIFT = 16,
     WANTED_TAG_MASK = 0xfffe,
     WANTED_WRITES = 1,
@@ -74,6 +78,13 @@ static _Atomic uint64_t *wanted_slot(_Atomic uint64_t *slots, struct bytes key, 
     return &slots[hash % KV_WANTED_SLOTS];
 }
 
+static void extend_pause(struct kv_renewals *renewals, uint64_t until_ms)
+{
+    if (until_ms > renewals->wanted_until_ms) {
+        renewals->wanted_until_ms = until_ms;
+    }
+}
+
 void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *steps,
                             uint32_t count, bool refused)
 {
@@ -94,19 +105,47 @@ void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *s
         }
     }
     if (refused) {
-        machine->renewals.wanted_until_ms = until_ms;
+        extend_pause(&machine->renewals, until_ms);
+    }
+}
+
+/* A lock that outlasts its time to yield is waiting for another group, which is not the user's fault. */
+static void charge_wait(struct kv_renewals *renewals, const struct txn_entry *entry,
+                        uint64_t now_ms)
+{
+    struct kv_lock_debt *debt = &renewals->debts[entry->part.user % KV_RENEWAL_SLOTS];
+    uint64_t from_ms = max_of(debt->charged_ms, entry->blocks_since_ms + FREE_WAIT_MS);
+    uint64_t to_ms = min_of(now_ms, entry->blocks_since_ms + txn_entry_yield_ms(entry));
+    if (from_ms >= to_ms) {
+        return;
+    }
+    uint64_t repaid_ms = debt->user == entry->part.user ? debt->repaid_ms : 0;
+    repaid_ms = max_of(repaid_ms, from_ms) + DEBT_PER_WAIT * (to_ms - from_ms);
+    debt->repaid_ms = repaid_ms;
+    debt->user = entry->part.user;
+    debt->charged_ms = to_ms;
+    if (repaid_ms > now_ms + DEBT_MS_MAX) {
+        extend_pause(renewals, repaid_ms - DEBT_MS_MAX);
     }
 }
 
 void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct bytes key,
                              const struct txn_entry *own)
 {
-    if (txn_table_note_writer(&machine->txns, shard, key, own, machine->time_ms)) {
+    for (struct txn_entry *entry = machine->txns.shards[shard].prepared; entry != NULL;
+         entry = entry->next) {
+        if (!entry->part.yields || entry == own || txn_entry_lock(entry, key) != TXN_READ_ONLY) {
+            continue;
+        }
+        if (entry->blocks_since_ms == 0) {
+            entry->blocks_since_ms = machine->time_ms;
+        }
+        charge_wait(&machine->renewals, entry, machine->time_ms);
         uint64_t until_ms = machine->time_ms + CHUNK_PAUSE_MS;
         uint64_t tag = 0;
         _Atomic uint64_t *slot = wanted_slot(machine->renewals.awaited, key, &tag);
         *slot = until_ms << WANTED_TIME_SHIFT | tag | WANTED_WRITES;
-        machine->renewals.wanted_until_ms = until_ms;
+        extend_pause(&machine->renewals, until_ms);
     }
 }
 
@@ -133,6 +172,10 @@ bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct k
         txn_part_read(op->value, &part) != 0 || part.verb != TXN_PREPARE) {
         return false;
     }
+    const struct kv_lock_debt *debt = &machine->renewals.debts[part.user % KV_RENEWAL_SLOTS];
+    if (part.yields && debt->user == part.user && debt->repaid_ms > time.now_ms + DEBT_MS_MAX) {
+        return true;
+    }
     bool overtakes = time.age_ms >= OVERTAKE_MS;
     uint32_t count;
     struct txn_step *steps = read_steps(part.steps, &count);
@@ -147,22 +190,4 @@ bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct k
     }
     free(steps);
     return paused;
-}
-
-bool kv_renewals_delays_writer(struct kv_machine *machine, const struct op *op, uint64_t now_ms)
-{
-    struct txn_part part;
-    if (op->kind != OP_TXN_PART || now_ms >= kv_renewals_pause_until(machine) ||
-        txn_part_read(op->value, &part) != 0 || part.verb != TXN_PREPARE || part.large) {
-        return false;
-    }
-    uint32_t count;
-    struct txn_step *steps = read_steps(part.steps, &count);
-    bool delays = false;
-    for (uint32_t i = 0; i < count && !delays; i++) {
-        delays =
-            !txn_step_writes(&steps[i]) && is_wanted(machine->renewals.awaited, &steps[i], now_ms);
-    }
-    free(steps);
-    return delays;
 }

@@ -10,6 +10,7 @@
  *
  * Overlapping transactions of a user who may only read a key could starve its writer. So while
  * a write waits for such a transaction, the leader admits no further one that read-locks the key.
+ * The wait is also charged to that user, who gets no such lock on any key while too far in debt.
  *
  * This only affects which commands enter the log. It is not replicated, and needs no feature
  * level. Lock keys that share a slot are paused together. Times are log times. */
@@ -20,14 +21,21 @@
 
 enum { KV_RENEWAL_SLOTS = 256, KV_WANTED_SLOTS = 16384 };
 
+struct kv_lock_debt {
+    _Atomic uint64_t user;
+    _Atomic uint64_t repaid_ms; /* when the debt will be zero */
+    uint64_t charged_ms; /* waits are charged up to this time, so overlapping ones count once */
+};
+
 struct kv_renewals {
     _Atomic uint64_t until_ms[KV_RENEWAL_SLOTS]; /* by the key's hash; 0: no write is waiting */
     _Atomic uint64_t latest_ms;                  /* the maximum of those */
     /* The keys of refused chunks, by hash: the end of the pause, more bits of the hash, and whether
      * the chunk writes the key. */
     _Atomic uint64_t wanted[KV_WANTED_SLOTS];
-    _Atomic uint64_t awaited[KV_WANTED_SLOTS]; /* the same for keys that such a write waits for */
-    _Atomic uint64_t wanted_until_ms;          /* no earlier than the latest of those */
+    _Atomic uint64_t awaited[KV_WANTED_SLOTS];   /* the same for keys that such a write waits for */
+    struct kv_lock_debt debts[KV_RENEWAL_SLOTS]; /* by user */
+    _Atomic uint64_t wanted_until_ms;            /* no earlier than the latest of those */
 };
 
 /* Records the result of a single-shard transaction. Apply thread. */
@@ -44,8 +52,5 @@ void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct 
 uint64_t kv_renewals_pause_until(struct kv_machine *machine);
 /* Whether `op` is to be refused with BUSY. Any thread. */
 bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time);
-/* Whether `op` is a small PREPARE that read-locks a key for which a write is waiting. It does not
- * record whether it yields, so the caller checks its user's permissions. Any thread. */
-bool kv_renewals_delays_writer(struct kv_machine *machine, const struct op *op, uint64_t now_ms);
 
 #endif

@@ -565,22 +565,6 @@ enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t s
     return lock;
 }
 
-bool txn_table_note_writer(struct txn_table *table, uint32_t shard, struct bytes key,
-                           const struct txn_entry *own, uint64_t time_ms)
-{
-    bool found = false;
-    struct txn_entry *entry = table->shards[shard].prepared;
-    for (; entry != NULL; entry = entry->next) {
-        if (entry->part.yields && entry != own && txn_entry_lock(entry, key) == TXN_READ_ONLY) {
-            entry->blocks_since_ms = entry->blocks_since_ms != 0 ? entry->blocks_since_ms : time_ms;
-            found = true;
-        }
-        found = found || (!entry->part.large && entry->part.user != 0 && entry != own &&
-                          txn_entry_lock(entry, key) == TXN_READ_ONLY);
-    }
-    return found;
-}
-
 /* The index of a large entry's first lock that is not below a key of the store. */
 static uint32_t seek_store_key(const struct txn_entry *entry, struct bytes store_key)
 {

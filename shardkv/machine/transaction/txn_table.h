@@ -128,10 +128,11 @@ enum txn_lock txn_table_lock(const struct txn_table *table, uint32_t shard, stru
 /* The same without the locks of `own`, which may be NULL. */
 enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t shard,
                                        struct bytes key, const struct txn_entry *own);
-/* Records that a write to `key` has to wait. The write is a step of `own`, which may be NULL.
- * True: a transaction that yields, or a user's small one, has read-locked the key. */
-bool txn_table_note_writer(struct txn_table *table, uint32_t shard, struct bytes key,
-                           const struct txn_entry *own, uint64_t time_ms);
+/* How long a transaction that yields may delay a writer. */
+static inline uint64_t txn_entry_yield_ms(const struct txn_entry *entry)
+{
+    return entry->part.large ? TXN_YIELD_MS : TXN_OWNER_MS;
+}
 /* The locked key that a reader meets first behind all that are `before`: the least (backward: the greatest) key in
  * [from, to), as keys of the store. False: there is none. */
 bool txn_table_first_lock(const struct txn_table *table, uint32_t shard, struct bytes from,

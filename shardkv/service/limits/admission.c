@@ -18,25 +18,25 @@ enum {
     WIDE_WINDOW = 32 * 1024 * 1024,
     WINDOW_MEMORY_SHARE = 4, /* the log copies the writes in flight */
     SLICE = 2 * NARROW_WINDOW,
-    SHARED_MS = 5000, /* how long windows stay narrow after another account's request */
+    SHARED_MS = 5000, /* how long windows stay narrow after another user's request */
 };
 
 struct ticket {
     TAILQ_ENTRY(ticket) link;
     struct admission_request request;
-    struct admission *admission;
     struct lane *lane;
     uint64_t cost;
     uint64_t served_before; /* lane.served when it started */
 };
 
 struct lane {
+    struct admission *admission;
     struct account *account;
     TAILQ_HEAD(, ticket) tickets; /* in order of arrival */
     struct ticket *next;          /* the first that has not started; NULL: none */
     uint64_t in_flight;           /* cost */
     uint64_t served;              /* cost of the finished requests, and their answers */
-    bool starting;                /* a thread is in start_waiting; one at a time keeps the order */
+    bool starting;                /* one thread or job at a time does, which keeps the order */
     bool yielding;                /* nothing starts until every read in flight is back */
 };
 
@@ -51,6 +51,7 @@ struct admission {
     struct node *node;
     struct kv_machine *machine;
     struct deferral *deferral;
+    struct worker *worker;
     atomic_bool stopped;
     pthread_mutex_t mutex; /* guards the rest, and all lanes */
     struct hash_table accounts;
@@ -67,7 +68,8 @@ static bool has_id(const void *item, const void *key)
 
 static struct account *open_account(struct admission *admission, uint64_t id)
 {
-    if (id != ACCOUNT_CLUSTER && id != admission->latest_account) {
+    /* Without users, several addresses are usually the machines of one application. */
+    if (account_is_user(id) && id != admission->latest_account) {
         if (admission->latest_account != ACCOUNT_CLUSTER) {
             admission->shared_until_ms = node_log_time(admission->node) + SHARED_MS;
         }
@@ -76,7 +78,9 @@ static struct account *open_account(struct admission *admission, uint64_t id)
     struct account *account = hash_table_find(&admission->accounts, id, has_id, &id);
     if (account == NULL) {
         account = mem_alloc(sizeof(*account));
-        *account = (struct account){.id = id, .reads.account = account, .writes.account = account};
+        *account = (struct account){.id = id};
+        account->reads = account->writes =
+            (struct lane){.admission = admission, .account = account};
         TAILQ_INIT(&account->reads.tickets);
         TAILQ_INIT(&account->writes.tickets);
         hash_table_add(&admission->accounts, id, account);
@@ -142,13 +146,10 @@ static void written(void *context, int error, struct raft_position position, str
 static void confirmed(void *context, int error);
 
 /* takes `ticket` if it returns 0 */
-static int start(struct ticket *ticket)
+static int send_to_node(struct ticket *ticket)
 {
-    const struct admission *admission = ticket->admission;
+    const struct admission *admission = ticket->lane->admission;
     const struct admission_request *request = &ticket->request;
-    if (admission->stopped) {
-        return ERR_SHUTDOWN;
-    }
     if (request->done != NULL) {
         return deferral_propose(admission->deferral, request->payload, request->owner, written,
                                 ticket);
@@ -158,36 +159,36 @@ static int start(struct ticket *ticket)
                : node_read(admission->node, confirmed, ticket);
 }
 
-static void report_error(const struct admission_request *request, int error)
+/* takes `ticket` if it returns true. Otherwise the request has been answered. */
+static bool start(struct ticket *ticket)
 {
-    if (request->done != NULL) {
+    struct admission_request *request = &ticket->request;
+    bool stopped = ticket->lane->admission->stopped;
+    if (!stopped && !request->check(request)) {
+        return false;
+    }
+    int error = stopped ? ERR_SHUTDOWN : send_to_node(ticket);
+    if (error != 0 && request->done != NULL) {
         request->done(request->context, error, (struct raft_position){0}, BYTES_EMPTY);
-    } else {
+    } else if (error != 0) {
         (void)request->serve(request->context, error);
     }
+    return error == 0;
 }
 
-/* With the mutex held, which it releases around each start. May free the lane. */
-static void start_waiting(struct admission *admission, struct lane *lane)
+/* For a lane that is `starting`, with the mutex held, which it releases around the start. False: no
+ * request may start, and the lane may have been freed. */
+static bool start_next(struct admission *admission, struct lane *lane)
 {
-    if (lane->starting) {
-        return;
-    }
-    lane->starting = true;
-    struct ticket *ticket = NULL;
-    while ((ticket = take_next(admission, lane)) != NULL) {
+    struct ticket *ticket = take_next(admission, lane);
+    if (ticket != NULL) {
         pthread_mutex_unlock(&admission->mutex);
-        const struct admission_request *request = &ticket->request;
-        bool rechecks = request->recheck != NULL && !admission->stopped;
-        int error = rechecks ? request->recheck(request->context) : 0;
-        error = error != 0 ? error : start(ticket);
-        if (error != 0) {
-            report_error(request, error);
-        }
+        bool started = start(ticket);
         pthread_mutex_lock(&admission->mutex);
-        if (error != 0) {
+        if (!started) {
             remove_ticket(ticket, 0);
         }
+        return true;
     }
     lane->starting = false;
     struct account *account = lane->account;
@@ -195,12 +196,39 @@ static void start_waiting(struct admission *admission, struct lane *lane)
         hash_table_remove(&admission->accounts, account->id, account);
         free(account);
     }
+    return false;
+}
+
+static bool start_job(void *context, bool stopping)
+{
+    (void)stopping; /* then the node refuses the writes */
+    struct lane *lane = context;
+    struct admission *admission = lane->admission;
+    pthread_mutex_lock(&admission->mutex);
+    bool more = start_next(admission, lane);
+    pthread_mutex_unlock(&admission->mutex);
+    return !more;
+}
+
+/* With the mutex held, which it may release meanwhile. May free the lane. */
+static void start_waiting(struct admission *admission, struct lane *lane)
+{
+    bool for_worker = lane == &lane->account->writes && lane->next != NULL && !admission->stopped;
+    if (lane->starting || (for_worker && !may_start(admission, lane))) {
+        return;
+    }
+    lane->starting = true;
+    bool more =
+        !for_worker || worker_add_for(admission->worker, lane->account->id, start_job, lane) != 0;
+    while (more) {
+        more = start_next(admission, lane);
+    }
 }
 
 /* takes `ticket`, whose last callback has run */
 static void finish(struct ticket *ticket, size_t answer_bytes)
 {
-    struct admission *admission = ticket->admission;
+    struct admission *admission = ticket->lane->admission;
     struct lane *lane = ticket->lane;
     pthread_mutex_lock(&admission->mutex);
     remove_ticket(ticket, answer_bytes);
@@ -218,7 +246,7 @@ static void written(void *context, int error, struct raft_position position, str
 /* takes `ticket` if it returns true */
 static bool yield_read(struct ticket *ticket)
 {
-    struct admission *admission = ticket->admission;
+    struct admission *admission = ticket->lane->admission;
     struct lane *lane = ticket->lane;
     pthread_mutex_lock(&admission->mutex);
     bool yields = lane->served - ticket->served_before >= SLICE &&
@@ -247,7 +275,7 @@ static void confirmed(void *context, int error)
     if (error != 0) {
         looked_up(ticket, error);
     } else if (!yield_read(ticket)) {
-        kv_machine_read_soon(ticket->admission->machine, ticket->request.payload, looked_up,
+        kv_machine_read_soon(ticket->lane->admission->machine, ticket->request.payload, looked_up,
                              ticket);
     }
 }
@@ -257,7 +285,6 @@ void admission_submit(struct admission *admission, const struct admission_reques
     ASSERT((request->done == NULL) != (request->serve == NULL));
     struct ticket *ticket = mem_alloc(sizeof(*ticket));
     *ticket = (struct ticket){.request = *request,
-                              .admission = admission,
                               .cost = REQUEST_COST + request->payload.size +
                                       (uint64_t)request->operation_count * OPERATION_COST};
     pthread_mutex_lock(&admission->mutex);
@@ -265,16 +292,16 @@ void admission_submit(struct admission *admission, const struct admission_reques
     struct lane *lane = request->done != NULL ? &account->writes : &account->reads;
     ticket->lane = lane;
     TAILQ_INSERT_TAIL(&lane->tickets, ticket, link);
-    bool starts = lane->next == NULL && !lane->starting && may_start(admission, lane);
+    bool starts = lane->next == NULL && !lane->starting && !request->check_reads_disk &&
+                  may_start(admission, lane);
     if (starts) {
         enter_window(ticket);
     } else if (lane->next == NULL) {
         lane->next = ticket;
+        start_waiting(admission, lane);
     }
     pthread_mutex_unlock(&admission->mutex);
-    int error = starts ? start(ticket) : 0;
-    if (error != 0) {
-        report_error(request, error);
+    if (starts && !start(ticket)) {
         finish(ticket, 0);
     }
 }
@@ -292,19 +319,22 @@ bool admission_is_shared(struct admission *admission, uint64_t account)
 /* ---- lifecycle ---- */
 
 struct admission *admission_create(struct node *node, struct kv_machine *machine,
-                                   struct deferral *deferral)
+                                   struct deferral *deferral, struct worker *worker)
 {
     struct admission *admission = mem_calloc(1, sizeof(*admission));
     admission->node = node;
     admission->machine = machine;
     admission->deferral = deferral;
+    admission->worker = worker;
     pthread_mutex_init(&admission->mutex, NULL);
     return admission;
 }
 
 void admission_stop(struct admission *admission)
 {
+    pthread_mutex_lock(&admission->mutex);
     admission->stopped = true;
+    pthread_mutex_unlock(&admission->mutex);
 }
 
 void admission_destroy(struct admission *admission)

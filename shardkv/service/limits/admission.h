@@ -1,8 +1,11 @@
 /* Shares the Raft log and the apply thread among accounts (base/limits/budget.h).
  *
  * Both serve requests in their order of arrival. So each account may have only a *window* of writes,
- * and one of reads, in flight there. Its further requests wait here, in order. The window is wide
- * while the account is alone, and narrow while others are active. It always admits one request.
+ * and one of reads, in flight there. Its further requests wait here, in order. The window is narrow
+ * while several users are active, and otherwise wide. It always admits one request.
+ *
+ * A write is checked when it leaves the queue, because permissions, quotas and pauses may change while
+ * it waits. Writes that have waited are checked on a worker, so that the apply thread is not delayed.
  *
  * The cost of a read is known only afterward. An account that has used a *slice* of the apply thread
  * while another has requests therefore yields: its remaining reads start again.
@@ -11,6 +14,7 @@
 #ifndef SHARDKV_SERVICE_LIMITS_ADMISSION_H
 #define SHARDKV_SERVICE_LIMITS_ADMISSION_H
 
+#include "base/threads/worker.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/service/deferral.h"
 
@@ -22,8 +26,10 @@ struct admission_request {
     struct blob *owner;
     uint32_t operation_count;
     void *context;
-    /* Called before a request that has waited starts. An error ends the request. May be NULL. */
-    int (*recheck)(void *context);
+    /* Called just before each start. It may replace `payload` and `owner`. False: it has answered the
+     * request, and no other callback runs. */
+    bool (*check)(struct admission_request *request);
+    bool check_reads_disk; /* of a write: check it on the worker even if it need not wait */
 
     /* A write, as for node_propose: */
     node_done_fn done;
@@ -36,15 +42,15 @@ struct admission_request {
 
 /* gives */
 struct admission *admission_create(struct node *node, struct kv_machine *machine,
-                                   struct deferral *deferral);
-/* From now on, a request fails with ERR_SHUTDOWN instead of starting. */
+                                   struct deferral *deferral, struct worker *worker);
+/* From now on, a request fails with ERR_SHUTDOWN instead of starting, and the worker gets no new job. */
 void admission_stop(struct admission *admission);
 /* Every request must have ended. */
 void admission_destroy(struct admission *admission);
 
-/* `done` or `serve` runs exactly once. With an error, it may run before this returns. */
+/* `done` or `serve` runs exactly once, unless `check` answers. With an error, it may run before this returns. */
 void admission_submit(struct admission *admission, const struct admission_request *request);
-/* Whether another account has sent the latest request, or a recent one. */
+/* Whether another user has sent the latest request, or a recent one. */
 bool admission_is_shared(struct admission *admission, uint64_t account);
 
 #endif

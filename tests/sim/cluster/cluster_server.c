@@ -369,6 +369,7 @@ static void kv_end(struct server *server)
     rpc_server_shutdown(process->rpc_server, 0);
     server->kv = NULL;
     mover_runtime_destroy(process->mover);
+    kv_service_stop(process->service);
     worker_destroy(process->worker);
     worker_destroy(process->watch_worker);
     scrubber_stop(process->scrubber);

@@ -305,6 +305,7 @@ int service_tear_down(void **state)
     rpc_destroy(fixture->client_rpc);
     node_stop(fixture->node);
     rpc_server_shutdown(fixture->server, NS_PER_S);
+    kv_service_stop(fixture->service);
     worker_destroy(fixture->worker);
     scrubber_stop(fixture->scrubber);
     comparer_destroy(fixture->comparer);

@@ -3,11 +3,11 @@
 
 #include "shardkv/service/service_internal.h"
 
-enum { HEAVY = 1, LIGHT = 2, FLOOD = 12 };
+enum { HEAVY = 1, LIGHT = 5, FLOOD = 12 }; /* both accounts are users */
 
 struct request {
     struct waiter *waiter;
-    int recheck_error;
+    int check_error;
     int error;
     uint32_t turn;
 };
@@ -33,9 +33,13 @@ static void written(void *context, int error, struct raft_position position, str
     (void)served(context, error);
 }
 
-static int recheck(void *context)
+static bool check(struct admission_request *admitted)
 {
-    return ((const struct request *)context)->recheck_error;
+    int error = ((const struct request *)admitted->context)->check_error;
+    if (error != 0) {
+        (void)served(admitted->context, error);
+    }
+    return error == 0;
 }
 
 /* The last of `requests` is another account's. None finishes before all are submitted. */
@@ -49,7 +53,7 @@ static void flood(struct service_fixture *fixture, struct admission_request form
         requests[i].waiter = &fixture->waiter;
         form.account = i < FLOOD ? HEAVY : LIGHT;
         form.context = &requests[i];
-        form.recheck = recheck;
+        form.check = check;
         admission_submit(fixture->service->admission, &form);
     }
     pthread_mutex_unlock(&gate);
@@ -66,16 +70,16 @@ static void test_writes_of_a_shared_group_wait_in_order(void **state)
                                            .owner = blob,
                                            .operation_count = BLOCK_OPERATIONS_MAX,
                                            .done = written};
-    requests[FLOOD - 1].recheck_error = ERR_CANCELED;
     flood(*state, form, requests);
     assert_int_equal(requests[FLOOD].turn, FLOOD + 1); /* the first account was alone */
     assert_int_equal(requests[FLOOD - 1].error, 0);
 
+    requests[FLOOD - 1].check_error = ERR_CANCELED;
     flood(*state, form, requests);
     assert_in_range(requests[FLOOD].turn, 1, 2);
     for (uint32_t i = 1; i < FLOOD; i++) {
         assert_true(requests[i].turn > requests[i - 1].turn);
-        assert_int_equal(requests[i].error, requests[i].recheck_error);
+        assert_int_equal(requests[i].error, requests[i].check_error);
     }
     blob_unref(blob);
 }
@@ -88,6 +92,14 @@ static void test_large_reads_yield_to_another_account(void **state)
     for (uint32_t i = 0; i <= FLOOD; i++) {
         assert_int_equal(requests[i].error, 0);
     }
+}
+
+static void test_addresses_do_not_narrow_the_window(void **state)
+{
+    struct service_fixture *fixture = *state;
+    char value[64];
+    (void)service_get(fixture, key_in(2), value);
+    assert_false(admission_is_shared(fixture->service->admission, HEAVY));
 }
 
 static void test_long_pauses_beyond_the_allowance_are_shortened(void **state)
@@ -113,6 +125,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         SERVICE_TEST(test_writes_of_a_shared_group_wait_in_order),
         SERVICE_TEST(test_large_reads_yield_to_another_account),
+        SERVICE_TEST(test_addresses_do_not_narrow_the_window),
         cmocka_unit_test(test_long_pauses_beyond_the_allowance_are_shortened),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -619,17 +619,36 @@ static void test_waiting_writer_is_noted_behind_a_small_read_lock(void **state)
 {
     (void)state;
     const struct txn_step read = STEP(TXN_IF_VERSION, "c", "");
-    struct buf packed_steps = {0};
-    struct buf packed = {0};
     user = 1;
-    const struct txn_part part = prepare_of(3, UINT32_MAX, &read, 1, &packed_steps);
-    const struct op op = op_of(&part, &packed);
+    yields = true;
     assert_int_equal(prepare(LARGE, UINT32_MAX, &read, 1).error, 0);
-    assert_false(kv_renewals_delays_writer(single.replica.machine, &op, single.log.time_ms));
+    restart();
+    assert_false(small_prepare_is_paused(&read, 1));
     assert_int_equal(prepare(OTHER, UINT32_MAX, STEPS(PUT("c", "1"))).error, ERR_BUSY);
-    assert_true(kv_renewals_delays_writer(single.replica.machine, &op, single.log.time_ms));
-    buf_deinit(&packed);
-    buf_deinit(&packed_steps);
+    assert_true(small_prepare_is_paused(&read, 1));
+}
+
+static void test_reader_that_keeps_delaying_writers_is_paused(void **state)
+{
+    (void)state;
+    const struct txn_step unrelated = STEP(TXN_IF_VERSION, "d", "");
+    user = 1;
+    yields = true;
+    for (uint64_t id = 1; id <= 2; id++) {
+        assert_false(prepare_is_paused(0, 0, &unrelated, 1));
+        assert_int_equal(prepare(id, 0, STEPS(STEP(TXN_IF_VERSION, "c", ""))).error, 0);
+        assert_int_equal(kv_single_put(&single, 0, K("c"), "2").error, ERR_BUSY);
+        pass_time(TXN_YIELD_MS);
+        assert_int_equal(kv_single_put(&single, 0, K("c"), "2").error, ERR_BUSY);
+        assert_int_equal(verb(TXN_CANCEL, id).error, 0);
+    }
+    pass_time(3ull * TXN_YIELD_MS);
+    assert_true(small_prepare_is_paused(&unrelated, 1));
+    user = 1 + KV_RENEWAL_SLOTS;
+    assert_false(small_prepare_is_paused(&unrelated, 1));
+    user = 1;
+    pass_time(TXN_YIELD_MS);
+    assert_false(small_prepare_is_paused(&unrelated, 1));
 }
 
 static void test_small_locks_of_one_user_do_not_fill_the_shard(void **state)
@@ -769,6 +788,7 @@ int main(void)
         TEST(test_large_ask_ends_a_lease_but_not_a_decision),
         TEST(test_waiting_writer_pauses_the_read_locks_that_yield),
         TEST(test_waiting_writer_is_noted_behind_a_small_read_lock),
+        TEST(test_reader_that_keeps_delaying_writers_is_paused),
         TEST(test_small_locks_of_one_user_do_not_fill_the_shard),
         TEST(test_retry_as_another_user_is_not_executed_again),
         TEST(test_prepared_bytes_are_the_unfinished_writes_under_a_prefix),
