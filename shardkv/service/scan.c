@@ -238,6 +238,9 @@ static bool scan_job(void *context, bool stopping)
     struct scan *scan = context;
     size_t reply_bytes = scan->group == NULL ? scan->request.bytes_max : 0;
     int error = stopping ? ERR_SHUTDOWN : service__check_call(scan->call, reply_bytes);
+    if (error == 0) {
+        error = service__reauthorize(scan->service, scan->call, METHOD_KV_SCAN, scan->owner);
+    }
     if (error != 0 && scan->group == NULL) {
         finish(scan, error, NULL);
         return true;

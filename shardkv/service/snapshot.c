@@ -257,6 +257,9 @@ static bool read_job(void *context, bool stopping)
 {
     struct snapshot_call *call = context;
     int error = stopping ? ERR_SHUTDOWN : service__check_call(call->call, KV_VIEW_PAGE_BYTES);
+    if (error == 0) {
+        error = service__reauthorize(call->service, call->call, METHOD_KV_SNAPSHOT, call->owner);
+    }
     if (error != 0) {
         finish(call, error, NULL);
         return true;

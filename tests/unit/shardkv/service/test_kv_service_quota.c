@@ -241,6 +241,118 @@ static void test_kv_service_quota_counts_bytes_and_refuses_what_grows(void **sta
     assert_int_equal(service_put(fixture, &no_header, key_in(2), "more").header.error, 0);
 }
 
+static pthread_mutex_t stall = PTHREAD_MUTEX_INITIALIZER;
+
+static void stall_thread(void *waiter, int error)
+{
+    waiter_add(waiter, error, BYTES_EMPTY);
+    pthread_mutex_lock(&stall);
+    pthread_mutex_unlock(&stall);
+}
+
+static bool stall_worker(void *waiter, bool stopping)
+{
+    (void)stopping;
+    stall_thread(waiter, 0);
+    return true;
+}
+
+static void revoke_all(void)
+{
+    static const struct roles_change changes[] = {
+        {.kind = ROLES_USER_ADD, .user = "root"},
+        {.kind = ROLES_USER_GRANT, .user = "root", .role = ROLES_ADMIN},
+        {.kind = ROLES_ENABLE, .by = "root", .at_ms = 1000},
+    };
+    struct roles roles;
+    struct buf encoded = {0};
+    char why[256];
+    roles_init(&roles);
+    for (size_t i = 0; i < sizeof(changes) / sizeof(changes[0]); i++) {
+        assert_int_equal(roles_change(&roles, &changes[i], why, sizeof(why)), 0);
+    }
+    roles_encode(&roles, &encoded);
+    auth_take_roles(auth, buf_view(&encoded));
+    buf_deinit(&encoded);
+    roles_deinit(&roles);
+}
+
+/* Sends a batch of two operations, and revokes all permissions while it waits. */
+static void revoke_while_waiting(struct service_fixture *fixture, enum op_kind kind, int second_error)
+{
+    const struct rpc_stream_events events = {.message = on_message, .closed = on_closed};
+    struct waiter *waiter = &fixture->waiter;
+    struct rpc_stream *stream = NULL;
+    struct buf block = {0};
+    waiter_reset(waiter);
+    assert_int_equal(rpc_stream_open(fixture->channel, METHOD_KV_BATCH, &events, waiter, 1 << 20, &stream), 0);
+    pthread_mutex_lock(&stall);
+    assert_int_equal(worker_add(fixture->worker, stall_worker, waiter), 0);
+    assert_int_equal(node_read(fixture->node, stall_thread, waiter), 0);
+    waiter_wait(waiter, 2);
+    const struct op op = {.kind = kind, .shard = 2, .key = bytes_of_string(key_in(2))};
+    block_put_header(&block, &(struct block_header){.count = 2});
+    block_put_op(&block, &op);
+    block_put_op(&block, &op);
+    /* The copy for another cluster is refused at once, which shows that the first has arrived. */
+    for (uint64_t i = 0; i < 2; i++) {
+        struct buf request = {0};
+        const struct msg_batch_request batch = {.batch_id = 1 + i, .cluster_id = CLUSTER + i, .reads = op_reads(kind), .operations = buf_view(&block)};
+        msg_batch_request_encode(&batch, &request);
+        assert_int_equal(rpc_stream_send(stream, &request), 0);
+    }
+    waiter_wait(waiter, 3);
+    waiter_reset(waiter);
+    revoke_all();
+    pthread_mutex_unlock(&stall);
+    waiter_wait(waiter, 1);
+    rpc_stream_cancel(stream);
+    waiter_wait(waiter, 2);
+    rpc_stream_unref(stream);
+    buf_deinit(&block);
+
+    struct reader reader = reader_of(buf_view(&waiter->bytes));
+    struct msg_batch_response response;
+    uint32_t count = 0;
+    assert_int_equal(msg_batch_response_decode(get_sized(&reader, SIZE_MAX), &response), 0);
+    assert_int_equal(results_open(response.results, &reader, &count), 0);
+    for (uint32_t i = 0; i < 2; i++) {
+        struct op_result result;
+        assert_int_equal(results_next(&reader, kind, &result), 0);
+        assert_int_equal(result.error, i == 0 ? ERR_DENIED : second_error);
+    }
+    msg_batch_response_deinit(&response);
+}
+
+static void test_write_that_waits_for_row_lookups_obeys_a_revocation(void **state)
+{
+    assert_int_equal(service_put(*state, &no_header, key_in(2), "v").header.error, 0);
+    set_quota(0, 1);
+    wait_counted(*state, strlen(key_in(2)) + 1);
+    revoke_while_waiting(*state, OP_PUT, ERR_DENIED);
+}
+
+static void test_waiting_read_obeys_a_revocation(void **state)
+{
+    leave_one_operation(*state);
+    revoke_while_waiting(*state, OP_GET, ERR_BUSY);
+}
+
+/* The fixture's server has no guard, so the scan arrives as if it had been authorized earlier. */
+static void test_waiting_scan_obeys_a_revocation(void **state)
+{
+    struct buf request = {0};
+    struct buf reply = {0};
+    struct msg_scan_response response;
+    revoke_all();
+    msg_scan_request_encode(&(struct msg_scan_request){.shard = 2}, &request);
+    service_call(*state, METHOD_KV_SCAN, &request, &reply);
+    assert_int_equal(msg_scan_response_decode(buf_view(&reply), &response), 0);
+    assert_int_equal(response.header.error, ERR_DENIED);
+    msg_scan_response_deinit(&response);
+    buf_deinit(&reply);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -249,6 +361,9 @@ int main(void)
         TEST(test_kv_service_quota_over_the_rate_a_command_is_told_when_to_come_back),
         TEST(test_kv_service_quota_refuses_operations_of_a_block_each_by_itself),
         TEST(test_kv_service_quota_counts_bytes_and_refuses_what_grows),
+        TEST(test_write_that_waits_for_row_lookups_obeys_a_revocation),
+        TEST(test_waiting_read_obeys_a_revocation),
+        TEST(test_waiting_scan_obeys_a_revocation),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
