@@ -43,6 +43,7 @@ struct kv_service {
     struct op_metrics *operations; /* NULL: without options.clock, as the next */
     struct shard_metrics *shards;
     struct slow_calls *slow_calls;
+    _Atomic uint64_t offload_until_ms; /* log time; see `validated` in snapshot.c */
     struct budget fill_slots;       /* fill.c */
     struct budget group_scan_slots; /* scan.c */
     pthread_mutex_t mutex;          /* guards the rest */

@@ -148,25 +148,52 @@ static void take_pinned_versions(struct snapshot_call *call, uint64_t moment)
     }
 }
 
-static void validated(void *context, int error, struct raft_position position, struct bytes result)
+/* takes `call`, whose entry at `index` is applied */
+static void finish_validation(struct snapshot_call *call, int error, uint64_t index)
 {
-    struct snapshot_call *call = context;
     struct kv_machine *machine = call->service->options.machine;
     if (error == 0 && call->request.keys.count > 0) {
         error = service__check_call(call->call, KV_VIEW_PAGE_BYTES);
     }
-    if (error == 0 && kv_command_result(result) != 0) {
-        call->response.conflict = true; /* the first shard has left */
-    } else if (error == 0) {
+    if (error == 0 && !call->response.conflict) {
         error = kv_barrier_validate(machine, &call->request, &call->response, &call->values);
         error = error == ERR_INVALID ? error : store_failure_stop(error, "snapshot");
         if (call->request.pin) {
-            kv_pin_adopt(machine, (struct kv_pin){call->request.id, position.index, call->user});
-            take_pinned_versions(call, position.index);
+            kv_pin_adopt(machine, (struct kv_pin){call->request.id, index, call->user});
+            take_pinned_versions(call, index);
         }
     }
     deferral_end(call->service->deferral, call->request.id);
     finish(call, error, NULL);
+}
+
+static bool validate_job(void *context, bool stopping)
+{
+    finish_validation(context, stopping ? ERR_SHUTDOWN : 0, 0);
+    return true;
+}
+
+/* Keys are read at once, before further writes can conflict. After a slow read, they are read for a
+ * while on the worker, which accounts share fairly, and which takes turns with the apply thread. */
+static void validated(void *context, int error, struct raft_position position, struct bytes result)
+{
+    enum { SLOW_MS = 3, OFFLOAD_FACTOR = 8 };
+    struct snapshot_call *call = context;
+    struct kv_service *service = call->service;
+    call->response.conflict =
+        error == 0 && kv_command_result(result) != 0; /* the first shard has left */
+    uint64_t begun_ms = node_log_time(service->options.node);
+    if (error == 0 && call->request.keys.count > 0 && begun_ms < service->offload_until_ms) {
+        error = worker_add_for(service->options.worker, call->memory.account, validate_job, call);
+        if (error == 0) {
+            return;
+        }
+    }
+    finish_validation(call, error, position.index);
+    uint64_t now_ms = node_log_time(service->options.node);
+    if (now_ms >= begun_ms + SLOW_MS) {
+        service->offload_until_ms = now_ms + OFFLOAD_FACTOR * (now_ms - begun_ms);
+    }
 }
 
 /* PIN and RENEW close the barrier (kv_barrier.h); the others are for older replicas. */

@@ -12,6 +12,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* Also counts the values that the client already has. Each further page may meet a conflict. */
+enum { VALIDATE_READ_BYTES_MAX = 4 * VALUE_BYTES_MAX };
+
 struct barrier_shard {
     uint32_t shard;
     bool read;
@@ -520,6 +523,7 @@ static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
                      struct buf *values)
 {
     bool fits = true;
+    size_t read_bytes = 0;
     for (uint32_t i = 0; i < request->keys.count && fits && !out->conflict; i++) {
         struct bytes key = request->keys.items[i];
         if (barrier->key_count == 0 || !has_key(barrier, key)) {
@@ -541,6 +545,8 @@ static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
             msg_views_add(&out->values, bytes_of(NULL, value.size));
             buf_append_bytes(values, value);
         }
+        read_bytes += row.pinned.bytes.size;
+        fits = fits && read_bytes < VALIDATE_READ_BYTES_MAX;
         kv__row_release(machine, &row);
     }
     msg_views_place(&out->values, values);

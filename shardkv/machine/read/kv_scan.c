@@ -7,6 +7,7 @@
 enum {
     PIECE_ROWS_MIN = 64,         /* an iterator costs as much as so many rows */
     GROWN_PIECE_ROWS_MAX = 2048, /* buffered rows are collected under the apply lock */
+    PAGE_READ_BYTES_MAX = VALUE_BYTES_MAX, /* also counts the values that the page omits */
 };
 
 /* The first key that sorts behind all that begin with `key`. There is one: a store key does not begin
@@ -154,6 +155,7 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
 {
     const struct store_ops *ops = scan->machine->store.ops;
     int error = 0;
+    size_t read_bytes = 0;
     while (scan->taken && error == 0 && ops->iterator_valid(iterator)) {
         struct bytes key = ops->iterator_key(iterator);
         struct bytes value = ops->iterator_value(iterator);
@@ -163,6 +165,10 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
             gap_walk_row(&scan->walk, key); /* so that each retry does not skip as much again */
             break;
         }
+        if (read_bytes >= PAGE_READ_BYTES_MAX && scan->any && scan->range->rows > 0) {
+            break;
+        }
+        read_bytes += value.size;
         error = data_row_decode(value, &row);
         if (error == 0 && row.end_ms != 0 && row.end_ms <= time->shard_ms &&
             !MUTANT(scan_returns_expired_key)) {

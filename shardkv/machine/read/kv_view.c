@@ -83,7 +83,8 @@ static int read_page(struct kv_machine *machine, const struct view *view,
         struct store_value pinned = {0};
         struct data_row row = {0};
         error = view_get(machine, view, request->keys.items[i], &pinned, &row);
-        read_bytes += row.value.size;
+        read_bytes +=
+            row.version != 0 ? row.value.size : pinned.bytes.size; /* it may have expired */
         fits = i == 0 || read_bytes <= KV_VIEW_PAGE_BYTES;
         if (error == 0 && fits) {
             bool known = row.version == request->known_versions.items[i];
