@@ -271,7 +271,9 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     if (message.with_operations) {
         fill_operations(service, rpc_call_caller(call), status->response);
     }
-    status->with_hash = message.with_hash;
+    /* The hash reads every key, on the thread that flushes the store and sends snapshots. */
+    const struct rpc_caller *caller = rpc_call_caller(call);
+    status->with_hash = message.with_hash && (auth_is_staff(service->options.auth, caller) || auth_reads_all(service->options.auth, caller));
     if (message.without_sizes) {
         finish_sized(status);
         return;
