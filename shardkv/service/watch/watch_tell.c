@@ -18,6 +18,9 @@ enum {
     STEPS_A_TURN = 1024,             /* of each account */
     OUT_BYTES = 256 * 1024,          /* one message, unless a single change is larger */
     ALL_OUT_BYTES = 8 * 1024 * 1024, /* unsent messages of all watchers, which are not charged */
+    /* The bytes of one piece that are sent before each account is limited to ACCOUNT_OUT_BYTES more. */
+    SHARED_OUT_BYTES = 32 * 1024 * 1024,
+    ACCOUNT_OUT_BYTES = 8 * 1024 * 1024, /* also in each turn of the watches that are behind */
     POSITIONS_EVERY_MS = 1000,
     POSITIONS_SHARE = 20, /* of the time goes to telling them, at most */
 };
@@ -29,6 +32,50 @@ void watch__know_shard(struct key_watch *hub, uint32_t shard, uint64_t newest)
         told->known = true;
         told->number = change_log_number_before(hub->changes, shard, hub->at, newest);
     }
+}
+
+/* ---- each account's share of a piece or a turn ---- */
+
+struct share {
+    uint64_t account;
+    uint32_t steps;
+    size_t bytes;
+};
+
+struct shares {
+    size_t shared_bytes;
+    ARRAY(struct share) list;
+};
+
+static struct share *share_of(struct shares *shares, const struct watcher *watcher)
+{
+    size_t i = 0;
+    while (i < shares->list.count && shares->list.items[i].account != watcher->memory.account) {
+        i++;
+    }
+    if (i == shares->list.count) {
+        ARRAY_PUSH(&shares->list, (struct share){.account = watcher->memory.account});
+    }
+    return &shares->list.items[i];
+}
+
+/* Returns whether the watcher's account may be sent so much more of the piece. */
+static bool take_share(const struct key_watch *hub, struct shares *shares,
+                       const struct watcher *watcher, size_t bytes)
+{
+    if (shares->shared_bytes < SHARED_OUT_BYTES) {
+        shares->shared_bytes += bytes;
+        return true;
+    }
+    if (shares->list.count == 0) {
+        for (const struct watcher *other = hub->watchers; other != NULL; other = other->next) {
+            (void)share_of(shares, other);
+        }
+    }
+    struct share *share = share_of(shares, watcher);
+    bool fits = share->bytes < ACCOUNT_OUT_BYTES || shares->list.count == 1;
+    share->bytes += bytes;
+    return fits;
 }
 
 /* ---- falling behind -------------------------------------------------------------------------- */
@@ -158,7 +205,7 @@ static void put_change(const struct key_watch *hub, const struct kept_change *ch
     metric_add(&watch_told_count, id_count);
 }
 
-static void tell_change(struct key_watch *hub, uint32_t i)
+static void tell_change(struct key_watch *hub, struct shares *shares, uint32_t i)
 {
     const struct kept_change *change = &hub->piece.changes[i];
     struct telling telling = {.hub = hub, .change = change};
@@ -175,6 +222,14 @@ static void tell_change(struct key_watch *hub, uint32_t i)
         struct watcher *watcher = hub->found;
         hub->found = watcher->found;
         hub->out_bytes -= watcher->out.size;
+        size_t bytes =
+            change->key.size + change->value.size + watcher->id_count * sizeof(*watcher->ids);
+        if (!take_share(hub, shares, watcher, bytes)) {
+            watcher->id_count = 0;
+            buf_deinit(&watcher->out);
+            watcher_falls_behind(hub, watcher, i + 1);
+            continue;
+        }
         put_change(hub, change, watcher->ids, watcher->id_count, &watcher->out);
         hub->out_bytes += watcher->out.size;
         watcher->id_count = 0;
@@ -202,9 +257,11 @@ static void tell_piece(struct key_watch *hub)
         return;
     }
     hub->piece_number++;
+    struct shares shares = {0};
     for (uint32_t i = 0; i < hub->piece.count; i++) {
-        tell_change(hub, i);
+        tell_change(hub, &shares, i);
     }
+    ARRAY_DEINIT(&shares.list);
     flush_all(hub, hub->piece.count);
     change_piece_release(&hub->piece);
 }
@@ -230,7 +287,7 @@ static void lose(struct key_watch *hub, struct watch *watch, const struct kv_tab
 
 /* `all_told`: hub->at is after every change that was made before `table`. */
 static void step(struct key_watch *hub, struct watch *watch, const struct kv_table *table,
-                 bool all_told)
+                 bool all_told, struct share *share)
 {
     struct change_piece *piece = &hub->piece;
     if (!change_log_read_shard(hub->changes, watch->shard, watch->after, hub->at, piece)) {
@@ -264,6 +321,7 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
             put_change(hub, change, &watch->id, 1, &out);
         }
     }
+    share->bytes += out.size;
     if (out.size > 0 && rpc_stream_send(watch->watcher->stream, &out) != 0) {
         watch->watcher->full = true;
     } else {
@@ -273,15 +331,10 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
     change_piece_release(piece);
 }
 
-struct account_steps {
-    uint64_t account;
-    uint32_t count;
-};
-
 /* True: there is more to do. */
 static bool catch_up(struct key_watch *hub, const struct kv_table *table, bool all_told)
 {
-    ARRAY(struct account_steps) steps = {0};
+    struct shares shares = {0};
     struct watch *watch = hub->behind;
     for (struct watch *next = NULL; watch != NULL; watch = next) {
         const struct watcher *watcher = watch->watcher;
@@ -289,18 +342,12 @@ static bool catch_up(struct key_watch *hub, const struct kv_table *table, bool a
         if (watcher->full || watcher->ended) {
             continue;
         }
-        size_t i = 0;
-        while (i < steps.count && steps.items[i].account != watcher->memory.account) {
-            i++;
-        }
-        if (i == steps.count) {
-            ARRAY_PUSH(&steps, (struct account_steps){.account = watcher->memory.account});
-        }
-        if (steps.items[i].count++ < STEPS_A_TURN) {
-            step(hub, watch, table, all_told);
+        struct share *share = share_of(&shares, watcher);
+        if (share->steps++ < STEPS_A_TURN && share->bytes < ACCOUNT_OUT_BYTES) {
+            step(hub, watch, table, all_told, share);
         }
     }
-    ARRAY_DEINIT(&steps);
+    ARRAY_DEINIT(&shares.list);
     for (watch = hub->behind; watch != NULL; watch = watch->next) {
         if (!watch->watcher->full && !watch->watcher->ended) {
             return true;
