@@ -14,8 +14,8 @@ struct sm_command {
     struct raft_position position;
     /* log time: never goes back along the log, never jumps with a machine's clock */
     uint64_t time_ms;
-    /* Log time more precisely, and the proposer's wall clock. Both are 0 below NODE_LEVEL_V0_4, and
-     * only date changes for watchers. */
+    /* Log time more precisely, and the proposer's wall clock. Both are 0 below NODE_LEVEL_V0_4, which
+     * gives the entry's level. Their values only date changes for watchers. */
     uint64_t time_us;
     uint64_t unix_ms;
     struct bytes payload; /* as proposed */

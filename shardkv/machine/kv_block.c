@@ -21,6 +21,7 @@ struct block_run {
     struct kv_machine *machine;
     const struct block_header *header;
     uint64_t time_ms;
+    bool counts_cost; /* from NODE_LEVEL_V0_4 on */
     uint8_t flags;
 };
 
@@ -430,6 +431,25 @@ static void read_ops(const struct block_run *block, struct block_reader *reader,
     }
 }
 
+static int run_counted(struct block_run *block, const struct coming_op *coming,
+                       struct op_result *result)
+{
+    struct kv_machine *machine = block->machine;
+    struct row_reads reads = {0};
+    machine->row_reads = &reads;
+    int error = run_op(block, &coming->op, coming->fingerprint, result);
+    machine->row_reads = NULL;
+    if (reads.value_bytes > 0 && block->counts_cost) {
+        apply_cost_add(&machine->cost, &coming->op, result, reads, machine->keeps_changes);
+    }
+    return error;
+}
+
+static uint8_t cost_flags(uint64_t bytes)
+{
+    return (uint8_t)(bytes == 0 ? 0 : (64 - __builtin_clzll(bytes)) << KV_RESULT_COST_SHIFT);
+}
+
 /* Of this very block, when a crash came behind a barrier within it. */
 static uint32_t ops_applied_before(const struct kv_machine *machine,
                                    const struct sm_command *command, uint32_t ordinal)
@@ -446,8 +466,10 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
     if (block_open(command->payload, &reader) != 0) {
         return 0; /* the leader checked it before; whoever waits sees an empty answer */
     }
-    struct block_run block = {
-        .machine = machine, .header = &reader.header, .time_ms = command->time_ms};
+    struct block_run block = {.machine = machine,
+                              .header = &reader.header,
+                              .time_ms = command->time_ms,
+                              .counts_cost = command->time_us != 0};
     size_t flags_at = 0;
     if (out != NULL) {
         flags_at = out->size;
@@ -455,6 +477,9 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
         results_put_count(out, reader.header.count);
     }
     uint32_t applied_before = ops_applied_before(machine, command, ordinal);
+    if (applied_before == 0) {
+        machine->cost.block_bytes = 0;
+    }
     struct coming_op ops[OPS_TOGETHER];
     for (uint32_t i = 0; i < reader.header.count; i++) {
         uint32_t left = reader.header.count - i;
@@ -465,11 +490,12 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
             continue; /* nobody has waited for the result since before the crash */
         }
         const struct coming_op *coming = &ops[i % OPS_TOGETHER];
-        struct op_result result = {.error = coming->error};
-        int error = 0;
-        if (result.error == 0) {
-            error = run_op(&block, &coming->op, coming->fingerprint, &result);
+        if (apply_cost_cuts(&machine->cost, &coming->op)) {
+            block.flags |= KV_RESULT_CUT;
+            break;
         }
+        struct op_result result = {.error = coming->error};
+        int error = result.error == 0 ? run_counted(&block, coming, &result) : 0;
         if (error == 0 && machine->overlay.copied_bytes > machine->options.copied_bytes_max) {
             error = kv__barrier(machine, command->position.index, ordinal,
                                 MUTANT(barrier_omits_last_operation) ? i : i + 1);
@@ -482,7 +508,7 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
         }
     }
     if (out != NULL) {
-        out->data[flags_at] = block.flags;
+        out->data[flags_at] = block.flags | cost_flags(machine->cost.block_bytes);
     }
     return 0;
 }

@@ -136,6 +136,9 @@ enum {
 
 enum {
     KV_RESULT_REFUSED = 1, /* some operation was refused with WRONG_GROUP or SHARD_MOVING */
+    KV_RESULT_CUT =
+        2, /* the last operations were not executed, and have no results (limits/apply_cost.h) */
+    KV_RESULT_COST_SHIFT = 2, /* the bits from here on are the bit width of the block's cost */
 };
 
 /* What came of comparing the replicas' rows at one mark. */

@@ -41,12 +41,16 @@ static void put_applied(struct kv_machine *machine, struct raft_position positio
     put_u64(&machine->scratch, position.term);
     put_u64(&machine->scratch, machine->partial_index);
     put_u32(&machine->scratch, machine->partial_count);
-    if (machine->partial_ops > 0 || machine->rows_end) { /* unknown to earlier versions */
+    bool has_cost = machine->partial_index != 0 && machine->cost.entry_bytes > 0;
+    if (machine->partial_ops > 0 || machine->rows_end || has_cost) { /* unknown to earlier versions */
         put_u32(&machine->scratch, machine->partial_ops);
     }
-    if (machine->rows_end) {
+    if (machine->rows_end || has_cost) {
         put_u64(&machine->scratch,
                 MUTANT(expired_key_returns_after_restart) ? 0 : machine->time_ms);
+    }
+    if (has_cost) {
+        apply_cost_encode(&machine->cost, &machine->scratch);
     }
     machine->store.ops->batch_put(machine->batch, key_applied(), buf_view(&machine->scratch));
 }
@@ -68,6 +72,7 @@ int kv__load_applied(struct kv_machine *machine)
         machine->partial_count = get_u32(&reader);
         machine->partial_ops = reader_left(&reader) > 0 ? get_u32(&reader) : 0;
         machine->time_ms = reader_left(&reader) > 0 ? get_u64(&reader) : 0;
+        apply_cost_decode(&reader, &machine->cost);
         error = reader_done(&reader) ? 0 : ERR_CORRUPT;
         machine->store.ops->value_release(machine->store.store, &value);
     } else if (error == ERR_NOT_FOUND) {
@@ -562,6 +567,9 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
     machine->stamp = (struct entry_stamp){
         .term = command->time_us != 0 ? command->position.term : 0, .time_us = command->time_us};
     machine->unix_ms = command->unix_ms;
+    if (ordinal == 0 && (command->position.index != machine->partial_index || machine->partial_ops == 0)) {
+        apply_cost_reset(&machine->cost);
+    }
     struct kv_command decoded;
     int answer = kv_command_decode(command->payload, &decoded);
     int error = 0;
@@ -575,6 +583,7 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
             return kv__apply_block(machine, command, ordinal);
         }
         if (error == 0) {
+            apply_cost_reset(&machine->cost);
             error = apply_lifecycle(machine, &decoded, command, &answer);
         }
     }

@@ -6,6 +6,7 @@
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/kv_machine.h"
+#include "shardkv/machine/limits/apply_cost.h"
 #include "shardkv/machine/overlay.h"
 #include "shardkv/machine/read/key_gaps.h"
 #include "shardkv/machine/read/row_readers.h"
@@ -146,6 +147,8 @@ struct kv_machine {
                                in the store already: a replay after a crash skips them */
     uint32_t partial_count;
     uint32_t partial_ops; /* the same for the first operations of the command behind those */
+    struct apply_cost cost;
+    struct row_reads *row_reads; /* of the write that is being executed; else NULL */
     struct buf scratch;
     struct row_readers *readers; /* NULL: options.reads_together is false */
     struct gathered_reads reads;
@@ -256,6 +259,7 @@ struct kv_row_change {
     uint64_t txn;       /* for the change log, as msg_key_change.txn; 0: not in a transaction */
     uint32_t locked_ms; /* the same, as msg_key_change.locked_ms */
     bool ended;         /* DELETE: because that was over */
+    bool skips_log; /* the change log would evict it before its transaction ends */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
  * back. The first release gave none to deletes (then: 0), and its replicas apply the same log: so deletes take

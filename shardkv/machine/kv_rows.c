@@ -14,10 +14,19 @@ static void judge_end(const struct kv_machine *machine, uint32_t shard, struct k
     }
 }
 
+static void count_read(const struct kv_machine *machine, const struct data_row *row)
+{
+    if (machine->row_reads != NULL) {
+        machine->row_reads->value_bytes += row->value.size;
+        machine->row_reads->last_version = row->version;
+    }
+}
+
 static int decode_pinned(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
 {
     out->found = true;
     int error = data_row_decode(out->pinned.bytes, &out->row);
+    count_read(machine, &out->row);
     if (error == 0 && out->row.end_ms != 0) {
         judge_end(machine, shard, out);
     }
@@ -34,6 +43,7 @@ int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
         out->found = !row->deleted;
         out->row =
             (struct data_row){.version = row->version, .end_ms = row->end_ms, .value = row->value};
+        count_read(machine, &out->row);
         if (row->end_ms != 0) {
             judge_end(machine, shard, out);
         }
@@ -105,7 +115,7 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
         break;
     }
     row->end_ms = change->end_ms;
-    if (machine->keeps_changes) {
+    if (machine->keeps_changes && !change->skips_log) {
         kv__keep_change(machine, change, row, version);
     }
     return version;

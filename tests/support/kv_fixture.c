@@ -131,6 +131,7 @@ void kv_replica_apply(struct kv_replica *replica, const struct kv_log *log, uint
         commands[i] = (struct sm_command){
             .position = {command->index, 1},
             .time_ms = command->time_ms,
+            .time_us = log->is_v0_4 ? command->time_ms * 1000 : 0,
             .payload = blob_view(command->payload),
             .result = results,
         };

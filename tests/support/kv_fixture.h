@@ -27,6 +27,7 @@ struct kv_log {
     struct log_command *commands;
     size_t count;
     size_t capacity;
+    bool is_v0_4; /* its entries have precise times */
     uint64_t last_index;
     uint64_t time_ms;
 };

@@ -22,6 +22,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum {
+    LARGE_VALUE_BYTES = 32 * 1024, /* reading it again costs more than comparing the keys of all steps */
+    MANY_APPENDS = 8,
+};
+
 struct txn_run {
     struct kv_machine *machine;
     uint64_t txn;       /* in its changes */
@@ -30,6 +35,8 @@ struct txn_run {
     uint32_t shards[TXN_STEPS_MAX]; /* of each step */
     uint32_t count;
     struct txn_key_state states[TXN_STEPS_MAX]; /* after each step that writes */
+    bool known_to_hold[TXN_STEPS_MAX]; /* conditions that an earlier read has answered */
+    uint32_t evicted_count; /* the change log cannot keep the changes of so many first steps */
     size_t copied; /* values that are copied to be appended to: all are in memory at once */
     /* A chunk of a large transaction; else NULL: */
     const struct txn_entry *own;         /* its earlier chunks in the shard */
@@ -168,6 +175,16 @@ static bool has_ended_undecided(const struct txn_run *run, const struct txn_step
                TXN_FREE;
 }
 
+static void answer_later_conditions(struct txn_run *run, uint32_t at, const struct kv_row_view *row)
+{
+    for (uint32_t i = at + 1; i < run->count; i++) {
+        const struct txn_step *step = &run->steps[i];
+        if (!txn_step_writes(step) && bytes_equal(step->key, run->steps[at].key)) {
+            run->known_to_hold[i] = holds(step, row);
+        }
+    }
+}
+
 /* *refusal: why the step stands in the way, or 0. */
 static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
 {
@@ -176,12 +193,19 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
     if (txn_step_writes(step)) {
         return judge_write(run, at, refusal);
     }
+    if (run->known_to_hold[at]) {
+        return 0;
+    }
     struct kv_row_view row;
     int error = kv__row_get(run->machine, run->shards[at], step->key, &row);
     if (error == 0) {
         *refusal = has_ended_undecided(run, step, &row) ? ERR_BUSY
                    : holds(step, &row)                  ? 0
                                                         : ERR_VERSION_MISMATCH;
+        bool expired = !row.found && row.filed_ms != 0; /* its size is not known here */
+        if (*refusal == 0 && (expired || row.row.value.size >= LARGE_VALUE_BYTES)) {
+            answer_later_conditions(run, at, &row);
+        }
         kv__row_release(run->machine, &row);
     }
     return error;
@@ -189,6 +213,7 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
 
 static int judge(struct txn_run *run, struct op_result *result)
 {
+    memset(run->known_to_hold, 0, run->count * sizeof(run->known_to_hold[0]));
     for (uint32_t i = 0; i < run->count; i++) {
         int error = judge_step(run, i, &result->error);
         if (error != 0 || result->error != 0) {
@@ -197,6 +222,46 @@ static int judge(struct txn_run *run, struct op_result *result)
         }
     }
     return 0;
+}
+
+/* Each append copies its whole value into the change log, up to 8 GiB in all. Finds the changes that
+ * the later ones would evict. Overwrites the sizes in run->states. */
+static int count_evicted(struct txn_run *run)
+{
+    uint32_t append_count = 0;
+    run->evicted_count = 0;
+    for (uint32_t i = 0; i < run->count && run->machine->keeps_changes; i++) {
+        append_count += run->steps[i].kind == TXN_APPEND;
+    }
+    if (append_count < MANY_APPENDS) {
+        return 0;
+    }
+    for (uint32_t i = 0; i < run->count; i++) {
+        const struct txn_step *step = &run->steps[i];
+        run->states[i].size = 0;
+        int error = step->kind == TXN_APPEND ? load_state(run, i) : 0;
+        if (error != 0) {
+            return error;
+        }
+        run->states[i].size += txn_step_writes(step) ? step->value.size : 0;
+    }
+    uint64_t bytes_max = change_log_capacity(run->machine->changes) + VALUE_BYTES_MAX;
+    run->evicted_count = run->count;
+    for (uint64_t bytes = 0; run->evicted_count > 0 && bytes <= bytes_max;) {
+        bytes += run->states[--run->evicted_count].size;
+    }
+    return 0;
+}
+
+/* A later change of the shard must follow: the gap before its number reports the loss to watchers. */
+static bool skips_log(const struct txn_run *run, uint32_t at)
+{
+    for (uint32_t i = at + 1; at < run->evicted_count && i < run->count; i++) {
+        if (run->steps[i].kind == TXN_APPEND && run->shards[i] == run->shards[at]) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static int change(const struct txn_run *run, const struct txn_step *step, uint64_t *version)
@@ -208,7 +273,8 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
                                  .shard = shard,
                                  .txn = run->txn,
                                  .locked_ms = run->locked_ms,
-                                 .key = step->key,
+                                 .skips_log = skips_log(run, (uint32_t)(step - run->steps)),
+.key = step->key,
                                  .value = step->value};
     struct kv_row_view row = {0};
     if (step->value.data == run->states[step - run->steps].text) {
@@ -271,17 +337,14 @@ static int check_keys(struct txn_run *run, const struct op *op)
     return 0;
 }
 
-static int make_changes(const struct txn_run *run, struct op_result *result)
+static int make_changes(struct txn_run *run, struct op_result *result)
 {
     result->version = 0;
-    for (uint32_t i = 0; i < run->count; i++) {
-        int error =
-            txn_step_writes(&run->steps[i]) ? change(run, &run->steps[i], &result->version) : 0;
-        if (error != 0) {
-            return error;
-        }
+    int error = count_evicted(run);
+    for (uint32_t i = 0; i < run->count && error == 0; i++) {
+        error = txn_step_writes(&run->steps[i]) ? change(run, &run->steps[i], &result->version) : 0;
     }
-    return 0;
+    return error;
 }
 
 /* A restore joins changes by this number. Clients choose their IDs, so only a cryptographic hash

@@ -4,6 +4,8 @@
 #include "base/assert.h"
 #include "base/limits/budget.h"
 #include "base/min_max.h"
+#include "shardkv/machine/kv_command.h"
+#include "shardkv/service/limits/cut_block.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -18,7 +20,8 @@ enum {
     WIDE_WINDOW = 32 * 1024 * 1024,
     WINDOW_MEMORY_SHARE = 4, /* the log copies the writes in flight */
     SLICE = 2 * NARROW_WINDOW,
-    SHARED_MS = 5000, /* how long windows stay narrow after another account's request */
+    SURCHARGE_DECAY = 8, /* each cheaper write lowers the surcharge by this fraction */
+    SHARED_MS = 5000,    /* how long windows stay narrow after another account's request */
 };
 
 struct ticket {
@@ -28,16 +31,23 @@ struct ticket {
     struct lane *lane;
     uint64_t cost;
     uint64_t served_before; /* lane.served when it started */
+    uint64_t arrival;       /* its number in the lane */
+    bool in_flight;
+    bool is_oldest;        /* of the lane, when it started */
+    struct cut_block *cut; /* NULL: it has not been cut */
 };
 
 struct lane {
     struct account *account;
     TAILQ_HEAD(, ticket) tickets; /* in order of arrival */
-    struct ticket *next;          /* the first that has not started; NULL: none */
+    struct ticket *next;          /* the first that waits; NULL: none */
     uint64_t in_flight;           /* cost */
-    uint64_t served;              /* cost of the finished requests, and their answers */
-    bool starting;                /* a thread is in start_waiting; one at a time keeps the order */
-    bool yielding;                /* nothing starts until every read in flight is back */
+    uint64_t in_flight_count;
+    uint64_t arrival_count;
+    uint64_t surcharge; /* the expected cost of applying a write */
+    uint64_t served;    /* cost of the finished requests, and their answers */
+    bool starting;      /* a thread is in start_waiting; one at a time keeps the order */
+    bool yielding;      /* nothing starts until every read in flight is back */
 };
 
 /* Exists while it has requests. */
@@ -94,12 +104,12 @@ static bool may_start(const struct admission *admission, const struct lane *lane
     if (lane->yielding) {
         return false;
     }
-    if (lane->in_flight < NARROW_WINDOW || lane->account->id == ACCOUNT_CLUSTER ||
-        admission->stopped) {
+    uint64_t load = lane->in_flight + lane->in_flight_count * lane->surcharge;
+    if (load < NARROW_WINDOW || lane->account->id == ACCOUNT_CLUSTER || admission->stopped) {
         return true;
     }
     uint64_t memory = budget_limit(budget_client_memory()) / WINDOW_MEMORY_SHARE;
-    return lane->in_flight < min_of(memory, (uint64_t)WIDE_WINDOW) &&
+    return load < min_of(memory, (uint64_t)WIDE_WINDOW) &&
            node_log_time(admission->node) >= admission->shared_until_ms;
 }
 
@@ -107,16 +117,37 @@ static void enter_window(struct ticket *ticket)
 {
     ticket->lane->in_flight += ticket->cost;
     ticket->served_before = ticket->lane->served;
+    ticket->lane->in_flight_count++;
+    ticket->in_flight = true;
+    ticket->is_oldest = ticket == TAILQ_FIRST(&ticket->lane->tickets);
+}
+
+static void leave_window(struct ticket *ticket)
+{
+    ASSERT(ticket->in_flight);
+    ticket->lane->in_flight -= ticket->cost;
+    ticket->lane->in_flight_count--;
+    ticket->in_flight = false;
+}
+
+/* The ticket keeps its place in the order of arrival. */
+static void wait_again(struct ticket *ticket)
+{
+    struct lane *lane = ticket->lane;
+    leave_window(ticket);
+    if (lane->next == NULL || ticket->arrival < lane->next->arrival) {
+        lane->next = ticket;
+    }
 }
 
 /* takes `ticket`, which is in flight */
 static void remove_ticket(struct ticket *ticket, size_t answer_bytes)
 {
     struct lane *lane = ticket->lane;
-    ASSERT_CMP(lane->in_flight, >=, ticket->cost);
-    lane->in_flight -= ticket->cost;
+    leave_window(ticket);
     lane->served += ticket->cost + answer_bytes;
     TAILQ_REMOVE(&lane->tickets, ticket, link);
+    cut_block_destroy(ticket->cut);
     free(ticket);
 }
 
@@ -125,14 +156,15 @@ static struct ticket *take_next(const struct admission *admission, struct lane *
 {
     if (lane->yielding && lane->in_flight == 0) {
         lane->yielding = false;
-        lane->next = TAILQ_FIRST(&lane->tickets);
     }
     struct ticket *ticket = lane->next;
     if (ticket == NULL || !may_start(admission, lane)) {
         return NULL;
     }
-    lane->next = TAILQ_NEXT(ticket, link);
     enter_window(ticket);
+    while (lane->next != NULL && lane->next->in_flight) {
+        lane->next = TAILQ_NEXT(lane->next, link);
+    }
     return ticket;
 }
 
@@ -141,6 +173,36 @@ static struct ticket *take_next(const struct admission *admission, struct lane *
 static void written(void *context, int error, struct raft_position position, struct bytes result);
 static void confirmed(void *context, int error);
 
+static void ignore_result(void *context, int error, struct raft_position position,
+                          struct bytes result)
+{
+    (void)context;
+    (void)error;
+    (void)position;
+    (void)result;
+}
+
+/* takes `payload` */
+static int propose(struct ticket *ticket, struct blob *payload, node_done_fn done)
+{
+    int error =
+        deferral_propose(ticket->admission->deferral, blob_view(payload), payload, done, ticket);
+    blob_unref(payload);
+    return error;
+}
+
+static int start_next_part(struct ticket *ticket)
+{
+    /* Other accounts might use up every entry before this request. A no-op resets the entry's cost. */
+    if (ticket->is_oldest && ticket->cut->last_count == 0) {
+        struct buf reset = {0};
+        kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_TIME}, &reset);
+        (void)propose(ticket, blob_take_buf(&reset), ignore_result);
+    }
+    return propose(ticket, cut_block_next_part(ticket->cut, node_log_time(ticket->admission->node)),
+                   written);
+}
+
 /* takes `ticket` if it returns 0 */
 static int start(struct ticket *ticket)
 {
@@ -148,6 +210,9 @@ static int start(struct ticket *ticket)
     const struct admission_request *request = &ticket->request;
     if (admission->stopped) {
         return ERR_SHUTDOWN;
+    }
+    if (ticket->cut != NULL) {
+        return start_next_part(ticket);
     }
     if (request->done != NULL) {
         return deferral_propose(admission->deferral, request->payload, request->owner, written,
@@ -158,9 +223,15 @@ static int start(struct ticket *ticket)
                : node_read(admission->node, confirmed, ticket);
 }
 
-static void report_error(const struct admission_request *request, int error)
+static void report_error(const struct ticket *ticket, int error)
 {
-    if (request->done != NULL) {
+    const struct admission_request *request = &ticket->request;
+    if (ticket->cut != NULL && ticket->cut->rest.read_count > 0) {
+        /* An error for the whole block could claim that none of it was executed. */
+        cut_block_fail(ticket->cut, error);
+        request->done(request->context, 0, (struct raft_position){0},
+                      buf_view(&ticket->cut->answer));
+    } else if (request->done != NULL) {
         request->done(request->context, error, (struct raft_position){0}, BYTES_EMPTY);
     } else {
         (void)request->serve(request->context, error);
@@ -182,7 +253,7 @@ static void start_waiting(struct admission *admission, struct lane *lane)
         int error = rechecks ? request->recheck(request->context) : 0;
         error = error != 0 ? error : start(ticket);
         if (error != 0) {
-            report_error(request, error);
+            report_error(ticket, error);
         }
         pthread_mutex_lock(&admission->mutex);
         if (error != 0) {
@@ -211,8 +282,36 @@ static void finish(struct ticket *ticket, size_t answer_bytes)
 static void written(void *context, int error, struct raft_position position, struct bytes result)
 {
     struct ticket *ticket = context;
-    ticket->request.done(ticket->request.context, error, position, result);
-    finish(ticket, 0);
+    struct admission *admission = ticket->admission;
+    struct lane *lane = ticket->lane;
+    const struct admission_request *request = &ticket->request;
+    if (error != 0) {
+        report_error(ticket, error);
+        finish(ticket, 0);
+        return;
+    }
+    uint8_t flags =
+        result.size > 0 && request->payload.data[0] == KV_COMMAND_BLOCK ? result.data[0] : 0;
+    bool is_cut = (flags & KV_RESULT_CUT) != 0;
+    if (is_cut && ticket->cut == NULL) {
+        ticket->cut = cut_block_create(request->payload, node_log_time(admission->node));
+    }
+    bool complete = ticket->cut == NULL || cut_block_add(ticket->cut, result);
+    if (complete) {
+        request->done(request->context, 0, position,
+                      ticket->cut != NULL ? buf_view(&ticket->cut->answer) : result);
+    }
+    uint64_t cost = UINT64_C(2) << (flags >> KV_RESULT_COST_SHIFT); /* read, and written again */
+    pthread_mutex_lock(&admission->mutex);
+    lane->surcharge -= is_cut ? 0 : lane->surcharge / SURCHARGE_DECAY;
+    lane->surcharge = max_of(lane->surcharge, min_of(cost, (uint64_t)WIDE_WINDOW));
+    if (complete) {
+        remove_ticket(ticket, 0);
+    } else {
+        wait_again(ticket);
+    }
+    start_waiting(admission, lane);
+    pthread_mutex_unlock(&admission->mutex);
 }
 
 /* takes `ticket` if it returns true */
@@ -226,7 +325,7 @@ static bool yield_read(struct ticket *ticket)
                   lane->account->id != ACCOUNT_CLUSTER;
     if (yields) {
         lane->yielding = true;
-        lane->in_flight -= ticket->cost;
+        wait_again(ticket);
         start_waiting(admission, lane);
     }
     pthread_mutex_unlock(&admission->mutex);
@@ -264,6 +363,7 @@ void admission_submit(struct admission *admission, const struct admission_reques
     struct account *account = open_account(admission, request->account);
     struct lane *lane = request->done != NULL ? &account->writes : &account->reads;
     ticket->lane = lane;
+    ticket->arrival = lane->arrival_count++;
     TAILQ_INSERT_TAIL(&lane->tickets, ticket, link);
     bool starts = lane->next == NULL && !lane->starting && may_start(admission, lane);
     if (starts) {
@@ -274,7 +374,7 @@ void admission_submit(struct admission *admission, const struct admission_reques
     pthread_mutex_unlock(&admission->mutex);
     int error = starts ? start(ticket) : 0;
     if (error != 0) {
-        report_error(request, error);
+        report_error(ticket, error);
         finish(ticket, 0);
     }
 }

@@ -7,6 +7,10 @@
  * The cost of a read is known only afterward. An account that has used a *slice* of the apply thread
  * while another has requests therefore yields: its remaining reads start again.
  *
+ * A small write can be costly too, if it reads a large value. The state machine reports that cost,
+ * which then counts for each of the account's writes in flight. If it cuts a block (cut_block.h),
+ * the request waits here again for each further part.
+ *
  * Requests of ACCOUNT_CLUSTER never wait. The caller charges a request's memory. Any thread. */
 #ifndef SHARDKV_SERVICE_LIMITS_ADMISSION_H
 #define SHARDKV_SERVICE_LIMITS_ADMISSION_H

@@ -23,7 +23,8 @@ LARGE = [PREFIX + b"large%d" % i for i in range(3)]  # the caller stores VALUE t
 TARGET = (PREFIX + b"target").ljust(4096, b"-")
 KEYS = [(PREFIX + b"long%05d" % i).ljust(4096, b"-") for i in range(1024)]
 MANY = [PREFIX + b"many%06d" % i for i in range(200_000)]
-GET, PUT, STEP_PUT, VERB_PREPARE = 1, 2, 16, 1  # proto/operations.h, proto/transaction.h
+GET, PUT, APPEND, CAS, TOUCH, PERSIST = 1, 2, 3, 5, 9, 10  # proto/operations.h
+STEP_IF_PRESENT, STEP_PUT, STEP_APPEND, VERB_PREPARE = 3, 16, 17, 1  # proto/transaction.h
 
 
 def varint(number):
@@ -47,19 +48,23 @@ def crc32c(data):
 @functools.cache
 def inputs():
     read, write = [{"key": LARGE[0]}], [{"key": TARGET, "value": VALUE}]
-    shared = {"Get": read, "Put": write, "Persist": read, "Delete": [{"key": TARGET}], "CompareAndSet": write,
+    shared = {"Get": read, "Put": write, "Persist": read, "Delete": [{"key": TARGET}], "CompareAndSet": write + read,
               "Append": [*write, {"key": LARGE[0], "value": b""}], "Touch": [{**read[0], "ttl_ms": 10**8}]}
     steps = varint(len(KEYS)) + b"".join(bytes([STEP_PUT]) + sized(key) + sized(VALUE[:4000]) for key in KEYS)
     rows = b"".join(sized(key) + sized(b"") for key in MANY[:150_000])
     observe = {"step": "SNAPSHOT_STEP_OBSERVE", "id": 1, "shards": [SHARD], "pause_ms": 500}
+    # Small requests that read or rewrite large values. The walk waits for one batch, so it has only 256 operations.
+    costly = [{"operations": block(kind, [sized(LARGE[i % 3]) + operand(i) for i in range(256)])} for kind, operand in (
+        (PERSIST, lambda _: b""), (TOUCH, lambda i: varint(10**8 + i)), (APPEND, lambda _: sized(b"")), (CAS, lambda _: b"\0\0"))]
+    costly_steps = [bytes([STEP_IF_PRESENT]) + sized(LARGE[0]), bytes([STEP_APPEND]) + sized(LARGE[0]) + sized(b"")]
     native = shared | {
         "PutTtl": [{**write[0], "ttl_ms": 10**8}], "Ttl": read, "Clock": [{}],
-        "Transact": [{"key": KEYS[0], "steps": steps}],
+        "Transact": [{"key": KEYS[0], "steps": steps}, *({"key": LARGE[0], "steps": varint(1024) + step * 1024} for step in costly_steps)],
         "TransactPart": [{"header": {"client_id": 1, "sequence": 1}, "key": KEYS[0],
                           "part": bytes([VERB_PREPARE]) + VALUE[:16] + varint(1000) + sized(HOME) + steps}],
-        "Batch": [{"reads": True, "operations": block(GET, [sized(LARGE[0])] * 8192)},
+        "Batch": [{"reads": True, "operations": block(GET, [sized(LARGE[0])] * 8192)}, *costly,
                   {"operations": block(PUT, [sized(PREFIX + b"%d" % i) + sized(VALUE[:990]) for i in range(8192)])}],
-        "Scan": [{"shard": SHARD, "prefix": PREFIX + name} for name in (b"large", b"")],
+        "Scan": [{"shard": SHARD, "prefix": PREFIX + name, "keys_only": keys_only} for name in (b"large", b"") for keys_only in (False, True)],
         "Hold": [{"shard": SHARD}],
         "Snapshot": [{**observe, "keys": KEYS}, {**observe, "prefix": PREFIX},
                      {"step": "SNAPSHOT_STEP_ADD_KEYS", "id": 2, "keys": KEYS, "key_count": 4 * MIB}],
@@ -67,7 +72,7 @@ def inputs():
         "Watch": [{"watch_id": 1, "shard": SHARD, "what": "PREFIX", "name": PREFIX}],
     }
     forwarded = shared | {
-        "Increment": [{"key": TARGET[:-1]}],
+        "Increment": [{"key": TARGET[:-1]}, *read],
         "Batch": [{"operations": [{"get": read[0]}] * 1000}, {"operations": [{"put": write[0]}] * 2}],
         "Transaction": [{"mutations": [{"put": {"key": key, "value": VALUE[:4000]}} for key in KEYS]}],
         "SnapshotRead": [{"keys": LARGE[:1]}, {"keys": MANY}], "SnapshotStream": [{"keys": LARGE}, {"keys": MANY}],
