@@ -556,6 +556,34 @@ static void encode_recovered(struct buf *command)
                       command);
 }
 
+static enum server_exit serve(struct program *program)
+{
+    const struct system_memory system = system_memory_read("");
+    program->memory_plan = memory_plan_make(&program->memory, &system);
+    budget_set_limit(budget_client_memory(), program->memory_plan.client_bytes);
+    program->server.memtable_bytes = program->memory_plan.sizes.memtable_bytes;
+    program->server.controllers = program->controllers;
+    enum server_exit code = server_main_open(&program->server, program->group_id);
+    if (code != SERVER_EXIT_OK) {
+        return code;
+    }
+    program->store_options.statistics = program->server.settings.metrics != NULL;
+    know_controllers(program);
+    code = open_mover(program);
+    code = code != SERVER_EXIT_OK ? code : open_machine(program);
+    code = code != SERVER_EXIT_OK ? code : open_api(program);
+    code = code != SERVER_EXIT_OK ? code : open_node(program);
+    code = code != SERVER_EXIT_OK ? code : open_services(program);
+    code = code != SERVER_EXIT_OK ? code : open_monitor(program);
+    if (code == SERVER_EXIT_OK) {
+        server_reload_add(&program->server,
+                          (struct server_live_flag){"memory", apply_memory, program});
+        code = server_access_run(&program->server, program->node, access_tick, program);
+    }
+    close_all(program);
+    return code;
+}
+
 int main(int argc, char **argv)
 {
     rpc_keep_openssl_at_exit();
@@ -624,28 +652,5 @@ int main(int argc, char **argv)
     if (!server_main_parse(&description, argc, argv, &program.server, &code)) {
         return (int)code;
     }
-    const struct system_memory system = system_memory_read("");
-    program.memory_plan = memory_plan_make(&program.memory, &system);
-    budget_set_limit(budget_client_memory(), program.memory_plan.client_bytes);
-    program.server.memtable_bytes = program.memory_plan.sizes.memtable_bytes;
-    program.server.controllers = program.controllers;
-    code = server_main_open(&program.server, program.group_id);
-    if (code != SERVER_EXIT_OK) {
-        return (int)code;
-    }
-    program.store_options.statistics = program.server.settings.metrics != NULL;
-    know_controllers(&program);
-    code = open_mover(&program);
-    code = code != SERVER_EXIT_OK ? code : open_machine(&program);
-    code = code != SERVER_EXIT_OK ? code : open_api(&program);
-    code = code != SERVER_EXIT_OK ? code : open_node(&program);
-    code = code != SERVER_EXIT_OK ? code : open_services(&program);
-    code = code != SERVER_EXIT_OK ? code : open_monitor(&program);
-    if (code == SERVER_EXIT_OK) {
-        server_reload_add(&program.server,
-                          (struct server_live_flag){"memory", apply_memory, &program});
-        code = server_access_run(&program.server, program.node, access_tick, &program);
-    }
-    close_all(&program);
-    return (int)code;
+    return (int)serve(&program);
 }

@@ -276,6 +276,34 @@ struct settlement {
     uint32_t again_count; /* in router->picked */
 };
 
+static void settle_busy(struct router *router, struct settlement *settlement,
+                        struct command *command, const struct op_result *result)
+{
+    router->stats.throttled += result_wait_ms(result->error, result->version) > 0;
+    if (command->gives_way) {
+        router__end(router, command, command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE,
+                    ERR_BUSY);
+        return;
+    }
+    if (result_wait_ms(result->error, result->version) > 0) {
+        command->last_error = ERR_SLOW_DOWN;
+        router__hold_for(router, command,
+                         result_wait_ms(result->error, result->version) * NS_PER_MS,
+                         settlement->now_ns);
+        return;
+    }
+    if (!settlement->progress || !op_reads(command->kind) || result->version == RESULT_LOCKED) {
+        /* A lock is gone sooner than an overload. */
+        uint32_t share = result->version == RESULT_LOCKED ? 8 : 1;
+        place_refused(router, command, settlement->batch, ERR_BUSY, settlement->jitter / share,
+                      settlement->now_ns);
+        return;
+    }
+    /* The answer was full. Others fitted, so sending it again at once makes progress. */
+    command->last_error = ERR_BUSY;
+    router->picked[settlement->again_count++] = command;
+}
+
 static void settle_one(struct router *router, struct settlement *settlement,
                        struct command *command, const struct op_result *result)
 {
@@ -300,29 +328,7 @@ static void settle_one(struct router *router, struct settlement *settlement,
         end_answered(router, command, result, settlement->owner);
         break;
     case ERR_BUSY:
-        router->stats.throttled += result_wait_ms(result->error, result->version) > 0;
-        if (command->gives_way) {
-            router__end(router, command,
-                        command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_BUSY);
-            break;
-        }
-        if (result_wait_ms(result->error, result->version) > 0) {
-            command->last_error = ERR_SLOW_DOWN;
-            router__hold_for(router, command,
-                             result_wait_ms(result->error, result->version) * NS_PER_MS,
-                             settlement->now_ns);
-            break;
-        }
-        if (!settlement->progress || !op_reads(command->kind) || result->version == RESULT_LOCKED) {
-            /* A lock is gone sooner than an overload. */
-            uint32_t share = result->version == RESULT_LOCKED ? 8 : 1;
-            place_refused(router, command, settlement->batch, ERR_BUSY, settlement->jitter / share,
-                          settlement->now_ns);
-            break;
-        }
-        /* The answer was full. Others fitted, so sending it again at once makes progress. */
-        command->last_error = ERR_BUSY;
-        router->picked[settlement->again_count++] = command;
+        settle_busy(router, settlement, command, result);
         break;
     case ERR_NO_SPACE:
         if (result->version == RESULT_QUOTA_FULL) {

@@ -248,6 +248,41 @@ static enum kv_command_kind step_kind(const struct mover *mover)
     return mover->level >= NODE_LEVEL_V0_2 ? KV_COMMAND_SHORT_STEP : KV_COMMAND_STEP;
 }
 
+static void continue_pull(struct mover *mover, struct task *task, enum mover_verb verb,
+                          uint64_t now_ns)
+{
+    const struct shard_record *record = &mover->table->shards[task->shard];
+    note_time(task, verb, now_ns);
+    if (mover__copy_history(mover, task, verb, now_ns)) {
+        return;
+    }
+    if (verb == MOVER_TOTALS && mover__install(mover, task, now_ns)) {
+        return;
+    }
+    bool reads = verb == MOVER_READ || verb == MOVER_READ_LIVE;
+    if (reads && mover__take_ahead(mover, task, verb, record, now_ns)) {
+        return;
+    }
+    struct mover_action *action = mover__call(mover, task, verb, now_ns);
+    if (action == NULL) {
+        return;
+    }
+    action->live = mover->level >= NODE_LEVEL_V0_2;
+    action->rows_end = mover->table->rows_end;
+    action->parts = mover->level >= NODE_LEVEL_V0_2;
+    action->requests = mover->level >= NODE_LEVEL_V0_3;
+    action->large_txns = mover->level >= NODE_LEVEL_V0_4;
+    action->after_change = record->noted_to;
+    action->brakes = task->brakes;
+    task->after_change = record->noted_to;
+    if (reads) {
+        buf_clear(&task->after_row);
+        buf_append_bytes(&task->after_row, shard_record_last_row(record));
+        buf_append_bytes(&action->after_row, shard_record_last_row(record));
+        mover__size_chunk(mover, task, action);
+    }
+}
+
 static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
 {
     const struct shard_record *record = &mover->table->shards[task->shard];
@@ -310,35 +345,7 @@ static void run_pull(struct mover *mover, struct task *task, uint64_t now_ns)
                                             .generation = record->generation});
         return;
     }
-    note_time(task, verb, now_ns);
-    if (mover__copy_history(mover, task, verb, now_ns)) {
-        return;
-    }
-    if (verb == MOVER_TOTALS && mover__install(mover, task, now_ns)) {
-        return;
-    }
-    bool reads = verb == MOVER_READ || verb == MOVER_READ_LIVE;
-    if (reads && mover__take_ahead(mover, task, verb, record, now_ns)) {
-        return;
-    }
-    struct mover_action *action = mover__call(mover, task, verb, now_ns);
-    if (action == NULL) {
-        return;
-    }
-    action->live = mover->level >= NODE_LEVEL_V0_2;
-    action->rows_end = mover->table->rows_end;
-    action->parts = mover->level >= NODE_LEVEL_V0_2;
-    action->requests = mover->level >= NODE_LEVEL_V0_3;
-    action->large_txns = mover->level >= NODE_LEVEL_V0_4;
-    action->after_change = record->noted_to;
-    action->brakes = task->brakes;
-    task->after_change = record->noted_to;
-    if (reads) {
-        buf_clear(&task->after_row);
-        buf_append_bytes(&task->after_row, shard_record_last_row(record));
-        buf_append_bytes(&action->after_row, shard_record_last_row(record));
-        mover__size_chunk(mover, task, action);
-    }
+    continue_pull(mover, task, verb, now_ns);
 }
 
 /* Rows that are to be deleted, with nobody to be asked. */
