@@ -212,6 +212,39 @@ static void test_kv_watch_goes_on_where_it_was_or_says_what_is_lost(void **state
     client_close(&client);
 }
 
+static void test_kv_watch_over_its_share_gets_every_change_once(void **state)
+{
+    enum { CLIENTS = 48, LARGE = 1024 * 1024 };
+    struct service_fixture *fixture = *state;
+    struct client clients[CLIENTS];
+    struct buf told = {0};
+    for (size_t i = 0; i < CLIENTS; i++) {
+        client_open(fixture, &clients[i]);
+        client_watch(&clients[i], 1, WATCH_KEY, key_in(2));
+        client_expect(&clients[i], "1:from0 ");
+    }
+    for (int round = 0; round < 2; round++) { /* then all watches are live */
+        put(fixture, key_in(2), "0");
+        for (size_t i = 0; i < CLIENTS; i++) {
+            client_expect(&clients[i], "1:put=0 ");
+        }
+    }
+    struct charge *memory = &fixture->service->watch->watchers->memory;
+    charge_release(memory);
+    memory->account++; /* an account that is alone has no limit */
+    char *value = memset(mem_calloc(1, LARGE + 1), 'v', LARGE);
+    put(fixture, key_in(2), "a");
+    put(fixture, key_in(2), value);
+    put(fixture, key_in(2), "b");
+    buf_printf(&told, "1:put=a 1:put=%s 1:put=b %c", value, 0);
+    for (size_t i = 0; i < CLIENTS; i++) {
+        client_expect(&clients[i], (const char *)told.data);
+        client_close(&clients[i]);
+    }
+    free(value);
+    buf_deinit(&told);
+}
+
 static int set_up_for_two(void **state)
 {
     service_watches_max = 2;
@@ -372,6 +405,7 @@ static void test_kv_watch_ignores_progress_without_permission_to_read_all(void *
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        SERVICE_TEST(test_kv_watch_over_its_share_gets_every_change_once),
         SERVICE_TEST(test_kv_watch_is_admitted_while_another_account_has_the_limit),
         SERVICE_TEST(test_kv_watch_tells_each_watch_its_changes),
         SERVICE_TEST(test_kv_watch_goes_on_where_it_was_or_says_what_is_lost),
