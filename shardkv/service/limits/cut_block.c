@@ -57,7 +57,7 @@ bool cut_block_add(struct cut_block *cut, struct bytes answer)
 struct blob *cut_block_next_part(struct cut_block *cut, uint64_t now_ms)
 {
     /* Proposing all the rest each time would make the log grow quadratically. */
-    cut->part_count = min_of(left_count(cut), 2 * cut->last_count + 1);
+    cut->part_count = (uint32_t)min_of(left_count(cut), 2 * cut->last_count + 1);
     struct block_header header = cut->rest.header;
     header.count = cut->part_count;
     header.age_ms += now_ms - min_of(now_ms, cut->cut_ms);
