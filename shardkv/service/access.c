@@ -264,6 +264,11 @@ uint32_t service__rules(const struct kv_service *service)
     return service->guard != NULL ? service->guard->rules : 0;
 }
 
+uint64_t service__write_epoch(const struct kv_service *service)
+{
+    return (uint64_t)service__rules(service) << 1 | node_stores_more(service->options.node);
+}
+
 int service__reauthorize(const struct kv_service *service, struct rpc_call *call, const char *method,
                          struct blob *request)
 {

@@ -57,6 +57,7 @@ struct block_call {
     bool time_passed; /* for its sake: see service__is_over */
     struct replica_read replica;
     uint64_t begun_ns;
+    uint64_t write_epoch; /* when it was checked */
     struct bytes block;
     struct blob *owner;   /* of block */
     size_t charged_bytes; /* of the block as it came */
@@ -361,6 +362,7 @@ static bool check_write(struct admission_request *request)
         call_finish(call, closed ? ERR_CANCELED : ERR_NOT_LEADER, BYTES_EMPTY);
         return false;
     }
+    call->write_epoch = service__write_epoch(call->stream->service);
     service__set_user(service, call->caller, &call->block, &call->owner);
     if (!filter(call, CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS)) {
         return false;
@@ -368,6 +370,13 @@ static bool check_write(struct admission_request *request)
     request->payload = call->block;
     request->owner = call->owner;
     return true;
+}
+
+static bool may_continue(void *context)
+{
+    const struct block_call *call = context;
+    return check_answers_read(call->stream) != ERR_CANCELED &&
+           call->write_epoch == service__write_epoch(call->stream->service);
 }
 
 static size_t read_serve(void *context, int error);
@@ -386,6 +395,7 @@ static void submit(void *context)
                                               .operation_count = reader.header.count,
                                               .context = call,
                                               .check = call->reads ? check_read : check_write,
+.may_continue = may_continue,
 .check_reads_disk = slow,
                                               .done = call->reads ? NULL : write_done,
                                               .serve = call->reads ? read_serve : NULL,

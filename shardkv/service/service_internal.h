@@ -43,6 +43,7 @@ struct kv_service {
     struct op_metrics *operations; /* NULL: without options.clock, as the next */
     struct shard_metrics *shards;
     struct slow_calls *slow_calls;
+    _Atomic uint64_t offload_until_ms; /* log time; see `validated` in snapshot.c */
     struct budget fill_slots;       /* fill.c */
     struct budget group_scan_slots; /* scan.c */
     pthread_mutex_t mutex;          /* guards the rest */
@@ -127,6 +128,8 @@ int service__replica_serve(struct kv_service *service, const struct replica_read
 extern const char service_no_room_text[];
 /* Changes whenever a caller's permissions may have changed. */
 uint32_t service__rules(const struct kv_service *service);
+/* The same, and also when the disks become full. */
+uint64_t service__write_epoch(const struct kv_service *service);
 /* Authorizes a unary call again after it has waited. `request`: the handler's `owner`. */
 int service__reauthorize(const struct kv_service *service, struct rpc_call *call, const char *method,
                          struct blob *request);

@@ -19,6 +19,7 @@ struct unary {
     enum op_kind kind;
     uint32_t shard;
     uint64_t begun_ns;
+    uint64_t write_epoch; /* when it was checked */
     struct blob *block;   /* NULL: there is none yet */
     struct charge memory; /* of `block` */
     uint32_t rules;       /* service__rules when it arrived */
@@ -128,10 +129,18 @@ static bool check(struct admission_request *request)
     if (op_reads(unary->kind)) {
         return true;
     }
+    unary->write_epoch = service__write_epoch(unary->service);
     service__set_user(unary->service, rpc_call_caller(unary->call), &request->payload,
                       &unary->block);
     request->owner = unary->block;
     return passes(unary, CHECK_WRITES | CHECK_QUOTAS);
+}
+
+static bool may_continue(void *context)
+{
+    const struct unary *unary = context;
+    return !rpc_call_is_abandoned(unary->call) &&
+           unary->write_epoch == service__write_epoch(unary->service);
 }
 
 static size_t read_serve(void *context, int error);
@@ -149,6 +158,7 @@ static void submit(void *context)
                                               .operation_count = 1,
                                               .context = unary,
                                               .check = check,
+                                              .may_continue = may_continue,
                                               .check_reads_disk = slow,
                                               .done = reads ? NULL : write_done,
                                               .serve = reads ? read_serve : NULL};

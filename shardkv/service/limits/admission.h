@@ -10,6 +10,10 @@
  * The cost of a read is known only afterward. An account that has used a *slice* of the apply thread
  * while another has requests therefore yields: its remaining reads start again.
  *
+ * A small write can be costly too, if it reads a large value. The state machine reports that cost,
+ * which then counts for each of the account's writes in flight. If it cuts a block (cut_block.h),
+ * the request waits here again for each further part.
+ *
  * Requests of ACCOUNT_CLUSTER never wait. The caller charges a request's memory. Any thread. */
 #ifndef SHARDKV_SERVICE_LIMITS_ADMISSION_H
 #define SHARDKV_SERVICE_LIMITS_ADMISSION_H
@@ -29,6 +33,9 @@ struct admission_request {
     /* Called just before each start. It may replace `payload` and `owner`. False: it has answered the
      * request, and no other callback runs. */
     bool (*check)(struct admission_request *request);
+    /* Replaces `check` before each further part of a cut block, which has been counted already.
+     * False: its remaining operations get ERR_BUSY, and their retries are checked. */
+    bool (*may_continue)(void *context);
     bool check_reads_disk; /* of a write: check it on the worker even if it need not wait */
 
     /* A write, as for node_propose: */
