@@ -20,10 +20,10 @@ const char service_no_room_text[] = "the group's disks are nearly full: free dis
                                     "shards away; gets and deletes still work";
 
 static const char braked_text[] = "writes are throttled while the shard migrates: not executed, "
-                                   "try again in a few milliseconds";
+                                  "try again in a few milliseconds";
 
 static const char paused_text[] = "paused for a snapshot, a waiting writer or a lagging watcher: "
-                                   "not executed, try again shortly";
+                                  "not executed, try again shortly";
 
 const char service_snapshot_rate_text[] = "the snapshot exceeds the user's rate limit: slow down, "
                                           "or raise it with 'shardctl quota set'";
@@ -117,7 +117,8 @@ static void refuse_writes(struct kv_service *service, const struct rpc_caller *c
     struct node *node = service->options.node;
     bool is_full = !node_stores_more(node);
     bool pauses = pauses_writes(service);
-    const struct kv_write_time time = {.now_ms = node_log_time(node), .age_ms = reader.header.age_ms};
+    const struct kv_write_time time = {.now_ms = node_log_time(node),
+                                       .age_ms = reader.header.age_ms};
     struct disk_check disk = {.space = node_space(node),
                               .account = is_full ? auth_account(service->options.auth, caller) : 0,
                               .now_ms = time.now_ms,
@@ -163,11 +164,12 @@ static void count_refused(struct kv_service *service, struct bytes block,
 /* Those of `checks` that could refuse an operation now. */
 static unsigned active_checks(struct kv_service *service, unsigned checks)
 {
-    bool writes = (checks & CHECK_WRITES) != 0 &&
-                  (!node_stores_more(service->options.node) || brakes_are_on(service->brakes) ||
-                   pauses_writes(service));
-    return checks & ((auth_is_on(service->guard) ? CHECK_PERMISSIONS : 0u) | (writes ? CHECK_WRITES : 0u) |
-                     (quota_gate_is_on(service->quotas) ? CHECK_QUOTAS : 0u));
+    bool writes =
+        (checks & CHECK_WRITES) != 0 && (!node_stores_more(service->options.node) ||
+                                         brakes_are_on(service->brakes) || pauses_writes(service));
+    return checks &
+           ((auth_is_on(service->guard) ? CHECK_PERMISSIONS : 0u) | (writes ? CHECK_WRITES : 0u) |
+            (quota_gate_is_on(service->quotas) ? CHECK_QUOTAS : 0u));
 }
 
 /* gives. NULL: every operation is admitted. */
@@ -191,8 +193,9 @@ static struct refusals *run_checks(struct kv_service *service, const struct rpc_
     if ((checks & CHECK_QUOTAS) != 0) {
         char unused[RPC_ERROR_TEXT_BYTES_MAX];
         char *text = refusals->rest == count ? refusals->text : unused;
-        refusals->rest -= quota_gate_judge(service->quotas, caller, block,
-                                           clock_now_ns(service->options.clock), refusals->refused, text);
+        refusals->rest -=
+            quota_gate_judge(service->quotas, caller, block, clock_now_ns(service->options.clock),
+                             refusals->refused, text);
     }
     if (refusals->rest == count) {
         free(refusals);
@@ -206,7 +209,8 @@ struct quota_refusal service__refuse_one(struct kv_service *service, struct rpc_
                                          char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     checks = active_checks(service, checks);
-    struct refusals *found = checks != 0 ? run_checks(service, rpc_call_caller(call), checks, block) : NULL;
+    struct refusals *found =
+        checks != 0 ? run_checks(service, rpc_call_caller(call), checks, block) : NULL;
     struct quota_refusal refusal = {0};
     if (found != NULL) {
         refusal = found->refused[0];
@@ -256,7 +260,8 @@ bool service__check_reads_disk(struct kv_service *service, const struct rpc_call
                                struct bytes block)
 {
     return !node_stores_more(service->options.node) ||
-           (quota_gate_is_on(service->quotas) && quota_gate_may_measure(service->quotas, caller, block));
+           (quota_gate_is_on(service->quotas) &&
+            quota_gate_may_measure(service->quotas, caller, block));
 }
 
 uint32_t service__rules(const struct kv_service *service)
@@ -269,15 +274,16 @@ uint64_t service__write_epoch(const struct kv_service *service)
     return (uint64_t)service__rules(service) << 1 | node_stores_more(service->options.node);
 }
 
-int service__reauthorize(const struct kv_service *service, struct rpc_call *call, const char *method,
-                         struct blob *request)
+int service__reauthorize(const struct kv_service *service, struct rpc_call *call,
+                         const char *method, struct blob *request)
 {
     const struct rpc_guard *guard = service->guard;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     if (!auth_is_on(guard)) {
         return 0;
     }
-    return guard->admit(guard->context, method, rpc_call_caller(call), blob_view(request), NULL, text);
+    return guard->admit(guard->context, method, rpc_call_caller(call), blob_view(request), NULL,
+                        text);
 }
 
 bool service__answer_refused(struct refusals *refusals, bool reads, struct bytes results,
@@ -350,7 +356,8 @@ void service__set_user(const struct kv_service *service, const struct rpc_caller
         struct txn_part part;
         if (takes_user(service, caller, &op, &part)) {
             part.user = service__user_of(service, caller);
-            part.yields = part.verb == TXN_PREPARE && !auth_may_write_all(service->options.auth, caller, &op);
+            part.yields =
+                part.verb == TXN_PREPARE && !auth_may_write_all(service->options.auth, caller, &op);
             buf_append(&copy, copied, (size_t)(at - copied));
             txn_part_put_op(&copy, &op, &part);
             copied = reader.reader.at;

@@ -162,7 +162,7 @@ static bool make_job(void *context, bool stopping)
                                                   .owner = blob,
                                                   .context = fill,
                                                   .check = check_write,
-.done = applied};
+                                                  .done = applied};
         fill->command = blob;
         admission_submit(fill->service->admission, &request);
         return true;

@@ -68,8 +68,9 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     service->watch = create_watch(service);
     service->brakes = brakes_create();
     service->deferral = deferral_create(options->node, options->rpc, options->clock);
-    service->admission = admission_create(options->node, options->machine, service->deferral,
- options->write_worker != NULL ? options->write_worker : options->worker);
+    service->admission =
+        admission_create(options->node, options->machine, service->deferral,
+                         options->write_worker != NULL ? options->write_worker : options->worker);
     return service;
 }
 

@@ -326,7 +326,8 @@ static bool serves_any(const struct kv_table *table, struct bytes block, struct 
 static bool filter(struct block_call *call, unsigned checks)
 {
     struct kv_service *service = call->stream->service;
-    if (!service__refuse(service, call->caller, checks, &call->block, &call->owner, &call->refusals)) {
+    if (!service__refuse(service, call->caller, checks, &call->block, &call->owner,
+                         &call->refusals)) {
         const uint8_t none[2] = {0}; /* no flags, no results */
         call->begun_ns = 0;
         call_finish(call, 0, bytes_of(none, sizeof(none)));
@@ -388,15 +389,16 @@ static void submit(void *context)
     struct block_reader reader;
     int error = block_open(call->block, &reader);
     ASSERT(error == 0); /* block_check passed */
-    bool slow = !call->reads && service__check_reads_disk(call->stream->service, call->caller, call->block);
+    bool slow =
+        !call->reads && service__check_reads_disk(call->stream->service, call->caller, call->block);
     const struct admission_request request = {.account = call->memory.account,
                                               .payload = call->block,
                                               .owner = call->owner,
                                               .operation_count = reader.header.count,
                                               .context = call,
                                               .check = call->reads ? check_read : check_write,
-.may_continue = may_continue,
-.check_reads_disk = slow,
+                                              .may_continue = may_continue,
+                                              .check_reads_disk = slow,
                                               .done = call->reads ? NULL : write_done,
                                               .serve = call->reads ? read_serve : NULL,
                                               .any_role = call->replica.allowed,

@@ -131,8 +131,8 @@ uint32_t service__rules(const struct kv_service *service);
 /* The same, and also when the disks become full. */
 uint64_t service__write_epoch(const struct kv_service *service);
 /* Authorizes a unary call again after it has waited. `request`: the handler's `owner`. */
-int service__reauthorize(const struct kv_service *service, struct rpc_call *call, const char *method,
-                         struct blob *request);
+int service__reauthorize(const struct kv_service *service, struct rpc_call *call,
+                         const char *method, struct blob *request);
 /* Whether CHECK_WRITES and CHECK_QUOTAS will probably look up rows for a block of writes. */
 bool service__check_reads_disk(struct kv_service *service, const struct rpc_caller *caller,
                                struct bytes block);

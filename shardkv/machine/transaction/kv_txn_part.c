@@ -355,7 +355,8 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
     for (; entry != NULL && out->count < KV_DUE_TXNS_MAX; entry = entry->next) {
         bool decided = entry->role == TXN_ROLE_DECIDED;
         uint64_t owner_ms = decided && !entry->part.large ? TXN_OWNER_MS : entry->part.owner_ms;
-        bool blocks = entry->blocks_since_ms != 0 && entry->blocks_since_ms + txn_entry_yield_ms(entry) <= time_ms;
+        bool blocks = entry->blocks_since_ms != 0 &&
+                      entry->blocks_since_ms + txn_entry_yield_ms(entry) <= time_ms;
         if (entry->since_ms + owner_ms > time_ms && !blocks) {
             continue;
         }

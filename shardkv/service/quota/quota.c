@@ -328,8 +328,7 @@ static bool would_overflow(const struct entry *entry, size_t bytes)
 /* Whether the operation does not fit if all that it writes is new. */
 static bool is_tight(const struct entry *entry, const struct touched *touched, uint64_t grows)
 {
-    return is_full(entry) ||
-(touched->is_chunk && would_overflow(entry, grows));
+    return is_full(entry) || (touched->is_chunk && would_overflow(entry, grows));
 }
 
 static enum room room_for(struct entry *entry, const struct touched *touched, uint64_t grows,
@@ -527,7 +526,8 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
 }
 
 /* Whether a quota that `matches` applies to an operation of the block. */
-static bool any_applies(struct quota_gate *gate, const struct rpc_caller *caller, struct bytes block,
+static bool any_applies(struct quota_gate *gate, const struct rpc_caller *caller,
+                        struct bytes block,
                         bool (*matches)(const struct entry *entry, size_t block_bytes))
 {
     char user[ROLES_NAME_BYTES_MAX] = "";
