@@ -55,6 +55,7 @@ struct program {
     struct kv_machine *machine;
     struct worker *worker;
     struct worker *watch_worker;
+    struct worker *write_worker;
     struct worker *move_worker;  /* of its own: a frozen shard must not wait behind scans, */
     struct worker *count_worker; /* nor behind the sums of others that are served */
     struct comparer *comparer;
@@ -388,6 +389,7 @@ static enum server_exit open_services(struct program *program)
 {
     int error = worker_create(&program->worker);
     error = error != 0 ? error : worker_create(&program->watch_worker);
+    error = error != 0 ? error : worker_create(&program->write_worker);
     error = error != 0 ? error : worker_create(&program->move_worker);
     error = error != 0 ? error : worker_create_background(&program->count_worker);
     error = error != 0 ? error
@@ -412,6 +414,7 @@ static enum server_exit open_services(struct program *program)
             .rpc = program->server.rpc,
             .worker = program->worker,
             .watch_worker = program->watch_worker,
+            .write_worker = program->write_worker,
             .comparer = program->comparer,
             .reclaimer = program->reclaimer,
             .clock = clock_system(),
@@ -508,8 +511,10 @@ static void close_all(struct program *program)
     quota_exchange_destroy(program->quotas);
     mover_runtime_destroy(program->mover);
     founding_guard_destroy(program->guard);
+    kv_service_stop(program->service);
     worker_destroy(program->worker);
     worker_destroy(program->watch_worker);
+    worker_destroy(program->write_worker);
     worker_destroy(program->move_worker);
     worker_destroy(program->count_worker);
     struct scrubber *scrubber = atomic_load(&program->scrubber);
@@ -554,6 +559,34 @@ static void encode_recovered(struct buf *command)
     kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_RECOVERY_BEGIN,
                                            .number = clock_wall_ns(clock_system()) / NS_PER_US},
                       command);
+}
+
+static enum server_exit serve(struct program *program)
+{
+    const struct system_memory system = system_memory_read("");
+    program->memory_plan = memory_plan_make(&program->memory, &system);
+    budget_set_limit(budget_client_memory(), program->memory_plan.client_bytes);
+    program->server.memtable_bytes = program->memory_plan.sizes.memtable_bytes;
+    program->server.controllers = program->controllers;
+    enum server_exit code = server_main_open(&program->server, program->group_id);
+    if (code != SERVER_EXIT_OK) {
+        return code;
+    }
+    program->store_options.statistics = program->server.settings.metrics != NULL;
+    know_controllers(program);
+    code = open_mover(program);
+    code = code != SERVER_EXIT_OK ? code : open_machine(program);
+    code = code != SERVER_EXIT_OK ? code : open_api(program);
+    code = code != SERVER_EXIT_OK ? code : open_node(program);
+    code = code != SERVER_EXIT_OK ? code : open_services(program);
+    code = code != SERVER_EXIT_OK ? code : open_monitor(program);
+    if (code == SERVER_EXIT_OK) {
+        server_reload_add(&program->server,
+                          (struct server_live_flag){"memory", apply_memory, program});
+        code = server_access_run(&program->server, program->node, access_tick, program);
+    }
+    close_all(program);
+    return code;
 }
 
 int main(int argc, char **argv)
@@ -624,28 +657,5 @@ int main(int argc, char **argv)
     if (!server_main_parse(&description, argc, argv, &program.server, &code)) {
         return (int)code;
     }
-    const struct system_memory system = system_memory_read("");
-    program.memory_plan = memory_plan_make(&program.memory, &system);
-    budget_set_limit(budget_client_memory(), program.memory_plan.client_bytes);
-    program.server.memtable_bytes = program.memory_plan.sizes.memtable_bytes;
-    program.server.controllers = program.controllers;
-    code = server_main_open(&program.server, program.group_id);
-    if (code != SERVER_EXIT_OK) {
-        return (int)code;
-    }
-    program.store_options.statistics = program.server.settings.metrics != NULL;
-    know_controllers(&program);
-    code = open_mover(&program);
-    code = code != SERVER_EXIT_OK ? code : open_machine(&program);
-    code = code != SERVER_EXIT_OK ? code : open_api(&program);
-    code = code != SERVER_EXIT_OK ? code : open_node(&program);
-    code = code != SERVER_EXIT_OK ? code : open_services(&program);
-    code = code != SERVER_EXIT_OK ? code : open_monitor(&program);
-    if (code == SERVER_EXIT_OK) {
-        server_reload_add(&program.server,
-                          (struct server_live_flag){"memory", apply_memory, &program});
-        code = server_access_run(&program.server, program.node, access_tick, &program);
-    }
-    close_all(&program);
-    return (int)code;
+    return (int)serve(&program);
 }

@@ -4,6 +4,8 @@
 #include "base/assert.h"
 #include "base/limits/budget.h"
 #include "base/min_max.h"
+#include "shardkv/machine/kv_command.h"
+#include "shardkv/service/limits/cut_block.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -18,26 +20,34 @@ enum {
     WIDE_WINDOW = 32 * 1024 * 1024,
     WINDOW_MEMORY_SHARE = 4, /* the log copies the writes in flight */
     SLICE = 2 * NARROW_WINDOW,
-    SHARED_MS = 5000, /* how long windows stay narrow after another account's request */
+    SURCHARGE_DECAY = 8, /* each cheaper write lowers the surcharge by this fraction */
+    SHARED_MS = 5000,    /* how long windows stay narrow after another user's request */
 };
 
 struct ticket {
     TAILQ_ENTRY(ticket) link;
     struct admission_request request;
-    struct admission *admission;
     struct lane *lane;
     uint64_t cost;
     uint64_t served_before; /* lane.served when it started */
+    uint64_t arrival;       /* its number in the lane */
+    bool in_flight;
+    bool is_oldest;        /* of the lane, when it started */
+    struct cut_block *cut; /* NULL: it has not been cut */
 };
 
 struct lane {
+    struct admission *admission;
     struct account *account;
     TAILQ_HEAD(, ticket) tickets; /* in order of arrival */
-    struct ticket *next;          /* the first that has not started; NULL: none */
+    struct ticket *next;          /* the first that waits; NULL: none */
     uint64_t in_flight;           /* cost */
-    uint64_t served;              /* cost of the finished requests, and their answers */
-    bool starting;                /* a thread is in start_waiting; one at a time keeps the order */
-    bool yielding;                /* nothing starts until every read in flight is back */
+    uint64_t in_flight_count;
+    uint64_t arrival_count;
+    uint64_t surcharge; /* the expected cost of applying a write */
+    uint64_t served;    /* cost of the finished requests, and their answers */
+    bool starting;      /* one thread or job at a time does, which keeps the order */
+    bool yielding;      /* nothing starts until every read in flight is back */
 };
 
 /* Exists while it has requests. */
@@ -51,6 +61,7 @@ struct admission {
     struct node *node;
     struct kv_machine *machine;
     struct deferral *deferral;
+    struct worker *worker;
     atomic_bool stopped;
     pthread_mutex_t mutex; /* guards the rest, and all lanes */
     struct hash_table accounts;
@@ -67,7 +78,8 @@ static bool has_id(const void *item, const void *key)
 
 static struct account *open_account(struct admission *admission, uint64_t id)
 {
-    if (id != ACCOUNT_CLUSTER && id != admission->latest_account) {
+    /* Without users, several addresses are usually the machines of one application. */
+    if (account_is_user(id) && id != admission->latest_account) {
         if (admission->latest_account != ACCOUNT_CLUSTER) {
             admission->shared_until_ms = node_log_time(admission->node) + SHARED_MS;
         }
@@ -76,7 +88,9 @@ static struct account *open_account(struct admission *admission, uint64_t id)
     struct account *account = hash_table_find(&admission->accounts, id, has_id, &id);
     if (account == NULL) {
         account = mem_alloc(sizeof(*account));
-        *account = (struct account){.id = id, .reads.account = account, .writes.account = account};
+        *account = (struct account){.id = id};
+        account->reads = account->writes =
+            (struct lane){.admission = admission, .account = account};
         TAILQ_INIT(&account->reads.tickets);
         TAILQ_INIT(&account->writes.tickets);
         hash_table_add(&admission->accounts, id, account);
@@ -94,12 +108,12 @@ static bool may_start(const struct admission *admission, const struct lane *lane
     if (lane->yielding) {
         return false;
     }
-    if (lane->in_flight < NARROW_WINDOW || lane->account->id == ACCOUNT_CLUSTER ||
-        admission->stopped) {
+    uint64_t load = lane->in_flight + lane->in_flight_count * lane->surcharge;
+    if (load < NARROW_WINDOW || lane->account->id == ACCOUNT_CLUSTER || admission->stopped) {
         return true;
     }
     uint64_t memory = budget_limit(budget_client_memory()) / WINDOW_MEMORY_SHARE;
-    return lane->in_flight < min_of(memory, (uint64_t)WIDE_WINDOW) &&
+    return load < min_of(memory, (uint64_t)WIDE_WINDOW) &&
            node_log_time(admission->node) >= admission->shared_until_ms;
 }
 
@@ -107,16 +121,37 @@ static void enter_window(struct ticket *ticket)
 {
     ticket->lane->in_flight += ticket->cost;
     ticket->served_before = ticket->lane->served;
+    ticket->lane->in_flight_count++;
+    ticket->in_flight = true;
+    ticket->is_oldest = ticket == TAILQ_FIRST(&ticket->lane->tickets);
+}
+
+static void leave_window(struct ticket *ticket)
+{
+    ASSERT(ticket->in_flight);
+    ticket->lane->in_flight -= ticket->cost;
+    ticket->lane->in_flight_count--;
+    ticket->in_flight = false;
+}
+
+/* The ticket keeps its place in the order of arrival. */
+static void wait_again(struct ticket *ticket)
+{
+    struct lane *lane = ticket->lane;
+    leave_window(ticket);
+    if (lane->next == NULL || ticket->arrival < lane->next->arrival) {
+        lane->next = ticket;
+    }
 }
 
 /* takes `ticket`, which is in flight */
 static void remove_ticket(struct ticket *ticket, size_t answer_bytes)
 {
     struct lane *lane = ticket->lane;
-    ASSERT_CMP(lane->in_flight, >=, ticket->cost);
-    lane->in_flight -= ticket->cost;
+    leave_window(ticket);
     lane->served += ticket->cost + answer_bytes;
     TAILQ_REMOVE(&lane->tickets, ticket, link);
+    cut_block_destroy(ticket->cut);
     free(ticket);
 }
 
@@ -125,14 +160,15 @@ static struct ticket *take_next(const struct admission *admission, struct lane *
 {
     if (lane->yielding && lane->in_flight == 0) {
         lane->yielding = false;
-        lane->next = TAILQ_FIRST(&lane->tickets);
     }
     struct ticket *ticket = lane->next;
     if (ticket == NULL || !may_start(admission, lane)) {
         return NULL;
     }
-    lane->next = TAILQ_NEXT(ticket, link);
     enter_window(ticket);
+    while (lane->next != NULL && lane->next->in_flight) {
+        lane->next = TAILQ_NEXT(lane->next, link);
+    }
     return ticket;
 }
 
@@ -141,13 +177,44 @@ static struct ticket *take_next(const struct admission *admission, struct lane *
 static void written(void *context, int error, struct raft_position position, struct bytes result);
 static void confirmed(void *context, int error);
 
-/* takes `ticket` if it returns 0 */
-static int start(struct ticket *ticket)
+static void ignore_result(void *context, int error, struct raft_position position,
+                          struct bytes result)
 {
-    const struct admission *admission = ticket->admission;
+    (void)context;
+    (void)error;
+    (void)position;
+    (void)result;
+}
+
+/* takes `payload` */
+static int propose(struct ticket *ticket, struct blob *payload, node_done_fn done)
+{
+    int error = deferral_propose(ticket->lane->admission->deferral, blob_view(payload), payload,
+                                 done, ticket);
+    blob_unref(payload);
+    return error;
+}
+
+static int start_next_part(struct ticket *ticket)
+{
+    /* Other accounts might use up every entry before this request. A no-op resets the entry's cost. */
+    if (ticket->is_oldest && ticket->cut->last_count == 0) {
+        struct buf reset = {0};
+        kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_TIME}, &reset);
+        (void)propose(ticket, blob_take_buf(&reset), ignore_result);
+    }
+    return propose(ticket,
+                   cut_block_next_part(ticket->cut, node_log_time(ticket->lane->admission->node)),
+                   written);
+}
+
+/* takes `ticket` if it returns 0 */
+static int send_to_node(struct ticket *ticket)
+{
+    const struct admission *admission = ticket->lane->admission;
     const struct admission_request *request = &ticket->request;
-    if (admission->stopped) {
-        return ERR_SHUTDOWN;
+    if (ticket->cut != NULL) {
+        return start_next_part(ticket);
     }
     if (request->done != NULL) {
         return deferral_propose(admission->deferral, request->payload, request->owner, written,
@@ -158,36 +225,51 @@ static int start(struct ticket *ticket)
                : node_read(admission->node, confirmed, ticket);
 }
 
-static void report_error(const struct admission_request *request, int error)
+static void report_error(const struct ticket *ticket, int error)
 {
-    if (request->done != NULL) {
+    const struct admission_request *request = &ticket->request;
+    if (ticket->cut != NULL && (ticket->cut->rest.read_count > 0 || error == ERR_BUSY)) {
+        /* An error for the whole block could claim that none of it was executed. */
+        cut_block_fail(ticket->cut, error);
+        request->done(request->context, 0, (struct raft_position){0},
+                      buf_view(&ticket->cut->answer));
+    } else if (request->done != NULL) {
         request->done(request->context, error, (struct raft_position){0}, BYTES_EMPTY);
     } else {
         (void)request->serve(request->context, error);
     }
 }
 
-/* With the mutex held, which it releases around each start. May free the lane. */
-static void start_waiting(struct admission *admission, struct lane *lane)
+/* takes `ticket` if it returns true. Otherwise the request has been answered. */
+static bool start(struct ticket *ticket)
 {
-    if (lane->starting) {
-        return;
+    struct admission_request *request = &ticket->request;
+    int error = ticket->lane->admission->stopped ? ERR_SHUTDOWN : 0;
+    if (error == 0 && ticket->cut != NULL) {
+        error = request->may_continue(request->context) ? 0 : ERR_BUSY;
+    } else if (error == 0 && !request->check(request)) {
+        return false;
     }
-    lane->starting = true;
-    struct ticket *ticket = NULL;
-    while ((ticket = take_next(admission, lane)) != NULL) {
+    error = error != 0 ? error : send_to_node(ticket);
+    if (error != 0) {
+        report_error(ticket, error);
+    }
+    return error == 0;
+}
+
+/* For a lane that is `starting`, with the mutex held, which it releases around the start. False: no
+ * request may start, and the lane may have been freed. */
+static bool start_next(struct admission *admission, struct lane *lane)
+{
+    struct ticket *ticket = take_next(admission, lane);
+    if (ticket != NULL) {
         pthread_mutex_unlock(&admission->mutex);
-        const struct admission_request *request = &ticket->request;
-        bool rechecks = request->recheck != NULL && !admission->stopped;
-        int error = rechecks ? request->recheck(request->context) : 0;
-        error = error != 0 ? error : start(ticket);
-        if (error != 0) {
-            report_error(request, error);
-        }
+        bool started = start(ticket);
         pthread_mutex_lock(&admission->mutex);
-        if (error != 0) {
+        if (!started) {
             remove_ticket(ticket, 0);
         }
+        return true;
     }
     lane->starting = false;
     struct account *account = lane->account;
@@ -195,12 +277,39 @@ static void start_waiting(struct admission *admission, struct lane *lane)
         hash_table_remove(&admission->accounts, account->id, account);
         free(account);
     }
+    return false;
+}
+
+static bool start_job(void *context, bool stopping)
+{
+    (void)stopping; /* then the node refuses the writes */
+    struct lane *lane = context;
+    struct admission *admission = lane->admission;
+    pthread_mutex_lock(&admission->mutex);
+    bool more = start_next(admission, lane);
+    pthread_mutex_unlock(&admission->mutex);
+    return !more;
+}
+
+/* With the mutex held, which it may release meanwhile. May free the lane. */
+static void start_waiting(struct admission *admission, struct lane *lane)
+{
+    bool for_worker = lane == &lane->account->writes && lane->next != NULL && !admission->stopped;
+    if (lane->starting || (for_worker && !may_start(admission, lane))) {
+        return;
+    }
+    lane->starting = true;
+    bool more =
+        !for_worker || worker_add_for(admission->worker, lane->account->id, start_job, lane) != 0;
+    while (more) {
+        more = start_next(admission, lane);
+    }
 }
 
 /* takes `ticket`, whose last callback has run */
 static void finish(struct ticket *ticket, size_t answer_bytes)
 {
-    struct admission *admission = ticket->admission;
+    struct admission *admission = ticket->lane->admission;
     struct lane *lane = ticket->lane;
     pthread_mutex_lock(&admission->mutex);
     remove_ticket(ticket, answer_bytes);
@@ -211,14 +320,42 @@ static void finish(struct ticket *ticket, size_t answer_bytes)
 static void written(void *context, int error, struct raft_position position, struct bytes result)
 {
     struct ticket *ticket = context;
-    ticket->request.done(ticket->request.context, error, position, result);
-    finish(ticket, 0);
+    struct admission *admission = ticket->lane->admission;
+    struct lane *lane = ticket->lane;
+    const struct admission_request *request = &ticket->request;
+    if (error != 0) {
+        report_error(ticket, error);
+        finish(ticket, 0);
+        return;
+    }
+    uint8_t flags =
+        result.size > 0 && request->payload.data[0] == KV_COMMAND_BLOCK ? result.data[0] : 0;
+    bool is_cut = (flags & KV_RESULT_CUT) != 0;
+    if (is_cut && ticket->cut == NULL) {
+        ticket->cut = cut_block_create(request->payload, node_log_time(admission->node));
+    }
+    bool complete = ticket->cut == NULL || cut_block_add(ticket->cut, result);
+    if (complete) {
+        request->done(request->context, 0, position,
+                      ticket->cut != NULL ? buf_view(&ticket->cut->answer) : result);
+    }
+    uint64_t cost = UINT64_C(2) << (flags >> KV_RESULT_COST_SHIFT); /* read, and written again */
+    pthread_mutex_lock(&admission->mutex);
+    lane->surcharge -= is_cut ? 0 : lane->surcharge / SURCHARGE_DECAY;
+    lane->surcharge = max_of(lane->surcharge, min_of(cost, (uint64_t)WIDE_WINDOW));
+    if (complete) {
+        remove_ticket(ticket, 0);
+    } else {
+        wait_again(ticket);
+    }
+    start_waiting(admission, lane);
+    pthread_mutex_unlock(&admission->mutex);
 }
 
 /* takes `ticket` if it returns true */
 static bool yield_read(struct ticket *ticket)
 {
-    struct admission *admission = ticket->admission;
+    struct admission *admission = ticket->lane->admission;
     struct lane *lane = ticket->lane;
     pthread_mutex_lock(&admission->mutex);
     bool yields = lane->served - ticket->served_before >= SLICE &&
@@ -226,7 +363,7 @@ static bool yield_read(struct ticket *ticket)
                   lane->account->id != ACCOUNT_CLUSTER;
     if (yields) {
         lane->yielding = true;
-        lane->in_flight -= ticket->cost;
+        wait_again(ticket);
         start_waiting(admission, lane);
     }
     pthread_mutex_unlock(&admission->mutex);
@@ -247,7 +384,7 @@ static void confirmed(void *context, int error)
     if (error != 0) {
         looked_up(ticket, error);
     } else if (!yield_read(ticket)) {
-        kv_machine_read_soon(ticket->admission->machine, ticket->request.payload, looked_up,
+        kv_machine_read_soon(ticket->lane->admission->machine, ticket->request.payload, looked_up,
                              ticket);
     }
 }
@@ -257,24 +394,24 @@ void admission_submit(struct admission *admission, const struct admission_reques
     ASSERT((request->done == NULL) != (request->serve == NULL));
     struct ticket *ticket = mem_alloc(sizeof(*ticket));
     *ticket = (struct ticket){.request = *request,
-                              .admission = admission,
                               .cost = REQUEST_COST + request->payload.size +
                                       (uint64_t)request->operation_count * OPERATION_COST};
     pthread_mutex_lock(&admission->mutex);
     struct account *account = open_account(admission, request->account);
     struct lane *lane = request->done != NULL ? &account->writes : &account->reads;
     ticket->lane = lane;
+    ticket->arrival = lane->arrival_count++;
     TAILQ_INSERT_TAIL(&lane->tickets, ticket, link);
-    bool starts = lane->next == NULL && !lane->starting && may_start(admission, lane);
+    bool starts = lane->next == NULL && !lane->starting && !request->check_reads_disk &&
+                  may_start(admission, lane);
     if (starts) {
         enter_window(ticket);
     } else if (lane->next == NULL) {
         lane->next = ticket;
+        start_waiting(admission, lane);
     }
     pthread_mutex_unlock(&admission->mutex);
-    int error = starts ? start(ticket) : 0;
-    if (error != 0) {
-        report_error(request, error);
+    if (starts && !start(ticket)) {
         finish(ticket, 0);
     }
 }
@@ -292,19 +429,22 @@ bool admission_is_shared(struct admission *admission, uint64_t account)
 /* ---- lifecycle ---- */
 
 struct admission *admission_create(struct node *node, struct kv_machine *machine,
-                                   struct deferral *deferral)
+                                   struct deferral *deferral, struct worker *worker)
 {
     struct admission *admission = mem_calloc(1, sizeof(*admission));
     admission->node = node;
     admission->machine = machine;
     admission->deferral = deferral;
+    admission->worker = worker;
     pthread_mutex_init(&admission->mutex, NULL);
     return admission;
 }
 
 void admission_stop(struct admission *admission)
 {
+    pthread_mutex_lock(&admission->mutex);
     admission->stopped = true;
+    pthread_mutex_unlock(&admission->mutex);
 }
 
 void admission_destroy(struct admission *admission)
