@@ -230,8 +230,10 @@ static void test_kv_watch_over_its_share_gets_every_change_once(void **state)
         }
     }
     struct charge *memory = &fixture->service->watch->watchers->memory;
+    uint64_t amount = memory->amount;
     charge_release(memory);
     memory->account++; /* an account that is alone has no limit */
+    charge_force(memory, amount);
     char *value = memset(mem_calloc(1, LARGE + 1), 'v', LARGE);
     put(fixture, key_in(2), "a");
     put(fixture, key_in(2), value);
