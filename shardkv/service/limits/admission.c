@@ -19,6 +19,7 @@ enum {
     /* Half of the node's limits on queued requests and on uncommitted bytes. */
     WIDE_WINDOW = 32 * 1024 * 1024,
     WINDOW_MEMORY_SHARE = 4, /* the log copies the writes in flight */
+    FIRST_WRITES = 16,       /* in a narrow window, until their cost is known */
     SLICE = 2 * NARROW_WINDOW,
     SURCHARGE_DECAY = 8, /* each cheaper write lowers the surcharge by this fraction */
     SHARED_MS = 5000,    /* how long windows stay narrow after another account's request */
@@ -364,6 +365,9 @@ void admission_submit(struct admission *admission, const struct admission_reques
     struct lane *lane = request->done != NULL ? &account->writes : &account->reads;
     ticket->lane = lane;
     ticket->arrival = lane->arrival_count++;
+    if (ticket->arrival == 0 && request->done != NULL) {
+        lane->surcharge = NARROW_WINDOW / FIRST_WRITES;
+    }
     TAILQ_INSERT_TAIL(&lane->tickets, ticket, link);
     bool starts = lane->next == NULL && !lane->starting && may_start(admission, lane);
     if (starts) {

@@ -53,8 +53,8 @@ def inputs():
     steps = varint(len(KEYS)) + b"".join(bytes([STEP_PUT]) + sized(key) + sized(VALUE[:4000]) for key in KEYS)
     rows = b"".join(sized(key) + sized(b"") for key in MANY[:150_000])
     observe = {"step": "SNAPSHOT_STEP_OBSERVE", "id": 1, "shards": [SHARD], "pause_ms": 500}
-    # Small requests that read or rewrite large values. The walk waits for one batch, so it has only 256 operations.
-    costly = [{"operations": block(kind, [sized(LARGE[i % 3]) + operand(i) for i in range(256)])} for kind, operand in (
+    # Small requests that read or rewrite large values. The walk waits for one batch, so it has only 64 operations.
+    costly = [{"operations": block(kind, [sized(LARGE[i % 3]) + operand(i) for i in range(64)])} for kind, operand in (
         (PERSIST, lambda _: b""), (TOUCH, lambda i: varint(10**8 + i)), (APPEND, lambda _: sized(b"")), (CAS, lambda _: b"\0\0"))]
     costly_steps = [bytes([STEP_IF_PRESENT]) + sized(LARGE[0]), bytes([STEP_APPEND]) + sized(LARGE[0]) + sized(b"")]
     native = shared | {
