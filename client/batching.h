@@ -10,6 +10,11 @@
 int client_start_deferred(struct skv_client *client, const struct skv_command *commands,
                           uint32_t count, skv_done_fn done, void *const *contexts,
                           uint32_t *started);
+struct txn_step;
+/* As skv_start for a large transaction, but it borrows the steps and their bytes until `done`. They
+ * must be within the limits. At a full quota or disk, it does not try the overdraft. */
+int client_start_large_txn(struct skv_client *client, const struct txn_step *steps, uint32_t count,
+                           uint32_t timeout_ms, skv_done_fn done, void *context);
 /* May run callbacks on the calling thread. */
 void client_flush(struct skv_client *client);
 

@@ -18,6 +18,7 @@
 #include "base/rng.h"
 #include "base/threads/condition.h"
 #include "base/threads/thread.h"
+#include "client/batching.h"
 #include "client/transaction/overdraft.h"
 #include "client/transaction/txn_plan.h"
 
@@ -62,6 +63,7 @@ struct large_txn {
     struct buf packed;
     struct txn_step *steps;
     uint32_t step_count;
+    bool borrows_steps;
     struct txn_plan plan;
     const struct txn_step *last_write; /* of the first plan */
     struct skv_result result;
@@ -109,10 +111,25 @@ static uint32_t home_place(const struct large_txn *txn)
     return (uint32_t)txn->plan.shards.count - 1;
 }
 
+/* After the callback, the driver uses only these keys of the steps. */
+static void copy_shard_keys(struct large_txn *txn)
+{
+    for (size_t i = 0; i < txn->plan.shards.count; i++) {
+        buf_append_bytes(&txn->packed, txn->plan.shards.items[i].key);
+    }
+    for (size_t i = 0, at = 0; i < txn->plan.shards.count; i++) {
+        txn->plan.shards.items[i].key.data = txn->packed.data + at;
+        at += txn->plan.shards.items[i].key.size;
+    }
+}
+
 static void tell(struct large_txn *txn)
 {
     if (!txn->told) {
         txn->told = true;
+        if (txn->borrows_steps) {
+            copy_shard_keys(txn);
+        }
         if (client__callbacks_begin()) {
             txn->done(txn->context, &txn->result);
         }
@@ -595,7 +612,7 @@ static void txn_destroy(struct large_txn *txn)
     pthread_cond_destroy(&txn->changed);
     pthread_mutex_destroy(&txn->mutex);
     buf_deinit(&txn->packed);
-    free(txn->steps);
+    free(txn->borrows_steps ? NULL : txn->steps);
     free(txn);
     pthread_mutex_lock(&client->mutex);
     client->large_txn_count--;
@@ -620,6 +637,9 @@ static void *drive(void *context)
     while (attempt(txn) == START_AGAIN) {
     }
     resolve_version(txn);
+    if (txn->borrows_steps) {
+        tell(txn);
+    }
     if (!txn->told) {
         const struct ended_txn ended = {txn->client, txn->request, txn->overdraft, txn->deadline_ns,
                                         txn->result, txn->done,    txn->context};
@@ -662,6 +682,19 @@ static int txn_create(struct skv_client *client, struct large_txn **out)
     return 0;
 }
 
+/* takes it */
+static int launch(struct large_txn *txn)
+{
+    pthread_t thread;
+    int error = thread_start(&thread, "skv-large-txn", drive, txn);
+    if (error != 0) {
+        txn_destroy(txn);
+        return error;
+    }
+    pthread_detach(thread);
+    return 0;
+}
+
 int client__large_txn_start(struct skv_client *client, const struct skv_command *command,
                             struct request_id id, uint32_t manner, skv_done_fn done, void *context)
 {
@@ -677,12 +710,26 @@ int client__large_txn_start(struct skv_client *client, const struct skv_command 
     txn->deadline_ns = now_ns(txn) + command->timeout_ms * NS_PER_MS;
     buf_append(&txn->packed, command->value, command->value_size);
     error = txn_read_large(buf_view(&txn->packed), &txn->steps, &txn->step_count);
-    pthread_t thread;
-    error = error != 0 ? error : thread_start(&thread, "skv-large-txn", drive, txn);
     if (error != 0) {
         txn_destroy(txn);
         return error;
     }
-    pthread_detach(thread);
-    return 0;
+    return launch(txn);
+}
+
+int client_start_large_txn(struct skv_client *client, const struct txn_step *steps, uint32_t count,
+                           uint32_t timeout_ms, skv_done_fn done, void *context)
+{
+    struct large_txn *txn = NULL;
+    int error = txn_create(client, &txn);
+    if (error != 0) {
+        return client__code(error);
+    }
+    txn->done = done;
+    txn->context = context;
+    txn->deadline_ns = now_ns(txn) + timeout_ms * NS_PER_MS;
+    txn->steps = (struct txn_step *)steps;
+    txn->step_count = count;
+    txn->borrows_steps = true;
+    return client__code(launch(txn));
 }
