@@ -2,9 +2,10 @@
 #include "gateway/redis/dispatch/internal.h"
 
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/runtime/fiber.h"
 
-enum { IMMEDIATE_REMOVALS_MAX = 16 * 1024 };
+enum { IMMEDIATE_REMOVALS_MAX = 16 * 1024, IMMEDIATE_BYTES_MAX = 32 * 1024 * 1024 };
 
 /* A long queue, which is freed gradually. */
 struct discarded_queue {
@@ -27,8 +28,9 @@ static void free_discarded(void *context)
 {
     struct discarded_queue *discarded = context;
     while (discarded->queue.first != NULL) {
-        free(request_queue_pop(&discarded->queue));
-        fiber_work(FIBER_ITEM_WORK);
+        struct request *request = request_queue_pop(&discarded->queue);
+        fiber_work(FIBER_ITEM_WORK + request->memory_bytes);
+        buffer_free(request, request->memory_bytes);
     }
     charge_release(&discarded->charge);
     free(discarded);
@@ -37,7 +39,8 @@ static void free_discarded(void *context)
 void multi_clear(struct session_state *state)
 {
     clear_watches(&state->multi);
-    if (state->multi.queue.count > IMMEDIATE_REMOVALS_MAX) {
+    if (state->multi.queue.count > IMMEDIATE_REMOVALS_MAX ||
+        state->multi.queue.bytes > IMMEDIATE_BYTES_MAX) {
         struct discarded_queue discarded = {state->multi.queue,
                                             accounting_charge_of(state->session.store)};
         charge_force(&discarded.charge, discarded.queue.bytes);

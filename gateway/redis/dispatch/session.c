@@ -5,6 +5,7 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "gateway/redis/dispatch/internal.h"
+#include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/pubsub/pubsub.h"
 
 #include <stdio.h>
@@ -77,7 +78,8 @@ void session__end_run(void *context, bool committed)
 {
     struct session_state *state = context;
     if (!committed) {
-        buf_deinit(&state->reply.buf);
+        buffer_free(state->reply.buf.data, state->reply.buf.size);
+        buf_init(&state->reply.buf);
     }
 }
 
@@ -88,7 +90,7 @@ static void retire_first(struct session_state *state)
         multi_clear(state);
     }
     state->solo_count -= state->solo_count > 0;
-    free(request);
+    buffer_free(request, request->memory_bytes);
 }
 
 void session__complete(struct session_state *state, size_t count)

@@ -2,6 +2,7 @@
 #include "gateway/redis/memory/byte_queue.h"
 
 #include "base/min_max.h"
+#include "gateway/redis/runtime/fiber.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -13,6 +14,7 @@ enum {
     SMALL_BYTES = 64 * 1024, /* kept for reuse */
     LARGE_BYTES = 1024 * 1024,
     QUICK_MOVE_BYTES = 16 * 1024 * 1024,
+    QUICK_FREE_BYTES = 32 * 1024 * 1024,
 };
 
 /* Unlike buf_reserve, it asks for no large pages, with which realloc would copy a large buffer. */
@@ -31,34 +33,61 @@ bool buffer_try_reserve(struct buf *buf, size_t more)
     return data != NULL;
 }
 
+/* The buffer starts with its size. */
+static void free_in_steps(void *data)
+{
+    size_t size = *(size_t *)data;
+    for (size_t at = LARGE_BYTES - (uintptr_t)data % LARGE_BYTES; at + LARGE_BYTES <= size;
+         at += LARGE_BYTES) {
+        (void)madvise((uint8_t *)data + at, LARGE_BYTES, MADV_DONTNEED);
+        fiber_yield_if_due();
+    }
+    free(data);
+}
+
+void buffer_free(void *data, size_t size)
+{
+    if (size <= QUICK_FREE_BYTES) {
+        free(data);
+    } else {
+        *(size_t *)data = size;
+        fiber_start(free_in_steps, data);
+    }
+}
+
 bool byte_queue_append(struct byte_queue *queue, struct bytes bytes)
 {
-    if (!buffer_try_reserve(&queue->buf, bytes.size)) {
+    struct buf *last = queue->next.size > 0 ? &queue->next : &queue->buf;
+    if (!buffer_try_reserve(last, bytes.size)) {
         return false;
     }
-    buf_append_bytes(&queue->buf, bytes);
+    buf_append_bytes(last, bytes);
     return true;
+}
+
+static void drop_first_buffer(struct byte_queue *queue)
+{
+    buffer_free(queue->buf.data, queue->buf.size);
+    *queue = (struct byte_queue){.buf = queue->next};
 }
 
 bool byte_queue_move(struct byte_queue *queue, struct buf *from)
 {
-    struct bytes queued = byte_queue_view(queue);
-    if (from->size <= max_of(SMALL_BYTES, queued.size)) {
+    if (from->size <= max_of(SMALL_BYTES, byte_queue_size(queue))) {
         bool appended = byte_queue_append(queue, buf_view(from));
         from->size = appended ? 0 : from->size;
         return appended;
     }
-    if (!buffer_try_reserve(from, queued.size)) {
+    if (!buffer_try_reserve(&queue->buf, queue->next.size)) {
         return false;
     }
-    if (queued.size > 0) {
-        memmove(from->data + queued.size, from->data, from->size);
-        memcpy(from->data, queued.data, queued.size);
-        from->size += queued.size;
-    }
-    byte_queue_deinit(queue);
-    queue->buf = *from;
+    buf_append_bytes(&queue->buf, buf_view(&queue->next));
+    buf_deinit(&queue->next);
+    queue->next = *from;
     buf_init(from);
+    if (queue->consumed == queue->buf.size) {
+        drop_first_buffer(queue);
+    }
     return true;
 }
 
@@ -74,7 +103,11 @@ static void release_consumed(struct byte_queue *queue)
 void byte_queue_consume(struct byte_queue *queue, size_t size)
 {
     queue->consumed += size;
-    size_t left = byte_queue_size(queue);
+    size_t left = queue->buf.size - queue->consumed;
+    if (left == 0 && (queue->buf.capacity > SMALL_BYTES || queue->next.size > 0)) {
+        drop_first_buffer(queue);
+        return;
+    }
     /* Moving the rest sooner would take quadratic time overall, or would stall the loop. */
     if (queue->consumed <= (left > QUICK_MOVE_BYTES ? 32 * left : left / 2)) {
         if (left > QUICK_MOVE_BYTES && queue->consumed - queue->released > LARGE_BYTES) {
@@ -82,13 +115,18 @@ void byte_queue_consume(struct byte_queue *queue, size_t size)
         }
         return;
     }
+    if (queue->buf.size > QUICK_FREE_BYTES && left <= LARGE_BYTES) {
+        struct buf rest = {0};
+        buf_append_bytes(&rest, byte_queue_view(queue));
+        buffer_free(queue->buf.data, queue->buf.size);
+        *queue = (struct byte_queue){.buf = rest, .next = queue->next};
+        return;
+    }
     memmove(queue->buf.data, queue->buf.data + queue->consumed, left);
     queue->buf.size = left;
     queue->consumed = 0;
     queue->released = 0;
-    if (queue->buf.capacity > SMALL_BYTES && left == 0) {
-        buf_deinit(&queue->buf);
-    } else if (queue->buf.capacity > LARGE_BYTES) {
+    if (queue->buf.capacity > LARGE_BYTES) {
         uint8_t *data = realloc(queue->buf.data, left + 1);
         queue->buf = data != NULL ? (struct buf){data, left, left + 1} : queue->buf;
     }
@@ -96,13 +134,15 @@ void byte_queue_consume(struct byte_queue *queue, size_t size)
 
 void byte_queue_deinit(struct byte_queue *queue)
 {
-    buf_deinit(&queue->buf);
+    buffer_free(queue->buf.data, queue->buf.size);
+    buffer_free(queue->next.data, queue->next.size);
     *queue = (struct byte_queue){0};
 }
 
 /* The spare capacity of a large buffer has never been written. */
 size_t byte_queue_resident_bytes(const struct byte_queue *queue)
 {
-    return queue->buf.capacity <= LARGE_BYTES ? queue->buf.capacity
-                                              : queue->buf.size - queue->released;
+    return queue->next.size + (queue->buf.capacity <= LARGE_BYTES
+                                   ? queue->buf.capacity
+                                   : queue->buf.size - queue->released);
 }

@@ -20,6 +20,7 @@
 
 enum {
     READ_BYTES = 64 * 1024,
+    WRITE_BYTES_MAX = 1024 * 1024,
     SMALL_BUFFER_BYTES = 64 * 1024,    /* may wait for further replies */
     SUBMITTED_BYTES_MAX = 1024 * 1024, /* parsing pauses here */
     BACKLOG_BYTES_MAX = 128 * 1024,    /* reading pauses here */
@@ -295,16 +296,20 @@ static void write_replies(struct redis_connection *connection)
     if (unsent.size == 0 || connection->socket.full || connection->state == CONNECTION_CLOSED) {
         return;
     }
+    unsent.size = min_of(unsent.size, WRITE_BYTES_MAX);
     uint64_t wire_offset = connection->socket.wire_bytes;
     size_t size = client_socket_write(&connection->socket, unsent);
     if (size == 0) {
         return;
     }
+    size_t queued_bytes = byte_queue_size(&connection->output);
+    /* An event continues with the rest, after the other clients. */
+    connection->socket.full |= size < queued_bytes;
     queue_consume(&connection->output, size);
     receipts_note_write(&connection->receipts, size, wire_offset);
     totals.sent_bytes += size;
     connection->active_ms = loop_monotonic_ms();
-    if (connection->state < CONNECTION_FLUSHING && unsent.size >= SESSION_TIGHT_UNSENT_BYTES_MAX) {
+    if (connection->state < CONNECTION_FLUSHING && queued_bytes >= SESSION_TIGHT_UNSENT_BYTES_MAX) {
         session_resume(connection->session);
     }
 }
@@ -531,6 +536,7 @@ bool connections_init(uint64_t clients_max)
     uint64_t affordable = budget_limit(budget_client_memory()) / 256 / 1024;
     const struct port_gate_options options = {
         .name = "redis",
+        .deadline_ns = UINT64_MAX / 4, /* never: a pool may send AUTH only at the first use */
         .pending_per_address_max = (uint32_t)min_of(affordable, PENDING_PER_ADDRESS_MAX)};
     if (port_gate_create(&options, &gate) != 0) {
         return false;
