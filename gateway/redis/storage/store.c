@@ -170,17 +170,84 @@ static void on_done(void *context, const struct skv_result *result)
     }
 }
 
+/* Suspends until the window's operations have ended. Its extra count has kept their callbacks from
+ * waking the fiber while it was suspended for another reason. */
+static void await_window(struct window *window)
+{
+    if (atomic_fetch_sub(&window->left, 1) > 1) {
+        fiber_suspend();
+    }
+}
+
+/* The flush also notices throttling. */
+static void defer_flush(struct store *store)
+{
+    if (!store->flush.queued) {
+        loop_defer(&store_ref(store)->flush);
+    }
+}
+
+static bool is_slow_to_copy(const struct skv_command *command)
+{
+    const struct skv_update *update = command->value;
+    bool has_update = command->op == SKV_PUT_EX || command->op == SKV_CAS_EX;
+    return (has_update ? update->value_size : command->value_size) > STORE_QUICK_WRITE_BYTES;
+}
+
+struct write_start {
+    struct skv_client *client;
+    const struct skv_command *command;
+    struct operation *operation;
+    struct request_id id;
+    bool fences;
+    uint32_t manner;
+    int error;
+};
+
+/* Any thread. */
+static void call_start(void *context)
+{
+    struct write_start *start = context;
+    if (start->fences) {
+        start->error = client__start_fence(start->client, start->command, start->id, on_done,
+                                           start->operation);
+    } else if (start->command->op == SKV_TXN && start->manner == 0 &&
+               !request_id_is_set(start->id)) {
+        start->error =
+            client__start_group_txn(start->client, start->command, 0, on_done, start->operation);
+    } else {
+        start->error = client__start_once(start->client, start->command, start->id, start->manner,
+                                          on_done, start->operation);
+    }
+}
+
+/* Suspends. Returns a skv_code. */
+static int start_write(struct write_start start)
+{
+    if (is_slow_to_copy(start.command)) {
+        fiber_offload(call_start, &start);
+    } else {
+        call_start(&start);
+    }
+    return client__code(start.error);
+}
+
 /* Suspends while the client has too many commands in flight. */
 static void start_all(struct store *store, const struct skv_command *commands, uint32_t count,
                       void *const *contexts)
 {
     uint64_t deadline_ms = 0;
     for (uint32_t at = 0, started = 0; at < count; at += started) {
-        int code = client_start_deferred(store->client, commands + at, count - at, on_done,
+        int code = SKV_OK;
+        if (is_slow_to_copy(&commands[at])) {
+            code = start_write((struct write_start){
+                .client = store->client, .command = &commands[at], .operation = contexts[at]});
+            started = code == SKV_OK;
+        } else {
+            code = client_start_deferred(store->client, commands + at, count - at, on_done,
                                          contexts + at, &started);
-        if (!store->flush.queued) {
-            loop_defer(&store_ref(store)->flush);
         }
+        defer_flush(store);
         if (code == SKV_BUSY && deadline_ms == 0) {
             deadline_ms = loop_monotonic_ms() + commands[at].timeout_ms;
         }
@@ -202,7 +269,6 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     struct skv_command *copies = large != NULL ? large : small;
     struct operation *operations = (void *)(copies + count);
     void **contexts = (void *)(operations + count);
-    /* The extra count keeps the callbacks from waking the fiber while it sleeps in start_all. */
     struct window window = {
         .fiber = fiber_current(), .left = count + 1, .empty_charge = accounting_charge_of(store)};
     uint32_t read_count = 0;
@@ -219,9 +285,7 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     metric_add(&redis_row_read_count, read_count);
     metric_add(&redis_cluster_write_count, count - read_count);
     start_all(store, copies, count, contexts);
-    if (atomic_fetch_sub(&window.left, 1) > 1) {
-        fiber_suspend();
-    }
+    await_window(&window);
     store->admitted_count += count;
     struct charge values = window.empty_charge;
     values.amount = window.charged_bytes;
@@ -251,25 +315,40 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
     return store_read(store, commands, count, results, NULL);
 }
 
+/* Suspends. `code` is the result of starting the operation, which has a window of its own. */
+static struct skv_result await_write(struct store *store, const struct operation *operation,
+                                     int code)
+{
+    metric_add(&redis_cluster_write_count, 1);
+    if (code != SKV_OK) {
+        fiber_sleep_ms(1); /* the caller retries SKV_BUSY */
+        return (struct skv_result){.outcome = SKV_NOT_DONE, .code = code};
+    }
+    defer_flush(store);
+    await_window(operation->window);
+    store->admitted_count++;
+    return *operation->result;
+}
+
+struct skv_result store_run_large(struct store *store, const struct txn_step *steps, uint32_t count,
+                                  uint32_t timeout_ms)
+{
+    struct skv_result result;
+    struct window window = {.fiber = fiber_current(), .left = 2};
+    struct operation operation = {&window, &result, NULL, false};
+    int code = client_start_large_txn(store->client, steps, count, timeout_ms, on_done, &operation);
+    return await_write(store, &operation, code);
+}
+
 static struct skv_result run_request(struct store *store, const struct skv_command *command,
                                      struct request_id id, bool fences, uint32_t manner)
 {
     struct skv_result result;
-    struct window window = {.fiber = fiber_current(), .left = 1};
+    struct window window = {.fiber = fiber_current(), .left = 2};
     struct operation operation = {&window, &result, NULL, false};
-    metric_add(&redis_cluster_write_count, 1);
-    int error = fences
-                    ? client__start_fence(store->client, command, id, on_done, &operation)
-                    : client__start_once(store->client, command, id, manner, on_done, &operation);
-    if (error != 0) {
-        return (struct skv_result){.outcome = SKV_NOT_DONE, .code = -error};
-    }
-    if (!store->flush.queued) {
-        loop_defer(&store_ref(store)->flush); /* it also notices throttling */
-    }
-    fiber_suspend();
-    store->admitted_count++;
-    return result;
+    int code = start_write(
+        (struct write_start){store->client, command, &operation, id, fences, manner, 0});
+    return await_write(store, &operation, code);
 }
 
 struct skv_result store_run_once(struct store *store, struct skv_command command,

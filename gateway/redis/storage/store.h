@@ -10,6 +10,9 @@
 /* Open the client with these limits. */
 enum { STORE_OUTSTANDING_MAX = 16384, STORE_OUTSTANDING_BYTES_MAX = 256 * 1024 * 1024 };
 
+/* The event loop leaves the copying of a larger write to a pool thread. */
+enum { STORE_QUICK_WRITE_BYTES = 1024 * 1024 };
+
 struct store;
 
 /* Takes `client`, and gives one reference. `timeout_ms` limits each wait for the cluster. */
@@ -29,6 +32,11 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
 /* The same for gets. Those with equal `reply_ids` are one linearizable read (client/batching.h). */
 int store_read(struct store *store, const struct skv_command *commands, size_t count,
                struct skv_result *results, uint64_t *reply_ids);
+
+struct txn_step;
+/* Suspends. Runs a large transaction without copying it (client/batching.h). */
+struct skv_result store_run_large(struct store *store, const struct txn_step *steps, uint32_t count,
+                                  uint32_t timeout_ms);
 
 /* Suspends. Runs a write, which needs a timeout, at most once for each `id`. A repetition returns
  * the first result. */

@@ -1,5 +1,6 @@
 #include "gateway/redis/storage/sweeper/candidates.h"
 
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/tx.h"
 #include "proto/transaction.h"
 
@@ -59,6 +60,7 @@ static void keep_page(void *context, struct page_id id)
         page->keep = true;
     }
     key->head_has_pages = true;
+    fiber_work(FIBER_ITEM_WORK);
 }
 
 static void keep_reachable(struct tx *tx, void *context)

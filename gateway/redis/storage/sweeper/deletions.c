@@ -9,6 +9,7 @@
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/row_order.h"
 #include "gateway/redis/storage/sweeper/candidates.h"
 
 enum { QUEUED_BYTES_MAX = 32 * 1024 * 1024, WORKERS_MAX = 64, POLL_MS = 50 };
@@ -80,19 +81,15 @@ static void run_worker(void *context)
     }
 }
 
-static int compare_rows(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 static void run_round(struct store *store, struct bytes rows)
 {
     struct round round = {.store = store, .waiter = fiber_current()};
     struct reader reader = reader_of(rows);
     do {
+        fiber_work(FIBER_ITEM_WORK);
         ARRAY_PUSH(&round.rows, get_sized(&reader, SIZE_MAX));
     } while (reader_left(&reader) > 0);
-    qsort(round.rows.items, round.rows.count, sizeof(*round.rows.items), compare_rows);
+    row_keys_sort(round.rows.items, round.rows.count);
     for (; round.worker_count < WORKERS_MAX && round.worker_count < round.rows.count;
          round.worker_count++) {
         fiber_start(run_worker, &round);

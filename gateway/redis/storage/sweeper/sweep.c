@@ -118,6 +118,7 @@ static void check_pages(struct sweep *sweep, struct candidates *key)
     for (size_t i = 0; i < count; i++) {
         buf_clear(&row);
         layout_auxiliary(&row, buf_view(&key->head), ROW_PAGE, key->pages.items[i].id);
+        fiber_work(FIBER_ITEM_WORK + row.size);
         sweeper__delete_patiently(sweep->store, buf_view(&row));
     }
     buf_deinit(&row);

@@ -3,12 +3,19 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "client/batching.h"
+#include "gateway/redis/memory/byte_queue.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/sweeper.h"
 
 enum {
     STEP_OVERHEAD_BYTES = 24,
+    /* What the library holds for a large transaction: its plan, and the chunks in flight. */
+    PLANNED_STEP_BYTES = 80,
+    IN_FLIGHT_BYTES = 2 * 1024 * 1024,
+    SENDING_COPIES = 3,
     /* A large transaction gets time beyond the timeout, for these rates. */
     STEPS_PER_MS = 2,
     BYTES_PER_MS = 2048,
@@ -67,11 +74,14 @@ struct plan {
     struct txn_step *steps;
     size_t count;
     size_t bytes;
+    size_t value_bytes_max;
 };
 
 static void add_step(struct plan *plan, struct txn_step step)
 {
+    fiber_work(FIBER_ITEM_WORK);
     plan->steps[plan->count++] = step;
+    plan->value_bytes_max = max_of(plan->value_bytes_max, step.value.size);
     plan->bytes += step.key.size + step.value.size + STEP_OVERHEAD_BYTES;
 }
 
@@ -135,18 +145,34 @@ static bool is_large(const struct tx *tx, struct plan plan)
     return plan.count > SKV_STEPS_MAX || plan.bytes > SKV_VALUE_BYTES_MAX || may_have_many_shards;
 }
 
-static struct skv_result run_plan(struct tx *tx, struct plan plan)
-{
-    uint64_t timeout_ms = store_timeout_ms(tx->store);
-    tx_charge(tx, 3 * plan.bytes); /* `packed`, and the copies of the library and of gRPC */
-    if (is_large(tx, plan)) {
-        metric_add(&redis_large_commit_count, 1);
-        timeout_ms += plan.count / STEPS_PER_MS + plan.bytes / BYTES_PER_MS;
-    }
+struct packing {
+    struct plan plan;
     struct skv_update update;
-    struct buf packed = {0}; /* nothing may abort until it is freed */
-    struct skv_command command = make_command(plan.steps, plan.count, &update, &packed);
-    command.timeout_ms = timeout_ms < UINT32_MAX ? (uint32_t)timeout_ms : UINT32_MAX;
+    struct buf packed;
+    struct skv_command command;
+};
+
+/* Any thread. */
+static void pack_plan(void *context)
+{
+    struct packing *packing = context;
+    packing->command =
+        make_command(packing->plan.steps, packing->plan.count, &packing->update, &packing->packed);
+}
+
+static struct skv_result run_packed(struct tx *tx, struct plan plan, uint32_t timeout_ms)
+{
+    struct packing packing = {.plan = plan}; /* nothing may abort until it is freed */
+    if (plan.bytes > STORE_QUICK_WRITE_BYTES) {
+        if (!buffer_try_reserve(&packing.packed, plan.bytes)) {
+            tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
+        }
+        fiber_offload(pack_plan, &packing);
+    } else {
+        pack_plan(&packing);
+    }
+    struct skv_command command = packing.command;
+    command.timeout_ms = timeout_ms;
     struct skv_result result;
     if (tx->tracks_outcome) {
         result = tx__write_tracked(tx, command);
@@ -155,24 +181,50 @@ static struct skv_result run_plan(struct tx *tx, struct plan plan)
     } else {
         (void)store_run(tx->store, &command, 1, &result);
     }
-    buf_deinit(&packed);
+    buffer_free(packing.packed.data, packing.packed.size);
     if (command.op == SKV_CAS_EX && result.code == SKV_VERSION_MISMATCH) {
         result.version = 0; /* the failed step, as for a transaction */
     }
     return result;
 }
 
+static struct skv_result run_plan(struct tx *tx, struct plan plan)
+{
+    uint32_t timeout_ms = store_timeout_ms(tx->store);
+    if (is_large(tx, plan)) {
+        metric_add(&redis_large_commit_count, 1);
+        timeout_ms = (uint32_t)min_of(UINT32_MAX, timeout_ms + plan.count / STEPS_PER_MS +
+                                                      plan.bytes / BYTES_PER_MS);
+    }
+    size_t data_bytes = plan.bytes - plan.count * STEP_OVERHEAD_BYTES;
+    if (plan.count <= 2 || (plan.count <= SKV_STEPS_MAX && data_bytes <= SKV_VALUE_BYTES_MAX)) {
+        tx_charge(tx, SENDING_COPIES * plan.bytes);
+        return run_packed(tx, plan, timeout_ms);
+    }
+    size_t in_flight_bytes = min_of(plan.bytes, max_of(IN_FLIGHT_BYTES, plan.value_bytes_max));
+    tx_charge(tx, SENDING_COPIES * in_flight_bytes + plan.count * PLANNED_STEP_BYTES);
+    /* A request ID and the overdraft need the packed form, which the library checks and copies. */
+    if (tx->tracks_outcome || tx->retries->lacks_space || data_bytes > TXN_LARGE_BYTES_MAX) {
+        tx_charge(tx, 2 * plan.bytes);
+        return run_packed(tx, plan, timeout_ms);
+    }
+    return store_run_large(tx->store, plan.steps, (uint32_t)plan.count, timeout_ms);
+}
+
 static void after_commit(struct tx *tx, uint64_t last_version)
 {
     for (size_t i = 0; i < tx->pages.count; i++) {
         const struct txn_step *page = tx->pages.items[i];
+        fiber_work(page->key.size + page->value.size);
         page_cache_put(page->key, page->value);
     }
     for (size_t i = deletion_count(tx); i < tx->garbage.count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         sweeper_delete_row(tx->store, ((struct txn_step *)tx->garbage.items[i])->key);
     }
     for (size_t i = 0; i < tx->changes.count; i++) {
         const struct tx_entry *entry = tx->changes.items[i];
+        fiber_work(FIBER_ITEM_WORK);
         bool has_version = i + 1 == tx->changes.count && entry->encoded.size > 0;
         head_cache_put(entry, has_version && entry->read ? last_version : 0);
         if (entry->needs_sweep) {
@@ -214,6 +266,7 @@ void tx__commit(struct tx *tx)
     if (is_large(tx, plan) && tx__enclose_rows(tx)) {
         plan = make_plan(tx);
     }
+    fiber_swap_guard((struct fiber_guard){0}); /* a commit that was sent cannot be canceled */
     struct skv_result result = run_plan(tx, plan);
     if (result.outcome == SKV_DONE) {
         after_commit(tx, result.version);

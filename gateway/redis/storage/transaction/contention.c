@@ -11,6 +11,7 @@
 
 #include "base/codec.h"
 #include "base/rng.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 
 enum {
@@ -64,6 +65,7 @@ static void claim(struct tx *tx, const struct tx_list *entries)
             {.kind = TXN_IF_PRESENT, .key = entry->row_key},
             {.kind = TXN_APPEND, .key = entry->row_key, .value = bytes_of(value, sizeof(value))},
         };
+        fiber_work(FIBER_ITEM_WORK);
         commands[i] = tx__pack(tx, steps, 2);
     }
     (void)store_run(tx->store, commands, entries->count, results);
@@ -122,6 +124,7 @@ static void load_claims_of_blind_writes(struct tx *tx)
     struct tx_list due = {0};
     for (size_t i = 0; i < tx->changes.count; i++) {
         struct tx_entry *entry = tx->changes.items[i];
+        fiber_work(FIBER_ITEM_WORK);
         if (!entry->loaded && is_due_for_check(entry->hash)) {
             tx__push(tx, &due, entry);
         }

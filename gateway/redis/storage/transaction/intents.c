@@ -11,6 +11,7 @@
  * their decision. So no decision is ever deleted here. */
 #include "gateway/redis/storage/transaction/internal.h"
 
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 
 #define PENDING   bytes_of_string("pending")
@@ -133,6 +134,7 @@ void tx__resolve_intents(struct tx *tx, const struct tx_list *entries)
         for (size_t i = 0; i < entries->count; i++) {
             struct tx_entry *entry = entries->items[i];
             struct intent intent;
+            fiber_work(FIBER_ITEM_WORK);
             if (!entry->is_intent && intent_decode(entry->stored, &intent)) {
                 tx__push(tx, &intents, entry);
             }

@@ -122,7 +122,7 @@ void tx__adopt(struct tx *tx, struct skv_result *results, size_t count);
 _Noreturn void tx__out_of_memory(struct tx *tx, size_t size);
 /* Suspends, before such a retry. */
 void tx__await_memory(struct store *store, struct tx_retries *retries);
-/* Runs the cleanups, and frees everything. */
+/* Suspends. Runs the cleanups, and frees everything. */
 void tx__release(struct tx *tx, bool committed);
 
 /* ---- run.c ---- */

@@ -2,6 +2,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/min_max.h"
+#include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 
@@ -9,6 +10,7 @@ enum {
     ALIGNMENT = _Alignof(max_align_t),
     BLOCK_BYTES = 32 * 1024,
     SMALL_RUN_BYTES = 1024 * 1024, /* exempt from the total limit */
+    QUICK_FREE_BYTES = 16 * 1024 * 1024,
     SHARED_BUFFER_BYTES_MAX = 1024 * 1024,
     STACK_BYTES = 24 * 1024, /* what a fiber typically touches */
     INDEX_ENTRY_BYTES = 48,
@@ -161,7 +163,7 @@ static void pop_block(struct tx *tx, struct tx_block **list)
     *list = block->next;
     tx->memory_bytes -= block->size;
     total_bytes -= block->size;
-    free(block);
+    buffer_free(block, block->size);
 }
 
 static void *alloc_unchecked(struct tx *tx, size_t size)
@@ -271,13 +273,21 @@ void tx__release(struct tx *tx, bool committed)
         cleanup->run(cleanup->context, committed);
     }
     total_bytes -= tx->charged_bytes;
+    /* SUBSCRIBE uses no key, and no message may overtake its reply. */
+    bool yields = tx->memory_bytes > QUICK_FREE_BYTES && tx->entries.count > 0;
     for (struct tx_value *value = tx->values; value != NULL; value = value->next) {
+        if (yields) {
+            fiber_yield_if_due();
+        }
         total_bytes -= value->result.value_size;
         skv_result_free(&value->result);
     }
     hash_table_deinit(&tx->index);
     tx_scratch_release(tx, 0);
     while (tx->blocks != NULL) {
+        if (yields) {
+            fiber_yield_if_due();
+        }
         pop_block(tx, &tx->blocks);
     }
     charge_release(&tx->charge);

@@ -3,9 +3,11 @@
  * A row's TTL starts at its commit, pauses during an outage, and restarts in a restore. It thus only
  * frees the space, and the deadline in the head decides whether the key exists. A reader that finds an
  * overdue head deletes it before it reports the key as absent. Otherwise the key could reappear:
- * through a gateway whose time is slightly behind, or through a PERSIST that is still in flight. */
+ * through a gateway whose time is slightly behind, or through a PERSIST that is still in flight.
+ * The deletion stores nothing, so a full disk or quota neither refuses nor paces it. */
 #include "gateway/redis/storage/transaction/internal.h"
 
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/sweeper.h"
@@ -34,6 +36,7 @@ struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries)
     struct tx_list unsettled = {0};
     for (size_t i = 0; i < entries->count; i++) {
         struct tx_entry *entry = entries->items[i];
+        fiber_work(FIBER_ITEM_WORK);
         if (!tx__is_overdue(entry)) {
             continue;
         }
@@ -52,6 +55,7 @@ struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries)
         const struct tx_entry *entry = overdue.items[i];
         const struct txn_step steps[] = {tx__version_step(entry),
                                          tx__head_step(entry, BYTES_EMPTY, 0)};
+        fiber_work(FIBER_ITEM_WORK);
         commands[i] = tx__pack(tx, steps, 2);
         commands[i].timeout_ms = TX_REPAIR_TIMEOUT_MS;
     }

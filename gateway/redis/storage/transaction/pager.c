@@ -2,6 +2,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/rng.h"
+#include "gateway/redis/runtime/fiber.h"
 
 /* Pages can be megabytes each, so the memory limit is checked after this many. */
 enum { LOAD_WINDOW = 128 };
@@ -37,6 +38,7 @@ static void pager_load(void *context, const struct page_id *ids, size_t count, s
         for (; at < count && miss_count < LOAD_WINDOW; at++) {
             struct bytes key = page_key(entry, ids[at]);
             pages[at] = tx_copy(entry->tx, page_cache_get(key));
+            fiber_work(pages[at].size);
             if (pages[at].size == 0) {
                 gets[miss_count] = tx__command(SKV_GET, key);
                 targets[miss_count++] = &pages[at];
@@ -48,6 +50,7 @@ static void pager_load(void *context, const struct page_id *ids, size_t count, s
                 page_is_missing(entry);
             }
             *targets[i] = bytes_of(results[i].value, results[i].value_size);
+            fiber_work(targets[i]->size);
             page_cache_put(bytes_of(gets[i].key, gets[i].key_size), *targets[i]);
         }
     }

@@ -57,6 +57,7 @@ struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, 
 {
     struct skv_command *commands = tx_alloc(tx, entries->count * sizeof(*commands));
     for (size_t i = 0; i < entries->count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         commands[i] = tx__command(op, ((struct tx_entry *)entries->items[i])->row_key);
     }
     return tx__read(tx, commands, entries->count, reply_ids);
@@ -112,6 +113,7 @@ static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *ent
     call.results = tx_alloc(tx, call.count * sizeof(*call.results));
     for (size_t i = 0; i < call.count; i++) {
         const struct tx_entry *entry = entries->items[i];
+        fiber_work(FIBER_ITEM_WORK);
         call.keys[i] = (struct skv_key){entry->row_key.data, entry->row_key.size};
     }
     try_snapshot(tx, &call, 64);
@@ -151,6 +153,7 @@ void tx__fetch(struct tx *tx, const struct tx_list *entries)
     tx->loaded_bytes += tx->memory_bytes - memory_bytes;
     for (size_t i = 0; i < entries->count; i++) {
         struct tx_entry *entry = entries->items[i];
+        fiber_work(FIBER_ITEM_WORK);
         entry->loaded = true;
         entry->is_intent = false;
         entry->stored = bytes_of(results[i].value, results[i].value_size);
@@ -179,6 +182,7 @@ static struct tx_entry *compare(const struct tx_list *entries, const struct skv_
 {
     for (size_t i = 0; i < entries->count; i++) {
         struct tx_entry *entry = entries->items[i];
+        fiber_work(FIBER_ITEM_WORK);
         if (entry->version != results[i].version) {
             return entry;
         }
@@ -220,6 +224,7 @@ void tx__validate(struct tx *tx)
     struct tx_list present = {0};
     for (size_t i = 0; i < tx->reads.count; i++) {
         struct tx_entry *entry = tx->reads.items[i];
+        fiber_work(FIBER_ITEM_WORK);
         tx__push(tx, entry->version == 0 ? &absent : &present, entry);
     }
     uint64_t *reply_ids = tx_alloc(tx, absent.count * sizeof(*reply_ids));

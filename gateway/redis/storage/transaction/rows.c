@@ -1,7 +1,8 @@
 /* The rows of a run that are neither heads nor pages. */
 #include "gateway/redis/storage/transaction/internal.h"
 
-#include <stdlib.h>
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/row_order.h"
 
 void tx_put_row(struct tx *tx, struct bytes row_key, struct bytes value, uint64_t ttl_ms)
 {
@@ -25,11 +26,6 @@ void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose)
     tx->enclose = enclose;
 }
 
-static int compare_keys(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 bool tx__enclose_rows(struct tx *tx)
 {
     struct tx_list rows = tx->rows;
@@ -37,14 +33,16 @@ bool tx__enclose_rows(struct tx *tx)
     bool ascends = true;
     for (size_t i = 0; i < rows.count; i++) {
         keys[i] = ((const struct txn_step *)rows.items[i])->key;
+        fiber_work(keys[i].size);
         ascends = ascends && (i == 0 || bytes_compare(keys[i - 1], keys[i]) <= 0);
     }
     if (ascends || tx->enclose == NULL) {
         return false;
     }
-    qsort(keys, rows.count, sizeof(*keys), compare_keys);
+    row_keys_sort(keys, rows.count);
     size_t count = 1;
     for (size_t i = 1; i < rows.count; i++) {
+        fiber_work(keys[i].size);
         if (!bytes_equal(keys[i], keys[count - 1])) {
             keys[count++] = keys[i];
         }

@@ -138,6 +138,7 @@ static void remember_reads(struct tx *tx)
     buf_clear(&tx->retries->reads);
     for (size_t i = 0; i < tx->reads.count; i++) {
         const struct object *object = tx->reads.items[i];
+        fiber_work(FIBER_ITEM_WORK + object->key.size);
         put_varint(&tx->retries->reads, object->db);
         put_sized(&tx->retries->reads, object->key);
     }

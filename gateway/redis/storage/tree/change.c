@@ -26,6 +26,7 @@ static void mark_changed(struct tree *tree, struct tree_node *node)
 {
     tree->stored_root = BYTES_EMPTY;
     tree->recent_leaf = NULL;
+    node->page = NULL;
     if (node->id.number != 0) {
         tree->pager->release(tree->context, node->id, node->slots == NULL && node->height > 0);
         node->id.number = 0;
@@ -183,14 +184,21 @@ static void shrink_root(struct tree *tree)
 
 /* ---- inserting and replacing ---- */
 
-static struct tree_slot copy_entry(struct tree *tree, struct tree_entry entry)
+static uint32_t checked_weight(struct tree *tree, struct tree_entry entry)
 {
     if (entry.key.size > TREE_ENTRY_BYTES_MAX ||
         entry.value.size > TREE_ENTRY_BYTES_MAX - entry.key.size) {
         tree__fail(tree, TREE_ENTRY_TOO_LARGE);
     }
-    fiber_work(entry.key.size + entry.value.size);
-    uint8_t *data = tree->pager->alloc(tree->context, entry.key.size + entry.value.size);
+    return (uint32_t)(entry.key.size + entry.value.size) + ENTRY_WEIGHT;
+}
+
+/* If `data` is NULL, it allocates the copy. */
+static struct tree_slot copy_entry(struct tree *tree, struct tree_entry entry, uint8_t *data)
+{
+    size_t size = checked_weight(tree, entry) - ENTRY_WEIGHT;
+    fiber_work(size);
+    data = data != NULL ? data : tree->pager->alloc(tree->context, size);
     if (entry.key.size > 0) {
         memcpy(data, entry.key.data, entry.key.size);
     }
@@ -203,16 +211,23 @@ static struct tree_slot copy_entry(struct tree *tree, struct tree_entry entry)
 }
 
 static void insert_into_leaf(struct tree *tree, struct tree_node *leaf, uint32_t index,
-                             const struct tree_slot *slot)
+                             struct tree_entry entry)
 {
+    uint32_t weight = checked_weight(tree, entry);
+    bool fits_page = index == leaf->slot_count && weight >= IN_PAGE_WEIGHT_MIN &&
+                     leaf->weight + weight <= leaf->page_weight_max;
+    uint8_t *page = fits_page ? leaf->page : NULL;
+    struct tree_slot slot =
+        copy_entry(tree, entry, page != NULL ? tree__extend_page(leaf, entry) : NULL);
     mark_changed(tree, leaf);
-    tree__insert_slots(tree, leaf, index, slot, 1);
+    leaf->page = page;
+    tree__insert_slots(tree, leaf, index, &slot, 1);
     leaf->entry_count++;
 }
 
 static void insert(struct tree *tree, const struct tree_path *path, struct tree_entry entry)
 {
-    struct tree_slot slot = copy_entry(tree, entry);
+    uint32_t weight = checked_weight(tree, entry);
     struct tree_node *leaf = path->nodes[0];
     bool is_first = path->indexes[0] == 0;
     struct ends ends = {is_first, path->indexes[0] == leaf->slot_count};
@@ -222,15 +237,18 @@ static void insert(struct tree *tree, const struct tree_path *path, struct tree_
         ends = ends_of_child(ends, path->nodes[height], path->indexes[height]);
     }
     bool at_end = ends.front || ends.back;
-    bool keeps_page = leaf != tree->root && leaf->weight + slot_weight(&slot) > NODE_WEIGHT_MAX &&
+    bool keeps_page = leaf != tree->root && leaf->weight + weight > NODE_WEIGHT_MAX &&
                       (at_end || leaf->slot_count == 1);
     if (!keeps_page) {
-        insert_into_leaf(tree, leaf, path->indexes[0], &slot);
+        insert_into_leaf(tree, leaf, path->indexes[0], entry);
         split_path(tree, path, 0, ends);
         return;
     }
     struct tree_node *added = tree__create_node(tree, 0);
-    insert_into_leaf(tree, added, 0, &slot);
+    if (weight >= (ends.back ? IN_PAGE_WEIGHT_MIN : NODE_WEIGHT_MAX / 2 + 1)) {
+        tree__start_page(tree, added, weight);
+    }
+    insert_into_leaf(tree, added, 0, entry);
     replace_with_pair(tree, path->nodes[1], path->indexes[1], is_first ? added : leaf,
                       is_first ? leaf : added);
     merge_if_underfull(tree, path->nodes[1], path->indexes[1] + !is_first);
@@ -245,7 +263,7 @@ static void replace_value(struct tree *tree, const struct tree_path *path, struc
     if (bytes_equal(slot_value(slot), value)) {
         return;
     }
-    *slot = copy_entry(tree, (struct tree_entry){slot_key(slot), value});
+    *slot = copy_entry(tree, (struct tree_entry){slot_key(slot), value}, NULL);
     leaf->weight = leaf->weight - old_size + slot->value_size;
     for (unsigned height = 0; height <= tree->root->height; height++) {
         mark_changed(tree, path->nodes[height]);

@@ -24,6 +24,9 @@ enum {
     TREE_LEVELS_MAX = 32,
 };
 
+/* Smaller entries could leave most of such a page unused. */
+enum { IN_PAGE_WEIGHT_MIN = NODE_WEIGHT_MAX / 8 };
+
 enum { SLOT_ARRAY_ORDERS = 11, LOAD_BATCH_NODES = 512 };
 
 struct tree_slot {
@@ -43,6 +46,9 @@ struct tree_node {
         struct tree_slot *slots; /* NULL until it is loaded */
         struct tree_node *next_free;
     };
+    /* Of a new leaf that has only been appended to: its encoding, into which the slots point. */
+    uint8_t *page;
+    uint32_t page_weight_max;
     uint32_t slot_count;
     uint32_t weight;
     uint8_t order; /* the capacity of `slots` is 2^order */
@@ -92,6 +98,10 @@ void tree__recycle_node(struct tree *tree, struct tree_node *node); /* a loaded 
 void tree__insert_slots(struct tree *tree, struct tree_node *node, uint32_t index,
                         const struct tree_slot *slots, uint32_t count);
 void tree__remove_slots(struct tree_node *node, uint32_t index, uint32_t count);
+/* Gives an empty leaf a page for entries of this weight, which saves a copy in tree_save. */
+void tree__start_page(struct tree *tree, struct tree_node *leaf, uint32_t entry_weight);
+/* Encodes the sizes of the leaf's next entry in that page, and returns the address for its data. */
+uint8_t *tree__extend_page(struct tree_node *leaf, struct tree_entry entry);
 /* 0 < count <= LOAD_BATCH_NODES. */
 void tree__load(struct tree *tree, struct tree_node *const *nodes, size_t count);
 /* Loads the child if necessary. */

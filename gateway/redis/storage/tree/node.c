@@ -207,6 +207,33 @@ struct tree *tree_open(const struct tree_pager *pager, void *context, struct byt
 
 /* ---- storing ---- */
 
+void tree__start_page(struct tree *tree, struct tree_node *leaf, uint32_t entry_weight)
+{
+    leaf->page_weight_max = entry_weight < NODE_WEIGHT_MAX
+                                ? NODE_WEIGHT_MAX / entry_weight * entry_weight
+                                : entry_weight;
+    leaf->page = tree->pager->alloc(tree->context, HEADER_BYTES_MAX + leaf->page_weight_max);
+    leaf->page[0] = leaf->height;
+}
+
+static size_t page_size(const struct tree_node *leaf)
+{
+    if (leaf->slot_count == 0) {
+        return 2;
+    }
+    struct bytes last = slot_value(&leaf->slots[leaf->slot_count - 1]);
+    return (size_t)(last.data + last.size - leaf->page);
+}
+
+uint8_t *tree__extend_page(struct tree_node *leaf, struct tree_entry entry)
+{
+    static_assert(NODE_WEIGHT_MAX / IN_PAGE_WEIGHT_MIN < 128, "the slot count takes one byte");
+    leaf->page[1] = (uint8_t)(leaf->slot_count + 1);
+    uint8_t *at = leaf->page + page_size(leaf);
+    at += put_varint_at(at, entry.key.size);
+    return at + put_varint_at(at, entry.value.size);
+}
+
 static uint8_t *encode_slot(uint8_t *at, const struct tree_slot *slot)
 {
     at += put_varint_at(at, slot->key_size);
@@ -233,6 +260,9 @@ static struct bytes encode(struct tree *tree, const struct tree_node *node)
 {
     size_t capacity = HEADER_BYTES_MAX + node->weight;
     fiber_work(capacity);
+    if (node->page != NULL) {
+        return bytes_of(node->page, page_size(node));
+    }
     uint8_t *page = tree->pager->alloc(tree->context, capacity);
     uint8_t *at = page;
     *at++ = node->height;
