@@ -7,6 +7,8 @@
 #include "base/containers/hash_table.h"
 #include "base/limits/budget.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/credentials.h"
@@ -21,7 +23,8 @@
 enum {
     SECRET_DIGITS = 64, /* a token is USER.SECRET */
     USER_BYTES_MAX = 256,
-    SHARERS_MAX = 2048, /* attempts that wait for another one with the same unknown token */
+    CLIENT_BYTES = 512 * 1024, /* the threads and connections of an idle cluster client */
+    SHARERS_MAX = 2048,        /* attempts that wait for another one with the same unknown token */
     UNUSED_TIMEOUT_MS = 15 * 60 * 1000,
     RECHECK_INTERVAL_MS_MAX = 60 * 1000,
     RECHECKS_PER_TICK = 8,
@@ -37,7 +40,8 @@ struct login {
     uint8_t digest[SHA256_DIGEST_LENGTH]; /* of the token */
     char user[USER_BYTES_MAX + 1];
     struct store *store; /* NULL until the token has been accepted */
-    uint64_t serial;     /* higher for tokens that were accepted later */
+    struct charge charge;
+    uint64_t serial; /* higher for tokens that were accepted later */
     size_t references;
     uint64_t released_ms;
     uint64_t checked_ms; /* of the last acceptance or periodic check */
@@ -106,6 +110,7 @@ static struct login *find_or_add(struct bytes token, struct bytes user)
 
 static void close_store(struct login *login)
 {
+    charge_release(&login->charge);
     sweeper_remove_store(login->store);
     store_unref(login->store);
     login->store = NULL;
@@ -259,16 +264,19 @@ static const char *adopt_client(struct login *login, struct skv_client *client)
     login->serial = ++last_serial;
     login->store = create_store(client);
     metric_set(&redis_logins, ++store_count);
-    if (store_count <= LOGINS_MAX) {
-        return NULL;
-    }
-    struct login *unused = find_longest_unused();
-    if (unused != NULL) {
+    login->charge = accounting_charge_of(login->store);
+    /* Unused logins must leave most of the memory to commands. */
+    uint64_t kept_max = min_of(LOGINS_MAX, budget_limit(login->charge.budget) / 4 / CLIENT_BYTES);
+    struct login *unused = NULL;
+    while (store_count > kept_max && (unused = find_longest_unused()) != NULL) {
         destroy(unused);
+    }
+    bool has_slot = store_count <= LOGINS_MAX;
+    if (has_slot && accounting_set(&login->charge, CLIENT_BYTES)) {
         return NULL;
     }
     close_store(login);
-    return "ERR max number of users on this gateway reached";
+    return has_slot ? ERROR_NO_MEMORY : "ERR max number of users on this gateway reached";
 }
 
 static bool is_known(const struct login *login)

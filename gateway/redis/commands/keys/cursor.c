@@ -1,6 +1,7 @@
 #include "gateway/redis/commands/keys/cursor.h"
 
 #include "base/rng.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/runtime/wait_queue.h"
@@ -10,25 +11,37 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/queue.h>
 
 #define CURSOR_MAX ((UINT64_C(1) << 53) - 1)
 
 enum {
     CURSOR_TTL_MS = 60 * 60 * 1000,
+    REUSE_MS = 60 * 1000,
     WRITE_WAIT_MS = 500,
     WRITES_MAX = 256,
+    STORED_BYTES_MAX = 128 * 1024,
     LOCAL_CURSORS_MAX = 8192,
     ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + 48,
 };
 
-/* A ring, in which a new cursor replaces the oldest. */
-static struct local_cursor {
-    uint64_t cursor;
+struct cursor {
+    TAILQ_ENTRY(cursor) link;
+    uint64_t id;
     uint32_t db;
-    struct buf position;
-} local_cursors[LOCAL_CURSORS_MAX];
-static size_t local_count; /* including the replaced ones */
-static size_t write_count;
+    uint32_t pending_count; /* of the scans that have not continued from it on this gateway */
+    uint64_t created_ms;
+    struct store *store; /* a reference, while the row is being written */
+    struct charge share; /* in one of the three budgets below */
+    struct charge memory;
+    struct bytes position; /* follows the struct */
+};
+
+static TAILQ_HEAD(, cursor) cursors = TAILQ_HEAD_INITIALIZER(cursors); /* newest first */
+static struct budget writing = BUDGET_INITIALIZER(WRITES_MAX);
+static struct budget stored = BUDGET_INITIALIZER(STORED_BYTES_MAX);
+static struct budget local = BUDGET_INITIALIZER(LOCAL_CURSORS_MAX); /* cursors without a row */
+static struct wait_queue write_waiters;
 
 static size_t format_row_key(char key[ROW_KEY_BYTES], uint32_t db, uint64_t cursor)
 {
@@ -36,69 +49,157 @@ static size_t format_row_key(char key[ROW_KEY_BYTES], uint32_t db, uint64_t curs
                             db, cursor);
 }
 
-struct cursor_write { /* shared by SCAN and the fiber that writes the row */
-    unsigned references;
-    bool is_stored;
-    struct wait_queue waiters;
-    struct store *store;
-    char key[ROW_KEY_BYTES];
-    struct key_position position;
-};
-
-static void release_write(struct cursor_write *write)
+static struct cursor *find_cursor(uint64_t id)
 {
-    if (--write->references == 0) {
-        store_unref(write->store);
-        free(write);
-        write_count--;
+    struct cursor *cursor = TAILQ_FIRST(&cursors);
+    while (cursor != NULL && cursor->id != id) {
+        cursor = TAILQ_NEXT(cursor, link);
+    }
+    return cursor;
+}
+
+static void set_share(struct cursor *cursor, struct budget *budget, uint64_t amount)
+{
+    charge_release(&cursor->share);
+    cursor->share.budget = budget;
+    charge_force(&cursor->share, amount);
+}
+
+/* A cursor from which all scans have continued is needed only for a retry. */
+static uint64_t needed_until_ms(const struct cursor *cursor)
+{
+    return cursor->created_ms + (cursor->pending_count > 0 ? CURSOR_TTL_MS : 0);
+}
+
+/* The heaviest user's least needed cursor. NULL: the budget is not exceeded. */
+static struct cursor *find_excess(struct budget *budget)
+{
+    if (budget_total(budget) <= budget_limit(budget)) {
+        return NULL;
+    }
+    uint64_t account = budget_heaviest(budget);
+    struct cursor *least = NULL;
+    for (struct cursor *at = TAILQ_FIRST(&cursors); at != NULL; at = TAILQ_NEXT(at, link)) {
+        if (at->share.budget == budget && at->share.account == account &&
+            (least == NULL || needed_until_ms(at) <= needed_until_ms(least))) {
+            least = at;
+        }
+    }
+    return least;
+}
+
+/* It may free the cursor. In a small memory budget, a long position counts as several cursors. */
+static void keep_locally(struct cursor *cursor)
+{
+    set_share(cursor, &local,
+              1 + cursor->memory.amount * LOCAL_CURSORS_MAX / accounting_cache_bytes(SIZE_MAX));
+    for (struct cursor *excess; (excess = find_excess(&local)) != NULL;) {
+        TAILQ_REMOVE(&cursors, excess, link);
+        charge_release(&excess->share);
+        charge_release(&excess->memory);
+        free(excess);
     }
 }
 
 static void write_row(void *context)
 {
-    struct cursor_write *write = context;
-    struct skv_command put = {.op = SKV_PUT_TTL,
-                              .key = write->key,
-                              .key_size = strlen(write->key),
-                              .value = write->position.key,
-                              .value_size = write->position.size,
-                              .expected = CURSOR_TTL_MS};
+    struct cursor *cursor = context;
+    struct store *store = cursor->store;
+    char key[ROW_KEY_BYTES];
+    const struct skv_command put = {.op = SKV_PUT_TTL,
+                                    .key = key,
+                                    .key_size = format_row_key(key, cursor->db, cursor->id),
+                                    .value = cursor->position.data,
+                                    .value_size = cursor->position.size,
+                                    .expected = CURSOR_TTL_MS + REUSE_MS};
     struct skv_result result;
-    write->is_stored = store_run(write->store, &put, 1, &result) == SKV_OK;
-    wait_queue_wake_all(&write->waiters);
-    release_write(write);
+    bool is_stored = store_run(store, &put, 1, &result) == SKV_OK;
+    struct charge slot = cursor->share; /* it also limits the deletions */
+    cursor->share.amount = 0;
+    if (is_stored) {
+        set_share(cursor, &stored, put.key_size + put.value_size);
+    } else {
+        keep_locally(cursor);
+    }
+    wait_queue_wake_all(&write_waiters);
+    for (struct cursor *excess; is_stored && (excess = find_excess(&stored)) != NULL;) {
+        const struct skv_command deletion = {
+            .op = SKV_DELETE, .key = key, .key_size = format_row_key(key, excess->db, excess->id)};
+        keep_locally(excess);
+        (void)store_run(store, &deletion, 1, &result); /* otherwise the row expires */
+    }
+    charge_release(&slot);
+    store_unref(store);
 }
 
-/* False: the row is not stored, or not yet. */
-static bool share_cursor(struct tx *tx, const struct key_listing *listing, uint64_t cursor)
+/* A repeated scan needs no new rows. */
+static struct cursor *find_reusable(uint64_t account, uint32_t db, struct bytes position)
 {
-    if (write_count == WRITES_MAX) {
-        return false;
+    uint64_t now_ms = loop_monotonic_ms();
+    for (struct cursor *at = TAILQ_FIRST(&cursors);
+         at != NULL && now_ms - at->created_ms < REUSE_MS; at = TAILQ_NEXT(at, link)) {
+        if (at->share.budget == &stored && at->share.account == account && at->db == db &&
+            bytes_equal(at->position, position)) {
+            return at;
+        }
     }
-    write_count++;
-    struct cursor_write *write = mem_alloc(sizeof(*write));
-    *write = (struct cursor_write){
-        .references = 2, .store = store_ref(tx_store(tx)), .position = listing->position};
-    (void)format_row_key(write->key, listing->db, cursor);
-    fiber_start(write_row, write);
-    uint64_t deadline_ms = loop_monotonic_ms() + WRITE_WAIT_MS;
-    while (write->references > 1 && wait_queue_wait(&write->waiters, deadline_ms)) {
+    return NULL;
+}
+
+/* Whether the user's latest write was refused or is slow, as at a full disk or quota. */
+static bool writes_fail(uint64_t account)
+{
+    uint64_t now_ms = loop_monotonic_ms();
+    for (const struct cursor *at = TAILQ_FIRST(&cursors);
+         at != NULL && now_ms - at->created_ms < REUSE_MS; at = TAILQ_NEXT(at, link)) {
+        if (at->share.account == account &&
+            (at->share.budget != &writing || now_ms - at->created_ms >= WRITE_WAIT_MS)) {
+            return at->share.budget != &stored;
+        }
     }
-    bool is_stored = write->is_stored;
-    release_write(write);
-    return is_stored;
+    return false;
+}
+
+static bool is_being_written(uint64_t id)
+{
+    const struct cursor *cursor = find_cursor(id);
+    return cursor != NULL && cursor->share.budget == &writing;
 }
 
 uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing)
 {
-    uint64_t cursor = 1 + rng_seed_from_system() % CURSOR_MAX;
-    if (!share_cursor(tx, listing, cursor)) {
-        struct local_cursor *local = &local_cursors[local_count++ % LOCAL_CURSORS_MAX];
-        buf_deinit(&local->position);
-        *local = (struct local_cursor){.cursor = cursor, .db = listing->db};
-        buf_append(&local->position, listing->position.key, listing->position.size);
+    uint64_t account = store_account(tx_store(tx));
+    struct bytes position = bytes_of(listing->position.key, listing->position.size);
+    struct cursor *cursor = find_reusable(account, listing->db, position);
+    if (cursor != NULL) {
+        cursor->pending_count++;
+        return cursor->id;
     }
-    return cursor;
+    struct charge memory = accounting_charge_of(tx_store(tx));
+    if (!accounting_set(&memory, sizeof(*cursor) + position.size)) {
+        tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
+    }
+    uint64_t id = 1 + rng_seed_from_system() % CURSOR_MAX;
+    cursor = mem_alloc(sizeof(*cursor) + position.size);
+    *cursor = (struct cursor){.id = id,
+                              .db = listing->db,
+                              .pending_count = 1,
+                              .created_ms = loop_monotonic_ms(),
+                              .share = {.budget = &writing, .account = account},
+                              .memory = memory};
+    cursor->position = bytes_of(memcpy(cursor + 1, position.data, position.size), position.size);
+    /* The client's next call may reach another gateway, so the row should precede the reply. */
+    uint64_t deadline_ms = writes_fail(account) ? 0 : cursor->created_ms + WRITE_WAIT_MS;
+    TAILQ_INSERT_HEAD(&cursors, cursor, link);
+    if (charge_set(&cursor->share, 1)) {
+        cursor->store = store_ref(tx_store(tx));
+        fiber_start_for(account, write_row, cursor);
+    } else {
+        keep_locally(cursor);
+    }
+    while (is_being_written(id) && wait_queue_wait(&write_waiters, deadline_ms)) {
+    }
+    return id;
 }
 
 static bool set_position(struct key_position *position, struct bytes key)
@@ -113,10 +214,10 @@ static bool set_position(struct key_position *position, struct bytes key)
 
 bool key_cursor_load(struct tx *tx, uint64_t cursor, struct key_listing *listing)
 {
-    for (size_t i = 0; i < local_count && i < LOCAL_CURSORS_MAX; i++) {
-        if (local_cursors[i].cursor == cursor && local_cursors[i].db == listing->db) {
-            return set_position(&listing->position, buf_view(&local_cursors[i].position));
-        }
+    struct cursor *own = find_cursor(cursor);
+    if (own != NULL && own->db == listing->db) {
+        own->pending_count -= own->pending_count > 0;
+        return set_position(&listing->position, own->position);
     }
     char key[ROW_KEY_BYTES];
     struct skv_command get = {

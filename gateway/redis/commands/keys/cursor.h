@@ -3,8 +3,9 @@
  *
  *   PREFIX "cursor:" DB ":" CURSOR    the Redis key at which the scan continues
  *
- * If the row cannot be written, for example by a read-only user, this gateway keeps the position in
- * memory instead. It also does so if the write is slow, and lets it finish in the background. */
+ * Only other gateways need that row, because this one keeps the position in memory. So SCAN ignores
+ * a refused write, and lets a slow one finish in the background. The rows count against storage
+ * quotas, so a gateway limits their total size. */
 #ifndef REDIS_COMMANDS_KEYS_CURSOR_H
 #define REDIS_COMMANDS_KEYS_CURSOR_H
 

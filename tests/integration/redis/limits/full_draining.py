@@ -51,6 +51,8 @@ class Draining(unittest.TestCase):
         self.client = self.enterContext(self.gateways[0].client())
         self.numbers = itertools.count()
         self.client("RPUSH", "jobs", *JOBS)
+        overdue_head = b"\x11" + (1).to_bytes(8, "little") + b"\x011"
+        self.cluster.ctl("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue_head.hex()).check_returncode()
         for name, size in SIZES.items():
             pairs = [i // 2 for i in range(2 * size)]
             self.client.pipeline([("RPUSH", name + "l", *range(size)), ("SADD", name + "s", *range(size)),
@@ -81,6 +83,10 @@ class Draining(unittest.TestCase):
     def drain(self):
         client = self.client
         wait_until(self.is_full)
+        self.assertIsNone(client("GET", "overdue"))
+        cursor, _ = client("SCAN", 0)
+        self.assertNotEqual(cursor, b"0")
+        self.assertIn(b"pagedl", client("SCAN", cursor)[1])
         self.check_native_writes()
         for name, command in itertools.product(SIZES, REMOVALS):
             self.assertNotIsInstance(client(*command.replace("@", name).split()), Error, (name, command))

@@ -2,6 +2,7 @@
 import contextlib
 import re
 import resource
+import select
 import signal
 import tempfile
 import unittest
@@ -59,7 +60,8 @@ class MemoryBudget(unittest.TestCase):
         return int(re.search(rf"{name}:\s*(\d+)", (self.proc / "status").read_text())[1]) * 1024
 
     def charged(self):
-        return metric(self.port, "shardkv_redis_charged_memory_bytes")
+        """Without the logins, which outlast their connections."""
+        return metric(self.port, "shardkv_redis_charged_memory_bytes") - metric(self.port, "shardkv_redis_logins") * MIB // 2
 
     def assert_refused(self, reply):
         self.assertIs(type(reply), Error)
@@ -74,6 +76,29 @@ class MemoryBudget(unittest.TestCase):
             with self.subTest(command[0]):
                 self.assert_refused(self.heavy(*command))
         self.assertTrue(self.heavy("MGET", *["string"] * 40) == [b"x" * MIB] * 40)
+
+    def test_logins_are_charged(self):
+        wait_until(lambda: self.charged() > 0, "the logins are charged")
+
+    def test_a_write_can_take_a_third_of_the_clients_memory(self):
+        value = bytes(range(251)) * (21 * MIB // 251)
+        self.assertEqual(self.heavy("SET", "third", value), "OK")
+        self.assertTrue(self.heavy.pipeline([("PING",), ("GET", "third"), ("DEL", "third")]) == ["PONG", value, 1])
+
+    def test_cursors_are_charged_and_store_little(self):
+        self.heavy.pipeline([("SET", f"scan:{i:03000}", 1) for i in range(150)])
+        paused = self.heavy("SCAN", 0, "MATCH", "scan:*")[0]
+        self.assertEqual(self.heavy("SCAN", 0, "MATCH", "scan:*")[0], paused)
+        for count in range(200, 1400, 12):
+            self.heavy("SCAN", self.heavy("SCAN", 0, "MATCH", "scan:*", "COUNT", count)[0], "MATCH", "none")
+        wait_until(lambda: self.charged() > 250_000, "the cursors are charged")
+        wait_until(lambda: len(cluster.ctl("ls redis:cursor:").split()) * 3000 < 128 * 1024, "used cursors are deleted")
+        self.assertIn(paused.decode(), cluster.ctl("ls redis:cursor:"))
+
+    def test_a_connection_may_idle_before_auth(self):
+        client = self.clients.enter_context(self.gateway.client())
+        self.assertEqual(select.select([client.socket], [], [], 32)[0], [], "the other ports' deadline has closed it")
+        self.assertEqual(client("AUTH", tokens["light"]), "OK")
 
     def test_a_refused_transaction_writes_nothing(self):
         replies = self.heavy.pipeline([("MULTI",), ("SETRANGE", "unwritten", 400 * MIB, "x"), ("GET", "unwritten"), ("EXEC",)])
