@@ -21,9 +21,9 @@ static void run_ping(struct call *call)
     } else if (!call->reply->resp3 && !call->nested && pubsub_is_subscribed(call->session)) {
         reply_array(call->reply, 2);
         reply_text(call->reply, "pong");
-        reply_bulk(call->reply, call->argc == 2 ? call->argv[1] : BYTES_EMPTY);
+        reply_large_bulk(call->reply, call->argc == 2 ? call->argv[1] : BYTES_EMPTY);
     } else if (call->argc == 2) {
-        reply_bulk(call->reply, call->argv[1]);
+        reply_large_bulk(call->reply, call->argv[1]);
     } else {
         reply_status(call->reply, "PONG");
     }
@@ -31,7 +31,7 @@ static void run_ping(struct call *call)
 
 static void run_echo(struct call *call)
 {
-    reply_bulk(call->reply, call->argv[1]);
+    reply_large_bulk(call->reply, call->argv[1]);
 }
 
 static void run_quit(struct call *call)

@@ -424,9 +424,7 @@ const struct command string_commands[] = {
     {"mset", run_mset, -3, COMMAND_WRITE, .keys = {1, -1, 2, 0}, .is_blind = always_blind},
     {"msetnx", run_msetnx, -3, COMMAND_WRITE, .keys = {1, -1, 2, 0}},
     {"psetex", run_psetex, 4, COMMAND_WRITE, .keys = {1, 1, 1, 0}, .is_blind = always_blind},
-    {"set", run_set, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0}, .is_blind = set_is_blind,
-     .difference = "A value of more than about 400 MiB exceeds the memory limit of one command. "
-                   "APPEND and SETRANGE can extend a string to 512 MiB."},
+    {"set", run_set, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0}, .is_blind = set_is_blind},
     {"setex", run_setex, 4, COMMAND_WRITE, .keys = {1, 1, 1, 0}, .is_blind = always_blind},
     {"setnx", run_msetnx, 3, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
     {"setrange", run_setrange, 4, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
