@@ -19,6 +19,7 @@ WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX 
     "PAIRS...": [word for number in NUMBERS for word in (f"{PREFIX}pair:{number}", number)],
     "FIELDS...": [word for number in NUMBERS for word in ("GET", "u8", number * 2500)],
     "BIG": [b"a" * 7_999_000], "HUGE": [b"a" * (512 << 20)], "GLOB": [b"*" + b"a" * 300 + b"b"], "LONG": [b"a" * 600_000],
+    "LARGE": [b"a" * (40 << 20)],
     "MAX": [2**31], "LATER": [4 * 10**12], "GROW": [SCRIPT], "SHA": [hashlib.sha1(SCRIPT.encode()).hexdigest()],
     "SPIN": ["while true do end"], "SOURCE": ["local a " + "a = 1 " * 10**6], "REPEATS": [-10**7], "TEXT": [b"ab" * 5500],
     "BACKTRACK": ["return string.find(string.rep('a', 1e5), string.rep('a*', 20) .. 'b')"],
@@ -40,7 +41,7 @@ RENAME, RENAMENX: S D
 SCAN: 0 MATCH GLOB COUNT MAX
 SORT, SORT_RO: L BY greedy:none:* GET greedy:none:*; L ALPHA
 APPEND, GETSET, SETNX: S BIG
-SET: D BIG; D HUGE
+SET: D BIG; D LARGE; D HUGE
 PSETEX, SETEX: D MAX BIG
 DECR, INCR, GET, GETDEL, GETEX, STRLEN, BITCOUNT: S
 DECRBY, INCRBY, INCRBYFLOAT, GETBIT: S MAX
