@@ -35,6 +35,7 @@ enum { GUARD_BYTES = 64 * 1024, IDLE_FIBERS_MAX = 1024 };
 
 enum {
     SLICE_NS = 500 * 1000,
+    DETACHED_SLICE_NS = 5 * 1000 * 1000,
     ROUND_NS = 1000 * 1000, /* of all fibers between two polls */
     WORK_PER_CHECK = 16 * 1024,
 };
@@ -45,7 +46,9 @@ struct fiber {
     struct fiber_guard guard;
     struct fiber_times times; /* before the current slice */
     int64_t switched_ns;      /* when it last resumed or suspended */
+    size_t work;              /* since it last read the clock */
     bool yielded;
+    bool detached;
     struct loop_task wake;
     fiber_fn run; /* NULL once it has returned */
     void *context;
@@ -53,12 +56,14 @@ struct fiber {
     bool entered;
     jmp_buf registers;
     ucontext_t entry;
+    /* The thread that runs it. */
+    jmp_buf host_registers;
+    const void *host_stack;
+    size_t host_stack_bytes;
 };
 
-static jmp_buf loop_registers;
-static const void *loop_stack;
-static size_t loop_stack_bytes;
-static struct fiber *current;
+/* Compilers keep its address across calls, so a function must not read it after changing threads. */
+static _Thread_local struct fiber *current __attribute__((tls_model("initial-exec")));
 static ARRAY(struct fiber *) idle;
 
 static void run_round(void *context);
@@ -66,7 +71,6 @@ static void run_round(void *context);
 static struct fair_queue runnable;
 static struct loop_task round_task = {.run = run_round};
 static size_t yielded_count;
-static size_t slice_work;
 static int64_t slice_cpu_ns; /* the thread's CPU time at the start of the slice; 0: not read */
 
 static int64_t now_ns(void)
@@ -89,9 +93,9 @@ static void destroy(struct fiber *fiber)
     free(fiber);
 }
 
-static void switch_to(struct fiber *fiber)
+static void jump_to(struct fiber *fiber)
 {
-    if (_setjmp(loop_registers) != 0) {
+    if (_setjmp(fiber->host_registers) != 0) {
         return;
     }
     if (fiber->entered) {
@@ -101,6 +105,18 @@ static void switch_to(struct fiber *fiber)
     setcontext(&fiber->entry);
 }
 
+static void switch_to(struct fiber *fiber)
+{
+    void *saved = NULL;
+    ASSERT(current == NULL);
+    current = fiber;
+    fiber->work = 0;
+    ANNOUNCE_SWITCH(&saved, fiber->stack, FIBER_STACK_BYTES);
+    jump_to(fiber);
+    CONFIRM_SWITCH(saved, NULL, NULL);
+    current = NULL;
+}
+
 /* Returns the time at which the slice ended. */
 static int64_t run_slice(struct fiber *fiber, int64_t started_ns)
 {
@@ -108,14 +124,7 @@ static int64_t run_slice(struct fiber *fiber, int64_t started_ns)
     fiber->times.waited_ns += fiber->yielded ? 0 : started_ns - fiber->switched_ns;
     fiber->switched_ns = started_ns;
     slice_cpu_ns = fiber->yielded ? thread_cpu_ns() : 0;
-    slice_work = 0;
-    void *saved = NULL;
-    ASSERT(current == NULL);
-    current = fiber;
-    ANNOUNCE_SWITCH(&saved, fiber->stack, FIBER_STACK_BYTES);
     switch_to(fiber);
-    CONFIRM_SWITCH(saved, NULL, NULL);
-    current = NULL;
     int64_t ended_ns = now_ns();
     int64_t used_ns = slice_cpu_ns != 0 ? thread_cpu_ns() - slice_cpu_ns : ended_ns - started_ns;
     fiber->switched_ns = ended_ns;
@@ -175,20 +184,26 @@ static void make_runnable(void *context)
     loop_defer(&round_task);
 }
 
-void fiber_suspend(void)
+static void switch_from(struct fiber *fiber)
 {
     void *saved = NULL;
-    ASSERT(current != NULL);
-    ANNOUNCE_SWITCH(&saved, loop_stack, loop_stack_bytes);
-    if (_setjmp(current->registers) == 0) {
-        _longjmp(loop_registers, 1);
+    ANNOUNCE_SWITCH(&saved, fiber->host_stack, fiber->host_stack_bytes);
+    if (_setjmp(fiber->registers) == 0) {
+        _longjmp(fiber->host_registers, 1);
     }
-    CONFIRM_SWITCH(saved, NULL, NULL);
+    CONFIRM_SWITCH(saved, &fiber->host_stack, &fiber->host_stack_bytes);
+}
+
+void fiber_suspend(void)
+{
+    ASSERT(current != NULL);
+    ASSERT(!current->detached);
+    switch_from(current);
 }
 
 static void fiber_main(void)
 {
-    CONFIRM_SWITCH(NULL, &loop_stack, &loop_stack_bytes);
+    CONFIRM_SWITCH(NULL, &current->host_stack, &current->host_stack_bytes);
     for (;;) {
         current->run(current->context);
         current->run = NULL;
@@ -271,29 +286,97 @@ void fiber_sleep_ms(uint64_t duration_ms)
 
 /* ---- long computations ---- */
 
-void fiber_yield_if_due(void)
+static void run_guard(const struct fiber *fiber)
 {
-    struct fiber *fiber = current;
-    slice_work = 0;
-    if (fiber == NULL || now_ns() - fiber->switched_ns < SLICE_NS) {
-        return;
-    }
-    fiber->yielded = true;
-    yielded_count++;
-    make_runnable(fiber);
-    fiber_suspend();
-    yielded_count--;
-    fiber->yielded = false;
     if (fiber->guard.check != NULL) {
         fiber->guard.check(fiber->guard.context);
     }
 }
 
-void fiber_work(size_t amount)
+/* Pool thread. */
+static void run_detached_slice(void *context)
 {
-    slice_work += amount;
-    if (slice_work >= WORK_PER_CHECK) {
-        fiber_yield_if_due();
+    struct fiber *fiber = context;
+    int64_t started_ns = thread_cpu_ns();
+    fiber->switched_ns = now_ns();
+    switch_to(fiber);
+    fiber->times.used_ns += thread_cpu_ns() - started_ns;
+}
+
+/* Runs in a second fiber, which waits on the loop in place of the detached one. */
+static void await_detached(void *fiber)
+{
+    static struct permits cores = {.budget = BUDGET_INITIALIZER(1)};
+    permits_acquire(&cores);
+    fiber_offload(run_detached_slice, fiber);
+    permits_release(&cores);
+    make_runnable(fiber);
+}
+
+static void detach(struct fiber *fiber)
+{
+    fiber->detached = true;
+    fiber_start_for(fiber->account, await_detached, fiber);
+    switch_from(fiber);
+}
+
+static void attach(struct fiber *fiber)
+{
+    int64_t waited_ns = fiber->times.waited_ns;
+    switch_from(fiber);
+    fiber->detached = false;
+    fiber->times.waited_ns = waited_ns;
+    run_guard(fiber);
+}
+
+void fiber_detach(void)
+{
+    if (!current->detached) {
+        detach(current);
+    }
+}
+
+bool fiber_attach(void)
+{
+    bool was_detached = current->detached;
+    if (was_detached) {
+        attach(current);
+    }
+    return was_detached;
+}
+
+void fiber_yield_if_due(void)
+{
+    struct fiber *fiber = current;
+    if (fiber == NULL) {
+        return;
+    }
+    fiber->work = 0;
+    if (now_ns() - fiber->switched_ns < (fiber->detached ? DETACHED_SLICE_NS : SLICE_NS)) {
+        return;
+    }
+    if (fiber->detached) {
+        attach(fiber);
+        detach(fiber);
+        return;
+    }
+    fiber->yielded = true;
+    yielded_count++;
+    make_runnable(fiber);
+    switch_from(fiber);
+    yielded_count--;
+    fiber->yielded = false;
+    run_guard(fiber);
+}
+
+/* Inlined into a loop, it would read `current` after changing threads. */
+__attribute__((noinline)) void fiber_work(size_t amount)
+{
+    if (current != NULL) {
+        current->work += amount;
+        if (current->work >= WORK_PER_CHECK) {
+            fiber_yield_if_due();
+        }
     }
 }
 
@@ -321,30 +404,4 @@ struct fiber_times fiber_times(void)
     struct fiber_times times = current->times;
     times.used_ns += now_ns() - current->switched_ns;
     return times;
-}
-
-struct computation {
-    fiber_fn run;
-    void *context;
-    int64_t used_ns;
-};
-
-static void compute(void *context)
-{
-    struct computation *computation = context;
-    int64_t started_ns = thread_cpu_ns();
-    computation->run(computation->context);
-    computation->used_ns = thread_cpu_ns() - started_ns;
-}
-
-void fiber_compute(fiber_fn run, void *context)
-{
-    static struct permits cores = {.budget = BUDGET_INITIALIZER(1)};
-    struct computation computation = {run, context, 0};
-    int64_t waited_ns = current->times.waited_ns;
-    permits_acquire(&cores);
-    fiber_offload(compute, &computation);
-    permits_release(&cores);
-    current->times.used_ns += computation.used_ns;
-    current->times.waited_ns = waited_ns;
 }

@@ -6,6 +6,7 @@
 #ifndef REDIS_RUNTIME_FIBER_H
 #define REDIS_RUNTIME_FIBER_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -31,8 +32,6 @@ void fiber_wake(struct fiber *fiber);
 void fiber_sleep_ms(uint64_t duration_ms);
 /* Suspends while a pool thread runs a blocking function, which must not use the gateway's state. */
 void fiber_offload(fiber_fn run, void *context);
-/* The same for a long computation that cannot yield. An account runs one at a time. */
-void fiber_compute(fiber_fn run, void *context);
 
 /* ---- long computations ---- */
 
@@ -46,6 +45,13 @@ enum { FIBER_ITEM_WORK = 128 };
 /* A memset that yields. */
 void fiber_fill(void *memory, int byte, size_t size);
 
+/* Suspends, and returns on a pool thread, for steps that are too long for the loop. Until
+ * fiber_attach, the fiber must not use the gateway's state, and may suspend only by yielding. An
+ * account's detached fibers take turns, so they use one core. */
+void fiber_detach(void);
+/* Returns to the loop, and runs the guard. False: the fiber was not detached, and nothing happened. */
+bool fiber_attach(void);
+
 /* Cancels a computation by aborting its transaction (storage/tx.h). A zeroed guard does nothing. */
 struct fiber_guard {
     fiber_fn check;
@@ -58,7 +64,7 @@ struct fiber_guard fiber_swap_guard(struct fiber_guard guard);
  * the kernel ran other threads. */
 struct fiber_times {
     int64_t used_ns;
-    int64_t waited_ns; /* suspended, except by a yield or fiber_compute */
+    int64_t waited_ns; /* suspended, except by a yield or fiber_detach */
 };
 struct fiber_times fiber_times(void);
 

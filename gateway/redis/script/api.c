@@ -88,6 +88,7 @@ static bool is_blocking_read(const struct call *call)
 static int api_pcall(lua_State *lua)
 {
     struct vm *vm = vm_of(lua);
+    vm_leave_lua(vm);
     size_t mark = tx_scratch_mark(vm->call.tx);
     const char *error = bind_arguments(lua, &vm->call);
     if (error == NULL) {
@@ -103,6 +104,7 @@ static int api_pcall(lua_State *lua)
         vm_run_command(vm);
     }
     tx_scratch_release(vm->call.tx, mark);
+    vm_enter_lua(vm);
     lua_settop(lua, 0);
     script__push_reply(lua, buf_view(&vm->reply.buf));
     return 1;
@@ -198,9 +200,11 @@ static int api_log(lua_State *lua)
     if (level < LEVEL_DEBUG || level > LEVEL_WARNING) {
         return raise_error(lua, "Invalid debug level.");
     }
+    vm_leave_lua(vm_of(lua));
     if (log_rate_limit(&logged_ms[level], loop_monotonic_ms(), LOG_INTERVAL_MS)) {
         log_arguments(lua, levels[level]);
     }
+    vm_enter_lua(vm_of(lua));
     return 0;
 }
 

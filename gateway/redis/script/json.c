@@ -22,26 +22,12 @@ struct estimate {
     double sparse_safe;
 };
 
-struct library_call {
-    lua_State *lua;
-    int status;
-};
-
-static void call_protected(void *context)
-{
-    struct library_call *call = context;
-    call->status = lua_pcall(call->lua, lua_gettop(call->lua) - 1, LUA_MULTRET, 0);
-}
-
 static int call_library(lua_State *lua, size_t text_bytes)
 {
-    struct vm *vm = vm_of(lua);
     lua_pushvalue(lua, lua_upvalueindex(1));
     lua_insert(lua, 1);
-    struct library_call call = {.lua = lua};
-    vm_compute(vm, text_bytes, call_protected, &call);
-    vm_require_memory(vm, 0);
-    return call.status == 0 ? lua_gettop(lua) : luaL_error(lua, "%s", lua_tostring(lua, -1));
+    int status = vm_call_unabortable(lua, text_bytes);
+    return status == 0 ? lua_gettop(lua) : luaL_error(lua, "%s", lua_tostring(lua, -1));
 }
 
 static void check_text_size(lua_State *lua, size_t bytes)

@@ -44,7 +44,7 @@ union wide {
 
 static void emit(struct vm *vm, struct bytes bytes)
 {
-    fiber_work(bytes.size);
+    vm_expect_work(vm, bytes.size);
     vm_require_memory(vm, vm->buffer.size + bytes.size);
     buf_append_bytes(&vm->buffer, bytes);
 }

@@ -328,33 +328,17 @@ static ptrdiff_t initial_offset(const struct matcher *matcher)
     return offset < size ? offset : size;
 }
 
-struct plain_search {
-    struct bytes subject;
-    struct bytes text;
-    const uint8_t *found;
-};
-
-static void find_text(void *context)
-{
-    struct plain_search *plain = context;
-    plain->found =
-        memmem(plain->subject.data, plain->subject.size, plain->text.data, plain->text.size);
-}
-
 /* A loop over a long subject usually finds each match nearby, which needs no pool thread. */
 static bool search_plain(struct matcher *matcher, ptrdiff_t offset, struct bytes text)
 {
     enum { NEARBY_BYTES = 64 * 1024 };
     const uint8_t *from = matcher->begin + offset;
     size_t size = (size_t)(matcher->end - from);
-    struct plain_search plain = {bytes_of(from, size < NEARBY_BYTES ? size : NEARBY_BYTES), text,
-                                 NULL};
-    find_text(&plain);
-    if (plain.found == NULL && size > NEARBY_BYTES) {
-        plain.subject.size = size;
-        vm_compute(vm_of(matcher->lua), size, find_text, &plain);
+    matcher->start = memmem(from, size < NEARBY_BYTES ? size : NEARBY_BYTES, text.data, text.size);
+    if (matcher->start == NULL && size > NEARBY_BYTES) {
+        vm_expect_work(vm_of(matcher->lua), size);
+        matcher->start = memmem(from, size, text.data, text.size);
     }
-    matcher->start = plain.found;
     if (matcher->start == NULL) {
         return false;
     }

@@ -102,7 +102,10 @@ static void compile(struct vm *vm, void *context)
     lua_getfield(lua, LUA_REGISTRYINDEX, script->id.hex);
     if (lua_isnil(lua, -1)) {
         lua_pop(lua, 1);
-        if (!sandbox_compile(lua, script->code, "@user_script")) {
+        vm_enter_lua(vm);
+        bool is_valid = sandbox_compile(lua, script->code, "@user_script");
+        vm_leave_lua(vm);
+        if (!is_valid) {
             reply_error(script->call->reply, "ERR Error compiling script (new function): %s",
                         lua_tostring(lua, -1));
             return;
@@ -168,9 +171,12 @@ static void execute(struct vm *vm, void *context)
         return;
     }
     size_t first_argument = FIRST_KEY + script->key_count;
+    vm_enter_lua(vm);
     set_array(lua, "KEYS", call->argv + FIRST_KEY, script->key_count);
     set_array(lua, "ARGV", call->argv + first_argument, call->argc - first_argument);
-    if (lua_pcall(lua, 0, 1, 1) != 0 && lua_isstring(lua, -1)) { /* the handler could not run */
+    int status = lua_pcall(lua, 0, 1, 1);
+    vm_leave_lua(vm);
+    if (status != 0 && lua_isstring(lua, -1)) { /* the handler could not run */
         reply_error(call->reply, "ERR Error running script %s, %.100s", script->id.hex,
                     lua_tostring(lua, -1));
     } else {

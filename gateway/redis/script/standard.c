@@ -7,6 +7,17 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { COLLECTED_AT_ONCE_BYTES_MAX = 4 * 1024 * 1024 };
+
+/* Lua's `<` calls this for each NUL in a string, so one instruction could otherwise take seconds.
+ * The gateway always has the "C" locale. */
+/* NOLINTNEXTLINE(readability-inconsistent-declaration-parameter-name): libc's are reserved. */
+__attribute__((visibility("default"))) int strcoll(const char *left, const char *right)
+{
+    fiber_work(FIBER_ITEM_WORK);
+    return strcmp(left, right);
+}
+
 /* As in Redis, pcall returns the message of a failed redis.call instead of its table. */
 static int base_pcall(lua_State *lua)
 {
@@ -47,7 +58,12 @@ static int base_collectgarbage(lua_State *lua)
         lua_pushinteger(lua, 0);
         return 1;
     }
-    vm_of(lua)->tainted |= strcmp(option, "count") != 0;
+    if (strcmp(option, "count") != 0) {
+        struct vm *vm = vm_of(lua);
+        vm->tainted = true;
+        vm->attached_bytes_max = COLLECTED_AT_ONCE_BYTES_MAX; /* a step may now be a whole cycle */
+        vm_enter_lua(vm);
+    }
     return sandbox_call_original(lua);
 }
 
@@ -103,6 +119,16 @@ static int table_remove(lua_State *lua)
         move_element(lua, i + 1, i);
     }
     return 1;
+}
+
+/* Empty elements cause no allocation, and thus no yield. */
+static int table_concat(lua_State *lua)
+{
+    luaL_checktype(lua, 1, LUA_TTABLE);
+    int64_t first = luaL_optint(lua, 3, 1);
+    int64_t last = luaL_optint(lua, 4, (lua_Integer)lua_objlen(lua, 1));
+    vm_expect_work(vm_of(lua), last > first ? (size_t)(last - first) : 0);
+    return sandbox_call_original(lua);
 }
 
 static int table_maxn(lua_State *lua)
@@ -176,11 +202,9 @@ void script__guard_standard(lua_State *lua)
                                     {"collectgarbage", base_collectgarbage},
                                     {0}};
     static const luaL_Reg string[] = {{"rep", string_rep}, {0}};
-    static const luaL_Reg table[] = {{"insert", table_insert},
-                                     {"remove", table_remove},
-                                     {"sort", table_sort},
-                                     {"maxn", table_maxn},
-                                     {0}};
+    static const luaL_Reg table[] = {{"insert", table_insert}, {"remove", table_remove},
+                                     {"sort", table_sort},     {"concat", table_concat},
+                                     {"maxn", table_maxn},     {0}};
     static const luaL_Reg math[] = {{"random", math_random}, {"randomseed", math_randomseed}, {0}};
     static const luaL_Reg bit[] = {{"tohex", bit_tohex}, {0}};
     sandbox_replace(lua, "_G", base);

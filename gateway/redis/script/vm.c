@@ -18,7 +18,9 @@ enum {
     POOL_BYTES_MAX = 128 * 1024 * 1024,
     POOL_MEMORY_DIVISOR = 8,
     CHARGE_STEP_BYTES = 64 * 1024,
-    COMPUTE_ON_LOOP_BYTES_MAX = 128 * 1024,
+    ATTACHED_INPUT_BYTES_MAX = 128 * 1024,
+    ATTACHED_BLOCK_BYTES_MAX = 1024 * 1024,
+    ATTACHED_STATE_BYTES_MAX = 64 * 1024 * 1024, /* above it, each command changes threads twice */
     IDLE_BYTES_MAX = 4 * 1024 * 1024, /* of a state in the pool; this bounds its compiled scripts */
     IDLE_BUFFER_BYTES_MAX = 64 * 1024,
     HOOK_INSTRUCTIONS_MIN = 4,
@@ -75,18 +77,43 @@ static void check_limits(void *context)
     }
 }
 
-void vm_compute(struct vm *vm, size_t input_bytes, fiber_fn run, void *context)
+void vm_enter_lua(struct vm *vm)
 {
-    vm->defer_abort = true;
-    if (input_bytes > COMPUTE_ON_LOOP_BYTES_MAX) {
-        vm->offloaded = true;
-        fiber_compute(run, context);
-        vm->offloaded = false;
-    } else {
-        run(context);
+    vm->may_detach = true;
+    if (vm->bytes > vm->attached_bytes_max) {
+        fiber_detach();
     }
+}
+
+void vm_leave_lua(struct vm *vm)
+{
+    vm->may_detach = false;
+    fiber_attach();
+}
+
+void vm_expect_work(struct vm *vm, size_t input_bytes)
+{
+    if (vm->may_detach && input_bytes > ATTACHED_INPUT_BYTES_MAX) {
+        fiber_detach();
+    }
+    fiber_work(input_bytes);
+}
+
+int vm_call_unabortable(lua_State *lua, size_t input_bytes)
+{
+    struct vm *vm = vm_of(lua);
+    vm_expect_work(vm, input_bytes);
+    int64_t checked_ns = vm->used_ns;
+    vm->defer_abort = true;
+    int status = lua_pcall(lua, lua_gettop(lua) - 1, LUA_MULTRET, 0);
     vm->defer_abort = false;
-    check_limits(vm);
+    if (vm->used_ns != checked_ns) { /* the guard has run, but could not abort */
+        vm_leave_lua(vm);
+        check_limits(vm);
+        vm_enter_lua(vm);
+    }
+    vm_require_memory(vm, 0);
+    return status;
 }
 
 void vm_run_command(struct vm *vm)
@@ -130,6 +157,7 @@ static uint64_t charge_for(size_t bytes)
 
 static _Noreturn void fail_out_of_memory(struct vm *vm)
 {
+    vm_leave_lua(vm);
     tx_abort(vm->call.tx, "OOM the script had no effect: the gateway has no memory left for this "
                           "user; try again, or raise --memory");
 }
@@ -137,14 +165,22 @@ static _Noreturn void fail_out_of_memory(struct vm *vm)
 void vm_require_memory(struct vm *vm, size_t bytes)
 {
     if (bytes > limit_bytes || vm->bytes + bytes > vm->start_bytes + limit_bytes) {
+        vm_leave_lua(vm);
         tx_abort(vm->call.tx,
                  "ERR the script exceeded the memory limit of %" PRIu64
                  " MiB (--script-memory), and had no effect",
                  limit_bytes >> 20);
     }
     size_t total = vm->bytes + vm->buffer.size + bytes;
-    if (total > vm->memory.amount && !accounting_set(&vm->memory, charge_for(total))) {
+    if (total <= vm->memory.amount) {
+        return;
+    }
+    bool was_detached = fiber_attach();
+    if (!accounting_set(&vm->memory, charge_for(total))) {
         fail_out_of_memory(vm);
+    }
+    if (was_detached) {
+        fiber_detach();
     }
 }
 
@@ -197,11 +233,13 @@ static void *allocate(void *context, void *block, size_t old_size, size_t size)
             vm->string_bytes_max = size;
             set_hook(vm->lua, size);
         }
-        if (!vm->offloaded) {
-            fiber_work(size - old_size);
-        }
+        fiber_work(size - old_size);
         if (!vm->defer_abort) {
             vm_require_memory(vm, size - old_size);
+        }
+        if (vm->may_detach &&
+            (size > ATTACHED_BLOCK_BYTES_MAX || vm->bytes > vm->attached_bytes_max)) {
+            fiber_detach();
         }
     }
     void *resized = realloc(block, size);
@@ -232,7 +270,7 @@ static void on_hook(lua_State *lua, lua_Debug *event)
 {
     struct vm *vm = vm_of(lua);
     (void)event;
-    if (vm->call.tx == NULL || vm->offloaded) {
+    if (vm->call.tx == NULL) {
         return;
     }
     if (lua != vm->lua) {
@@ -273,7 +311,9 @@ static void clean(struct vm *vm)
     if (!vm->tainted) {
         lua_settop(vm->lua, 0);
         if (vm->bytes > IDLE_BYTES_MAX) {
+            fiber_detach();
             vm_collect(vm->lua);
+            fiber_attach();
             vm->tainted = vm->bytes > IDLE_BYTES_MAX / 2;
         }
     }
@@ -290,7 +330,11 @@ static void release(struct vm *vm)
 {
     clean(vm);
     if (vm->tainted) {
+        if (vm->bytes > IDLE_BYTES_MAX) {
+            fiber_detach();
+        }
         lua_close(vm->lua);
+        fiber_attach();
         charge_release(&vm->memory);
         free(vm);
     } else {
@@ -324,6 +368,7 @@ static void prepare(struct vm *vm, const struct call *call)
     uint64_t seed = rng_next(&seeds);
     memcpy(vm->random, &seed, sizeof(vm->random));
     vm->killed = false;
+    vm->attached_bytes_max = ATTACHED_STATE_BYTES_MAX;
     vm->used_ns = 0;
     vm->started = fiber_times();
     vm->start_bytes = vm->bytes;

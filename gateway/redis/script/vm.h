@@ -3,7 +3,10 @@
  * A script may suspend, so each running script has a state to itself. A failed transaction, an
  * exceeded limit and SCRIPT KILL are not Lua errors. They longjmp past all of Lua's frames, so no
  * pcall can catch them, and the state is then closed. That happens only where Lua itself could raise
- * an error: in a C function, a hook or a growing allocation. */
+ * an error: in a C function, a hook or a growing allocation.
+ *
+ * Lua cannot yield while it copies a string, or resizes or traverses a table. So a script with much
+ * data detaches from the loop (fiber_detach), and attaches only to use the gateway's state. */
 #ifndef REDIS_SCRIPT_VM_H
 #define REDIS_SCRIPT_VM_H
 
@@ -30,7 +33,8 @@ struct vm {
     bool read_only;
     bool killed;
     bool defer_abort; /* library code holds memory that a longjmp would leak */
-    bool offloaded;   /* a pool thread is using the state */
+    bool may_detach;
+    size_t attached_bytes_max; /* a larger state detaches whenever it may */
     unsigned short random[3];
     size_t start_bytes;
     size_t collect_at_bytes;
@@ -48,9 +52,13 @@ struct vm *vm_of(lua_State *lua);
 void vm_run_command(struct vm *vm);
 /* A full garbage collection that yields. Like any yield in a script, it may abort the script. */
 void vm_collect(lua_State *lua);
-/* Runs library code that cannot yield and raises no Lua error; on a pool thread if its input is
- * large. */
-void vm_compute(struct vm *vm, size_t input_bytes, fiber_fn run, void *context);
+/* These enclose code that uses only the Lua state, and may therefore run detached. */
+void vm_enter_lua(struct vm *vm);
+void vm_leave_lua(struct vm *vm);
+/* Precedes a library call that cannot yield. Detaches if its input is large. */
+void vm_expect_work(struct vm *vm, size_t input_bytes);
+/* As lua_pcall of the whole stack, for a library function that holds memory outside Lua. */
+int vm_call_unabortable(lua_State *lua, size_t input_bytes);
 /* Aborts the script unless it may use this much more memory. */
 void vm_require_memory(struct vm *vm, size_t bytes);
 /* Aborts this user's slow scripts. False: there is none. */

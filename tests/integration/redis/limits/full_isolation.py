@@ -3,6 +3,7 @@ import json
 import signal
 import socket
 import unittest
+from pathlib import Path
 
 import test_security as secured
 from cluster import wait_until
@@ -55,6 +56,22 @@ class Users(secured.SecurityTest):
         script = """local s = cjson.decode(cjson.encode({ARGV[1]}))[1] collectgarbage()
             return {(s:find('b', 1, true)), (pcall(cjson.decode, s)), table.maxn({[7]=1})}"""
         self.assertEqual(ann("EVAL", script, 0, "a" * 999_999 + "b"), [1_000_000, None, 7])
+
+    def test_large_scripts_leave_the_event_loop(self):
+        def ticks(path):
+            return sum(map(int, Path(path).read_text().split()[13:15]))
+
+        ann, _ = self.start()
+        pid = self.server.process.pid
+        script = """local s = 'x' for i = 1, 25 do s = s .. s end
+            for i = 1, 30 do redis.call('incrby', KEYS[1], #(s .. i) - #s) end return {redis.call('get', KEYS[1]), s:sub(1, 2e5)}"""
+        self.assertEqual(ann("EVAL", script, 1, "shop:digits"), [b"51", b"x" * 200_000])
+        self.assertLess(ticks(f"/proc/{pid}/task/{pid}/stat"), ticks(f"/proc/{pid}/stat") / 2)
+
+    def test_time_limit_stops_detached_scripts(self):
+        ann, _ = self.start("200ms")
+        for step in ("", "redis.call('ping') local t = s .. i", "cjson.encode(s)", "coroutine.wrap(function() return s .. i end)()"):
+            self.assert_error(ann("EVAL", f"local s = ARGV[1] for i = 1, 1e12 do {step} end", 0, "x" * 2_000_000), "time limit")
 
     def test_cached_scripts_are_private(self):
         ann, viewer = self.start()
