@@ -3,10 +3,12 @@
 #include "gateway/redis/pubsub/directory.h"
 
 #include "base/codec.h"
+#include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/pubsub/directory_replica.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>
@@ -18,6 +20,8 @@ enum {
     COALESCE_MS = 100,
     UNUSED_MS = 60 * 1000,
     DENIED_RETRY_MS = 60 * 1000,
+    PATTERN_COST_MAX = 128 * 1024,
+    LONG_PATTERN_BYTES = 128,
 };
 
 struct directory_bucket {
@@ -29,6 +33,7 @@ struct subscriber_directory {
     struct store *store;
     uint64_t number;
     int64_t subscription_count;
+    size_t pattern_cost; /* of its distinct patterns */
     size_t reader_count;
     uint64_t used_ms;
     uint64_t change_count;
@@ -165,12 +170,33 @@ static void write_by(struct subscriber_directory *directory, uint64_t deadline_m
     }
 }
 
+/* What a first subscriber would add. Matching can repeat the part after the literal prefix for each
+ * byte of a channel. Long parts are rare, so they cost more. */
+static size_t added_cost(const struct directory_bucket *bucket, struct topic topic)
+{
+    if (topic.kind != TOPIC_PATTERN || topic_tally_get(&bucket->tallies, topic) > 0) {
+        return 0;
+    }
+    size_t size = topic.name.size - pattern_literal_prefix(topic.name).size;
+    return size > 0 ? size + size * size / LONG_PATTERN_BYTES : 1;
+}
+
+bool subscriber_directory_has_capacity(struct store *store, struct topic topic)
+{
+    struct subscriber_directory *directory = directory_of(store);
+    return !logins_are_supported() ||
+           directory->pattern_cost + added_cost(bucket_of(directory, topic), topic) <=
+               PATTERN_COST_MAX;
+}
+
 void subscriber_directory_add(struct store *store, struct topic topic, int64_t delta)
 {
     struct subscriber_directory *directory = directory_of(store);
     struct directory_bucket *bucket = bucket_of(directory, topic);
     topic_tally_add(&local_tallies, topic, delta);
+    directory->pattern_cost += added_cost(bucket, topic);
     topic_tally_add(&bucket->tallies, topic, delta);
+    directory->pattern_cost -= added_cost(bucket, topic);
     bucket->dirty = true;
     directory->subscription_count += delta;
     directory->change_count++;

@@ -13,6 +13,9 @@
 #include "gateway/redis/pubsub/topic.h"
 #include "gateway/redis/storage/tx.h"
 
+/* Whether the user may subscribe. Its patterns are limited, because other users' PUBLISH commands
+ * must match them. */
+bool subscriber_directory_has_capacity(struct store *store, struct topic topic);
 /* Records that one of the user's clients has subscribed (1) or unsubscribed (-1). */
 void subscriber_directory_add(struct store *store, struct topic topic, int64_t delta);
 /* Suspends until those changes are written, but for at most PUBSUB_WAIT_MS. */

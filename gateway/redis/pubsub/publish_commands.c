@@ -7,15 +7,13 @@
 #include "gateway/redis/pubsub/directory.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
+#include "gateway/redis/storage/layout.h"
 
 #include <string.h>
 
-/* Up to this much matching is cheaper than asking the cluster for the permission. */
-enum { UNCHECKED_WORK_MAX = 256 * 1024 };
-/* A user who may only subscribe must not be able to stall a channel's publishers. */
-enum { FOREIGN_MATCHING_NS_MAX = 20 * 1000 * 1000 };
-
+enum { PERMITTED_SLOTS = 1 << 16, PERMITTED_MS = 10 * 60 * 1000 };
 enum { MATCH_BYTES = 32 }; /* in a hash table */
 
 /* Iterates over a table that can change whenever the fiber yields. It misses no topic that stays,
@@ -25,7 +23,7 @@ struct topic_cursor {
     size_t index;
     void *item;                 /* only an identity, because it may have been freed */
     struct hash_table *matches; /* such identities; NULL before the first */
-    struct topic_tally tally;   /* a copy of the current item */
+    struct topic_tally tally;   /* the current item; see cursor_keep_name */
     uint8_t name[TOPIC_NAME_BYTES_MAX];
 };
 
@@ -49,9 +47,15 @@ static bool cursor_next(struct tx *tx, struct topic_cursor *cursor)
     }
     cursor->item = hash_table_at(cursor->topics, --cursor->index);
     cursor->tally = *(struct topic_tally *)cursor->item;
-    struct bytes *name = &cursor->tally.topic.name;
-    name->data = memcpy(cursor->name, name->data, name->size);
     return true;
+}
+
+/* Returns the current topic with a copy of its name, which stays valid while the fiber yields. */
+static struct topic cursor_keep_name(struct topic_cursor *cursor)
+{
+    struct topic topic = cursor->tally.topic;
+    topic.name.data = memcpy(cursor->name, topic.name.data, topic.name.size);
+    return topic;
 }
 
 static void free_matches(void *matches, bool committed)
@@ -97,35 +101,46 @@ static bool is_permitted(struct tx *tx, enum skv_op op, struct topic topic)
     skv_result_free(&result);
     buf_deinit(&key);
     if (code != SKV_OK && code != SKV_DENIED && code != SKV_NOT_FOUND &&
-        code != SKV_VERSION_MISMATCH) {
+        code != SKV_VERSION_MISMATCH && !store_is_full(code)) {
         tx_fail(tx, SKV_NOT_DONE, code);
     }
     return code != SKV_DENIED;
 }
 
+/* The commit authorizes the message. This earlier check only prevents matching, so it is not repeated
+ * for a user who may publish to some channel with the pattern's literal prefix. */
+static void authorize_matching(struct tx *tx, struct topic channel, struct bytes prefix)
+{
+    static uint64_t permitted[PERMITTED_SLOTS];
+    uint32_t period = (uint32_t)(loop_monotonic_ms() / PERMITTED_MS);
+    uint64_t hash = layout_hash(period, prefix) ^ store_account(tx_store(tx));
+    if (permitted[hash % PERMITTED_SLOTS] != hash && !is_permitted(tx, SKV_CAS, channel)) {
+        tx_fail(tx, SKV_NOT_DONE, SKV_DENIED);
+    }
+    permitted[hash % PERMITTED_SLOTS] = hash;
+}
+
+/* subscriber_directory_has_capacity limits the work that one user's patterns cause here. */
 static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
                                struct topic channel)
 {
     int64_t count = topic_tally_get(tallies, channel);
-    size_t work = 0;
-    int64_t deadline_ns = fiber_times().used_ns + FOREIGN_MATCHING_NS_MAX;
+    bool is_authorized = false;
     struct topic_cursor cursor;
     cursor_init(&cursor, &tallies->of[TOPIC_PATTERN]);
     while (channel.kind == TOPIC_CHANNEL && cursor_next(tx, &cursor)) {
-        struct bytes pattern = cursor.tally.topic.name;
-        if (!bytes_has_prefix(channel.name, pattern_literal_prefix(pattern))) {
+        size_t prefix_size = cursor.tally.prefix_size;
+        if (!bytes_has_prefix(channel.name, bytes_of(cursor.tally.topic.name.data, prefix_size))) {
             continue;
         }
-        bool is_checked = work > UNCHECKED_WORK_MAX;
-        if (is_checked && logins_are_supported() && fiber_times().used_ns > deadline_ns &&
-            subscriber_directory_own_count(tx_store(tx), cursor.tally.topic) == 0) {
-            continue;
+        struct bytes pattern = cursor_keep_name(&cursor).name;
+        bool is_prefix = pattern.size == prefix_size + 1 && pattern.data[prefix_size] == '*';
+        if (!is_authorized && !is_prefix && pattern.size > prefix_size) {
+            authorize_matching(tx, channel, bytes_of(pattern.data, prefix_size));
+            is_authorized = true;
         }
-        work += pattern.size * channel.name.size;
-        if (!is_checked && work > UNCHECKED_WORK_MAX && !is_permitted(tx, SKV_CAS, channel)) {
-            tx_fail(tx, SKV_NOT_DONE, SKV_DENIED);
-        }
-        if (pattern_matches(pattern, channel.name) && cursor_add_match(tx, &cursor)) {
+        if ((is_prefix || pattern_matches(pattern, channel.name)) &&
+            cursor_add_match(tx, &cursor)) {
             count += cursor.tally.count;
         }
     }
@@ -168,7 +183,7 @@ static size_t list_topics(struct tx *tx, struct topic filter, struct listed_topi
         struct topic_cursor cursor;
         cursor_init(&cursor, &(table == 0 ? local : remote)->of[filter.kind]);
         while (cursor_next(tx, &cursor)) {
-            struct topic topic = cursor.tally.topic;
+            struct topic topic = cursor_keep_name(&cursor);
             bool repeated = table > 0 && topic_table_find(local, topic) != NULL;
             bool visible = sees_all || subscriber_directory_own_count(tx_store(tx), topic) > 0;
             if (repeated || (!visible && remote == NULL) ||
@@ -265,8 +280,7 @@ const struct command publish_commands[] = {
          "A message has at most 8 MB. It is a replicated write, which needs permission "
          "for the key `redis:{channels}:CHANNEL`. It may reach subscribers after the "
          "reply. If one transaction publishes more than 16 MiB, only each channel's own "
-         "messages keep their order. Other gateways' subscribers are counted as in PUBSUB NUMSUB. "
-         "After 20 ms of matching, the count omits further patterns of other users and gateways."},
+         "messages keep their order. Other gateways' subscribers are counted as in PUBSUB NUMSUB."},
     {"spublish", run_spublish, 3, COMMAND_MAY_WRITE, .difference = "As PUBLISH."},
     {"pubsub", NULL, .arity = -2},
     {"pubsub|channels", run_channels, .arity = -2},

@@ -147,6 +147,20 @@ static const char *open_subscriptions(struct call *call, struct subscription_cha
     return NULL;
 }
 
+static const char *count_subscriptions(const struct subscription_change *change)
+{
+    for (size_t i = 0; i < change->count; i++) {
+        fiber_yield_if_due();
+        struct subscription *subscription = change->subscriptions[i];
+        if (!subscriber_directory_has_capacity(subscription->feed->store, subscription->topic)) {
+            return "ERR this user's patterns would take too long to match; use fewer patterns, or "
+                   "shorten the text after their first wildcard";
+        }
+        subscription_set_counted(subscription, true);
+    }
+    return NULL;
+}
+
 static void roll_back(struct call *call, struct subscription_change *change)
 {
     struct session *session = call->session;
@@ -175,14 +189,11 @@ static void subscribe(struct call *call, enum topic_kind kind)
         roll_back(call, &change);
         error = open_subscriptions(call, &change);
     }
+    error = error != NULL ? error : count_subscriptions(&change);
     if (error != NULL) {
         reply_error(call->reply, "%s", error);
         roll_back(call, &change);
         return;
-    }
-    for (size_t i = 0; i < change.count; i++) {
-        fiber_yield_if_due();
-        subscription_set_counted(change.subscriptions[i], true);
     }
     synchronize(&change);
     for (size_t i = 0; i < change.count; i++) {
@@ -285,7 +296,9 @@ const struct command subscribe_commands[] = {
      "may arrive."},
     {"psubscribe", run_psubscribe, -2, FLAGS,
      .difference = "As SUBSCRIBE. The user needs permission to read every channel that starts with "
-                   "the text before the first wildcard."},
+                   "the text before the first wildcard. In a secure cluster, a user's distinct "
+                   "patterns may cost 131,072 on each gateway. A pattern with N bytes from its "
+                   "first wildcard on costs `N + N * N / 128`, and at least 1."},
     {"ssubscribe", run_ssubscribe, -2, FLAGS, .difference = "As SUBSCRIBE."},
     {"unsubscribe", run_unsubscribe, -1, FLAGS,
      .difference = NOT_IN_MULTI

@@ -1,5 +1,6 @@
 #include "gateway/redis/pubsub/topic.h"
 
+#include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/storage/layout.h"
 
 static bool has_name(const void *item, const void *name)
@@ -55,6 +56,8 @@ void topic_tally_add(struct topic_table *table, struct topic topic, int64_t delt
     struct topic_tally *tally = topic_table_find(table, topic);
     if (tally == NULL) {
         tally = topic_table_add(table, topic, sizeof(*tally));
+        tally->prefix_size =
+            topic.kind == TOPIC_PATTERN ? pattern_literal_prefix(topic.name).size : 0;
     }
     tally->count += delta;
     if (tally->count == 0) {

@@ -32,6 +32,7 @@ size_t topic_table_count(const struct topic_table *table);
 struct topic_tally {
     struct topic topic;
     int64_t count;
+    size_t prefix_size; /* of a pattern's literal prefix */
 };
 void topic_tally_add(struct topic_table *table, struct topic topic, int64_t delta);
 int64_t topic_tally_get(const struct topic_table *table, struct topic topic);

@@ -91,6 +91,18 @@ class Users(secured.SecurityTest):
         self.assertEqual(editor("PUBLISH", long_name, "sent"), 1)
         self.assertEqual(viewer.read()[-1], b"sent")
 
+    def test_costly_patterns_are_counted_or_refused(self):
+        _, viewer = self.start()
+        patterns = ["*" + "a" * size + "b" for size in range(1000, 1020)]
+        accepted = sum(isinstance(viewer("PSUBSCRIBE", pattern), list) for pattern in patterns)
+        self.assertEqual(self.login("editor")("PUBLISH", "news" + "a" * 3900 + "b", ""), accepted)
+        self.assertEqual(accepted, 14)
+        other = self.login("viewer")
+        self.assert_error(other("PSUBSCRIBE", "short*", patterns[-1]), "too long to match")
+        self.assertEqual(other("PSUBSCRIBE", patterns[0])[2], 1)
+        viewer.close()
+        wait_until(lambda: isinstance(other("PSUBSCRIBE", patterns[-1]), list), "the cost is refunded")
+
     def test_channels_are_listed_once_while_others_are_removed(self):
         _, viewer = self.start()
         leaving, staying = self.login("viewer"), self.login("viewer")
