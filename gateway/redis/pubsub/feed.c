@@ -39,19 +39,27 @@ static void remove_if_unused(struct channel_feed *feed, struct audience *audienc
     }
 }
 
-/* Suspends. Each subscriber gets a copy, so the first ones may have to read before the next fits. */
-static void await_memory(struct channel_feed *feed, size_t size)
+/* Whether subscribers should read before feed->cursor gets the message. Each of them gets a copy, and
+ * held messages are released faster than any client reads. */
+static bool is_congested(const struct channel_feed *feed, size_t size, enum reorder_timing timing)
 {
-    while (size > LARGE_MESSAGE_BYTES && feed->waited_ms < DRAIN_WAIT_MS &&
-           budget_available(budget_client_memory(), store_account(feed->store)) < size) {
-        fiber_sleep_ms(DRAIN_POLL_MS);
-        feed->waited_ms += DRAIN_POLL_MS;
-    }
+    return (timing != REORDER_DIRECT && subscriber_is_full(feed->cursor->subscriber)) ||
+           (size > LARGE_MESSAGE_BYTES &&
+            budget_available(budget_client_memory(), store_account(feed->store)) < size);
+}
+
+/* Whether the subscriber relies on the order between this feed's channels. */
+static bool needs_order(const struct subscription *subscription)
+{
+    return subscription->topic.kind == TOPIC_PATTERN ||
+           (subscription->feed->scope.kind == TOPIC_PATTERN &&
+            topic_table_count(&subscription->subscriber->subscriptions) > 1);
 }
 
 /* Suspends. After a pattern, it returns the next one. */
 static struct audience *deliver_to(struct channel_feed *feed, struct audience *audience,
-                                   const struct channel_message *message)
+                                   const struct channel_message *message,
+                                   enum reorder_timing timing)
 {
     feed->current = audience;
     fiber_yield_if_due();
@@ -60,10 +68,17 @@ static struct audience *deliver_to(struct channel_feed *feed, struct audience *a
         feed->cursor = LIST_FIRST(&audience->subscriptions);
     }
     while (feed->cursor != NULL) {
+        if (feed->waited_ms < DRAIN_WAIT_MS && is_congested(feed, message->payload.size, timing)) {
+            fiber_sleep_ms(DRAIN_POLL_MS);
+            feed->waited_ms += DRAIN_POLL_MS;
+            continue;
+        }
         const struct subscription *subscription = feed->cursor;
         feed->cursor = LIST_NEXT(subscription, link);
+        if (timing == REORDER_EARLY && needs_order(subscription)) {
+            subscriber_disconnect(subscription->subscriber, "no_memory");
+        }
         subscription_deliver(subscription, message);
-        await_memory(feed, message->payload.size);
         fiber_yield_if_due();
     }
     struct audience *next = TAILQ_NEXT(audience, link);
@@ -72,17 +87,18 @@ static struct audience *deliver_to(struct channel_feed *feed, struct audience *a
     return next;
 }
 
-static void deliver(void *context, const struct channel_message *message)
+static void deliver(void *context, const struct channel_message *message,
+                    enum reorder_timing timing)
 {
     struct channel_feed *feed = context;
     feed->waited_ms = 0;
     struct audience *audience = topic_table_find(&feed->audiences, message->channel);
     if (audience != NULL) {
-        (void)deliver_to(feed, audience, message);
+        (void)deliver_to(feed, audience, message, timing);
     }
     audience = message->channel.kind == TOPIC_CHANNEL ? TAILQ_FIRST(&feed->patterns) : NULL;
     while (audience != NULL) {
-        audience = deliver_to(feed, audience, message);
+        audience = deliver_to(feed, audience, message, timing);
     }
 }
 

@@ -26,7 +26,7 @@ struct channel_feed {
     /* A delivery can suspend, and subscriptions can end meanwhile. */
     struct audience *current;    /* it is not freed, even if it is empty */
     struct subscription *cursor; /* its next subscription */
-    uint64_t waited_ms;          /* for memory, during this message */
+    uint64_t waited_ms;          /* for readers, during this message */
 };
 
 /* Gives a reference to the feed of the rows that `scope` can match. It may still be opening. */

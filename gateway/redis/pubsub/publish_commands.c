@@ -279,8 +279,9 @@ const struct command publish_commands[] = {
      .difference =
          "A message has at most 8 MB. It is a replicated write, which needs permission "
          "for the key `redis:{channels}:CHANNEL`. It may reach subscribers after the "
-         "reply. If one transaction publishes more than 16 MiB, only each channel's own "
-         "messages keep their order. Other gateways' subscribers are counted as in PUBSUB NUMSUB."},
+         "reply. If a gateway lacks the memory to sort a large transaction's messages, it "
+         "disconnects the receivers that have a pattern or several channels. Other gateways' "
+         "subscribers are counted as in PUBSUB NUMSUB."},
     {"spublish", run_spublish, 3, COMMAND_MAY_WRITE, .difference = "As PUBLISH."},
     {"pubsub", NULL, .arity = -2},
     {"pubsub|channels", run_channels, .arity = -2},

@@ -10,9 +10,6 @@
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/message.h"
 
-/* Beyond this, a feed delivers what it has, because a longer burst would disconnect its subscribers. */
-enum { REORDER_BYTES_MAX = 16 * 1024 * 1024 };
-
 struct open_commit {
     uint64_t txn;
     uint64_t version; /* of its first marker */
@@ -24,15 +21,20 @@ struct waiting_message {
     uint8_t *data; /* of the channel's name and the payload */
 };
 
-/* Zero it, and set the account of `charge`. Without memory, it also delivers what it has. */
+/* Zero it, and set the account of `charge`. */
 struct reorder {
     ARRAY(struct open_commit) commits;
     ARRAY(struct waiting_message) messages;
-    size_t bytes;
     struct charge charge;
 };
 
-typedef void (*reorder_deliver_fn)(void *context, const struct channel_message *message);
+enum reorder_timing {
+    REORDER_DIRECT,
+    REORDER_HELD,  /* in a burst of any size */
+    REORDER_EARLY, /* memory ran out, so older messages of other channels may still follow */
+};
+typedef void (*reorder_deliver_fn)(void *context, const struct channel_message *message,
+                                   enum reorder_timing timing);
 
 /* Takes the next change of a watch of the rows that begin with `prefix_size` given bytes, and delivers
  * the messages that are due. Returns whether none is left waiting. */

@@ -108,6 +108,14 @@ static void encode(struct reply *reply, struct topic topic, const struct channel
     reply_bulk(reply, message->payload);
 }
 
+bool subscriber_is_full(const struct subscriber *subscriber)
+{
+    const struct session *session = subscriber->session;
+    return !subscriber->disconnected && session->connection != NULL &&
+           session->transport->unsent_bytes(session->connection) + subscriber->held_bytes.size >
+               BACKLOG_BYTES_MAX;
+}
+
 void subscription_deliver(const struct subscription *subscription,
                           const struct channel_message *message)
 {
@@ -118,8 +126,7 @@ void subscription_deliver(const struct subscription *subscription,
         !includes(subscription, message->position)) {
         return;
     }
-    if (session->transport->unsent_bytes(session->connection) + subscriber->held_bytes.size >
-        BACKLOG_BYTES_MAX) {
+    if (subscriber_is_full(subscriber)) {
         subscriber_disconnect(subscriber, "slow_reader");
         return;
     }

@@ -42,6 +42,8 @@ struct subscriber {
 struct subscriber *subscriber_of(struct session *session); /* creates it if needed */
 /* RESP cannot report missing messages, so the connection is closed instead. */
 void subscriber_disconnect(struct subscriber *subscriber, const char *reason);
+/* Whether it has so many unread messages that the next one would disconnect it. */
+bool subscriber_is_full(const struct subscriber *subscriber);
 /* Appends the held messages of confirmed subscriptions, and discards the others. */
 void subscriber_release_held(struct subscriber *subscriber, struct buf *out);
 

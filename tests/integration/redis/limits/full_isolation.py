@@ -103,6 +103,20 @@ class Users(secured.SecurityTest):
         viewer.close()
         wait_until(lambda: isinstance(other("PSUBSCRIBE", patterns[-1]), list), "the cost is refunded")
 
+    def test_a_large_commit_is_never_reordered(self):
+        _, viewer = self.start()
+        small = self.enterContext(secured.gateway_as("root", "--memory=64MiB"))
+        dropped, single = (self.connect(secured.tokens["viewer"], small) for _ in range(2))
+        for client in (viewer, dropped):
+            client("PSUBSCRIBE", "news*")
+        single("SUBSCRIBE", "news100")
+        script = "for i = 499, 100, -1 do redis.call('publish', 'news' .. i, ARGV[1]) end"
+        self.login("editor").send("EVAL", script, 0, bytes(100_000))
+        for number in range(499, 99, -1):
+            self.assertEqual(viewer.read()[2], b"news%d" % number)
+        self.assertRaises(ConnectionError, dropped.read)
+        self.assertEqual(single.read()[1], b"news100")
+
     def test_channels_are_listed_once_while_others_are_removed(self):
         _, viewer = self.start()
         leaving, staying = self.login("viewer"), self.login("viewer")
