@@ -93,7 +93,16 @@ static void write_buckets(struct subscriber_directory *directory, bool renew)
     if (store_run(directory->store, commands, count, results) == SKV_DENIED) {
         directory->denied_until_ms = loop_monotonic_ms() + DENIED_RETRY_MS;
     }
+    /* PUBLISH works at a full quota or disk, so its count needs the same overdraft. */
+    bool may_overdraw = true;
     for (size_t i = 0; i < count; i++) {
+        if (may_overdraw && store_is_full(results[i].code)) {
+            skv_result_free(&results[i]);
+            commands[i].timeout_ms = RENEW_MS;
+            results[i] =
+                store_run_removal(directory->store, commands[i], (struct request_id){{0, 0}});
+            may_overdraw = results[i].code == SKV_OK;
+        }
         skv_result_free(&results[i]);
         buf_deinit(&memory[i]);
     }

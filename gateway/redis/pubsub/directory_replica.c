@@ -140,18 +140,19 @@ static void load(void *context)
     struct directory_replica *replica = context;
     struct replica_scan job = {.store = replica->store, .prefix = common_prefix()};
     fiber_offload(scan_rows, &job);
-    replica->scanning = false;
     if (job.code != SKV_NOT_FOUND) {
         fail(replica, job.code);
-    } else if (replica->listener != NULL) {
-        for (struct reader rows = reader_of(buf_view(&job.rows)); reader_left(&rows) > 0;) {
-            struct bytes key = get_sized(&rows, SIZE_MAX);
-            struct bytes value = get_sized(&rows, SIZE_MAX);
-            apply(replica, key, value, get_u64(&rows));
-        }
-        replica->loaded = true;
-        wait_queue_wake_all(&replica->waiters);
     }
+    struct reader rows = reader_of(buf_view(&job.rows));
+    while (replica->listener != NULL && reader_left(&rows) > 0) {
+        struct bytes key = get_sized(&rows, SIZE_MAX);
+        struct bytes value = get_sized(&rows, SIZE_MAX);
+        apply(replica, key, value, get_u64(&rows));
+        fiber_yield_if_due();
+    }
+    replica->scanning = false;
+    replica->loaded = replica->listener != NULL;
+    wait_queue_wake_all(&replica->waiters);
     buf_deinit(&job.rows);
 }
 

@@ -82,6 +82,10 @@ class Draining(unittest.TestCase):
         client = self.client
         wait_until(self.is_full)
         self.check_native_writes()
+        with self.gateways[1].client() as subscriber:
+            self.assertEqual(subscriber("SUBSCRIBE", "news")[2], 1)
+            wait_until(lambda: client("PUBSUB", "NUMSUB", "news")[1] == 1)
+            self.assertEqual([client("PUBLISH", "news", "full"), subscriber.read()[2]], [1, b"full"])
         for name, command in itertools.product(SIZES, REMOVALS):
             self.assertNotIsInstance(client(*command.replace("@", name).split()), Error, (name, command))
         popped, pushed = client.pipeline([("LPOP", "jobs"), ("RPUSH", "jobs", bytes(5000))])
