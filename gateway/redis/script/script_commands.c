@@ -308,14 +308,15 @@ const struct command script_commands[] = {
     {"script", NULL, .arity = -2},
     {"script|exists", run_exists, -3, .flags = MANAGING},
     {"script|flush", run_flush, -2, MANAGING,
-     .difference = "Empties the user's cache on this gateway. It also deletes the stored scripts, "
-                   "if the user may read and write `redis:script:`."},
+     .difference =
+         "Empties the user's cache on this gateway. It also deletes the user's stored "
+         "scripts and those of version 0.3, if the user may read and write `redis:script:`."},
     {"script|help", call_list_subcommands, .arity = 2},
     {"script|kill", run_kill, 2, MANAGING,
      .difference = "Stops the scripts on this gateway that use the caller's credentials and have "
                    "run for 50 ms, and discards their writes."},
     {"script|load", run_load, 3, MANAGING,
-     .difference = "Stores the script in the cluster for all gateways, if the user may write "
+     .difference = "Stores the script for this user on all gateways, if the user may write "
                    "`redis:script:`. Otherwise only this gateway caches it."},
     {"function", run_function, -2, COMMAND_NO_SCRIPT,
      .difference = "Functions are not supported. FUNCTION LIST returns none, and FUNCTION FLUSH "

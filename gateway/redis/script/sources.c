@@ -6,12 +6,14 @@
 #include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/script/script.h"
+#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 
 /* The newer interface allocates, which an abort would leak. */
 #define OPENSSL_SUPPRESS_DEPRECATED
 
 #include <ctype.h>
+#include <inttypes.h>
 #include <openssl/sha.h>
 #include <stdio.h>
 #include <sys/queue.h>
@@ -21,7 +23,7 @@ enum {
     CACHE_MEMORY_DIVISOR = 8,
     HASH_CHUNK_BYTES = 16 * 1024,
     ENTRY_OVERHEAD_BYTES = 256,
-    ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + sizeof("script:") + SCRIPT_ID_DIGITS,
+    ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + sizeof("script:user::") + 16 + SCRIPT_ID_DIGITS,
 };
 
 struct entry {
@@ -178,9 +180,23 @@ uint64_t script_cached_count(void)
 
 /* ---- rows ---- */
 
-static size_t format_row_key(char key[ROW_KEY_BYTES], const char *hex)
+struct row_key {
+    char text[ROW_KEY_BYTES];
+};
+
+static struct row_key unowned_key(const char *suffix)
 {
-    return (size_t)snprintf(key, ROW_KEY_BYTES, "%sscript:%s", layout_prefix(), hex);
+    struct row_key key;
+    (void)snprintf(key.text, sizeof(key.text), "%sscript:%s", layout_prefix(), suffix);
+    return key;
+}
+
+static struct row_key own_key(const struct call *call, const char *suffix)
+{
+    struct row_key key;
+    (void)snprintf(key.text, sizeof(key.text), "%sscript:user:%016" PRIx64 ":%s", layout_prefix(),
+                   call->session->user, suffix);
+    return logins_are_supported() ? key : unowned_key(suffix);
 }
 
 /* A full cluster must still accept scripts, which may be how the application deletes data. */
@@ -192,14 +208,13 @@ static void check_code(struct tx *tx, int code)
     }
 }
 
-static struct skv_result run_on_row(struct tx *tx, enum skv_op op, const struct script_id *id,
+static struct skv_result run_on_row(struct tx *tx, enum skv_op op, struct row_key key,
                                     struct bytes value)
 {
-    char key[ROW_KEY_BYTES];
     struct skv_result result;
     struct skv_command command = {.op = op,
-                                  .key = key,
-                                  .key_size = format_row_key(key, id->hex),
+                                  .key = key.text,
+                                  .key_size = strlen(key.text),
                                   .value = value.data,
                                   .value_size = value.size};
     (void)store_run(tx_store(tx), &command, 1, &result);
@@ -214,7 +229,8 @@ static struct skv_result run_on_row(struct tx *tx, enum skv_op op, const struct 
 
 void script_source_store(const struct call *call, const struct script_id *id, struct bytes source)
 {
-    if (run_on_row(call->tx, SKV_PUT, id, source).code != SKV_OK && touch(call, id) == NULL) {
+    if (run_on_row(call->tx, SKV_PUT, own_key(call, id->hex), source).code != SKV_OK &&
+        touch(call, id) == NULL) {
         tx_abort(call->tx, "OOM the gateway has no memory left for this user's scripts; use SCRIPT "
                            "FLUSH, or raise --memory");
     }
@@ -229,7 +245,10 @@ static void release_source(void *source, bool committed)
 /* Checks the SHA1, so that permission to write the row does not let a user run code as another. */
 static bool fetch(const struct call *call, const struct script_id *id, struct bytes *out)
 {
-    struct skv_result result = run_on_row(call->tx, SKV_GET, id, BYTES_EMPTY);
+    struct skv_result result = run_on_row(call->tx, SKV_GET, own_key(call, id->hex), BYTES_EMPTY);
+    if (result.code != SKV_OK && logins_are_supported()) {
+        result = run_on_row(call->tx, SKV_GET, unowned_key(id->hex), BYTES_EMPTY);
+    }
     if (result.code != SKV_OK) {
         return false;
     }
@@ -261,30 +280,40 @@ bool script_source_find(const struct call *call, const struct script_id *id, str
 
 struct deletion {
     struct skv_client *client;
-    uint32_t timeout_ms;
+    struct skv_deletion_options options;
     int code;
 };
 
-static void delete_rows(void *context)
+static void run_deletion(void *context)
 {
     struct deletion *deletion = context;
-    char prefix[ROW_KEY_BYTES];
     char why[STORE_ERROR_BYTES];
     struct skv_deletion_progress progress;
-    struct skv_deletion_options options = {.size = sizeof(options),
-                                           .prefix = prefix,
-                                           .prefix_size = format_row_key(prefix, ""),
-                                           .timeout_ms = deletion->timeout_ms};
-    deletion->code = skv_delete_range(deletion->client, &options, &progress, why, sizeof(why));
+    deletion->code =
+        skv_delete_range(deletion->client, &deletion->options, &progress, why, sizeof(why));
+}
+
+static void delete_rows(struct tx *tx, struct row_key prefix, struct row_key end)
+{
+    struct deletion deletion = {.client = store_client(tx_store(tx)),
+                                .options = {.size = sizeof(deletion.options),
+                                            .prefix = prefix.text,
+                                            .prefix_size = strlen(prefix.text),
+                                            .to = end.text,
+                                            .to_size = strlen(end.text),
+                                            .timeout_ms = store_timeout_ms(tx_store(tx))}};
+    fiber_offload(run_deletion, &deletion);
+    if (deletion.code != SKV_OK && deletion.code != SKV_DENIED) {
+        tx_fail(tx, SKV_NOT_DONE, deletion.code);
+    }
 }
 
 void script_source_flush(const struct call *call)
 {
-    struct tx *tx = call->tx;
-    struct deletion deletion = {store_client(tx_store(tx)), store_timeout_ms(tx_store(tx)), SKV_OK};
-    fiber_offload(delete_rows, &deletion);
-    if (deletion.code != SKV_OK && deletion.code != SKV_DENIED) {
-        tx_fail(tx, SKV_NOT_DONE, deletion.code);
+    static const char after_ids[] = "g";
+    delete_rows(call->tx, unowned_key(""), unowned_key(after_ids));
+    if (logins_are_supported()) {
+        delete_rows(call->tx, own_key(call, ""), own_key(call, after_ids));
     }
     for (struct user_cache *cache = find_cache(call); cache != NULL; cache = find_cache(call)) {
         evict_oldest(cache);

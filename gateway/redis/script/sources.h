@@ -1,7 +1,9 @@
-/* The sources of scripts, by SHA1: a cache in memory for each user, and rows that all gateways share.
+/* Each user's scripts, by SHA1: a cache in memory, and rows that all gateways share.
  *
- *   row key   PREFIX "script:" SHA1 in lowercase hexadecimal
+ *   row key   PREFIX "script:" [ "user:" session.user ":" ] SHA1, in lowercase hexadecimal
  *   value     the source
+ *
+ * Version 0.3 and clusters without users store rows without an owner. Every user can run those.
  *
  * The rows are not part of the transaction; each operation on them can safely be repeated. A user who
  * has no permission for them has only the cache. These functions may suspend, and abort the transaction. */
@@ -24,7 +26,7 @@ void script_source_cache(const struct call *call, const struct script_id *id, st
 void script_source_store(const struct call *call, const struct script_id *id, struct bytes source);
 /* The view lives until the transaction's run ends. `out` may be NULL. */
 bool script_source_find(const struct call *call, const struct script_id *id, struct bytes *out);
-/* Empties the user's cache, and deletes the rows if the user may. */
+/* Empties the user's cache, and deletes its rows and those without an owner if it may. */
 void script_source_flush(const struct call *call);
 
 #endif

@@ -1,4 +1,5 @@
 """Slow commands, other users and unavailable groups do not affect a client's own commands."""
+import hashlib
 import json
 import signal
 import socket
@@ -80,6 +81,18 @@ class Users(secured.SecurityTest):
         self.assertEqual(viewer.pipeline([("SCRIPT", "EXISTS", sha), ("SCRIPT", "FLUSH")]), [[0], "OK"])
         self.assertEqual(self.login("ann")("EVALSHA", sha, 0), b"secret")
         self.assertEqual(ann.pipeline([("SCRIPT", "FLUSH"), ("SCRIPT", "EXISTS", sha)]), ["OK", [0]])
+
+    def test_stored_scripts_are_private(self):
+        secured.cluster.ctl("role add scripts")
+        secured.cluster.ctl("role grant-permission scripts readwrite redis:script:")
+        author, other = (secured.add_user(name, "scripts") for name in ("author", "other"))
+        sha, unowned = self.connect(author)("SCRIPT", "LOAD", "return(1)").decode(), hashlib.sha1(b"return(2)").hexdigest()
+        secured.cluster.ctl(f"put redis:script:{unowned} return(2)")
+        commands = [("SCRIPT", "EXISTS", sha, unowned), ("SCRIPT", "FLUSH"), ("SCRIPT", "EXISTS", sha, unowned)]
+        self.assertEqual(self.connect(other).pipeline(commands), [[0, 1], "OK", [0, 0]])
+        self.assertEqual(secured.cluster.ctl(f"get redis:script:user:b1d22be93637be59:{sha}"), "return(1)")  # a stored format
+        self.start()
+        self.assertEqual(self.connect(author, self.server).pipeline(commands), [[1, 0], "OK", [0, 0]])
 
     def test_channels_need_permission(self):
         ann, viewer = self.start()
