@@ -98,4 +98,8 @@ static inline uint32_t result_wait_ms(int error, uint64_t version)
                : 0;
 }
 
+/* In a Batch stream, every user may ask for the TTL of this key. A gateway does so to count its own
+ * work against the user's rate limit. */
+#define ACCESS_RATE_KEY "\377shardkv/rate"
+
 #endif

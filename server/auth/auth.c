@@ -658,6 +658,12 @@ bool auth_still_admits(struct auth *auth, const char *method, const struct rpc_c
 
 /* ---- blocks ---- */
 
+static bool only_counts(const struct rules *rules, const struct who *who, const struct op *op)
+{
+    return op->kind == OP_TTL && bytes_equal(op->key, bytes_of_string(ACCESS_RATE_KEY)) &&
+           who->user != NULL && has_right(rules, who, METHOD_FOR_USER);
+}
+
 uint32_t auth_judge_block(struct auth *auth, const struct rpc_caller *caller, struct bytes block,
                           bool *refused, char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
@@ -674,7 +680,7 @@ uint32_t auth_judge_block(struct auth *auth, const struct rpc_caller *caller, st
             struct judgement judgement = {.rules = rules, .who = &who, .text = why};
             int error = request_op_claims(&op, judge_claim, &judgement);
             /* What is no transaction is refused where it is applied, and changes nothing. */
-            refused[i] = error == 0 && judgement.refused;
+            refused[i] = error == 0 && judgement.refused && !only_counts(rules, &who, &op);
             if (refused[i]) {
                 count++;
                 audit_refusal(auth, &who, caller, METHOD_KV_BATCH, why, judgement.key);

@@ -74,6 +74,8 @@ _Noreturn void tx_retry(struct tx *tx);
 _Noreturn void tx_conflict(struct object *object);
 /* Whether the run has fetched the key from the cluster, and it existed. Does not suspend. */
 bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key);
+/* Whether the run has read or written anything so far. */
+bool tx_uses_cluster(const struct tx *tx);
 /* Catches an abort. After false, the caller may only clean up, and must call tx_rethrow. */
 bool tx_try(struct tx *tx, tx_body_fn body, void *context);
 _Noreturn void tx_rethrow(struct tx *tx);

@@ -101,6 +101,11 @@ struct store *tx_store(const struct tx *tx)
     return tx->store;
 }
 
+bool tx_uses_cluster(const struct tx *tx)
+{
+    return tx->reads.count + tx->changes.count + tx->rows.count > 0;
+}
+
 int64_t tx_now_ms(struct tx *tx)
 {
     if (tx->now_ms == 0) {
