@@ -6,6 +6,7 @@
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/permits.h"
 #include "gateway/redis/script/libraries.h"
+#include "gateway/redis/script/rate_limit.h"
 #include "gateway/redis/script/script.h"
 
 #include <inttypes.h>
@@ -391,6 +392,7 @@ static void run_attempt(struct tx *tx, void *context)
 
 void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void *context)
 {
+    script_rate_admit(call->tx);
     /* Nothing may abort the transaction outside tx_try, because that would leak the state. */
     struct fiber_guard outer = fiber_swap_guard((struct fiber_guard){0});
     struct vm *vm = acquire();
@@ -401,6 +403,9 @@ void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void 
     bool returned = tx_try(call->tx, run_attempt, &(struct attempt){vm, body, context});
     fiber_swap_guard((struct fiber_guard){0});
     LIST_REMOVE(vm, link);
+    if (!returned || !tx_uses_cluster(call->tx)) {
+        script_rate_count(tx_store(call->tx));
+    }
     vm->tainted |= !returned;
     release(vm);
     fiber_swap_guard(outer);

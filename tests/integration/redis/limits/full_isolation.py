@@ -94,6 +94,19 @@ class Users(secured.SecurityTest):
         self.start()
         self.assertEqual(self.connect(author, self.server).pipeline(commands), [[1, 0], "OK", [0, 0]])
 
+    def test_scripts_without_keys_are_rate_limited(self):
+        token = secured.add_user("limited")
+        secured.cluster.ctl("quota set --user=limited --ops=1/s")
+        server = self.enterContext(secured.gateway_as("root", "--timeout=2s"))
+        clients = [self.connect(token, server) for _ in range(8)]
+
+        def is_refused():
+            for number, client in enumerate(clients):
+                client.send("EVAL", "return 1", 1, f"shop:unused{number}")
+            return "operations per second" in str([client.read() for client in clients])
+
+        wait_until(is_refused, "the limit applies")
+
     def test_channels_need_permission(self):
         ann, viewer = self.start()
         editor, long_name = self.login("editor"), "news" + "a" * 1000
