@@ -21,6 +21,7 @@ WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX 
     "BIG": [b"a" * 7_999_000], "HUGE": [b"a" * (512 << 20)], "GLOB": [b"*" + b"a" * 300 + b"b"], "LONG": [b"a" * 600_000],
     "MAX": [2**31], "LATER": [4 * 10**12], "GROW": [SCRIPT], "SHA": [hashlib.sha1(SCRIPT.encode()).hexdigest()],
     "SPIN": ["while true do end"], "SOURCE": ["local a " + "a = 1 " * 10**6], "REPEATS": [-10**7], "TEXT": [b"ab" * 5500],
+    "DOUBLE": ["local s = 'x' while true do s = s .. s end"], "REHASH": ["local t = {} for i = 1, 1e9 do t[-i] = i end"],
     "BACKTRACK": ["return string.find(string.rep('a', 1e5), string.rep('a*', 20) .. 'b')"],
 }
 FIXTURES = {"S": ["SETRANGE S 8000000 BIG"], "L": ["RPUSH L N..."], "H": ["HSET H N... LONG 1 a BIG"], "E": ["SADD E N... LONG"],
@@ -111,7 +112,7 @@ PUBLISH, SPUBLISH: 1 BIG
 SCRIPT LOAD: SOURCE; GROW
 EVALSHA, EVALSHA_RO: SHA 0
 EVAL: GROW 0; SPIN N KEYS...
-EVAL_RO: BACKTRACK 0; SOURCE 0
+EVAL_RO: BACKTRACK 0; DOUBLE 0; REHASH 0; SOURCE 0
 SCRIPT EXISTS, COMMAND DOCS, COMMAND INFO, INFO, CONFIG SET: N...
 AUTH, CLIENT SETNAME, ECHO, PING, FUNCTION: BIG
 CLIENT SETINFO: LIB-NAME BIG
