@@ -3,14 +3,14 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
-#include "base/min_max.h"
+#include "gateway/redis/commands/long_reply.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { SLOTS_PER_LEVEL = 6, WORK_PER_VALUE = 16, FORMAT_BYTES = 3, CHUNK_BYTES = 64 * 1024 };
+enum { SLOTS_PER_LEVEL = 6, WORK_PER_VALUE = 16, FORMAT_BYTES = 3 };
 
 void script__wrap(lua_State *lua, const char *name)
 {
@@ -119,36 +119,9 @@ void script__push_reply(lua_State *lua, struct bytes encoded)
 
 /* ---- to a reply; these use the top value, and may leave more on the stack ---- */
 
-/* Yields, because the text can have any length. In a line, spaces replace the line breaks. */
-static void write_text(struct reply *reply, const char *header, struct bytes text, bool is_line)
-{
-    reply_raw(reply, bytes_of_string(header));
-    for (size_t at = 0; at < text.size; at += CHUNK_BYTES) {
-        size_t size = min_of(text.size - at, CHUNK_BYTES);
-        reply_raw(reply, bytes_of(text.data + at, size));
-        uint8_t *written = reply->buf.data + reply->buf.size - size;
-        for (size_t i = 0; is_line && i < size; i++) {
-            written[i] = written[i] == '\r' || written[i] == '\n' ? ' ' : written[i];
-        }
-        fiber_work(size);
-    }
-    reply_raw(reply, bytes_of_string("\r\n"));
-}
-
 static void write_line(lua_State *lua, struct reply *reply, char type)
 {
-    write_text(reply, (char[]){type, '\0'}, bytes_of_string(lua_tostring(lua, -1)), true);
-}
-
-static void write_bulk(struct reply *reply, struct bytes text, bool is_line)
-{
-    if (text.size <= CHUNK_BYTES && !is_line) {
-        reply_bulk(reply, text);
-        return;
-    }
-    char header[32];
-    (void)snprintf(header, sizeof(header), "$%zu\r\n", text.size);
-    write_text(reply, header, text, is_line);
+    long_reply_text(reply, (char[]){type, '\0'}, bytes_of_string(lua_tostring(lua, -1)), true);
 }
 
 static void write_big_number(lua_State *lua, struct reply *reply)
@@ -156,7 +129,7 @@ static void write_big_number(lua_State *lua, struct reply *reply)
     if (reply->resp3) {
         write_line(lua, reply, '(');
     } else {
-        write_bulk(reply, vm_check_bytes(lua, -1), true);
+        long_reply_bulk(reply, vm_check_bytes(lua, -1), true);
     }
 }
 
@@ -174,9 +147,9 @@ static bool write_verbatim(lua_State *lua, struct reply *reply)
                 char header[32];
                 (void)snprintf(header, sizeof(header), "=%zu\r\n%s:", FORMAT_BYTES + 1 + text.size,
                                format);
-                write_text(reply, header, text, false);
+                long_reply_text(reply, header, text, false);
             } else {
-                write_bulk(reply, text, false);
+                long_reply_bulk(reply, text, false);
             }
             return true;
         }
@@ -267,7 +240,7 @@ void script__pop_reply(lua_State *lua, struct reply *reply)
     size_t start = reply->buf.size;
     switch (lua_type(lua, top)) {
     case LUA_TSTRING:
-        write_bulk(reply, vm_check_bytes(lua, top), false);
+        long_reply_bulk(reply, vm_check_bytes(lua, top), false);
         break;
     case LUA_TNUMBER:
         reply_integer(reply, vm_integer_of(lua_tonumber(lua, top)));

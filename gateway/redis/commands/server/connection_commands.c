@@ -2,6 +2,7 @@
 #include "base/metrics.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/long_reply.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/pubsub.h"
@@ -21,9 +22,9 @@ static void run_ping(struct call *call)
     } else if (!call->reply->resp3 && !call->nested && pubsub_is_subscribed(call->session)) {
         reply_array(call->reply, 2);
         reply_text(call->reply, "pong");
-        reply_bulk(call->reply, call->argc == 2 ? call->argv[1] : BYTES_EMPTY);
+        long_reply_bulk(call->reply, call->argc == 2 ? call->argv[1] : BYTES_EMPTY, false);
     } else if (call->argc == 2) {
-        reply_bulk(call->reply, call->argv[1]);
+        long_reply_bulk(call->reply, call->argv[1], false);
     } else {
         reply_status(call->reply, "PONG");
     }
@@ -31,7 +32,7 @@ static void run_ping(struct call *call)
 
 static void run_echo(struct call *call)
 {
-    reply_bulk(call->reply, call->argv[1]);
+    long_reply_bulk(call->reply, call->argv[1], false);
 }
 
 static void run_quit(struct call *call)
