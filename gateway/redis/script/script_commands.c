@@ -102,7 +102,10 @@ static void compile(struct vm *vm, void *context)
     lua_getfield(lua, LUA_REGISTRYINDEX, script->id.hex);
     if (lua_isnil(lua, -1)) {
         lua_pop(lua, 1);
-        if (!sandbox_compile(lua, script->code, "@user_script")) {
+        vm_enter_lua(vm);
+        bool is_valid = sandbox_compile(lua, script->code, "@user_script");
+        vm_leave_lua(vm);
+        if (!is_valid) {
             reply_error(script->call->reply, "ERR Error compiling script (new function): %s",
                         lua_tostring(lua, -1));
             return;
@@ -168,9 +171,12 @@ static void execute(struct vm *vm, void *context)
         return;
     }
     size_t first_argument = FIRST_KEY + script->key_count;
+    vm_enter_lua(vm);
     set_array(lua, "KEYS", call->argv + FIRST_KEY, script->key_count);
     set_array(lua, "ARGV", call->argv + first_argument, call->argc - first_argument);
-    if (lua_pcall(lua, 0, 1, 1) != 0 && lua_isstring(lua, -1)) { /* the handler could not run */
+    int status = lua_pcall(lua, 0, 1, 1);
+    vm_leave_lua(vm);
+    if (status != 0 && lua_isstring(lua, -1)) { /* the handler could not run */
         reply_error(call->reply, "ERR Error running script %s, %.100s", script->id.hex,
                     lua_tostring(lua, -1));
     } else {
@@ -302,14 +308,15 @@ const struct command script_commands[] = {
     {"script", NULL, .arity = -2},
     {"script|exists", run_exists, -3, .flags = MANAGING},
     {"script|flush", run_flush, -2, MANAGING,
-     .difference = "Empties the user's cache on this gateway. It also deletes the stored scripts, "
-                   "if the user may read and write `redis:script:`."},
+     .difference =
+         "Empties the user's cache on this gateway. It also deletes the user's stored "
+         "scripts and those of version 0.3, if the user may read and write `redis:script:`."},
     {"script|help", call_list_subcommands, .arity = 2},
     {"script|kill", run_kill, 2, MANAGING,
      .difference = "Stops the scripts on this gateway that use the caller's credentials and have "
                    "run for 50 ms, and discards their writes."},
     {"script|load", run_load, 3, MANAGING,
-     .difference = "Stores the script in the cluster for all gateways, if the user may write "
+     .difference = "Stores the script for this user on all gateways, if the user may write "
                    "`redis:script:`. Otherwise only this gateway caches it."},
     {"function", run_function, -2, COMMAND_NO_SCRIPT,
      .difference = "Functions are not supported. FUNCTION LIST returns none, and FUNCTION FLUSH "

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "gateway/redis/commands/long_reply.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
@@ -118,25 +119,17 @@ void script__push_reply(lua_State *lua, struct bytes encoded)
 
 /* ---- to a reply; these use the top value, and may leave more on the stack ---- */
 
-/* A line of any length, with another type than a status. */
-static void write_line(lua_State *lua, struct reply *reply, uint8_t type)
+static void write_line(lua_State *lua, struct reply *reply, char type)
 {
-    size_t start = reply->buf.size;
-    reply_status(reply, lua_tostring(lua, -1));
-    reply->buf.data[start] = type;
+    long_reply_text(reply, (char[]){type, '\0'}, bytes_of_string(lua_tostring(lua, -1)), true);
 }
 
 static void write_big_number(lua_State *lua, struct reply *reply)
 {
     if (reply->resp3) {
         write_line(lua, reply, '(');
-        return;
-    }
-    struct bytes digits = vm_check_bytes(lua, -1);
-    reply_bulk(reply, digits);
-    uint8_t *written = reply->buf.data + reply->buf.size - strlen("\r\n") - digits.size;
-    for (size_t i = 0; i < digits.size; i++) {
-        written[i] = written[i] == '\r' || written[i] == '\n' ? ' ' : written[i];
+    } else {
+        long_reply_bulk(reply, vm_check_bytes(lua, -1), true);
     }
 }
 
@@ -150,10 +143,13 @@ static bool write_verbatim(lua_State *lua, struct reply *reply)
         lua_pop(lua, 1);
         if (script__push_field(lua, "string", LUA_TSTRING)) {
             struct bytes text = vm_check_bytes(lua, -1);
-            reply_verbatim(reply, text);
             if (reply->resp3) {
-                size_t start = reply->buf.size - text.size - strlen("txt:\r\n");
-                memcpy(reply->buf.data + start, format, FORMAT_BYTES);
+                char header[32];
+                (void)snprintf(header, sizeof(header), "=%zu\r\n%s:", FORMAT_BYTES + 1 + text.size,
+                               format);
+                long_reply_text(reply, header, text, false);
+            } else {
+                long_reply_bulk(reply, text, false);
             }
             return true;
         }
@@ -244,7 +240,7 @@ void script__pop_reply(lua_State *lua, struct reply *reply)
     size_t start = reply->buf.size;
     switch (lua_type(lua, top)) {
     case LUA_TSTRING:
-        reply_bulk(reply, vm_check_bytes(lua, top));
+        long_reply_bulk(reply, vm_check_bytes(lua, top), false);
         break;
     case LUA_TNUMBER:
         reply_integer(reply, vm_integer_of(lua_tonumber(lua, top)));

@@ -88,6 +88,10 @@ class Draining(unittest.TestCase):
         self.assertNotEqual(cursor, b"0")
         self.assertIn(b"pagedl", client("SCAN", cursor)[1])
         self.check_native_writes()
+        with self.gateways[1].client() as subscriber:
+            self.assertEqual(subscriber("SUBSCRIBE", "news")[2], 1)
+            wait_until(lambda: client("PUBSUB", "NUMSUB", "news")[1] == 1)
+            self.assertEqual([client("PUBLISH", "news", "full"), subscriber.read()[2]], [1, b"full"])
         for name, command in itertools.product(SIZES, REMOVALS):
             self.assertNotIsInstance(client(*command.replace("@", name).split()), Error, (name, command))
         popped, pushed = client.pipeline([("LPOP", "jobs"), ("RPUSH", "jobs", bytes(5000))])

@@ -1,8 +1,10 @@
 """Slow commands, other users and unavailable groups do not affect a client's own commands."""
+import hashlib
 import json
 import signal
 import socket
 import unittest
+from pathlib import Path
 
 import test_security as secured
 from cluster import wait_until
@@ -56,6 +58,22 @@ class Users(secured.SecurityTest):
             return {(s:find('b', 1, true)), (pcall(cjson.decode, s)), table.maxn({[7]=1})}"""
         self.assertEqual(ann("EVAL", script, 0, "a" * 999_999 + "b"), [1_000_000, None, 7])
 
+    def test_large_scripts_leave_the_event_loop(self):
+        def ticks(path):
+            return sum(map(int, Path(path).read_text().split()[13:15]))
+
+        ann, _ = self.start()
+        pid = self.server.process.pid
+        script = """local s = 'x' for i = 1, 25 do s = s .. s end
+            for i = 1, 30 do redis.call('incrby', KEYS[1], #(s .. i) - #s) end return {redis.call('get', KEYS[1]), s:sub(1, 2e5)}"""
+        self.assertEqual(ann("EVAL", script, 1, "shop:digits"), [b"51", b"x" * 200_000])
+        self.assertLess(ticks(f"/proc/{pid}/task/{pid}/stat"), ticks(f"/proc/{pid}/stat") / 2)
+
+    def test_time_limit_stops_detached_scripts(self):
+        ann, _ = self.start("200ms")
+        for step in ("", "redis.call('ping') local t = s .. i", "cjson.encode(s)", "coroutine.wrap(function() return s .. i end)()"):
+            self.assert_error(ann("EVAL", f"local s = ARGV[1] for i = 1, 1e12 do {step} end", 0, "x" * 2_000_000), "time limit")
+
     def test_cached_scripts_are_private(self):
         ann, viewer = self.start()
         sha = ann("SCRIPT", "LOAD", "return 'secret'")
@@ -63,6 +81,31 @@ class Users(secured.SecurityTest):
         self.assertEqual(viewer.pipeline([("SCRIPT", "EXISTS", sha), ("SCRIPT", "FLUSH")]), [[0], "OK"])
         self.assertEqual(self.login("ann")("EVALSHA", sha, 0), b"secret")
         self.assertEqual(ann.pipeline([("SCRIPT", "FLUSH"), ("SCRIPT", "EXISTS", sha)]), ["OK", [0]])
+
+    def test_stored_scripts_are_private(self):
+        secured.cluster.ctl("role add scripts")
+        secured.cluster.ctl("role grant-permission scripts readwrite redis:script:")
+        author, other = (secured.add_user(name, "scripts") for name in ("author", "other"))
+        sha, unowned = self.connect(author)("SCRIPT", "LOAD", "return(1)").decode(), hashlib.sha1(b"return(2)").hexdigest()
+        secured.cluster.ctl(f"put redis:script:{unowned} return(2)")
+        commands = [("SCRIPT", "EXISTS", sha, unowned), ("SCRIPT", "FLUSH"), ("SCRIPT", "EXISTS", sha, unowned)]
+        self.assertEqual(self.connect(other).pipeline(commands), [[0, 1], "OK", [0, 0]])
+        self.assertEqual(secured.cluster.ctl(f"get redis:script:user:b1d22be93637be59:{sha}"), "return(1)")  # a stored format
+        self.start()
+        self.assertEqual(self.connect(author, self.server).pipeline(commands), [[1, 0], "OK", [0, 0]])
+
+    def test_scripts_without_keys_are_rate_limited(self):
+        token = secured.add_user("limited")
+        secured.cluster.ctl("quota set --user=limited --ops=1/s")
+        server = self.enterContext(secured.gateway_as("root", "--timeout=2s"))
+        clients = [self.connect(token, server) for _ in range(8)]
+
+        def is_refused():
+            for number, client in enumerate(clients):
+                client.send("EVAL", "return 1", 1, f"shop:unused{number}")
+            return "operations per second" in str([client.read() for client in clients])
+
+        wait_until(is_refused, "the limit applies")
 
     def test_channels_need_permission(self):
         ann, viewer = self.start()
@@ -73,6 +116,32 @@ class Users(secured.SecurityTest):
         self.assert_error(ann("PUBLISH", long_name, "refused"), "^NOPERM")
         self.assertEqual(editor("PUBLISH", long_name, "sent"), 1)
         self.assertEqual(viewer.read()[-1], b"sent")
+
+    def test_costly_patterns_are_counted_or_refused(self):
+        _, viewer = self.start()
+        patterns = ["*" + "a" * size + "b" for size in range(1000, 1020)]
+        accepted = sum(isinstance(viewer("PSUBSCRIBE", pattern), list) for pattern in patterns)
+        self.assertEqual(self.login("editor")("PUBLISH", "news" + "a" * 3900 + "b", ""), accepted)
+        self.assertEqual(accepted, 14)
+        other = self.login("viewer")
+        self.assert_error(other("PSUBSCRIBE", "short*", patterns[-1]), "too long to match")
+        self.assertEqual(other("PSUBSCRIBE", patterns[0])[2], 1)
+        viewer.close()
+        wait_until(lambda: isinstance(other("PSUBSCRIBE", patterns[-1]), list), "the cost is refunded")
+
+    def test_a_large_commit_is_never_reordered(self):
+        _, viewer = self.start()
+        small = self.enterContext(secured.gateway_as("root", "--memory=64MiB"))
+        dropped, single = (self.connect(secured.tokens["viewer"], small) for _ in range(2))
+        for client in (viewer, dropped):
+            client("PSUBSCRIBE", "news*")
+        single("SUBSCRIBE", "news100")
+        script = "for i = 499, 100, -1 do redis.call('publish', 'news' .. i, ARGV[1]) end"
+        self.login("editor").send("EVAL", script, 0, bytes(100_000))
+        for number in range(499, 99, -1):
+            self.assertEqual(viewer.read()[2], b"news%d" % number)
+        self.assertRaises(ConnectionError, dropped.read)
+        self.assertEqual(single.read()[1], b"news100")
 
     def test_channels_are_listed_once_while_others_are_removed(self):
         _, viewer = self.start()
