@@ -3,7 +3,7 @@
  * What the connection proves is read from the core when it is first asked for, into memory of our
  * own, since its own is gone with the call. On the call's or stream's queue thread, as long as the
  * core's call is there. */
-#include "base/limits/budget.h"
+#include "base/limits/peer.h"
 #include "base/rpc/rpc_internal.h"
 #include <string.h>
 
@@ -138,8 +138,7 @@ uint64_t rpc__account(const struct rpc_server *server, const char *method, const
 {
     const struct rpc_guard *guard = server->guard;
     if (guard == NULL || guard->account == NULL) {
-        const char *port = strrchr(peer, ':');
-        return account_of_address(bytes_of(peer, port != NULL ? (size_t)(port - peer) : 0));
+        return peer_account(peer_of_uri(peer));
     }
     const struct rpc_caller anonymous = {
         .peer = peer, .common_name = "", .token = "", .certificate = ""};

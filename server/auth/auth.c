@@ -10,6 +10,7 @@
 #include "server/auth/token.h"
 #include "base/assert.h"
 #include "base/limits/budget.h"
+#include "base/limits/peer.h"
 #include "base/log.h"
 #include "base/mutant.h"
 #include "cluster/policy/backup_user.h"
@@ -155,9 +156,7 @@ uint64_t auth_account(struct auth *auth, const struct rpc_caller *caller)
             return is_server ? ACCOUNT_CLUSTER : account_of_user(bytes_of_string(who.name));
         }
     }
-    const char *peer = caller != NULL && caller->peer != NULL ? caller->peer : "";
-    const char *port = strrchr(peer, ':');
-    return account_of_address(bytes_of(peer, port != NULL ? (size_t)(port - peer) : 0));
+    return peer_account(peer_of_uri(caller != NULL && caller->peer != NULL ? caller->peer : ""));
 }
 
 void auth_identity_init(struct auth_identity *identity, struct auth *auth,
