@@ -10,7 +10,10 @@ enum { FREE_FACTOR = 8 };
 struct balance {
     uint64_t account;
     uint64_t amount;
+    uint64_t overdraft; /* the part of `amount` that the budget's total omits */
 };
+
+enum excess { EXCESS_REFUSED, EXCESS_FORCED, EXCESS_OVERDRAWN };
 
 /* FNV-1a. The two lowest bits keep the kinds apart, so no address can share a user's account. */
 static uint64_t account_of(struct bytes name, uint64_t kind)
@@ -80,11 +83,21 @@ uint64_t budget_held(struct budget *budget, uint64_t account)
     return amount;
 }
 
+uint64_t budget_overdraft(struct budget *budget, uint64_t account)
+{
+    pthread_mutex_lock(&budget->mutex);
+    const struct balance *balance = find_balance(budget, account);
+    uint64_t amount = balance != NULL ? balance->overdraft : 0;
+    pthread_mutex_unlock(&budget->mutex);
+    return amount;
+}
+
 /* Solves held + x <= 8 * (limit * 9 / 8 - total - x) for x. */
 static uint64_t available(const struct budget *budget, const struct balance *balance)
 {
     uint64_t capacity = (FREE_FACTOR + 1) * budget->limit;
-    uint64_t taken = FREE_FACTOR * budget->total + (balance != NULL ? balance->amount : 0);
+    uint64_t taken = FREE_FACTOR * budget->total +
+                     (balance != NULL ? balance->amount + FREE_FACTOR * balance->overdraft : 0);
     return capacity > taken ? (capacity - taken) / (FREE_FACTOR + 1) : 0;
 }
 
@@ -108,34 +121,40 @@ uint64_t budget_heaviest(struct budget *budget)
     return heaviest.account;
 }
 
-static void book(const struct charge *charge, struct balance *balance, uint64_t amount)
+static void book(const struct charge *charge, struct balance *balance, uint64_t amount,
+                 uint64_t overdraft_max)
 {
     struct budget *budget = charge->budget;
     if (balance == NULL) {
         balance = mem_dup(&(struct balance){.account = charge->account}, sizeof(*balance));
         hash_table_add(&budget->balances, charge->account, balance);
     }
+    budget->total -= balance->amount - balance->overdraft;
     balance->amount = balance->amount - charge->amount + amount;
-    budget->total = budget->total - charge->amount + amount;
+    /* The overdraft shrinks as soon as more of the balance fits. */
+    uint64_t excess = balance->amount - min_of(balance->amount, available(budget, NULL));
+    balance->overdraft = min_of(balance->overdraft + overdraft_max, excess);
+    budget->total += balance->amount - balance->overdraft;
     if (balance->amount == 0) {
         hash_table_remove(&budget->balances, charge->account, balance);
         free(balance);
     }
-    if (budget->total == 0) {
+    if (hash_table_count(&budget->balances) == 0) {
         hash_table_deinit(&budget->balances);
     }
 }
 
-static bool resize(struct charge *charge, uint64_t amount, bool is_forced)
+static bool resize(struct charge *charge, uint64_t amount, enum excess excess)
 {
     bool fits = true;
     if (amount != charge->amount && charge->account != ACCOUNT_CLUSTER) {
         struct budget *budget = charge->budget;
         pthread_mutex_lock(&budget->mutex);
         struct balance *balance = find_balance(budget, charge->account);
-        fits = is_forced || amount <= charge->amount + available(budget, balance);
+        uint64_t growth = amount - min_of(amount, charge->amount);
+        fits = excess != EXCESS_REFUSED || growth <= available(budget, balance);
         if (fits) {
-            book(charge, balance, amount);
+            book(charge, balance, amount, excess == EXCESS_OVERDRAWN ? growth : 0);
         }
         pthread_mutex_unlock(&budget->mutex);
     }
@@ -145,12 +164,17 @@ static bool resize(struct charge *charge, uint64_t amount, bool is_forced)
 
 bool charge_set(struct charge *charge, uint64_t amount)
 {
-    return resize(charge, amount, false);
+    return resize(charge, amount, EXCESS_REFUSED);
 }
 
 void charge_force(struct charge *charge, uint64_t amount)
 {
-    (void)resize(charge, amount, true);
+    (void)resize(charge, amount, EXCESS_FORCED);
+}
+
+void charge_overdraw(struct charge *charge, uint64_t amount)
+{
+    (void)resize(charge, amount, EXCESS_OVERDRAWN);
 }
 
 void charge_release(struct charge *charge)

@@ -41,6 +41,7 @@ void budget_set_limit(struct budget *budget, uint64_t limit);
 uint64_t budget_limit(struct budget *budget);
 uint64_t budget_total(struct budget *budget);
 uint64_t budget_held(struct budget *budget, uint64_t account);
+uint64_t budget_overdraft(struct budget *budget, uint64_t account);
 /* The most that the account could add now. */
 uint64_t budget_available(struct budget *budget, uint64_t account);
 /* The account that holds the most; ACCOUNT_CLUSTER: there is none. Takes O(accounts). */
@@ -57,6 +58,9 @@ struct charge {
 bool charge_set(struct charge *charge, uint64_t amount) MUST_USE;
 /* For what is allocated already, or cannot be refused. */
 void charge_force(struct charge *charge, uint64_t amount);
+/* As charge_force, but the part that does not fit is an *overdraft*. It counts only against its own
+ * account, so the others keep their reserve. The caller must limit it. */
+void charge_overdraw(struct charge *charge, uint64_t amount);
 /* Also safe on a zeroed charge. */
 void charge_release(struct charge *charge);
 

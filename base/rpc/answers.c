@@ -53,14 +53,6 @@ void rpc__answers_subtract(struct rpc_server *server, uint64_t bytes)
     ASSERT_CMP(before, >=, bytes);
 }
 
-void rpc__charge_reply(struct charge *charge, uint64_t bytes)
-{
-    if (!charge_set(charge, bytes)) {
-        uint64_t most = charge->amount + budget_available(charge->budget, charge->account);
-        charge_force(charge, min_of(bytes, most));
-    }
-}
-
 uint64_t rpc__answers_max(const struct rpc_server *server)
 {
     return min_of(server->options.answer_bytes_max, budget_limit(budget_client_memory()) / 3 * 2);
@@ -82,6 +74,7 @@ static bool is_light(struct rpc_server *server, uint64_t account, uint64_t bytes
 /* One reply at a time is always allowed: the requests that wait for it may fill the budget. */
 static bool has_memory(struct rpc_server *server, uint64_t account, uint64_t bytes)
 {
+    bytes += rpc__copy_bytes(server, bytes);
     return bytes <= budget_available(budget_client_memory(), account) ||
            budget_held(&server->unread, account) == 0;
 }
@@ -123,6 +116,7 @@ static struct rpc__reader *reader_ref_locked(struct rpc_server *server, const ch
     if (reader == NULL) {
         reader = mem_calloc(1, sizeof(*reader));
         reader->kept = (struct charge){.budget = &server->unread, .account = account};
+        reader->copy = (struct charge){.budget = budget_client_memory(), .account = account};
         reader->peer = mem_strdup(peer);
         rpc__list_add(bucket_of(server, peer), &reader->link);
     }
@@ -150,7 +144,7 @@ static bool share_allows_locked(struct rpc_server *server, const struct rpc__rea
     uint64_t mine = reader->reply_bytes + reader->kept.amount +
                     (stream != NULL ? rpc_stream_queued_bytes(stream) : 0);
     return (mine == 0 || mine + bytes <= rpc__answers_max(server) / SHARES) &&
-           has_memory(server, reader->kept.account, reader->kept.amount + bytes);
+           has_memory(server, reader->kept.account, server->kept_bytes + bytes);
 }
 
 static bool fits_locked(const struct rpc_server *server, int kind, uint64_t bytes)
@@ -376,15 +370,17 @@ void rpc__reply_link(struct rpc_server *server, struct rpc__reply *reply, grpc_c
     reply->bytes = bytes;
     reply->unread.budget = &server->unread;
     charge_force(&reply->unread, bytes);
-    bool is_crowded = reply->unread.account != ACCOUNT_CLUSTER && rpc__answers_add(server, bytes);
     pthread_mutex_lock(&server->lock);
     reply->given_ns = clock_now_ns(clock_system());
     reply->reader = reader_ref_locked(server, peer, reply->unread.account);
     reply->reader->reply_bytes += bytes;
+    struct charge *copy = &reply->reader->copy;
+    charge_overdraw(copy, max_of(copy->amount, rpc__copy_bytes(server, bytes)));
     rpc__list_add(&server->replies, &reply->link);
     rpc__look_soon(server);
     pthread_mutex_unlock(&server->lock);
-    if (is_crowded) {
+    if (reply->unread.account != ACCOUNT_CLUSTER &&
+        rpc__answers_add(server, reply->unread.account, bytes)) {
         rpc__answers_relieve(server);
     }
 }
@@ -400,6 +396,8 @@ void rpc__reply_unlink(struct rpc_server *server, struct rpc__reply *reply, bool
         has_read_locked(server, reply->reader);
     }
     reply->reader->reply_bytes -= reply->bytes;
+    struct charge *copy = &reply->reader->copy;
+    charge_force(copy, min_of(copy->amount, reply->reader->reply_bytes));
     reply->reader->refs--;
     pthread_mutex_unlock(&server->lock);
     charge_release(&reply->unread);

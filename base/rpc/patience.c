@@ -6,6 +6,7 @@
  *
  * Answers that were given without asking for room have a bound as well, once there is half as much
  * again as `answer_bytes_max`: then the heaviest account loses its longest queue or oldest reply.
+ * It also does when its replies overdraw the client budget by a quarter.
  *
  * Locks: the server's guards everything; a stream is cancelled without it. What was chosen is freed
  * by its queue thread, and not counted any more meanwhile. */
@@ -27,6 +28,8 @@ enum {
     FORGET_LOOKS = 30, /* a connection without answers is remembered for so many */
     ENDED_A_LOOK = 64, /* the others a second later */
     PEER_BYTES = 80,
+    OVERDRAFT_DIVISOR = 4,
+    ONE_REPLY_BYTES = RPC_MESSAGE_BYTES_MAX + RPC_STREAM_BYTES_FREE,
 };
 
 struct ended {
@@ -36,11 +39,22 @@ struct ended {
     uint64_t still_ns;
 };
 
-bool rpc__answers_add(struct rpc_server *server, uint64_t bytes)
+/* `freed_bytes` of the account's replies are cancelled already. One reply is always allowed. */
+static bool is_overdrawn(struct rpc_server *server, uint64_t account, uint64_t freed_bytes)
+{
+    struct budget *memory = budget_client_memory();
+    return budget_held(&server->unread, account) > freed_bytes + ONE_REPLY_BYTES &&
+           budget_overdraft(memory, account) > budget_limit(memory) / OVERDRAFT_DIVISOR +
+                                                   freed_bytes +
+                                                   rpc__copy_bytes(server, freed_bytes);
+}
+
+bool rpc__answers_add(struct rpc_server *server, uint64_t account, uint64_t bytes)
 {
     uint64_t max = rpc__answers_max(server);
     uint64_t before = atomic_fetch_add_explicit(&server->answer_bytes, bytes, memory_order_seq_cst);
-    return before + bytes > max + max / 2;
+    return before + bytes > max + max / 2 ||
+           (before + bytes > ONE_REPLY_BYTES && is_overdrawn(server, account, 0));
 }
 
 /* ---- choosing ---- */
@@ -149,7 +163,9 @@ static bool cancel_one(struct rpc_server *server)
     uint64_t now_ns = clock_now_ns(clock_system());
     sum_streams_locked(server, &backlog);
     sum_replies_locked(server, &backlog);
-    if (backlog.total_bytes <= max + max / 2) {
+    uint64_t held = budget_held(&server->unread, backlog.account);
+    uint64_t freed = held - min_of(held, backlog.stream_bytes + backlog.reply_bytes);
+    if (backlog.total_bytes <= max + max / 2 && !is_overdrawn(server, backlog.account, freed)) {
         count = 0; /* earlier cancellations are enough */
     } else if (backlog.oldest != NULL && backlog.reply_bytes >= backlog.stream_bytes) {
         ended = end_reply_locked(server, backlog.oldest, now_ns - backlog.oldest->given_ns);

@@ -408,6 +408,7 @@ struct rpc__reader {
     uint64_t reply_bytes; /* of unary calls, on their way */
     struct charge kept;   /* reserved for replies that are being rebuilt */
     uint32_t kept_count;  /* of those replies */
+    struct charge copy;   /* rpc__copy_bytes of its largest unary reply */
     uint64_t asked_look;  /* the server's `look` when it last asked for room */
     uint64_t read_look;   /* and when it last took a large one */
     uint64_t ended_look;  /* and when some of its answers were given up, unread */
@@ -427,17 +428,19 @@ struct rpc__reply {
     bool evicted;
 };
 
-/* Charges as much of a reply as fits. An overdraft would take the reserve of other accounts.
- * rpc__answers_relieve limits the rest. */
-void rpc__charge_reply(struct charge *charge, uint64_t bytes);
+/* The size of the encrypted copy that gRPC keeps while it writes a reply. */
+static inline uint64_t rpc__copy_bytes(const struct rpc_server *server, uint64_t bytes)
+{
+    return server->rpc->tls != NULL ? bytes : 0;
+}
 uint64_t rpc__answers_max(const struct rpc_server *server);
 /* Whether the account should queue no more until its clients have read. */
 bool rpc__answers_are_many(struct rpc_server *server, uint64_t account, uint64_t bytes);
 
-/* True: it is far too much for all together, and rpc__answers_relieve has to be called. */
-bool rpc__answers_add(struct rpc_server *server, uint64_t bytes);
+/* After the reply was charged. True: a limit is exceeded, so call rpc__answers_relieve. */
+bool rpc__answers_add(struct rpc_server *server, uint64_t account, uint64_t bytes);
 void rpc__answers_subtract(struct rpc_server *server, uint64_t bytes);
-/* Cancels unread replies of the heaviest account while the total is too high. No lock is held. */
+/* Cancels unread replies of the heaviest account while a limit is exceeded. No lock is held. */
 void rpc__answers_relieve(struct rpc_server *server);
 /* Before the answer is started. It stays linked until the call's last tag is back. */
 void rpc__reply_link(struct rpc_server *server, struct rpc__reply *reply, grpc_call *call,
@@ -549,6 +552,7 @@ struct rpc_stream {
     struct rpc__message *queue_tail;
     _Atomic uint64_t queued_bytes; /* written under the lock, read anywhere */
     _Atomic uint64_t held_bytes; /* likewise: the memory of a queue that counts in `answer_bytes` */
+    uint64_t largest_bytes;      /* at least the largest queued message */
     struct charge queue_memory;
     struct charge unread;
 };

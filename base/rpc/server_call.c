@@ -262,7 +262,7 @@ void rpc_call_reply(struct rpc_call *call, struct buf *reply)
         charge_release(&call->memory);
         call->memory.budget = budget_client_memory();
     }
-    rpc__charge_reply(&call->memory, call->fixed_bytes + reply->size);
+    charge_overdraw(&call->memory, call->fixed_bytes + reply->size);
     if (reply->size >= RPC_REPLY_BYTES_MIN) {
         call->reply_link.unread.account = call->account;
         rpc__reply_link(call->server, &call->reply_link, call->call, rpc_call_peer(call),

@@ -14,6 +14,7 @@
  * back, so nothing follows it. All of this happens on the stream's queue thread; other threads only
  * put into the queue, resume, finish and cancel, under the lock, while `call` is not NULL. */
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "base/rpc/rpc_internal.h"
 
 METRIC(rpc_stream_sent_count, COUNTER, "stream messages sent")
@@ -78,7 +79,10 @@ static void charge_queue_locked(struct rpc_stream *stream, uint64_t bytes)
 {
     atomic_store_explicit(&stream->held_bytes, bytes, memory_order_relaxed);
     charge_force(&stream->unread, bytes - bytes % CHARGE_STEP_BYTES);
-    rpc__charge_reply(&stream->queue_memory, stream->unread.amount);
+    uint64_t largest = min_of(stream->largest_bytes, stream->unread.amount);
+    stream->largest_bytes = largest;
+    charge_overdraw(&stream->queue_memory,
+                    stream->unread.amount + rpc__copy_bytes(stream->server, largest));
 }
 
 /* Returns what rpc__answers_add does. */
@@ -88,8 +92,9 @@ static bool queued_add(struct rpc_stream *stream, uint64_t bytes)
     if (!is_charged(stream)) {
         return false;
     }
+    stream->largest_bytes = max_of(stream->largest_bytes, bytes);
     charge_queue_locked(stream, stream->held_bytes + bytes + MESSAGE_MEMORY_BYTES);
-    return rpc__answers_add(stream->server, bytes + MESSAGE_MEMORY_BYTES);
+    return rpc__answers_add(stream->server, stream->account, bytes + MESSAGE_MEMORY_BYTES);
 }
 
 static void queued_subtract(struct rpc_stream *stream, uint64_t bytes)

@@ -253,6 +253,30 @@ static void test_reply_over_the_budget_leaves_the_reserve(void **state)
     assert_int_equal(send_zeroes(fixture.last_stream, 16 * MIB), 0);
     assert_int_equal(echo(LIGHT, MIB), 0);
     charge_release(&handler);
+    assert_true(budget_total(budget_client_memory()) >= 16 * MIB);
+}
+
+static void test_replies_far_over_the_budget_are_cancelled(void **state)
+{
+    (void)state;
+    struct charge handler = {.budget = budget_client_memory(), .account = HEAVY};
+    struct rpc_stream *streams[3];
+    for (int i = 0; i < 3; i++) {
+        rpc_stream_unref(open_stream(HEAVY));
+        streams[i] = rpc_stream_ref(fixture.last_stream);
+    }
+    assert_true(charge_set(&handler, 63 * MIB));
+    for (int i = 0; i < 3; i++) {
+        assert_int_equal(send_zeroes(streams[i], 1), 0); /* pauses the client */
+        assert_int_equal(send_zeroes(streams[i], 16 * MIB), 0);
+    }
+    int cancelled = 0;
+    for (int i = 0; i < 3; i++) {
+        cancelled += send_zeroes(streams[i], 1) == ERR_UNAVAILABLE;
+        rpc_stream_unref(streams[i]);
+    }
+    charge_release(&handler);
+    assert_int_equal(cancelled, 2);
 }
 
 static bool have_uploads_settled(void *count)
@@ -318,6 +342,7 @@ int main(void)
         TEST(test_full_budget_refuses_only_the_heavy_account),
         TEST(test_unread_replies_defer_only_their_account),
         TEST(test_reply_over_the_budget_leaves_the_reserve),
+        TEST(test_replies_far_over_the_budget_are_cancelled),
         TEST(test_too_many_uploads_are_refused_as_not_executed),
         TEST(test_unread_requests_cancel_only_streams_of_their_account),
         TEST(test_cancelled_call_is_abandoned),
