@@ -17,6 +17,7 @@
 #include "base/threads/cpu_count.h"
 #include "base/interpose/server_accept.h"
 #include "base/interpose/server_reads.h"
+#include "base/limits/port_gate.h"
 #include "base/rpc/limits/intake.h"
 
 #include <errno.h>
@@ -115,6 +116,9 @@ void server_limits_trim(void)
 {
     static size_t least_free_bytes;
     static size_t least_own_bytes = SIZE_MAX;
+    if (port_gate_of_rpc() != NULL) {
+        port_gate_sweep(port_gate_of_rpc());
+    }
     size_t free_bytes = mallinfo2().fordblks;
     size_t now_bytes = own_bytes();
     least_free_bytes = free_bytes < least_free_bytes ? free_bytes : least_free_bytes;

@@ -15,7 +15,7 @@ void server_limits_set(uint64_t priority);
 /* The number of RPC threads for the CPUs that this process can use. */
 uint32_t server_limits_rpc_threads(void);
 /* At least every SERVER_TRIM_INTERVAL_S, on one thread: gives freed memory back when there is much
- * of it. */
+ * of it, and releases the charges of closed connections. */
 void server_limits_trim(void);
 
 #endif

@@ -30,13 +30,15 @@
 #include <unistd.h>
 
 METRIC(server_connections_refused_count, COUNTER,
-       "connections refused because of the open file limit")
+       "connections over the open file limit or, without TLS, the memory budget")
 
 enum {
     /* A quarter of RLIMIT_NOFILE is reserved for files, but no more than this. */
     FILES_KEPT_MAX = 1024,
-    /* An idle connection costs about 22 KiB, so this many cost 1.3 GiB. */
     FILES_MAX = 60000,
+    /* The resident memory of a connection that has made small calls. */
+    CONNECTION_BYTES = 22 * 1024,
+    TLS_CONNECTION_BYTES = 104 * 1024,
     LOG_INTERVAL_S = 10,
     CLUSTER_FILES_MAX = 512,
     HANDSHAKES_PER_ADDRESS_MAX = 1024,
@@ -65,6 +67,8 @@ void server_accept_limit_main_port(bool uses_tls)
 {
     const struct port_gate_options options = {.name = "grpc",
                                               .pending_per_address_max = HANDSHAKES_PER_ADDRESS_MAX,
+                                              .connection_bytes = uses_tls ? TLS_CONNECTION_BYTES
+                                                                           : CONNECTION_BYTES,
                                               .deadline_ns = HANDSHAKE_OVER_S * NS_PER_S,
                                               .owner_enforces_deadline = true};
     struct port_gate *gate = port_gate_of_rpc();
@@ -76,8 +80,10 @@ void server_accept_limit_main_port(bool uses_tls)
 
 int server_accept_limit_enrollment_port(uint16_t port, uint32_t bytes_max)
 {
-    const struct port_gate_options options = {
-        .name = "enrollment", .pending_per_address_max = ENROLLMENTS_PER_ADDRESS_MAX};
+    const struct port_gate_options options = {.name = "enrollment",
+                                              .pending_per_address_max =
+                                                  ENROLLMENTS_PER_ADDRESS_MAX,
+                                              .connection_bytes = CONNECTION_BYTES};
     int error = enrollment.gate != NULL ? 0 : port_gate_create(&options, &enrollment.gate);
     if (error == 0) {
         enrollment.bytes_max = bytes_max;
@@ -112,7 +118,8 @@ static uint64_t slot_count(uint64_t files_max)
     return (files_max - pending - own) * 8 / 9;
 }
 
-static bool passes_gate(uint16_t port, int connection, int files_max)
+/* False: the connection has neither TLS nor a slot. It is pending, because it may be a server's. */
+static bool enter_gate(uint16_t port, int connection, int files_max)
 {
     struct port_gate *gate = port_gate_of_rpc();
     if (port != 0 && port == enrollment.port) {
@@ -120,10 +127,13 @@ static bool passes_gate(uint16_t port, int connection, int files_max)
         port_gate_add(enrollment.gate, connection);
     } else if (port != 0 && gate != NULL) {
         port_gate_set_slots(gate, slot_count((uint64_t)files_max));
-        if (!main_port_uses_tls) {
-            return port_gate_admit(gate, connection, peer_account(peer_of_socket(connection)));
+        if (main_port_uses_tls) {
+            server_reads_expect_handshake(connection);
+            port_gate_add(gate, connection);
+        } else if (!port_gate_admit(gate, connection, peer_account(peer_of_socket(connection)))) {
+            port_gate_add(gate, connection);
+            return false;
         }
-        port_gate_add(gate, connection);
     }
     return true;
 }
@@ -139,10 +149,9 @@ static int files_limit(void)
     return limit < FILES_MAX ? (int)limit : (int)FILES_MAX;
 }
 
-static void refuse(int connection, int limit)
+static void report_limit(int limit)
 {
     static _Atomic uint64_t logged_ns;
-    (void)close(connection);
     metric_add(&server_connections_refused_count, 1);
     uint64_t now_ns = clock_now_ns(clock_system());
     uint64_t last_ns = atomic_load(&logged_ns);
@@ -226,8 +235,13 @@ __attribute__((visibility("default"))) int accept4(int listener, struct sockaddr
         int limit = files_limit();
         if (peer_has_closed(got)) {
             (void)close(got);
-        } else if (got >= limit || !passes_gate(server_accept_rpc_port(listener), got, limit)) {
-            refuse(got, limit);
+            continue;
+        }
+        if (got >= limit || !enter_gate(server_accept_rpc_port(listener), got, limit)) {
+            report_limit(limit);
+        }
+        if (got >= limit) {
+            (void)close(got);
             turn_count++;
         } else if (hooks == NULL || !hooks->divert(listener, got)) {
             turn_count++;

@@ -17,7 +17,8 @@ enum {
 void server_accept_link(void);
 
 /* These put a gate (base/limits/port_gate.h) on a gRPC port until the process exits. Call them on the
- * main thread, before listening. Without TLS, a new connection takes a slot of its address. */
+ * main thread, before listening. Without TLS, a new connection takes a slot of its address, or is
+ * pending if none is free. */
 void server_accept_limit_main_port(bool uses_tls);
 /* Its connections always stay pending, and each may send only `bytes_max`. */
 int server_accept_limit_enrollment_port(uint16_t port, uint32_t bytes_max) MUST_USE;

@@ -12,11 +12,16 @@
  * epoll_ctl. The test abuse.Resets fails without this. */
 #include "base/interpose/server_reads.h"
 
-#include "base/limits/peer.h"
+#include "base/clock.h"
+#include "base/containers/array.h"
+#include "base/limits/attempts.h"
+#include "base/limits/port_gate.h"
+#include "base/threads/thread.h"
 
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -31,10 +36,14 @@ enum {
     /* More than there may be connections (server_accept.c); a file above it has no turns. */
     FILES_MAX = 65536,
     PARTS_MAX = 64, /* of one read; as many as the core ever has */
+    PAUSE_TICK_MS = 4,
+    /* After such a read, gRPC keeps larger buffers for the connection, also while it is idle. */
+    LARGE_READ_BYTES = 6 * 1024,
+    LARGE_BUFFERS_BYTES = 80 * 1024,
 };
 
 static bool takes_turns;
-static void (*read_observer)(int socket, size_t bytes);
+static uint64_t (*read_observer)(int socket, size_t bytes);
 
 /* Written before gRPC first reads the file. The fields are atomic, because only the kernel orders the
  * two threads. */
@@ -42,7 +51,18 @@ static struct bell {
     _Atomic int epoll; /* 0: never asked for */
     _Atomic uint32_t events;
     _Atomic uint64_t data;
+    _Atomic uint64_t resume_ns;        /* 0: not paused */
+    _Atomic uint64_t handshake_cookie; /* of a TLS connection that has sent nothing yet; or 0 */
+    _Atomic bool has_large_buffers;
+    bool is_listed; /* in `paused`, under its mutex */
 } bells[FILES_MAX];
+
+/* A thread runs while the list is not empty. The mutex also keeps that thread from re-arming a
+ * reused file number with the event of the previous socket. */
+static struct {
+    pthread_mutex_t mutex;
+    ARRAY(int) files;
+} paused = {.mutex = PTHREAD_MUTEX_INITIALIZER};
 
 static struct allowance {
     _Atomic uint64_t cookie; /* 0: unlimited */
@@ -71,7 +91,7 @@ void server_reads_take_turns(void)
     takes_turns = true;
 }
 
-void server_reads_observe(void (*observer)(int socket, size_t bytes))
+void server_reads_observe(uint64_t (*observer)(int socket, size_t bytes))
 {
     read_observer = observer;
 }
@@ -80,6 +100,10 @@ __attribute__((visibility("default"))) int epoll_ctl(int epoll, int operation, i
                                                      struct epoll_event *event)
 {
     if (operation == EPOLL_CTL_ADD && file >= 0 && file < FILES_MAX && event != NULL) {
+        pthread_mutex_lock(&paused.mutex);
+        bells[file].resume_ns = 0;
+        pthread_mutex_unlock(&paused.mutex);
+        bells[file].has_large_buffers = false;
         bells[file].events = event->events;
         bells[file].data = event->data.u64;
         bells[file].epoll = epoll;
@@ -92,6 +116,91 @@ static bool ring_again(int file)
     struct epoll_event event = {.events = bells[file].events, .data.u64 = bells[file].data};
     return syscall(SYS_epoll_ctl, (int)bells[file].epoll, EPOLL_CTL_MOD, file, &event) == 0;
 }
+
+/* ---- pauses ---- */
+
+static void *resume_files(void *unused)
+{
+    for (size_t kept = 1; kept > 0;) {
+        thread_sleep_ns(PAUSE_TICK_MS * NS_PER_MS);
+        uint64_t now_ns = clock_now_ns(clock_system());
+        pthread_mutex_lock(&paused.mutex);
+        kept = 0;
+        for (size_t i = 0; i < paused.files.count; i++) {
+            int file = paused.files.items[i];
+            uint64_t resume_ns = bells[file].resume_ns;
+            bells[file].is_listed = resume_ns > now_ns;
+            if (resume_ns > now_ns) {
+                paused.files.items[kept++] = file;
+            } else if (resume_ns != 0) {
+                (void)ring_again(file);
+            }
+        }
+        paused.files.count = kept;
+        pthread_mutex_unlock(&paused.mutex);
+    }
+    return unused;
+}
+
+static void pause_file(int file, uint64_t pause_ns)
+{
+    if (pause_ns == 0) {
+        return;
+    }
+    pthread_t thread;
+    pthread_mutex_lock(&paused.mutex);
+    if (paused.files.count > 0 || (thread_start(&thread, "read-pauses", resume_files, NULL) == 0 &&
+                                   pthread_detach(thread) == 0)) {
+        bells[file].resume_ns = clock_now_ns(clock_system()) + pause_ns;
+        if (!bells[file].is_listed) {
+            bells[file].is_listed = true;
+            ARRAY_PUSH(&paused.files, file);
+        }
+    }
+    pthread_mutex_unlock(&paused.mutex);
+}
+
+static void report_read(int file, size_t bytes)
+{
+    pause_file(file, read_observer != NULL ? read_observer(file, bytes) : 0);
+}
+
+void server_reads_expect_handshake(int socket)
+{
+    if (socket < FILES_MAX) {
+        bells[socket].handshake_cookie = socket_cookie(socket);
+    }
+}
+
+/* Returns 0 if the file may be read now, or an errno. */
+static int check_pause(int file)
+{
+    struct bell *bell = &bells[file];
+    if (bell->handshake_cookie == 0 && bell->resume_ns == 0) {
+        return 0;
+    }
+    struct pollfd state = {.fd = file, .events = POLLIN | POLLRDHUP};
+    if (poll(&state, 1, 0) == 0) {
+        return EAGAIN;
+    }
+    uint64_t now_ns = clock_now_ns(clock_system());
+    uint64_t cookie = atomic_exchange(&bell->handshake_cookie, 0);
+    if (cookie != 0 && cookie != socket_cookie(file)) {
+        return 0;
+    }
+    if ((state.revents & ~POLLIN) != 0) {
+        return ECONNRESET; /* no work for a client that has left */
+    }
+    if (cookie != 0) {
+        pause_file(file, attempts_begin_handshake(peer_account(peer_of_socket(file)), now_ns));
+    } else if (bell->resume_ns <= now_ns) {
+        bell->resume_ns = 0;
+        report_read(file, 0);
+    }
+    return bell->resume_ns != 0 ? EAGAIN : 0;
+}
+
+/* ---- turns ---- */
 
 /* Where the kernel has put how many bytes are left to read, or NULL. */
 static void *bytes_left(struct msghdr *message)
@@ -129,6 +238,12 @@ __attribute__((visibility("default"))) ssize_t recvmsg(int file, struct msghdr *
         message->msg_iovlen > PARTS_MAX) {
         return syscall(SYS_recvmsg, file, message, flags);
     }
+    int error = check_pause(file);
+    if (error != 0) {
+        taken = 0;
+        errno = error;
+        return -1;
+    }
     struct iovec parts[PARTS_MAX];
     struct msghdr shorter = shortened(message, parts, SERVER_READ_TURN_BYTES - taken);
     ssize_t got = syscall(SYS_recvmsg, file, &shorter, flags);
@@ -140,13 +255,15 @@ __attribute__((visibility("default"))) ssize_t recvmsg(int file, struct msghdr *
         taken = 0;
         return got;
     }
-    if (read_observer != NULL) {
-        read_observer(file, (size_t)got);
-    }
+    report_read(file, (size_t)got);
     message->msg_namelen = shorter.msg_namelen;
     message->msg_controllen = shorter.msg_controllen;
     message->msg_flags = shorter.msg_flags;
     taken += (size_t)got;
+    if (taken >= LARGE_READ_BYTES && !bells[file].has_large_buffers && port_gate_of_rpc() != NULL) {
+        bells[file].has_large_buffers = true;
+        port_gate_grow(port_gate_of_rpc(), file, LARGE_BUFFERS_BYTES);
+    }
     void *left = bytes_left(message);
     int count = 0;
     if (left != NULL) {

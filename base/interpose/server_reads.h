@@ -16,7 +16,10 @@ void server_reads_take_turns(void);
 /* Resets the connection once it has sent more than `bytes_max`. gRPC's own limit applies only after
  * it has buffered a whole message. */
 void server_reads_limit(int socket, uint32_t bytes_max);
-/* Before any thread exists. `observer` runs inside gRPC, after each read that takes turns. */
-void server_reads_observe(void (*observer)(int socket, size_t bytes));
+/* Before any thread exists. `observer` runs inside gRPC, after each read that takes turns. It returns
+ * 0, or for how many nanoseconds the socket is not read. After a pause, it runs with 0 bytes. */
+void server_reads_observe(uint64_t (*observer)(int socket, size_t bytes));
+/* Before gRPC gets the socket: its TLS handshake waits as attempts_begin_handshake says. */
+void server_reads_expect_handshake(int socket);
 
 #endif

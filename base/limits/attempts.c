@@ -9,9 +9,15 @@
 enum { BUCKET_COUNT = 1021, ACCOUNT_PER_S = 20, TOTAL_PER_S = 100 };
 #define BURST_NS (3 * NS_PER_S)
 
+#define HANDSHAKE_NS       (10 * NS_PER_MS) /* for its address; half as much for the total */
+#define HANDSHAKE_BURST_NS (5 * NS_PER_S)
+#define HANDSHAKE_WAIT_NS  (4 * NS_PER_S) /* well below the handshake timeout */
+
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static uint64_t accounts_ns[BUCKET_COUNT];
 static uint64_t total_ns;
+static uint64_t handshakes_ns[BUCKET_COUNT];
+static uint64_t all_handshakes_ns;
 
 bool attempts_allow(uint64_t account, uint32_t weight, uint64_t now_ns)
 {
@@ -27,4 +33,28 @@ bool attempts_allow(uint64_t account, uint32_t weight, uint64_t now_ns)
     }
     pthread_mutex_unlock(&mutex);
     return is_allowed;
+}
+
+uint64_t attempts_begin_handshake(uint64_t account, uint64_t now_ns)
+{
+    uint64_t free_ns = now_ns + HANDSHAKE_BURST_NS;
+    uint64_t full_ns = free_ns + HANDSHAKE_WAIT_NS;
+    pthread_mutex_lock(&mutex);
+    uint64_t *own_ns = &handshakes_ns[account % BUCKET_COUNT];
+    if (*own_ns + HANDSHAKE_NS <= full_ns) { /* so one address cannot fill the total */
+        *own_ns = max_of(*own_ns, now_ns) + HANDSHAKE_NS;
+        all_handshakes_ns = min_of(max_of(all_handshakes_ns, now_ns) + HANDSHAKE_NS / 2, full_ns);
+    }
+    uint64_t wait_ns = max_of(max_of(*own_ns, all_handshakes_ns), free_ns) - free_ns;
+    pthread_mutex_unlock(&mutex);
+    return wait_ns;
+}
+
+void attempts_refund_handshake(uint64_t account)
+{
+    pthread_mutex_lock(&mutex);
+    uint64_t *own_ns = &handshakes_ns[account % BUCKET_COUNT];
+    *own_ns -= min_of(*own_ns, HANDSHAKE_NS);
+    all_handshakes_ns -= min_of(all_handshakes_ns, HANDSHAKE_NS / 2);
+    pthread_mutex_unlock(&mutex);
 }

@@ -10,4 +10,11 @@
 /* Counts `weight` attempts, unless it returns false. `now_ns` is of the monotonic clock. */
 bool attempts_allow(uint64_t account, uint32_t weight, uint64_t now_ns);
 
+/* TLS handshakes have limits of their own: 100 per second for an address, and 200 in total, after a
+ * burst of 500 and 1,000. They wait instead of failing, because a real client may share the address.
+ * Counts one, and returns for how many nanoseconds it must wait; at most 4 seconds. */
+uint64_t attempts_begin_handshake(uint64_t account, uint64_t now_ns);
+/* The connection was admitted, so its handshake does not count. */
+void attempts_refund_handshake(uint64_t account);
+
 #endif

@@ -1,5 +1,5 @@
 /* See port_gate.h. The entry of a socket that was closed without notice stays until its number is
- * reused, its deadline passes, or its slot is needed. */
+ * reused, its deadline passes, or a sweep finds it. */
 #include "base/limits/port_gate.h"
 
 #include "base/clock.h"
@@ -16,7 +16,15 @@
 #include <sys/queue.h>
 #include <sys/resource.h>
 
-enum { FILES_PER_PENDING = 8, SWEEP_SOCKETS_MAX = 64, LOG_INTERVAL_S = 10 };
+enum {
+    FILES_PER_PENDING = 8,
+    SWEEP_SOCKETS_MAX = 64,
+    LOG_INTERVAL_S = 10,
+    PENDING_BYTES_MIN = 8 * 1024 * 1024,
+    /* An account without memory still gets this many, so that its calls get a clear refusal. */
+    SLOTS_MIN = 64,
+    HEADROOM_DIVISOR = 8, /* connections leave this fraction to requests */
+};
 
 struct entry {
     int socket;
@@ -24,6 +32,8 @@ struct entry {
     struct peer_address peer;
     bool is_awaited;
     struct charge slot;
+    uint64_t bytes;
+    struct charge memory;  /* `bytes`, while it has a client's slot */
     struct source *source; /* NULL: it is not pending */
     uint64_t deadline_ns;
     TAILQ_ENTRY(entry) in_gate;
@@ -52,11 +62,13 @@ struct port_gate {
     struct hash_table sources;     /* by account */
     TAILQ_HEAD(, entry) pending;   /* oldest first */
     size_t pending_count;
+    uint64_t charged_bytes;
     size_t sweep_cursor;
     uint64_t logged_ns;
 };
 
 static _Atomic(struct port_gate *) rpc_gate;
+static _Atomic uint64_t pending_bytes; /* of all gates */
 
 /* ---- entries: under the mutex ---- */
 
@@ -95,6 +107,7 @@ static void start_pending(struct port_gate *gate, struct entry *entry)
     TAILQ_INSERT_TAIL(&gate->pending, entry, in_gate);
     source->count++;
     gate->pending_count++;
+    pending_bytes += entry->bytes;
 }
 
 static void stop_pending(struct port_gate *gate, struct entry *entry)
@@ -107,6 +120,7 @@ static void stop_pending(struct port_gate *gate, struct entry *entry)
     TAILQ_REMOVE(&source->pending, entry, in_source);
     TAILQ_REMOVE(&gate->pending, entry, in_gate);
     gate->pending_count--;
+    pending_bytes -= entry->bytes;
     if (--source->count == 0) {
         hash_table_remove(&gate->sources, source->account, source);
         free(source);
@@ -126,6 +140,15 @@ static struct entry *find(const struct port_gate *gate, int socket)
     return (size_t)socket < gate->entries.count ? gate->entries.items[socket] : NULL;
 }
 
+static void charge_memory(struct port_gate *gate, struct entry *entry, uint64_t account)
+{
+    gate->charged_bytes -= entry->memory.amount;
+    charge_release(&entry->memory);
+    entry->memory = (struct charge){.budget = budget_client_memory(), .account = account};
+    charge_overdraw(&entry->memory, account != ACCOUNT_CLUSTER ? entry->bytes : 0);
+    gate->charged_bytes += entry->memory.amount;
+}
+
 static void forget(struct port_gate *gate, int socket)
 {
     struct entry *entry = find(gate, socket);
@@ -133,6 +156,7 @@ static void forget(struct port_gate *gate, int socket)
         stop_pending(gate, entry);
         stop_awaiting(gate, entry);
         charge_release(&entry->slot);
+        charge_memory(gate, entry, ACCOUNT_CLUSTER);
         gate->entries.items[socket] = NULL;
         free(entry);
     }
@@ -144,8 +168,10 @@ static struct entry *create_entry(struct port_gate *gate, int socket)
     if ((size_t)socket >= gate->entries.count) {
         ARRAY_RESIZE(&gate->entries, (size_t)socket + 1);
     }
-    const struct entry entry = {
-        .socket = socket, .cookie = socket_cookie(socket), .peer = peer_of_socket(socket)};
+    const struct entry entry = {.socket = socket,
+                                .cookie = socket_cookie(socket),
+                                .peer = peer_of_socket(socket),
+                                .bytes = gate->options.connection_bytes};
     gate->entries.items[socket] = mem_dup(&entry, sizeof(entry));
     return gate->entries.items[socket];
 }
@@ -180,6 +206,23 @@ static void sweep(struct port_gate *gate, const struct entry *kept)
     }
 }
 
+/* Whether connections alone leave enough of the client budget for requests. */
+static bool has_headroom(struct port_gate *gate, uint64_t account)
+{
+    uint64_t limit = budget_limit(budget_client_memory());
+    bool has_many = budget_held(&gate->slots, account) >= SLOTS_MIN;
+    return gate->charged_bytes <= limit - limit / HEADROOM_DIVISOR ||
+           (!has_many && budget_available(budget_client_memory(), account) > 0);
+}
+
+static bool has_memory(struct port_gate *gate, uint64_t account)
+{
+    uint64_t count = budget_held(&gate->slots, account);
+    uint64_t wanted = count * gate->options.connection_bytes / HEADROOM_DIVISOR;
+    return has_headroom(gate, account) &&
+           (count < SLOTS_MIN || budget_available(budget_client_memory(), account) >= wanted);
+}
+
 static bool take_slot(struct port_gate *gate, struct entry *entry, uint64_t account)
 {
     if (entry->slot.amount > 0 && entry->slot.account == account) {
@@ -188,18 +231,19 @@ static bool take_slot(struct port_gate *gate, struct entry *entry, uint64_t acco
     struct charge slot = {.budget = &gate->slots, .account = account};
     uint64_t held = entry->slot.amount;
     charge_release(&entry->slot);
-    if (!charge_set(&slot, 1)) {
+    if (!has_memory(gate, account) || !charge_set(&slot, 1)) {
         charge_force(&entry->slot, held);
         return false;
     }
     entry->slot = slot;
+    charge_memory(gate, entry, account);
     stop_pending(gate, entry);
     return true;
 }
 
 static bool admit(struct port_gate *gate, struct entry *entry, uint64_t account)
 {
-    if (budget_available(&gate->slots, account) == 0) {
+    if (budget_available(&gate->slots, account) == 0 || !has_memory(gate, account)) {
         sweep(gate, entry);
     }
     if (!take_slot(gate, entry, account)) {
@@ -245,6 +289,18 @@ static const struct source *heaviest_source(const struct port_gate *gate)
     return heaviest;
 }
 
+static void limit_pending(struct port_gate *gate)
+{
+    uint64_t limit = budget_limit(budget_client_memory());
+    uint64_t free_bytes = limit - min_of(limit, budget_total(budget_client_memory()));
+    uint64_t count_max = pending_max(gate);
+    while (gate->pending_count > count_max ||
+           (pending_bytes > free_bytes &&
+            gate->pending_count * gate->options.connection_bytes > PENDING_BYTES_MIN)) {
+        disconnect(gate, TAILQ_FIRST(&heaviest_source(gate)->pending), "unauthenticated");
+    }
+}
+
 /* ---- connections ---- */
 
 void port_gate_add(struct port_gate *gate, int socket)
@@ -257,9 +313,8 @@ void port_gate_add(struct port_gate *gate, int socket)
     hash_table_add(&gate->awaited, hash_peer(entry->peer), entry);
     if (entry->source->count > gate->options.pending_per_address_max) {
         disconnect(gate, TAILQ_FIRST(&entry->source->pending), "unauthenticated-per-address");
-    } else if (gate->pending_count > pending_max(gate)) {
-        disconnect(gate, TAILQ_FIRST(&heaviest_source(gate)->pending), "unauthenticated");
     }
+    limit_pending(gate);
     if (gate->is_idle) {
         pthread_cond_signal(&gate->changed);
     }
@@ -276,10 +331,45 @@ bool port_gate_admit(struct port_gate *gate, int socket, uint64_t account)
     return is_admitted;
 }
 
+void port_gate_grow(struct port_gate *gate, int socket, uint32_t bytes)
+{
+    pthread_mutex_lock(&gate->mutex);
+    struct entry *entry = find(gate, socket);
+    if (entry != NULL && is_open(entry)) {
+        uint64_t account = entry->memory.account;
+        entry->bytes += bytes;
+        if (!has_headroom(gate, account)) {
+            sweep(gate, entry);
+        }
+        if (entry->source != NULL) {
+            pending_bytes += bytes;
+            limit_pending(gate);
+        } else if (has_headroom(gate, account)) {
+            charge_memory(gate, entry, account);
+        } else {
+            disconnect(gate, entry, "connections");
+        }
+    }
+    pthread_mutex_unlock(&gate->mutex);
+}
+
 void port_gate_remove(struct port_gate *gate, int socket)
 {
     pthread_mutex_lock(&gate->mutex);
     forget(gate, socket);
+    pthread_mutex_unlock(&gate->mutex);
+}
+
+void port_gate_sweep(struct port_gate *gate)
+{
+    pthread_mutex_lock(&gate->mutex);
+    for (size_t done = 0; done < gate->entries.count; done += SWEEP_SOCKETS_MAX) {
+        sweep(gate, NULL);
+        pthread_mutex_unlock(&gate->mutex); /* calls wait for it */
+        pthread_mutex_lock(&gate->mutex);
+    }
+    (void)expire(gate);
+    limit_pending(gate);
     pthread_mutex_unlock(&gate->mutex);
 }
 

@@ -20,6 +20,9 @@ struct port_gate_options {
     const char *name; /* for the log; it must outlive the gate */
     /* The total is twice this, and at most an eighth of the open file limit. */
     uint32_t pending_per_address_max;
+    /* The memory of one connection; 0: the owner charges it. With a slot, it is charged to the
+     * client budget. Pending connections may use only what that budget leaves free, or 8 MiB. */
+    uint32_t connection_bytes;
     uint64_t deadline_ns; /* of a pending connection; 0: PORT_GATE_DEADLINE_S */
     /* The owner closes unauthenticated connections before the deadline. So one that is still open
      * then takes a slot of its address, and the gate needs no thread. */
@@ -38,8 +41,13 @@ void port_gate_set_slots(struct port_gate *gate, uint64_t count);
 void port_gate_add(struct port_gate *gate, int socket);
 /* Gives the connection a slot of `account`. False: the account has too many, and nothing changed. */
 bool port_gate_admit(struct port_gate *gate, int socket, uint64_t account) MUST_USE;
+/* The connection keeps `bytes` more from now on. The gate disconnects it if connections then leave
+ * too little of the client budget, and its account has many. An unknown socket is fine. */
+void port_gate_grow(struct port_gate *gate, int socket, uint32_t bytes);
 /* Frees its place at once. Call it before closing the socket. An unknown socket is fine. */
 void port_gate_remove(struct port_gate *gate, int socket);
+/* Releases the charges of sockets that were closed without notice, and applies the limits. */
+void port_gate_sweep(struct port_gate *gate);
 
 /* gRPC names a call's connection only by its peer. Whether that was added, but not admitted yet. */
 bool port_gate_awaits_peer(struct port_gate *gate, struct peer_address peer);

@@ -302,10 +302,11 @@ void rpc__request_cancel_locked(struct rpc__link *link);
 
 /* --- requests that gRPC has not delivered yet (limits/intake.c) --- */
 
-/* Set `call` or `stream`; the other fields belong to the intake. */
+/* Set `call` and `is_service`, or `stream`; the other fields belong to the intake. */
 struct rpc__receiver {
     struct rpc_call *call;
     struct rpc_stream *stream;
+    bool is_service;
     struct rpc__sender *sender;
     struct rpc__link link;
 };

@@ -465,6 +465,7 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     atomic_fetch_add(&call->refs, 1);
     rpc__batch(call->call, &op, 1, &call->receive, receive_run);
     call->receiver.call = call;
+    call->receiver.is_service = call->method->service != NULL;
     rpc__intake_join(server->intake, &call->receiver, peer, call->account);
 }
 

@@ -608,6 +608,7 @@ static uint64_t guard_account(void *context, const char *name, const struct rpc_
     enum method_for whom = request_method_find(name)->whom;
     /* Without authorization, only the method shows that the caller is a server. */
     if ((whom == METHOD_FOR_NODE || whom == METHOD_FOR_STAFF) && auth_is_server(context, caller)) {
+        auth_admit_server_connection(caller);
         return ACCOUNT_CLUSTER;
     }
     uint64_t account = auth_account(context, caller);

@@ -6,6 +6,9 @@
  * read, minus the messages delivered. The estimate is too high after a cancelled upload. So it has
  * a budget of its own, where an error cannot keep complete requests out.
  *
+ * Before it ends calls, it pauses the account's *uploads*: connections with a large, incomplete
+ * unary request. TCP flow control then holds their data at the client.
+ *
  * A *receiver* is a call or stream that may still get a message. One mutex guards all intakes. It
  * is taken inside gRPC's locks, so nothing calls gRPC while holding it. */
 #include "base/rpc/limits/intake.h"
@@ -29,7 +32,15 @@ enum {
     FRAMING_DIVISOR = 32,
     RECEIVER_BYTES_MAX = RPC_MESSAGE_BYTES_MAX + 1024 * 1024,
     INTAKE_BYTES_MIN = 2 * RECEIVER_BYTES_MAX + 1024 * 1024,
+    REQUEST_COPIES = 3, /* the most that a request and its handler charge */
 };
+
+#define PAUSE_NS            (4 * NS_PER_MS)
+#define PAUSE_PER_UPLOAD_NS (NS_PER_MS / 10)
+/* A client closes a connection that is not read for its keepalive timeout (TCP_USER_TIMEOUT). That
+ * is 5 s in libshardkv, and by default 20 s in the plain gRPC clients of an rpc_service. */
+#define WAIT_MAX_NS         (3 * NS_PER_S)
+#define SERVICE_WAIT_MAX_NS (10 * NS_PER_S)
 
 /* A connection that has receivers. The lists are oldest first, and omit the cluster's receivers. */
 struct rpc__sender {
@@ -43,6 +54,8 @@ struct rpc__sender {
     uint32_t stream_count;
     int64_t bytes; /* negative while a delivery is ahead of the report of its read */
     struct charge charge;
+    struct rpc__link upload; /* in `uploads`, or unlinked */
+    uint64_t wait_until_ns;
 };
 
 struct rpc__intake {
@@ -53,6 +66,8 @@ struct rpc__intake {
     uint64_t memory_limit; /* from which the limits were derived */
     struct hash_table senders;
     struct budget budget;
+    struct rpc__link uploads; /* oldest first */
+    uint32_t upload_count;
 };
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
@@ -75,6 +90,47 @@ static bool is_full(struct rpc__intake *intake)
     return budget_total(&intake->budget) > budget_limit(&intake->budget);
 }
 
+static void track_upload_locked(struct rpc__sender *sender)
+{
+    bool is_upload = sender->call_count > 0 && sender->bytes > STEP_BYTES;
+    if (is_upload && sender->upload.next == NULL) {
+        bool is_service =
+            RPC_CONTAINER_OF(sender->calls.next, struct rpc__receiver, link)->is_service;
+        sender->wait_until_ns =
+            clock_now_ns(clock_system()) + (is_service ? SERVICE_WAIT_MAX_NS : WAIT_MAX_NS);
+        rpc__list_add(&sender->intake->uploads, &sender->upload);
+        sender->intake->upload_count++;
+    } else if (!is_upload && sender->upload.next != NULL) {
+        rpc__list_remove(&sender->upload);
+        sender->intake->upload_count--;
+    }
+}
+
+/* When memory is short, only the account's oldest upload continues. It too waits if it would be
+ * refused, and calls in progress are about to free memory. */
+static bool must_pause_locked(const struct rpc__sender *sender)
+{
+    struct rpc__intake *intake = sender->intake;
+    bool serves_cluster = sender->refs > sender->call_count + sender->stream_count;
+    if (sender->upload.next == NULL || serves_cluster ||
+        clock_now_ns(clock_system()) > sender->wait_until_ns) {
+        return false;
+    }
+    uint64_t account = sender->charge.account;
+    uint64_t fitting = budget_available(budget_client_memory(), account) / REQUEST_COPIES;
+    struct rpc__link *oldest = intake->uploads.next;
+    while (RPC_CONTAINER_OF(oldest, struct rpc__sender, upload)->charge.account != account) {
+        oldest = oldest->next;
+    }
+    if (oldest == &sender->upload) {
+        return (uint64_t)sender->bytes + STEP_BYTES > fitting &&
+               budget_held(&intake->server->calls, account) > 0;
+    }
+    uint64_t held = budget_held(&intake->budget, account);
+    return held + STEP_BYTES > fitting ||
+           2 * held + budget_total(&intake->budget) > budget_limit(&intake->budget);
+}
+
 static void add_locked(struct rpc__sender *sender, int64_t bytes)
 {
     int64_t most = (int64_t)(sender->call_count + sender->stream_count) * RECEIVER_BYTES_MAX;
@@ -85,6 +141,7 @@ static void add_locked(struct rpc__sender *sender, int64_t bytes)
     amount -= amount % STEP_BYTES;
     bool grows = amount > sender->charge.amount;
     charge_force(&sender->charge, amount);
+    track_upload_locked(sender);
     struct rpc__intake *intake = sender->intake;
     if (grows && is_full(intake)) {
         rpc_timer_set(intake->timer, 0);
@@ -98,18 +155,19 @@ static void follow_limit_locked(struct rpc__intake *intake)
     }
 }
 
-void rpc_intake_note_read(int socket, size_t bytes)
+uint64_t rpc_intake_note_read(int socket, size_t bytes)
 {
     static _Atomic size_t totals[SOCKETS_MAX];
-    if (bytes < READ_BYTES_MIN || socket < 0 || socket >= SOCKETS_MAX) {
-        return;
+    if ((bytes > 0 && bytes < READ_BYTES_MIN) || socket < 0 || socket >= SOCKETS_MAX) {
+        return 0;
     }
     size_t before = atomic_fetch_add_explicit(&totals[socket], bytes, memory_order_relaxed);
     size_t steps = (before % STEP_BYTES + bytes) / STEP_BYTES;
     char peer[RPC_PEER_BYTES_MAX];
-    if (steps == 0 || !rpc__peer_of_socket(socket, peer)) {
-        return;
+    if ((bytes > 0 && steps == 0) || !rpc__peer_of_socket(socket, peer)) {
+        return 0;
     }
+    uint64_t pause_ns = 0;
     uint64_t hash = hash_of(peer);
     pthread_mutex_lock(&mutex);
     for (struct rpc__link *at = intakes.next; at != &intakes; at = at->next) {
@@ -118,9 +176,13 @@ void rpc_intake_note_read(int socket, size_t bytes)
         if (sender != NULL) {
             add_locked(sender, (int64_t)(steps * STEP_BYTES));
             follow_limit_locked(intake);
+            if (must_pause_locked(sender)) {
+                pause_ns = PAUSE_NS + intake->upload_count * PAUSE_PER_UPLOAD_NS;
+            }
         }
     }
     pthread_mutex_unlock(&mutex);
+    return pause_ns;
 }
 
 static int64_t wire_bytes(uint64_t bytes)
@@ -273,6 +335,7 @@ struct rpc__intake *rpc__intake_create(struct rpc_server *server, grpc_resource_
                                    .quota = quota,
                                    .timer = rpc_timer_create(server->rpc, enforce, intake),
                                    .budget = BUDGET_INITIALIZER(BUDGET_UNLIMITED)};
+    rpc__list_init(&intake->uploads);
     scale(intake);
     pthread_mutex_lock(&mutex);
     rpc__list_add(&intakes, &intake->link);

@@ -6,6 +6,7 @@
 #include "base/limits/attempts.h"
 #include "base/limits/budget.h"
 #include "base/limits/port_gate.h"
+#include "base/min_max.h"
 #include "server/monitor/http/http_tls.h"
 
 #include <errno.h>
@@ -24,6 +25,10 @@ enum {
     HOST_BYTES_MAX = 256,
     CLOSING_MAX = 128, /* connections that the gate has shut down */
     FAILURE_DELAY_MS = 1000,
+    CONNECTION_BYTES = 36 * 1024,
+    TLS_SESSION_BYTES = 36 * 1024,
+    THREAD_BYTES = 32 * 1024, /* the resident part of its stack */
+    UNSENT_DIVISOR = 8,       /* of the client budget */
 };
 
 struct http_server {
@@ -153,6 +158,10 @@ static struct http_response serve(struct http_server *server, struct MHD_Connect
 {
     int socket = socket_of(connection);
     uint64_t address = address_of(connection);
+    if (server->options.unsent_bytes_max > 0) {
+        uint64_t share = budget_limit(budget_client_memory()) / UNSENT_DIVISOR;
+        budget_set_limit(&server->unsent, min_of(server->options.unsent_bytes_max, share));
+    }
     if (budget_available(&server->unsent, address) == 0) {
         return http_text(HTTP_UNAVAILABLE, "Too many responses are unread. Try again.\n");
     }
@@ -338,10 +347,12 @@ int http_open(const struct http_options *options, struct http_server **out)
     struct http_server *server = mem_calloc(1, sizeof(*server));
     server->options = *options;
     server->listens_on_loopback = is_loopback(listener);
-    server->unsent = (struct budget)BUDGET_INITIALIZER(
-        options->unsent_bytes_max > 0 ? options->unsent_bytes_max : BUDGET_UNLIMITED);
+    server->unsent = (struct budget)BUDGET_INITIALIZER(BUDGET_UNLIMITED);
     const struct port_gate_options gate = {
-        .name = "http", .pending_per_address_max = options->pending_per_address_max};
+        .name = "http",
+        .pending_per_address_max = options->pending_per_address_max,
+        .connection_bytes = CONNECTION_BYTES + (options->tls != NULL ? TLS_SESSION_BYTES : 0U) +
+                            (options->thread_per_connection ? THREAD_BYTES : 0U)};
     error = port_gate_create(&gate, &server->gate);
     if (options->tls != NULL &&
         (MHD_is_feature_supported(MHD_FEATURE_HTTPS_CERT_CALLBACK) != MHD_YES ||

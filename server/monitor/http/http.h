@@ -68,7 +68,8 @@ struct http_options {
     /* See base/limits/port_gate.h. */
     unsigned pending_per_address_max;
     unsigned slot_count;
-    /* While responses of this size are unsent, the addresses with the most get 503. 0: no limit. */
+    /* While responses of this size, or of an eighth of the client budget, are unsent, the
+     * addresses with the most get 503. 0: no limit. */
     uint64_t unsent_bytes_max;
     unsigned idle_timeout_s;
     /* For every response; ends with a NULL name. NULL: none. It must outlive the server. */

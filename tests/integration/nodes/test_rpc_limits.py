@@ -1,0 +1,90 @@
+"""Connections and uploads on the gRPC ports of a node with a small memory budget."""
+import contextlib
+import resource
+import socket
+import time
+
+import grpc
+from fixture import NodesTest, main
+
+# isort: split
+from key_value_api import OPTIONS
+from test_ca import add_shop
+
+NODE, CONTROLLER = 7400, 7402
+MIB = 1 << 20
+UPLOAD_WAIT_S = 10
+HEALTH = "/grpc.health.v1.Health/Check"
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
+
+
+class RpcLimits(NodesTest):
+    def start(self, *flags):
+        files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+        self.nodes = self.enterContext(self.cluster())
+        self.host = self.nodes[1].host
+        join = (f"--join={self.host}", *(flags or [f"--token={self.nodes.token}"]))
+        self.nodes[1].start(*join)
+        self.nodes.ctl("init", *join, "--shards=4", "--replicas=1")
+        if not flags:
+            add_shop(self.nodes)
+
+    def channel(self, port, user="shop"):
+        directory = self.nodes.profile if user == "root" else self.nodes.work / user
+        files = ((directory / file).read_bytes() for file in ("ca.pem", f"{user}.key", f"{user}.pem"))
+        return self.enterContext(grpc.secure_channel(f"{self.host}:{port}", grpc.ssl_channel_credentials(*files),
+                                                     [*OPTIONS, ("grpc.use_local_subchannel_pool", 1)]))
+
+    def test_ConnectionsAreCharged(self):
+        self.start()
+        channels = []
+        with self.assertRaises(grpc.RpcError):
+            for _ in range(700):
+                channels.append(self.channel(CONTROLLER))
+                channels[-1].unary_unary(HEALTH)(b"", timeout=60)
+        self.assertGreater(len(channels), 500)
+        channels[0].unary_unary(HEALTH)(b"", timeout=60)
+        self.channel(CONTROLLER, "root").unary_unary(HEALTH)(b"", timeout=60)
+        for channel in channels:
+            channel.close()
+        self.channel(CONTROLLER).unary_unary(HEALTH)(b"", timeout=60)
+
+    def test_UploadsWait(self):
+        self.start()
+        request = b"\x0a\x01k\x12\x80\x80\x80\x04" + bytes(8 * MIB)  # key and value
+        channels = [self.channel(NODE) for _ in range(24)]
+        for channel in channels:
+            channel.unary_unary(HEALTH)(b"", timeout=60)
+        began = time.monotonic()
+        calls = [channel.unary_unary("/shardkv.api.v1.KeyValue/Put").future(request, timeout=90) for channel in channels]
+        codes = {call.code() for call in calls}
+        if time.monotonic() - began > UPLOAD_WAIT_S:  # a slow machine
+            codes.discard(grpc.StatusCode.RESOURCE_EXHAUSTED)
+        self.assertEqual(codes, {grpc.StatusCode.OK})
+
+    def test_PlaintextServerAtFullAddress(self):
+        self.start("--insecure")
+        files = 400
+        resource.prlimit(self.nodes[1].replicas()[0], resource.RLIMIT_NOFILE, (files, files))
+
+        def flood():
+            for _ in range(files):
+                with contextlib.suppress(ConnectionError):
+                    connection = self.enterContext(socket.create_connection((self.host, CONTROLLER), timeout=60))
+                    connection.sendall(PREFACE)
+                    connection.recv(1)
+
+        flood()
+        channel = self.enterContext(grpc.insecure_channel(f"{self.host}:{CONTROLLER}", OPTIONS))
+        with contextlib.suppress(grpc.RpcError):  # the request is invalid, but the method is for servers
+            channel.unary_unary("/shardkv.v1.Controller/Heartbeat")(b"", timeout=60)
+        watch = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"", timeout=90)
+        next(watch)
+        flood()
+        channel.unary_unary(HEALTH)(b"", timeout=60)
+        self.assertFalse(watch.done())
+
+
+if __name__ == "__main__":
+    main()
