@@ -262,7 +262,7 @@ void rpc_call_reply(struct rpc_call *call, struct buf *reply)
         charge_release(&call->memory);
         call->memory.budget = budget_client_memory();
     }
-    rpc__charge_reply(&call->memory, call->fixed_bytes + reply->size);
+    charge_overdraw(&call->memory, call->fixed_bytes + reply->size);
     if (reply->size >= RPC_REPLY_BYTES_MIN) {
         call->reply_link.unread.account = call->account;
         rpc__reply_link(call->server, &call->reply_link, call->call, rpc_call_peer(call),
@@ -465,6 +465,7 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     atomic_fetch_add(&call->refs, 1);
     rpc__batch(call->call, &op, 1, &call->receive, receive_run);
     call->receiver.call = call;
+    call->receiver.is_service = call->method->service != NULL;
     rpc__intake_join(server->intake, &call->receiver, peer, call->account);
 }
 
