@@ -1,0 +1,240 @@
+/* The calls that write the log. Each proposes its request's bytes, and replies with the state machine's result. */
+#include "shardctrler/handlers/handlers.h"
+
+#include "base/codec.h"
+#include "base/log.h"
+#include "base/node/link.h"
+#include "shardctrler/change.h"
+#include "shardctrler/roles_request.h"
+
+#include <stdlib.h>
+
+static void reply_change(struct service *service, struct rpc_call *call, int error, const char *why)
+{
+    struct msg_change_response response = {0};
+    service__fill_header(service, &response.header, error, why);
+    struct buf bytes;
+    buf_init(&bytes);
+    msg_change_response_encode(&response, &bytes);
+    rpc_call_outcome(call, error);
+    rpc_call_reply(call, &bytes);
+    buf_deinit(&bytes);
+}
+
+static void raise_done(void *context, int error, struct raft_position position, struct bytes result)
+{
+    (void)context;
+    (void)position;
+    (void)result;
+    if (error != 0) {
+        LOG_DBG("level.raise.failed", "error=%s", err_name(error)); /* the next change does it */
+    }
+}
+
+/* Before a change, so that it is judged by the newest rules that every replica knows. Raising twice
+ * changes nothing. */
+static void raise_level(struct service *service)
+{
+    enum config_level level = service__members_level(service);
+    if (level <= config_machine_level(service->machine)) {
+        return;
+    }
+    struct buf payload;
+    buf_init(&payload);
+    put_u8(&payload, CONFIG_COMMAND_RAISE);
+    put_varint(&payload, level);
+    struct blob *owner = blob_take_buf(&payload);
+    int error = node_propose(service->node, blob_view(owner), owner, raise_done, NULL);
+    blob_unref(owner);
+    if (error != 0) {
+        raise_done(NULL, error, (struct raft_position){0, 0}, BYTES_EMPTY);
+    }
+}
+
+/* ---- changes --------------------------------------------------------------------------------- */
+
+struct change_call {
+    struct service *service;
+    struct rpc_call *call;
+};
+
+static void change_done(void *context, int error, struct raft_position position,
+                        struct bytes result)
+{
+    (void)position;
+    struct change_call *change = context;
+    if (error != 0) {
+        reply_change(change->service, change->call, error, NULL);
+    } else {
+        struct buf bytes;
+        buf_init(&bytes);
+        buf_append_bytes(&bytes, result);
+        struct msg_change_response answer = {0};
+        int unreadable = msg_change_response_decode(result, &answer);
+        rpc_call_outcome(change->call, unreadable != 0 ? unreadable : answer.header.error);
+        rpc_call_reply(change->call, &bytes);
+        buf_deinit(&bytes);
+    }
+    free(change);
+}
+
+static const char NOT_ALL_READ[] =
+    "the controllers cannot do this before their upgrade is finished: upgrade all servers, then "
+    "run `shardctl upgrade finish`";
+
+static void propose_change(struct service *service, struct rpc_call *call, enum config_command kind,
+                           const struct msg_request_header *header, struct bytes request)
+{
+    int error = service__check_cluster(service, header->cluster_id);
+    if (error == 0 && header->client_id != 0 && header->sequence == 0) {
+        reply_change(service, call, ERR_INVALID,
+                     "a request with a client_id needs a sequence of at least 1");
+        return;
+    }
+    if (error != 0) {
+        reply_change(service, call, error, NULL);
+        return;
+    }
+    raise_level(service);
+    enum config_level needed = change_level((uint8_t)kind);
+    if (service__members_level(service) < needed &&
+        config_machine_level(service->machine) < needed) {
+        bool leads =
+            node_is_leader(service->node); /* another may just not have heard the level yet */
+        reply_change(service, call, leads ? ERR_UNSUPPORTED : ERR_NOT_LEADER,
+                     leads ? NOT_ALL_READ : NULL);
+        return;
+    }
+    struct buf payload;
+    buf_init(&payload);
+    put_u8(&payload, (uint8_t)kind);
+    buf_append_bytes(&payload, request);
+    struct blob *owner = blob_take_buf(&payload);
+    struct change_call *change = mem_calloc(1, sizeof(*change));
+    *change = (struct change_call){.service = service, .call = call};
+    error = node_propose(service->node, blob_view(owner), owner, change_done, change);
+    blob_unref(owner);
+    if (error != 0) {
+        free(change);
+        reply_change(service, call, error, NULL);
+    }
+}
+
+void service__handle_join(void *context, struct rpc_call *call, struct bytes request,
+                          struct blob *owner)
+{
+    (void)owner;
+    struct msg_join_request message;
+    int error = msg_join_request_decode(request, &message);
+    if (error != 0) {
+        reply_change(context, call, error, NULL);
+        return;
+    }
+    propose_change(context, call, CONFIG_COMMAND_JOIN, &message.header, request);
+    msg_join_request_deinit(&message);
+}
+
+void service__handle_leave(void *context, struct rpc_call *call, struct bytes request,
+                           struct blob *owner)
+{
+    (void)owner;
+    struct msg_leave_request message;
+    int error = msg_leave_request_decode(request, &message);
+    if (error != 0) {
+        reply_change(context, call, error, NULL);
+        return;
+    }
+    propose_change(context, call, CONFIG_COMMAND_LEAVE, &message.header, request);
+}
+
+void service__handle_move(void *context, struct rpc_call *call, struct bytes request,
+                          struct blob *owner)
+{
+    (void)owner;
+    struct msg_move_request message;
+    int error = msg_move_request_decode(request, &message);
+    if (error != 0) {
+        reply_change(context, call, error, NULL);
+        return;
+    }
+    propose_change(context, call, CONFIG_COMMAND_MOVE, &message.header, request);
+}
+
+void service__handle_update_members(void *context, struct rpc_call *call, struct bytes request,
+                                    struct blob *owner)
+{
+    (void)owner;
+    struct msg_update_members_request message;
+    int error = msg_update_members_request_decode(request, &message);
+    if (error != 0) {
+        reply_change(context, call, error, NULL);
+        return;
+    }
+    propose_change(context, call, CONFIG_COMMAND_UPDATE_MEMBERS, &message.header, request);
+}
+
+void service__handle_change_jobs(void *context, struct rpc_call *call, struct bytes request,
+                                 struct blob *owner)
+{
+    (void)owner;
+    struct msg_change_jobs_request message;
+    int error = msg_change_jobs_request_decode(request, &message);
+    if (error != 0) {
+        reply_change(context, call, error, NULL);
+        return;
+    }
+    propose_change(context, call, CONFIG_COMMAND_CHANGE_JOBS, &message.header, request);
+    msg_change_jobs_request_deinit(&message);
+}
+
+void service__handle_restore(void *context, struct rpc_call *call, struct bytes request,
+                             struct blob *owner)
+{
+    (void)owner;
+    struct msg_restore_request message;
+    int error = msg_restore_request_decode(request, &message);
+    if (error != 0) {
+        reply_change(context, call, error, NULL);
+        return;
+    }
+    propose_change(context, call, CONFIG_COMMAND_RESTORE, &message.header, request);
+    msg_restore_request_deinit(&message);
+}
+
+/* Who asks, and when, is for this server to say. */
+void service__handle_change_roles(void *context, struct rpc_call *call, struct bytes request,
+                                  struct blob *owner)
+{
+    (void)owner;
+    struct service *service = context;
+    const struct rpc_caller *caller = rpc_call_caller(call);
+    struct msg_change_roles_request *message = mem_calloc(1, sizeof(*message));
+    int error = msg_change_roles_request_decode(request, message);
+    const char *why = NULL;
+    struct buf hosts = {0};
+    if (error == 0) {
+        pthread_mutex_lock(&service->certificate_mutex);
+        const struct roles_request check = {.node = service->node,
+                                            .machine = service->machine,
+                                            .caller = caller,
+                                            .accepts_plaintext =
+                                                rpc_server_accepts_plaintext(service->server),
+                                            .own_certificate = service->certificate};
+        pthread_mutex_unlock(&service->certificate_mutex);
+        error = roles_request_prepare(&check, &message->change, &hosts, &why);
+    }
+    if (error != 0) {
+        reply_change(service, call, error, why);
+    } else {
+        struct buf stamped = {0};
+        message->change.at_ms = node_link_time_ms(clock_system());
+        message->change.foundation = service__foundation(service);
+        auth_user_of(service->options.auth, caller, message->change.by);
+        msg_change_roles_request_encode(message, &stamped);
+        propose_change(service, call, CONFIG_COMMAND_CHANGE_ROLES, &message->header,
+                       buf_view(&stamped));
+        buf_deinit(&stamped);
+    }
+    buf_deinit(&hosts);
+    free(message);
+}

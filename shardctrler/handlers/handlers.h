@@ -1,0 +1,48 @@
+/* What service.c shares with the handlers of its unary calls. */
+#ifndef SHARDCTRLER_HANDLERS_H
+#define SHARDCTRLER_HANDLERS_H
+
+#include "base/rpc/rpc.h"
+#include "proto/messages/messages.h"
+#include "proto/methods.h"
+#include "server/auth/auth.h"
+#include "server/auth/certificate.h"
+#include "shardctrler/service.h"
+
+#include <pthread.h>
+#include <stdatomic.h>
+
+struct service {
+    struct service_options options;
+    struct config_machine *machine;
+    struct watch_hub *hub;
+    struct quota_sums *quotas;
+    struct node *node;
+    const struct rpc_server *server;
+    struct worker *reader; /* NULL: reads run on the calling thread */
+    struct worker *pusher; /* of the hub */
+    uint64_t hash;         /* of the state at `hashed`; only read jobs use these two */
+    struct raft_position hashed;
+    atomic_bool replaying; /* with TLS, until this replica has led and applied its whole log */
+    pthread_mutex_t certificate_mutex;
+    struct certificate_id certificate;
+    struct buf certificate_pem; /* that it was read from; only for service_access_tick */
+};
+
+/* Each is an rpc_unary_fn whose context is the service. */
+#define DECLARE(NAME, word, path, by, needs, whom)                                                 \
+    void service__handle_##word(void *context, struct rpc_call *call, struct bytes request,        \
+                                struct blob *owner);
+METHODS_CONTROLLER(DECLARE)
+METHODS_STATUS(DECLARE)
+#undef DECLARE
+
+void service__fill_header(struct service *service, struct msg_response_header *header, int error,
+                          const char *why);
+int service__check_cluster(const struct service *service, uint64_t cluster_id) MUST_USE;
+/* The controllers' instance ID. `context` is the service. */
+uint64_t service__foundation(void *context);
+/* The newest level that every replica can read. */
+enum config_level service__members_level(const struct service *service);
+
+#endif
