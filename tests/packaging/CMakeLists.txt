@@ -3,6 +3,7 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 skv_test(structure.example_configs default NO_SANITIZER COMMAND ${here}/debian/test_example_configs.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(test_install integration COMMAND ${here}/install/test_install.sh ${SHARDKV_RELEASE_DIR} ${here}/install ${CMAKE_C_COMPILER})
 skv_test(deploy.scripts integration COMMAND ${here}/docker/scripts_test.sh ${PROJECT_SOURCE_DIR})
+skv_test(deploy.gateway_user default NO_SANITIZER COMMAND ${here}/debian/gateway_user_test.sh ${PROJECT_SOURCE_DIR})
 skv_test(deploy.certs integration COMMAND ${here}/docker/certs_test.sh ${bin})
 skv_test(deploy.quickstart integration TIMEOUT 600 COMMAND ${here}/quickstart_test.sh ${PROJECT_SOURCE_DIR} ${build})
 skv_test(deploy.quickstart_interrupted full TIMEOUT 600 ENV REPEAT_DEMO=1

@@ -24,7 +24,7 @@ use_packages() {
     shardkv-redis --config /usr/share/doc/shardkv/examples/redis.conf --check
 
     echo "== a node, as install.md sets it up"
-    local token before
+    local token before path
     token=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
     printf '%s\n' "join = 127.0.0.1" "token = $token" "cpu-priority = 0" >>/etc/shardkv/node.conf
     before=$(cat /etc/shardkv/node.conf)
@@ -49,6 +49,9 @@ use_packages() {
     python3 -c "import shardkv
 with shardkv.connect('127.0.0.1:7000', cluster='prod') as db:
     print(db.get('greeting'))" | grep hello || fail "Python does not read what was put"
+    for path in /etc/shardkv/node.conf /var/lib/shardkv/node /var/lib/shardctrler; do
+        setpriv --reuid shardkv-redis --regid shardkv-redis --init-groups test ! -r "$path" || fail "the gateway can read $path"
+    done
     # shellcheck disable=SC2046  # one word a server
     kill $(jobs -p)
     wait
