@@ -422,6 +422,26 @@ void router_expire_all(struct router *router)
     }
 }
 
+void router_expire_if(struct router *router, uint64_t submitted_ns, bool (*matches)(void *context))
+{
+    /* Expiring reorders the heap, so the commands are collected first. */
+    struct command **found = mem_calloc(router->outstanding + 1, sizeof(struct command *));
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < router->timers.count; i++) {
+        struct timer_node *node = router->timers.nodes[i];
+        if (node->kind == TIMER_COMMAND) {
+            struct command *command = (void *)((uint8_t *)node - offsetof(struct command, timer));
+            if (command->submitted_ns <= submitted_ns && matches(command->context)) {
+                found[count++] = command;
+            }
+        }
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        expire(router, found[i]);
+    }
+    free(found);
+}
+
 uint64_t router_wake_ns(const struct router *router)
 {
     struct timer_node *node = timers_first(&router->timers);

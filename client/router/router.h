@@ -124,6 +124,8 @@ void router_slept(struct router *router, uint64_t ns);
 void router_tick(struct router *router, uint64_t now_ns);
 /* Ends every command as its deadline would, and clears all timers. Submit nothing afterwards. */
 void router_expire_all(struct router *router);
+/* Expires the commands submitted by `submitted_ns` whose context `matches`. Takes O(commands). */
+void router_expire_if(struct router *router, uint64_t submitted_ns, bool (*matches)(void *context));
 
 struct router_batch {
     uint64_t id;
