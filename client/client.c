@@ -11,6 +11,7 @@
 #include "base/rng.h"
 #include "base/threads/condition.h"
 #include "client/batching.h"
+#include "client/caller.h"
 #include "client/client_rpc.h"
 #include "client/request_id.h"
 #include "client/embedded.h"
@@ -49,12 +50,26 @@ struct round {
 struct started {
     skv_done_fn done;
     void *context;
+    struct client_caller caller;
 };
 
 /* The client whose completions this thread is delivering: what its callbacks start is sent after
  * the round, as one block, by the pump that is under way. */
 static _Thread_local struct skv_client *delivering;
 static _Thread_local uint64_t delivered_reply_id;
+static _Thread_local struct client_caller current_caller;
+
+struct client_caller client_caller_swap(struct client_caller caller)
+{
+    struct client_caller previous = current_caller;
+    current_caller = caller;
+    return previous;
+}
+
+bool client_caller_has_left(void)
+{
+    return current_caller.has_left != NULL && current_caller.has_left(current_caller.context);
+}
 
 uint64_t client_reply_id(void)
 {
@@ -104,6 +119,9 @@ static void arm_timer(struct skv_client *client, bool deliver)
     }
     if (client->connections != NULL && client->idle_check_ns < wake_ns) {
         wake_ns = client->idle_check_ns;
+    }
+    if (client->caller_check_ns != 0 && client->caller_check_ns < wake_ns) {
+        wake_ns = client->caller_check_ns;
     }
     /* Firing early is harmless and moving it at every command is not free: only sooner is worth it. */
     if (wake_ns < client->timer_ns) {
@@ -186,6 +204,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
         return;
     }
     delivering = client;
+    struct client_caller own = client_caller_swap((struct client_caller){0});
     bool may_call = client__callbacks_begin();
     for (uint32_t i = 0; i < round->completion_count; i++) {
         struct router_completion *completion = &round->completions[i];
@@ -205,6 +224,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
         free(started);
     }
     client__callbacks_end();
+    (void)client_caller_swap(own);
     delivering = NULL;
     pthread_mutex_lock(&client->mutex);
     client->undelivered -= round->completion_count;
@@ -297,6 +317,12 @@ void client__pump(struct skv_client *client)
     pump(client, false);
 }
 
+static bool is_abandoned(void *context)
+{
+    const struct client_caller *caller = &((struct started *)context)->caller;
+    return caller->has_left != NULL && caller->has_left(caller->context);
+}
+
 static void timer_fired(void *context)
 {
     struct skv_client *client = context;
@@ -306,6 +332,10 @@ static void timer_fired(void *context)
     if (now_ns >= client->idle_check_ns) {
         client__connections_close_idle(client, now_ns);
         client->idle_check_ns = now_ns + CLIENT_IDLE_CHECK_NS;
+    }
+    if (client->caller_check_ns != 0 && now_ns >= client->caller_check_ns) {
+        router_expire_if(client->router, now_ns - CALLER_CHECK_NS, is_abandoned);
+        client->caller_check_ns = client->undelivered > 0 ? now_ns + CALLER_CHECK_NS : 0;
     }
     router_tick(client->router, now_ns);
     pthread_mutex_unlock(&client->mutex);
@@ -426,6 +456,7 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
     }
     struct router_command routed =
         make_routed(command, manner, done, context, clock_now_ns(client->clock));
+    ((struct started *)routed.context)->caller = current_caller;
     struct request_tag tag;
     if (request_id_is_set(id)) {
         tag = request_tag_of(id, 0);
@@ -438,6 +469,9 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
     if (error == 0) {
         client->undelivered++;
         client->users_inside += !corked;
+        if (current_caller.has_left != NULL && client->caller_check_ns == 0) {
+            client->caller_check_ns = clock_now_ns(client->clock) + CALLER_CHECK_NS;
+        }
     }
     pthread_mutex_unlock(&client->mutex);
     if (error != 0) {

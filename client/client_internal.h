@@ -62,6 +62,7 @@ struct skv_client {
     uint64_t group_txns_throttled; /* the router's count when it last looked */
     uint64_t timer_ns; /* when the timer is set to fire */
     uint64_t idle_check_ns;
+    uint64_t caller_check_ns; /* 0: no command has a caller (caller.h) */
     uint64_t undelivered; /* commands taken whose `done` has not returned */
     uint32_t large_txn_count; /* running; each also counts as undelivered */
     uint32_t room_waiters;

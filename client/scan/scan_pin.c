@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/threads/semaphore.h"
 #include "base/threads/thread.h"
+#include "client/caller.h"
 
 #include <stdlib.h>
 
@@ -16,6 +17,12 @@ struct scan_pin {
     sem_t closing;
 };
 
+static bool is_closing(void *context)
+{
+    int value = 0;
+    return sem_getvalue(&((struct scan_pin *)context)->closing, &value) == 0 && value > 0;
+}
+
 static void *run(void *context)
 {
     struct scan_pin *pin = context;
@@ -24,6 +31,7 @@ static void *run(void *context)
     char why[RPC_ERROR_TEXT_BYTES_MAX];
     int error;
     bool again;
+    (void)client_caller_swap((struct client_caller){is_closing, pin});
     do {
         error = cluster_snapshot_take(pin->client, &options->snapshot, &snapshot, why, sizeof(why));
         again = options->taken(options->context, error == 0 ? &snapshot : NULL, error, why);

@@ -2,6 +2,7 @@
 #include "client/snapshot/key_view.h"
 
 #include "base/assert.h"
+#include "client/caller.h"
 #include "client/snapshot/cluster_snapshot.h"
 #include "client/snapshot/snapshot_protocol.h"
 #include "proto/shard_hash.h"
@@ -131,6 +132,9 @@ static void take_page(struct snapshot_part *part, struct cursor *cursor)
 /* Fetches a page for `needed`, and at the same time for every other group that lacks one. */
 static int fetch(struct key_view *view, const struct snapshot_part *needed, uint64_t deadline_ns)
 {
+    if (client_caller_has_left()) {
+        return ERR_CANCELED;
+    }
     uint64_t sent_ns = clock_now_ns(view->client->clock);
     for (uint32_t i = 0; i < view->part_count; i++) {
         prepare_read(view, &view->parts[i], &view->cursors[i]);

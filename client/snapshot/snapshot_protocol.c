@@ -18,6 +18,7 @@
 #include "base/containers/array.h"
 #include "base/rng.h"
 #include "base/threads/thread.h"
+#include "client/caller.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 
@@ -188,6 +189,10 @@ static bool call_round(struct run *run)
         run->why_is_silence = failed->error == ERR_UNAVAILABLE || failed->error == ERR_TIMEOUT;
         (void)snprintf(run->why, sizeof(run->why), "group %" PRIu64 "%s: %s", failed->group->id,
                        failed->error == ERR_UNSUPPORTED ? " cannot take snapshots yet" : "", text);
+    }
+    if (client_caller_has_left()) {
+        run->error = ERR_CANCELED;
+        return false;
     }
     return failed == NULL;
 }

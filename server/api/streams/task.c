@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/min_max.h"
 #include "base/threads/thread.h"
+#include "client/caller.h"
 #include "client/reason.h"
 #include "server/api/status.h"
 
@@ -172,6 +173,12 @@ static uint64_t await_reader(struct task *task, uint64_t now_ns)
     return UINT64_MAX;
 }
 
+static bool is_abandoned(void *context)
+{
+    const struct task *task = context;
+    return task->call != NULL ? rpc_call_is_abandoned(task->call) : atomic_load(&task->cancelled);
+}
+
 /* Returns when to run the task again. */
 static uint64_t advance(struct task *task, uint64_t now_ns)
 {
@@ -179,13 +186,15 @@ static uint64_t advance(struct task *task, uint64_t now_ns)
     if (!task->ended && atomic_load(&task->streams->stopping)) {
         return task_fail(task, SKV_SHUTDOWN, NULL);
     }
-    if (!task->ended && task->call != NULL && rpc_call_is_abandoned(task->call)) {
+    if (!task->ended && task->call != NULL && is_abandoned(task)) {
         return task_fail(task, SKV_TIMEOUT, NULL);
     }
     if (!flush(task)) {
         return await_reader(task, now_ns);
     }
+    struct client_caller previous = client_caller_swap((struct client_caller){is_abandoned, task});
     uint64_t wake_ns = task->ended ? TASK_AGAIN : task->kind->step(task, now_ns);
+    (void)client_caller_swap(previous);
     return flush(task) ? wake_ns : await_reader(task, now_ns);
 }
 

@@ -1,6 +1,7 @@
 /* See call.h. */
 #include "server/api/unary/call.h"
 
+#include "client/caller.h"
 #include "client/client_internal.h"
 #include "client/request_id.h"
 #include "proto/access.h"
@@ -81,18 +82,27 @@ bool api_call_reserve(struct api_call *call, size_t bytes)
     return true;
 }
 
+static bool has_left(void *context)
+{
+    struct api_call *call = context;
+    call->is_abandoned = rpc_call_is_abandoned(call->rpc);
+    return call->is_abandoned;
+}
+
 void api_call_start(struct api_call *call, struct skv_command command, struct bytes request_id,
                     skv_done_fn done, void *context)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
     int error = ERR_TIMEOUT;
-    if (now_ns < call->deadline_ns) {
+    if (now_ns < call->deadline_ns && !call->is_abandoned) {
         command.timeout_ms = (uint32_t)((call->deadline_ns - now_ns + NS_PER_MS - 1) / NS_PER_MS);
         /* No batch position, so that a caller can retry only some operations of a batch. */
         struct request_id id =
             request_id_of(bytes_of_string(api_client_user(call->client)), request_id, 0);
+        struct client_caller previous = client_caller_swap((struct client_caller){has_left, call});
         error = client__start_once(api_client_library(call->client), &command, id, CLIENT_DEFERS,
                                    done, context);
+        (void)client_caller_swap(previous);
     }
     if (error != 0) {
         done(context, &(struct skv_result){.outcome = SKV_NOT_DONE,

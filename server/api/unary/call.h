@@ -17,6 +17,7 @@ struct api_call {
     struct charge slot;
     atomic_size_t reserved_bytes;
     atomic_uint references;
+    atomic_bool is_abandoned; /* a command has waited in vain, so no more are started */
     void (*finish)(struct api_call *call); /* runs before the call is freed; may be NULL */
 };
 
