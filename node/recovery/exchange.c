@@ -10,7 +10,6 @@
 #include "base/threads/ticker.h"
 #include "proto/methods.h"
 
-#include <inttypes.h>
 #include <semaphore.h>
 
 #define ROUND_NS NS_PER_S
@@ -134,24 +133,37 @@ int fence_add_methods(struct fence *fence, struct rpc_server *server)
 
 /* ---- the client ---- */
 
+/* Blocks. takes `body`, and gives *out. */
+static int call_once(struct rpc_channel *channel, json_t *body, uint64_t deadline_ns, json_t **out)
+{
+    struct buf json = {0};
+    struct buf request = {0};
+    struct buf reply = {0};
+    char why[TEXT_BYTES_MAX];
+    json_append(body, &json);
+    msg_json_request_encode(&(struct msg_json_request){.json = buf_view(&json)}, &request);
+    int error =
+        rpc_call_wait(channel, METHOD_NODE_SUPERSEDED, &request, deadline_ns, &reply, NULL, 0);
+    error = error != 0 ? error : recovery__parse_reply(buf_view(&reply), out, why);
+    buf_deinit(&json);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    json_decref(body);
+    return error;
+}
+
 static bool is_foreign(struct rpc *rpc, const char *address, uint64_t cluster_uid)
 {
     struct rpc_channel *channel = NULL;
-    struct buf request = {0};
-    struct buf reply = {0};
-    struct msg_json_response response = {0};
-    char json[64];
-    (void)snprintf(json, sizeof(json), "{\"cluster_uid\":%" PRIu64 "}", cluster_uid);
-    msg_json_request_encode(&(struct msg_json_request){.json = bytes_of_string(json)}, &request);
-    bool has_answered =
-        rpc_channel_create(rpc, address, &channel) == 0 &&
-        rpc_call_wait(channel, METHOD_NODE_SUPERSEDED, &request,
-                      clock_now_ns(clock_system()) + CALL_NS, &reply, NULL, 0) == 0 &&
-        msg_json_response_decode(buf_view(&reply), &response) == 0;
+    json_t *reply = NULL;
+    int error = rpc_channel_create(rpc, address, &channel);
+    if (error == 0) {
+        error = call_once(channel, json_pack("{s:I}", "cluster_uid", (json_int_t)cluster_uid),
+                          clock_now_ns(clock_system()) + CALL_NS, &reply);
+    }
     rpc_channel_destroy(channel);
-    buf_deinit(&request);
-    buf_deinit(&reply);
-    return has_answered && response.header.error == ERR_WRONG_CLUSTER;
+    json_decref(reply);
+    return error == ERR_WRONG_CLUSTER;
 }
 
 void recovery__probe(struct rpc *rpc, uint32_t port_offset, const json_t *state,
@@ -267,6 +279,40 @@ static void begin(struct fence *fence, struct exchange *exchange)
     buf_deinit(&request);
 }
 
+/* Any caller can exhaust the enrollment port's rate limit, but small requests are exempt. So this
+ * asks which records the machine has, and sends the others one at a time. */
+static void repeat_in_parts(struct fence *fence, struct exchange *exchange)
+{
+    uint64_t deadline_ns = clock_now_ns(clock_system()) + CALL_NS;
+    pthread_mutex_lock(&fence->mutex);
+    json_int_t uid = (json_int_t)fence->cluster_uid;
+    json_t *body = json_pack("{s:I, s:s*}", "cluster_uid", uid, "moved_to",
+                             fence->has_moved ? fence->agent->address : NULL);
+    pthread_mutex_unlock(&fence->mutex);
+    json_decref(exchange->reply);
+    exchange->reply = NULL;
+    exchange->error = call_once(exchange->channel, body, deadline_ns, &exchange->reply);
+    const json_t *known = json_object_get(exchange->reply, "records");
+    json_t *records = fence_records(fence);
+    const char *key;
+    json_t *record;
+    json_object_foreach(records, key, record)
+    {
+        if (exchange->error != 0 || json_object_get(known, key) != NULL ||
+            !record_lists_lost(record, exchange->address)) {
+            continue;
+        }
+        json_t *reply = NULL;
+        body = json_pack("{s:I, s:{s:O}}", "cluster_uid", uid, "records", key, record);
+        exchange->error = call_once(exchange->channel, body, deadline_ns, &reply);
+        if (json_flag(reply, "refused")) {
+            (void)json_object_set_new(exchange->reply, "refused", json_true());
+        }
+        json_decref(reply);
+    }
+    json_decref(records);
+}
+
 static bool is_unfenced(const struct exchange *exchange)
 {
     if (!exchange->is_lost || exchange->error != ERR_UNSUPPORTED) {
@@ -320,6 +366,9 @@ static void call_some(struct fence *fence, json_t *addresses, size_t most, struc
         waiting -= sem_wait(&done) == 0;
     }
     for (size_t i = 0; i < count; i++) {
+        if (exchanges[i].error == ERR_BUSY && exchanges[i].channel != NULL) {
+            repeat_in_parts(fence, &exchanges[i]);
+        }
         outcome->has_silent |= exchanges[i].error != 0 && exchanges[i].error != ERR_UNSUPPORTED;
         outcome->has_running |= json_flag(exchanges[i].reply, "running");
         finish(fence, &exchanges[i]);

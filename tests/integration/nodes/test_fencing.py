@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
@@ -63,6 +64,32 @@ class Fencing(NodesTest):
 
     def assert_named(self, cluster: Nodes, machine: Machine) -> None:
         wait_for(lambda: f"{machine.address} {UNFENCED}" in cluster.run("status").stdout, "status names the machine")
+
+    def test_FencesDespiteRateLimit(self):
+        """The lost machine is a mock of an enrollment port whose rate limit is exhausted."""
+        received = {}
+
+        def superseded(request: Envelope, context: grpc.ServicerContext) -> Envelope:
+            if request.ByteSize() >= 4096:
+                context.set_trailing_metadata([("shardkv-code", "5")])  # BUSY
+                context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many requests")
+            received.update(json.loads(request.value).get("records", {}))
+            return Envelope(value=json.dumps({"records": received}).encode())
+
+        with self.cluster() as cluster:
+            survivor, lost = cluster[1], cluster[2]
+            cluster.join = survivor.host
+            cluster.create(1, "--shards=4", "--replicas=1")
+            for number in range(1, 9):
+                body = {"cluster_uid": state(survivor)["cluster_uid"], "tls": "built-in-ca", "node": survivor.address,
+                        "from": number, "to": 100 + number, "lost": [lost.address]}
+                wait_for(lambda body=body: accepts(survivor, signed(body, survivor.data / "tls/node")), "it has the record")
+            method = grpc.unary_unary_rpc_method_handler(superseded, Envelope.FromString, Envelope.SerializeToString)
+            server = grpc.server(ThreadPoolExecutor(1), [grpc.method_handlers_generic_handler("shardkv.v1.Node", {"Superseded": method})])
+            server.add_insecure_port(f"{lost.host}:7401")
+            server.start()
+            self.addCleanup(server.stop, None)
+            wait_for(lambda: len(received) == 8, "all records arrive", 30)
 
     def test_SurvivorAndCaReplaced(self):
         with self.cluster() as cluster:
