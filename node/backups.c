@@ -143,6 +143,8 @@ static void take_grant(struct node_backups *backups, json_t *grant, const char *
     (void)json_object_update_new(grant, json_pack("{s:I, s:I}", "sent_ns",
                                                   (json_int_t)backups->sent_ns, "received_ns",
                                                   (json_int_t)clock_now_ns(clock_system())));
+    uint64_t share = memory_shares_default(backups->options.settings->memory_bytes).backups;
+    (void)json_object_set_new(grant, "memory_bytes", json_integer((json_int_t)share));
     json_append(grant, &text);
     if (send(backups->socket, text.data, text.size, MSG_DONTWAIT | MSG_NOSIGNAL) > 0) {
         backups->lease_end_ns = backups->sent_ns + BACKUP_LEASE_NS;
@@ -222,6 +224,11 @@ void node_backups_follow(struct node_backups *backups, json_t *reply)
     (void)json_object_set(backups->report, "point", json_object_get(orders, "point"));
     start_probe(backups, json_text(orders, "probe"));
     (void)json_object_del(reply, "backups");
+}
+
+bool node_backups_has_runner(const struct node_backups *backups)
+{
+    return backups->pid != 0;
 }
 
 struct node_backups *node_backups_create(const struct supervisor_options *options)

@@ -18,5 +18,6 @@ void node_backups_destroy(struct node_backups *backups);
 json_t *node_backups_report(struct node_backups *backups);
 /* Acts on that heartbeat's reply, and removes the secrets from it. */
 void node_backups_follow(struct node_backups *backups, json_t *reply);
+bool node_backups_has_runner(const struct node_backups *backups);
 
 #endif

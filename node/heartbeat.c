@@ -389,6 +389,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     take_certificate(agent, call.reply);
     report_condition(agent, call.reply);
     node_backups_follow(agent->backups, call.reply);
+    supervisor_set_runs_backups(agent->supervisor, node_backups_has_runner(agent->backups));
     (void)!agent__save_state(agent);
     uint64_t interval_ms = json_uint(call.reply, "interval_ms");
     pthread_mutex_lock(&agent->mutex);

@@ -2,11 +2,11 @@
 #include "node/agent_internal.h"
 
 #include "base/metrics.h"
-#include "node/memory/shares.h"
 #include "node/web/cluster_metrics.h"
 #include "node/web/metrics.h"
 #include "node/web/web.h"
 #include "proto/methods.h"
+#include "server/api/memory.h"
 #include "server/monitor/http/exporter.h"
 
 #define REPORT_NS (2 * NS_PER_S)
@@ -85,8 +85,7 @@ static void merge_metrics(void *context, struct buf *out)
     metrics_one(out, "shardkv_node_heartbeat_ok", METRIC_GAUGE,
                 "1 if the controllers accepted this node's last heartbeat", agent->was_in_contact);
     metrics_one(out, "shardkv_node_memory_budget_bytes", METRIC_GAUGE,
-                "memory budget of the node's own process",
-                (double)memory_shares_default(agent->settings.memory_bytes).node);
+                "memory budget of the node's own process", (double)api_process_memory());
     /* If all nodes exported the report, its cost would grow with the square of their number. */
     if (has_controller) {
         append_cluster_metrics(agent, out);

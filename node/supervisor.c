@@ -8,6 +8,7 @@
 #include "base/threads/worker.h"
 #include "node/child.h"
 #include "node/recent_logs.h"
+#include "server/api/memory.h"
 
 #include <errno.h>
 #include <fts.h>
@@ -39,6 +40,7 @@ struct child {
 struct supervisor {
     struct child_common common;
     bool must_reload;
+    bool runs_backups;
     uint64_t missing_memory_bytes; /* as last logged */
     uint64_t measure_due_ns;
     struct worker *deleter;
@@ -308,6 +310,11 @@ uint64_t supervisor_disk_reserve(const struct supervisor *supervisor)
     return child_disk_reserve(&supervisor->common);
 }
 
+void supervisor_set_runs_backups(struct supervisor *supervisor, bool runs_backups)
+{
+    supervisor->runs_backups = runs_backups;
+}
+
 static void divide_memory(struct supervisor *supervisor)
 {
     uint32_t count = 0;
@@ -317,6 +324,7 @@ static void divide_memory(struct supervisor *supervisor)
     uint64_t budget = supervisor->common.options.settings->memory_bytes;
     struct memory_shares shares = child_memory_shares(&supervisor->common);
     shares.controller = count < supervisor->children.count ? shares.controller : 0;
+    shares.backups = supervisor->runs_backups ? shares.backups : 0;
     uint64_t missing_bytes = memory_shares_fill(&shares, budget, count);
     if (missing_bytes > supervisor->missing_memory_bytes) {
         log_event(LOG_WARN, "node.memory_overcommitted",
@@ -326,6 +334,7 @@ static void divide_memory(struct supervisor *supervisor)
     supervisor->missing_memory_bytes = missing_bytes;
     supervisor->must_reload |= shares.replica != supervisor->common.memory.replica;
     supervisor->common.memory = shares;
+    api_set_process_memory(shares.node);
 }
 
 static void reload_children(struct supervisor *supervisor)

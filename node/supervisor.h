@@ -58,6 +58,8 @@ void supervisor_reload(struct supervisor *supervisor);
 uint64_t supervisor_tend(struct supervisor *supervisor);
 /* Makes all replicas give up leadership for SERVER_YIELD_NS. Any thread. */
 void supervisor_yield_leadership(struct supervisor *supervisor);
+/* The backup runner has a share of the memory only while it runs. */
+void supervisor_set_runs_backups(struct supervisor *supervisor, bool runs_backups);
 uint64_t supervisor_disk_reserve(const struct supervisor *supervisor); /* as it is configured */
 /* Updates disk_bytes, if that has not been done lately. */
 void supervisor_measure(struct supervisor *supervisor);

@@ -22,6 +22,7 @@ struct catalog {
     size_t count;
     struct catalog_entry *entries; /* oldest first; those without a manifest before all */
     char *stray;                   /* something that no backup wrote; NULL: there is none */
+    uint64_t merge_bytes_max; /* memory of each shard_rows; the caller may set it. 0: no limit */
 };
 
 /* Replaces *out. False: the place cannot be read, or not with this key, place->why. In any case catalog_deinit. */

@@ -1,6 +1,8 @@
 /* See shard_rows.h. */
 #include "backup/files/shard_rows.h"
 
+#include "base/min_max.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,12 +17,32 @@ static bool broken(struct shard_rows *rows, const struct shard_layer *layer)
     return false;
 }
 
+static bool charge_buffers(struct shard_rows *rows, struct shard_layer *layer)
+{
+    const struct place_source *source = layer->reader.source;
+    uint64_t bytes =
+        layer->reader.body.size + min_of(source->size, source->place->read_ahead_bytes);
+    uint64_t more = bytes - min_of(bytes, layer->peak_bytes);
+    if (more > rows->free_bytes) {
+        (void)snprintf(rows->why, sizeof(rows->why),
+                       "merging its %zu earlier backups would exceed the memory budget",
+                       rows->count);
+        return false;
+    }
+    layer->peak_bytes += more;
+    rows->free_bytes -= more;
+    return true;
+}
+
 /* The layer's next row, if it has one. */
 static bool step(struct shard_rows *rows, struct shard_layer *layer)
 {
     enum shard_step next = shard_reader_next(&layer->reader, &layer->row);
     layer->has_row = next == SHARD_FILE_ROW;
     layer->used = false;
+    if (layer->has_row) {
+        return charge_buffers(rows, layer);
+    }
     return next != SHARD_FILE_BROKEN || broken(rows, layer);
 }
 
@@ -29,6 +51,7 @@ bool shard_rows_open(struct shard_rows *rows, const struct catalog *catalog,
 {
     const struct catalog_entry *chain[BACKUP_CHAIN_MAX];
     *rows = (struct shard_rows){.wanted = entry->manifest.shards[shard].sums};
+    rows->free_bytes = catalog->merge_bytes_max != 0 ? catalog->merge_bytes_max : UINT64_MAX;
     size_t count = catalog_chain(catalog, entry, shard, chain, rows->why, sizeof(rows->why));
     rows->layers = mem_calloc(count + 1, sizeof(*rows->layers));
     for (size_t i = 0; i < count; i++) {

@@ -10,6 +10,7 @@ struct shard_layer { /* a file, and where it is read */
     const struct catalog_entry *entry;
     struct shard_reader reader;
     struct shard_row row;
+    uint64_t peak_bytes; /* of the reader's buffers */
     bool has_row;
     bool used; /* the row is behind, and the next one is wanted */
 };
@@ -20,6 +21,7 @@ struct shard_rows {
     struct backup_sums sums;    /* of the rows given */
     struct backup_sums last;    /* of the last of them */
     struct backup_sums wanted;
+    uint64_t free_bytes;                                /* of catalog.merge_bytes_max */
     char why[BACKUP_WHY_BYTES + BACKUP_PATH_BYTES_MAX]; /* with the file's name */
 };
 

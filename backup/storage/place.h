@@ -28,6 +28,7 @@ struct place {
     bool absent; /* the last call failed since there is no such thing */
     bool shared; /* nobody can be kept out: another backup may be under way */
     struct fence *fence; /* as in place_address */
+    uint32_t read_ahead_bytes; /* the most that a source buffers */
 };
 
 struct place_source { /* a file that is read from its beginning */

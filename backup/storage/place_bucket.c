@@ -238,6 +238,7 @@ static void read_close(struct place_source *base)
 
 static struct place_source *read_open(struct place *place, const char *name)
 {
+    place->read_ahead_bytes = READ_BYTES_MAX;
     struct bucket_source *source = mem_calloc(1, sizeof(*source));
     *source = (struct bucket_source){.base = {.place = place},
                                      .key = key_of(bucket_of(place), name),

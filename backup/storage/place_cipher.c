@@ -56,6 +56,7 @@ static bool relay(struct place *place, bool good)
     }
     inner->absent = false;
     place->shared = inner->shared;
+    place->read_ahead_bytes = inner->read_ahead_bytes + CIPHER_CHUNK_BYTES;
     return good;
 }
 

@@ -10,7 +10,7 @@
  *     progress  marker, last_backup_at_ms, restorable_at_ms, verified_at_ms, verify_error, error
  *     grant     epoch, cluster_uid, now_ms, schedule, progress, token, and ca_crc of the CAs that a
  *               backup would save. The node adds sent_ns and received_ns, the monotonic times of
- *               its heartbeat
+ *               its heartbeat, and memory_bytes, the runner's budget
  *     status    progress; and `failure` if the runner is about to exit
  *
  * The *marker* is a file that the first runner of a schedule creates. A machine that does not find

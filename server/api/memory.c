@@ -7,6 +7,7 @@
 #include "proto/limits.h"
 
 #include <inttypes.h>
+#include <stdatomic.h>
 
 enum { IDLE_PROCESS_BYTES = 24 << 20, CLIENT_BYTES_MIN = 64 << 20 };
 enum { CHANGE_BYTES_MAX = 2 * VALUE_BYTES_MAX + (1 << 20) }; /* a watch reserves two copies */
@@ -50,8 +51,18 @@ bool api_charge_stream(struct charge *charge, uint64_t bytes, enum api_headroom 
     return api_charge_set(charge, bytes);
 }
 
+static _Atomic uint64_t process_bytes;
+
+uint64_t api_process_memory(void)
+{
+    return atomic_load(&process_bytes);
+}
+
 void api_set_process_memory(uint64_t bytes)
 {
+    if (atomic_exchange(&process_bytes, bytes) == bytes) {
+        return;
+    }
     /* The last quarter is for the budget's reserve, short-lived copies and fragmentation. */
     uint64_t limit = max_of((bytes - min_of(bytes, IDLE_PROCESS_BYTES)) / 4 * 3, CLIENT_BYTES_MIN);
     budget_set_limit(budget_client_memory(), limit);

@@ -10,6 +10,8 @@
 struct backup_options {
     struct rate rate;
     bool whole; /* all rows, whatever was saved before */
+    /* Memory for reading earlier backups; a shard that needs more is saved in full. 0: no limit. */
+    uint64_t merge_bytes_max;
 };
 /* `shardctl backup`. */
 int backup_take(struct ctl *ctl, const struct place_address *address,

@@ -18,6 +18,7 @@
 #include "backup/restore/past.h"
 #include "backup/write/mark.h"
 #include "base/threads/condition.h"
+#include "client/watch/watch_memory.h"
 #include "shardctl/backup/policy_fetch.h"
 #include <inttypes.h>
 #include <pthread.h>
@@ -45,6 +46,7 @@ struct follower {
     struct ctl *ctl;
     const struct place_address *address;
     uint64_t epoch;
+    uint64_t bytes_max;
     struct skv_client *client;
     struct place *lock;  /* the journal's folder, so that nobody else writes there */
     struct place *place; /* the recorder's */
@@ -412,6 +414,9 @@ static void *record(void *context)
     watch_report_progress(follower->watch, follower->now.chain);
     open_file(follower);
     while (!may_end(follower, &ending_ns)) {
+        if (follower->bytes_max != 0) {
+            watch_adjust_memory(follower->watch);
+        }
         const struct skv_change *change = skv_watch_next(follower->watch, LOOK_MS);
         bool told = change->outcome == SKV_DONE || change->code == SKV_TIMEOUT;
         if (change->outcome == SKV_DONE) {
@@ -595,12 +600,19 @@ static bool find_end(struct follower *follower, const struct config *config)
            journal_is_scheduled(follower->now.chain) == (follower->epoch != 0);
 }
 
+/* A watch reserves two copies of each change, but the recorder encodes only one change at a time. */
+static bool may_buffer(void *context, uint64_t bytes)
+{
+    const struct follower *follower = context;
+    return bytes / 2 <= follower->bytes_max;
+}
+
 static int open_watch(struct follower *follower, const struct config *config)
 {
     struct buf token = {0};
     char why[SKV_ERROR_TEXT_BYTES];
     char until[PAST_TIME_BYTES];
-    struct skv_watch_options options = {.size = sizeof(options), .bytes_max = WATCH_BYTES_MAX};
+    struct skv_watch_options options = {.size = sizeof(options), .bytes_max = WATCH_BYTES_MAX, .ready_context = follower};
     bool goes_on = find_end(follower, config);
     uint64_t began_ms = wall_ms(follower);
     if (goes_on) {
@@ -608,7 +620,7 @@ static int open_watch(struct follower *follower, const struct config *config)
         options.token = token.data;
         options.token_size = token.size;
     }
-    int error = skv_watch_open(follower->client, &options, OPEN_TIMEOUT_MS, &follower->watch, why,
+    int error = watch_open_bounded(follower->client, &options, follower->bytes_max != 0 ? may_buffer : NULL, OPEN_TIMEOUT_MS, &follower->watch, why,
                                sizeof(why));
     buf_deinit(&token);
     if (error != SKV_OK) {
@@ -680,14 +692,14 @@ static void keep_backups(struct follower *follower, const struct backup_options 
 }
 
 int follower_start(struct ctl *ctl, const struct place_address *address, uint64_t epoch,
-                   struct follower **out)
+                   uint64_t bytes_max, struct follower **out)
 {
     struct follower *follower = mem_alloc(sizeof(*follower));
     struct config *config = NULL;
     struct sigaction action = {.sa_handler = interrupt};
     pthread_t recorder;
     pthread_t marker;
-    *follower = (struct follower){.ctl = ctl, .address = address, .epoch = epoch};
+    *follower = (struct follower){.ctl = ctl, .address = address, .epoch = epoch, .bytes_max = bytes_max};
     int code = ctl_connect(ctl);
     code = code == CTL_DONE ? ctl_query(ctl, UINT64_MAX, &config) : code;
     code = code == CTL_DONE ? ctl_open(ctl, 0, &follower->client) : code;
@@ -755,7 +767,7 @@ int backup_follow(struct ctl *ctl, const struct place_address *address,
                   const struct backup_options *options)
 {
     struct follower *follower = NULL;
-    int code = follower_start(ctl, address, 0, &follower);
+    int code = follower_start(ctl, address, 0, 0, &follower);
     if (code == CTL_DONE) {
         keep_backups(follower, options);
     }

@@ -15,9 +15,9 @@ struct follower_progress {
 };
 
 /* gives *out. A nonzero `epoch` takes the journal over from a follower with a lower one, whose
- * last writes may still be in flight (journal_takeover_number). */
+ * last writes may still be in flight (journal_takeover_number). A nonzero `bytes_max` is a strict limit on the buffered changes, and must fit the largest one. */
 int follower_start(struct ctl *ctl, const struct place_address *address, uint64_t epoch,
-                   struct follower **out);
+                   uint64_t bytes_max, struct follower **out);
 
 /* These may be called on any thread. */
 struct follower_progress follower_progress(struct follower *follower);

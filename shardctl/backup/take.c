@@ -29,6 +29,7 @@
 
 enum {
     LANES = 2,
+    LANE_MERGE_BYTES_MIN = 32 * 1024 * 1024,
     WAITING_MAX = 8,    /* shards whose rows are counted; a group holds KV_HOLDS_MAX moments */
     TRIES_MAX = 5,      /* of a shard whose moment got lost, or whose rows were others */
     SNAPSHOT_LOST = -1, /* in place of an exit code; taker->lost_why has the reason */
@@ -61,6 +62,7 @@ struct taker {
     struct pin pin; /* not held: each shard has its own view */
     char lost_why[RPC_ERROR_TEXT_BYTES_MAX];
     struct file_state *states; /* for each shard */
+    uint32_t lane_count;
     struct turns turns;
     uint32_t turn; /* the next one */
     struct place *place;
@@ -432,7 +434,7 @@ static int take_shards(struct taker *taker)
     bool busy;
     do {
         busy = taker->turn < taker->turns.count;
-        for (uint32_t i = 0; i < LANES && code == CTL_DONE; i++) {
+        for (uint32_t i = 0; i < taker->lane_count && code == CTL_DONE; i++) {
             code = begin_next(taker, &lanes[i]);
             if (code == CTL_DONE && lanes[i].turn != NULL) {
                 busy = true;
@@ -691,6 +693,8 @@ int backup_take(struct ctl *ctl, const struct place_address *address,
                 const struct backup_options *options)
 {
     struct taker taker = {.ctl = ctl, .path = address->path, .rate = options->rate};
+    bool is_small = options->merge_bytes_max != 0 && options->merge_bytes_max < LANES * LANE_MERGE_BYTES_MIN;
+    taker.lane_count = is_small ? 1 : LANES;
     char why[BACKUP_WHY_BYTES];
     int code = ctl_connect(ctl);
     if (code == CTL_DONE) {
@@ -708,6 +712,7 @@ int backup_take(struct ctl *ctl, const struct place_address *address,
                                    : ctl_usage(ctl, "%s", why);
     }
     if (code == CTL_DONE) {
+        taker.catalog.merge_bytes_max = options->merge_bytes_max / taker.lane_count;
         turns_init(&taker.turns, taker.config);
         code = take_all(&taker, options->whole);
     }

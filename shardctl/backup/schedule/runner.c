@@ -10,6 +10,7 @@
 #include "shardctl/backup/schedule/lease.h"
 #include "shardctl/backup/schedule/marker.h"
 
+#include <malloc.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
@@ -21,12 +22,15 @@
 enum { UNFINISHED_CHECK_MS = 60 * 1000 }; /* the listing does not show when a backup finishes */
 enum { PRUNE_WAIT_MS_MIN = 10 * 1000, PRUNE_WAIT_MS_MAX = 3600 * 1000 };
 enum { FAILURES_MAX = 3, FD_PATH_BYTES = 32, TEXT_MAX = 1024 };
+/* The program and the rows in flight need the rest of the runner's memory. */
+enum { CHANGES_DIVISOR = 5, MERGE_DIVISOR = 6, MMAP_THRESHOLD_BYTES = 3 * BACKUP_BLOCK_BYTES };
 
 struct runner {
     struct ctl ctl; /* a copy, because the follower's threads use the original */
     struct place_address address;
     struct fence fence;
     struct rate rate;
+    uint64_t memory_bytes; /* its share of the node's --memory */
     uint64_t every_ms;
     uint64_t retention_ms;
     char key_path[FD_PATH_BYTES];
@@ -139,7 +143,9 @@ static struct survey take_survey(struct runner *runner)
 
 static bool take_backup(struct runner *runner, bool is_full)
 {
-    const struct backup_options options = {.rate = runner->rate, .whole = is_full};
+    const struct backup_options options = {.rate = runner->rate,
+                                           .whole = is_full,
+                                           .merge_bytes_max = runner->memory_bytes / MERGE_DIVISOR};
     if (backup_take(&runner->ctl, &runner->address, &options) != CTL_DONE) {
         if (++runner->failure_count == FAILURES_MAX) {
             lease_fail("%s", ctl_last_failure());
@@ -278,6 +284,11 @@ static void configure(struct runner *runner, struct ctl *ctl, const json_t *gran
     }
     (void)unsetenv("SHARDKV_TOKEN");
     (void)setpriority(PRIO_PROCESS, 0, 0); /* the node's raised priority is meant for replicas */
+    /* Otherwise each thread keeps the large buffers that it has freed. */
+    (void)mallopt(M_ARENA_MAX, 1);
+    (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
+    (void)mallopt(M_TRIM_THRESHOLD, 2 * MMAP_THRESHOLD_BYTES);
+    runner->memory_bytes = json_uint(grant, "memory_bytes");
     ctl->ignores_profile = true;
     ctl->token_file = secret_file(json_text(grant, "token"), runner->token_path);
     runner->address = (struct place_address){
@@ -350,8 +361,8 @@ int schedule_run(struct ctl *ctl)
         marker_take_over(&runner.address, runner.marker);
     }
     remove_unfinished(ctl, &runner);
-    if (follower_start(ctl, &runner.address, json_uint(grant, "epoch"), &runner.follower) !=
-        CTL_DONE) {
+    if (follower_start(ctl, &runner.address, json_uint(grant, "epoch"),
+                       runner.memory_bytes / CHANGES_DIVISOR, &runner.follower) != CTL_DONE) {
         lease_fail("%s", ctl_last_failure());
     }
     runner.ctl = *ctl;

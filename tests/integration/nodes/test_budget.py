@@ -3,7 +3,10 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import grpc
@@ -11,16 +14,18 @@ from fixture import NodesTest, main
 
 # isort: split
 from key_value_api import KeyValue, trailers
+from nodes import wait_for
+from test_backups import DAILY, await_point, await_state, runner_of
 
 MIB = 1 << 20
-NODE_SHARE_MIB = 192  # of --memory=1GiB
+NODE_SHARE_MIB, RUNNER_SHARE_MIB = 192, 128  # of --memory=1GiB
 
 
 class Budget(NodesTest):
     def start(self, shards=16):
         self.nodes = cluster = self.enterContext(self.cluster())
         cluster.join = cluster[1].host
-        cluster[1].start()
+        cluster[1].start(f"--join={cluster.join}", f"--token={cluster.token}", f"--metrics={cluster.join}:7500")
         cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", f"--shards={shards}")
         cluster.ctl("role", "add", "app")
         cluster.ctl("role", "grant-permission", "app", "readwrite", "k/")
@@ -45,12 +50,12 @@ class Budget(NodesTest):
         self.assertEqual(len(kv("SnapshotRead", keys=[key] * 10).entries), 10)
         self.assertEqual(list(kv.stream("DeleteRange", prefix=key))[-1].deleted, 1)
 
-    def assert_within_budget(self):
-        process = Path(f"/proc/{self.nodes[1].process.pid}")
+    def assert_within_budget(self, pid=None, share_mib=NODE_SHARE_MIB):
+        process = Path(f"/proc/{pid or self.nodes[1].process.pid}")
         peak_mib = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1]) // 1024
         print(f"peak: {peak_mib} MiB")
         if not re.search(rb"__[at]san_init", (process / "exe").read_bytes()):
-            self.assertLess(peak_mib, NODE_SHARE_MIB * 1.25)
+            self.assertLess(peak_mib, share_mib * 1.25)
 
     def test_UnreadWatches(self):
         self.start()
@@ -95,6 +100,44 @@ class Budget(NodesTest):
         self.assertEqual(trailers(caught.exception)["shardkv-outcome"], "not-executed")
         self.assert_light_user_is_served()
         self.assert_within_budget()
+
+    def calls_in_progress(self):
+        with closing(HTTPConnection(self.nodes[1].host, 7500, timeout=60)) as connection:
+            connection.request("GET", "/metrics")
+            text = connection.getresponse().read().decode()
+        return int(re.search(r'^shardkv_rpc_calls_unanswered{[^}]*server="c\d+"[^}]*} (\d+)', text, re.MULTILINE)[1])
+
+    def test_CancelledCalls(self):
+        self.start()
+        kv, keys = self.connect("heavy", f"{self.nodes[1].host}:7402"), [b"k/%d" % i for i in range(2000)]
+        kv("Put", key=keys[0])
+        replicas = [pid for group, pid in self.nodes[1].replicas().items() if group != 0]
+        for pid in replicas:
+            os.kill(pid, signal.SIGSTOP)
+        calls = [kv.start("Get", key=keys[0]), kv.start("Put", key=keys[0]), kv.start("SnapshotRead", keys=keys[:10]),
+                 kv.start("Transaction", mutations=[{"put": {"key": keys[0]}}]),
+                 kv.start("Batch", operations=[{"put": {"key": key}} for key in keys])]
+        patient = kv.start("Put", key=b"k/patient")
+        wait_for(lambda: self.calls_in_progress() > len(calls), "the calls wait")
+        for call in calls:
+            call.cancel()
+        wait_for(lambda: self.calls_in_progress() == 1, "they stop before their deadlines", 30)
+        for pid in replicas:
+            os.kill(pid, signal.SIGCONT)
+        patient.result()
+
+    def test_RunnerMemory(self):
+        self.start()
+        kv = self.connect("heavy")
+        self.nodes.ctl("backup", "schedule", f"{self.nodes.work}/backups", "--every=2s", "--rate=none", DAILY[1])
+        await_point(self.nodes)
+        runner = runner_of(self.nodes[1])
+        for number in range(9):
+            for tag in range(3):
+                kv("Put", key=b"k/{%d}%d" % (tag, number), value=bytes(8 * MIB))
+            written_ms = await_point(self.nodes)["restorable_at_ms"]
+            await_state(self.nodes, lambda found, at_ms=written_ms: found["last_backup_at_ms"] > at_ms, "the next backup")
+        self.assert_within_budget(runner, RUNNER_SHARE_MIB)
 
     def test_ControllerFlood(self):
         self.start()

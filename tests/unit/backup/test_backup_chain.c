@@ -304,6 +304,20 @@ static void test_chain_ends_before_it_is_too_long(void **state)
     expect_rows(scene, newest(scene), &model);
 }
 
+static void test_chain_ends_before_it_exceeds_its_memory(void **state)
+{
+    struct scene *scene = *state;
+    char why[sizeof(((struct shard_copy *)0)->why)];
+    struct model model = {.change = 1, .rows[3] = {.version = 1, .value = 1}};
+    must_save(scene, &model, 1, false);
+    scene->catalog.merge_bytes_max = BACKUP_BLOCK_BYTES;
+    must_save(scene, &model, 2, false);
+    scene->catalog.merge_bytes_max = 1;
+    assert_false(save(scene, &model, 3, false, why));
+    assert_non_null(strstr(why, "memory budget"));
+    must_save(scene, &model, 3, true);
+}
+
 static void test_catalog_finds_a_backup_by_the_beginning_of_its_name(void **state)
 {
     struct scene *scene = *state;
@@ -335,6 +349,7 @@ int main(void)
         SCENE_TEST(test_chain_refuses_rows_of_another_history),
         SCENE_TEST(test_chain_with_a_damaged_or_missing_part_is_found),
         SCENE_TEST(test_chain_ends_before_it_is_too_long),
+        SCENE_TEST(test_chain_ends_before_it_exceeds_its_memory),
         SCENE_TEST(test_catalog_finds_a_backup_by_the_beginning_of_its_name),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -26,9 +26,18 @@ static void test_shares_of_the_smallest_node_keep_their_minimums(void **state)
 {
     (void)state;
     struct memory_shares shares = memory_shares_default(192 * MIB);
-    shares.gateway = 0;
-    assert_int_equal(memory_shares_fill(&shares, 192 * MIB, 1), 140 * MIB);
+    shares.gateway = shares.backups = 0;
+    assert_int_equal(memory_shares_fill(&shares, 192 * MIB, 1), 128 * MIB);
     assert_int_equal(shares.replica, TOPOLOGY_REPLICA_BYTES_MIN);
+}
+
+static void test_shares_of_a_crowded_node_come_from_its_own(void **state)
+{
+    (void)state;
+    struct memory_shares shares = memory_shares_default(1024 * MIB);
+    shares.gateway = shares.backups = 0;
+    assert_int_equal(memory_shares_fill(&shares, 1024 * MIB, 6), 0);
+    assert_int_equal(shares.node, 160 * MIB);
 }
 
 int main(void)
@@ -36,6 +45,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_shares_with_enough_memory_add_up_to_the_total),
         cmocka_unit_test(test_shares_of_the_smallest_node_keep_their_minimums),
+        cmocka_unit_test(test_shares_of_a_crowded_node_come_from_its_own),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
