@@ -1,8 +1,13 @@
-"""One user takes all it can from the nodes, replicas and gateways, while a machine is drained and restarted."""
+"""One user takes all it can from the nodes, replicas and gateways, while a machine is drained and restarted.
+
+Meanwhile, callers without credentials hold idle connections and send wrong tokens.
+"""
 from __future__ import annotations
 
 import contextlib
 import random
+import resource
+import socket
 import sys
 import threading
 import time
@@ -10,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import grpc
+from cluster import expect
 from gateways import Connection, Disconnected, Gateways, Refused
 
 if TYPE_CHECKING:
@@ -21,6 +27,39 @@ import rpc_inputs
 
 METHODS = [f"/{service}/{name}" for service in ("shardkv.v1.Kv", "shardkv.api.v1.KeyValue") for name in ("Get", "Scan", "Watch")]
 COMMANDS = ["BLPOP KEYS... 0", "EVAL GROW 0", "EVAL_RO SPIN 0", "SRANDMEMBER E -MAX", "SSCAN E 0 MATCH GLOB"]
+IDLE_CONNECTIONS = 1100  # above every port's limit for one address
+WRONG_LOGINS = 20
+
+
+def hold_idle(host: str, port: int) -> None:
+    with contextlib.suppress(ConnectionError, TimeoutError), contextlib.ExitStack() as stack:  # the machine may be restarting
+        for _ in range(IDLE_CONNECTIONS):
+            stack.enter_context(socket.create_connection((host, port), timeout=5))
+        time.sleep(1)
+
+
+def guess_tokens(gateways: Gateways, rng: random.Random) -> None:
+    with contextlib.suppress(Disconnected), contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(Connection(rng.choice(gateways.pair), gateways._tls)) for _ in range(WRONG_LOGINS)]
+        for connection in connections:
+            connection.send("AUTH", f"redis.{rng.randbytes(32).hex()}")
+        for connection in connections:
+            with contextlib.suppress(Refused):
+                reply = connection.read(refusals=("WRONGPASS", "TRYAGAIN", "CLUSTERDOWN"))
+                expect(False, f"{connection.gateway} replied {reply} to a wrong token")
+
+
+def call_without_credentials(faults: NodeFaults, over: threading.Event, rng: random.Random) -> None:
+    gateways = faults.round.gateways
+    with faults.round.reporting("the callers without credentials"):
+        files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+        while not over.is_set():
+            for port in (7400, 7401):
+                hold_idle(rng.choice(faults.cluster.machines).host, port)
+            if gateways is not None:
+                hold_idle("127.0.0.1", rng.choice(gateways.pair).port)
+                guess_tokens(gateways, rng)
 
 
 def send_unread(gateways: Gateways, token: str, rng: random.Random) -> None:
@@ -57,12 +96,15 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
 
     with cluster.connect(timeout=60) as db, faults.round.injecting("greedy-client", "reads no reply"):
         put_large()
-        thread = threading.Thread(target=take_all, args=(random.Random(rng.random()),))
-        thread.start()
+        threads = [threading.Thread(target=take_all, args=(random.Random(rng.random()),)),
+                   threading.Thread(target=call_without_credentials, args=(faults, over, random.Random(rng.random())))]
+        for thread in threads:
+            thread.start()
         try:
             faults.drain(rng)
         finally:
             over.set()
-            thread.join()
+            for thread in threads:
+                thread.join()
         db.delete(rpc_inputs.LARGE[0])
         faults.settle()
