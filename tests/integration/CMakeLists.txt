@@ -132,7 +132,8 @@ nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_fitness.py Fitness FullDisksWithOwnReserve)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
-nodes_tests(full test_budget.py Budget UnreadWatches UnreadScans IdleWatches ControllerFlood)
+nodes_tests(full test_budget.py Budget UnreadWatches UnreadScans IdleWatches ControllerFlood CancelledCalls RunnerMemory)
+nodes_tests(full test_fencing.py Fencing FencesDespiteRateLimit)
 nodes_tests(full test_lifecycle.py Lifecycle ReplicationFactorAndZones ManyShards ClientOutlivesItsAddresses)
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
