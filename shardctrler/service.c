@@ -15,7 +15,7 @@ enum { PEM_BYTES_MAX = 1024 * 1024 };
 /* ---- shared ---------------------------------------------------------------------------------- */
 
 void service__fill_header(struct service *service, struct msg_response_header *header, int error,
-                        const char *why)
+                          const char *why)
 {
     msg_response_header_set(header, error, why);
     if (error == 0) {
@@ -221,8 +221,9 @@ int service_attach(struct service *service, struct node *node, struct rpc_server
     config_machine_stamp(service->machine, service__foundation, service);
     int error = 0;
 #define ADD(NAME, word, path, by, needs, whom)                                                     \
-    error =                                                                                        \
-        error != 0 ? error : rpc_server_add_unary(server, METHOD_##NAME, service__handle_##word, service);
+    error = error != 0                                                                             \
+                ? error                                                                            \
+                : rpc_server_add_unary(server, METHOD_##NAME, service__handle_##word, service);
     METHODS_CONTROLLER(ADD)
     METHODS_STATUS(ADD)
 #undef ADD

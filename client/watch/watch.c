@@ -278,7 +278,9 @@ int skv_watch_open(struct skv_client *client, const struct skv_watch_options *gi
     return watch_open_bounded(client, given, NULL, timeout_ms, out, why, why_size);
 }
 
-int watch_open_bounded(struct skv_client *client, const struct skv_watch_options *given, watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out, char *why, size_t why_size)
+int watch_open_bounded(struct skv_client *client, const struct skv_watch_options *given,
+                       watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
+                       char *why, size_t why_size)
 {
     struct skv_watch *watch = NULL;
     int code = watch_start_bounded(client, given, reserve, &watch, why, why_size);

@@ -612,7 +612,8 @@ static int open_watch(struct follower *follower, const struct config *config)
     struct buf token = {0};
     char why[SKV_ERROR_TEXT_BYTES];
     char until[PAST_TIME_BYTES];
-    struct skv_watch_options options = {.size = sizeof(options), .bytes_max = WATCH_BYTES_MAX, .ready_context = follower};
+    struct skv_watch_options options = {
+        .size = sizeof(options), .bytes_max = WATCH_BYTES_MAX, .ready_context = follower};
     bool goes_on = find_end(follower, config);
     uint64_t began_ms = wall_ms(follower);
     if (goes_on) {
@@ -620,8 +621,9 @@ static int open_watch(struct follower *follower, const struct config *config)
         options.token = token.data;
         options.token_size = token.size;
     }
-    int error = watch_open_bounded(follower->client, &options, follower->bytes_max != 0 ? may_buffer : NULL, OPEN_TIMEOUT_MS, &follower->watch, why,
-                               sizeof(why));
+    int error =
+        watch_open_bounded(follower->client, &options, follower->bytes_max != 0 ? may_buffer : NULL,
+                           OPEN_TIMEOUT_MS, &follower->watch, why, sizeof(why));
     buf_deinit(&token);
     if (error != SKV_OK) {
         return ctl_fail(follower->ctl, ctl_exit_of_result(SKV_NOT_DONE, error), "%s", why);
@@ -699,7 +701,8 @@ int follower_start(struct ctl *ctl, const struct place_address *address, uint64_
     struct sigaction action = {.sa_handler = interrupt};
     pthread_t recorder;
     pthread_t marker;
-    *follower = (struct follower){.ctl = ctl, .address = address, .epoch = epoch, .bytes_max = bytes_max};
+    *follower =
+        (struct follower){.ctl = ctl, .address = address, .epoch = epoch, .bytes_max = bytes_max};
     int code = ctl_connect(ctl);
     code = code == CTL_DONE ? ctl_query(ctl, UINT64_MAX, &config) : code;
     code = code == CTL_DONE ? ctl_open(ctl, 0, &follower->client) : code;

@@ -15,7 +15,8 @@ struct follower_progress {
 };
 
 /* gives *out. A nonzero `epoch` takes the journal over from a follower with a lower one, whose
- * last writes may still be in flight (journal_takeover_number). A nonzero `bytes_max` is a strict limit on the buffered changes, and must fit the largest one. */
+ * last writes may still be in flight (journal_takeover_number). A nonzero `bytes_max` is a
+ * strict limit on the buffered changes, and must fit the largest one. */
 int follower_start(struct ctl *ctl, const struct place_address *address, uint64_t epoch,
                    uint64_t bytes_max, struct follower **out);
 

@@ -693,7 +693,8 @@ int backup_take(struct ctl *ctl, const struct place_address *address,
                 const struct backup_options *options)
 {
     struct taker taker = {.ctl = ctl, .path = address->path, .rate = options->rate};
-    bool is_small = options->merge_bytes_max != 0 && options->merge_bytes_max < LANES * LANE_MERGE_BYTES_MIN;
+    bool is_small =
+        options->merge_bytes_max != 0 && options->merge_bytes_max < LANES * LANE_MERGE_BYTES_MIN;
     taker.lane_count = is_small ? 1 : LANES;
     char why[BACKUP_WHY_BYTES];
     int code = ctl_connect(ctl);
