@@ -21,7 +21,6 @@ enum {
     CONTROLLER_GROUP_ID = 0, /* groups of shards start at 1 */
     SHARDS_DEFAULT = 64,
     MEMORY_BYTES_MIN = 96 << 20,
-    MEMORY_BYTES_DEFAULT = 1 << 30,
 };
 
 METRIC(controller_memory_budget_bytes, GAUGE, "memory budget of the controller")
@@ -157,7 +156,7 @@ int main(int argc, char **argv)
     }
     uint64_t shards = SHARDS_DEFAULT;
     bool is_new = false;
-    uint64_t memory_bytes = MEMORY_BYTES_DEFAULT;
+    uint64_t memory_bytes = UINT64_C(4) << 30; /* 20,000 clients with TLS */
     const struct flag flags[] = {
         {.name = "shards",
          .kind = FLAG_UINT,

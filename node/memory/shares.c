@@ -16,7 +16,7 @@ struct memory_shares memory_shares_default(uint64_t total_bytes)
     return (struct memory_shares){
         .node = frontend,
         .gateway = min_of(max_of(total_bytes / 4, SERVER_BYTES_MIN), 4096 * MIB),
-        .controller = min_of(max_of(sixteenth, SERVER_BYTES_MIN), 1024 * MIB),
+        .controller = min_of(max_of(3 * sixteenth / 2, SERVER_BYTES_MIN), 4096 * MIB),
         .backups = min_of(max_of(sixteenth, RUNNER_BYTES_MIN), 1024 * MIB),
     };
 }
