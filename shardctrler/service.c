@@ -14,7 +14,7 @@ enum { PEM_BYTES_MAX = 1024 * 1024 };
 
 /* ---- shared ---------------------------------------------------------------------------------- */
 
-void service__fill_header(struct service *service, struct msg_response_header *header, int error,
+void handlers__fill_header(struct service *service, struct msg_response_header *header, int error,
                           const char *why)
 {
     msg_response_header_set(header, error, why);
@@ -30,18 +30,18 @@ void service__fill_header(struct service *service, struct msg_response_header *h
     }
 }
 
-int service__check_cluster(const struct service *service, uint64_t cluster_id)
+int handlers__check_cluster(const struct service *service, uint64_t cluster_id)
 {
     return cluster_id == 0 || cluster_id == service->options.cluster_id ? 0 : ERR_WRONG_CLUSTER;
 }
 
-uint64_t service__foundation(void *context)
+uint64_t handlers__foundation(void *context)
 {
     const struct service *service = context;
     return node_foundation(service->node);
 }
 
-enum config_level service__members_level(const struct service *service)
+enum config_level handlers__members_level(const struct service *service)
 {
     bool upgraded = node_members_level(service->node) >= NODE_LEVEL_V0_2;
     return upgraded ? CONFIG_LEVEL_V0_2 : CONFIG_LEVEL_V0_1;
@@ -218,12 +218,12 @@ int service_attach(struct service *service, struct node *node, struct rpc_server
     service->node = node;
     service->server = server;
     watch_hub_set_node(service->hub, node);
-    config_machine_stamp(service->machine, service__foundation, service);
+    config_machine_stamp(service->machine, handlers__foundation, service);
     int error = 0;
 #define ADD(NAME, word, path, by, needs, whom)                                                     \
     error = error != 0                                                                             \
                 ? error                                                                            \
-                : rpc_server_add_unary(server, METHOD_##NAME, service__handle_##word, service);
+                : rpc_server_add_unary(server, METHOD_##NAME, handlers__handle_##word, service);
     METHODS_CONTROLLER(ADD)
     METHODS_STATUS(ADD)
 #undef ADD

@@ -12,7 +12,7 @@
 static void reply_change(struct service *service, struct rpc_call *call, int error, const char *why)
 {
     struct msg_change_response response = {0};
-    service__fill_header(service, &response.header, error, why);
+    handlers__fill_header(service, &response.header, error, why);
     struct buf bytes;
     buf_init(&bytes);
     msg_change_response_encode(&response, &bytes);
@@ -35,7 +35,7 @@ static void raise_done(void *context, int error, struct raft_position position, 
  * changes nothing. */
 static void raise_level(struct service *service)
 {
-    enum config_level level = service__members_level(service);
+    enum config_level level = handlers__members_level(service);
     if (level <= config_machine_level(service->machine)) {
         return;
     }
@@ -85,7 +85,7 @@ static const char NOT_ALL_READ[] =
 static void propose_change(struct service *service, struct rpc_call *call, enum config_command kind,
                            const struct msg_request_header *header, struct bytes request)
 {
-    int error = service__check_cluster(service, header->cluster_id);
+    int error = handlers__check_cluster(service, header->cluster_id);
     if (error == 0 && header->client_id != 0 && header->sequence == 0) {
         reply_change(service, call, ERR_INVALID,
                      "a request with a client_id needs a sequence of at least 1");
@@ -97,7 +97,7 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
     }
     raise_level(service);
     enum config_level needed = change_level((uint8_t)kind);
-    if (service__members_level(service) < needed &&
+    if (handlers__members_level(service) < needed &&
         config_machine_level(service->machine) < needed) {
         bool leads =
             node_is_leader(service->node); /* another may just not have heard the level yet */
@@ -120,8 +120,8 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
     }
 }
 
-void service__handle_join(void *context, struct rpc_call *call, struct bytes request,
-                          struct blob *owner)
+void handlers__handle_join(void *context, struct rpc_call *call, struct bytes request,
+                           struct blob *owner)
 {
     (void)owner;
     struct msg_join_request message;
@@ -134,8 +134,8 @@ void service__handle_join(void *context, struct rpc_call *call, struct bytes req
     msg_join_request_deinit(&message);
 }
 
-void service__handle_leave(void *context, struct rpc_call *call, struct bytes request,
-                           struct blob *owner)
+void handlers__handle_leave(void *context, struct rpc_call *call, struct bytes request,
+                            struct blob *owner)
 {
     (void)owner;
     struct msg_leave_request message;
@@ -147,8 +147,8 @@ void service__handle_leave(void *context, struct rpc_call *call, struct bytes re
     propose_change(context, call, CONFIG_COMMAND_LEAVE, &message.header, request);
 }
 
-void service__handle_move(void *context, struct rpc_call *call, struct bytes request,
-                          struct blob *owner)
+void handlers__handle_move(void *context, struct rpc_call *call, struct bytes request,
+                           struct blob *owner)
 {
     (void)owner;
     struct msg_move_request message;
@@ -160,8 +160,8 @@ void service__handle_move(void *context, struct rpc_call *call, struct bytes req
     propose_change(context, call, CONFIG_COMMAND_MOVE, &message.header, request);
 }
 
-void service__handle_update_members(void *context, struct rpc_call *call, struct bytes request,
-                                    struct blob *owner)
+void handlers__handle_update_members(void *context, struct rpc_call *call, struct bytes request,
+                                     struct blob *owner)
 {
     (void)owner;
     struct msg_update_members_request message;
@@ -173,8 +173,8 @@ void service__handle_update_members(void *context, struct rpc_call *call, struct
     propose_change(context, call, CONFIG_COMMAND_UPDATE_MEMBERS, &message.header, request);
 }
 
-void service__handle_change_jobs(void *context, struct rpc_call *call, struct bytes request,
-                                 struct blob *owner)
+void handlers__handle_change_jobs(void *context, struct rpc_call *call, struct bytes request,
+                                  struct blob *owner)
 {
     (void)owner;
     struct msg_change_jobs_request message;
@@ -187,8 +187,8 @@ void service__handle_change_jobs(void *context, struct rpc_call *call, struct by
     msg_change_jobs_request_deinit(&message);
 }
 
-void service__handle_restore(void *context, struct rpc_call *call, struct bytes request,
-                             struct blob *owner)
+void handlers__handle_restore(void *context, struct rpc_call *call, struct bytes request,
+                              struct blob *owner)
 {
     (void)owner;
     struct msg_restore_request message;
@@ -202,8 +202,8 @@ void service__handle_restore(void *context, struct rpc_call *call, struct bytes 
 }
 
 /* Who asks, and when, is for this server to say. */
-void service__handle_change_roles(void *context, struct rpc_call *call, struct bytes request,
-                                  struct blob *owner)
+void handlers__handle_change_roles(void *context, struct rpc_call *call, struct bytes request,
+                                   struct blob *owner)
 {
     (void)owner;
     struct service *service = context;
@@ -228,7 +228,7 @@ void service__handle_change_roles(void *context, struct rpc_call *call, struct b
     } else {
         struct buf stamped = {0};
         message->change.at_ms = node_link_time_ms(clock_system());
-        message->change.foundation = service__foundation(service);
+        message->change.foundation = handlers__foundation(service);
         auth_user_of(service->options.auth, caller, message->change.by);
         msg_change_roles_request_encode(message, &stamped);
         propose_change(service, call, CONFIG_COMMAND_CHANGE_ROLES, &message->header,

@@ -31,18 +31,18 @@ struct service {
 
 /* Each is an rpc_unary_fn whose context is the service. */
 #define DECLARE(NAME, word, path, by, needs, whom)                                                 \
-    void service__handle_##word(void *context, struct rpc_call *call, struct bytes request,        \
-                                struct blob *owner);
+    void handlers__handle_##word(void *context, struct rpc_call *call, struct bytes request,       \
+                                 struct blob *owner);
 METHODS_CONTROLLER(DECLARE)
 METHODS_STATUS(DECLARE)
 #undef DECLARE
 
-void service__fill_header(struct service *service, struct msg_response_header *header, int error,
-                          const char *why);
-int service__check_cluster(const struct service *service, uint64_t cluster_id) MUST_USE;
+void handlers__fill_header(struct service *service, struct msg_response_header *header, int error,
+                           const char *why);
+int handlers__check_cluster(const struct service *service, uint64_t cluster_id) MUST_USE;
 /* The controllers' instance ID. `context` is the service. */
-uint64_t service__foundation(void *context);
+uint64_t handlers__foundation(void *context);
 /* The newest level that every replica can read. */
-enum config_level service__members_level(const struct service *service);
+enum config_level handlers__members_level(const struct service *service);
 
 #endif

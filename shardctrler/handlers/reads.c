@@ -61,7 +61,7 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
     if (with_moved) {
         response.moved_count = config_machine_moved(service->machine, &response.moved);
     }
-    service__fill_header(service, &response.header, error, why);
+    handlers__fill_header(service, &response.header, error, why);
     watch_list_controllers(service->node, &response.header);
     struct buf bytes;
     buf_init(&bytes);
@@ -104,8 +104,8 @@ static void query_serve(void *context, int error)
     }
 }
 
-void service__handle_query(void *context, struct rpc_call *call, struct bytes request,
-                           struct blob *owner)
+void handlers__handle_query(void *context, struct rpc_call *call, struct bytes request,
+                            struct blob *owner)
 {
     (void)owner;
     struct service *service = context;
@@ -113,7 +113,7 @@ void service__handle_query(void *context, struct rpc_call *call, struct bytes re
     int error = request.size > READ_REQUEST_BYTES_MAX ? ERR_PROTOCOL
                                                       : msg_query_request_decode(request, &message);
     if (error == 0) {
-        error = service__check_cluster(service, message.header.cluster_id);
+        error = handlers__check_cluster(service, message.header.cluster_id);
     }
     if (error != 0) {
         reply_query(service, call, error, NULL, NULL, false);
@@ -151,7 +151,7 @@ static void reply_roles(struct service *service, struct rpc_call *call, enum rol
     struct buf roles = {0};
     struct buf uses = {0};
     struct buf bytes = {0};
-    service__fill_header(service, &response.header, error, NULL);
+    handlers__fill_header(service, &response.header, error, NULL);
     if (error == 0) {
         config_machine_roles(service->machine, format, &roles);
         response.roles = buf_view(&roles);
@@ -175,15 +175,15 @@ static void roles_serve(void *context, int error)
     free(query);
 }
 
-void service__handle_query_roles(void *context, struct rpc_call *call, struct bytes request,
-                                 struct blob *owner)
+void handlers__handle_query_roles(void *context, struct rpc_call *call, struct bytes request,
+                                  struct blob *owner)
 {
     (void)owner;
     struct service *service = context;
     struct msg_query_roles_request message;
     int error = msg_query_roles_request_decode(request, &message);
     if (error == 0) {
-        error = service__check_cluster(service, message.header.cluster_id);
+        error = handlers__check_cluster(service, message.header.cluster_id);
     }
     if (error == 0) {
         struct query_call *query = mem_calloc(1, sizeof(*query));
@@ -201,8 +201,8 @@ void service__handle_query_roles(void *context, struct rpc_call *call, struct by
 }
 
 /* A group's leader tells what it sees, and hears what all see together. */
-void service__handle_share_quotas(void *context, struct rpc_call *call, struct bytes request,
-                                  struct blob *owner)
+void handlers__handle_share_quotas(void *context, struct rpc_call *call, struct bytes request,
+                                   struct blob *owner)
 {
     (void)owner;
     struct service *service = context;
@@ -212,7 +212,7 @@ void service__handle_share_quotas(void *context, struct rpc_call *call, struct b
     struct buf uses = {0};
     struct buf bytes = {0};
     int error = msg_share_quotas_request_decode(request, &message);
-    error = error != 0 ? error : service__check_cluster(service, message.header.cluster_id);
+    error = error != 0 ? error : handlers__check_cluster(service, message.header.cluster_id);
     if (error == 0 && !node_is_leader(service->node)) {
         error = ERR_NOT_LEADER;
     }
@@ -222,7 +222,7 @@ void service__handle_share_quotas(void *context, struct rpc_call *call, struct b
                                 clock_now_ns(clock_system()));
         config_free(config);
     }
-    service__fill_header(service, &response.header, error, NULL);
+    handlers__fill_header(service, &response.header, error, NULL);
     if (error == 0) {
         response.silent_groups = tell_quotas(service, &uses);
         response.quota_uses = buf_view(&uses);
@@ -272,15 +272,15 @@ static enum config_command command_of(enum msg_change change)
     UNREACHABLE();
 }
 
-void service__handle_plan(void *context, struct rpc_call *call, struct bytes request,
-                          struct blob *owner)
+void handlers__handle_plan(void *context, struct rpc_call *call, struct bytes request,
+                           struct blob *owner)
 {
     (void)owner;
     struct service *service = context;
     struct msg_plan_request message;
     int error = msg_plan_request_decode(request, &message);
     if (error == 0) {
-        error = service__check_cluster(service, message.header.cluster_id);
+        error = handlers__check_cluster(service, message.header.cluster_id);
     }
     if (error != 0) {
         reply_query(service, call, error, NULL, NULL, false);
@@ -291,7 +291,7 @@ void service__handle_plan(void *context, struct rpc_call *call, struct bytes req
         .service = service,
         .call = call,
         .level =
-            service__members_level(service), /* to which the change would raise the log first */
+            handlers__members_level(service), /* to which the change would raise the log first */
         .kind = command_of(message.change),
         .request = blob_copy(message.request),
     };
@@ -349,8 +349,8 @@ static bool hash_job(void *context, bool stopping)
     return true;
 }
 
-void service__handle_status(void *context, struct rpc_call *call, struct bytes request,
-                            struct blob *owner)
+void handlers__handle_status(void *context, struct rpc_call *call, struct bytes request,
+                             struct blob *owner)
 {
     (void)owner;
     struct service *service = context;
@@ -358,7 +358,7 @@ void service__handle_status(void *context, struct rpc_call *call, struct bytes r
     int error = request.size > READ_REQUEST_BYTES_MAX
                     ? ERR_PROTOCOL
                     : msg_status_request_decode(request, &message);
-    error = error != 0 ? error : service__check_cluster(service, message.cluster_id);
+    error = error != 0 ? error : handlers__check_cluster(service, message.cluster_id);
     if (error == 0 && message.with_hash) {
         const struct query_call query = {.service = service, .call = call};
         run_read(service, call, hash_job, mem_dup(&query, sizeof(query)));
