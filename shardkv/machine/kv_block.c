@@ -109,7 +109,7 @@ static int run_put(struct kv_machine *machine, const struct op *op, struct op_re
         return 0;
     }
     struct kv_row_view row;
-    int error = kv__row_get(machine, op->shard, op->key, &row);
+    int error = kv__row_get_header(machine, op->shard, op->key, &row);
     if (error == 0) {
         uint64_t end_ms = end_after(machine, op->shard, &row.row, op->options);
         result->version = put_row(machine, op, row.filed_ms, end_ms);
@@ -210,7 +210,7 @@ static int run_append(struct kv_machine *machine, const struct op *op, struct op
 static int run_cas(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
     struct kv_row_view row;
-    int error = kv__row_get(machine, op->shard, op->key, &row);
+    int error = kv__row_get_header(machine, op->shard, op->key, &row);
     if (error != 0) {
         return error;
     }

@@ -111,7 +111,7 @@ int kv__filed_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
         return 0; /* no row of the shard ends: nothing is looked up */
     }
     struct kv_row_view row;
-    int error = kv__row_get(machine, shard, key, &row);
+    int error = kv__row_get_header(machine, shard, key, &row);
     if (error == 0) {
         *end_ms = row.filed_ms;
         kv__row_release(machine, &row);

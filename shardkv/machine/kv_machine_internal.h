@@ -238,11 +238,16 @@ struct kv_row_view {
     struct data_row row; /* {0}: there is none */
     /* the end that the row has, also when that is over and nothing is found; 0: none */
     uint64_t filed_ms;
+    size_t value_bytes; /* of the stored value, even if it has expired or was omitted */
     struct store_value pinned;
 };
 /* An error is the store's. kv__row_release wants every view that was filled. */
 int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
                 struct kv_row_view *out);
+/* Like kv__row_get, but a large value may be omitted. That depends on this replica's cache, so
+ * nothing replicated may depend on it. */
+int kv__row_get_header(struct kv_machine *machine, uint32_t shard, struct bytes key,
+                       struct kv_row_view *out);
 /* A get's: perhaps looked up before, with others. */
 int kv__row_read(struct kv_machine *machine, uint32_t shard, struct bytes key,
                  struct row_lookup *lookup, struct kv_row_view *out);

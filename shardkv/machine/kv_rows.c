@@ -14,11 +14,12 @@ static void judge_end(const struct kv_machine *machine, uint32_t shard, struct k
     }
 }
 
-static void count_read(const struct kv_machine *machine, const struct data_row *row)
+static void count_read(const struct kv_machine *machine, struct kv_row_view *view)
 {
+    view->value_bytes = view->row.value.size + view->pinned.omitted_bytes;
     if (machine->row_reads != NULL) {
-        machine->row_reads->value_bytes += row->value.size;
-        machine->row_reads->last_version = row->version;
+        machine->row_reads->value_bytes += view->value_bytes;
+        machine->row_reads->last_version = view->row.version;
     }
 }
 
@@ -26,15 +27,18 @@ static int decode_pinned(const struct kv_machine *machine, uint32_t shard, struc
 {
     out->found = true;
     int error = data_row_decode(out->pinned.bytes, &out->row);
-    count_read(machine, &out->row);
+    count_read(machine, out);
+    if (out->pinned.omitted_bytes > 0) {
+        out->row.value = BYTES_EMPTY;
+    }
     if (error == 0 && out->row.end_ms != 0) {
         judge_end(machine, shard, out);
     }
     return error;
 }
 
-int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
-                struct kv_row_view *out)
+static int get_row(struct kv_machine *machine, uint32_t shard, struct bytes key, bool header_only,
+                   struct kv_row_view *out)
 {
     *out = (struct kv_row_view){0};
     const struct overlay_row *row =
@@ -43,7 +47,7 @@ int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
         out->found = !row->deleted;
         out->row =
             (struct data_row){.version = row->version, .end_ms = row->end_ms, .value = row->value};
-        count_read(machine, &out->row);
+        count_read(machine, out);
         if (row->end_ms != 0) {
             judge_end(machine, shard, out);
         }
@@ -51,12 +55,28 @@ int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
     }
     struct store_key store_key;
     key_of_data(shard, key, &store_key);
-    int error = machine->store.ops->get(machine->store.store, NULL, store_key_view(&store_key),
-                                        &out->pinned);
+    const struct store *store = &machine->store;
+    int error = header_only
+                    ? store_get_head(store, store_key_view(&store_key), &out->pinned)
+                    : store->ops->get(store->store, NULL, store_key_view(&store_key), &out->pinned);
     if (error == ERR_NOT_FOUND) {
         return 0;
     }
     return error != 0 ? error : decode_pinned(machine, shard, out);
+}
+
+int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
+                struct kv_row_view *out)
+{
+    return get_row(machine, shard, key, false, out);
+}
+
+int kv__row_get_header(struct kv_machine *machine, uint32_t shard, struct bytes key,
+                       struct kv_row_view *out)
+{
+    static_assert((int)DATA_ROW_OVERHEAD_BYTES_MAX <= (int)STORE_HEAD_BYTES,
+                  "a head can be decoded");
+    return get_row(machine, shard, key, true, out);
 }
 
 int kv__row_read(struct kv_machine *machine, uint32_t shard, struct bytes key,

@@ -15,6 +15,7 @@ struct store_view;     /* a consistent read-only view of one moment */
 
 struct store_value { /* pinned: no copy */
     struct bytes bytes;
+    size_t omitted_bytes; /* by get_head, after `bytes` */
     void *owner;
     void *table; /* a write buffer's: the table in memory that `bytes` lie in, */
     void *copy;  /* or the copy that its row cache gave */
@@ -54,7 +55,7 @@ store_rows_expect(const struct store_row *const *rows, size_t count, size_t at)
     }
 }
 
-enum { STORE_EXPECTED_MAX = 16 };
+enum { STORE_EXPECTED_MAX = 16, STORE_HEAD_BYTES = 24 };
 
 enum { STORE_PREFIX_BYTES = 3, STORE_PREFIXES_MAX = 8 };
 struct store_prefixes {
@@ -117,6 +118,9 @@ struct store_ops {
     /* ERR_NOT_FOUND; a value found is pinned until value_release. view NULL: as of now. */
     int (*get)(void *store, const struct store_view *view, struct bytes key,
                struct store_value *out);
+    /* Like `get` without a view, but it may return only the first STORE_HEAD_BYTES of a large
+     * value. NULL in a store that would gain nothing. */
+    int (*get_head)(void *store, struct bytes key, struct store_value *out);
     void (*value_release)(void *store, struct store_value *value);
     /* Up to STORE_EXPECTED_MAX keys that `get` will ask for next, without a view. Fetches what is
      * in memory of their rows into the processor's cache, for all at once; otherwise each get would
@@ -180,6 +184,14 @@ struct store {
     const struct store_ops *ops;
     void *store;
 };
+
+static inline int store_get_head(const struct store *store, struct bytes key,
+                                 struct store_value *out)
+{
+    *out = (struct store_value){0};
+    return store->ops->get_head != NULL ? store->ops->get_head(store->store, key, out)
+                                        : store->ops->get(store->store, NULL, key, out);
+}
 
 /* Values from here on are better written in smaller pieces: nothing is won by sorting many
  * together, and RocksDB keeps them in files of their own, which merging leaves alone. */

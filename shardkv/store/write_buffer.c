@@ -20,6 +20,7 @@
 #include "shardkv/store/empty_span.h"
 #include "shardkv/store/memory/cache_warmer.h"
 #include "shardkv/store/memory/striped_lock.h"
+#include "shardkv/store/memory/value_heads.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_cache.h"
 #include "shardkv/store/row_pieces.h"
@@ -47,6 +48,7 @@ struct write_buffer {
     struct row_cache *cache;   /* of rows that are below; NULL: none */
     struct row_pieces *pieces; /* the same in order, for scans; NULL with `cache` */
     struct empty_span *span;   /* where no rows are below; NULL with `cache` */
+    struct value_heads *heads;
     struct cache_warmer *warmer;
     struct striped_lock gets;
     pthread_mutex_t mutex;
@@ -82,6 +84,9 @@ static int write_below(struct write_buffer *buffer, const struct store_row *cons
     if (error == 0 && buffer->cache != NULL && !MUTANT(row_cache_not_updated)) {
         row_cache_written(buffer->cache, rows, count);
         row_pieces_written(buffer->pieces, rows, count);
+    }
+    if (error == 0) { /* last, because readers fill it from the row cache */
+        value_heads_written(buffer->heads, rows, count);
     }
     return error;
 }
@@ -363,7 +368,20 @@ static int get_below(struct write_buffer *buffer, struct bytes key, struct store
     return error;
 }
 
-static int get_now(struct write_buffer *buffer, struct bytes key, struct store_value *out)
+static int get_head_below(struct write_buffer *buffer, struct bytes key, struct store_value *out)
+{
+    uint64_t epoch = value_heads_epoch(buffer->heads);
+    if (value_heads_get(buffer->heads, key, out)) {
+        return 0;
+    }
+    int error = get_below(buffer, key, out);
+    if (error == 0) {
+        value_heads_add(buffer->heads, epoch, key, out->bytes);
+    }
+    return error;
+}
+
+static int get_now(struct write_buffer *buffer, struct bytes key, bool head_only, struct store_value *out)
 {
     note_use(buffer);
     pthread_mutex_t *stripe = striped_lock_read(&buffer->gets);
@@ -378,9 +396,10 @@ static int get_now(struct write_buffer *buffer, struct bytes key, struct store_v
     }
     int error = row != NULL ? found(row, table, out) : 0;
     pthread_mutex_unlock(stripe);
-    return row != NULL && !(MUTANT(get_ignores_tombstone) && error == ERR_NOT_FOUND)
-               ? error
-               : get_below(buffer, key, out);
+    if (row != NULL && !(MUTANT(get_ignores_tombstone) && error == ERR_NOT_FOUND)) {
+        return error;
+    }
+    return head_only ? get_head_below(buffer, key, out) : get_below(buffer, key, out);
 }
 
 static int get_in_view(struct write_buffer *buffer, const struct store_view *view, struct bytes key,
@@ -410,7 +429,12 @@ static void buffer_expect(void *store, const struct bytes *keys, size_t count)
 static int buffer_get(void *store, const struct store_view *view, struct bytes key,
                       struct store_value *out)
 {
-    return view == NULL ? get_now(store, key, out) : get_in_view(store, view, key, out);
+    return view == NULL ? get_now(store, key, false, out) : get_in_view(store, view, key, out);
+}
+
+static int buffer_get_head(void *store, struct bytes key, struct store_value *out)
+{
+    return get_now(store, key, true, out);
 }
 
 static void buffer_value_release(void *store, struct store_value *value)
@@ -601,6 +625,7 @@ static int buffer_replace(void *store, const char *dir)
         }
         row_pieces_clear(buffer->pieces);
     }
+    value_heads_clear(buffer->heads);
     if (error == 0) {
         cache_warmer_request(buffer->warmer);
     }
@@ -672,6 +697,7 @@ static const struct store_ops buffer_ops = {
     .write_waits = buffer_write_waits,
     .cut = buffer_cut,
     .get = buffer_get,
+    .get_head = buffer_get_head,
     .value_release = buffer_value_release,
     .expect = buffer_expect,
     .view_open = view_open,
@@ -706,6 +732,7 @@ static void destroy(struct write_buffer *buffer)
     for (size_t i = 0; i < buffer->closed_count; i++) {
         recent_rows_unref(buffer->closed[i]);
     }
+    value_heads_destroy(buffer->heads);
     row_cache_destroy(buffer->cache);
     row_pieces_destroy(buffer->pieces);
     empty_span_destroy(buffer->span);
@@ -735,6 +762,7 @@ int write_buffer_open(const struct store *below, const struct write_buffer_optio
         buffer->pieces = row_pieces_create(buffer->options.row_cache_bytes / PIECES_SHARE);
         buffer->span = empty_span_create(&buffer->below);
     }
+    buffer->heads = value_heads_create(buffer->options.seed);
     striped_lock_init(&buffer->gets);
     pthread_mutex_init(&buffer->mutex, NULL);
     pthread_cond_init(&buffer->changed, NULL);

@@ -219,6 +219,9 @@ struct op_result kv_single_block(struct kv_single *single, const struct block_he
     block_put_header(&payload, header);
     block_put_op(&payload, op);
     run_payload(single, &payload);
+    if (single->log.is_v0_4) {
+        single->result.data[0] %= 1 << KV_RESULT_COST_SHIFT;
+    }
     return only_result(&single->result, op->kind);
 }
 

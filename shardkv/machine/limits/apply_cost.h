@@ -3,6 +3,7 @@
  * An operation's *cost* is the size of the values that it reads, less the size of the value that it
  * carries. When a block or its entry has reached its limit, the block is *cut*: its remaining
  * operations are not executed, and the leader proposes them again (service/limits/admission.h).
+ * A value counts in full even if only its header is read, because that may miss the cache.
  * Any command other than a block resets the entry's cost.
  *
  * Every replica must cut at the same operation. So costs depend only on the log, never on caches or

@@ -33,6 +33,7 @@ struct txn_run {
     uint32_t locked_ms; /* the same */
     struct txn_step steps[TXN_STEPS_MAX];
     uint32_t shards[TXN_STEPS_MAX]; /* of each step */
+    uint64_t key_hashes[TXN_STEPS_MAX];
     uint32_t count;
     struct txn_key_state states[TXN_STEPS_MAX]; /* after each step that writes */
     bool known_to_hold[TXN_STEPS_MAX]; /* conditions that an earlier read has answered */
@@ -64,6 +65,29 @@ static bool holds(const struct txn_step *step, const struct kv_row_view *row)
     UNREACHABLE();
 }
 
+/* The values that a transaction needs are bounded: by TXN_APPENDED_BYTES_MAX, and by its own size,
+ * because the first unequal value ends it. The other steps may name gigabytes. */
+static int read_row(const struct txn_run *run, const struct txn_step *step, struct kv_row_view *out)
+{
+    uint32_t shard = run->shards[step - run->steps];
+    return step->kind == TXN_APPEND || step->kind == TXN_IF_VALUE
+               ? kv__row_get(run->machine, shard, step->key, out)
+               : kv__row_get_header(run->machine, shard, step->key, out);
+}
+
+/* Steps are compared in pairs, which takes up to 2 GiB of comparisons for long keys. */
+static void hash_keys(struct txn_run *run)
+{
+    for (uint32_t i = 0; i < run->count; i++) {
+        run->key_hashes[i] = overlay_key_hash(0, run->steps[i].key);
+    }
+}
+
+static bool have_same_key(const struct txn_run *run, uint32_t a, uint32_t b)
+{
+    return run->key_hashes[a] == run->key_hashes[b] && bytes_equal(run->steps[a].key, run->steps[b].key);
+}
+
 static void state_append(struct txn_key_state *state, struct bytes tail)
 {
     if (tail.size > 0 && state->size + tail.size <= sizeof(state->text)) {
@@ -79,7 +103,7 @@ static int load_state(struct txn_run *run, uint32_t at)
     const struct txn_step *step = &run->steps[at];
     struct txn_key_state *state = &run->states[at];
     for (uint32_t i = at; i-- > 0;) {
-        if (txn_step_writes(&run->steps[i]) && bytes_equal(run->steps[i].key, step->key)) {
+        if (txn_step_writes(&run->steps[i]) && have_same_key(run, i, at)) {
             *state = run->states[i]; /* its bytes came with the transaction, or were counted */
             return 0;
         }
@@ -89,13 +113,14 @@ static int load_state(struct txn_run *run, uint32_t at)
         return 0;
     }
     struct kv_row_view row;
-    int error = kv__row_get(run->machine, run->shards[at], step->key, &row);
+    int error = kv__row_get_header(run->machine, run->shards[at], step->key, &row);
     if (error != 0) {
         return error;
     }
     *state = (struct txn_key_state){0};
     if (row.found) {
         state_append(state, row.row.value);
+        state->size = row.value_bytes;
     }
     if (row.row.end_ms != 0) {
         state->ttl_ms = row.row.end_ms - kv__shard_time(run->machine, run->shards[at]);
@@ -179,7 +204,7 @@ static void answer_later_conditions(struct txn_run *run, uint32_t at, const stru
 {
     for (uint32_t i = at + 1; i < run->count; i++) {
         const struct txn_step *step = &run->steps[i];
-        if (!txn_step_writes(step) && bytes_equal(step->key, run->steps[at].key)) {
+        if (!txn_step_writes(step) && step->kind != TXN_IF_VALUE && have_same_key(run, i, at)) {
             run->known_to_hold[i] = holds(step, row);
         }
     }
@@ -197,13 +222,12 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
         return 0;
     }
     struct kv_row_view row;
-    int error = kv__row_get(run->machine, run->shards[at], step->key, &row);
+    int error = read_row(run, step, &row);
     if (error == 0) {
         *refusal = has_ended_undecided(run, step, &row) ? ERR_BUSY
                    : holds(step, &row)                  ? 0
                                                         : ERR_VERSION_MISMATCH;
-        bool expired = !row.found && row.filed_ms != 0; /* its size is not known here */
-        if (*refusal == 0 && (expired || row.row.value.size >= LARGE_VALUE_BYTES)) {
+        if (*refusal == 0 && row.value_bytes >= LARGE_VALUE_BYTES) {
             answer_later_conditions(run, at, &row);
         }
         kv__row_release(run->machine, &row);
@@ -213,6 +237,7 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
 
 static int judge(struct txn_run *run, struct op_result *result)
 {
+    hash_keys(run);
     memset(run->known_to_hold, 0, run->count * sizeof(run->known_to_hold[0]));
     for (uint32_t i = 0; i < run->count; i++) {
         int error = judge_step(run, i, &result->error);
@@ -236,6 +261,7 @@ static int count_evicted(struct txn_run *run)
     if (append_count < MANY_APPENDS) {
         return 0;
     }
+    hash_keys(run);
     for (uint32_t i = 0; i < run->count; i++) {
         const struct txn_step *step = &run->steps[i];
         run->states[i].size = 0;
@@ -281,7 +307,7 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
         made.kind = KV_ROW_APPEND; /* to an empty base: copies the sum, which is freed with `run` */
     }
     if (step->kind == TXN_APPEND || step->kind == TXN_PUT_KEEP_TTL) {
-        int error = kv__row_get(run->machine, shard, step->key, &row);
+        int error = read_row(run, step, &row);
         if (error != 0) {
             return error;
         }

@@ -11,6 +11,7 @@ enum { LARGE = APPLY_COST_BLOCK_MAX / 4 };
 static int set_up(void **state)
 {
     struct kv_single *single = mem_calloc(1, sizeof(*single));
+    single->replica.buffer_bytes = LARGE;
     kv_single_open(single, 1);
     assert_int_equal(kv_single_config(single, 1, 1, (uint64_t[]){1}, (uint64_t[]){0}), 0);
     uint8_t *value = mem_calloc(1, LARGE);
@@ -122,6 +123,82 @@ static void test_appends_that_overflow_the_change_log_are_not_copied(void **stat
     assert_false(change_log_covers(log, 0, newest - TXN_STEPS_MAX, newest));
 }
 
+/* A transaction with one step for each letter of `keys`. */
+static struct op_result transact_on(struct kv_single *single, enum txn_step_kind kind,
+                                    const char *keys)
+{
+    static struct txn_step steps[TXN_STEPS_MAX];
+    uint32_t count = 0;
+    for (; keys[count] != '\0'; count++) {
+        steps[count] = (struct txn_step){.kind = kind, .key = bytes_of(keys + count, 1)};
+    }
+    struct buf packed = {0};
+    txn_put(&packed, steps, count);
+    const struct op op = {.kind = OP_TXN,
+                          .key = steps[0].key,
+                          .value = buf_view(&packed),
+                          .options = txn_op_options(OP_TXN, buf_view(&packed))};
+    struct op_result result = kv_single_op(single, 0, &op);
+    buf_deinit(&packed);
+    return result;
+}
+
+static void flush(struct kv_replica *replica)
+{
+    assert_int_equal(kv_machine_settle(replica->machine), 0);
+    assert_int_equal(replica->store.ops->flush(replica->store.store), 0);
+}
+
+static void test_steps_that_need_no_value_read_none(void **state)
+{
+    struct kv_single *single = *state;
+    const struct op expiring = {.kind = OP_PUT_TTL, .key = KEY("z"), .ttl_ms = TTL_MS_MAX};
+    assert_int_equal(kv_single_op(single, 0, &expiring).error, 0); /* deletes now look for a TTL */
+    flush(&single->replica);
+    (void)fake_store_fail_read(single->replica.fake, 1);
+    assert_int_equal(transact_on(single, TXN_IF_PRESENT, "abcde").error, 0);
+    assert_int_equal(transact_on(single, TXN_IF_VERSION, "a").error, ERR_VERSION_MISMATCH);
+    assert_int_equal(transact_on(single, TXN_DELETE, "ab").error, 0);
+    assert_int_equal(transact_on(single, TXN_PUT_KEEP_TTL, "cd").error, 0);
+    assert_true(fake_store_fail_read(single->replica.fake, 0));
+    flush(&single->replica);
+    assert_int_equal(transact_on(single, TXN_IF_VERSION, "ab").error, 0);
+    assert_int_equal(transact_on(single, TXN_IF_PRESENT, "cd").error, 0);
+    assert_int_equal(single->replica.machine->cost.block_bytes, 0);
+    /* An omitted value is not an empty one. */
+    assert_int_equal(transact(single, (struct txn_step){.kind = TXN_IF_PRESENT, .key = KEY("e")},
+                              (struct txn_step){.kind = TXN_IF_VALUE, .key = KEY("e")}),
+                     0);
+    assert_true(single->replica.machine->cost.block_bytes > LARGE);
+    assert_int_equal(transact_on(single, TXN_IF_VALUE, "e").error, ERR_VERSION_MISMATCH);
+}
+
+static void test_cost_is_the_same_with_a_cold_cache(void **state)
+{
+    struct kv_single *single = *state;
+    flush(&single->replica);
+    kv_replica_crash(&single->replica, 0);
+    assert_int_equal(transact_on(single, TXN_IF_PRESENT, "abcde").error, 0);
+    uint64_t cold_bytes = single->replica.machine->cost.block_bytes;
+    (void)fake_store_fail_read(single->replica.fake, 1);
+    assert_int_equal(transact_on(single, TXN_IF_PRESENT, "abcde").error, 0);
+    assert_true(fake_store_fail_read(single->replica.fake, 0));
+    assert_int_equal(single->replica.machine->cost.block_bytes, cold_bytes);
+}
+
+static void test_appends_to_too_many_cached_rows_are_refused(void **state)
+{
+    struct kv_single *single = *state;
+    uint8_t *value = mem_calloc(1, VALUE_BYTES_MAX);
+    const struct op put = {
+        .kind = OP_PUT, .key = KEY("f"), .value = bytes_of(value, VALUE_BYTES_MAX)};
+    assert_int_equal(kv_single_op(single, 0, &put).error, 0);
+    free(value);
+    flush(&single->replica);
+    assert_int_equal(transact_on(single, TXN_APPEND, "abcdef").error, ERR_TOO_LARGE);
+    assert_int_equal(transact_on(single, TXN_APPEND, "abcdf").error, 0);
+}
+
 static bool count_row(void *context, struct bytes key, uint64_t version, struct bytes value,
                       uint64_t end_ms)
 {
@@ -156,6 +233,9 @@ int main(void)
         TEST(test_nothing_is_cut_before_the_upgrade),
         TEST(test_conditions_on_one_key_read_it_once),
         TEST(test_appends_that_overflow_the_change_log_are_not_copied),
+        TEST(test_steps_that_need_no_value_read_none),
+        TEST(test_cost_is_the_same_with_a_cold_cache),
+        TEST(test_appends_to_too_many_cached_rows_are_refused),
         TEST(test_page_of_keys_ends_after_large_values),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -297,6 +297,34 @@ static void test_store_replace_takes_the_checkpoint_and_uses_it_up(void **state)
     assert_string_equal(scan(fixture, NULL, "", ""), "a=kept c=after");
 }
 
+static void expect_head(const struct store *store, const char *text)
+{
+    struct store_value head;
+    assert_int_equal(store->ops->flush(store->store), 0);
+    assert_int_equal(store_get_head(store, bytes_of_string("a"), &head), 0);
+    assert_int_equal(head.bytes.size + head.omitted_bytes, strlen(text));
+    assert_memory_equal(head.bytes.data, text, head.bytes.size);
+    store->ops->value_release(store->store, &head);
+}
+
+static void test_store_head_follows_writes_and_replace(void **state)
+{
+    struct fixture *fixture = *state;
+    const struct store *store = &fixture->store;
+    static char large[64 * 1024];
+    char path[96];
+    checkpoint_path(fixture, path);
+    put(fixture, "a", memset(large, 'x', sizeof(large) - 1));
+    expect_head(store, large);
+    put(fixture, "a", "small");
+    expect_head(store, "small");
+    assert_int_equal(store->ops->checkpoint(store->store, path), 0);
+    put(fixture, "a", large + 1);
+    expect_head(store, large + 1);
+    assert_int_equal(store->ops->replace(store->store, path), 0);
+    expect_head(store, "small");
+}
+
 static void test_store_rows_are_written_at_once(void **state)
 {
     struct fixture *fixture = *state;
@@ -795,6 +823,7 @@ int main(void)
         ALL(test_store_view_shows_its_moment),
         ALL(test_store_value_stays_while_it_is_pinned),
         ALL(test_store_replace_takes_the_checkpoint_and_uses_it_up),
+        ALL(test_store_head_follows_writes_and_replace),
         ALL(test_store_rows_are_written_at_once),
         ALL(test_store_many_rows_are_written_at_once),
         ALL(test_store_large_rows_are_written_and_measured),
