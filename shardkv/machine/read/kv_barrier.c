@@ -568,7 +568,7 @@ static int find_expired_lock(struct kv_machine *machine, const struct barrier *b
             if (!has_key(barrier, entry->steps[i].key)) {
                 continue;
             }
-            int error = kv__row_get(machine, shard, entry->steps[i].key, &row);
+            int error = kv__row_get_header(machine, shard, entry->steps[i].key, &row);
             if (error != 0) {
                 return error;
             }

@@ -14,11 +14,11 @@ int kv_machine_row_size(struct kv_machine *machine, uint32_t shard, struct bytes
     struct store_key store_key;
     struct store_value value = {0};
     key_of_data(shard, key, &store_key);
-    error = store->ops->get(store->store, NULL, store_key_view(&store_key), &value);
+    error = store_get_head(store, store_key_view(&store_key), &value);
     if (error == 0) {
         struct data_row row = {0};
         error = data_row_decode(value.bytes, &row);
-        *out = (struct kv_row_size){key.size + row.value.size, row.version};
+        *out = (struct kv_row_size){key.size + row.value.size + value.omitted_bytes, row.version};
         store->ops->value_release(store->store, &value);
     }
     kv__gate_leave(machine);
