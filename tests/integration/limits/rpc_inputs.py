@@ -20,6 +20,7 @@ PREFIX = key_in(SHARD, "tenant/greedy/", "").encode()
 HOME = key_in(SHARD + 1, "tenant/", "").encode()
 VALUE = os.urandom(8 * MIB)
 LARGE = [PREFIX + b"large%d" % i for i in range(3)]  # the caller stores VALUE there
+DISTINCT = [PREFIX + b"zeros%d" % i for i in range(32)]  # and 8 MiB of zeros there
 TARGET = (PREFIX + b"target").ljust(4096, b"-")
 KEYS = [(PREFIX + b"long%05d" % i).ljust(4096, b"-") for i in range(1024)]
 MANY = [PREFIX + b"many%06d" % i for i in range(200_000)]
@@ -56,10 +57,11 @@ def inputs():
     # Small requests that read or rewrite large values. The walk waits for one batch, so it has only 64 operations.
     costly = [{"operations": block(kind, [sized(LARGE[i % 3]) + operand(i) for i in range(64)])} for kind, operand in (
         (PERSIST, lambda _: b""), (TOUCH, lambda i: varint(10**8 + i)), (APPEND, lambda _: sized(b"")), (CAS, lambda _: b"\0\0"))]
-    costly_steps = [bytes([STEP_IF_PRESENT]) + sized(LARGE[0]), bytes([STEP_APPEND]) + sized(LARGE[0]) + sized(b"")]
+    costly_steps = [varint(len(keys)) + b"".join(bytes([kind]) + sized(key) + operand for key in keys)
+                    for keys in (LARGE[:1] * 1024, DISTINCT) for kind, operand in ((STEP_IF_PRESENT, b""), (STEP_APPEND, sized(b"")))]
     native = shared | {
         "PutTtl": [{**write[0], "ttl_ms": 10**8}], "Ttl": read, "Clock": [{}],
-        "Transact": [{"key": KEYS[0], "steps": steps}, *({"key": LARGE[0], "steps": varint(1024) + step * 1024} for step in costly_steps)],
+        "Transact": [{"key": KEYS[0], "steps": steps}, *({"key": LARGE[0], "steps": packed} for packed in costly_steps)],
         "TransactPart": [{"header": {"client_id": 1, "sequence": 1}, "key": KEYS[0],
                           "part": bytes([VERB_PREPARE]) + VALUE[:16] + varint(1000) + sized(HOME) + steps}],
         "Batch": [{"reads": True, "operations": block(GET, [sized(LARGE[0])] * 8192)}, *costly,

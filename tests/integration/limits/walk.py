@@ -69,6 +69,8 @@ class Walk:
         self.tls, self.token = ssl.create_default_context(cafile=certs / "ca.pem"), (certs / "tenant").read_text()
         self.db = stack.enter_context(cluster.connect())
         self.put_large()
+        for key in rpc_inputs.DISTINCT:
+            self.db.put(key, bytes(len(rpc_inputs.VALUE)))
         self.log_in().close()
         self.budgets = budgets(cluster[1]) | budgets(cluster[2]) | budgets(cluster[3])
         self.bystander = stack.enter_context(subprocess.Popen(
