@@ -1,13 +1,12 @@
 #include "gateway/redis/protocol/reply.h"
 
 #include "gateway/redis/memory/byte_queue.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
-enum { NUMBER_BYTES_MAX = 32, ERROR_BYTES_MAX = 4096, STEP_BYTES = 256 * 1024 };
+enum { NUMBER_BYTES_MAX = 32, ERROR_BYTES_MAX = 4096 };
 
 void reply_raw(struct reply *reply, struct bytes encoded)
 {
@@ -87,18 +86,6 @@ void reply_integer(struct reply *reply, int64_t value)
 void reply_bulk(struct reply *reply, struct bytes value)
 {
     put_number(reply, '$', (int64_t)value.size);
-    reply_raw(reply, value);
-    put_literal(reply, "\r\n");
-}
-
-void reply_large_bulk(struct reply *reply, struct bytes value)
-{
-    put_number(reply, '$', (int64_t)value.size);
-    for (; value.size > STEP_BYTES;
-         value = bytes_of(value.data + STEP_BYTES, value.size - STEP_BYTES)) {
-        reply_raw(reply, bytes_of(value.data, STEP_BYTES));
-        fiber_yield_if_due();
-    }
     reply_raw(reply, value);
     put_literal(reply, "\r\n");
 }

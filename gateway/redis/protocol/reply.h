@@ -25,8 +25,6 @@ void reply_error(struct reply *reply, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 void reply_integer(struct reply *reply, int64_t value);
 void reply_bulk(struct reply *reply, struct bytes value);
-/* Suspends, so `value` must stay valid while other fibers run. */
-void reply_large_bulk(struct reply *reply, struct bytes value);
 void reply_text(struct reply *reply, const char *text); /* as a bulk string */
 void reply_verbatim(struct reply *reply, struct bytes text);
 void reply_double(struct reply *reply, double value);
