@@ -4,6 +4,7 @@
 
 #include "base/codec.h"
 #include "gateway/redis/commands/pattern.h"
+#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/directory_replica.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/runtime/fiber.h"
@@ -158,6 +159,7 @@ static struct subscriber_directory *directory_of(struct store *store)
         directory->store = store_ref(store);
         directory->number = ++last_number;
         directory->replica.store = store;
+        directory->replica.charge = accounting_charge_of(store);
         hash_table_add(&directories, (uintptr_t)store, directory);
         fiber_start_for(store_account(store), maintain, directory);
     }

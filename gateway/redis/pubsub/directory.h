@@ -24,7 +24,7 @@ void subscriber_directory_flush(struct store *store);
 /* These return tables of struct topic_tally, whose items are valid until the caller suspends. */
 const struct topic_table *subscriber_directory_local(void);
 /* Suspends at the first use. The table lives until the run ends. NULL: the user may not read the
- * rows, or they are not loaded yet. */
+ * rows, they are not loaded yet, or they need too much memory. */
 const struct topic_table *subscriber_directory_remote(struct tx *tx);
 
 /* How many of the user's clients on this gateway subscribe to the topic. */

@@ -2,11 +2,12 @@
 #ifndef REDIS_PUBSUB_DIRECTORY_REPLICA_H
 #define REDIS_PUBSUB_DIRECTORY_REPLICA_H
 
+#include "base/limits/budget.h"
 #include "gateway/redis/pubsub/topic.h"
 #include "gateway/redis/runtime/wait_queue.h"
 #include "gateway/redis/storage/row_watch.h"
 
-/* Zero it, and set `store`. */
+/* Zero it, and set `store` and the account of `charge`. */
 struct directory_replica {
     struct store *store;
     struct row_listener *listener; /* NULL: not started, or failed */
@@ -15,6 +16,7 @@ struct directory_replica {
     uint64_t wait_until_ms;
     uint64_t retry_at_ms;
     struct wait_queue waiters;
+    struct charge charge;
     struct hash_table rows;
     struct topic_table tallies;
 };

@@ -291,7 +291,9 @@ const struct command publish_commands[] = {
      .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
                    "late, and remain for 10 seconds after their gateway stops. They are included "
                    "only if both users may read and write the prefix `redis:{channels}#`. "
-                   "Other users' subscribers appear only for channels that the caller may read."},
+                   "Other users' subscribers appear only for channels that the caller may read. "
+                   "Other gateways' subscribers are omitted while their names need more than a "
+                   "quarter of the clients' memory."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},
