@@ -19,8 +19,7 @@ enum {
     CURSOR_TTL_MS = 60 * 60 * 1000,
     REUSE_MS = 60 * 1000,
     WRITE_WAIT_MS = 500,
-    WRITES_MAX = 256,
-    STORED_BYTES_MAX = 128 * 1024,
+    WRITE_BYTES = 32 * 1024, /* its fiber, and the copies in the library */
     LOCAL_CURSORS_MAX = 8192,
     ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + 48,
 };
@@ -29,18 +28,17 @@ struct cursor {
     TAILQ_ENTRY(cursor) link;
     uint64_t id;
     uint32_t db;
-    uint32_t pending_count; /* of the scans that have not continued from it on this gateway */
+    bool is_used; /* a scan has continued from it */
     uint64_t created_ms;
     struct store *store; /* a reference, while the row is being written */
-    struct charge share; /* in one of the three budgets below */
+    bool has_row;
+    struct charge share; /* in `local`, after the write */
     struct charge memory;
     struct bytes position; /* follows the struct */
 };
 
-static TAILQ_HEAD(, cursor) cursors = TAILQ_HEAD_INITIALIZER(cursors); /* newest first */
-static struct budget writing = BUDGET_INITIALIZER(WRITES_MAX);
-static struct budget stored = BUDGET_INITIALIZER(STORED_BYTES_MAX);
-static struct budget local = BUDGET_INITIALIZER(LOCAL_CURSORS_MAX); /* cursors without a row */
+static TAILQ_HEAD(cursor_list, cursor) cursors = TAILQ_HEAD_INITIALIZER(cursors); /* newest first */
+static struct budget local = BUDGET_INITIALIZER(LOCAL_CURSORS_MAX);
 static struct wait_queue write_waiters;
 
 static size_t format_row_key(char key[ROW_KEY_BYTES], uint32_t db, uint64_t cursor)
@@ -58,30 +56,24 @@ static struct cursor *find_cursor(uint64_t id)
     return cursor;
 }
 
-static void set_share(struct cursor *cursor, struct budget *budget, uint64_t amount)
-{
-    charge_release(&cursor->share);
-    cursor->share.budget = budget;
-    charge_force(&cursor->share, amount);
-}
-
-/* A cursor from which all scans have continued is needed only for a retry. */
+/* A used cursor is needed only for a retry. */
 static uint64_t needed_until_ms(const struct cursor *cursor)
 {
-    return cursor->created_ms + (cursor->pending_count > 0 ? CURSOR_TTL_MS : 0);
+    return cursor->created_ms + (cursor->is_used ? 0 : CURSOR_TTL_MS);
 }
 
-/* The heaviest user's least needed cursor. NULL: the budget is not exceeded. */
-static struct cursor *find_excess(struct budget *budget)
+/* The oldest cursor that has a row, or else the heaviest user's least needed one. */
+static struct cursor *find_evictable(void)
 {
-    if (budget_total(budget) <= budget_limit(budget)) {
-        return NULL;
-    }
-    uint64_t account = budget_heaviest(budget);
+    uint64_t account = budget_heaviest(&local);
     struct cursor *least = NULL;
-    for (struct cursor *at = TAILQ_FIRST(&cursors); at != NULL; at = TAILQ_NEXT(at, link)) {
-        if (at->share.budget == budget && at->share.account == account &&
-            (least == NULL || needed_until_ms(at) <= needed_until_ms(least))) {
+    for (struct cursor *at = TAILQ_LAST(&cursors, cursor_list); at != NULL;
+         at = TAILQ_PREV(at, cursor_list, link)) {
+        if (at->has_row) {
+            return at;
+        }
+        if (at->store == NULL && at->share.account == account &&
+            (least == NULL || needed_until_ms(at) < needed_until_ms(least))) {
             least = at;
         }
     }
@@ -91,9 +83,11 @@ static struct cursor *find_excess(struct budget *budget)
 /* It may free the cursor. In a small memory budget, a long position counts as several cursors. */
 static void keep_locally(struct cursor *cursor)
 {
-    set_share(cursor, &local,
-              1 + cursor->memory.amount * LOCAL_CURSORS_MAX / accounting_cache_bytes(SIZE_MAX));
-    for (struct cursor *excess; (excess = find_excess(&local)) != NULL;) {
+    size_t bytes = sizeof(*cursor) + cursor->position.size;
+    charge_force(&cursor->memory, bytes);
+    charge_force(&cursor->share, 1 + bytes * LOCAL_CURSORS_MAX / accounting_cache_bytes(SIZE_MAX));
+    while (budget_total(&local) > LOCAL_CURSORS_MAX) {
+        struct cursor *excess = find_evictable();
         TAILQ_REMOVE(&cursors, excess, link);
         charge_release(&excess->share);
         charge_release(&excess->memory);
@@ -104,7 +98,6 @@ static void keep_locally(struct cursor *cursor)
 static void write_row(void *context)
 {
     struct cursor *cursor = context;
-    struct store *store = cursor->store;
     char key[ROW_KEY_BYTES];
     const struct skv_command put = {.op = SKV_PUT_TTL,
                                     .key = key,
@@ -113,23 +106,11 @@ static void write_row(void *context)
                                     .value_size = cursor->position.size,
                                     .expected = CURSOR_TTL_MS + REUSE_MS};
     struct skv_result result;
-    bool is_stored = store_run(store, &put, 1, &result) == SKV_OK;
-    struct charge slot = cursor->share; /* it also limits the deletions */
-    cursor->share.amount = 0;
-    if (is_stored) {
-        set_share(cursor, &stored, put.key_size + put.value_size);
-    } else {
-        keep_locally(cursor);
-    }
+    cursor->has_row = store_run(cursor->store, &put, 1, &result) == SKV_OK;
+    store_unref(cursor->store);
+    cursor->store = NULL;
+    keep_locally(cursor);
     wait_queue_wake_all(&write_waiters);
-    for (struct cursor *excess; is_stored && (excess = find_excess(&stored)) != NULL;) {
-        const struct skv_command deletion = {
-            .op = SKV_DELETE, .key = key, .key_size = format_row_key(key, excess->db, excess->id)};
-        keep_locally(excess);
-        (void)store_run(store, &deletion, 1, &result); /* otherwise the row expires */
-    }
-    charge_release(&slot);
-    store_unref(store);
 }
 
 /* A repeated scan needs no new rows. */
@@ -138,7 +119,7 @@ static struct cursor *find_reusable(uint64_t account, uint32_t db, struct bytes 
     uint64_t now_ms = loop_monotonic_ms();
     for (struct cursor *at = TAILQ_FIRST(&cursors);
          at != NULL && now_ms - at->created_ms < REUSE_MS; at = TAILQ_NEXT(at, link)) {
-        if (at->share.budget == &stored && at->share.account == account && at->db == db &&
+        if (at->has_row && at->share.account == account && at->db == db &&
             bytes_equal(at->position, position)) {
             return at;
         }
@@ -146,24 +127,10 @@ static struct cursor *find_reusable(uint64_t account, uint32_t db, struct bytes 
     return NULL;
 }
 
-/* Whether the user's latest write was refused or is slow, as at a full disk or quota. */
-static bool writes_fail(uint64_t account)
-{
-    uint64_t now_ms = loop_monotonic_ms();
-    for (const struct cursor *at = TAILQ_FIRST(&cursors);
-         at != NULL && now_ms - at->created_ms < REUSE_MS; at = TAILQ_NEXT(at, link)) {
-        if (at->share.account == account &&
-            (at->share.budget != &writing || now_ms - at->created_ms >= WRITE_WAIT_MS)) {
-            return at->share.budget != &stored;
-        }
-    }
-    return false;
-}
-
 static bool is_being_written(uint64_t id)
 {
     const struct cursor *cursor = find_cursor(id);
-    return cursor != NULL && cursor->share.budget == &writing;
+    return cursor != NULL && cursor->store != NULL;
 }
 
 uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing)
@@ -172,31 +139,25 @@ uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing)
     struct bytes position = bytes_of(listing->position.key, listing->position.size);
     struct cursor *cursor = find_reusable(account, listing->db, position);
     if (cursor != NULL) {
-        cursor->pending_count++;
         return cursor->id;
     }
     struct charge memory = accounting_charge_of(tx_store(tx));
-    if (!accounting_set(&memory, sizeof(*cursor) + position.size)) {
+    if (!accounting_set(&memory, sizeof(*cursor) + position.size + WRITE_BYTES)) {
         tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
     }
     uint64_t id = 1 + rng_seed_from_system() % CURSOR_MAX;
     cursor = mem_alloc(sizeof(*cursor) + position.size);
     *cursor = (struct cursor){.id = id,
                               .db = listing->db,
-                              .pending_count = 1,
+                              .store = store_ref(tx_store(tx)),
                               .created_ms = loop_monotonic_ms(),
-                              .share = {.budget = &writing, .account = account},
+                              .share = {.budget = &local, .account = account},
                               .memory = memory};
     cursor->position = bytes_of(memcpy(cursor + 1, position.data, position.size), position.size);
     /* The client's next call may reach another gateway, so the row should precede the reply. */
-    uint64_t deadline_ms = writes_fail(account) ? 0 : cursor->created_ms + WRITE_WAIT_MS;
+    uint64_t deadline_ms = cursor->created_ms + WRITE_WAIT_MS;
     TAILQ_INSERT_HEAD(&cursors, cursor, link);
-    if (charge_set(&cursor->share, 1)) {
-        cursor->store = store_ref(tx_store(tx));
-        fiber_start_for(account, write_row, cursor);
-    } else {
-        keep_locally(cursor);
-    }
+    fiber_start_for(account, write_row, cursor);
     while (is_being_written(id) && wait_queue_wait(&write_waiters, deadline_ms)) {
     }
     return id;
@@ -216,7 +177,7 @@ bool key_cursor_load(struct tx *tx, uint64_t cursor, struct key_listing *listing
 {
     struct cursor *own = find_cursor(cursor);
     if (own != NULL && own->db == listing->db) {
-        own->pending_count -= own->pending_count > 0;
+        own->is_used = true;
         return set_position(&listing->position, own->position);
     }
     char key[ROW_KEY_BYTES];

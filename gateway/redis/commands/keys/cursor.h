@@ -3,9 +3,8 @@
  *
  *   PREFIX "cursor:" DB ":" CURSOR    the Redis key at which the scan continues
  *
- * Only other gateways need that row, because this one keeps the position in memory. So SCAN ignores
- * a refused write, and lets a slow one finish in the background. The rows count against storage
- * quotas, so a gateway limits their total size. */
+ * The gateway also keeps a limited number of positions in memory, preferably those without a row. So
+ * SCAN ignores a refused write, and lets a slow one finish in the background. */
 #ifndef REDIS_COMMANDS_KEYS_CURSOR_H
 #define REDIS_COMMANDS_KEYS_CURSOR_H
 

@@ -117,11 +117,10 @@ const struct command scan_commands[] = {
     {"randomkey", run_randomkey, 1, COMMAND_READONLY | COMMAND_ALONE,
      .difference = "Successive calls choose from successive ranges of up to 256 keys."},
     {"scan", run_scan, -2, COMMAND_READONLY | COMMAND_ALONE,
-     .difference =
-         "COUNT is at least 100 in the first call, at least 1,000 in later calls, and at "
-         "most 10,000. A cursor works on every gateway for an hour; an unknown cursor is "
-         "an error. A cursor works only on its own gateway, which keeps up to 8,192 such "
-         "cursors, if the user may not write the prefix `redis:cursor:`, at a full disk or "
-         "quota, and beyond 128 KiB of cursors per gateway. Used cursors are dropped first."},
+     .difference = "COUNT is at least 100 in the first call, at least 1,000 in later calls, and at "
+                   "most 10,000. A cursor works on every gateway for an hour; an unknown cursor is "
+                   "an error. If the user may not write the prefix `redis:cursor:`, or at a full "
+                   "disk or quota, a cursor works only on its own gateway, which keeps up to 8,192 "
+                   "and drops used cursors first."},
     {0},
 };

@@ -88,11 +88,16 @@ class Users(secured.SecurityTest):
         author, other = (secured.add_user(name, "scripts") for name in ("author", "other"))
         sha, unowned = self.connect(author)("SCRIPT", "LOAD", "return(1)").decode(), hashlib.sha1(b"return(2)").hexdigest()
         secured.cluster.ctl(f"put redis:script:{unowned} return(2)")
+        self.assertEqual(self.connect(other)("EVALSHA", unowned, 0), 2)  # as version 0.3 stores it
+        for token in (other, secured.tokens["ann"]):
+            self.assert_error(self.connect(token)("EVALSHA", sha, 0), "^NOSCRIPT No matching script")
         commands = [("SCRIPT", "EXISTS", sha, unowned), ("SCRIPT", "FLUSH"), ("SCRIPT", "EXISTS", sha, unowned)]
         self.assertEqual(self.connect(other).pipeline(commands), [[0, 1], "OK", [0, 0]])
         self.assertEqual(secured.cluster.ctl(f"get redis:script:user:b1d22be93637be59:{sha}"), "return(1)")  # a stored format
         self.start()
-        self.assertEqual(self.connect(author, self.server).pipeline(commands), [[1, 0], "OK", [0, 0]])
+        rotated = secured.cluster.ctl("user token author")
+        secured.cluster.await_rules()
+        self.assertEqual(self.connect(rotated, self.server).pipeline([("EVALSHA", sha, 0), *commands]), [1, [1, 0], "OK", [0, 0]])
 
     def test_scripts_without_keys_are_rate_limited(self):
         token = secured.add_user("limited")
@@ -106,6 +111,22 @@ class Users(secured.SecurityTest):
             return "operations per second" in str([client.read() for client in clients])
 
         wait_until(is_refused, "the limit applies")
+
+    def test_cursors_without_rows_are_evicted_fairly(self):
+        self.server = self.enterContext(secured.gateway_as("root", "--memory=64MiB"))
+        ann, viewer = self.login("ann"), self.login("viewer")
+        keys = [f"shop:scan:{i:03000}" for i in range(150)]
+        ann.pipeline([("SET", key, 1) for key in keys])
+        self.addCleanup(ann, "DEL", *keys)
+
+        def scan(client, cursor=0):
+            return client("SCAN", cursor, "MATCH", "shop:scan:?")
+
+        paused = scan(ann)[0]
+        cursors = [scan(viewer)[0] for _ in range(600)]
+        self.assert_error(scan(viewer, cursors[0]), "cursor")
+        self.assertIsInstance(scan(viewer, cursors[-1]), list)
+        self.assertIsInstance(scan(ann, paused), list)
 
     def test_channels_need_permission(self):
         ann, viewer = self.start()

@@ -56,6 +56,12 @@ class MemoryBudget(unittest.TestCase):
         self.assertEqual(client("AUTH", tokens[user]), "OK")
         return client
 
+    def connect_to_other_gateway(self):
+        gateway = self.clients.enter_context(Gateway(SimpleNamespace(environment=cluster.environment("root"))))
+        client = self.clients.enter_context(gateway.client())
+        self.assertEqual(client("AUTH", tokens["heavy"]), "OK")
+        return client
+
     def status(self, name):
         return int(re.search(rf"{name}:\s*(\d+)", (self.proc / "status").read_text())[1]) * 1024
 
@@ -85,15 +91,30 @@ class MemoryBudget(unittest.TestCase):
         self.assertEqual(self.heavy("SET", "third", value), "OK")
         self.assertTrue(self.heavy.pipeline([("PING",), ("GET", "third"), ("DEL", "third")]) == ["PONG", value, 1])
 
-    def test_cursors_are_charged_and_store_little(self):
+    def test_cursors_are_charged_and_work_on_every_gateway(self):
         self.heavy.pipeline([("SET", f"scan:{i:03000}", 1) for i in range(150)])
         paused = self.heavy("SCAN", 0, "MATCH", "scan:*")[0]
         self.assertEqual(self.heavy("SCAN", 0, "MATCH", "scan:*")[0], paused)
-        for count in range(200, 1400, 12):
-            self.heavy("SCAN", self.heavy("SCAN", 0, "MATCH", "scan:*", "COUNT", count)[0], "MATCH", "none")
+        cursors = [self.heavy("SCAN", 0, "MATCH", "scan:*", "COUNT", count)[0] for count in range(200, 1400, 12)]
         wait_until(lambda: self.charged() > 250_000, "the cursors are charged")
-        wait_until(lambda: len(cluster.ctl("ls redis:cursor:").split()) * 3000 < 128 * 1024, "used cursors are deleted")
-        self.assertIn(paused.decode(), cluster.ctl("ls redis:cursor:"))
+        other = self.connect_to_other_gateway()
+        for cursor in (paused, *cursors):
+            self.assertIsInstance(other("SCAN", cursor, "MATCH", "none"), list)
+
+    def test_other_gateways_subscriptions_are_charged_and_limited(self):
+        def subscribe(numbers):
+            other.send("SUBSCRIBE", *(f"{number:04000}" for number in numbers))
+            self.assertEqual([other.read()[2] - 1 for _ in numbers], list(numbers))
+
+        other = self.connect_to_other_gateway()
+        subscribe(range(500))
+        wait_until(lambda: self.light("PUBSUB", "NUMSUB", "0" * 4000)[1] == 1, "they are counted")
+        wait_until(lambda: self.charged() > 3 * MIB, "they are charged")
+        subscribe(range(500, 2500))
+        wait_until(lambda: "redis.subscribers_not_counted" in self.gateway.log(), "they exceed the limit")
+        self.assertEqual([self.light("PUBLISH", "0" * 4000, "sent"), other.read()[2]], [0, b"sent"])
+        other.close()
+        wait_until(lambda: not cluster.ctl("ls redis:{channels}#"), "their rows are deleted")
 
     def test_a_connection_may_idle_before_auth(self):
         client = self.clients.enter_context(self.gateway.client())
