@@ -81,7 +81,7 @@ set(json_wraps clock_system rng_seed_from_system rpc_server_add_unary rpc_call_c
     rpc_channel_create)
 set(enrollment_wraps agent__wake controller_client_call controller_client_call_wait PKCS5_PBKDF2_HMAC)
 set(placement_wraps node_propose node_read node_status thread_start condition_wait_for pthread_cond_wait rpc_call_account rpc_call_is_abandoned)
-set(heartbeat_wraps controller_client_create controller_client_call_wait child_find_programs child_read_settings node_backups_report node_backups_follow worker_create
+set(heartbeat_wraps controller_client_create controller_client_call_wait child_find_programs child_read_settings node_backups_report node_backups_follow node_backups_has_runner worker_create
     vfs_make_dirs issuer_save rpc_reload_tls)
 foreach(wraps json_wraps enrollment_wraps heartbeat_wraps placement_wraps)
     list(TRANSFORM ${wraps} PREPEND "-Wl,--wrap=")

@@ -83,6 +83,13 @@ void __wrap_node_backups_follow(struct node_backups *backups, json_t *reply)
     (void)reply;
 }
 
+bool __wrap_node_backups_has_runner(const struct node_backups *backups);
+bool __wrap_node_backups_has_runner(const struct node_backups *backups)
+{
+    (void)backups;
+    return false;
+}
+
 int __wrap_worker_create(struct worker **out);
 int __wrap_worker_create(struct worker **out)
 {
