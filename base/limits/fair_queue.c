@@ -61,15 +61,25 @@ static void drop_settled_lanes(struct fair_queue *queue)
 
 struct fair_item *fair_queue_pop(struct fair_queue *queue)
 {
+    return fair_queue_pop_ready(queue, NULL, NULL);
+}
+
+struct fair_item *fair_queue_pop_ready(struct fair_queue *queue, fair_ready_fn is_ready,
+                                       const void *context)
+{
+    if (queue->count == 0) {
+        fair_queue_deinit(queue);
+        return NULL;
+    }
     struct fair_lane *next = NULL;
     for (size_t i = 0; i < queue->lanes.count; i++) {
         struct fair_lane *lane = queue->lanes.items[i];
-        if (!TAILQ_EMPTY(&lane->items) && (next == NULL || lane->bill < next->bill)) {
+        if (!TAILQ_EMPTY(&lane->items) && (next == NULL || lane->bill < next->bill) &&
+            (is_ready == NULL || is_ready(context, lane->account))) {
             next = lane;
         }
     }
     if (next == NULL) {
-        fair_queue_deinit(queue);
         return NULL;
     }
     struct fair_item *item = TAILQ_FIRST(&next->items);

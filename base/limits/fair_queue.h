@@ -8,6 +8,7 @@
 
 #include "base/containers/array.h"
 
+#include <stdbool.h>
 #include <stdint.h>
 #include <sys/queue.h>
 
@@ -31,6 +32,10 @@ void fair_queue_deinit(struct fair_queue *queue);
 void fair_queue_push(struct fair_queue *queue, struct fair_item *item);
 /* NULL: the queue is empty. It bills 1, so accounts take turns if the caller bills nothing. */
 struct fair_item *fair_queue_pop(struct fair_queue *queue);
+/* The same, but skips the accounts for which `is_ready` is false. NULL: no other has an item. */
+typedef bool (*fair_ready_fn)(const void *context, uint64_t account);
+struct fair_item *fair_queue_pop_ready(struct fair_queue *queue, fair_ready_fn is_ready,
+                                       const void *context);
 void fair_queue_remove(struct fair_queue *queue, struct fair_item *item);
 /* Records what a popped item has cost, in any fixed unit, such as nanoseconds or bytes. */
 void fair_queue_bill(struct fair_queue *queue, uint64_t account, uint64_t cost);
