@@ -1,4 +1,5 @@
-/* A queue of jobs and one thread. */
+/* See worker.h. A job goes to the first idle thread, so a light load keeps one thread's caches warm.
+ * Invariant: while a thread is idle, every queued job's account is at its limit of threads. */
 #include "base/threads/worker.h"
 
 #include "base/assert.h"
@@ -16,15 +17,23 @@ METRIC(background_rests_count, COUNTER,
 
 #define REST_MAX_NS (200 * NS_PER_MS) /* and so much later it ends when it is told to */
 
+struct worker_thread {
+    struct worker *worker;
+    pthread_t id;
+    pthread_cond_t changed;
+    struct job *job; /* NULL: idle */
+};
+
 struct worker {
-    pthread_t thread;
     bool gives_way;
+    uint32_t account_threads;
     struct budget slots;
     struct budget own_slots; /* separate, so that clients cannot use them up */
-    pthread_cond_t changed;
-    pthread_mutex_t mutex; /* guards the rest */
+    pthread_mutex_t mutex;   /* guards the rest */
     struct fair_queue jobs;
     bool stopping;
+    uint32_t thread_count;
+    struct worker_thread threads[];
 };
 
 struct job {
@@ -56,45 +65,79 @@ static void run_slice(struct worker *worker, struct job *job)
     }
 }
 
+/* fair_ready_fn */
+static bool is_below_limit(const void *context, uint64_t account)
+{
+    const struct worker *worker = context;
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < worker->thread_count; i++) {
+        const struct job *job = worker->threads[i].job;
+        count += job != NULL && job->item.account == account;
+    }
+    return count < worker->account_threads;
+}
+
+/* With the mutex held. False: the thread is idle. */
+static bool assign_job(struct worker_thread *thread)
+{
+    thread->job = NULL; /* its last job no longer counts */
+    struct fair_item *item =
+        fair_queue_pop_ready(&thread->worker->jobs, is_below_limit, thread->worker);
+    thread->job = item != NULL ? item->context : NULL;
+    return item != NULL;
+}
+
+/* With the mutex held. */
+static void dispatch(struct worker *worker)
+{
+    uint32_t i = 0;
+    while (i < worker->thread_count && worker->threads[i].job != NULL) {
+        i++;
+    }
+    if (i < worker->thread_count && assign_job(&worker->threads[i])) {
+        pthread_cond_signal(&worker->threads[i].changed);
+    }
+}
+
 static void *worker_run(void *context)
 {
-    struct worker *worker = context;
+    struct worker_thread *thread = context;
+    struct worker *worker = thread->worker;
     if (worker->gives_way) {
         thread_give_way();
     }
     pthread_mutex_lock(&worker->mutex);
-    while (!worker->stopping || worker->jobs.count > 0) {
-        struct fair_item *item = fair_queue_pop(&worker->jobs);
-        if (item != NULL) {
-            run_slice(worker, item->context);
+    while (!worker->stopping || thread->job != NULL) {
+        if (thread->job != NULL) {
+            run_slice(worker, thread->job);
+            (void)assign_job(thread);
         } else {
-            pthread_cond_wait(&worker->changed, &worker->mutex);
+            pthread_cond_wait(&thread->changed, &worker->mutex);
         }
     }
     pthread_mutex_unlock(&worker->mutex);
     return NULL;
 }
 
-static void release(struct worker *worker)
+static int create(struct worker_pool_size size, bool gives_way, struct worker **out)
 {
-    fair_queue_deinit(&worker->jobs);
-    pthread_cond_destroy(&worker->changed);
-    pthread_mutex_destroy(&worker->mutex);
-    free(worker);
-}
-
-static int create(bool gives_way, struct worker **out)
-{
-    struct worker *worker = mem_calloc(1, sizeof(*worker));
+    struct worker *worker =
+        mem_calloc(1, sizeof(*worker) + size.threads * sizeof(*worker->threads));
     worker->gives_way = gives_way;
+    worker->account_threads = size.account_threads;
     worker->slots = (struct budget)BUDGET_INITIALIZER(WORKER_JOBS_MAX);
     worker->own_slots = (struct budget)BUDGET_INITIALIZER(WORKER_JOBS_MAX);
-    pthread_cond_init(&worker->changed, NULL);
     pthread_mutex_init(&worker->mutex, NULL);
-    int error = thread_start(&worker->thread, "kv-worker", worker_run, worker);
-    if (error != 0) {
-        release(worker);
-        return error;
+    for (; worker->thread_count < size.threads; worker->thread_count++) {
+        struct worker_thread *thread = &worker->threads[worker->thread_count];
+        thread->worker = worker;
+        pthread_cond_init(&thread->changed, NULL);
+        int error = thread_start(&thread->id, "kv-worker", worker_run, thread);
+        if (error != 0) {
+            pthread_cond_destroy(&thread->changed);
+            worker_destroy(worker);
+            return error;
+        }
     }
     *out = worker;
     return 0;
@@ -102,12 +145,19 @@ static int create(bool gives_way, struct worker **out)
 
 int worker_create(struct worker **out)
 {
-    return create(false, out);
+    return create((struct worker_pool_size){1, 1}, false, out);
+}
+
+int worker_create_pool(struct worker_pool_size size, struct worker **out)
+{
+    ASSERT_CMP(size.account_threads, >, 0);
+    ASSERT_CMP(size.account_threads, <, size.threads);
+    return create(size, false, out);
 }
 
 int worker_create_background(struct worker **out)
 {
-    return create(true, out);
+    return create((struct worker_pool_size){1, 1}, true, out);
 }
 
 int worker_add(struct worker *worker, worker_job_fn run, void *context)
@@ -129,7 +179,7 @@ int worker_add_for(struct worker *worker, uint64_t account, worker_job_fn run, v
     int error = worker->stopping ? ERR_SHUTDOWN : charge_set(&job->slot, 1) ? 0 : ERR_BUSY;
     if (error == 0) {
         fair_queue_push(&worker->jobs, &job->item);
-        pthread_cond_signal(&worker->changed);
+        dispatch(worker);
     } else {
         free(job);
     }
@@ -144,9 +194,17 @@ void worker_destroy(struct worker *worker)
     }
     pthread_mutex_lock(&worker->mutex);
     worker->stopping = true;
-    pthread_cond_signal(&worker->changed);
+    for (uint32_t i = 0; i < worker->thread_count; i++) {
+        pthread_cond_signal(&worker->threads[i].changed);
+    }
     pthread_mutex_unlock(&worker->mutex);
-    int failed = pthread_join(worker->thread, NULL);
-    ASSERT(failed == 0);
-    release(worker);
+    for (uint32_t i = 0; i < worker->thread_count; i++) {
+        int failed = pthread_join(worker->threads[i].id, NULL);
+        ASSERT(failed == 0);
+        pthread_cond_destroy(&worker->threads[i].changed);
+    }
+    ASSERT_CMP(worker->jobs.count, ==, 0);
+    fair_queue_deinit(&worker->jobs);
+    pthread_mutex_destroy(&worker->mutex);
+    free(worker);
 }

@@ -1,6 +1,6 @@
-/* One thread for jobs that read the disk, or take long for another reason, and must not keep the thread that asks for
- * them: most of all one of rpc's. Accounts (base/limits/budget.h) get equal shares of its time. An account's jobs run
- * in order; a long one does a slice and goes behind the others again. */
+/* Runs jobs that read the disk, or take long for another reason, so that they do not block an RPC thread.
+ * Accounts (base/limits/budget.h) get equal shares of the time. An account's jobs start in order; a long one
+ * runs a slice and is queued again. A worker has one thread, unless it is a pool. */
 #ifndef BASE_WORKER_H
 #define BASE_WORKER_H
 
@@ -17,6 +17,13 @@ enum { WORKER_JOBS_MAX = 1024, WORKER_RESTS_TIMES = 2 };
 typedef bool (*worker_job_fn)(void *context, bool stopping);
 
 int worker_create(struct worker **out) MUST_USE; /* gives */
+/* For slices that may be slow. An account runs on at most `account_threads` at once, which must leave some
+ * for the others. The slices of one job never overlap, but may change threads. gives *out */
+struct worker_pool_size {
+    uint32_t threads;
+    uint32_t account_threads;
+};
+int worker_create_pool(struct worker_pool_size size, struct worker **out) MUST_USE;
 /* One whose jobs nobody waits for: see thread_give_way. After each slice of a long one it rests WORKER_RESTS_TIMES as
  * long as that took. gives *out */
 int worker_create_background(struct worker **out) MUST_USE;
