@@ -240,6 +240,8 @@ struct kv_row_view {
     uint64_t filed_ms;
     struct store_value pinned;
 };
+/* Sets `filed_ms`, and hides the row if it has expired. */
+void kv__row_apply_ttl(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out);
 /* An error is the store's. kv__row_release wants every view that was filled. */
 int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
                 struct kv_row_view *out);

@@ -4,8 +4,7 @@
 
 #include "base/mutant.h"
 
-/* A row with an end: there or gone by the machine's time. */
-static void judge_end(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
+void kv__row_apply_ttl(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
 {
     out->filed_ms = out->row.end_ms;
     if (kv__has_ended(machine, shard, out->row.end_ms)) {
@@ -28,7 +27,7 @@ static int decode_pinned(const struct kv_machine *machine, uint32_t shard, struc
     int error = data_row_decode(out->pinned.bytes, &out->row);
     count_read(machine, &out->row);
     if (error == 0 && out->row.end_ms != 0) {
-        judge_end(machine, shard, out);
+        kv__row_apply_ttl(machine, shard, out);
     }
     return error;
 }
@@ -45,7 +44,7 @@ int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
             (struct data_row){.version = row->version, .end_ms = row->end_ms, .value = row->value};
         count_read(machine, &out->row);
         if (row->end_ms != 0) {
-            judge_end(machine, shard, out);
+            kv__row_apply_ttl(machine, shard, out);
         }
         return 0;
     }

@@ -151,7 +151,10 @@ static void take_pinned_versions(struct snapshot_call *call, uint64_t moment)
 /* takes `call`, whose entry at `index` is applied */
 static void finish_validation(struct snapshot_call *call, int error, uint64_t index)
 {
-    struct kv_machine *machine = call->service->options.machine;
+    enum { SLOW_MS = 3, OFFLOAD_FACTOR = 8 };
+    struct kv_service *service = call->service;
+    struct kv_machine *machine = service->options.machine;
+    uint64_t begun_ms = node_log_time(service->options.node);
     if (error == 0 && call->request.keys.count > 0) {
         error = service__check_call(call->call, KV_VIEW_PAGE_BYTES);
     }
@@ -165,19 +168,26 @@ static void finish_validation(struct snapshot_call *call, int error, uint64_t in
     }
     deferral_end(call->service->deferral, call->request.id);
     finish(call, error, NULL);
+    uint64_t now_ms = node_log_time(service->options.node);
+    if (now_ms >= begun_ms + SLOW_MS) {
+        service->offload_until_ms = now_ms + OFFLOAD_FACTOR * (now_ms - begun_ms);
+    }
 }
 
 static bool validate_job(void *context, bool stopping)
 {
-    finish_validation(context, stopping ? ERR_SHUTDOWN : 0, 0);
+    struct snapshot_call *call = context;
+    int error =
+        stopping ? ERR_SHUTDOWN
+                 : service__reauthorize(call->service, call->call, METHOD_KV_SNAPSHOT, call->owner);
+    finish_validation(call, error, 0);
     return true;
 }
 
 /* Keys are read at once, before further writes can conflict. After a slow read, they are read for a
- * while on the worker, which accounts share fairly, and which takes turns with the apply thread. */
+ * while on the worker, where they do not delay the apply thread. */
 static void validated(void *context, int error, struct raft_position position, struct bytes result)
 {
-    enum { SLOW_MS = 3, OFFLOAD_FACTOR = 8 };
     struct snapshot_call *call = context;
     struct kv_service *service = call->service;
     call->response.conflict =
@@ -190,10 +200,6 @@ static void validated(void *context, int error, struct raft_position position, s
         }
     }
     finish_validation(call, error, position.index);
-    uint64_t now_ms = node_log_time(service->options.node);
-    if (now_ms >= begun_ms + SLOW_MS) {
-        service->offload_until_ms = now_ms + OFFLOAD_FACTOR * (now_ms - begun_ms);
-    }
 }
 
 /* PIN and RENEW close the barrier (kv_barrier.h); the others are for older replicas. */

@@ -517,25 +517,55 @@ static bool has_changed(const struct kv_machine *machine, const struct barrier_s
            (row->filed_ms != 0 && txn_table_lock(&machine->txns, shard->shard, key) != TXN_FREE);
 }
 
+struct fetched_rows {
+    ARRAY(struct kv_row_view) list; /* of the request's first keys; TTLs are not applied */
+};
+
+/* Reads a page without the apply lock. The rows count only if the barrier is intact afterward. */
+static int fetch_rows(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                      struct fetched_rows *out)
+{
+    struct kv_table *table = kv_machine_table(machine);
+    uint32_t count = table->shard_count > 0 ? request->keys.count : 0;
+    size_t read_bytes = 0;
+    size_t reply_bytes = 0;
+    int error = 0;
+    for (uint32_t i = 0; i < count && error == 0 && read_bytes < VALIDATE_READ_BYTES_MAX &&
+                         reply_bytes <= VALUE_BYTES_MAX;
+         i++) {
+        struct bytes key = request->keys.items[i];
+        struct store_key store_key;
+        struct kv_row_view row = {0};
+        key_of_data(shard_of_key(key, table->shard_count), key, &store_key);
+        error = machine->store.ops->get(machine->store.store, NULL, store_key_view(&store_key),
+                                        &row.pinned);
+        row.found = error == 0;
+        error = row.found                ? data_row_decode(row.pinned.bytes, &row.row)
+                : error == ERR_NOT_FOUND ? 0
+                                         : error;
+        read_bytes += row.pinned.bytes.size;
+        reply_bytes += row.row.version != request->known_versions.items[i] ? row.row.value.size : 0;
+        ARRAY_PUSH(&out->list, row);
+    }
+    kv_table_unref(table);
+    return error;
+}
+
 /* Reads past the locks of prepared transactions: the client has seen that those are undecided. */
 static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
-                     const struct msg_snapshot_request *request, struct msg_snapshot_response *out,
-                     struct buf *values)
+                     const struct msg_snapshot_request *request, const struct fetched_rows *rows,
+                     struct msg_snapshot_response *out, struct buf *values)
 {
     bool fits = true;
-    size_t read_bytes = 0;
-    for (uint32_t i = 0; i < request->keys.count && fits && !out->conflict; i++) {
+    for (uint32_t i = 0; i < rows->list.count && fits && !out->conflict; i++) {
         struct bytes key = request->keys.items[i];
         if (barrier->key_count == 0 || !has_key(barrier, key)) {
             return ERR_INVALID;
         }
         const struct barrier_shard *shard =
             find_shard(barrier, shard_of_key(key, machine->shard_count));
-        struct kv_row_view row;
-        int error = kv__row_get(machine, shard->shard, key, &row);
-        if (error != 0) {
-            return error;
-        }
+        struct kv_row_view row = rows->list.items[i];
+        kv__row_apply_ttl(machine, shard->shard, &row);
         bool known = row.row.version == request->known_versions.items[i];
         struct bytes value = known ? BYTES_EMPTY : row.row.value;
         out->conflict = has_changed(machine, shard, key, &row);
@@ -545,9 +575,6 @@ static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
             msg_views_add(&out->values, bytes_of(NULL, value.size));
             buf_append_bytes(values, value);
         }
-        read_bytes += row.pinned.bytes.size;
-        fits = fits && read_bytes < VALIDATE_READ_BYTES_MAX;
-        kv__row_release(machine, &row);
     }
     msg_views_place(&out->values, values);
     return 0;
@@ -609,8 +636,9 @@ bool kv_barrier_has_conflict(struct kv_machine *machine, const struct msg_snapsh
     return !intact;
 }
 
-int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_request *request,
-                        struct msg_snapshot_response *out, struct buf *values)
+static int validate(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                    const struct fetched_rows *rows, struct msg_snapshot_response *out,
+                    struct buf *values)
 {
     struct barrier_set *set = &machine->barriers;
     /* Nothing is applied while the barrier is out of the set, so it misses nothing. */
@@ -621,7 +649,7 @@ int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_re
     int error = 0;
     out->conflict = !is_intact(barrier, request) || !is_served_throughout(machine, barrier);
     if (!out->conflict) {
-        error = request->keys.count > 0 ? read_keys(machine, barrier, request, out, values)
+        error = request->keys.count > 0 ? read_keys(machine, barrier, request, rows, out, values)
                                         : read_versions(machine, barrier, request, out);
     }
     if (error == 0 && !out->conflict &&
@@ -633,6 +661,21 @@ int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_re
         barrier_destroy(barrier);
     }
     kv__apply_unlock(machine);
+    return error;
+}
+
+int kv_barrier_validate(struct kv_machine *machine, const struct msg_snapshot_request *request,
+                        struct msg_snapshot_response *out, struct buf *values)
+{
+    struct fetched_rows rows = {0};
+    kv__gate_wait(machine);
+    int error = fetch_rows(machine, request, &rows);
+    error = error != 0 ? error : validate(machine, request, &rows, out, values);
+    for (size_t i = 0; i < rows.list.count; i++) {
+        kv__row_release(machine, &rows.list.items[i]);
+    }
+    ARRAY_DEINIT(&rows.list);
+    kv__gate_leave(machine);
     return error;
 }
 

@@ -3,6 +3,7 @@
 
 #include "proto/fill_rows.h"
 #include "proto/shard_hash.h"
+#include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/machine/read/kv_view.h"
 
@@ -158,6 +159,34 @@ static void put_with_ttl(struct fixture *f, uint64_t ttl_ms)
 }
 
 /* ---- keys ---- */
+
+static struct fixture *racing;
+static const struct store_ops *plain_ops;
+
+/* store_ops.get */
+static int get_then_write(void *store, const struct store_view *view, struct bytes key,
+                          struct store_value *out)
+{
+    struct kv_machine *machine = racing->machine;
+    machine->store.ops = plain_ops;
+    int error = plain_ops->get(store, view, key, out);
+    assert_int_equal(pthread_mutex_trylock(&machine->apply_mutex), 0);
+    pthread_mutex_unlock(&machine->apply_mutex);
+    put_with_ttl(racing, 1000);
+    return error;
+}
+
+static void test_validation_reads_without_the_apply_lock_and_detects_a_write(void **state)
+{
+    racing = *state;
+    want_key(racing, racing->read);
+    observe(racing);
+    plain_ops = racing->machine->store.ops;
+    struct store_ops ops = *plain_ops;
+    ops.get = get_then_write;
+    racing->machine->store.ops = &ops;
+    assert_false(is_valid(racing));
+}
 
 static void test_keys_unchanged_are_read(void **state)
 {
@@ -700,6 +729,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
     const struct CMUnitTest tests[] = {
         TEST(test_keys_unchanged_are_read),
+        TEST(test_validation_reads_without_the_apply_lock_and_detects_a_write),
         TEST(test_key_created_and_deleted_conflicts),
         TEST(test_key_prepared_before_is_listed_and_read_past),
         TEST(test_key_prepared_after_conflicts),
