@@ -140,6 +140,9 @@ static bool make_job(void *context, bool stopping)
     const struct kv_service_options *options = &fill->service->options;
     const char *why = NULL;
     int error = stopping ? ERR_SHUTDOWN : service__check_call(fill->call, 0);
+    error = error != 0
+                ? error
+                : service__reauthorize(fill->service, fill->call, METHOD_KV_FILL, fill->owner);
     error = error != 0 ? error : check_rows(fill, &why);
     if (error == ERR_INVALID && fill->request.rows.size == 0) {
         fill->version_below = kv_machine_shard_version(options->machine, fill->request.shard) + 1;

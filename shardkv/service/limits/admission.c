@@ -5,6 +5,7 @@
 #include "base/limits/budget.h"
 #include "base/min_max.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/service/limits/cut_block.h"
 
 #include <stdatomic.h>
@@ -241,13 +242,30 @@ static void report_error(const struct ticket *ticket, int error)
     }
 }
 
+/* A cut block that ignored a snapshot's pause would make it fail until the block's last part. */
+static bool is_paused(const struct ticket *ticket)
+{
+    const struct admission *admission = ticket->lane->admission;
+    struct block_reader rest = ticket->cut->rest;
+    const struct kv_write_time time = {.now_ms = node_log_time(admission->node),
+                                       .age_ms = rest.header.age_ms};
+    struct op op;
+    while (time.now_ms < kv_barriers_pause_until(admission->machine) &&
+           block_next(&rest, &op) == 0) {
+        if (kv_barriers_pause(admission->machine, &op, time)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* takes `ticket` if it returns true. Otherwise the request has been answered. */
 static bool start(struct ticket *ticket)
 {
     struct admission_request *request = &ticket->request;
     int error = ticket->lane->admission->stopped ? ERR_SHUTDOWN : 0;
     if (error == 0 && ticket->cut != NULL) {
-        error = request->may_continue(request->context) ? 0 : ERR_BUSY;
+        error = request->may_continue(request->context) && !is_paused(ticket) ? 0 : ERR_BUSY;
     } else if (error == 0 && !request->check(request)) {
         return false;
     }
