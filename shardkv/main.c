@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/rng.h"
 #include "base/rpc/openssl_exit.h"
+#include "base/threads/cpu_count.h"
 #include "client/controller/controller_client.h"
 #include "node/agent.h"
 #include "raft/replica/storage/damage.h"
@@ -56,6 +57,7 @@ struct program {
     struct worker *worker;
     struct worker *watch_worker;
     struct worker *write_worker;
+    struct worker *hash_worker;
     struct worker *move_worker;  /* of its own: a frozen shard must not wait behind scans, */
     struct worker *count_worker; /* nor behind the sums of others that are served */
     struct comparer *comparer;
@@ -387,9 +389,16 @@ static enum server_exit open_node(struct program *program)
 
 static enum server_exit open_services(struct program *program)
 {
-    int error = worker_create(&program->worker);
+    /* One account's scans leave half of the cores to others. */
+    const struct worker_pool_size readers = {
+        .threads = 3 * ACCOUNT_READ_THREADS_MAX,
+        .account_threads =
+            cpu_count() >= 2 * ACCOUNT_READ_THREADS_MAX ? ACCOUNT_READ_THREADS_MAX : 1};
+    const struct worker_pool_size writers = {.threads = 3, .account_threads = 1};
+    int error = worker_create_pool(readers, &program->worker);
     error = error != 0 ? error : worker_create(&program->watch_worker);
-    error = error != 0 ? error : worker_create(&program->write_worker);
+    error = error != 0 ? error : worker_create_pool(writers, &program->write_worker);
+    error = error != 0 ? error : worker_create(&program->hash_worker);
     error = error != 0 ? error : worker_create(&program->move_worker);
     error = error != 0 ? error : worker_create_background(&program->count_worker);
     error = error != 0 ? error
@@ -415,6 +424,7 @@ static enum server_exit open_services(struct program *program)
             .worker = program->worker,
             .watch_worker = program->watch_worker,
             .write_worker = program->write_worker,
+            .hash_worker = program->hash_worker,
             .comparer = program->comparer,
             .reclaimer = program->reclaimer,
             .clock = clock_system(),
@@ -515,6 +525,7 @@ static void close_all(struct program *program)
     worker_destroy(program->worker);
     worker_destroy(program->watch_worker);
     worker_destroy(program->write_worker);
+    worker_destroy(program->hash_worker);
     worker_destroy(program->move_worker);
     worker_destroy(program->count_worker);
     struct scrubber *scrubber = atomic_load(&program->scrubber);

@@ -2,7 +2,7 @@
  * Deterministic: everything in the store but the row `ma` follows from the commands of the log
  * alone, however they are grouped into batches.
  *
- * Threads. apply, restore and kv_machine_read... on the apply thread; flush, snapshots and hash on the
+ * Threads. apply, restore and kv_machine_read... on the apply thread; flush and snapshots on the
  * background thread; all others on any thread, but where it says otherwise.
  *
  * Invariants.

@@ -206,11 +206,12 @@ static void finish_group(struct scan *scan, struct kv_group_scan *group)
 static bool group_scan_job(struct scan *scan, int error)
 {
     struct kv_service *service = scan->service;
-    if (service->scan_hints == NULL) {
-        service->scan_hints = kv_scan_hints_create();
-    }
     if (scan->group == NULL) {
-        if (!charge_set(&scan->group_slot, 1)) {
+        /* A scan waits only if its thread can advance another of the account. Otherwise it would spin. */
+        if (budget_held(scan->group_slot.budget, scan->group_slot.account) <
+            ACCOUNT_READ_THREADS_MAX) {
+            charge_force(&scan->group_slot, 1);
+        } else if (!charge_set(&scan->group_slot, 1)) {
             return false;
         }
         scan->group =

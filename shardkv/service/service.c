@@ -66,6 +66,7 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     }
     pthread_mutex_init(&service->mutex, NULL);
     service->watch = create_watch(service);
+    service->scan_hints = kv_scan_hints_create();
     service->brakes = brakes_create();
     service->deferral = deferral_create(options->node, options->rpc, options->clock);
     service->admission =

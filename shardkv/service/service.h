@@ -25,11 +25,13 @@ struct kv_service_options {
     struct node *node;
     struct kv_machine *machine;
     struct rpc *rpc;       /* for timers; NULL: snapshots defer no writes (deferral.h) */
-    struct worker *worker; /* for what reads the disk */
-    /* Of its own, so that those who watch keys do not wait for the disk; NULL: `worker` does. */
+    struct worker *worker; /* for what reads the disk; may be a pool */
+    /* Of its own, so that those who watch keys do not wait for the disk; one thread. NULL: `worker` does. */
     struct worker *watch_worker;
-    /* The same for writes that wait in limits/admission.h. */
+    /* Checks queued writes (limits/admission.h), which must not wait for their account's scans. NULL: `worker` does. */
     struct worker *write_worker;
+    struct worker
+        *hash_worker; /* for Status.with_hash, which reads every row; NULL: `worker` does */
     uint32_t watches_max;      /* 0: WATCHES_MAX */
     struct comparer *comparer; /* destroyed after the worker, and before the service */
     struct reclaimer *reclaimer; /* space/reclaimer.h; NULL: Admin.Compact is refused */
@@ -45,6 +47,7 @@ struct kv_service_options {
 };
 
 enum {
+    ACCOUNT_READ_THREADS_MAX = 2, /* of options.worker */
     /* blocks of one stream without an answer; over it the stream is not read */
     STREAM_BLOCKS_MAX = 256,
     STREAM_BYTES_MAX = 32 * 1024 * 1024, /* their bytes */

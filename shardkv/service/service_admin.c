@@ -3,10 +3,12 @@
  * turn between. And Admin.KnownRoles. */
 #include "shardkv/service/service_internal.h"
 
-#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "proto/methods.h"
+#include "server/auth/auth.h"
+#include "shardkv/machine/checksum/kv_hash.h"
 #include "shardkv/service/checksum/scrubber.h"
+#include "shardkv/store/store_failure.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -24,7 +26,7 @@ struct status_call {
     struct kv_service *service;
     struct rpc_call *call;
     struct msg_status_response *response;
-    struct charge memory; /* of `response`, while shards are being sized */
+    struct charge memory; /* of `response`, while a worker has it */
     bool with_hash;
     uint32_t next_shard;
     uint32_t sized;
@@ -48,16 +50,40 @@ static void status_finish(struct status_call *status, int error)
     free(status);
 }
 
-/* Background thread of the node. A hash that could not be made is not an error of the rest:
- * state_hash stays 0. */
-static void hash_done(void *context, int error, uint64_t hash, struct raft_position position)
+/* kv_hash_check_fn */
+static int check_call(void *call)
+{
+    return service__check_call(call, 0);
+}
+
+static bool hash_job(void *context, bool stopping)
 {
     struct status_call *status = context;
+    struct raft_position position = {0};
+    uint64_t hash = 0;
+    int error = stopping ? ERR_SHUTDOWN : check_call(status->call);
+    error = error != 0 ? error
+                       : kv_machine_hash(status->service->options.machine, check_call, status->call,
+                                         &hash, &position);
     if (error == 0) {
         status->response->state_hash = hash;
         status->response->state_hash_applied = position.index;
     }
-    status_finish(status, error == ERR_SHUTDOWN ? error : 0);
+    status_finish(status, error == ERR_CORRUPT ? store_failure_stop(error, "hash") : error);
+    return true;
+}
+
+/* takes `status` */
+static void run_on(struct worker *worker, worker_job_fn job, struct status_call *status)
+{
+    size_t bytes = sizeof(*status->response) +
+                   status->response->cluster_shards * sizeof(*status->response->shards);
+    int error = charge_set(&status->memory, bytes)
+                    ? worker_add_for(worker, status->memory.account, job, status)
+                    : ERR_BUSY;
+    if (error != 0) {
+        status_finish(status, error);
+    }
 }
 
 static uint32_t rows_counted_max(const struct msg_status_response *response)
@@ -90,7 +116,11 @@ static int size_shard(struct status_call *status, uint32_t shard, struct kv_shar
 /* All but the hash, which takes as long as it takes. */
 static void finish_sized(struct status_call *status)
 {
-    if (!status->with_hash || node_hash(status->service->options.node, hash_done, status) != 0) {
+    const struct kv_service_options *options = &status->service->options;
+    if (status->with_hash) {
+        run_on(options->hash_worker != NULL ? options->hash_worker : options->worker, hash_job,
+               status);
+    } else {
         status_finish(status, 0);
     }
 }
@@ -271,9 +301,8 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     if (message.with_operations) {
         fill_operations(service, rpc_call_caller(call), status->response);
     }
-    /* The hash reads every key, on the thread that flushes the store and sends snapshots. */
-    const struct rpc_caller *caller = rpc_call_caller(call);
-    status->with_hash = message.with_hash && (auth_is_staff(service->options.auth, caller) || auth_reads_all(service->options.auth, caller));
+    status->with_hash = message.with_hash;
+    status->memory = charge_for_memory(rpc_call_account(call));
     if (message.without_sizes) {
         finish_sized(status);
         return;
@@ -281,16 +310,7 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     if (service->options.clock != NULL) {
         status->count_until_ns = clock_now_ns(service->options.clock) + STATUS_SIZES_NS;
     }
-    size_t bytes = sizeof(*status->response) +
-                   status->response->cluster_shards * sizeof(*status->response->shards);
-    status->memory = charge_for_memory(rpc_call_account(call));
-    error =
-        charge_set(&status->memory, bytes)
-            ? worker_add_for(service->options.worker, status->memory.account, size_shards, status)
-            : ERR_BUSY;
-    if (error != 0) {
-        status_finish(status, error);
-    }
+    run_on(service->options.worker, size_shards, status);
 }
 
 int service__add_status(struct kv_service *service, struct rpc_server *server)

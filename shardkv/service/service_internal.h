@@ -44,6 +44,7 @@ struct kv_service {
     struct shard_metrics *shards;
     struct slow_calls *slow_calls;
     _Atomic uint64_t offload_until_ms; /* log time; see `validated` in snapshot.c */
+    struct kv_scan_hints *scan_hints;
     struct budget fill_slots;       /* fill.c */
     struct budget group_scan_slots; /* scan.c */
     pthread_mutex_t mutex;          /* guards the rest */
@@ -57,9 +58,6 @@ struct kv_service {
     struct pause_allowance pauses;
     struct strain strain;
     struct write_rate write_rate;
-
-    /* Worker thread only: */
-    struct kv_scan_hints *scan_hints; /* NULL before the first scan of several shards */
 };
 
 /* service.c */

@@ -27,6 +27,7 @@ struct hint {
 };
 
 struct kv_scan_hints {
+    pthread_mutex_t mutex; /* guards the rest */
     ARRAY(struct hint) shards;
 };
 
@@ -140,7 +141,9 @@ static bool page_add(void *context, struct bytes key, uint64_t version, struct b
 
 struct kv_scan_hints *kv_scan_hints_create(void)
 {
-    return mem_calloc(1, sizeof(struct kv_scan_hints));
+    struct kv_scan_hints *hints = mem_calloc(1, sizeof(*hints));
+    pthread_mutex_init(&hints->mutex, NULL);
+    return hints;
 }
 
 void kv_scan_hints_destroy(struct kv_scan_hints *hints)
@@ -153,9 +156,11 @@ void kv_scan_hints_destroy(struct kv_scan_hints *hints)
         buf_deinit(&hints->shards.items[i].before);
     }
     ARRAY_DEINIT(&hints->shards);
+    pthread_mutex_destroy(&hints->mutex);
     free(hints);
 }
 
+/* With the mutex held. */
 static struct hint *hint_of(const struct kv_group_scan *scan, uint32_t shard)
 {
     while (scan->hints->shards.count <= shard) {
@@ -168,13 +173,16 @@ static struct hint *hint_of(const struct kv_group_scan *scan, uint32_t shard)
 static bool is_known_empty(const struct kv_group_scan *scan, const struct member *member,
                            const struct kv_range *range)
 {
+    pthread_mutex_lock(&scan->hints->mutex);
     const struct hint *hint = hint_of(scan, member->shard);
-    return hint->number != 0 && hint->number == member->number &&
-           hint->version == member->version && !member->has_locks &&
-           bytes_compare(buf_view(&hint->after), range->after_key) <= 0 &&
-           (hint->before.size == 0 ||
-            (range->before_key.size > 0 &&
-             bytes_compare(range->before_key, buf_view(&hint->before)) <= 0));
+    bool empty = hint->number != 0 && hint->number == member->number &&
+                 hint->version == member->version && !member->has_locks &&
+                 bytes_compare(buf_view(&hint->after), range->after_key) <= 0 &&
+                 (hint->before.size == 0 ||
+                  (range->before_key.size > 0 &&
+                   bytes_compare(range->before_key, buf_view(&hint->before)) <= 0));
+    pthread_mutex_unlock(&scan->hints->mutex);
+    return empty;
 }
 
 /* `range` has just been read. */
@@ -186,11 +194,13 @@ static void remember_empty(const struct kv_group_scan *scan, const struct member
     }
     if (range.moment == 0 && range.prefix.size == 0 && range.after_key.size <= HINT_KEY_BYTES_MAX &&
         range.before_key.size <= HINT_KEY_BYTES_MAX) {
+        pthread_mutex_lock(&scan->hints->mutex);
         struct hint *hint = hint_of(scan, member->shard);
         hint->number = member->number;
         hint->version = member->version;
         set_key(&hint->after, range.after_key);
         set_key(&hint->before, range.before_key);
+        pthread_mutex_unlock(&scan->hints->mutex);
     }
 }
 
@@ -277,6 +287,7 @@ static void plan_order(struct kv_group_scan *scan)
 {
     size_t front = 0;
     ARRAY_RESIZE(&scan->order, scan->members.count);
+    pthread_mutex_lock(&scan->hints->mutex);
     for (size_t i = 0; i < scan->members.count; i++) {
         struct hint *hint = hint_of(scan, scan->members.items[i].shard);
         scan->order.items[i] = i;
@@ -286,6 +297,7 @@ static void plan_order(struct kv_group_scan *scan)
             hint->contributed = false;
         }
     }
+    pthread_mutex_unlock(&scan->hints->mutex);
 }
 
 struct kv_group_scan *kv_group_scan_create(struct kv_machine *machine, struct kv_scan_hints *hints,
@@ -349,7 +361,9 @@ int kv_group_scan_finish(struct kv_group_scan *scan, kv_row_fn take, void *conte
         bool taken = take(context, row->key, row->version, row->value, row->end_ms);
         ASSERT(taken);
         out->until_ms = row->end_ms < out->until_ms ? row->end_ms : out->until_ms;
+        pthread_mutex_lock(&scan->hints->mutex);
         hint_of(scan, row->shard)->contributed = true;
+        pthread_mutex_unlock(&scan->hints->mutex);
         free(row);
     }
     ARRAY_DEINIT(&rows);

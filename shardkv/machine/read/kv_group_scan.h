@@ -4,7 +4,7 @@
  * page is full, its last key bounds the reads of the remaining shards. Memory is one page, one row
  * and a few words for each shard.
  *
- * Threads: any but the apply thread. Scans that share hints must run on the same thread. */
+ * Threads: any but the apply thread. Concurrent scans may share hints. */
 #ifndef SHARDKV_MACHINE_READ_KV_GROUP_SCAN_H
 #define SHARDKV_MACHINE_READ_KV_GROUP_SCAN_H
 

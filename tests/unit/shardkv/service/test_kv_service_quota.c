@@ -3,11 +3,13 @@
 #include "support/keywords.h"
 #include "unit/shardkv/service/kv_service_fixture.h"
 
-#include "server/auth/auth.h"
+#include "base/threads/thread.h"
 #include "proto/command.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
+#include "server/auth/auth.h"
+#include "shardkv/service/service_internal.h"
 
 #include <stdatomic.h>
 #include <stdio.h>
@@ -277,6 +279,22 @@ static void revoke_all(void)
     roles_deinit(&roles);
 }
 
+static void assert_batch_errors(const struct waiter *waiter, enum op_kind kind, const int *errors,
+                                uint32_t error_count)
+{
+    struct reader reader = reader_of(buf_view(&waiter->bytes));
+    struct msg_batch_response response;
+    uint32_t count = 0;
+    assert_int_equal(msg_batch_response_decode(get_sized(&reader, SIZE_MAX), &response), 0);
+    assert_int_equal(results_open(response.results, &reader, &count), 0);
+    for (uint32_t i = 0; i < error_count; i++) {
+        struct op_result result;
+        assert_int_equal(results_next(&reader, kind, &result), 0);
+        assert_int_equal(result.error, errors[i]);
+    }
+    msg_batch_response_deinit(&response);
+}
+
 /* Sends a batch of two operations, and revokes all permissions while it waits. */
 static void revoke_while_waiting(struct service_fixture *fixture, enum op_kind kind, int second_error)
 {
@@ -310,18 +328,7 @@ static void revoke_while_waiting(struct service_fixture *fixture, enum op_kind k
     waiter_wait(waiter, 2);
     rpc_stream_unref(stream);
     buf_deinit(&block);
-
-    struct reader reader = reader_of(buf_view(&waiter->bytes));
-    struct msg_batch_response response;
-    uint32_t count = 0;
-    assert_int_equal(msg_batch_response_decode(get_sized(&reader, SIZE_MAX), &response), 0);
-    assert_int_equal(results_open(response.results, &reader, &count), 0);
-    for (uint32_t i = 0; i < 2; i++) {
-        struct op_result result;
-        assert_int_equal(results_next(&reader, kind, &result), 0);
-        assert_int_equal(result.error, i == 0 ? ERR_DENIED : second_error);
-    }
-    msg_batch_response_deinit(&response);
+    assert_batch_errors(waiter, kind, (const int[]){ERR_DENIED, second_error}, 2);
 }
 
 static void test_write_that_waits_for_row_lookups_obeys_a_revocation(void **state)
@@ -353,6 +360,138 @@ static void test_waiting_scan_obeys_a_revocation(void **state)
     buf_deinit(&reply);
 }
 
+/* Blocks the worker until `stall` is unlocked, and counts once in the fixture's waiter. */
+static void block_worker(struct service_fixture *fixture)
+{
+    waiter_reset(&fixture->waiter);
+    pthread_mutex_lock(&stall);
+    assert_int_equal(worker_add(fixture->worker, stall_worker, &fixture->waiter), 0);
+    waiter_wait(&fixture->waiter, 1);
+}
+
+static char large_value[3 * 1024 * 1024];
+
+/* Holds the worker until a request has arrived, which shows in the service's clock. */
+static bool revoke_after_arrival(void *context, bool stopping)
+{
+    (void)stopping;
+    struct service_fixture *fixture = context;
+    const struct clock *clock = fixture->service->options.clock;
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    uint64_t expected_ns = clock_now_ns(clock);
+    waiter_add(&fixture->waiter, 0, BYTES_EMPTY);
+    while (clock_now_ns(clock) == ++expected_ns && now_ns() < end_ns) {
+        thread_sleep_ns(NS_PER_MS);
+    }
+    revoke_all();
+    return true;
+}
+
+static void test_waiting_unary_write_obeys_a_revocation(void **state)
+{
+    struct service_fixture *fixture = *state;
+    assert_int_equal(service_put(fixture, &no_header, key_in(2), "v").header.error, 0);
+    set_quota(0, 1);
+    wait_counted(fixture, strlen(key_in(2)) + 1);
+    op_metrics_want(fixture->service->operations, UINT64_MAX);
+    service_clock_freeze();
+    atomic_store(&service_clock_step_ns, 1);
+    waiter_reset(&fixture->waiter);
+    assert_int_equal(worker_add(fixture->worker, revoke_after_arrival, fixture), 0);
+    waiter_wait(&fixture->waiter, 1);
+    assert_int_equal(service_put(fixture, &no_header, key_in(2), "w").header.error, ERR_DENIED);
+}
+
+static void revoke_access(struct service_fixture *fixture)
+{
+    (void)fixture;
+    revoke_all();
+}
+
+static void pause_key(struct service_fixture *fixture)
+{
+    struct msg_snapshot_request request = {.id = 1, .pause_ms = SNAPSHOT_PAUSE_MS_MAX};
+    const struct kv_barrier_call later = {.now_ms =
+                                              node_log_time(fixture->node) + LIMIT_NS / NS_PER_MS};
+    uint32_t shard = 0;
+    msg_numbers_add(&request.shards, 2);
+    msg_views_add(&request.keys, bytes_of_string(key_in(2)));
+    assert_int_equal(kv_barrier_raise(fixture->machine, &request, later, &shard), 0);
+    msg_snapshot_request_deinit(&request);
+}
+
+/* Calls `interrupt` after the first part of a cut batch. No later part may run. */
+static void interrupt_cut_batch(struct service_fixture *fixture,
+                                void (*interrupt)(struct service_fixture *))
+{
+    enum { OPS = 10 };
+    const struct rpc_stream_events events = {.message = on_message, .closed = on_closed};
+    struct waiter *waiter = &fixture->waiter;
+    struct rpc_stream *stream = NULL;
+    struct buf block = {0};
+    struct buf request = {0};
+    memset(large_value, 'v', sizeof(large_value) - 1);
+    uint64_t version = service_put(fixture, &no_header, key_in(2), large_value).version;
+    block_put_header(&block, &(struct block_header){.count = OPS});
+    for (uint64_t i = 1; i <= OPS; i++) {
+        block_put_op(&block, &(struct op){.kind = OP_TOUCH,
+                                          .shard = 2,
+                                          .key = bytes_of_string(key_in(2)),
+                                          .ttl_ms = i * 1000000});
+    }
+    msg_batch_request_encode(
+        &(struct msg_batch_request){.batch_id = 1, .operations = buf_view(&block)}, &request);
+    buf_deinit(&block);
+    block_worker(fixture);
+    waiter_reset(waiter);
+    assert_int_equal(
+        rpc_stream_open(fixture->channel, METHOD_KV_BATCH, &events, waiter, 1 << 20, &stream), 0);
+    assert_int_equal(rpc_stream_send(stream, &request), 0);
+    uint64_t done_count = 0;
+    for (uint64_t end_ns = now_ns() + LIMIT_NS; done_count == 0 && now_ns() < end_ns;) {
+        thread_sleep_ns(NS_PER_MS);
+        done_count = kv_machine_shard_version(fixture->machine, 2) - version;
+    }
+    interrupt(fixture);
+    pthread_mutex_unlock(&stall);
+    waiter_wait(waiter, 1);
+    rpc_stream_cancel(stream);
+    waiter_wait(waiter, 2);
+    rpc_stream_unref(stream);
+
+    assert_in_range(done_count, 1, OPS - 1);
+    assert_int_equal(kv_machine_shard_version(fixture->machine, 2), version + done_count);
+    int errors[OPS];
+    for (uint32_t i = 0; i < OPS; i++) {
+        errors[i] = i < done_count ? 0 : ERR_BUSY;
+    }
+    assert_batch_errors(waiter, OP_PUT, errors, OPS);
+}
+
+static void test_cut_batch_obeys_a_revocation(void **state)
+{
+    interrupt_cut_batch(*state, revoke_access);
+}
+
+static void test_cut_batch_obeys_a_snapshot_pause(void **state)
+{
+    interrupt_cut_batch(*state, pause_key);
+}
+
+static void test_status_has_a_hash_without_read_permission(void **state)
+{
+    struct buf request = {0};
+    struct buf reply = {0};
+    struct msg_status_response response;
+    revoke_all();
+    msg_status_request_encode(&(struct msg_status_request){.with_hash = true}, &request);
+    service_call(*state, METHOD_ADMIN_STATUS, &request, &reply);
+    assert_int_equal(msg_status_response_decode(buf_view(&reply), &response), 0);
+    assert_int_not_equal(response.state_hash, 0);
+    msg_status_response_deinit(&response);
+    buf_deinit(&reply);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -364,6 +503,10 @@ int main(void)
         TEST(test_write_that_waits_for_row_lookups_obeys_a_revocation),
         TEST(test_waiting_read_obeys_a_revocation),
         TEST(test_waiting_scan_obeys_a_revocation),
+        TEST(test_waiting_unary_write_obeys_a_revocation),
+        TEST(test_cut_batch_obeys_a_revocation),
+        TEST(test_cut_batch_obeys_a_snapshot_pause),
+        TEST(test_status_has_a_hash_without_read_permission),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
