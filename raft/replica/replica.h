@@ -24,7 +24,7 @@
  *                 for durability
  *     APPLY       the state machine: batches, reads, restore; answers clients; reads the log (its
  *                 only other reader)
- *     BACKGROUND  flushes, checkpoints, chunks of outgoing snapshots, spare segments, state hashes
+ *     BACKGROUND  flushes, checkpoints, chunks of outgoing snapshots, spare segments
  *
  * Invariants of this layer (the core has its own):
  *   1. entries are applied in order, once, and only when committed AND durable here: the state
@@ -180,7 +180,6 @@ void replica_transfer(struct replica *replica, uint64_t target, node_change_fn d
 void replica_change_member(struct replica *replica, const struct raft_change *change,
                            node_change_fn done, void *context);
 void replica_finish_upgrade(struct replica *replica); /* any thread */
-void replica_hash(struct replica *replica, node_hash_fn done, void *context);
 /* A job that was run. takes. */
 void replica_job_done(struct replica_job *job);
 /* Refuses new work, answers what waits, submits nothing. It is not ticked nor polled any more; jobs

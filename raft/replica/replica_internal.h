@@ -332,7 +332,6 @@ struct replica {
     bool spares_making;
     uint64_t spares_at_tick; /* when to look again */
     uint32_t spare_segments; /* as the log wants them */
-    bool hashing;
     uint64_t tick_count;
 
     enum node_role role_told;

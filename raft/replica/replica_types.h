@@ -151,10 +151,8 @@ const char *node_slow_text(void);
 /* The same in numbers, and returns how many milliseconds the entry took; only where that is not NULL. */
 uint64_t node_slow_parts(struct msg_slow_parts *out);
 
-/* The callbacks of node_read() and node_hash(). */
+/* The callback of node_read(). */
 typedef void (*node_read_fn)(void *context, int error);
-typedef void (*node_hash_fn)(void *context, int error, uint64_t hash,
-                             struct raft_position position);
 
 /* How an administrative request ended; exactly once iff OK was returned, on the loop or apply
  * thread; must not block. */

@@ -86,7 +86,7 @@ struct state_machine_ops {
     void (*receive_close)(struct sm_snapshot_writer *writer);
     int (*restore)(void *sm, const char *dir);
 
-    /* A checksum of the whole state, equal on all replicas at equal `position`. Background thread;
+    /* A checksum of the whole state, equal on all replicas at equal `position`. Any thread;
      * scans all. */
     int (*hash)(void *sm, uint64_t *hash, struct raft_position *position);
 };

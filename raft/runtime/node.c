@@ -210,14 +210,6 @@ int node_change_member(struct node *node, const struct raft_change *change, node
     return push_admin(node, event);
 }
 
-int node_hash(struct node *node, node_hash_fn done, void *context)
-{
-    struct node_event *event = event_create(EVENT_HASH);
-    event->as.hash.done = done;
-    event->as.hash.context = context;
-    return push_admin(node, event);
-}
-
 /* ---- streams that peers open ----------------------------------------------------------------- */
 
 static int peer_opened(void *context, struct rpc_stream *stream)

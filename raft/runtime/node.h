@@ -76,10 +76,6 @@ void node_suggest_address(struct node *node, uint64_t id, const char *address);
  * when a later status says so: this leader may lose its office before. Any thread. */
 int node_finish_upgrade(struct node *node) MUST_USE;
 
-/* A checksum of the whole replicated state and the position it belongs to; scans everything, on the
- * background thread, where `done` runs too. One at a time: ERR_BUSY is told to `done`. */
-int node_hash(struct node *node, node_hash_fn done, void *context) MUST_USE;
-
 /* A copy of the newest published status; any thread, no waiting. */
 void node_status(struct node *node, struct node_status *out);
 bool node_is_leader(struct node *node);

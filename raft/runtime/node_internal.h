@@ -23,14 +23,14 @@ enum {
     NODE_PERSIST_JOBS_PER_SYNC = 64,          /* writes that share one sync */
     NODE_FRAMES_BYTES_MAX = 64 * 1024 * 1024, /* received, not yet looked at; more are dropped */
     NODE_TICKS_TOGETHER = 3,                  /* at most, while something is under way */
-    NODE_ADMIN_EVENTS_MAX = 64, /* transfers, changes and hashes waiting in the mailbox */
+    NODE_ADMIN_EVENTS_MAX = 64,               /* transfers and changes waiting in the mailbox */
     /* Slower than this, and those to come are the worker's for so many times what it took. The one
      * that finds the disk slow keeps its thread, and who waits for that, as long as it takes. */
     NODE_PASSING_SLOW_NS = 3 * 1000 * 1000,
     NODE_PASSING_PAUSE = 16,
     NODE_WITHHELD_MAX = 512, /* frames that wait for their stream to count */
     NODE_WITHHELD_BYTES_MAX = TRANSPORT_QUEUE_BYTES_MAX, /* in total: a peer's whole backlog */
-    NODE_EXIT_FATAL = 6, /* = SERVER_EXIT_DISK of server_main.h */
+    NODE_EXIT_FATAL = 6,                                 /* = SERVER_EXIT_DISK of server_main.h */
 };
 
 enum node_event_kind {
@@ -42,7 +42,6 @@ enum node_event_kind {
     EVENT_READ,
     EVENT_TRANSFER,
     EVENT_CHANGE,
-    EVENT_HASH,
 };
 
 struct node_event {
@@ -74,10 +73,6 @@ struct node_event {
             node_change_fn done;
             void *context;
         } admin;
-        struct {
-            node_hash_fn done;
-            void *context;
-        } hash;
     } as;
 };
 

@@ -232,7 +232,6 @@ static void event_free(struct node *node, struct node_event *event)
         break;
     case EVENT_TRANSFER:
     case EVENT_CHANGE:
-    case EVENT_HASH:
         atomic_fetch_sub_explicit(&node->admin_count, 1, memory_order_relaxed);
         break;
     case EVENT_JOB:
@@ -257,9 +256,6 @@ void node__event_refuse(struct node *node, struct node_event *event)
     case EVENT_TRANSFER:
     case EVENT_CHANGE:
         event->as.admin.done(event->as.admin.context, ERR_SHUTDOWN);
-        break;
-    case EVENT_HASH:
-        event->as.hash.done(event->as.hash.context, ERR_SHUTDOWN, 0, nowhere);
         break;
     case EVENT_JOB:
         UNREACHABLE();
@@ -309,7 +305,6 @@ static void take_news(struct node *node, struct node_event *event)
     case EVENT_READ:
     case EVENT_TRANSFER:
     case EVENT_CHANGE:
-    case EVENT_HASH:
         return; /* take_request's */
     }
     event_free(node, event);
@@ -348,9 +343,6 @@ static void take_request(struct node *node, struct node_event *event)
         }
         replica_change_member(node->replica, &event->as.admin.change, event->as.admin.done,
                               event->as.admin.context);
-        break;
-    case EVENT_HASH:
-        replica_hash(node->replica, event->as.hash.done, event->as.hash.context);
         break;
     case EVENT_FRAME:
     case EVENT_JOB:

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum waiting_kind { WAITING_COMMAND, WAITING_READ, WAITING_JOB, WAITING_HASH };
+enum waiting_kind { WAITING_COMMAND, WAITING_READ, WAITING_JOB };
 
 struct waiting {
     struct waiting *next;
@@ -19,7 +19,6 @@ struct waiting {
     struct bytes payload;
     node_done_fn done;
     node_read_fn serve;
-    node_hash_fn hashed;
     worker_job_fn job;
     void *context;
 };
@@ -53,14 +52,6 @@ static void run_command(struct waiting *waiting)
     blob_unref(waiting->owner);
 }
 
-static void run_hash(struct waiting *waiting)
-{
-    uint64_t hash = 0;
-    struct raft_position position = {0};
-    int error = waiting->node->sm.ops->hash(waiting->node->sm.sm, &hash, &position);
-    waiting->hashed(waiting->context, error, hash, position);
-}
-
 void service_host_run(void)
 {
     while (first != NULL) {
@@ -74,9 +65,6 @@ void service_host_run(void)
             break;
         case WAITING_READ:
             waiting->serve(waiting->context, 0);
-            break;
-        case WAITING_HASH:
-            run_hash(waiting);
             break;
         case WAITING_JOB:
             ended = waiting->job(waiting->context, false);
@@ -116,14 +104,6 @@ int __wrap_node_read(struct node *node, node_read_fn serve, void *context)
     }
     wait_add(
         (struct waiting){.kind = WAITING_READ, .node = node, .serve = serve, .context = context});
-    return 0;
-}
-
-int __wrap_node_hash(struct node *node, node_hash_fn done, void *context);
-int __wrap_node_hash(struct node *node, node_hash_fn done, void *context)
-{
-    wait_add(
-        (struct waiting){.kind = WAITING_HASH, .node = node, .hashed = done, .context = context});
     return 0;
 }
 

@@ -59,9 +59,6 @@ static void mail_refuse(struct mail *mail)
     case MAIL_CHANGE:
         mail->changed(mail->context, ERR_SHUTDOWN);
         break;
-    case MAIL_HASH:
-        mail->hashed(mail->context, ERR_SHUTDOWN, 0, nowhere);
-        break;
     case MAIL_JOB:
         replica_job_discard(mail->job);
         break;
@@ -153,9 +150,6 @@ static void mail_take(struct node *node, struct mail *mail)
     case MAIL_CHANGE:
         mail->change.address = mail->address;
         replica_change_member(replica, &mail->change, mail->changed, mail->context);
-        break;
-    case MAIL_HASH:
-        replica_hash(replica, mail->hashed, mail->context);
         break;
     }
     sim_mail_free(mail);

@@ -201,14 +201,6 @@ int __wrap_node_change_member(struct node *node, const struct raft_change *chang
     return post_request(node, mail);
 }
 
-int __wrap_node_hash(struct node *node, node_hash_fn done, void *context);
-int __wrap_node_hash(struct node *node, node_hash_fn done, void *context)
-{
-    struct mail *mail = sim_mail_create(MAIL_HASH, context);
-    mail->hashed = done;
-    return post_request(node, mail);
-}
-
 /* Only a round of the loop changes it, so asking for it afterwards gives what it was then. */
 static const struct node_status *published(struct node *node)
 {

@@ -14,7 +14,6 @@ enum mail_kind {
     MAIL_READ,
     MAIL_TRANSFER,
     MAIL_CHANGE,
-    MAIL_HASH
 };
 
 struct mail {
@@ -29,7 +28,6 @@ struct mail {
     bool any_role; /* READ, like the next */
     uint32_t staleness_ms;
     node_change_fn changed;
-    node_hash_fn hashed;
     void *context;
     uint64_t target;
     struct raft_change change;
