@@ -241,6 +241,8 @@ struct kv_row_view {
     size_t value_bytes; /* of the stored value, even if it has expired or was omitted */
     struct store_value pinned;
 };
+/* Sets `filed_ms`, and hides the row if it has expired. */
+void kv__row_apply_ttl(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out);
 /* An error is the store's. kv__row_release wants every view that was filled. */
 int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
                 struct kv_row_view *out);

@@ -4,8 +4,7 @@
 
 #include "base/mutant.h"
 
-/* A row with an end: there or gone by the machine's time. */
-static void judge_end(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
+void kv__row_apply_ttl(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
 {
     out->filed_ms = out->row.end_ms;
     if (kv__has_ended(machine, shard, out->row.end_ms)) {
@@ -32,7 +31,7 @@ static int decode_pinned(const struct kv_machine *machine, uint32_t shard, struc
         out->row.value = BYTES_EMPTY;
     }
     if (error == 0 && out->row.end_ms != 0) {
-        judge_end(machine, shard, out);
+        kv__row_apply_ttl(machine, shard, out);
     }
     return error;
 }
@@ -49,7 +48,7 @@ static int get_row(struct kv_machine *machine, uint32_t shard, struct bytes key,
             (struct data_row){.version = row->version, .end_ms = row->end_ms, .value = row->value};
         count_read(machine, out);
         if (row->end_ms != 0) {
-            judge_end(machine, shard, out);
+            kv__row_apply_ttl(machine, shard, out);
         }
         return 0;
     }
