@@ -18,6 +18,7 @@ static uint64_t accounts_ns[BUCKET_COUNT];
 static uint64_t total_ns;
 static uint64_t handshakes_ns[BUCKET_COUNT];
 static uint64_t all_handshakes_ns;
+static uint64_t admitted_accounts[BUCKET_COUNT];
 
 bool attempts_allow(uint64_t account, uint32_t weight, uint64_t now_ns)
 {
@@ -45,7 +46,9 @@ uint64_t attempts_begin_handshake(uint64_t account, uint64_t now_ns)
         *own_ns = max_of(*own_ns, now_ns) + HANDSHAKE_NS;
         all_handshakes_ns = min_of(max_of(all_handshakes_ns, now_ns) + HANDSHAKE_NS / 2, full_ns);
     }
-    uint64_t wait_ns = max_of(max_of(*own_ns, all_handshakes_ns), free_ns) - free_ns;
+    uint64_t shared_ns =
+        admitted_accounts[account % BUCKET_COUNT] == account ? 0 : all_handshakes_ns;
+    uint64_t wait_ns = max_of(max_of(*own_ns, shared_ns), free_ns) - free_ns;
     pthread_mutex_unlock(&mutex);
     return wait_ns;
 }
@@ -54,6 +57,7 @@ void attempts_refund_handshake(uint64_t account)
 {
     pthread_mutex_lock(&mutex);
     uint64_t *own_ns = &handshakes_ns[account % BUCKET_COUNT];
+    admitted_accounts[account % BUCKET_COUNT] = account;
     *own_ns -= min_of(*own_ns, HANDSHAKE_NS);
     all_handshakes_ns -= min_of(all_handshakes_ns, HANDSHAKE_NS / 2);
     pthread_mutex_unlock(&mutex);

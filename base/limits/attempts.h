@@ -14,7 +14,8 @@ bool attempts_allow(uint64_t account, uint32_t weight, uint64_t now_ns);
  * burst of 500 and 1,000. They wait instead of failing, because a real client may share the address.
  * Counts one, and returns for how many nanoseconds it must wait; at most 4 seconds. */
 uint64_t attempts_begin_handshake(uint64_t account, uint64_t now_ns);
-/* The connection was admitted, so its handshake does not count. */
+/* The connection was admitted, so its handshake does not count. Its address becomes exempt from the
+ * total, so that a flood from elsewhere does not delay replicas that reconnect. */
 void attempts_refund_handshake(uint64_t account);
 
 #endif

@@ -3,6 +3,7 @@
 #include "base/limits/port_gate.h"
 
 #include "base/clock.h"
+#include "base/limits/attempts.h"
 #include "base/limits/budget.h"
 #include "base/log.h"
 #include "base/min_max.h"
@@ -18,12 +19,15 @@
 
 enum {
     FILES_PER_PENDING = 8,
-    SWEEP_SOCKETS_MAX = 64,
+    SWEEP_SOCKETS_MIN = 64,
+    SWEEP_SOCKETS_MAX = 1024,
+    SWEEP_STRIDE = 1000000007, /* a prime, so the cursor visits every entry */
     LOG_INTERVAL_S = 10,
     PENDING_BYTES_MIN = 8 * 1024 * 1024,
     /* An account without memory still gets this many, so that its calls get a clear refusal. */
     SLOTS_MIN = 64,
     HEADROOM_DIVISOR = 8, /* connections leave this fraction to requests */
+    HEAVY_DIVISOR = 3,    /* an account with this fraction of the connections is heavy */
 };
 
 struct entry {
@@ -195,32 +199,44 @@ static void disconnect(struct port_gate *gate, const struct entry *entry, const 
 
 /* ---- limits: under the mutex ---- */
 
-/* Frees the slots of closed sockets. Each costs a system call, so this checks only some. */
+/* Frees the slots of closed sockets. Each costs a system call, so this checks a sample, which grows
+ * with the number that it finds. */
 static void sweep(struct port_gate *gate, const struct entry *kept)
 {
-    for (size_t i = 0; i < gate->entries.count && i < SWEEP_SOCKETS_MAX; i++) {
-        const struct entry *entry = gate->entries.items[gate->sweep_cursor++ % gate->entries.count];
+    size_t count = SWEEP_SOCKETS_MIN;
+    for (size_t i = 0; i < gate->entries.count && i < count; i++) {
+        gate->sweep_cursor = (gate->sweep_cursor + SWEEP_STRIDE) % gate->entries.count;
+        const struct entry *entry = gate->entries.items[gate->sweep_cursor];
         if (entry != NULL && entry != kept && !is_open(entry)) {
             forget(gate, entry->socket);
+            count = min_of(count + SWEEP_SOCKETS_MIN, SWEEP_SOCKETS_MAX);
         }
     }
 }
 
-/* Whether connections alone leave enough of the client budget for requests. */
+/* What must stay available to an account with `count` connections, for their requests. */
+static uint64_t request_bytes(const struct port_gate *gate, uint64_t count)
+{
+    return count < SLOTS_MIN ? 0 : count * gate->options.connection_bytes / HEADROOM_DIVISOR;
+}
+
+/* Whether connections alone leave enough of the client budget for requests. If not, only light
+ * accounts may add to them. */
 static bool has_headroom(struct port_gate *gate, uint64_t account)
 {
     uint64_t limit = budget_limit(budget_client_memory());
-    bool has_many = budget_held(&gate->slots, account) >= SLOTS_MIN;
+    uint64_t count = budget_held(&gate->slots, account);
+    bool is_light = count < max_of(SLOTS_MIN, budget_total(&gate->slots) / HEAVY_DIVISOR);
     return gate->charged_bytes <= limit - limit / HEADROOM_DIVISOR ||
-           (!has_many && budget_available(budget_client_memory(), account) > 0);
+           (is_light &&
+            budget_available(budget_client_memory(), account) > request_bytes(gate, count));
 }
 
 static bool has_memory(struct port_gate *gate, uint64_t account)
 {
-    uint64_t count = budget_held(&gate->slots, account);
-    uint64_t wanted = count * gate->options.connection_bytes / HEADROOM_DIVISOR;
+    uint64_t wanted = request_bytes(gate, budget_held(&gate->slots, account));
     return has_headroom(gate, account) &&
-           (count < SLOTS_MIN || budget_available(budget_client_memory(), account) >= wanted);
+           budget_available(budget_client_memory(), account) >= wanted;
 }
 
 static bool take_slot(struct port_gate *gate, struct entry *entry, uint64_t account)
@@ -248,6 +264,9 @@ static bool admit(struct port_gate *gate, struct entry *entry, uint64_t account)
     }
     if (!take_slot(gate, entry, account)) {
         return false;
+    }
+    if (entry->is_awaited) {
+        attempts_refund_handshake(peer_account(entry->peer));
     }
     stop_awaiting(gate, entry);
     return true;
@@ -363,10 +382,17 @@ void port_gate_remove(struct port_gate *gate, int socket)
 void port_gate_sweep(struct port_gate *gate)
 {
     pthread_mutex_lock(&gate->mutex);
-    for (size_t done = 0; done < gate->entries.count; done += SWEEP_SOCKETS_MAX) {
-        sweep(gate, NULL);
-        pthread_mutex_unlock(&gate->mutex); /* calls wait for it */
+    for (int socket = 0; (size_t)socket < gate->entries.count; socket++) {
+        if (find(gate, socket) == NULL) {
+            continue;
+        }
+        pthread_mutex_unlock(&gate->mutex); /* every call takes it */
+        uint64_t cookie = socket_cookie(socket);
         pthread_mutex_lock(&gate->mutex);
+        const struct entry *entry = find(gate, socket);
+        if (entry != NULL && entry->cookie != cookie && !is_open(entry)) {
+            forget(gate, socket);
+        }
     }
     (void)expire(gate);
     limit_pending(gate);

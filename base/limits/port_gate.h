@@ -39,7 +39,8 @@ void port_gate_set_slots(struct port_gate *gate, uint64_t count);
 
 /* Makes the connection pending, with a new deadline. */
 void port_gate_add(struct port_gate *gate, int socket);
-/* Gives the connection a slot of `account`. False: the account has too many, and nothing changed. */
+/* Gives the connection a slot of `account`. False: the account has too many, and nothing changed.
+ * The first admission after port_gate_add refunds its TLS handshake (attempts.h). */
 bool port_gate_admit(struct port_gate *gate, int socket, uint64_t account) MUST_USE;
 /* The connection keeps `bytes` more from now on. The gate disconnects it if connections then leave
  * too little of the client budget, and its account has many. An unknown socket is fine. */

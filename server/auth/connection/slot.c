@@ -2,7 +2,6 @@
 #include "server/auth/connection/slot.h"
 
 #include "base/assert.h"
-#include "base/limits/attempts.h"
 #include "base/limits/budget.h"
 #include "base/limits/port_gate.h"
 
@@ -29,7 +28,6 @@ int auth_admit_connection(struct auth *auth, const struct rpc_caller *caller,
     uint64_t account =
         user[0] != '\0' ? account_of_user(bytes_of_string(user)) : peer_account(peer);
     if (port_gate_admit_peer(gate, peer, is_server ? ACCOUNT_CLUSTER : account)) {
-        attempts_refund_handshake(peer_account(peer));
         return 0;
     }
     (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX, "too many connections: close some, and retry");

@@ -34,6 +34,11 @@ static void test_handshakes_wait_only_after_failures_of_their_address(void **sta
     }
     assert_int_equal(attempts_begin_handshake(2, NS_PER_S), 4 * NS_PER_S);
     assert_int_equal(attempts_begin_handshake(2, 6 * NS_PER_S), 0);
+    for (uint64_t i = 0; i < 2000; i++) {
+        (void)attempts_begin_handshake(10 + i % 10, 6 * NS_PER_S);
+    }
+    assert_int_equal(attempts_begin_handshake(3, 6 * NS_PER_S), 4 * NS_PER_S);
+    assert_int_equal(attempts_begin_handshake(1, 6 * NS_PER_S), 0);
 }
 
 int main(void)
