@@ -219,7 +219,7 @@ int web_open(const struct web_options *options, struct web **out)
     const struct http_options http = {
         .address = options->address,
         .tls = options->tls,
-        .thread_per_connection = true,
+        .is_concurrent = true,
         .pending_per_address_max = PENDING_PER_ADDRESS_MAX,
         .slot_count = SLOT_COUNT,
         .idle_timeout_s = IDLE_TIMEOUT_S,

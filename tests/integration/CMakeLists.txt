@@ -168,7 +168,8 @@ nodes_tests(full test_credentials.py Credentials FormerKeysAreRevoked OnlyMember
 nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControllerRequests MalformedCaRequests
     MalformedNodeRequests MalformedBackupProgress MalformedSurvey WorkerLimit CertificateLimit ManyNodes)
 nodes_tests(full test_floods.py Floods UnauthenticatedLimit)
-nodes_tests(full test_rpc_limits.py RpcLimits ConnectionsAreCharged UploadsWait PlaintextServerAtFullAddress)
+nodes_tests(full test_rpc_limits.py RpcLimits ConnectionsAreCharged UploadsWait HandshakesWait
+    PlaintextServerAtFullAddress)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 

@@ -342,6 +342,10 @@ static void update_events(struct redis_connection *connection)
     } else if (connection->state == CONNECTION_LINGERING && connection->receipts.open.count > 0) {
         struct timeval delay = loop_timeval(RECEIPT_POLL_MS);
         error |= event_add(connection->next_turn, &delay);
+    } else if (connection->socket.is_delayed) {
+        uint64_t resume_ms = connection->socket.resume_ms;
+        struct timeval delay = loop_timeval(resume_ms + 1 - min_of(resume_ms, loop_monotonic_ms()));
+        error |= event_add(connection->next_turn, &delay);
     }
     if (error != 0) {
         connection_kill(connection);
@@ -410,7 +414,7 @@ static void on_event(evutil_socket_t fd, short events, void *context)
         connection->socket.full = false;
     }
     if ((events & EV_READ) != 0 || connection->socket.read_needs_write ||
-        (connection->reading && connection->socket.has_buffered)) {
+        connection->socket.is_delayed || (connection->reading && connection->socket.has_buffered)) {
         read_requests(connection);
     }
     write_replies(connection);
@@ -480,6 +484,7 @@ void connection_accept(int fd)
     if (passes_gate(fd)) {
         struct redis_connection *connection = create(fd);
         connection->session = session_open(&transport, connection, login_store(NULL));
+        connection->socket.needs_no_login = login_store(NULL) != NULL;
         totals.clients++;
         totals.accepted++;
         admit_connection(connection);

@@ -1,6 +1,10 @@
 /* See socket.h. */
 #include "gateway/redis/server/socket.h"
 
+#include "base/clock.h"
+#include "base/limits/attempts.h"
+#include "base/limits/peer.h"
+#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/tls.h"
 #include "gateway/redis/server/warning.h"
 
@@ -10,6 +14,7 @@
 #include <netinet/tcp.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
+#include <poll.h>
 #include <sys/ioctl.h>
 #include <unistd.h>
 
@@ -48,10 +53,34 @@ static void set_option(int fd, int level, int name, int value)
     (void)setsockopt(fd, level, name, &value, sizeof(value));
 }
 
+/* OpenSSL calls this after it has read the ClientHello, and before the costly part of a handshake. */
+static int limit_handshake(SSL *tls, int *alert, void *unused)
+{
+    (void)unused;
+    struct client_socket *socket = SSL_get_app_data(tls);
+    /* A waiting client sends nothing, so a readable socket has been closed. */
+    if (socket->is_delayed &&
+        poll(&(struct pollfd){.fd = socket->fd, .events = POLLIN}, 1, 0) > 0) {
+        *alert = SSL_AD_UNEXPECTED_MESSAGE;
+        return SSL_CLIENT_HELLO_ERROR;
+    }
+    if (socket->resume_ms == 0) {
+        uint64_t wait_ns = attempts_begin_handshake(peer_account(peer_of_socket(socket->fd)),
+                                                    clock_now_ns(clock_system()));
+        socket->resume_ms = loop_monotonic_ms() + wait_ns / NS_PER_MS;
+    }
+    socket->is_delayed = loop_monotonic_ms() < socket->resume_ms;
+    return socket->is_delayed ? SSL_CLIENT_HELLO_RETRY : SSL_CLIENT_HELLO_SUCCESS;
+}
+
 void client_socket_open(struct client_socket *socket, int fd, bool use_tls)
 {
     *socket = (struct client_socket){.fd = fd, .tls = use_tls ? listen_tls_accept(fd) : NULL};
     socket->failed = use_tls && socket->tls == NULL;
+    if (socket->tls != NULL) {
+        socket->failed = SSL_set_app_data(socket->tls, socket) != 1;
+        SSL_CTX_set_client_hello_cb(SSL_get_SSL_CTX(socket->tls), limit_handshake, NULL);
+    }
     describe_address(fd, true, socket->peer);
     describe_address(fd, false, socket->local);
     set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
@@ -84,7 +113,8 @@ size_t client_socket_memory_bytes(const struct client_socket *socket)
 
 static void check_tls_error(struct client_socket *socket, int error)
 {
-    socket->failed |= error != SSL_ERROR_WANT_READ && error != SSL_ERROR_WANT_WRITE;
+    socket->failed |= error != SSL_ERROR_WANT_READ && error != SSL_ERROR_WANT_WRITE &&
+                      error != SSL_ERROR_WANT_CLIENT_HELLO_CB;
     if (error == SSL_ERROR_SSL) {
         LOG_WARN_LIMITED("redis.tls_failed", "peer=%s why=\"%s\"", socket->peer,
                          listen_tls_take_error());
@@ -116,6 +146,10 @@ static size_t read_tls(struct client_socket *socket, uint8_t *data, size_t size)
         total += count;
         socket->has_buffered = SSL_has_pending(socket->tls) == 1;
     } while (socket->has_buffered && total < size);
+    if (socket->needs_no_login && !client_socket_is_handshaking(socket)) {
+        socket->needs_no_login = false;
+        attempts_refund_handshake(peer_account(peer_of_socket(socket->fd)));
+    }
     socket->awaits_record = SSL_want_read(socket->tls);
     count_tls_output(socket); /* a handshake writes */
     return total;
@@ -181,6 +215,7 @@ void client_socket_shutdown(struct client_socket *socket)
         count_tls_output(socket);
         SSL_free(socket->tls);
         socket->tls = NULL;
+        socket->is_delayed = false;
         socket->has_buffered = false;
         socket->read_needs_write = false;
     }

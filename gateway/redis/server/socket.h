@@ -17,12 +17,15 @@ struct client_socket {
     bool read_needs_write; /* TLS: so must the last read */
     bool has_buffered;     /* TLS: a read may return data although the socket is not readable */
     bool awaits_record;    /* TLS: the last read ended inside a record */
-    uint64_t wire_bytes;   /* written to TCP, including the overhead of TLS */
+    bool is_delayed; /* TLS: the handshake waits for the rate limit; read again at `resume_ms` */
+    bool needs_no_login; /* set by the owner: a completed handshake does not count in that limit */
+    uint64_t resume_ms;  /* 0 before the ClientHello */
+    uint64_t wire_bytes; /* written to TCP, including the overhead of TLS */
     char peer[SOCKET_ADDRESS_BYTES];
     char local[SOCKET_ADDRESS_BYTES];
 };
 
-/* Takes `fd`. */
+/* Takes `fd`. `socket` must not move afterwards. */
 void client_socket_open(struct client_socket *socket, int fd, bool use_tls);
 void client_socket_close(struct client_socket *socket);
 bool client_socket_is_handshaking(const struct client_socket *socket);

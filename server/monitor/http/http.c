@@ -38,6 +38,7 @@ struct http_server {
     bool listens_on_loopback;
     struct port_gate *gate;
     struct budget unsent;
+    pthread_mutex_t serving; /* held for a request, unless the handler is concurrent */
 };
 
 struct unsent_body {
@@ -172,7 +173,7 @@ static struct http_response serve(struct http_server *server, struct MHD_Connect
     if (response.status == HTTP_OK) {
         port_gate_add(server->gate, socket); /* a scraper may keep its connection */
     } else if (response.status == HTTP_UNAUTHORIZED && server->tls != NULL &&
-               server->options.thread_per_connection &&
+               server->options.is_concurrent &&
                !attempts_allow(address, 1, clock_now_ns(clock_system()))) {
         /* Unlike a sleep, this ends when the socket is shut down. */
         (void)poll(&(struct pollfd){.fd = socket}, 1, FAILURE_DELAY_MS);
@@ -202,7 +203,13 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         refusal.header = (struct http_header){"Allow", "GET, HEAD"};
         return respond(server, connection, refusal);
     }
-    return respond(server, connection, serve(server, connection, url));
+    if (server->options.is_concurrent) {
+        return respond(server, connection, serve(server, connection, url));
+    }
+    pthread_mutex_lock(&server->serving);
+    enum MHD_Result result = respond(server, connection, serve(server, connection, url));
+    pthread_mutex_unlock(&server->serving);
+    return result;
 }
 
 /* A new connection is announced on the accepting thread, before its handshake. */
@@ -301,6 +308,12 @@ static bool is_loopback(int listener)
                : ntohl(address.v4.sin_addr.s_addr) >> IN_CLASSA_NSHIFT == IN_LOOPBACKNET;
 }
 
+/* Whether each connection has a thread. A TLS handshake needs one to wait for its rate limit. */
+static bool has_threads(const struct http_options *options)
+{
+    return options->is_concurrent || options->tls != NULL;
+}
+
 /* takes `listener` */
 static struct MHD_Daemon *start(struct http_server *server, int listener)
 {
@@ -321,7 +334,7 @@ static struct MHD_Daemon *start(struct http_server *server, int listener)
         2 * options->pending_per_address_max + options->slot_count * 9 / 8 + CLOSING_MAX;
     unsigned flags = MHD_USE_AUTO | MHD_USE_INTERNAL_POLLING_THREAD;
     flags |= server->tls != NULL ? (unsigned)MHD_USE_TLS : 0;
-    flags |= options->thread_per_connection ? (unsigned)MHD_USE_THREAD_PER_CONNECTION : 0;
+    flags |= has_threads(options) ? (unsigned)MHD_USE_THREAD_PER_CONNECTION : 0;
 
     /* The new threads inherit the mask, and must leave signals to the main thread. */
     sigset_t all;
@@ -346,13 +359,14 @@ int http_open(const struct http_options *options, struct http_server **out)
     }
     struct http_server *server = mem_calloc(1, sizeof(*server));
     server->options = *options;
+    pthread_mutex_init(&server->serving, NULL);
     server->listens_on_loopback = is_loopback(listener);
     server->unsent = (struct budget)BUDGET_INITIALIZER(BUDGET_UNLIMITED);
     const struct port_gate_options gate = {
         .name = "http",
         .pending_per_address_max = options->pending_per_address_max,
         .connection_bytes = CONNECTION_BYTES + (options->tls != NULL ? TLS_SESSION_BYTES : 0U) +
-                            (options->thread_per_connection ? THREAD_BYTES : 0U)};
+                            (has_threads(options) ? THREAD_BYTES : 0U)};
     error = port_gate_create(&gate, &server->gate);
     if (options->tls != NULL &&
         (MHD_is_feature_supported(MHD_FEATURE_HTTPS_CERT_CALLBACK) != MHD_YES ||
@@ -391,5 +405,6 @@ void http_close(struct http_server *server)
     }
     port_gate_destroy(server->gate);
     http_tls_close(server->tls);
+    pthread_mutex_destroy(&server->serving);
     free(server);
 }

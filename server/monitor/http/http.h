@@ -63,8 +63,8 @@ struct http_options {
     /* NULL: plaintext. With a `ca`, clients are asked for a certificate, but need not send one. The
      * paths must outlive the server. */
     const struct rpc_tls_files *tls;
-    /* Lets the handler block without delaying other clients. Otherwise one thread serves all. */
-    bool thread_per_connection;
+    /* Lets the handler block without delaying other clients. Otherwise requests take turns. */
+    bool is_concurrent;
     /* See base/limits/port_gate.h. */
     unsigned pending_per_address_max;
     unsigned slot_count;

@@ -2,11 +2,15 @@
  * Each renewal of the files adds one set. */
 #include "server/monitor/http/http_tls.h"
 
+#include "base/clock.h"
+#include "base/limits/attempts.h"
+#include "base/limits/peer.h"
 #include "base/log.h"
 #include "base/rpc/tls/file_watch.h"
 
 #include <arpa/inet.h>
 #include <gnutls/x509.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -98,8 +102,24 @@ void http_tls_close(struct http_tls *tls)
     free(tls);
 }
 
+/* Blocks the connection's thread before the costly part of a handshake, unless the socket closes. */
+static int limit_handshake(gnutls_session_t session, unsigned type, unsigned when,
+                           unsigned incoming, const gnutls_datum_t *message)
+{
+    (void)incoming;
+    (void)message;
+    gnutls_handshake_set_hook_function(session, type, (int)when,
+                                       NULL); /* a hello may be repeated */
+    struct pollfd closed = {.fd = gnutls_transport_get_int(session), .events = POLLRDHUP};
+    uint64_t wait_ns = attempts_begin_handshake(peer_account(peer_of_socket(closed.fd)),
+                                                clock_now_ns(clock_system()));
+    return poll(&closed, 1, (int)(wait_ns / NS_PER_MS)) > 0 ? GNUTLS_E_PREMATURE_TERMINATION : 0;
+}
+
 void http_tls_prepare(struct http_tls *tls, gnutls_session_t session)
 {
+    gnutls_handshake_set_hook_function(session, GNUTLS_HANDSHAKE_CLIENT_HELLO, GNUTLS_HOOK_PRE,
+                                       limit_handshake);
     int error = reload(tls);
     if (error != 0) { /* The RPC layer reads the same files, and warns with tls.not_renewed. */
         LOG_DBG("metrics.tls_not_renewed", "error=%s", err_name(error));

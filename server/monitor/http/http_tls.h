@@ -16,7 +16,8 @@ int http_tls_open(const struct rpc_tls_files *files, struct http_tls **out) MUST
 /* After the last session has closed. NULL is fine. */
 void http_tls_close(struct http_tls *tls);
 
-/* Supplies the current credentials before a session's handshake. One thread at a time. */
+/* Supplies the current credentials before a session's handshake, which may then block for its rate
+ * limit (base/limits/attempts.h). One thread at a time. */
 void http_tls_prepare(struct http_tls *tls, gnutls_session_t session);
 /* Verifies the client's certificate, if it sent one. Release *out with http_tls_forget. */
 void http_tls_identify(gnutls_session_t session, struct http_certificate *out);

@@ -1,7 +1,9 @@
-"""Connections and uploads on the gRPC ports of a node with a small memory budget."""
+"""Connections, handshakes and uploads on the ports of a node with a small memory budget."""
 import contextlib
+import functools
 import resource
 import socket
+import ssl
 import time
 
 import grpc
@@ -9,6 +11,7 @@ from fixture import NodesTest, main
 
 # isort: split
 from key_value_api import OPTIONS
+from nodes import wait_for
 from test_ca import add_shop
 
 NODE, CONTROLLER = 7400, 7402
@@ -45,7 +48,8 @@ class RpcLimits(NodesTest):
                 channels[-1].unary_unary(HEALTH)(b"", timeout=60)
         self.assertGreater(len(channels), 500)
         channels[0].unary_unary(HEALTH)(b"", timeout=60)
-        self.channel(CONTROLLER, "root").unary_unary(HEALTH)(b"", timeout=60)
+        for _ in range(80):
+            self.channel(CONTROLLER, "root").unary_unary(HEALTH)(b"", timeout=60)
         for channel in channels:
             channel.close()
         self.channel(CONTROLLER).unary_unary(HEALTH)(b"", timeout=60)
@@ -62,6 +66,35 @@ class RpcLimits(NodesTest):
         if time.monotonic() - began > UPLOAD_WAIT_S:  # a slow machine
             codes.discard(grpc.StatusCode.RESOURCE_EXHAUSTED)
         self.assertEqual(codes, {grpc.StatusCode.OK})
+
+    def test_HandshakesWait(self):
+        nodes = self.enterContext(self.cluster())
+        host, ports = nodes[1].host, {"redis-listen": 6379, "web": 7380, "metrics": 7381}
+        join = (f"--join={host}", f"--token={nodes.token}")
+        nodes[1].start(*join, "--metrics-tls", *(f"--{flag}={host}:{port}" for flag, port in ports.items()))
+        nodes.ctl("init", *join, "--shards=4", "--replicas=1")
+        tls, output = ssl.create_default_context(cafile=nodes.profile / "ca.pem"), ssl.MemoryBIO()
+        with contextlib.suppress(ssl.SSLWantReadError):
+            tls.wrap_bio(ssl.MemoryBIO(), output, server_hostname=host).do_handshake()
+        hello = output.read()
+
+        def shake_hands(port, source):
+            with contextlib.suppress(OSError), socket.create_connection((host, port), 60, source) as connection:
+                return tls.wrap_socket(connection, server_hostname=host).close() is None
+
+        for number, port in enumerate((*ports.values(), NODE)):
+            source = (f"127.9.9.{number + 1}", 0)
+            wait_for(functools.partial(shake_hands, port, source), "the port is open")
+            began = time.monotonic()
+            for _ in range(18):
+                with contextlib.ExitStack() as stack:
+                    connections = [stack.enter_context(socket.create_connection((host, port), 60, source)) for _ in range(50)]
+                    for connection in connections:
+                        connection.sendall(hello)
+                    self.assertTrue(shake_hands(port, source))
+                    self.assertEqual({connection.recv(1) for connection in connections}, {hello[:1]})
+            with self.subTest(port=port):  # 400 more than the burst; a slow machine cannot fail this
+                self.assertGreater(time.monotonic() - began, 4)
 
     def test_PlaintextServerAtFullAddress(self):
         self.start("--insecure")
