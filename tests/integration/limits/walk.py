@@ -13,6 +13,7 @@ import contextlib
 import functools
 import json
 import re
+import resource
 import ssl
 import subprocess
 import sys
@@ -22,6 +23,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path += [f"{HERE}/../../support/python", f"{HERE}/../mixed"]
+import connections  # noqa: E402
 import grpc  # noqa: E402
 import redis_inputs  # noqa: E402
 import rpc_inputs  # noqa: E402
@@ -120,6 +122,18 @@ class Walk:
         text = ", ".join(dict.fromkeys(outcomes))
         return text, not (rpc_inputs.has_inputs(path) and re.search("invalid|malformed", text, re.IGNORECASE))
 
+    def run_connections(self, with_load):
+        certs = self.cluster.work / "certs"
+        tls = ssl.create_default_context(cafile=certs / "ca.pem")
+        tls.load_cert_chain(certs / "tenant.pem", certs / "tenant.key")
+        tls.set_alpn_protocols(["h2"])
+        reads = connections.large_reads() if with_load else b""
+        with ThreadPoolExecutor(3) as pool:
+            results = list(pool.map(lambda address: connections.occupy(address, tls, self.credentials, reads),
+                                    self.servers(connections.HEALTH)))
+        text = ", ".join(f"{count} connections" + " (out of time)" * (not is_full) for count, is_full in results)
+        return text, all(count > 0 for count, _ in results)
+
     # ---- Redis
 
     def log_in(self):
@@ -165,6 +179,8 @@ class Walk:
     def steps(self):
         for path in rpc_inputs.methods():
             yield path, functools.partial(self.run_rpc, path)
+        yield "/connections", functools.partial(self.run_connections, with_load=False)
+        yield "/connections, unread replies and uploads", functools.partial(self.run_connections, with_load=True)
         missing = redis_inputs.supported(self.cluster.bin) ^ {name for name, _ in redis_inputs.pipelines()}
         assert not missing, f"add or remove the inputs of {missing}"
         for _, templates in redis_inputs.pipelines():
@@ -195,6 +211,8 @@ class Walk:
 
 
 def main(build, selection=""):
+    files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
     with Nodes(build, f"--memory={NODE_BYTES}") as cluster, contextlib.ExitStack() as stack:
         faults = Walk(cluster, stack).run(selection)
     sys.exit("\n".join(faults) or 0)
