@@ -66,7 +66,7 @@ struct port_gate {
     struct hash_table sources;     /* by account */
     TAILQ_HEAD(, entry) pending;   /* oldest first */
     size_t pending_count;
-    uint64_t charged_bytes;
+    _Atomic uint64_t charged_bytes; /* also read without the mutex */
     size_t sweep_cursor;
     uint64_t logged_ns;
 };
@@ -397,6 +397,11 @@ void port_gate_sweep(struct port_gate *gate)
     (void)expire(gate);
     limit_pending(gate);
     pthread_mutex_unlock(&gate->mutex);
+}
+
+uint64_t port_gate_charged_bytes(const struct port_gate *gate)
+{
+    return gate != NULL ? gate->charged_bytes : 0;
 }
 
 bool port_gate_awaits_peer(struct port_gate *gate, struct peer_address peer)

@@ -49,6 +49,8 @@ void port_gate_grow(struct port_gate *gate, int socket, uint32_t bytes);
 void port_gate_remove(struct port_gate *gate, int socket);
 /* Releases the charges of sockets that were closed without notice, and applies the limits. */
 void port_gate_sweep(struct port_gate *gate);
+/* What its connections hold of the client budget. Takes no lock. NULL is fine. */
+uint64_t port_gate_charged_bytes(const struct port_gate *gate);
 
 /* gRPC names a call's connection only by its peer. Whether that was added, but not admitted yet. */
 bool port_gate_awaits_peer(struct port_gate *gate, struct peer_address peer);

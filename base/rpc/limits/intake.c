@@ -13,6 +13,7 @@
  * is taken inside gRPC's locks, so nothing calls gRPC while holding it. */
 #include "base/rpc/limits/intake.h"
 
+#include "base/limits/port_gate.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "base/rpc/rpc_internal.h"
@@ -32,7 +33,8 @@ enum {
     FRAMING_DIVISOR = 32,
     RECEIVER_BYTES_MAX = RPC_MESSAGE_BYTES_MAX + 1024 * 1024,
     INTAKE_BYTES_MIN = 2 * RECEIVER_BYTES_MAX + 1024 * 1024,
-    REQUEST_COPIES = 3, /* the most that a request and its handler charge */
+    ONE_VALUE_BYTES = 10 * 1024 * 1024, /* a request with the largest value, and its framing */
+    REQUEST_COPIES = 3,                 /* the most that a request and its handler charge */
 };
 
 #define PAUSE_NS            (4 * NS_PER_MS)
@@ -85,9 +87,18 @@ static bool has_peer(const void *sender, const void *peer)
     return strcmp(((const struct rpc__sender *)sender)->peer, peer) == 0;
 }
 
+/* Connections hold their memory for long, so what does not fit beside them is not worth buffering. */
+static uint64_t current_limit(struct rpc__intake *intake)
+{
+    uint64_t limit = budget_limit(&intake->budget);
+    uint64_t memory = max_of(intake->memory_limit, limit);
+    uint64_t left = memory - min_of(memory, port_gate_charged_bytes(port_gate_of_rpc()));
+    return min_of(limit, max_of(left, ONE_VALUE_BYTES));
+}
+
 static bool is_full(struct rpc__intake *intake)
 {
-    return budget_total(&intake->budget) > budget_limit(&intake->budget);
+    return budget_total(&intake->budget) > current_limit(intake);
 }
 
 static void track_upload_locked(struct rpc__sender *sender)
@@ -128,7 +139,7 @@ static bool must_pause_locked(const struct rpc__sender *sender)
     }
     uint64_t held = budget_held(&intake->budget, account);
     return held + STEP_BYTES > fitting ||
-           2 * held + budget_total(&intake->budget) > budget_limit(&intake->budget);
+           2 * held + budget_total(&intake->budget) > current_limit(intake);
 }
 
 static void add_locked(struct rpc__sender *sender, int64_t bytes)
