@@ -13,7 +13,7 @@ from key_value_api import OPTIONS
 HEALTH = "/grpc.health.v1.Health/Check"
 DATA, HEADERS, SETTINGS, WINDOW_UPDATE = 0, 1, 4, 8
 ACK, END_STREAM, END_HEADERS, INITIAL_WINDOW_SIZE = 1, 1, 4, 4
-FILL_S, LOAD_S = 9, 3
+FILL_S, LOAD_S = 120, 3
 
 
 def frame(kind, flags, stream, body):
@@ -48,7 +48,7 @@ def connect(stack, address, tls, session):
 
 
 def fill(stack, address, tls):
-    """Returns the connections, and whether the server refused another in time."""
+    """Connects until the server refuses."""
     held, session, end = [], None, time.monotonic() + FILL_S
     while time.monotonic() < end:
         try:
@@ -57,8 +57,8 @@ def fill(stack, address, tls):
         except TimeoutError:
             continue
         except OSError:
-            return held, True
-    return held, False
+            return held
+    raise AssertionError(f"{address} has accepted {len(held)} connections, and refused none")
 
 
 def send(connections, data):
@@ -74,14 +74,14 @@ def large_reads():
 
 
 def occupy(address, tls, credentials, reads):
-    """With `reads`, it also uploads. Returns the number of connections, and whether that is the limit."""
+    """With `reads`, it also uploads. Returns the number of connections."""
     with contextlib.ExitStack() as stack:
         options = [*OPTIONS, ("grpc.use_local_subchannel_pool", 1)]
         uploaders = [stack.enter_context(grpc.secure_channel(address, credentials, options)).unary_unary(HEALTH) for _ in range(3 if reads else 0)]
         for upload in uploaders:  # once the account is full, a connection's first large request closes it
             with contextlib.suppress(grpc.RpcError):
                 upload(padding(60_000), timeout=2)
-        held, is_full = fill(stack, address, tls)
+        held = fill(stack, address, tls)
         if reads:
             request, end = padding(19 * rpc_inputs.MIB), time.monotonic() + LOAD_S
             send(held[:40], reads)
@@ -91,4 +91,4 @@ def occupy(address, tls, credentials, reads):
         else:
             send(held, call(3, HEALTH, padding(16_000)))  # enlarges the connections' buffers
             time.sleep(1)
-        return len(held), is_full
+        return len(held)

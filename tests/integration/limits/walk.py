@@ -130,11 +130,8 @@ class Walk:
         tls.load_cert_chain(certs / "tenant.pem", certs / "tenant.key")
         tls.set_alpn_protocols(["h2"])
         reads = connections.large_reads() if with_load else b""
-        with ThreadPoolExecutor(3) as pool:
-            results = list(pool.map(lambda address: connections.occupy(address, tls, self.credentials, reads),
-                                    self.servers(connections.HEALTH)))
-        text = ", ".join(f"{count} connections" + " (out of time)" * (not is_full) for count, is_full in results)
-        return text, all(count > 0 for count, _ in results)
+        counts = [connections.occupy(address, tls, self.credentials, reads) for address in self.servers(connections.HEALTH)]
+        return f"{counts} connections", all(counts)
 
     # ---- Redis
 

@@ -65,7 +65,7 @@ class RpcLimits(NodesTest):
         codes = {call.code() for call in calls}
         if time.monotonic() - began > UPLOAD_WAIT_S:  # a slow machine
             codes.discard(grpc.StatusCode.RESOURCE_EXHAUSTED)
-        self.assertEqual(codes, {grpc.StatusCode.OK})
+        self.assertEqual(codes, {grpc.StatusCode.OK}, {call.details() for call in calls})
 
     def test_HandshakesWait(self):
         nodes = self.enterContext(self.cluster())
