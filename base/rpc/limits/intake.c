@@ -18,6 +18,7 @@
 #include "base/min_max.h"
 #include "base/rpc/rpc_internal.h"
 
+#include <netinet/in.h>
 #include <string.h>
 
 METRIC(rpc_requests_dropped_count, COUNTER,
@@ -74,6 +75,13 @@ struct rpc__intake {
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct rpc__link intakes = {&intakes, &intakes};
+
+/* A busy server may read a whole flow-control window before it accepts the call. These bytes wait
+ * here for their sender, by the hash of its peer. */
+static struct early_read {
+    uint64_t hash;
+    int64_t bytes;
+} early_reads[SOCKETS_MAX];
 
 /* ---- estimating ---- */
 
@@ -166,6 +174,31 @@ static void follow_limit_locked(struct rpc__intake *intake)
     }
 }
 
+static struct early_read *early_read_of(uint64_t hash)
+{
+    return &early_reads[(hash >> 2) % SOCKETS_MAX]; /* the two lowest bits are constant */
+}
+
+static int64_t take_early_bytes_locked(uint64_t hash)
+{
+    struct early_read *early = early_read_of(hash);
+    if (early->hash != hash) {
+        return 0;
+    }
+    early->hash = 0;
+    return early->bytes;
+}
+
+/* The socket may also be an outgoing connection, whose replies must not wait. */
+static bool must_slow_early_read(struct rpc__intake *intake, int socket)
+{
+    struct sockaddr_in6 local = {0}; /* IPv4 has its port at the same offset */
+    socklen_t size = sizeof(local);
+    return 4 * budget_total(&intake->budget) > current_limit(intake) &&
+           getsockname(socket, (struct sockaddr *)&local, &size) == 0 &&
+           ntohs(local.sin6_port) == rpc_server_port(intake->server);
+}
+
 uint64_t rpc_intake_note_read(int socket, size_t bytes)
 {
     static _Atomic size_t totals[SOCKETS_MAX];
@@ -179,18 +212,26 @@ uint64_t rpc_intake_note_read(int socket, size_t bytes)
         return 0;
     }
     uint64_t pause_ns = 0;
+    bool is_early = true;
     uint64_t hash = hash_of(peer);
     pthread_mutex_lock(&mutex);
     for (struct rpc__link *at = intakes.next; at != &intakes; at = at->next) {
         struct rpc__intake *intake = RPC_CONTAINER_OF(at, struct rpc__intake, link);
         struct rpc__sender *sender = hash_table_find(&intake->senders, hash, has_peer, peer);
         if (sender != NULL) {
+            is_early = false;
             add_locked(sender, (int64_t)(steps * STEP_BYTES));
             follow_limit_locked(intake);
             if (must_pause_locked(sender)) {
                 pause_ns = PAUSE_NS + intake->upload_count * PAUSE_PER_UPLOAD_NS;
             }
+        } else if (bytes > 0 && must_slow_early_read(intake, socket)) {
+            pause_ns = PAUSE_NS;
         }
+    }
+    if (is_early) {
+        int64_t sum = take_early_bytes_locked(hash) + (int64_t)(steps * STEP_BYTES);
+        *early_read_of(hash) = (struct early_read){hash, sum};
     }
     pthread_mutex_unlock(&mutex);
     return pause_ns;
@@ -225,6 +266,7 @@ void rpc__intake_join(struct rpc__intake *intake, struct rpc__receiver *receiver
         rpc__list_init(&sender->streams);
         hash_table_add(&intake->senders, hash, sender);
     }
+    int64_t early_bytes = take_early_bytes_locked(hash);
     sender->refs++;
     receiver->sender = sender;
     if (account != ACCOUNT_CLUSTER) {
@@ -233,7 +275,7 @@ void rpc__intake_join(struct rpc__intake *intake, struct rpc__receiver *receiver
         }
         rpc__list_add(receiver->call != NULL ? &sender->calls : &sender->streams, &receiver->link);
         *(receiver->call != NULL ? &sender->call_count : &sender->stream_count) += 1;
-        add_locked(sender, 0);
+        add_locked(sender, early_bytes);
     }
     follow_limit_locked(intake);
     pthread_mutex_unlock(&mutex);
