@@ -1,7 +1,9 @@
 """Pub/sub when a gateway or all replicas stop."""
+import json
 import signal
 import unittest
 
+from cluster import wait_until
 from redis_gateway import Gateway
 from two_gateways import TwoGatewaysTest
 
@@ -22,9 +24,14 @@ class Outages(TwoGatewaysTest):
             paused.process.send_signal(signal.SIGSTOP)
             self.restart_replicas()
             client("PUBLISH", "lost", "missed")
+            wait_until(self.all_have_applied, "no replica can apply the message after its restart, and deliver it")
             self.restart_replicas()
             paused.process.send_signal(signal.SIGCONT)
             self.assertRaises(ConnectionError, subscriber.read)
+
+    def all_have_applied(self):
+        groups = json.loads(self.cluster.ctl("status", "--json").stdout)["groups"]
+        return all(len({replica.get("applied") for replica in group["replicas"]}) == 1 for group in groups)
 
     def restart_replicas(self):
         """A clean stop saves the applied state, so the restart discards the history of changes."""
