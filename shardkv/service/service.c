@@ -71,7 +71,7 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     service->deferral = deferral_create(options->node, options->rpc, options->clock);
     service->admission =
         admission_create(options->node, options->machine, service->deferral,
-                         options->write_worker != NULL ? options->write_worker : options->worker);
+                         options->write_worker != NULL ? options->write_worker : options->worker, options->rpc);
     return service;
 }
 

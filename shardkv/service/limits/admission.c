@@ -2,8 +2,10 @@
 #include "shardkv/service/limits/admission.h"
 
 #include "base/assert.h"
+#include "base/clock.h"
 #include "base/limits/budget.h"
 #include "base/min_max.h"
+#include "base/rpc/rpc.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/service/limits/cut_block.h"
@@ -24,6 +26,7 @@ enum {
     SLICE = 2 * NARROW_WINDOW,
     SURCHARGE_DECAY = 8, /* each cheaper write lowers the surcharge by this fraction */
     SHARED_MS = 5000,    /* how long windows stay narrow after another user's request */
+    BACKOFF_MS_MAX = 250,
 };
 
 struct ticket {
@@ -33,6 +36,7 @@ struct ticket {
     uint64_t cost;
     uint64_t served_before; /* lane.served when it started */
     uint64_t arrival;       /* its number in the lane */
+    uint64_t started_ns;    /* of a write */
     bool in_flight;
     bool is_oldest;        /* of the lane, when it started */
     struct cut_block *cut; /* NULL: it has not been cut */
@@ -46,13 +50,14 @@ struct lane {
     uint64_t in_flight;           /* cost */
     uint64_t in_flight_count;
     uint64_t arrival_count;
-    uint64_t surcharge; /* the expected cost of applying a write */
-    uint64_t served;    /* cost of the finished requests, and their answers */
-    bool starting;      /* one thread or job at a time does, which keeps the order */
-    bool yielding;      /* nothing starts until every read in flight is back */
+    uint64_t surcharge;        /* the expected cost of applying a write */
+    uint64_t served;           /* cost of the finished requests, and their answers */
+    uint64_t backoff_until_ns; /* 0: none */
+    bool starting;             /* one thread or job at a time does, which keeps the order */
+    bool yielding;             /* nothing starts until every read in flight is back */
 };
 
-/* Exists while it has requests. */
+/* Exists while it has requests, or backs off. */
 struct account {
     uint64_t id;
     struct lane reads;
@@ -64,6 +69,7 @@ struct admission {
     struct kv_machine *machine;
     struct deferral *deferral;
     struct worker *worker;
+    struct rpc_timer *timer; /* NULL: no account backs off */
     atomic_bool stopped;
     pthread_mutex_t mutex; /* guards the rest, and all lanes */
     struct hash_table accounts;
@@ -102,12 +108,12 @@ static struct account *open_account(struct admission *admission, uint64_t id)
 
 static bool is_idle(const struct lane *lane)
 {
-    return TAILQ_EMPTY(&lane->tickets) && !lane->starting;
+    return TAILQ_EMPTY(&lane->tickets) && !lane->starting && lane->backoff_until_ns == 0;
 }
 
 static bool may_start(const struct admission *admission, const struct lane *lane)
 {
-    if (lane->yielding) {
+    if (lane->yielding || lane->backoff_until_ns != 0) {
         return false;
     }
     uint64_t load = lane->in_flight + lane->in_flight_count * lane->surcharge;
@@ -215,6 +221,7 @@ static int send_to_node(struct ticket *ticket)
 {
     const struct admission *admission = ticket->lane->admission;
     const struct admission_request *request = &ticket->request;
+    ticket->started_ns = request->done != NULL ? clock_now_ns(clock_system()) : 0;
     if (ticket->cut != NULL) {
         return start_next_part(ticket);
     }
@@ -325,6 +332,48 @@ static void start_waiting(struct admission *admission, struct lane *lane)
     }
 }
 
+/* With the mutex held. The lane whose backoff ends first, or NULL. */
+static struct lane *first_backoff(const struct admission *admission)
+{
+    struct lane *first = NULL;
+    for (size_t i = 0; i < hash_table_count(&admission->accounts); i++) {
+        struct lane *lane = &((struct account *)hash_table_at(&admission->accounts, i))->writes;
+        if (lane->backoff_until_ns != 0 &&
+            (first == NULL || lane->backoff_until_ns < first->backoff_until_ns)) {
+            first = lane;
+        }
+    }
+    return first;
+}
+
+static void end_backoffs(void *context)
+{
+    struct admission *admission = context;
+    pthread_mutex_lock(&admission->mutex);
+    for (struct lane *lane; (lane = first_backoff(admission)) != NULL;) {
+        if (!admission->stopped && clock_now_ns(clock_system()) < lane->backoff_until_ns) {
+            rpc_timer_set(admission->timer, lane->backoff_until_ns);
+            break;
+        }
+        lane->backoff_until_ns = 0;
+        start_waiting(admission, lane);
+    }
+    pthread_mutex_unlock(&admission->mutex);
+}
+
+/* With the mutex held. */
+static void back_off(struct admission *admission, const struct ticket *ticket)
+{
+    if (admission->timer != NULL && !admission->stopped &&
+        account_is_user(ticket->request.account) &&
+        node_log_time(admission->node) < admission->shared_until_ms) {
+        uint64_t now_ns = clock_now_ns(clock_system());
+        ticket->lane->backoff_until_ns =
+            now_ns + min_of(now_ns - ticket->started_ns, BACKOFF_MS_MAX * NS_PER_MS);
+        rpc_timer_set(admission->timer, 0);
+    }
+}
+
 /* takes `ticket`, whose last callback has run */
 static void finish(struct ticket *ticket, size_t answer_bytes)
 {
@@ -362,6 +411,9 @@ static void written(void *context, int error, struct raft_position position, str
     pthread_mutex_lock(&admission->mutex);
     lane->surcharge -= is_cut ? 0 : lane->surcharge / SURCHARGE_DECAY;
     lane->surcharge = max_of(lane->surcharge, min_of(cost, (uint64_t)WIDE_WINDOW));
+    if (ticket->cost + cost > SLICE) {
+        back_off(admission, ticket);
+    }
     if (complete) {
         remove_ticket(ticket, 0);
     } else {
@@ -451,13 +503,15 @@ bool admission_is_shared(struct admission *admission, uint64_t account)
 /* ---- lifecycle ---- */
 
 struct admission *admission_create(struct node *node, struct kv_machine *machine,
-                                   struct deferral *deferral, struct worker *worker)
+                                   struct deferral *deferral, struct worker *worker,
+                                   struct rpc *rpc)
 {
     struct admission *admission = mem_calloc(1, sizeof(*admission));
     admission->node = node;
     admission->machine = machine;
     admission->deferral = deferral;
     admission->worker = worker;
+    admission->timer = rpc != NULL ? rpc_timer_create(rpc, end_backoffs, admission) : NULL;
     pthread_mutex_init(&admission->mutex, NULL);
     return admission;
 }
@@ -467,10 +521,14 @@ void admission_stop(struct admission *admission)
     pthread_mutex_lock(&admission->mutex);
     admission->stopped = true;
     pthread_mutex_unlock(&admission->mutex);
+    end_backoffs(admission);
 }
 
 void admission_destroy(struct admission *admission)
 {
+    if (admission->timer != NULL) {
+        rpc_timer_destroy(admission->timer);
+    }
     ASSERT_CMP(hash_table_count(&admission->accounts), ==, 0);
     hash_table_deinit(&admission->accounts);
     pthread_mutex_destroy(&admission->mutex);

@@ -14,6 +14,9 @@
  * which then counts for each of the account's writes in flight. If it cuts a block (cut_block.h),
  * the request waits here again for each further part.
  *
+ * A single large write cannot be divided, and delays everyone. While several users are active, its
+ * account then *backs off* for as long as the write took, which also lets the store flush it.
+ *
  * Requests of ACCOUNT_CLUSTER never wait. The caller charges a request's memory. Any thread. */
 #ifndef SHARDKV_SERVICE_LIMITS_ADMISSION_H
 #define SHARDKV_SERVICE_LIMITS_ADMISSION_H
@@ -47,9 +50,10 @@ struct admission_request {
     uint32_t staleness_ms;
 };
 
-/* gives */
+/* gives. `rpc` is for a timer; NULL: no account backs off. */
 struct admission *admission_create(struct node *node, struct kv_machine *machine,
-                                   struct deferral *deferral, struct worker *worker);
+                                   struct deferral *deferral, struct worker *worker,
+                                   struct rpc *rpc);
 /* From now on, a request fails with ERR_SHUTDOWN instead of starting, and the worker gets no new job. */
 void admission_stop(struct admission *admission);
 /* Every request must have ended. */

@@ -1,6 +1,7 @@
 /* How accounts share a real node (shardkv/service/limits/). */
 #include "unit/shardkv/service/kv_service_fixture.h"
 
+#include "base/threads/thread.h"
 #include "shardkv/service/service_internal.h"
 
 enum { HEAVY = 1, LIGHT = 5, FLOOD = 12 }; /* both accounts are users */
@@ -10,6 +11,7 @@ struct request {
     int check_error;
     int error;
     uint32_t turn;
+    uint64_t busy_ns, checked_ns, ended_ns;
 };
 
 static pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
@@ -18,6 +20,8 @@ static uint32_t finished_count;
 static size_t served(void *context, int error)
 {
     struct request *request = context;
+    thread_sleep_ns(request->busy_ns);
+    request->ended_ns = clock_now_ns(clock_system());
     pthread_mutex_lock(&gate);
     request->error = error;
     request->turn = ++finished_count;
@@ -35,7 +39,9 @@ static void written(void *context, int error, struct raft_position position, str
 
 static bool check(struct admission_request *admitted)
 {
-    int error = ((const struct request *)admitted->context)->check_error;
+    struct request *request = admitted->context;
+    request->checked_ns = clock_now_ns(clock_system());
+    int error = request->check_error;
     if (error != 0) {
         (void)served(admitted->context, error);
     }
@@ -84,6 +90,22 @@ static void test_writes_of_a_shared_group_wait_in_order(void **state)
     blob_unref(blob);
 }
 
+static void test_a_user_backs_off_after_a_large_write(void **state)
+{
+    struct request requests[FLOOD + 1] = {0};
+    struct buf payload = {0};
+    kv_command_encode(&(struct kv_command){.kind = KV_COMMAND_TIME}, &payload);
+    struct blob *blob = blob_take_buf(&payload);
+    struct admission_request form = {.payload = blob_view(blob), .owner = blob, .done = written};
+    flood(*state, form, requests); /* from now on, the group is shared */
+    form.operation_count = 2 * BLOCK_OPERATIONS_MAX;
+    requests[1].busy_ns = 100 * NS_PER_MS;
+    flood(*state, form, requests);
+    assert_true(requests[2].checked_ns >= requests[1].ended_ns + requests[1].busy_ns);
+    assert_int_equal(requests[FLOOD - 1].error, 0);
+    blob_unref(blob);
+}
+
 static void test_large_reads_yield_to_another_account(void **state)
 {
     struct request requests[FLOOD + 1] = {0};
@@ -124,6 +146,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVICE_TEST(test_writes_of_a_shared_group_wait_in_order),
+        SERVICE_TEST(test_a_user_backs_off_after_a_large_write),
         SERVICE_TEST(test_large_reads_yield_to_another_account),
         SERVICE_TEST(test_addresses_do_not_narrow_the_window),
         cmocka_unit_test(test_long_pauses_beyond_the_allowance_are_shortened),
