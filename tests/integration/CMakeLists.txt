@@ -170,6 +170,9 @@ nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControl
 nodes_tests(full test_floods.py Floods UnauthenticatedLimit)
 nodes_tests(full test_rpc_limits.py RpcLimits ConnectionsAreCharged UploadsWait HandshakesWait
     PlaintextServerAtFullAddress)
+# With --metrics, replicas listen on fixed ports of 127.0.0.1.
+set_tests_properties(nodes.CancelledCalls nodes.HandshakesWait nodes.UnauthenticatedLimit nodes.MetricsFollowFaults
+    PROPERTIES RESOURCE_LOCK replica-metrics)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 

@@ -22,10 +22,10 @@ NODE_SHARE_MIB, RUNNER_SHARE_MIB = 192, 128  # of --memory=1GiB
 
 
 class Budget(NodesTest):
-    def start(self, shards=16):
+    def start(self, shards=16, with_metrics=False):
         self.nodes = cluster = self.enterContext(self.cluster())
         cluster.join = cluster[1].host
-        cluster[1].start(f"--join={cluster.join}", f"--token={cluster.token}", f"--metrics={cluster.join}:7500")
+        cluster[1].start(f"--join={cluster.join}", f"--token={cluster.token}", *[f"--metrics={cluster.join}:7500"] * with_metrics)
         cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}", f"--shards={shards}")
         cluster.ctl("role", "add", "app")
         cluster.ctl("role", "grant-permission", "app", "readwrite", "k/")
@@ -108,7 +108,7 @@ class Budget(NodesTest):
         return int(re.search(r'^shardkv_rpc_calls_unanswered{[^}]*server="c\d+"[^}]*} (\d+)', text, re.MULTILINE)[1])
 
     def test_CancelledCalls(self):
-        self.start()
+        self.start(with_metrics=True)
         kv, keys = self.connect("heavy", f"{self.nodes[1].host}:7402"), [b"k/%d" % i for i in range(2000)]
         kv("Put", key=keys[0])
         replicas = [pid for group, pid in self.nodes[1].replicas().items() if group != 0]
