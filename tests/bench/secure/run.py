@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Measures three secure nodes beside simpler clusters, etcd and Valkey. docs/development/benchmarks.md has the method."""
+"""Measures three secure nodes beside simpler clusters, etcd and Valkey. docs/development/node-benchmarks.md has the method."""
 from __future__ import annotations
 
 import argparse
