@@ -244,6 +244,15 @@ const struct topic_table *subscriber_directory_remote(struct tx *tx)
     return directory_replica_read(&directory->replica);
 }
 
+const struct topic_table *subscriber_directory_require_remote(struct tx *tx)
+{
+    const struct topic_table *remote = subscriber_directory_remote(tx);
+    if (directory_of(tx_store(tx))->replica.code == STORE_NO_MEMORY) {
+        tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
+    }
+    return remote;
+}
+
 int64_t subscriber_directory_own_count(struct store *store, struct topic topic)
 {
     return topic_tally_get(&bucket_of(directory_of(store), topic)->tallies, topic);

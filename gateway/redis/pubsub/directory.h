@@ -26,6 +26,8 @@ const struct topic_table *subscriber_directory_local(void);
 /* Suspends at the first use. The table lives until the run ends. NULL: the user may not read the
  * rows, they are not loaded yet, or they need too much memory. */
 const struct topic_table *subscriber_directory_remote(struct tx *tx);
+/* The same, but too little memory fails the run. */
+const struct topic_table *subscriber_directory_require_remote(struct tx *tx);
 
 /* How many of the user's clients on this gateway subscribe to the topic. */
 int64_t subscriber_directory_own_count(struct store *store, struct topic topic);

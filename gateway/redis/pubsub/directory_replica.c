@@ -118,6 +118,7 @@ static void fail(struct directory_replica *replica, int code)
             log_event(LOG_WARN, "redis.subscribers_not_counted", "reason=no_memory");
         }
     }
+    replica->code = code;
     replica->retry_at_ms = loop_monotonic_ms() + delay_ms;
     directory_replica_reset(replica);
 }
@@ -215,6 +216,7 @@ static void load(void *context)
     }
     replica->scanning = false;
     replica->loaded = replica->listener != NULL;
+    replica->code = replica->loaded ? SKV_OK : replica->code;
     wait_queue_wake_all(&replica->waiters);
     buf_deinit(&job.rows);
     (void)set_charge(&job.charge, 0);

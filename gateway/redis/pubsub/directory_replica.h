@@ -15,6 +15,7 @@ struct directory_replica {
     bool loaded;
     uint64_t wait_until_ms;
     uint64_t retry_at_ms;
+    int code; /* of the last failure */
     struct wait_queue waiters;
     struct charge charge;
     struct hash_table rows;

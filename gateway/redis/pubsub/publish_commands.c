@@ -176,7 +176,7 @@ struct listed_topic {
 static size_t list_topics(struct tx *tx, struct topic filter, struct listed_topic **list)
 {
     const struct topic_table *local = subscriber_directory_local();
-    const struct topic_table *remote = subscriber_directory_remote(tx);
+    const struct topic_table *remote = subscriber_directory_require_remote(tx);
     bool sees_all = remote != NULL && is_permitted(tx, SKV_TTL, (struct topic){0});
     size_t count = 0;
     for (size_t table = 0; table < (remote != NULL ? 2U : 1U); table++) {
@@ -223,7 +223,7 @@ static void list_channels(struct call *call, enum topic_kind kind)
 
 static void count_subscribers(struct call *call, enum topic_kind kind)
 {
-    const struct topic_table *remote = subscriber_directory_remote(call->tx);
+    const struct topic_table *remote = subscriber_directory_require_remote(call->tx);
     reply_array(call->reply, 2 * (call->argc - 2));
     for (size_t i = 2; i < call->argc; i++) {
         struct topic channel = {kind, call->argv[i]};
@@ -288,12 +288,14 @@ const struct command publish_commands[] = {
     {"pubsub|help", call_list_subcommands, .arity = 2},
     {"pubsub|numpat", run_numpat, .arity = 2},
     {"pubsub|numsub", run_numsub, -2,
-     .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
-                   "late, and remain for 10 seconds after their gateway stops. They are included "
-                   "only if both users may read and write the prefix `redis:{channels}#`. "
-                   "Other users' subscribers appear only for channels that the caller may read. "
-                   "Other gateways' subscribers are omitted while their names need more than a "
-                   "quarter of the clients' memory."},
+     .difference =
+         "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
+         "late, and remain for 10 seconds after their gateway stops. They are included "
+         "only if both users may read and write the prefix `redis:{channels}#`. "
+         "Other users' subscribers appear only for channels that the caller may read. "
+         "While other gateways' subscriptions need more than a "
+         "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH counts only local "
+         "subscribers, as in Redis Cluster."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},

@@ -113,6 +113,8 @@ class MemoryBudget(unittest.TestCase):
         subscribe(range(500, 2500))
         wait_until(lambda: "redis.subscribers_not_counted" in self.gateway.log(), "they exceed the limit")
         self.assertEqual([self.light("PUBLISH", "0" * 4000, "sent"), other.read()[2]], [0, b"sent"])
+        self.assert_refused(self.light("PUBSUB", "NUMSUB", "0" * 4000))
+        self.assert_refused(self.light("PUBSUB", "CHANNELS"))
         other.close()
         wait_until(lambda: not cluster.ctl("ls redis:{channels}#"), "their rows are deleted")
 
