@@ -133,7 +133,7 @@ static bool check(struct admission_request *request)
     service__set_user(unary->service, rpc_call_caller(unary->call), &request->payload,
                       &unary->block);
     request->owner = unary->block;
-    return passes(unary, CHECK_WRITES | CHECK_QUOTAS);
+    return passes(unary, CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS);
 }
 
 static bool may_continue(void *context)
