@@ -387,7 +387,7 @@ static enum server_exit open_node(struct program *program)
     return SERVER_EXIT_OK;
 }
 
-static enum server_exit open_services(struct program *program)
+static int create_workers(struct program *program)
 {
     /* One account's scans leave half of the cores to others. */
     const struct worker_pool_size readers = {
@@ -400,7 +400,12 @@ static enum server_exit open_services(struct program *program)
     error = error != 0 ? error : worker_create_pool(writers, &program->write_worker);
     error = error != 0 ? error : worker_create(&program->hash_worker);
     error = error != 0 ? error : worker_create(&program->move_worker);
-    error = error != 0 ? error : worker_create_background(&program->count_worker);
+    return error != 0 ? error : worker_create_background(&program->count_worker);
+}
+
+static enum server_exit open_services(struct program *program)
+{
+    int error = create_workers(program);
     error = error != 0 ? error
                        : reclaimer_create(&(struct reclaimer_options){.node = program->node,
                                                                       .machine = program->machine,

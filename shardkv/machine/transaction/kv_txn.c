@@ -300,7 +300,7 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
                                  .txn = run->txn,
                                  .locked_ms = run->locked_ms,
                                  .skips_log = skips_log(run, (uint32_t)(step - run->steps)),
-.key = step->key,
+                                 .key = step->key,
                                  .value = step->value};
     struct kv_row_view row = {0};
     if (step->value.data == run->states[step - run->steps].text) {
