@@ -11,8 +11,9 @@ import socket
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import grpc
 from cluster import expect
@@ -29,6 +30,7 @@ METHODS = [f"/{service}/{name}" for service in ("shardkv.v1.Kv", "shardkv.api.v1
 COMMANDS = ["BLPOP KEYS... 0", "EVAL GROW 0", "EVAL_RO SPIN 0", "SRANDMEMBER E -MAX", "SSCAN E 0 MATCH GLOB"]
 IDLE_CONNECTIONS = 1100  # above every port's limit for one address
 WRONG_LOGINS = 20
+COSTLY_WRITES = 12
 
 
 def hold_idle(host: str, port: int) -> None:
@@ -71,6 +73,20 @@ def send_unread(gateways: Gateways, token: str, rng: random.Random) -> None:
         time.sleep(1)
 
 
+def append_in_costly_batches(faults: NodeFaults, over: threading.Event, db: Any) -> None:
+    """Each persist reads a large value, so the replicas cut the batches. The appends among them must run exactly once."""
+    key, count = rpc_inputs.PREFIX + b"appended", 0
+    with faults.round.reporting("the costly batches"), ThreadPoolExecutor(2 * COSTLY_WRITES) as pool:
+        while not over.wait(0.5):
+            calls = [pool.submit(*call) for call in [(db.persist, rpc_inputs.LARGE[0]), (db.append, key, b"x")] * COSTLY_WRITES]
+            for call in calls:
+                call.result()
+            count += COSTLY_WRITES
+            size = len(db.get(key).value)
+            expect(size == count, f"{count} appends of one byte have stored {size}")
+        db.delete(key)
+
+
 def run(faults: NodeFaults, rng: random.Random) -> None:
     cluster, gateways, over = faults.cluster, faults.round.gateways, threading.Event()
     for command in ("role add greedy", "role grant-permission greedy readwrite tenant/", "user add greedy --role=greedy",
@@ -97,6 +113,7 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
     with cluster.connect(timeout=60) as db, faults.round.injecting("greedy-client", "reads no reply"):
         put_large()
         threads = [threading.Thread(target=take_all, args=(random.Random(rng.random()),)),
+                   threading.Thread(target=append_in_costly_batches, args=(faults, over, db)),
                    threading.Thread(target=call_without_credentials, args=(faults, over, random.Random(rng.random())))]
         for thread in threads:
             thread.start()
