@@ -178,6 +178,15 @@ static const char *check(struct session_state *state, struct request *request, s
     return (const char *)text->buf.data + 1;
 }
 
+/* The writes of a client that has left still run, so the reads of its transactions do too. */
+static bool is_abandoned_read(const struct session_state *state, const struct command *command)
+{
+    return state->session.connection == NULL && !state->multi.open &&
+           state->multi.watches == NULL &&
+           (command->flags & (COMMAND_READONLY | COMMAND_BLOCKING | COMMAND_NO_QUEUE)) ==
+               COMMAND_READONLY;
+}
+
 static void start_first(struct session_state *state)
 {
     struct request *request = state->queue.first;
@@ -192,6 +201,8 @@ static void start_first(struct session_state *state)
         metric_add(&redis_command_count, 1);
         reply_status(&state->reply, "QUEUED");
         session__complete(state, 0);
+    } else if (is_abandoned_read(state, request->command)) {
+        session__complete(state, 1);
     } else {
         scheduler_submit(state);
     }

@@ -156,6 +156,20 @@ class MemoryBudget(unittest.TestCase):
         self.assertEqual(self.light("SET", "light", bytes(3 * MIB)), "OK")
         self.assertEqual(len(self.light("GET", "light")), 3 * MIB)
 
+    def test_only_the_writes_of_a_departed_client_run(self):
+        def rows_read():
+            return metric(self.port, "shardkv_redis_row_read_total")
+
+        self.heavy("SET", "departed", b"x" * 3 * MIB)
+        before = rows_read()
+        self.heavy("GET", "departed")
+        rows_per_get = rows_read() - before
+        self.heavy.socket.sendall(encode("GET", "departed") * 100 + encode("RPUSH", "last", "write"))
+        self.heavy.socket.recv(1)
+        self.heavy.close()
+        self.assertEqual(self.light("BLPOP", "last", 50), [b"last", b"write"])
+        self.assertLess(rows_read() - before, 50 * rows_per_get)
+
     def test_concurrent_writes_wait_for_each_other(self):
         clients = [self.connect() for _ in range(24)]
         for i, client in enumerate(clients):
