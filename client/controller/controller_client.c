@@ -454,10 +454,23 @@ static void ask_a_member(struct controller_client *client, uint32_t silent)
     }
 }
 
+/* The deadline can cut a retry short, which must not hide that its server was unreachable before.
+ * This holds only for a query, because a change may have been executed. */
+static bool is_interrupted_retry(const struct controller_call *call, int error)
+{
+    return error == ERR_TIMEOUT && call->last_error == ERR_UNAVAILABLE &&
+           call->client->endpoints[call->endpoint].state == ENDPOINT_DOWN &&
+           clock_now_ns(call->client->clock) >= call->deadline_ns &&
+           strcmp(call->method, METHOD_CONTROLLER_QUERY) == 0;
+}
+
 /* What a failed transport means. */
 static enum verdict judge_failure(struct controller_call *call, const struct rpc_result *result)
 {
     struct controller_client *client = call->client;
+    if (is_interrupted_retry(call, result->error)) {
+        return VERDICT_NEXT;
+    }
     (void)snprintf(
         call->text, sizeof(call->text), "%s: %.200s", client->endpoints[call->endpoint].address,
         result->text != NULL && result->text[0] != '\0' ? client__plain_text(result->text)
