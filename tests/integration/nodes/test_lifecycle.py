@@ -234,11 +234,11 @@ class Lifecycle(NodesTest):
                     lines = answer.read().decode().splitlines()
                 return [float(line.split()[-1]) for line in lines if line.startswith("shardkv_memory_budget_bytes{")]
             cluster.settle(1)
-            self.assertEqual(budgets(), [672 << 20])  # 192 MiB for the node, 96 for the controller, 64 for backups
+            self.assertEqual(budgets(), [736 << 20])  # 192 MiB for the node, and 96 for the controller
             process = cluster[1].replicas()[1]
             cluster[2].start("--insecure", f"--join={cluster[1].host}:7500")
             cluster.settle(2)
-            wait_for(lambda: budgets() == [336 << 20] * 2, "two replicas share the budget")
+            wait_for(lambda: budgets() == [368 << 20] * 2, "two replicas share the budget")
             self.assertEqual(cluster[1].replicas()[1], process)
             os.kill(process, signal.SIGKILL)
             wait_for(lambda: cluster[1].replicas().get(1, process) != process, "the replica is restarted")
