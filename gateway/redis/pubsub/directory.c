@@ -10,12 +10,10 @@
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
-#include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>
 
 enum {
-    BUCKETS = 128,
     ROW_TTL_MS = 10 * 1000,
     RENEW_MS = 3000,
     COALESCE_MS = 100,
@@ -44,7 +42,7 @@ struct subscriber_directory {
     struct wait_queue writer;
     struct wait_queue flushers;
     struct directory_replica replica;
-    struct directory_bucket buckets[BUCKETS];
+    struct directory_bucket buckets[DIRECTORY_BUCKETS];
 };
 
 static struct hash_table directories;
@@ -78,11 +76,11 @@ static struct skv_command bucket_command(const struct subscriber_directory *dire
 
 static void write_buckets(struct subscriber_directory *directory, bool renew)
 {
-    struct buf memory[BUCKETS] = {0};
-    struct skv_command commands[BUCKETS] = {0};
-    struct skv_result results[BUCKETS];
+    struct buf memory[DIRECTORY_BUCKETS] = {0};
+    struct skv_command commands[DIRECTORY_BUCKETS] = {0};
+    struct skv_result results[DIRECTORY_BUCKETS];
     size_t count = 0;
-    for (size_t i = 0; i < BUCKETS; i++) {
+    for (size_t i = 0; i < DIRECTORY_BUCKETS; i++) {
         struct directory_bucket *bucket = &directory->buckets[i];
         if (bucket->dirty || (renew && topic_table_count(&bucket->tallies) > 0)) {
             commands[count] = bucket_command(directory, i, &memory[count]);
@@ -137,7 +135,7 @@ static void maintain(void *context)
     }
     hash_table_remove(&directories, (uintptr_t)directory->store, directory);
     directory_replica_reset(&directory->replica);
-    for (size_t i = 0; i < BUCKETS; i++) {
+    for (size_t i = 0; i < DIRECTORY_BUCKETS; i++) {
         topic_table_clear(&directory->buckets[i].tallies);
     }
     store_unref(directory->store);
@@ -170,7 +168,7 @@ static struct subscriber_directory *directory_of(struct store *store)
 static struct directory_bucket *bucket_of(struct subscriber_directory *directory,
                                           struct topic topic)
 {
-    return &directory->buckets[layout_hash(0, topic.name) % BUCKETS];
+    return &directory->buckets[directory_bucket_index(topic.name)];
 }
 
 static void write_by(struct subscriber_directory *directory, uint64_t deadline_ms)
@@ -241,16 +239,27 @@ const struct topic_table *subscriber_directory_remote(struct tx *tx)
     struct subscriber_directory *directory = directory_of(tx_store(tx));
     tx_cleanup(tx, remove_reader, directory);
     directory->reader_count++;
-    return directory_replica_read(&directory->replica);
+    const struct topic_table *remote = directory_replica_read(&directory->replica);
+    if (directory->replica.code == STORE_NO_MEMORY) {
+        tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
+    }
+    return remote;
 }
 
 const struct topic_table *subscriber_directory_require_remote(struct tx *tx)
 {
     const struct topic_table *remote = subscriber_directory_remote(tx);
-    if (directory_of(tx_store(tx))->replica.code == STORE_NO_MEMORY) {
+    if (directory_of(tx_store(tx))->replica.uncached_count > 0) {
         tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
     }
     return remote;
+}
+
+int64_t subscriber_directory_count_uncached(struct tx *tx, struct topic channel,
+                                            topic_receives_fn receives)
+{
+    return directory_replica_count_uncached(&directory_of(tx_store(tx))->replica, tx, channel,
+                                            receives);
 }
 
 int64_t subscriber_directory_own_count(struct store *store, struct topic topic)

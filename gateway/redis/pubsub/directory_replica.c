@@ -10,30 +10,34 @@
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>
-#include <stdatomic.h>
 
 enum { GATEWAY_DIGITS = 16, LOAD_WAIT_MS = 2000, RETRY_MS = 1000, DENIED_RETRY_MS = 60 * 1000 };
 enum {
     ROW_BYTES = 256,
     TOPIC_BYTES = 96,
     SCAN_BUFFER_BYTES = 256 * 1024,
-    NO_MEMORY_RETRY_MS = 10 * 1000
+    LOG_INTERVAL_MS = 10 * 1000
 };
 
 struct replica_row {
     struct buf key;
-    struct buf value;
+    struct buf value; /* empty if it is uncached */
     uint64_t version;
-    size_t cost;
+    size_t value_cost;
+    bool is_uncached;
+    bool has_patterns;
+    size_t bucket;
 };
 
 struct replica_scan {
     struct store *store;
     struct bytes prefix;
     struct buf rows; /* for each: sized key, sized value, u64 version */
-    struct charge charge;
+    struct skv_scan *scan;
     int code;
 };
+
+static size_t cached_bytes; /* of all replicas' values */
 
 struct bytes directory_gateway_prefix(void)
 {
@@ -43,6 +47,11 @@ struct bytes directory_gateway_prefix(void)
                    rng_seed_from_system());
     }
     return buf_view(&prefix);
+}
+
+size_t directory_bucket_index(struct bytes name)
+{
+    return layout_hash(0, name) % DIRECTORY_BUCKETS;
 }
 
 static struct bytes common_prefix(void)
@@ -57,36 +66,12 @@ static bool has_key(const void *row, const void *key)
                        *(const struct bytes *)key);
 }
 
-/* Any thread. Other users' subscriptions determine a replica's size, so all replicas together get only a
- * quarter of the budget, and never evict a client. */
-static bool set_charge(struct charge *charge, size_t bytes)
-{
-    static atomic_size_t total_bytes;
-    size_t previous = charge->amount;
-    if ((bytes > previous && total_bytes + (bytes - previous) > budget_limit(charge->budget) / 4) ||
-        !charge_set(charge, bytes)) {
-        return false;
-    }
-    total_bytes += bytes - previous;
-    return true;
-}
-
 static bool read_tally(struct reader *reader, struct topic_tally *tally)
 {
     tally->topic.kind = (enum topic_kind)get_u8(reader);
     tally->topic.name = get_sized(reader, TOPIC_NAME_BYTES_MAX);
     tally->count = get_u32(reader);
     return !reader->failed;
-}
-
-static size_t row_cost(struct bytes key, struct bytes value)
-{
-    size_t cost = ROW_BYTES + key.size + value.size;
-    struct topic_tally tally;
-    for (struct reader reader = reader_of(value); read_tally(&reader, &tally);) {
-        cost += TOPIC_BYTES + tally.topic.name.size;
-    }
-    return cost;
 }
 
 static void count_topics(struct directory_replica *replica, struct bytes value, int64_t sign)
@@ -99,10 +84,51 @@ static void count_topics(struct directory_replica *replica, struct bytes value, 
     }
 }
 
+/* Other users' subscriptions determine a replica's size, so the values of all replicas together get only a
+ * quarter of the budget, and never evict a client. */
+static void set_value(struct directory_replica *replica, struct replica_row *row,
+                      struct bytes value)
+{
+    size_t cost = value.size;
+    struct topic_tally tally;
+    row->has_patterns = false;
+    for (struct reader reader = reader_of(value); read_tally(&reader, &tally);) {
+        cost += TOPIC_BYTES + tally.topic.name.size;
+        row->has_patterns |= tally.topic.kind == TOPIC_PATTERN;
+        row->bucket = directory_bucket_index(tally.topic.name);
+    }
+    size_t other_bytes = replica->charge.amount - row->value_cost;
+    cached_bytes -= row->value_cost;
+    replica->uncached_count -= row->is_uncached;
+    row->is_uncached = cached_bytes + cost > budget_limit(replica->charge.budget) / 4 ||
+                       !charge_set(&replica->charge, other_bytes + cost);
+    if (row->is_uncached) {
+        static uint64_t logged_ms;
+        if (log_rate_limit(&logged_ms, loop_monotonic_ms(), LOG_INTERVAL_MS)) {
+            log_event(LOG_WARN, "redis.subscribers_not_cached", "reason=no_memory");
+        }
+        charge_force(&replica->charge, other_bytes);
+        replica->uncached_count++;
+        value = BYTES_EMPTY;
+        cost = 0;
+    }
+    row->value_cost = cost;
+    cached_bytes += cost;
+    if (!bytes_equal(value, buf_view(&row->value))) {
+        count_topics(replica, value, 1);
+        count_topics(replica, buf_view(&row->value), -1);
+        buf_deinit(&row->value);
+        buf_append_bytes(&row->value, value);
+    }
+}
+
 static void remove_row(struct directory_replica *replica, struct replica_row *row)
 {
     hash_table_remove(&replica->rows, layout_hash(0, buf_view(&row->key)), row);
-    (void)set_charge(&replica->charge, replica->charge.amount - row->cost);
+    charge_force(&replica->charge,
+                 replica->charge.amount - ROW_BYTES - row->key.size - row->value_cost);
+    cached_bytes -= row->value_cost;
+    replica->uncached_count -= row->is_uncached;
     buf_deinit(&row->key);
     buf_deinit(&row->value);
     free(row);
@@ -111,13 +137,6 @@ static void remove_row(struct directory_replica *replica, struct replica_row *ro
 static void fail(struct directory_replica *replica, int code)
 {
     uint64_t delay_ms = code == SKV_DENIED ? DENIED_RETRY_MS : RETRY_MS;
-    if (code == STORE_NO_MEMORY) {
-        static uint64_t logged_ms;
-        delay_ms = NO_MEMORY_RETRY_MS;
-        if (log_rate_limit(&logged_ms, loop_monotonic_ms(), delay_ms)) {
-            log_event(LOG_WARN, "redis.subscribers_not_counted", "reason=no_memory");
-        }
-    }
     replica->code = code;
     replica->retry_at_ms = loop_monotonic_ms() + delay_ms;
     directory_replica_reset(replica);
@@ -132,25 +151,18 @@ static void apply(struct directory_replica *replica, struct bytes key, struct by
     }
     struct replica_row *row = hash_table_find(&replica->rows, layout_hash(0, key), has_key, &key);
     if (row == NULL) {
+        if (!charge_set(&replica->charge, replica->charge.amount + ROW_BYTES + key.size)) {
+            fail(replica, STORE_NO_MEMORY);
+            return;
+        }
         row = mem_calloc(1, sizeof(*row));
         buf_append_bytes(&row->key, key);
         hash_table_add(&replica->rows, layout_hash(0, key), row);
     } else if (version < row->version) {
         return;
     }
-    size_t cost = row_cost(key, value);
-    if (!set_charge(&replica->charge, replica->charge.amount - row->cost + cost)) {
-        fail(replica, STORE_NO_MEMORY);
-        return;
-    }
-    row->cost = cost;
     row->version = version;
-    if (!bytes_equal(value, buf_view(&row->value))) {
-        count_topics(replica, value, 1);
-        count_topics(replica, buf_view(&row->value), -1);
-        buf_deinit(&row->value);
-        buf_append_bytes(&row->value, value);
-    }
+    set_value(replica, row, value);
     if (value.size == 0 && replica->loaded) {
         remove_row(replica, row);
     }
@@ -171,7 +183,7 @@ void directory_replica_reset(struct directory_replica *replica)
     wait_queue_wake_all(&replica->waiters);
 }
 
-/* Pool thread. */
+/* Pool thread. Replaces the job's rows with the next ones. Closes the scan unless the code stays SKV_OK. */
 static void scan_rows(void *context)
 {
     struct replica_scan *job = context;
@@ -179,47 +191,50 @@ static void scan_rows(void *context)
                                        .prefix = job->prefix.data,
                                        .prefix_size = job->prefix.size,
                                        .bytes_max = SCAN_BUFFER_BYTES};
-    struct skv_scan *scan = NULL;
     char why[SKV_ERROR_TEXT_BYTES];
-    job->code = skv_scan_open(store_client(job->store), &options, &scan, why, sizeof(why));
-    while (job->code == SKV_OK) {
-        const struct skv_row *row = skv_scan_next(scan, store_timeout_ms(job->store));
+    if (job->scan == NULL) {
+        job->code = skv_scan_open(store_client(job->store), &options, &job->scan, why, sizeof(why));
+    }
+    job->rows.size = 0;
+    while (job->code == SKV_OK && job->rows.size < SCAN_BUFFER_BYTES) {
+        const struct skv_row *row = skv_scan_next(job->scan, store_timeout_ms(job->store));
         job->code = row->code;
-        if (row->code == SKV_OK &&
-            !set_charge(&job->charge, job->rows.size + row->key_size + row->value_size)) {
-            job->code = STORE_NO_MEMORY;
-        } else if (row->code == SKV_OK) {
+        if (row->code == SKV_OK) {
             put_sized(&job->rows, bytes_of(row->key, row->key_size));
             put_sized(&job->rows, bytes_of(row->value, row->value_size));
             put_u64(&job->rows, row->version);
         }
     }
-    skv_scan_close(scan);
+    if (job->code != SKV_OK) {
+        skv_scan_close(job->scan);
+    }
 }
 
 static void load(void *context)
 {
     struct directory_replica *replica = context;
-    struct replica_scan job = {.store = replica->store,
-                               .prefix = common_prefix(),
-                               .charge = accounting_charge_of(replica->store)};
-    fiber_offload(scan_rows, &job);
+    struct replica_scan job = {.store = replica->store, .prefix = common_prefix()};
+    while (job.code == SKV_OK) {
+        job.code = replica->listener != NULL ? SKV_OK : SKV_NOT_FOUND;
+        fiber_offload(scan_rows, &job);
+        replica->wait_until_ms = loop_monotonic_ms() + LOAD_WAIT_MS;
+        struct reader rows = reader_of(buf_view(&job.rows));
+        while (replica->listener != NULL && reader_left(&rows) > 0) {
+            struct bytes key = get_sized(&rows, SIZE_MAX);
+            struct bytes value = get_sized(&rows, SIZE_MAX);
+            apply(replica, key, value, get_u64(&rows));
+            fiber_yield_if_due();
+        }
+        wait_queue_wake_all(&replica->waiters); /* to extend their deadline */
+    }
     if (job.code != SKV_NOT_FOUND) {
         fail(replica, job.code);
-    }
-    struct reader rows = reader_of(buf_view(&job.rows));
-    while (replica->listener != NULL && reader_left(&rows) > 0) {
-        struct bytes key = get_sized(&rows, SIZE_MAX);
-        struct bytes value = get_sized(&rows, SIZE_MAX);
-        apply(replica, key, value, get_u64(&rows));
-        fiber_yield_if_due();
     }
     replica->scanning = false;
     replica->loaded = replica->listener != NULL;
     replica->code = replica->loaded ? SKV_OK : replica->code;
     wait_queue_wake_all(&replica->waiters);
     buf_deinit(&job.rows);
-    (void)set_charge(&job.charge, 0);
 }
 
 static void on_row_event(void *context, const struct row_event *event)
@@ -252,4 +267,56 @@ const struct topic_table *directory_replica_read(struct directory_replica *repli
            wait_queue_wait(&replica->waiters, replica->wait_until_ms)) {
     }
     return replica->loaded ? &replica->tallies : NULL;
+}
+
+/* The value belongs to `result`. It is empty if the row has gone. */
+static struct bytes fetch_value(struct tx *tx, struct bytes key, struct skv_result *result)
+{
+    struct skv_command get = {.op = SKV_GET, .key = key.data, .key_size = key.size};
+    int code = store_run(tx_store(tx), &get, 1, result);
+    if (code != SKV_OK && code != SKV_NOT_FOUND) {
+        tx_fail(tx, SKV_NOT_DONE, code);
+    }
+    return bytes_of(result->value, result->value_size);
+}
+
+static void free_result(void *result, bool committed)
+{
+    (void)committed;
+    skv_result_free(result);
+}
+
+int64_t directory_replica_count_uncached(const struct directory_replica *replica, struct tx *tx,
+                                         struct topic channel, topic_receives_fn receives)
+{
+    if (replica->uncached_count == 0) {
+        return 0;
+    }
+    struct skv_result *result = tx_alloc(tx, sizeof(*result));
+    *result = (struct skv_result){0};
+    tx_cleanup(tx, free_result, result);
+    /* The rows can change while the fiber is suspended. */
+    size_t key_count = 0;
+    size_t key_count_max = replica->uncached_count;
+    size_t bucket = directory_bucket_index(channel.name);
+    struct bytes *keys = tx_scratch(tx, key_count_max, sizeof(*keys));
+    for (size_t i = 0; i < hash_table_count(&replica->rows) && key_count < key_count_max; i++) {
+        const struct replica_row *row = hash_table_at(&replica->rows, i);
+        if (row->is_uncached && (row->has_patterns || row->bucket == bucket)) {
+            keys[key_count++] = tx_copy(tx, buf_view(&row->key));
+        }
+    }
+    int64_t count = 0;
+    for (size_t i = 0; i < key_count; i++) {
+        struct bytes value = fetch_value(tx, keys[i], result);
+        tx_charge(tx, value.size);
+        struct topic_tally tally;
+        for (struct reader reader = reader_of(value); read_tally(&reader, &tally);) {
+            fiber_work(FIBER_ITEM_WORK);
+            count += receives(tx, tally.topic, channel) ? tally.count : 0;
+        }
+        tx_refund(tx, value.size);
+        skv_result_free(result);
+    }
+    return count;
 }

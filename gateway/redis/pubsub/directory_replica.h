@@ -1,11 +1,14 @@
-/* An in-memory copy of the other gateways' directory rows (directory.h), kept current by a watch. */
+/* An in-memory copy of the other gateways' directory rows (directory.h), kept current by a watch.
+ * Of a row that does not fit in memory, it keeps only the key: the row is uncached. */
 #ifndef REDIS_PUBSUB_DIRECTORY_REPLICA_H
 #define REDIS_PUBSUB_DIRECTORY_REPLICA_H
 
 #include "base/limits/budget.h"
-#include "gateway/redis/pubsub/topic.h"
+#include "gateway/redis/pubsub/directory.h"
 #include "gateway/redis/runtime/wait_queue.h"
 #include "gateway/redis/storage/row_watch.h"
+
+enum { DIRECTORY_BUCKETS = 128 };
 
 /* Zero it, and set `store` and the account of `charge`. */
 struct directory_replica {
@@ -19,14 +22,20 @@ struct directory_replica {
     struct wait_queue waiters;
     struct charge charge;
     struct hash_table rows;
-    struct topic_table tallies;
+    size_t uncached_count;
+    struct topic_table tallies; /* of the cached rows */
 };
 
 /* The start of the keys of this gateway's rows. */
 struct bytes directory_gateway_prefix(void);
+/* The bucket of a topic. All gateways must agree on it. */
+size_t directory_bucket_index(struct bytes name);
 
 /* As subscriber_directory_remote. */
 const struct topic_table *directory_replica_read(struct directory_replica *replica);
+/* As subscriber_directory_count_uncached. */
+int64_t directory_replica_count_uncached(const struct directory_replica *replica, struct tx *tx,
+                                         struct topic channel, topic_receives_fn receives);
 /* Closes the watch, and frees the copy. */
 void directory_replica_reset(struct directory_replica *replica);
 

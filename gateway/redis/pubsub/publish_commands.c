@@ -114,10 +114,35 @@ static void authorize_matching(struct tx *tx, struct topic channel, struct bytes
     static uint64_t permitted[PERMITTED_SLOTS];
     uint32_t period = (uint32_t)(loop_monotonic_ms() / PERMITTED_MS);
     uint64_t hash = layout_hash(period, prefix) ^ store_account(tx_store(tx));
-    if (permitted[hash % PERMITTED_SLOTS] != hash && !is_permitted(tx, SKV_CAS, channel)) {
-        tx_fail(tx, SKV_NOT_DONE, SKV_DENIED);
+    if (permitted[hash % PERMITTED_SLOTS] != hash) {
+        /* A channel needs one check, however many prefixes it has. */
+        uint64_t whole = layout_hash(period, channel.name) ^ store_account(tx_store(tx));
+        if (permitted[whole % PERMITTED_SLOTS] != whole && !is_permitted(tx, SKV_CAS, channel)) {
+            tx_fail(tx, SKV_NOT_DONE, SKV_DENIED);
+        }
+        permitted[whole % PERMITTED_SLOTS] = whole;
     }
     permitted[hash % PERMITTED_SLOTS] = hash;
+}
+
+/* topic_receives_fn */
+static bool receives(struct tx *tx, struct topic subscription, struct topic channel)
+{
+    struct bytes name = subscription.name;
+    if (subscription.kind != TOPIC_PATTERN || channel.kind != TOPIC_CHANNEL) {
+        return subscription.kind == channel.kind && bytes_equal(name, channel.name);
+    }
+    struct bytes prefix = pattern_literal_prefix(name);
+    if (!bytes_has_prefix(channel.name, prefix)) {
+        return false;
+    }
+    if (name.size == prefix.size + 1 && name.data[prefix.size] == '*') {
+        return true;
+    }
+    if (name.size > prefix.size) {
+        authorize_matching(tx, channel, prefix);
+    }
+    return pattern_matches(name, channel.name);
 }
 
 /* subscriber_directory_has_capacity limits the work that one user's patterns cause here. */
@@ -125,22 +150,12 @@ static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
                                struct topic channel)
 {
     int64_t count = topic_tally_get(tallies, channel);
-    bool is_authorized = false;
     struct topic_cursor cursor;
     cursor_init(&cursor, &tallies->of[TOPIC_PATTERN]);
     while (channel.kind == TOPIC_CHANNEL && cursor_next(tx, &cursor)) {
         size_t prefix_size = cursor.tally.prefix_size;
-        if (!bytes_has_prefix(channel.name, bytes_of(cursor.tally.topic.name.data, prefix_size))) {
-            continue;
-        }
-        struct bytes pattern = cursor_keep_name(&cursor).name;
-        bool is_prefix = pattern.size == prefix_size + 1 && pattern.data[prefix_size] == '*';
-        if (!is_authorized && !is_prefix && pattern.size > prefix_size) {
-            authorize_matching(tx, channel, bytes_of(pattern.data, prefix_size));
-            is_authorized = true;
-        }
-        if ((is_prefix || pattern_matches(pattern, channel.name)) &&
-            cursor_add_match(tx, &cursor)) {
+        if (bytes_has_prefix(channel.name, bytes_of(cursor.tally.topic.name.data, prefix_size)) &&
+            receives(tx, cursor_keep_name(&cursor), channel) && cursor_add_match(tx, &cursor)) {
             count += cursor.tally.count;
         }
     }
@@ -159,8 +174,11 @@ static void publish(struct call *call, enum topic_kind kind)
         return;
     }
     const struct topic_table *remote = subscriber_directory_remote(call->tx);
-    int64_t count = count_receivers(call->tx, subscriber_directory_local(), channel) +
-                    (remote != NULL ? count_receivers(call->tx, remote, channel) : 0);
+    int64_t count = count_receivers(call->tx, subscriber_directory_local(), channel);
+    if (remote != NULL) {
+        count += count_receivers(call->tx, remote, channel);
+        count += subscriber_directory_count_uncached(call->tx, channel, receives);
+    }
     channel_publish(call->tx, channel, call->argv[2]);
     reply_integer(call->reply, count);
 }
@@ -288,14 +306,12 @@ const struct command publish_commands[] = {
     {"pubsub|help", call_list_subcommands, .arity = 2},
     {"pubsub|numpat", run_numpat, .arity = 2},
     {"pubsub|numsub", run_numsub, -2,
-     .difference =
-         "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
-         "late, and remain for 10 seconds after their gateway stops. They are included "
-         "only if both users may read and write the prefix `redis:{channels}#`. "
-         "Other users' subscribers appear only for channels that the caller may read. "
-         "While other gateways' subscriptions need more than a "
-         "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH counts only local "
-         "subscribers, as in Redis Cluster."},
+     .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
+                   "late, and remain for 10 seconds after their gateway stops. They are included "
+                   "only if both users may read and write the prefix `redis:{channels}#`. "
+                   "Other users' subscribers appear only for channels that the caller may read. "
+                   "While other gateways' subscriptions need more than a "
+                   "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},

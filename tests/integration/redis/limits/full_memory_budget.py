@@ -111,8 +111,13 @@ class MemoryBudget(unittest.TestCase):
         wait_until(lambda: self.light("PUBSUB", "NUMSUB", "0" * 4000)[1] == 1, "they are counted")
         wait_until(lambda: self.charged() > 3 * MIB, "they are charged")
         subscribe(range(500, 2500))
-        wait_until(lambda: "redis.subscribers_not_counted" in self.gateway.log(), "they exceed the limit")
-        self.assertEqual([self.light("PUBLISH", "0" * 4000, "sent"), other.read()[2]], [0, b"sent"])
+        wait_until(lambda: "redis.subscribers_not_cached" in self.gateway.log(), "they exceed the limit")
+        for number in range(0, 2500, 50):
+            self.assertEqual([self.light("PUBLISH", f"{number:04000}", "sent"), other.read()[2]], [1, b"sent"])
+        for number in range(20):
+            other("PSUBSCRIBE", f"{number}-?")
+        wait_until(lambda: all(self.light("PUBLISH", f"{number}-x", "") == 1 for number in range(20)), "patterns are counted")
+        self.assertEqual([self.light("PUBLISH", "0-xx", ""), self.light("SPUBLISH", "0-x", "")], [0, 0])
         self.assert_refused(self.light("PUBSUB", "NUMSUB", "0" * 4000))
         self.assert_refused(self.light("PUBSUB", "CHANNELS"))
         other.close()
