@@ -1,6 +1,6 @@
 """One user takes all it can from the nodes, replicas and gateways, while a machine is drained and restarted.
 
-Meanwhile, callers without credentials hold idle connections and send wrong tokens.
+Meanwhile, callers without credentials hold idle connections, repeat TLS handshakes and send wrong tokens.
 """
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import contextlib
 import random
 import resource
 import socket
+import ssl
 import sys
 import threading
 import time
@@ -31,6 +32,8 @@ COMMANDS = ["BLPOP KEYS... 0", "EVAL GROW 0", "EVAL_RO SPIN 0", "SRANDMEMBER E -
 IDLE_CONNECTIONS = 1100  # above every port's limit for one address
 WRONG_LOGINS = 20
 COSTLY_WRITES = 12
+HANDSHAKES = 300
+PADDING = rpc_inputs.varint(1000 << 3 | 2) + rpc_inputs.sized(bytes(4 << 20))  # an unknown field: the upload stores nothing
 
 
 def hold_idle(host: str, port: int) -> None:
@@ -38,6 +41,17 @@ def hold_idle(host: str, port: int) -> None:
         for _ in range(IDLE_CONNECTIONS):
             stack.enter_context(socket.create_connection((host, port), timeout=5))
         time.sleep(1)
+
+
+def repeat_handshakes(host: str, port: int) -> None:
+    hello = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), hello, server_hostname=host).do_handshake()
+    message = hello.read()
+    with contextlib.suppress(ConnectionError, TimeoutError):
+        for _ in range(HANDSHAKES):
+            with socket.create_connection((host, port), timeout=5) as connection:
+                connection.sendall(message)
 
 
 def guess_tokens(gateways: Gateways, rng: random.Random) -> None:
@@ -59,6 +73,7 @@ def call_without_credentials(faults: NodeFaults, over: threading.Event, rng: ran
         while not over.is_set():
             for port in (7400, 7401):
                 hold_idle(rng.choice(faults.cluster.machines).host, port)
+                repeat_handshakes(rng.choice(faults.cluster.machines).host, port)
             if gateways is not None:
                 hold_idle("127.0.0.1", rng.choice(gateways.pair).port)
                 guess_tokens(gateways, rng)
@@ -71,6 +86,15 @@ def send_unread(gateways: Gateways, token: str, rng: random.Random) -> None:
             connection.log_in(token, "greedy")
             connection.send_all([tuple(redis_inputs.expand(template)) for template in ("SADD E LONG", command)])
         time.sleep(1)
+
+
+def load_private_script(gateways: Gateways, token: str, rng: random.Random) -> None:
+    with (contextlib.suppress(Disconnected, Refused), gateways.connect(gateways.pair[0]) as author,
+          gateways.connect(gateways.pair[1]) as reader, Connection(rng.choice(gateways.pair), gateways._tls) as stranger):
+        stranger.log_in(token, "greedy")
+        [sha] = author.pipeline([("SCRIPT", "LOAD", f"return {rng.getrandbits(32)}")])
+        found = [connection.pipeline([("SCRIPT", "EXISTS", sha)])[0] for connection in (author, reader, stranger)]
+        expect(found == [[1], [1], [0]], f"SCRIPT EXISTS returned {found} to its author at two gateways, and to another user")
 
 
 def append_in_costly_batches(faults: NodeFaults, over: threading.Event, db: Any) -> None:
@@ -90,6 +114,7 @@ def append_in_costly_batches(faults: NodeFaults, over: threading.Event, db: Any)
 def run(faults: NodeFaults, rng: random.Random) -> None:
     cluster, gateways, over = faults.cluster, faults.round.gateways, threading.Event()
     for command in ("role add greedy", "role grant-permission greedy readwrite tenant/", "user add greedy --role=greedy",
+                    "role grant-permission greedy readwrite redis:script:",
                     f"role grant-permission greedy readwrite redis:0:{redis_inputs.PREFIX}"):
         faults.ctl.until_done(*command.split(), done_if="already")
     token = faults.ctl.json("user", "token", "greedy")["token"]
@@ -107,7 +132,10 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
                     leader = max(group["replicas"], key=lambda replica: replica["role"] == "leader")
                     address = leader["node" if "KeyValue" in path else "address"]
                     rpc_inputs.flood(address, credentials, path, rpc_inputs.requests(path)[0], put_large)
+                    if path.endswith("/Get"):
+                        rpc_inputs.flood(address, credentials, path, rpc_inputs.requests(path)[0] + PADDING, put_large)
                 if gateways is not None:
+                    load_private_script(gateways, token, rng)
                     send_unread(gateways, token, rng)
 
     with cluster.connect(timeout=60) as db, faults.round.injecting("greedy-client", "reads no reply"):
