@@ -131,6 +131,7 @@ struct batch {
     uint64_t pass; /* of the scheduler; the batch accepts turns only during that pass */
     bool writes;
     bool alone;
+    bool is_awaited; /* a turn waits for it to end */
     /* The request that is running, if any. */
     struct session_state *current_state;
     struct request *current;

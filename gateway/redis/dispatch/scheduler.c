@@ -5,10 +5,14 @@
  * only an optimization: the transactions are correct without it. Reads neither hold keys nor wait.
  *
  * Only the cluster knows the permissions, so a hold affects only the turns of the same user. A batch
- * fails as a whole, so only turns of one *class* share it: the same user and the same replica groups. */
+ * fails as a whole, so only turns of one *class* share it: the same user and the same replica groups.
+ *
+ * A *pass* checks the new turns. A *review* is a pass that checks all waiting turns again, oldest
+ * first. It runs only when a wait may have ended, so waiting turns do not slow other commands. */
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/limits/budget.h"
+#include "base/metrics.h"
 #include "base/min_max.h"
 #include "gateway/redis/dispatch/placement.h"
 #include "gateway/redis/pubsub/message.h"
@@ -32,19 +36,23 @@ enum {
     STALLED_MS = 100, /* an older batch may be waiting for a group that is down */
 };
 
+METRIC(redis_postponed_count, COUNTER,
+       "checks that found a command waiting for another transaction")
+
 /* It exists while it has batches. */
 struct batch_class {
     const struct store *store;
     uint64_t groups;
     size_t batch_count;
     size_t key_count;
-    struct batch *bulk; /* the newest batch of pipelined blind writes */
+    struct batch *bulk; /* the newest batch of multi-key blind writes */
+    bool is_awaited;    /* a turn waits for any of its batches to end */
 };
 
 struct slot {
     LIST_HEAD(, turn_key) held;
-    /* In that pass, an earlier turn is waiting for the key with this hash. */
-    uint64_t reserved_pass;
+    /* Since that review, an earlier turn is waiting for the key with this hash. */
+    uint64_t reserved_review;
     uint64_t reserved_hash;
     bool reserved_by_blocking; /* blocked clients are served strictly in order */
 };
@@ -57,11 +65,20 @@ static struct slot slots[SLOT_COUNT];
 static struct hash_table classes;
 static TAILQ_HEAD(, session_state) waiting = TAILQ_HEAD_INITIALIZER(waiting);
 static struct loop_task pass_task = {.run = run_pass};
+static struct session_state *first_new; /* in `waiting`; no pass has seen it or the later ones */
+static bool needs_review = true;
+static uint64_t review;
 static uint64_t pass;
 static uint64_t pass_ms;
 static size_t batch_count;
 static size_t batch_count_max;
 static const struct placement *placement; /* during scheduler_submit */
+
+static void request_review(void)
+{
+    needs_review = true;
+    loop_defer(&pass_task);
+}
 
 /* ---- turns ---- */
 
@@ -147,6 +164,7 @@ void scheduler_submit(struct session_state *state)
     }
     session__set_phase(state, SESSION_WAITING);
     TAILQ_INSERT_TAIL(&waiting, state, link);
+    first_new = first_new != NULL ? first_new : state;
     loop_defer(&pass_task);
 }
 
@@ -154,6 +172,7 @@ void scheduler_prioritize(struct session_state *state)
 {
     TAILQ_REMOVE(&waiting, state, link);
     TAILQ_INSERT_HEAD(&waiting, state, link);
+    request_review();
 }
 
 /* ---- batches ---- */
@@ -210,41 +229,52 @@ static enum admission check_keys(const struct session_state *state, struct batch
         const struct slot *slot = &slots[hash % SLOT_COUNT];
         struct batch *holder = find_holder(&state->turn, hash);
         if (holder != NULL && is_stalled(holder)) {
+            holder->is_awaited = true;
             return ADMIT_AFTER_STALL;
         }
         /* Joining the key's holder does not delay the turn that has reserved it. */
-        must_wait |= slot->reserved_pass == pass && slot->reserved_hash == hash &&
+        must_wait |= slot->reserved_review == review && slot->reserved_hash == hash &&
                      (holder == NULL || slot->reserved_by_blocking);
         must_wait |= holder != NULL && *out != NULL && holder != *out;
         *out = holder != NULL ? holder : *out;
     }
-    return must_wait || (*out != NULL && !accepts(*out, state)) ? ADMIT_SOON : ADMIT_NOW;
+    if (*out != NULL && (must_wait || !accepts(*out, state))) {
+        (*out)->is_awaited = true;
+        return ADMIT_SOON;
+    }
+    return must_wait ? ADMIT_SOON : ADMIT_NOW;
 }
 
 static bool is_bulk(const struct turn *turn)
 {
-    return turn->blind && turn->request_count > 1;
+    return turn->blind && turn->key_count > 1 && !turn->alone;
 }
 
 /* A cross-shard commit costs two operations for each shard, however many keys it has there. So
- * pipelines of blind writes, which cannot conflict, share a batch even without common keys. They
+ * MSETs and pipelines of SETs, which cannot conflict, share a batch even without common keys. They
  * also wait briefly for the previous such batch, so that more of them gather. */
 static enum admission check_class(const struct session_state *state, struct batch **out)
 {
-    const struct batch_class *class = find_class(state);
+    struct batch_class *class = find_class(state);
     if (class == NULL) {
         return ADMIT_NOW;
     }
     if ((batch_count >= batch_count_max && class->batch_count >= CLASS_BATCHES_MIN) ||
         (class->groups != 0 && state->turn.key_count > 1 && class->key_count >= CLASS_KEYS_MAX)) {
+        class->is_awaited = true;
         return ADMIT_AFTER_STALL;
     }
     if (!is_bulk(&state->turn) || class->bulk == NULL) {
         return ADMIT_NOW;
     }
-    *out = accepts(class->bulk, state) ? class->bulk : NULL;
-    return class->bulk->pass != pass && pass_ms - class->bulk->opened_ms < BULK_WAIT_MS ? ADMIT_SOON
-                                                                                        : ADMIT_NOW;
+    struct batch *bulk = class->bulk;
+    if (bulk->pass != pass && pass_ms - bulk->opened_ms < BULK_WAIT_MS) {
+        bulk->is_awaited = true;
+        return ADMIT_SOON;
+    }
+    bool fits = bulk->key_count + state->turn.key_count <= request_limit(bulk->store);
+    *out = fits && accepts(bulk, state) ? bulk : NULL;
+    return ADMIT_NOW;
 }
 
 static struct batch *open_batch(const struct session_state *state)
@@ -297,8 +327,8 @@ static void reserve_keys(const struct session_state *state)
     bool blocks = (state->queue.first->command->flags & COMMAND_BLOCKING) != 0;
     for (size_t i = 0; i < state->keys.count; i++) {
         struct slot *slot = &slots[state->keys.items[i].hash % SLOT_COUNT];
-        if (slot->reserved_pass != pass || blocks) {
-            slot->reserved_pass = pass;
+        if (slot->reserved_review != review || blocks) {
+            slot->reserved_review = review;
             slot->reserved_hash = state->keys.items[i].hash;
             slot->reserved_by_blocking = blocks;
         }
@@ -310,11 +340,11 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
     (void)fd;
     (void)events;
     (void)context;
-    loop_defer(&pass_task);
+    request_review();
 }
 
 /* A wait can also end because a batch has grown old. */
-static void schedule_pass(void)
+static void schedule_review(void)
 {
     static struct event *timer;
     if (timer == NULL) {
@@ -333,7 +363,11 @@ static void run_pass(void *context)
     pass_ms = loop_monotonic_ms();
     batch_count_max =
         min_of(budget_limit(budget_client_memory()) / MEMORY_BYTES_PER_BATCH, BATCHES_MAX);
-    for (struct session_state *next = TAILQ_FIRST(&waiting); next != NULL;) {
+    struct session_state *next = needs_review ? TAILQ_FIRST(&waiting) : first_new;
+    review += needs_review;
+    needs_review = false;
+    first_new = NULL;
+    while (next != NULL) {
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);
         struct batch *batch = NULL;
@@ -345,12 +379,15 @@ static void run_pass(void *context)
         bool spans_groups = __builtin_popcountll(state->turn.groups) > 1;
         if (admission == ADMIT_NOW) {
             join(batch != NULL ? batch : open_batch(state), state);
-        } else if (admission == ADMIT_SOON || !spans_groups) {
+            continue;
+        }
+        metric_add(&redis_postponed_count, 1);
+        if (admission == ADMIT_SOON || !spans_groups) {
             reserve_keys(state);
         }
     }
     if (!TAILQ_EMPTY(&waiting)) {
-        schedule_pass();
+        schedule_review();
     }
 }
 
@@ -368,6 +405,10 @@ void scheduler_release(struct batch *batch)
         }
     }
     struct batch_class *class = batch->class;
+    if (batch->is_awaited || class->is_awaited) {
+        class->is_awaited = false;
+        request_review();
+    }
     class->bulk = class->bulk == batch ? NULL : class->bulk;
     class->key_count -= batch->key_count;
     if (--class->batch_count == 0) {
@@ -375,5 +416,4 @@ void scheduler_release(struct batch *batch)
         free(class);
     }
     batch_count--;
-    loop_defer(&pass_task);
 }

@@ -272,11 +272,9 @@ static void run_unblock(struct call *call)
     if (!parse_ids(call, 2, 1, NULL, &filter) || !find_caller(call, &filter)) {
         return;
     }
-    bool unblocked = false;
-    for (size_t i = 0; i < connections_count() && !unblocked; i++) {
-        unblocked = matches(&filter, connections_at(i)) &&
-                    session_unblock(connections_at(i)->session, with_error);
-    }
+    const struct redis_connection *target = connections_find((uint64_t)filter.ids[0]);
+    bool unblocked =
+        target != NULL && matches(&filter, target) && session_unblock(target->session, with_error);
     reply_integer(call->reply, unblocked);
 }
 

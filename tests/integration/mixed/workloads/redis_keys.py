@@ -104,8 +104,21 @@ class RedisPipelines(RedisWorkload):
         replies = [one.read() for _ in commands]
         expect(replies == ["OK"] * 5 + [2, [b"bc", b"a", b"a", b"a"]], f"the pipeline on {keys} returned {replies}")
         expect(seen == sorted(seen), f"{keys} were written in order, but a reader in the opposite order found {seen}")
+        self.overwrite_together(keys, one, other)
         expect(other("DEL", *keys) == len(keys), f"DEL did not find all of {keys}")
         return True
+
+    def overwrite_together(self, keys: list[str], one: Connection, other: Connection) -> None:
+        """Two clients of one gateway send MSETs for the same shards, which may share a transaction."""
+        twins = [key + ":twin" for key in keys]
+        with self.gateways.connect(one.gateway) as neighbor:
+            neighbor.may_fail = one.may_fail
+            for connection, own in ((one, keys), (neighbor, twins)):
+                connection.send("MSET", *(word for key in own for word in (key, "m")))
+            seen = other("MGET", *twins)
+            expect(len(set(seen)) == 1, f"the keys of one MSET, {twins}, have the values {seen}")
+            expect(one.read() == neighbor.read() == "OK", f"an MSET of {keys} or {twins} did not return OK")
+        expect(other("DEL", *twins) == len(twins), f"DEL did not find all of {twins}")
 
 
 class RedisTtls(RedisWorkload):
