@@ -2,6 +2,7 @@
 #ifndef CLIENT_BATCHING_H
 #define CLIENT_BATCHING_H
 
+#include "client/router/read_span.h"
 #include "client/shardkv.h"
 
 /* As skv_start for the first *started of the commands, but they may stay queued until client_flush.
@@ -18,10 +19,8 @@ int client_start_large_txn(struct skv_client *client, const struct txn_step *ste
 /* May run callbacks on the calling thread. */
 void client_flush(struct skv_client *client);
 
-/* In the callback of a get that is done: a nonzero number for the message that answered it. A
- * replica reads all gets of a message at one log index, and refuses keys that a transaction has
- * locked. So a client's gets with the same number are one linearizable read. */
-uint64_t client_reply_id(void);
+/* In the callback of a get that is done: when its result was current. */
+struct read_span client_read_span(void);
 
 uint32_t client_shard_count(struct skv_client *client);
 /* The ID of the group that serves each of the first `count` shards, as far as is known; 0: none. */

@@ -56,7 +56,7 @@ struct started {
 /* The client whose completions this thread is delivering: what its callbacks start is sent after
  * the round, as one block, by the pump that is under way. */
 static _Thread_local struct skv_client *delivering;
-static _Thread_local uint64_t delivered_reply_id;
+static _Thread_local struct read_span delivered_span;
 static _Thread_local struct client_caller current_caller;
 
 struct client_caller client_caller_swap(struct client_caller caller)
@@ -71,9 +71,9 @@ bool client_caller_has_left(void)
     return current_caller.has_left != NULL && current_caller.has_left(current_caller.context);
 }
 
-uint64_t client_reply_id(void)
+struct read_span client_read_span(void)
 {
-    return delivered_reply_id;
+    return delivered_span;
 }
 
 int client__code(int error)
@@ -217,7 +217,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
             .value_size = completion->value.size,
         };
         if (may_call) {
-            delivered_reply_id = completion->batch_id;
+            delivered_span = completion->span;
             started->done(started->context, &result);
         }
         blob_unref(completion->owner);
@@ -391,6 +391,15 @@ static struct router_command make_routed(const struct skv_command *command, uint
     return routed;
 }
 
+/* Mutex held. The command is canceled if this thread's caller leaves. */
+static void follow_caller(struct skv_client *client, struct started *started)
+{
+    started->caller = current_caller;
+    if (current_caller.has_left != NULL && client->caller_check_ns == 0) {
+        client->caller_check_ns = clock_now_ns(client->clock) + CALLER_CHECK_NS;
+    }
+}
+
 int client__start_together(struct skv_client *client, const struct skv_command *commands,
                            const struct request_tag *const *tags, uint32_t count, uint32_t manner,
                            skv_done_fn done, void *const *contexts, atomic_uint *started)
@@ -408,6 +417,9 @@ int client__start_together(struct skv_client *client, const struct skv_command *
         now_ns = waits ? clock_now_ns(client->clock) : now_ns;
         if (error == 0) {
             taken++;
+            if (op_reads(routed.kind)) {
+                follow_caller(client, routed.context);
+            }
         } else {
             free(routed.context);
         }
@@ -456,7 +468,6 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
     }
     struct router_command routed =
         make_routed(command, manner, done, context, clock_now_ns(client->clock));
-    ((struct started *)routed.context)->caller = current_caller;
     struct request_tag tag;
     if (request_id_is_set(id)) {
         tag = request_tag_of(id, 0);
@@ -469,9 +480,7 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
     if (error == 0) {
         client->undelivered++;
         client->users_inside += !corked;
-        if (current_caller.has_left != NULL && client->caller_check_ns == 0) {
-            client->caller_check_ns = clock_now_ns(client->clock) + CALLER_CHECK_NS;
-        }
+        follow_caller(client, routed.context);
     }
     pthread_mutex_unlock(&client->mutex);
     if (error != 0) {

@@ -9,12 +9,12 @@
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
+#include "base/rpc/rpc.h"
 #include "client/callbacks.h"
 #include "client/controller/controller_client.h"
 #include "client/fork.h"
 #include "client/router/router.h"
 #include "client/shardkv.h"
-#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -44,7 +44,7 @@ struct asked_group {
 struct skv_client {
     const struct clock *clock;
     uint32_t fork_depth; /* of the process that opened it */
-    uint64_t asleep_ns; /* the machine, as far as the router knows */
+    uint64_t asleep_ns;  /* the machine, as far as the router knows */
     struct rpc *rpc;
     struct rpc_timer *timer;
     struct controller_client *controllers;
@@ -58,12 +58,12 @@ struct skv_client {
     struct watch_room *watches; /* watch_internal.h; NULL: there was none yet */
     /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. NULL: none is */
     uint64_t *txn_epochs;
-    uint64_t group_txns_resume_ns;      /* until then, group_txn.c uses two-phase commit */
+    uint64_t group_txns_resume_ns; /* until then, group_txn.c uses two-phase commit */
     uint64_t group_txns_throttled; /* the router's count when it last looked */
-    uint64_t timer_ns; /* when the timer is set to fire */
+    uint64_t timer_ns;             /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t caller_check_ns; /* 0: no command has a caller (caller.h) */
-    uint64_t undelivered; /* commands taken whose `done` has not returned */
+    uint64_t undelivered;     /* commands taken whose `done` has not returned */
     uint32_t large_txn_count; /* running; each also counts as undelivered */
     uint32_t room_waiters;
     uint32_t users_inside; /* threads sending what they started */
@@ -110,12 +110,12 @@ int client__code(int error);
 /* Completes `routed`, a field-by-field copy of `command`, with its operation and options. If the
  * arguments are invalid it clears the key, so that router_submit returns ERR_INVALID. */
 void client__translate(const struct skv_command *command, struct router_command *routed);
-enum {                      /* how to start a command; any of these, or 0 */
-       CLIENT_WAITS = 1,    /* for room, until the deadline; else there may be none: ERR_BUSY */
-       CLIENT_DEFERS = 64,  /* only queue it: the caller will call client__pump */
+enum {                         /* how to start a command; any of these, or 0 */
+       CLIENT_WAITS = 1,       /* for room, until the deadline; else there may be none: ERR_BUSY */
+       CLIENT_DEFERS = 64,     /* only queue it: the caller will call client__pump */
        CLIENT_GROUP_TXN = 128, /* OP_OPTION_GROUP_TXN */
        CLIENT_OVERDRAFT = 256, /* OP_OPTION_OVERDRAFT */
-       CLIENT_GIVES_WAY = 2 /* router_command.gives_way */
+       CLIENT_GIVES_WAY = 2    /* router_command.gives_way */
 };
 /* skv_start, but told how. */
 int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
@@ -162,9 +162,11 @@ void client__scan_notify(struct skv_scan *scan, void (*notify)(void *context), v
 uint64_t client__scan_wake_ns(struct skv_scan *scan);
 
 /* ---- client_many.c, snapshot.c ---- */
-/* skv_get_many and skv_snapshot with bounded memory: SKV_TOO_LARGE if the values exceed `bytes_max`. */
+/* skv_get_many and skv_snapshot with bounded memory: SKV_TOO_LARGE if the values exceed `bytes_max`.
+ * The gets add their spans to `overlap`, unless it is NULL. */
 int client__get_many(struct skv_client *client, const struct skv_key *keys, size_t count,
-                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max);
+                     uint32_t timeout_ms, struct skv_result *results, size_t bytes_max,
+                     struct read_overlap *overlap);
 int client__snapshot(struct skv_client *client, const struct skv_key *keys, size_t count,
                      uint32_t timeout_ms, struct skv_result *results, size_t bytes_max);
 

@@ -40,7 +40,7 @@ struct program {
     struct server server;
     uint64_t group_id;
     const char *controllers;
-    uint64_t controllers_id; /* their instance ID at startup; 0: not known */
+    uint64_t controllers_id;     /* their instance ID at startup; 0: not known */
     _Atomic uint64_t roles_from; /* the instance ID of the controllers that sent the roles */
     atomic_bool has_roles;
     bool new_group;
@@ -283,6 +283,7 @@ static enum server_exit open_machine(struct program *program)
             .store = &program->store,
             .vfs = vfs_system(),
             .replica_id = program->server.settings.id,
+            .hash_seed = rng_seed_from_system(),
             .changed = table_changed,
             .keys_changed = keys_changed,
             .changes_bytes_max = plan.sizes.watch_history_bytes,

@@ -465,7 +465,7 @@ bool router_next_completion(struct router *router, struct router_completion *out
         .outcome = command->outcome,
         .error = command->error,
         .version = command->version,
-        .batch_id = command->answered_batch_id,
+        .span = command->span,
         .value = command->value,
         .owner = command->owner,
     };

@@ -23,6 +23,7 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/error.h"
+#include "client/router/read_span.h"
 #include "proto/command.h"
 #include "proto/config.h"
 
@@ -55,10 +56,10 @@ void router_avoid_host(struct router *router, const char *address);
 struct msg_route; /* proto/messages/messages.h */
 struct router_command {
     enum op_kind kind;
-    struct bytes key;          /* copied */
-    struct bytes value;        /* copied */
-    uint64_t expected_version; /* or the time to live, of what takes one */
-    uint64_t options;          /* as in struct op */
+    struct bytes key;                  /* copied */
+    struct bytes value;                /* copied */
+    uint64_t expected_version;         /* or the time to live, of what takes one */
+    uint64_t options;                  /* as in struct op */
     const struct request_tag *request; /* copied; NULL: the write has no request ID */
     uint64_t deadline_ns;
     uint32_t staleness_ms; /* of a read; not 0: the nearest replica may answer with data this old */
@@ -145,9 +146,9 @@ struct router_completion {
     enum err_outcome outcome;
     int error; /* enum err, 0 when all is well; of DONE: NOT_FOUND of a get only */
     uint64_t version;
-    uint64_t batch_id;  /* of DONE: the batch whose reply had the result */
-    struct bytes value; /* of a get: lives as long as `owner` */
-    struct blob *owner; /* given: blob_unref; may be NULL */
+    struct read_span span; /* of a get that is DONE */
+    struct bytes value;    /* of a get: lives as long as `owner` */
+    struct blob *owner;    /* given: blob_unref; may be NULL */
 };
 bool router_next_completion(struct router *router, struct router_completion *out);
 

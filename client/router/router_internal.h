@@ -101,7 +101,7 @@ struct command {
     enum err_outcome outcome;
     int error;
     uint64_t version;
-    uint64_t answered_batch_id;
+    struct read_span span;
     struct bytes value;
     struct blob *owner;
     uint8_t bytes[]; /* key, value; with OP_OPTION_REQUEST also the request tag */
@@ -130,7 +130,7 @@ struct batch {
     uint64_t id;
     struct group *group;
     struct endpoint *endpoint;
-    uint64_t leader_epoch; /* of the group when it was sent; 0 for a replica batch */
+    uint64_t leader_epoch;        /* of the group when it was sent; 0 for a replica batch */
     struct read_replica *replica; /* NULL: not a replica batch, and the next three are zero */
     struct timer_node fallback_timer;
     uint32_t staleness_ms;
@@ -152,6 +152,7 @@ struct endpoint {
     /* Something was sent over `connection`, and it is not lost: then it serves again when a leader
      * comes back to this address. A server that is full takes no new one. */
     bool connected;
+    struct applied_history applied; /* of `connection`: the next may reach another log */
     char address[ADDRESS_BYTES_MAX];
 };
 

@@ -77,6 +77,9 @@ static void lose(struct router *router, struct endpoint *endpoint, int error, bo
     endpoint->connection = router->next_connection++;
     endpoint->references += endpoint->connected ? 0 : 1; /* it outlives its last batch in here */
     endpoint->connected = false;
+    if (!MUTANT(applied_index_outlives_connection)) {
+        endpoint->applied = (struct applied_history){0};
+    }
     while (endpoint->batches != NULL) {
         struct batch *batch = endpoint->batches;
         struct group *group = batch->group;
@@ -271,9 +274,10 @@ struct settlement {
     struct blob *owner;
     uint64_t now_ns;
     uint32_t jitter;
-    bool progress;        /* some command of the batch was not told BUSY */
-    bool declined;        /* some command says that this is not the leader */
-    uint32_t again_count; /* in router->picked */
+    bool progress;         /* some command of the batch was not told BUSY */
+    bool declined;         /* some command says that this is not the leader */
+    uint32_t again_count;  /* in router->picked */
+    struct read_span span; /* of the current result */
 };
 
 static void settle_busy(struct router *router, struct settlement *settlement,
@@ -324,7 +328,7 @@ static void settle_one(struct router *router, struct settlement *settlement,
     case ERR_OVERFLOW:
     case ERR_INVALID:
     case ERR_TOO_LARGE:
-        command->answered_batch_id = settlement->batch->id;
+        command->span = settlement->span;
         end_answered(router, command, result, settlement->owner);
         break;
     case ERR_BUSY:
@@ -423,9 +427,22 @@ static void learn_reads_max(struct group *group, uint32_t count, uint32_t busy_c
     }
 }
 
-static void settle(struct router *router, struct batch *batch, struct bytes results,
-                   enum op_kind kind, uint32_t busy_count, const char *hint, struct blob *owner,
-                   uint64_t now_ns)
+static struct read_span next_span(const struct batch *batch, uint64_t applied_index,
+                                  struct reader *ages)
+{
+    struct read_span span = {.batch_id = batch->id};
+    if (reader_left(ages) > 0 && batch->staleness_ms == 0) {
+        uint64_t age = get_varint(ages);
+        if (!ages->failed && age < applied_index) {
+            span.since_id = applied_history_since(&batch->endpoint->applied, applied_index - age);
+        }
+    }
+    return span;
+}
+
+static void settle(struct router *router, struct batch *batch,
+                   const struct msg_batch_response *response, enum op_kind kind,
+                   uint32_t busy_count, const char *hint, struct blob *owner, uint64_t now_ns)
 {
     struct settlement settlement = {.batch = batch,
                                     .owner = owner,
@@ -437,10 +454,14 @@ static void settle(struct router *router, struct batch *batch, struct bytes resu
     if (batch->kind == ROUTER_READS) {
         router__reads_answered(batch, now_ns);
     }
-    ASSERT(results_open(results, &reader, &count) == 0);
+    applied_history_add(&batch->endpoint->applied,
+                        (struct applied_report){response->applied_index, router->next_batch_id});
+    struct reader ages = reader_of(response->change_ages);
+    ASSERT(results_open(response->results, &reader, &count) == 0);
     for (uint32_t i = 0; i < count; i++) {
         struct op_result result;
         ASSERT(results_next(&reader, kind, &result) == 0);
+        settlement.span = next_span(batch, response->applied_index, &ages);
         if (batch->commands[i] != NULL) {
             settle_one(router, &settlement, batch->commands[i], &result);
         }
@@ -451,7 +472,7 @@ static void settle(struct router *router, struct batch *batch, struct bytes resu
         router__group_answered(batch->group);
     }
     if (batch->kind == ROUTER_READS) {
-        learn_reads_max(batch->group, count, busy_count, results.size);
+        learn_reads_max(batch->group, count, busy_count, response->results.size);
     }
     for (uint32_t i = settlement.again_count; i > 0; i--) {
         router__route(router, router->picked[i - 1], true, now_ns);
@@ -525,7 +546,7 @@ static void take_reply(struct router *router, struct endpoint *endpoint, struct 
     } else if (error != 0) {
         batch_refused(router, batch, error, hint, now_ns);
     } else {
-        settle(router, batch, response.results, kind, busy_count, hint, owner, now_ns);
+        settle(router, batch, &response, kind, busy_count, hint, owner, now_ns);
     }
     router__rehome(router, now_ns);
     msg_batch_response_deinit(&response);

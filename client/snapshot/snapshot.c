@@ -1,7 +1,8 @@
 /* skv_snapshot: a linearizable read of several keys (docs/internals/snapshots.md).
  *
  * Plain gets come first. They are authorized and rate-limited like any others, and they carry the
- * values while no write is paused. The snapshot protocol then brings only the rows that changed.
+ * values while no write is paused. They suffice if their spans overlap (client/router/read_span.h).
+ * Otherwise the snapshot protocol brings only the rows that changed.
  *
  * Many keys or large values are read from pinned views instead (key_view.h), so that the pause does
  * not grow with their size. Many keys skip the gets, which would wait for every locked key.
@@ -18,6 +19,7 @@ enum {
     SMALL_BYTES_MAX = 4 * 1024 * 1024, /* of values that one VALIDATE may have to return */
     READ_MS_MIN = 5000,
     RETRY_MS = 20,
+    GET_ROUNDS = 2, /* the first may fail only because the client was idle or is new */
 };
 
 _Static_assert((int)SKV_SNAPSHOT_KEYS_MAX == (int)SNAPSHOT_KEYS_MAX, "servers enforce the limit");
@@ -31,13 +33,14 @@ static uint32_t left_ms(const struct skv_client *client, const struct snapshot_w
                                         : 0;
 }
 
-static int get_all(struct skv_client *client, const struct snapshot_wanted *wanted)
+static int get_all(struct skv_client *client, const struct snapshot_wanted *wanted,
+                   struct read_overlap *overlap)
 {
     for (uint32_t i = 0; i < wanted->key_count; i++) {
         skv_result_free(&wanted->rows[i]);
     }
     return client__get_many(client, wanted->keys, wanted->key_count, left_ms(client, wanted),
-                            wanted->rows, wanted->bytes_max);
+                            wanted->rows, wanted->bytes_max, overlap);
 }
 
 /* For servers before version 0.3: a transaction of conditions confirms the versions that were
@@ -59,7 +62,7 @@ static int confirm_by_txn(struct skv_client *client, const struct snapshot_wante
         if (code != SKV_VERSION_MISMATCH) {
             break;
         }
-        code = left_ms(client, wanted) > 0 ? get_all(client, wanted) : SKV_TIMEOUT;
+        code = left_ms(client, wanted) > 0 ? get_all(client, wanted, NULL) : SKV_TIMEOUT;
     }
     free(steps);
     return code;
@@ -129,9 +132,15 @@ static int read_together(struct skv_client *client, struct snapshot_wanted *want
     if (wanted->key_count > SNAPSHOT_REQUEST_KEYS_MAX) {
         return client__code(read_views(client, wanted));
     }
-    int code = get_all(client, wanted);
-    if (code != SKV_OK || wanted->key_count == 1) {
-        return code;
+    for (int round = 0; round < GET_ROUNDS && !has_large_values(wanted); round++) {
+        struct read_overlap overlap = {0};
+        int code = get_all(client, wanted, &overlap);
+        if (code != SKV_OK || read_overlap_exists(&overlap)) {
+            return code;
+        }
+        if (overlap.first_id == UINT64_MAX) {
+            break; /* a server is older than 0.4, or a rate limit has split a batch */
+        }
     }
     if (has_large_values(wanted)) {
         int error = read_views(client, wanted);

@@ -142,6 +142,8 @@ struct msg_batch_response {
     uint32_t next_bytes; /* not 0: only a notice that an answer of this size follows */
     struct msg_response_header header;
     struct bytes results;
+    uint64_t applied_index; /* these two: see shardkv.proto */
+    struct bytes change_ages;
     uint32_t route_count; /* up to BATCH_ROUTES_MAX */
     struct msg_route *routes;
 };
@@ -155,6 +157,8 @@ int msg_batch_response_decode(struct bytes bytes, struct msg_batch_response *out
  * byte that means nothing here, the results, `end` with the size that `begin` left. */
 void msg_batch_response_begin(uint64_t batch_id, struct buf *out);
 void msg_batch_response_end(struct buf *out, size_t begun_size);
+/* Appends these fields to an encoded response. */
+void msg_batch_response_add_ages(struct buf *out, uint64_t applied_index, struct bytes change_ages);
 
 void msg_batch_response_deinit(struct msg_batch_response *message);
 

@@ -265,6 +265,8 @@ void msg_batch_response_encode(const struct msg_batch_response *message, struct 
     msg__put_response_header(&pb.has_header, &pb.header, &header, &message->header);
     pb.next_bytes = message->next_bytes;
     wire_put_bytes(&pb.results, &message->results);
+    pb.applied_index = message->applied_index;
+    wire_put_bytes(&pb.change_ages, &message->change_ages);
     wire_put_parts(&pb.routes, &routes, message->route_count, batch_put_route, message);
     wire_encode(shardkv_v1_BatchResponse_fields, &pb, out);
 }
@@ -296,6 +298,14 @@ void msg_batch_response_end(struct buf *out, size_t begun_size)
     }
 }
 
+void msg_batch_response_add_ages(struct buf *out, uint64_t applied_index, struct bytes change_ages)
+{
+    put_varint(out, shardkv_v1_BatchResponse_applied_index_tag << 3 | PB_WT_VARINT);
+    put_varint(out, applied_index);
+    put_varint(out, shardkv_v1_BatchResponse_change_ages_tag << 3 | PB_WT_STRING);
+    put_sized(out, change_ages);
+}
+
 struct routes_in {
     uint32_t count;
     uint32_t capacity;
@@ -324,12 +334,14 @@ int msg_batch_response_decode(struct bytes bytes, struct msg_batch_response *out
     struct wire_decoder decoder = {.input = bytes};
     struct msg__response_in header;
     struct wire_bytes results;
+    struct wire_bytes change_ages;
     struct routes_in routes_in = {0};
     struct wire_list routes;
     out->routes = NULL;
     out->route_count = 0;
     msg__bind_response_header(&pb.header, &header, &decoder, &out->header);
     wire_bind_bytes(&pb.results, &results, &decoder, RESULTS_BYTES_MAX);
+    wire_bind_bytes(&pb.change_ages, &change_ages, &decoder, RESULTS_BYTES_MAX);
     wire_bind_list(&pb.routes, &routes, &decoder, batch_take_route, &routes_in);
     int error = wire_decode(&decoder, shardkv_v1_BatchResponse_fields, &pb);
     if (error != 0) {
@@ -340,6 +352,8 @@ int msg_batch_response_decode(struct bytes bytes, struct msg_batch_response *out
     msg__load_response_header(&pb.header, &out->header);
     out->next_bytes = pb.next_bytes;
     out->results = results.view;
+    out->applied_index = pb.applied_index;
+    out->change_ages = change_ages.view;
     out->route_count = routes_in.count;
     out->routes = routes_in.items;
     return 0;

@@ -525,6 +525,17 @@ static bool is_undecided(const struct kv_machine *machine, const struct op *op,
            (lock == TXN_READ_ONLY && !row->found && row->filed_ms != 0);
 }
 
+/* A row expires without a command of its own, so the last entry may have caused that. */
+static uint64_t change_age(const struct kv_machine *machine, const struct op *op,
+                           const struct kv_row_view *row)
+{
+    if (!row->found && row->filed_ms != 0 && !MUTANT(expired_key_seems_unchanged)) {
+        return 0;
+    }
+    uint64_t index = machine->applied.index; /* only this thread writes it */
+    return index - min_of(index, last_changes_bound(machine->last_changes, op->key));
+}
+
 struct read_bytes {
     size_t answered;
     size_t discarded; /* of rows that were read but not returned, as for a TTL or a locked key */
@@ -573,6 +584,7 @@ static int read_one(struct kv_machine *machine, const struct op *op, struct read
         machine->read_until_ms = UINT64_MAX;
         result = (struct op_result){.error = ERR_NOT_LEADER};
     }
+    put_varint(&machine->read_ages, change_age(machine, op, &row));
     machine->read_all_well &= result.error == 0;
     if (with_ttl && result.error == 0) {
         results_put_with_ttl(out, &result, ttl_ms);
@@ -628,6 +640,7 @@ int kv_machine_read(struct kv_machine *machine, struct bytes bytes, struct buf *
     uint8_t flags = 0;
     machine->read_until_ms = UINT64_MAX;
     machine->read_all_well = true;
+    buf_clear(&machine->read_ages);
     struct coming_op ops[OPS_TOGETHER];
     for (uint32_t i = 0; i < reader.header.count; i++) {
         uint32_t left = reader.header.count - i;
@@ -638,6 +651,7 @@ int kv_machine_read(struct kv_machine *machine, struct bytes bytes, struct buf *
         if (coming->error != 0) {
             struct op_result result = {.error = coming->error};
             machine->read_all_well = false;
+            put_varint(&machine->read_ages, 0);
             results_put(out, OP_GET, &result);
             continue;
         }
@@ -663,6 +677,12 @@ int kv_machine_read_before(struct kv_machine *machine, struct bytes block, uint6
 bool kv_machine_read_all_well(const struct kv_machine *machine)
 {
     return machine->read_all_well;
+}
+
+struct bytes kv_machine_read_ages(const struct kv_machine *machine, uint64_t *applied_index)
+{
+    *applied_index = machine->applied.index;
+    return buf_view(&machine->read_ages);
 }
 
 size_t kv_machine_read_row_bytes(const struct kv_machine *machine)

@@ -42,7 +42,8 @@ static void put_applied(struct kv_machine *machine, struct raft_position positio
     put_u64(&machine->scratch, machine->partial_index);
     put_u32(&machine->scratch, machine->partial_count);
     bool has_cost = machine->partial_index != 0 && machine->cost.entry_bytes > 0;
-    if (machine->partial_ops > 0 || machine->rows_end || has_cost) { /* unknown to earlier versions */
+    if (machine->partial_ops > 0 || machine->rows_end ||
+        has_cost) { /* unknown to earlier versions */
         put_u32(&machine->scratch, machine->partial_ops);
     }
     if (machine->rows_end || has_cost) {
@@ -77,6 +78,10 @@ int kv__load_applied(struct kv_machine *machine)
         machine->store.ops->value_release(machine->store.store, &value);
     } else if (error == ERR_NOT_FOUND) {
         error = 0;
+    }
+    if (!MUTANT(loaded_key_seems_unchanged)) {
+        last_changes_raise_floor(machine->last_changes, position.index);
+        last_changes_raise_floor(machine->last_changes, machine->partial_index);
     }
     pthread_mutex_lock(&machine->state_mutex);
     machine->applied = position;
@@ -567,13 +572,15 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
     machine->stamp = (struct entry_stamp){
         .term = command->time_us != 0 ? command->position.term : 0, .time_us = command->time_us};
     machine->unix_ms = command->unix_ms;
-    if (ordinal == 0 && (command->position.index != machine->partial_index || machine->partial_ops == 0)) {
+    if (ordinal == 0 &&
+        (command->position.index != machine->partial_index || machine->partial_ops == 0)) {
         apply_cost_reset(&machine->cost);
     }
     struct kv_command decoded;
     int answer = kv_command_decode(command->payload, &decoded);
     int error = 0;
     if (answer == 0) {
+        last_changes_begin(machine->last_changes, decoded.kind, command->position.index);
         if (needs_barrier(machine, decoded.kind)) {
             error = kv__barrier(machine, command->position.index, ordinal, 0);
         }
@@ -683,6 +690,7 @@ int kv_machine_create(const struct kv_machine_options *options, struct kv_machin
     overlay_init(&machine->overlay);
     overlay_init(&machine->requests);
     machine->gaps = key_gaps_create();
+    machine->last_changes = last_changes_create(options->hash_seed);
     machine->changes = change_log_create(options->changes_bytes_max > 0 ? options->changes_bytes_max
                                                                         : KV_CHANGES_BYTES_DEFAULT);
     machine->batch = machine->store.ops->batch_create(machine->store.store);
@@ -710,6 +718,8 @@ void kv_machine_destroy(struct kv_machine *machine)
     overlay_deinit(&machine->overlay);
     overlay_deinit(&machine->requests);
     key_gaps_destroy(machine->gaps);
+    free(machine->last_changes);
+    buf_deinit(&machine->read_ages);
     buf_deinit(&machine->scratch);
     buf_deinit(&machine->ended);
     kv__reads_deinit(machine);

@@ -45,6 +45,7 @@ struct kv_machine_options {
     /* This replica. When the group's majority finds that its rows are not those that the others have, the
      * process ends (store_failure.h). 0: never, for tests. */
     uint64_t replica_id;
+    uint64_t hash_seed; /* random, for read/last_changes.h */
     /* The table changed. On the apply thread; must not block. May be NULL. */
     void (*changed)(void *context);
     /* Changes of keys were kept, or the table changed while they are (change_log.h). On the apply thread; must not
@@ -85,7 +86,7 @@ uint64_t kv_machine_applied_time_ms(struct kv_machine *machine);
 
 /* Answers a block of reads (checked before by block_check) as of now: appends what a
  * KV_COMMAND_BLOCK answers. Apply thread. An error is the store's and final. Clients rely on all its reads
- * seeing the same log index (client/batching.h). */
+ * seeing the same log index (client/router/read_span.h). */
 int kv_machine_read(struct kv_machine *machine, struct bytes block, struct buf *result) MUST_USE;
 /* The same on a follower, which cannot advance log time. A get whose result could change by log time
  * `horizon_ms` is answered with ERR_NOT_LEADER. */
@@ -99,6 +100,9 @@ uint64_t kv_machine_read_until(const struct kv_machine *machine);
 bool kv_machine_read_all_well(const struct kv_machine *machine);
 /* The size of the rows that kv_machine_read has just read, returned or not. Apply thread. */
 size_t kv_machine_read_row_bytes(const struct kv_machine *machine);
+/* BatchResponse.change_ages and applied_index for what kv_machine_read has just answered. The bytes
+ * are valid until the next read. Apply thread. */
+struct bytes kv_machine_read_ages(const struct kv_machine *machine, uint64_t *applied_index);
 /* For a callback of node_read that wants to read this block (checked before by block_check). Calls
  * `serve(context, 0)`, now or before the apply thread does anything else; `block` must live until
  * then. By that time the rows have been looked up together with those of other reads, and
@@ -115,9 +119,9 @@ typedef bool (*kv_row_fn)(void *context, struct bytes key, uint64_t version, str
                           uint64_t end_ms);
 struct kv_range { /* of a shard's keys; what is empty says nothing */
     struct bytes after_key, before_key, prefix;
-    bool backward;   /* from the last one down */
+    bool backward;      /* from the last one down */
     bool ignores_locks; /* gives the stored row of a locked key: not for clients */
-    uint64_t moment; /* the rows as they were at this hold (below); 0: as they are now */
+    uint64_t moment;    /* the rows as they were at this hold (below); 0: as they are now */
     /* `take` wants hardly more: fewer may be given, with *end false; 0: it may want all */
     size_t rows;
 };
@@ -314,10 +318,10 @@ struct kv_live_state kv_live_state(struct kv_machine *machine, uint32_t shard, u
 int kv_live_read(struct kv_machine *machine, uint32_t shard, uint64_t number, uint64_t to_group,
                  struct bytes after_row, size_t bytes_max, struct kv_move_rows *out) MUST_USE;
 struct kv_live_changes {
-    struct buf rows; /* packed, as they are now; without a value: deleted */
-    uint64_t to;     /* all changes up to this number are in them, or in earlier ones */
-    bool end;        /* there were no others */
-    bool frozen;     /* nor will there be any */
+    struct buf rows;       /* packed, as they are now; without a value: deleted */
+    uint64_t to;           /* all changes up to this number are in them, or in earlier ones */
+    bool end;              /* there were no others */
+    bool frozen;           /* nor will there be any */
     uint64_t last_request; /* the number of the shard's newest request record; 0: it has none */
 };
 /* What was changed behind change number `after`. Replaces what `out` held. ERR_SEQUENCE_STALE: not all of it is noted

@@ -9,6 +9,7 @@
 #include "shardkv/machine/limits/apply_cost.h"
 #include "shardkv/machine/overlay.h"
 #include "shardkv/machine/read/key_gaps.h"
+#include "shardkv/machine/read/last_changes.h"
 #include "shardkv/machine/read/row_readers.h"
 #include "shardkv/machine/session_cache.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
@@ -112,6 +113,7 @@ struct kv_machine {
     uint64_t read_horizon_ms;         /* during kv_machine_read_before; else 0 */
     size_t read_row_bytes;            /* see kv_machine_read_row_bytes */
     bool read_all_well;               /* see kv_machine_read_all_well */
+    struct buf read_ages;             /* see kv_machine_read_ages */
     char ttl_text[24];                /* the value of the ttl that was read last */
     /* Written with apply_mutex held. */
     struct txn_table txns;
@@ -152,6 +154,7 @@ struct kv_machine {
     struct buf scratch;
     struct row_readers *readers; /* NULL: options.reads_together is false */
     struct gathered_reads reads;
+    struct last_changes *last_changes;
 
     /* Held during every apply and restore: kv__apply_lock. Whoever holds it and has called
      * kv__settle finds in the store exactly the state at `applied`. */
@@ -266,7 +269,7 @@ struct kv_row_change {
     uint64_t txn;       /* for the change log, as msg_key_change.txn; 0: not in a transaction */
     uint32_t locked_ms; /* the same, as msg_key_change.locked_ms */
     bool ended;         /* DELETE: because that was over */
-    bool skips_log; /* the change log would evict it before its transaction ends */
+    bool skips_log;     /* the change log would evict it before its transaction ends */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
  * back. The first release gave none to deletes (then: 0), and its replicas apply the same log: so deletes take

@@ -112,6 +112,9 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
     bool numbered = change->kind != KV_ROW_DELETE || machine->deletes_numbered;
     uint64_t version = numbered ? next_version(machine, change->shard) : 0;
     struct overlay_row *row = overlay_row_of(&machine->overlay, change->shard, change->key);
+    if (!(MUTANT(deleted_key_seems_unchanged) && change->kind == KV_ROW_DELETE)) {
+        last_changes_note(machine->last_changes, change->key);
+    }
     if (machine->shards[change->shard].noted_from != 0 &&
         !(MUTANT(delete_during_copy_lost) && change->kind == KV_ROW_DELETE)) {
         kv__note_change(machine, row, version);

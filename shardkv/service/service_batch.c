@@ -10,10 +10,10 @@
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
-#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/log.h"
 #include "proto/methods.h"
+#include "server/auth/auth.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -58,6 +58,7 @@ struct block_call {
     struct replica_read replica;
     uint64_t begun_ns;
     uint64_t write_epoch; /* when it was checked */
+    uint64_t write_index; /* in the log, once it is applied */
     struct bytes block;
     struct blob *owner;   /* of block */
     size_t charged_bytes; /* of the block as it came */
@@ -254,6 +255,7 @@ static void call_finish(struct block_call *call, int error, struct bytes answer)
     struct msg_batch_response *response = mem_calloc(1, sizeof(*response));
     uint8_t flags = 0;
     response->batch_id = call->batch_id;
+    response->applied_index = call->write_index;
     if (error == 0 && !service__split_result(answer, &flags, &response->results)) {
         error = ERR_PROTOCOL;
     }
@@ -286,8 +288,9 @@ static void call_finish(struct block_call *call, int error, struct bytes answer)
 
 static void write_done(void *context, int error, struct raft_position position, struct bytes result)
 {
-    (void)position;
-    call_finish(context, error, result);
+    struct block_call *call = context;
+    call->write_index = error == 0 ? position.index : 0;
+    call_finish(call, error, result);
 }
 
 /* A small question may have a large answer, so a client that asks and does not read is told BUSY;
@@ -424,9 +427,12 @@ static void read_finish(struct block_call *call, int error, struct buf *message,
     struct bytes results;
     if (error == 0 && call->refusals == NULL && service__split_result(answer, &flags, &results) &&
         flags == 0) {
-        bool all_well = kv_machine_read_all_well(call->stream->service->options.machine);
-        call_count(call, 0, all_well ? BYTES_EMPTY : results);
+        const struct kv_machine *machine = call->stream->service->options.machine;
+        uint64_t applied_index = 0;
+        struct bytes ages = kv_machine_read_ages(machine, &applied_index);
+        call_count(call, 0, kv_machine_read_all_well(machine) ? BYTES_EMPTY : results);
         msg_batch_response_end(message, begun_size);
+        msg_batch_response_add_ages(message, applied_index, ages);
         buf_trim(message);
         call_answer(call, message);
         return;

@@ -56,6 +56,7 @@ set(sim_tests
     sim.SessionExpires sim.SessionExpiresInFlight sim.KeyIsGoneAtOnce sim.KeyStaysGone
     sim.PreparedTransactionMigratesBeforeUpgrade sim.PreparedTransactionOutlivesFailoverBeforeUpgrade
     sim.PreparedTransactionMigrates sim.TtlRunsWhileFrozen sim.TtlThroughRestartsOfOneReplica sim.TicksStopWithTheLastTtl
+    sim.MultiKeyReads
     sim.HistoryMigrates sim.HistoryOutlivesItsSource sim.ManyTransactionsWithoutOwner sim.NoWriteSkew sim.TransactionsAmongOthers
     sim.ControllersRebuiltAmidAMove sim.ControllersRebuiltWithoutTheDestination sim.ControllersRestoredFromAnOlderSave
     sim.ControllersThatKnowHalf sim.FrozenShardIsTakenBack sim.ShardStaysUntilItIsFetched sim.LostShardsDoNotBeginEmpty

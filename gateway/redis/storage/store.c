@@ -46,7 +46,7 @@ struct window {
 struct operation {
     struct window *window;
     struct skv_result *result;
-    uint64_t *reply_id; /* or NULL */
+    struct read_span *span; /* or NULL */
     bool is_get;
 };
 
@@ -162,8 +162,8 @@ static void on_done(void *context, const struct skv_result *result)
     if (result->code == SKV_DENIED && result->version == RESULT_QUOTA_FULL) {
         copy->code = STORE_QUOTA_FULL;
     }
-    if (operation->reply_id != NULL) {
-        *operation->reply_id = client_reply_id();
+    if (operation->span != NULL) {
+        *operation->span = client_read_span();
     }
     if (atomic_fetch_sub(&window->left, 1) == 1) {
         fiber_wake(window->fiber);
@@ -261,7 +261,7 @@ static void start_all(struct store *store, const struct skv_command *commands, u
 }
 
 static void run_window(struct store *store, const struct skv_command *commands, uint32_t count,
-                       struct skv_result *results, uint64_t *reply_ids)
+                       struct skv_result *results, struct read_span *spans)
 {
     enum { EACH_BYTES = sizeof(struct skv_command) + sizeof(struct operation) + sizeof(void *) };
     _Alignas(max_align_t) uint8_t small[INLINE_COMMANDS * EACH_BYTES];
@@ -275,9 +275,8 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     for (uint32_t i = 0; i < count; i++) {
         copies[i] = commands[i];
         copies[i].timeout_ms = copies[i].timeout_ms != 0 ? copies[i].timeout_ms : store->timeout_ms;
-        operations[i] =
-            (struct operation){&window, &results[i], reply_ids != NULL ? &reply_ids[i] : NULL,
-                               commands[i].op == SKV_GET};
+        operations[i] = (struct operation){&window, &results[i], spans != NULL ? &spans[i] : NULL,
+                                           commands[i].op == SKV_GET};
         contexts[i] = &operations[i];
         read_count +=
             copies[i].op == SKV_GET || copies[i].op == SKV_GET_EX || copies[i].op == SKV_TTL;
@@ -294,12 +293,11 @@ static void run_window(struct store *store, const struct skv_command *commands, 
 }
 
 int store_read(struct store *store, const struct skv_command *commands, size_t count,
-               struct skv_result *results, uint64_t *reply_ids)
+               struct skv_result *results, struct read_span *spans)
 {
     for (size_t at = 0; at < count; at += WINDOW_COMMANDS) {
         uint32_t size = count - at < WINDOW_COMMANDS ? (uint32_t)(count - at) : WINDOW_COMMANDS;
-        run_window(store, commands + at, size, results + at,
-                   reply_ids != NULL ? reply_ids + at : NULL);
+        run_window(store, commands + at, size, results + at, spans != NULL ? spans + at : NULL);
     }
     for (size_t i = 0; i < count; i++) {
         if (results[i].outcome != SKV_DONE) {

@@ -4,6 +4,7 @@
 #define REDIS_STORAGE_STORE_H
 
 #include "base/bytes.h"
+#include "client/router/read_span.h"
 #include "client/shardkv.h"
 #include "proto/request/request_id.h"
 
@@ -29,9 +30,9 @@ uint32_t store_timeout_ms(const struct store *store);
  * result with skv_result_free. */
 int store_run(struct store *store, const struct skv_command *commands, size_t count,
               struct skv_result *results);
-/* The same for gets. Those with equal `reply_ids` are one linearizable read (client/batching.h). */
+/* The same for gets. `spans` reports when each result was current, and may be NULL. */
 int store_read(struct store *store, const struct skv_command *commands, size_t count,
-               struct skv_result *results, uint64_t *reply_ids);
+               struct skv_result *results, struct read_span *spans);
 
 struct txn_step;
 /* Suspends. Runs a large transaction without copying it (client/batching.h). */

@@ -162,6 +162,23 @@ class Transactions(unittest.TestCase):
             for _ in range(3):
                 self.assertEqual(len(set(self.second("MGET", *keys)[::100])), 1)
 
+    def test_wide_read_beside_plain_sets_never_runs_again(self):
+        keys = names("prices", 10_000)
+        with (MeteredGateway(self.cluster) as gateway, gateway.client() as client,
+              self.repeating(lambda writer, number: writer("SET", keys[number * 37 % len(keys)], 1), (0,) * 4)):
+            for _ in range(2):
+                self.assertEqual(set(client("MGET", *keys)), {None, b"1"})
+            self.assertEqual(gateway.metric("retry_total"), 0)
+
+    def test_read_of_two_groups_gets_each_key_once(self):
+        keys = names("quiet", 16)
+        self.first(*mset(keys[:8], 1))
+        with (MeteredGateway(self.cluster, "--sweep-interval=24h") as gateway, gateway.client() as client,
+              self.repeating(lambda writer, number: writer("SET", f"unrelated:{number % 1000}", 1))):
+            for _ in range(100):
+                self.assertEqual(client("MGET", *keys), [b"1"] * 8 + [None] * 8)
+            self.assertLess(gateway.metric("row_read_total"), 150 * len(keys))
+
     def test_refused_command_does_not_affect_its_neighbors(self):
         self.cluster.ctl("put", "redis:0:foreign", "not a head").check_returncode()
         replies = self.first.pipeline([("INCR", "neighbor"), ("MSET", "neighbor", 50, "k" * 5000, 1), ("INCR", "neighbor"),

@@ -1,4 +1,4 @@
-"""Large key snapshots on real processes.
+"""Key snapshots on real processes.
 
 test_keys.py BIN_DIR [unittest's arguments]
 """
@@ -53,6 +53,15 @@ class Case(SnapshotCase):
 
 
 class Many(Case):
+    def test_few_keys_write_no_log(self):
+        keys = self.alternating_keys(16)
+        for key in keys[:8]:
+            self.db.put(key, "x")
+        index = self.metric_of_second("raft_commit_index")
+        for _ in range(100):
+            self.assertEqual([row is not None for row in self.db.snapshot(keys)], [True] * 8 + [False] * 8)
+        self.assertLess(self.metric_of_second("raft_commit_index") - index, 50)  # of background work
+
     def test_every_interface_reads_100000_keys(self):
         keys = [f"key{i}" for i in range(100_000)]
         stored = keys[::10]

@@ -239,29 +239,15 @@ static bool is_chosen(const struct choice *choice, const struct suite_test *test
 
 static uint32_t run_chosen(const struct choice *choice)
 {
-    const struct suite_list lists[] = {suite_kvraft(),
-                                       suite_kvraft_faults(),
-                                       suite_rsm(),
-                                       suite_shardkv(),
-                                       suite_shardkv_changes(),
-                                       suite_moves(),
-                                       suite_controllers(),
-                                       suite_replicas(),
-                                       suite_members(),
-                                       suite_rare(),
-                                       suite_expiry(),
-                                       suite_follower_reads(),
-                                       suite_across(),
-                                       suite_requests(),
-                                       suite_ingest(),
-                                       suite_clock(),
-                                       suite_watch_history(),
-                                       suite_jobs(),
-                                       suite_hand_over(),
-                                       suite_fill(),
-                                       suite_scrub(),
-                                       suite_watch(),
-                                       suite_swarm()};
+    const struct suite_list lists[] = {
+        suite_kvraft(),      suite_kvraft_faults(),   suite_rsm(),
+        suite_shardkv(),     suite_shardkv_changes(), suite_moves(),
+        suite_controllers(), suite_replicas(),        suite_members(),
+        suite_rare(),        suite_expiry(),          suite_follower_reads(),
+        suite_read_spans(),  suite_across(),          suite_requests(),
+        suite_ingest(),      suite_clock(),           suite_watch_history(),
+        suite_jobs(),        suite_hand_over(),       suite_fill(),
+        suite_scrub(),       suite_watch(),           suite_swarm()};
     uint32_t ran = 0;
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         for (size_t j = 0; j < lists[i].count; j++) {

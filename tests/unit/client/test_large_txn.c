@@ -40,16 +40,23 @@ static void refuse_finish_slowly(const struct op *op, struct op_result *result)
     }
 }
 
-static struct skv_client *open_client(struct fake_cluster *cluster)
+static struct skv_client *open_limited(struct fake_cluster *cluster, uint32_t outstanding_max)
 {
     struct fake_server *leader = fake_server_start(cluster, FAKE_LEADER);
     fake_config_push(cluster, leader, NULL);
-    const struct skv_options options = {
-        .controllers = leader->address, .cluster = "test", .open_timeout_ms = TIMEOUT_MS};
+    const struct skv_options options = {.controllers = leader->address,
+                                        .cluster = "test",
+                                        .open_timeout_ms = TIMEOUT_MS,
+                                        .outstanding_max = outstanding_max};
     struct skv_client *client = NULL;
     char why[SKV_ERROR_TEXT_BYTES];
     assert_int_equal(skv_open(&options, &client, why, sizeof(why)), SKV_OK);
     return client;
+}
+
+static struct skv_client *open_client(struct fake_cluster *cluster)
+{
+    return open_limited(cluster, 0);
 }
 
 static void test_commit_waits_while_the_leader_refuses_finish(void **state)
@@ -324,7 +331,7 @@ static void test_snapshot_returns_only_rows_that_were_confirmed(void **state)
         confirm_error = errors[i];
         struct fake_cluster *cluster = fake_cluster_create(cluster_id_of_name("test"));
         cluster->execute = change_keys_once;
-        struct skv_client *client = open_client(cluster);
+        struct skv_client *client = open_limited(cluster, 1); /* a reply for each key */
         struct skv_result rows[2];
         assert_int_equal(skv_snapshot(client, keys, 2, TIMEOUT_MS, rows), -errors[i]);
         for (struct skv_result *row = rows; row < rows + 2; row++) {

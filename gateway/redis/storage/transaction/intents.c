@@ -121,6 +121,7 @@ static void resolve_window(struct tx *tx, const struct tx_list *window, bool *ma
         struct tx_entry *entry = window->items[i];
         if (entry->version == versions[i]) {
             entry->is_intent = true;
+            entry->span.since_id = 0; /* the decision may be newer than the row */
             entry->stored = outcomes[i].object;
             entry->intent_ttl_ms = outcomes[i].ttl_ms;
         }

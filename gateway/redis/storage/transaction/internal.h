@@ -34,7 +34,7 @@ struct tx_entry {
 
     struct bytes stored;
     uint64_t version;
-    uint64_t reply_id;     /* equal for entries of one linearizable read; 0: from the cache */
+    struct read_span span; /* zero: from the cache */
     uint64_t read_ms;      /* of a cached head: when the cluster last authorized a read of it */
     bool is_intent;        /* the row is an intent, and `stored` is its outcome, with: */
     int64_t intent_ttl_ms; /* 0: none */
@@ -136,13 +136,13 @@ static inline struct skv_command tx__command(enum skv_op op, struct bytes key)
 {
     return (struct skv_command){.op = op, .key = key.data, .key_size = key.size};
 }
-/* Runs reads, and aborts unless all are done. `reply_ids` may be NULL. */
+/* Runs reads, and aborts unless all are done. `spans` may be NULL. */
 struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
-                            uint64_t *reply_ids);
+                            struct read_span *spans);
 struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, enum skv_op op,
-                                  uint64_t *reply_ids);
-/* A reply ID that no other read has. */
-uint64_t tx__new_reply_id(void);
+                                  struct read_span *spans);
+/* A span that overlaps only its own copies. */
+struct read_span tx__new_span(void);
 /* Reads the entries' rows as they are, including intents and overdue heads. */
 void tx__fetch(struct tx *tx, const struct tx_list *entries);
 void tx__load_wanted(struct tx *tx);

@@ -62,7 +62,7 @@ bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
 {
     const struct tx_entry *entry =
         find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key});
-    return entry != NULL && entry->reply_id != 0 && entry->stored.size > 0;
+    return entry != NULL && entry->span.batch_id != 0 && entry->stored.size > 0;
 }
 
 static void want(struct tx_entry *entry)

@@ -27,7 +27,7 @@ static void note_deletion(struct tx_entry *entry)
     }
     head_cache_put(entry, 0);
     entry->version = 0;
-    entry->reply_id = tx__new_reply_id();
+    entry->span = tx__new_span();
 }
 
 struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries)

@@ -12,10 +12,10 @@ enum {
     SNAPSHOT_KEYS_PER_MS = 8, /* a snapshot gets time beyond the timeout, for this rate */
 };
 
-uint64_t tx__new_reply_id(void)
+struct read_span tx__new_span(void)
 {
     static uint64_t last_id; /* the library's IDs count upward */
-    return --last_id;
+    return (struct read_span){.batch_id = --last_id};
 }
 
 static size_t refused_bytes(const struct skv_result *results, size_t count)
@@ -28,7 +28,7 @@ static size_t refused_bytes(const struct skv_result *results, size_t count)
 }
 
 struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
-                            uint64_t *reply_ids)
+                            struct read_span *spans)
 {
     struct skv_result *results = tx_alloc(tx, count * sizeof(*results));
     for (size_t at = 0; at < count; at += READ_WINDOW) {
@@ -39,7 +39,7 @@ struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, s
         }
         tx_charge(tx, library_bytes);
         int code = store_read(tx->store, commands + at, size, results + at,
-                              reply_ids != NULL ? reply_ids + at : NULL);
+                              spans != NULL ? spans + at : NULL);
         tx_refund(tx, library_bytes);
         tx__adopt(tx, results + at, size);
         if (code == STORE_NO_MEMORY) {
@@ -53,14 +53,14 @@ struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, s
 }
 
 struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, enum skv_op op,
-                                  uint64_t *reply_ids)
+                                  struct read_span *spans)
 {
     struct skv_command *commands = tx_alloc(tx, entries->count * sizeof(*commands));
     for (size_t i = 0; i < entries->count; i++) {
         fiber_work(FIBER_ITEM_WORK);
         commands[i] = tx__command(op, ((struct tx_entry *)entries->items[i])->row_key);
     }
-    return tx__read(tx, commands, entries->count, reply_ids);
+    return tx__read(tx, commands, entries->count, spans);
 }
 
 struct snapshot_call {
@@ -130,7 +130,7 @@ static struct skv_result *read_snapshot(struct tx *tx, const struct tx_list *ent
     return call.results;
 }
 
-/* Gets are cheaper, but a run that only reads must then validate them. That reads many keys twice, and
+/* Gets are cheaper, but a run that only reads may have to validate them. That reads many keys twice, and
  * rarely succeeds while they are being written. */
 static bool prefers_snapshot(const struct tx *tx, const struct tx_list *entries)
 {
@@ -144,12 +144,12 @@ void tx__fetch(struct tx *tx, const struct tx_list *entries)
     const struct skv_result *results =
         prefers_snapshot(tx, entries) ? read_snapshot(tx, entries, false) : NULL;
     tx->retries->wants_snapshot = false;
-    uint64_t *reply_ids = NULL;
+    struct read_span *spans = NULL;
     if (results == NULL) {
-        reply_ids = tx_alloc(tx, entries->count * sizeof(*reply_ids));
-        results = tx__read_heads(tx, entries, SKV_GET, reply_ids);
+        spans = tx_alloc(tx, entries->count * sizeof(*spans));
+        results = tx__read_heads(tx, entries, SKV_GET, spans);
     }
-    uint64_t snapshot_id = tx__new_reply_id();
+    struct read_span snapshot_span = tx__new_span();
     tx->loaded_bytes += tx->memory_bytes - memory_bytes;
     for (size_t i = 0; i < entries->count; i++) {
         struct tx_entry *entry = entries->items[i];
@@ -158,7 +158,7 @@ void tx__fetch(struct tx *tx, const struct tx_list *entries)
         entry->is_intent = false;
         entry->stored = bytes_of(results[i].value, results[i].value_size);
         entry->version = results[i].version;
-        entry->reply_id = reply_ids != NULL ? reply_ids[i] : snapshot_id;
+        entry->span = spans != NULL ? spans[i] : snapshot_span;
         entry->read_ms = tx->started_ms;
     }
 }
@@ -203,14 +203,11 @@ bool tx__is_stale(struct tx_entry *entry)
 
 static bool is_one_read(const struct tx_list *entries)
 {
+    struct read_overlap overlap = {0};
     for (size_t i = 0; i < entries->count; i++) {
-        const struct tx_entry *first = entries->items[0];
-        const struct tx_entry *entry = entries->items[i];
-        if (entry->reply_id == 0 || entry->reply_id != first->reply_id) {
-            return false;
-        }
+        read_overlap_add(&overlap, ((const struct tx_entry *)entries->items[i])->span);
     }
-    return true;
+    return read_overlap_exists(&overlap);
 }
 
 /* A key with the same version in two reads had it all the time in between. That does not hold for an
@@ -227,10 +224,10 @@ void tx__validate(struct tx *tx)
         fiber_work(FIBER_ITEM_WORK);
         tx__push(tx, entry->version == 0 ? &absent : &present, entry);
     }
-    uint64_t *reply_ids = tx_alloc(tx, absent.count * sizeof(*reply_ids));
-    struct tx_entry *stale = compare(&absent, tx__read_heads(tx, &absent, SKV_GET, reply_ids));
+    struct read_span *spans = tx_alloc(tx, absent.count * sizeof(*spans));
+    struct tx_entry *stale = compare(&absent, tx__read_heads(tx, &absent, SKV_GET, spans));
     for (size_t i = 0; i < absent.count; i++) {
-        ((struct tx_entry *)absent.items[i])->reply_id = reply_ids[i];
+        ((struct tx_entry *)absent.items[i])->span = spans[i];
     }
     if (stale == NULL && !is_one_read(&absent)) {
         stale = compare(&absent, read_snapshot(tx, &absent, true));

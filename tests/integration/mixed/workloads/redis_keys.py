@@ -105,7 +105,11 @@ class RedisPipelines(RedisWorkload):
         expect(replies == ["OK"] * 5 + [2, [b"bc", b"a", b"a", b"a"]], f"the pipeline on {keys} returned {replies}")
         expect(seen == sorted(seen), f"{keys} were written in order, but a reader in the opposite order found {seen}")
         self.overwrite_together(keys, one, other)
-        expect(other("DEL", *keys) == len(keys), f"DEL did not find all of {keys}")
+        expect(other("DEL", *keys[1:]) == len(keys) - 1, f"DEL did not find all of {keys[1:]}")
+        one.send("RENAME", *keys[:2])
+        counts = {other("EXISTS", *keys) for _ in range(4)}
+        expect(one.read() == "OK" and counts == {1}, f"during a RENAME, EXISTS found {counts} of {keys}")
+        expect(other("DEL", *keys) == 1, f"DEL did not find {keys[1]}")
         return True
 
     def overwrite_together(self, keys: list[str], one: Connection, other: Connection) -> None:

@@ -32,6 +32,7 @@ struct suite_list suite_controllers(void);
 struct suite_list suite_rare(void);
 struct suite_list suite_expiry(void);
 struct suite_list suite_follower_reads(void);
+struct suite_list suite_read_spans(void);
 struct suite_list suite_clock(void);
 struct suite_list suite_watch_history(void);
 struct suite_list suite_across(void);
