@@ -141,8 +141,10 @@ enum method_for {
            METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)                                      \
     METHOD(NODE_DIAGNOSTICS, diagnostics, "/shardkv.v1.Node/Diagnostics",                          \
            METHOD_BY_NODES, METHOD_NEEDS_ANY, METHOD_FOR_ADMIN)
-/* shardctrler: watch_hub_events */
+/* shardctrler: grants_events, watch_hub_events */
 #define METHODS_WATCH(METHOD)                                                                      \
+    METHOD(CONTROLLER_GRANTS, grants, "/shardkv.v1.Controller/Grants",                             \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)                            \
     METHOD(CONTROLLER_WATCH, watch, "/shardkv.v1.Controller/Watch",                                \
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)
 /* raft/runtime: <word>_call */

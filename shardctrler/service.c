@@ -3,6 +3,7 @@
 
 #include "base/codec.h"
 #include "base/log.h"
+#include "shardctrler/handlers/grants.h"
 #include "shardctrler/handlers/handlers.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/watch.h"
@@ -15,7 +16,7 @@ enum { PEM_BYTES_MAX = 1024 * 1024 };
 /* ---- shared ---------------------------------------------------------------------------------- */
 
 void handlers__fill_header(struct service *service, struct msg_response_header *header, int error,
-                          const char *why)
+                           const char *why)
 {
     msg_response_header_set(header, error, why);
     if (error == 0) {
@@ -128,6 +129,7 @@ static void role_changed(void *context, enum node_role role, uint64_t term, uint
     (void)term;
     (void)leader_id;
     struct service *service = context;
+    grants_set_leading(service->grants, role == NODE_LEADER);
     watch_hub_set_leading(service->hub, role == NODE_LEADER, leader_address);
     if (role != NODE_LEADER) {
         return;
@@ -194,6 +196,7 @@ struct service *service_create(const struct service_options *options,
     struct service *service = mem_calloc(1, sizeof(*service));
     service->options = *options;
     service->machine = machine;
+    service->grants = grants_create();
     service->quotas = quota_sums_create();
     service->hub = watch_hub_create(machine, options->cluster_id, options->auth);
     pthread_mutex_init(&service->certificate_mutex, NULL);
@@ -227,6 +230,10 @@ int service_attach(struct service *service, struct node *node, struct rpc_server
     METHODS_CONTROLLER(ADD)
     METHODS_STATUS(ADD)
 #undef ADD
+    if (error == 0) {
+        error = rpc_server_add_stream(server, METHOD_CONTROLLER_GRANTS, &grants_events,
+                                      service->grants);
+    }
     if (error != 0) {
         return error;
     }
@@ -240,6 +247,7 @@ void service_destroy(struct service *service)
         return;
     }
     watch_hub_destroy(service->hub);
+    grants_destroy(service->grants);
     quota_sums_destroy(service->quotas);
     pthread_mutex_destroy(&service->certificate_mutex);
     buf_deinit(&service->certificate_pem);

@@ -16,6 +16,7 @@ struct service {
     struct service_options options;
     struct config_machine *machine;
     struct watch_hub *hub;
+    struct grants *grants;
     struct quota_sums *quotas;
     struct node *node;
     const struct rpc_server *server;

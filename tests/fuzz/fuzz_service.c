@@ -10,12 +10,11 @@
 
 #include "base/crc32c.h"
 #include "fuzz/service_host.h"
-#include "support/fake_store.h"
-#include "support/fake_vfs.h"
 #include "proto/command.h"
-#include "proto/messages/messages_clock.h"
 #include "proto/messages/messages.h"
+#include "proto/messages/messages_clock.h"
 #include "proto/messages/messages_compact.h"
+#include "proto/messages/messages_grants.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -23,6 +22,8 @@
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/service/service.h"
+#include "support/fake_store.h"
+#include "support/fake_vfs.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -249,6 +250,8 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER_DEINIT(query_response);
     } else if (IS(METHOD_CONTROLLER_WATCH)) {
         CHECK_ANSWER_DEINIT(watch_response);
+    } else if (IS(METHOD_CONTROLLER_GRANTS)) {
+        CHECK_ANSWER(grant_response);
     } else if (IS(METHOD_CONTROLLER_QUERY_ROLES) || IS(METHOD_ADMIN_KNOWN_ROLES)) {
         CHECK_ANSWER(query_roles_response);
     } else if (IS(METHOD_CONTROLLER_SHARE_QUOTAS)) {
@@ -433,6 +436,8 @@ static void seed_rest(const char *method, struct buf *out)
     } else if (IS(METHOD_CONTROLLER_WATCH)) {
         msg_watch_request_encode(
             &(struct msg_watch_request){.cluster_id = CLUSTER, .with_roles = true}, out);
+    } else if (IS(METHOD_CONTROLLER_GRANTS)) {
+        msg_grant_request_encode(&(struct msg_grant_request){3, {1, 2, 1}}, out);
     } else if (IS(METHOD_CONTROLLER_CHANGE_ROLES)) {
         struct msg_change_roles_request request = {
             .header = header, .change = {.kind = ROLES_USER_ADD, .user = "alice"}};

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "gateway/redis/dispatch/placement.h"
 #include "gateway/redis/runtime/fiber.h"
 
@@ -134,10 +135,15 @@ static void run_turn(struct tx *tx, struct batch *batch, struct session_state *s
     }
 }
 
-static void notify_changes(void *tx, bool committed)
+static void notify_changes(void *context, bool committed)
 {
+    const struct batch *batch = context;
+    const struct tx *tx = batch->tx;
     for (size_t i = tx_changed_count(tx); committed && i-- > 0;) {
         interest_notify(tx_changed_at(tx, i));
+        if (batch->hot_set != NULL) {
+            hot_set_note_change(batch->hot_set, tx_changed_at(tx, i));
+        }
     }
 }
 
@@ -149,7 +155,11 @@ static void run_turns(struct tx *tx, void *context)
     fiber_swap_guard((struct fiber_guard){cancel_abandoned_read, batch});
     if (batch->writes) {
         tx_observe_rows(tx, note_row, batch);
-        tx_cleanup(tx, notify_changes, tx);
+        tx_cleanup(tx, notify_changes, batch);
+    }
+    if (batch->is_mixed) {
+        tx_limit_reads(tx,
+                       (uint32_t)min_of(HOT_SET_HOLD_MS_MAX, store_timeout_ms(batch->store) / 2));
     }
     struct session_state *first = TAILQ_FIRST(&batch->sessions);
     bool may_block = false;
@@ -157,8 +167,9 @@ static void run_turns(struct tx *tx, void *context)
         prepare_turn(tx, state);
         may_block |= starts_with(state, COMMAND_BLOCKING);
     }
-    /* A pop should wait for an outage in its read, because a commit is costly to undo. */
-    if (batch->writes && !may_block) {
+    /* A pop should wait for an outage in its read, because a commit is costly to undo. Under a
+     * grant, the cached head is outdated. */
+    if (batch->writes && !may_block && batch->hot_set == NULL) {
         tx_expect_writes(tx);
     }
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
@@ -241,9 +252,13 @@ void batch_run(void *context)
     if (result.outcome == SKV_UNKNOWN && log_rate_limit(&logged_ns, now_ns, NS_PER_S)) {
         log_event(LOG_WARN, "redis.unknown_outcome", "reason=\"%s\"", skv_code_text(result.code));
     }
+    hot_sets_end_batch(batch, &result);
     scheduler_release(batch);
+    bool must_split =
+        batch->is_mixed && (now_ns - started_ns) / NS_PER_MS < store_timeout_ms(batch->store);
     bool runs_again = result.outcome == SKV_NOT_DONE && store_is_outage(result.code) &&
-                      batch->request_count > 1 && outage_abort_affected(batch, result.error);
+                      batch->request_count > 1 &&
+                      (must_split || outage_abort_affected(batch, result.error));
     struct popped *unsent = hand_over_pops(batch, result.outcome);
     for (struct session_state *next = TAILQ_FIRST(&batch->sessions); next != NULL;) {
         struct session_state *state = next;

@@ -74,7 +74,7 @@ static size_t batch_count;
 static size_t batch_count_max;
 static const struct placement *placement; /* during scheduler_submit */
 
-static void request_review(void)
+void scheduler_review(void)
 {
     needs_review = true;
     loop_defer(&pass_task);
@@ -87,6 +87,11 @@ static uint64_t hash_of_store(const struct store *store)
     return (uintptr_t)store * UINT64_C(0x9e3779b97f4a7c15);
 }
 
+uint64_t scheduler_key_hash(const struct store *store, uint64_t hash)
+{
+    return hash ^ hash_of_store(store);
+}
+
 static void add_key(void *context, struct bytes key)
 {
     struct session_state *state = context;
@@ -94,7 +99,7 @@ static void add_key(void *context, struct bytes key)
         state->turn.groups = placement != NULL ? UINT64_MAX : 0;
         return;
     }
-    uint64_t hash = layout_hash(state->session.db, key) ^ hash_of_store(state->session.store);
+    uint64_t hash = scheduler_key_hash(state->session.store, layout_hash(state->session.db, key));
     ARRAY_PUSH(&state->keys, (struct turn_key){.hash = hash});
     state->turn.groups |= placement_key_group(placement, state->session.db, key);
     if (!state->turn.writes && session__totals.blocked > 0) {
@@ -172,7 +177,7 @@ void scheduler_prioritize(struct session_state *state)
 {
     TAILQ_REMOVE(&waiting, state, link);
     TAILQ_INSERT_HEAD(&waiting, state, link);
-    request_review();
+    scheduler_review();
 }
 
 /* ---- batches ---- */
@@ -215,7 +220,8 @@ static struct batch *find_holder(const struct turn *turn, uint64_t hash)
 
 static bool accepts(const struct batch *batch, const struct session_state *state)
 {
-    return batch->pass == pass && is_class_of(batch->class, state) && !batch->alone &&
+    return batch->pass == pass &&
+           (is_class_of(batch->class, state) || hot_set_may_mix(batch, state)) && !batch->alone &&
            !state->turn.alone && batch->bytes + state->turn.bytes <= BATCH_BYTES_MAX &&
            batch->request_count + state->turn.request_count <= request_limit(batch->store);
 }
@@ -277,6 +283,20 @@ static enum admission check_class(const struct session_state *state, struct batc
     return ADMIT_NOW;
 }
 
+/* A grant is scarce, so the turns that have waited for it share a batch even without common keys. */
+static enum admission check_grant(const struct session_state *state, struct hot_set **granted,
+                                  struct batch **out)
+{
+    if (!hot_sets_admit(state, granted)) {
+        return ADMIT_SOON;
+    }
+    struct batch *shared = *granted != NULL ? hot_set_batch(*granted) : NULL;
+    if (*out == NULL && shared != NULL && accepts(shared, state)) {
+        *out = shared;
+    }
+    return ADMIT_NOW;
+}
+
 static struct batch *open_batch(const struct session_state *state)
 {
     struct store *store = state->session.store;
@@ -304,8 +324,13 @@ static struct batch *open_batch(const struct session_state *state)
     return batch;
 }
 
-static void join(struct batch *batch, struct session_state *state)
+static void join(struct batch *batch, struct session_state *state, struct hot_set *granted)
 {
+    if (granted != NULL) {
+        hot_set_add_batch(granted, batch);
+    }
+    batch->is_mixed |= !is_class_of(batch->class, state);
+    batch->groups |= state->turn.groups;
     TAILQ_REMOVE(&waiting, state, link);
     TAILQ_INSERT_TAIL(&batch->sessions, state, link);
     session__set_phase(state, SESSION_RUNNING);
@@ -340,7 +365,7 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
     (void)fd;
     (void)events;
     (void)context;
-    request_review();
+    scheduler_review();
 }
 
 /* A wait can also end because a batch has grown old. */
@@ -375,10 +400,14 @@ static void run_pass(void *context)
         if (admission == ADMIT_NOW && batch == NULL) {
             admission = check_class(state, &batch);
         }
+        struct hot_set *granted = NULL;
+        if (admission == ADMIT_NOW) {
+            admission = check_grant(state, &granted, &batch);
+        }
         /* A turn that needs several groups must not pass one group's stall on to the others. */
         bool spans_groups = __builtin_popcountll(state->turn.groups) > 1;
         if (admission == ADMIT_NOW) {
-            join(batch != NULL ? batch : open_batch(state), state);
+            join(batch != NULL ? batch : open_batch(state), state, granted);
             continue;
         }
         metric_add(&redis_postponed_count, 1);
@@ -386,6 +415,7 @@ static void run_pass(void *context)
             reserve_keys(state);
         }
     }
+    hot_sets_end_pass();
     if (!TAILQ_EMPTY(&waiting)) {
         schedule_review();
     }
@@ -407,7 +437,7 @@ void scheduler_release(struct batch *batch)
     struct batch_class *class = batch->class;
     if (batch->is_awaited || class->is_awaited) {
         class->is_awaited = false;
-        request_review();
+        scheduler_review();
     }
     class->bulk = class->bulk == batch ? NULL : class->bulk;
     class->key_count -= batch->key_count;

@@ -52,6 +52,8 @@ struct tx_result {
     int code;                      /* the cluster's reason, or SKV_INVALID after tx_abort */
     char error[STORE_ERROR_BYTES]; /* unless it is done: a Redis error, with its code */
     struct tx_doubt *doubt;        /* gives; NULL unless tx_track_outcome was called */
+    uint32_t conflict_count;       /* how often another writer of a key was in the way, */
+    uint64_t conflict_hash;        /* and the layout_hash of the last such key */
 };
 /* Suspends. Runs the body and commits, and repeats that after conflicts until the store's timeout. */
 void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_result *result);
@@ -135,6 +137,8 @@ void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose);
 
 /* Lets this run start from heads that the gateway has just written, which saves a read. */
 void tx_expect_writes(struct tx *tx);
+/* Replaces the store's timeout for this run's reads of heads. */
+void tx_limit_reads(struct tx *tx, uint32_t timeout_ms);
 /* From now on, reports each head that the run uses for the first time, and each tx_put_row. The
  * observer may abort the run, but must not suspend. */
 typedef void (*tx_observer_fn)(void *context, struct bytes row_key);

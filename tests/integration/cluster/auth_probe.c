@@ -10,6 +10,7 @@
  * members either. With "pause", it connects, prints a line, and waits until standard input is closed.
  * Exits with 0 when all is as it should be. */
 #include "base/clock.h"
+#include "base/rpc/rpc.h"
 #include "base/vfs/vfs.h"
 #include "cluster/policy/roles.h"
 #include "proto/command.h"
@@ -18,7 +19,6 @@
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
-#include "base/rpc/rpc.h"
 #include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -40,10 +40,18 @@ static const struct row {
 
 static bool is_stream(const char *name)
 {
-    static const char *const streams[] = {
-        METHOD_KV_BATCH,         METHOD_KV_WATCH,   METHOD_PEER_MESSAGES,   METHOD_HEALTH_WATCH,
-        METHOD_CONTROLLER_WATCH, METHOD_REFLECTION, METHOD_REFLECTION_ALPHA, METHOD_API_SCAN,
-        METHOD_API_WATCH,        METHOD_API_DELETE_RANGE, METHOD_API_SNAPSHOT_STREAM};
+    static const char *const streams[] = {METHOD_KV_BATCH,
+                                          METHOD_KV_WATCH,
+                                          METHOD_PEER_MESSAGES,
+                                          METHOD_HEALTH_WATCH,
+                                          METHOD_CONTROLLER_WATCH,
+                                          METHOD_REFLECTION,
+                                          METHOD_REFLECTION_ALPHA,
+                                          METHOD_API_SCAN,
+                                          METHOD_API_WATCH,
+                                          METHOD_API_DELETE_RANGE,
+                                          METHOD_API_SNAPSHOT_STREAM,
+                                          METHOD_CONTROLLER_GRANTS};
     for (size_t i = 0; i < sizeof(streams) / sizeof(streams[0]); i++) {
         if (strcmp(streams[i], name) == 0) {
             return true;

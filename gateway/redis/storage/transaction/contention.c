@@ -5,6 +5,7 @@
  * claim to the head, which needs no version. Other writers wait until the claim is gone, or for its
  * duration by their own clocks. Among claims, the lowest ticket goes first. Any write of the head
  * removes its claims. They are advisory: correctness depends only on the versions.
+ * The dispatcher learns of the conflicts, and then avoids further ones (dispatch/hot_sets.c).
  *
  * A transaction that fails leaves its claims behind, so a later write must always get past them. */
 #include "gateway/redis/storage/transaction/internal.h"
@@ -77,6 +78,12 @@ static void claim(struct tx *tx, const struct tx_list *entries)
     }
 }
 
+static void report_conflict(const struct tx_entry *entry)
+{
+    entry->tx->result->conflict_count++;
+    entry->tx->result->conflict_hash = entry->hash;
+}
+
 void tx__conflict(struct tx *tx, struct tx_entry *entry)
 {
     tx->retries->conflicts++;
@@ -84,6 +91,7 @@ void tx__conflict(struct tx *tx, struct tx_entry *entry)
         tx_retry(tx);
     }
     head_cache_put(entry, 0);
+    report_conflict(entry);
     /* With a claim already in place, the cause is usually another transaction's claim. */
     if (tx->retries->conflicts >= CONFLICTS_BEFORE_CLAIM && !has_own_claim(entry)) {
         struct tx_list entries = {0};
@@ -197,6 +205,7 @@ void tx__respect_claims(struct tx *tx)
         retries->awaited_ticket = first.ticket;
         retries->awaited_since_ms = first_seen_ms(claimed);
         retries->conflicts++;
+        report_conflict(claimed);
         take_ticket(retries); /* later claims no longer delay this transaction */
     }
     uint64_t until_ms = end_of_wait_ms(tx, first);

@@ -119,6 +119,11 @@ void tx_expect_writes(struct tx *tx)
     tx->expects_writes = true;
 }
 
+void tx_limit_reads(struct tx *tx, uint32_t timeout_ms)
+{
+    tx->read_timeout_ms = timeout_ms;
+}
+
 void tx_observe_rows(struct tx *tx, tx_observer_fn observer, void *context)
 {
     tx->observer = observer;
@@ -176,6 +181,7 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
                                      now_ms + (store != NULL ? store_timeout_ms(store) : 0)};
     metric_add(&redis_transaction_count, 1);
     result->doubt = NULL;
+    result->conflict_count = 0;
     /* A guard aborts the run that set it, which would leak a run inside that one. */
     struct fiber_guard outer = fiber_swap_guard((struct fiber_guard){0});
     for (bool again = true; again; retries.runs++) {

@@ -30,13 +30,18 @@ class RedisCounters(RedisWorkload):
         number = self.progress // self.STEPS_PER_KEY
         key = key_in(number % len(SHARDS), "counter:", number)
         writes, window = self.increments.setdefault(key, []), from_now()
-        pending = [(connection, new_write(writes)) for connection in (one, other, one)]
+        is_burst = rng.random() < 0.1  # of separate commits, which conflict until the gateways take turns
+        pending = [(connection, new_write(writes)) for connection in ((one, other) * 12 if is_burst else (one, other, one))]
         for connection, write in pending:
             write.sent = now()
             connection.send("INCR", key)
+            if is_burst:
+                connection.send("UNWATCH")
         for connection, write in pending:
             with recording(write):
                 value = connection.read()
+            if is_burst:
+                connection.read()
             expect((key, value) not in self.returned, f"INCR {key} returned {value} twice")
             self.returned.add((key, value))
             check_count(key, value, writes, window)

@@ -1,0 +1,358 @@
+/* Lets one gateway at a time write the keys on which gateways keep conflicting.
+ *
+ * A *hot set* is a user's contended keys that its commands use together. Turns that write them wait
+ * until the controller leader sends a *grant* for the set, and then all run as one batch. Grants are
+ * advisory: without them, transactions are still correct, and claims prevent starvation.
+ *
+ *   IDLE --ask--> ASKED --take_grant--> GRANTED --hot_sets_end_pass--> RUNNING
+ *     ^             ^                                                     |
+ *     '-------------'--------------------- hand_over ---------------------'
+ *
+ * After a timeout or an error, the set is DISABLED, and delays no turn. The timer destroys a set that
+ * stays IDLE or DISABLED. */
+#include "gateway/redis/dispatch/internal.h"
+
+#include "base/assert.h"
+#include "base/metrics.h"
+#include "client/controller/leader_stream.h"
+#include "gateway/redis/storage/layout.h"
+#include "proto/messages/messages_grants.h"
+#include "proto/methods.h"
+
+#include <event2/event.h>
+#include <stdatomic.h>
+
+enum {
+    SETS_MAX = 128, /* each has a stream, and a connection carries 512 */
+    CONFLICTS_BEFORE_HOT = 2,
+    WAIT_MS_MAX = 1500,
+    LINGER_MS = 2000, /* of an unused set, and of a key that this gateway does not change */
+    /* A grant that had to wait adds one to the heat, and any other subtracts one. */
+    HEAT_INITIAL = 8,
+    HEAT_MAX = 32,
+    RECENT_BATCHES = 8,
+};
+static_assert((int)HOT_SET_HOLD_MS_MAX < GRANT_LEASE_MS, "a live gateway releases in time");
+static_assert((int)WAIT_MS_MAX > GRANT_LEASE_MS, "the next request revokes a frozen one's grant");
+
+METRIC(redis_grant_count, COUNTER, "turns that the gateway was granted on contended keys")
+
+enum set_state { SET_IDLE, SET_ASKED, SET_GRANTED, SET_RUNNING, SET_DISABLED };
+
+struct hot_key {
+    struct hot_set *set; /* NULL: the slot is free */
+    uint64_t hash;       /* as in struct turn_key */
+    uint64_t name;       /* layout_hash, which is the same on all gateways */
+    uint64_t changed_ms;
+};
+
+struct hot_set {
+    struct store *store; /* a reference */
+    struct charge slot;
+    uint64_t number; /* lower for older sets */
+    enum set_state state;
+    struct event *timer;
+    struct hot_key keys[GRANT_NAMES_MAX];
+    int heat;
+    struct hot_set *next_granted;
+    struct batch *newest; /* while it is GRANTED, or NULL */
+    size_t batch_count;
+    uint64_t recent_groups[RECENT_BATCHES]; /* of the last batches, which all succeeded */
+    size_t done_count;
+
+    struct rpc_stream *stream; /* or NULL; its thread uses the following */
+    atomic_bool waited;
+    struct loop_task granted;
+    struct loop_task closed;
+};
+
+static struct budget slots = BUDGET_INITIALIZER(SETS_MAX);
+static struct hash_table hot_keys;
+static struct hot_set *granted_sets;
+
+/* ---- keys ---- */
+
+static bool has_hash(const void *item, const void *hash)
+{
+    return ((const struct hot_key *)item)->hash == *(const uint64_t *)hash;
+}
+
+static struct hot_key *find_key(const struct store *store, uint64_t hash)
+{
+    struct hot_key *key = hash_table_find(&hot_keys, hash, has_hash, &hash);
+    return key != NULL && key->set->store == store ? key : NULL;
+}
+
+/* False: the set is full. */
+static bool add_key(struct hot_set *set, uint64_t name)
+{
+    for (struct hot_key *key = set->keys; key < set->keys + GRANT_NAMES_MAX; key++) {
+        if (key->set == NULL) {
+            *key = (struct hot_key){set, scheduler_key_hash(set->store, name), name,
+                                    loop_monotonic_ms()};
+            hash_table_add(&hot_keys, key->hash, key);
+            return true;
+        }
+    }
+    return false;
+}
+
+static void remove_key(struct hot_key *key)
+{
+    hash_table_remove(&hot_keys, key->hash, key);
+    key->set = NULL;
+}
+
+/* Removes the keys that have cooled down, and returns a request for the others. */
+static struct msg_grant_request prune_keys(struct hot_set *set)
+{
+    struct msg_grant_request request = {0};
+    uint64_t now_ms = loop_monotonic_ms();
+    for (struct hot_key *key = set->keys; key < set->keys + GRANT_NAMES_MAX; key++) {
+        if (key->set != NULL && (set->heat <= 0 || now_ms - key->changed_ms > LINGER_MS)) {
+            remove_key(key);
+        } else if (key->set != NULL) {
+            request.names[request.name_count++] = key->name;
+        }
+    }
+    return request;
+}
+
+/* Moves the turn's hot keys into the oldest of their sets, and returns that set or NULL. */
+static struct hot_set *unite_keys(const struct session_state *state)
+{
+    struct hot_set *set = NULL;
+    for (size_t i = 0; i < state->keys.count; i++) {
+        const struct hot_key *key = find_key(state->session.store, state->keys.items[i].hash);
+        set = key != NULL && (set == NULL || key->set->number < set->number) ? key->set : set;
+    }
+    for (size_t i = 0; set != NULL && i < state->keys.count; i++) {
+        struct hot_key *key = find_key(set->store, state->keys.items[i].hash);
+        if (key != NULL && key->set != set && add_key(set, key->name)) {
+            remove_key(key);
+        }
+    }
+    return set;
+}
+
+/* ---- grants ---- */
+
+static void enter(struct hot_set *set, enum set_state state, uint64_t timeout_ms)
+{
+    struct timeval delay = loop_timeval(timeout_ms);
+    set->state = state;
+    evtimer_add(set->timer, &delay);
+}
+
+static void disable(struct hot_set *set)
+{
+    if (set->stream != NULL) {
+        rpc_stream_cancel(set->stream);
+    }
+    enter(set, SET_DISABLED, LINGER_MS);
+    scheduler_review();
+}
+
+/* Any thread. */
+static bool on_message(void *context, struct rpc_stream *stream, struct bytes message,
+                       struct blob *owner)
+{
+    (void)owner;
+    struct hot_set *set = context;
+    struct msg_grant_response response;
+    set->waited = msg_grant_response_decode(message, &response) == 0 && response.waited;
+    rpc_stream_rest(stream);
+    loop_post(&set->granted);
+    return true;
+}
+
+/* Any thread. */
+static void on_closed(void *context, struct rpc_stream *stream, int error, const char *text)
+{
+    (void)stream;
+    (void)error;
+    (void)text;
+    loop_post(&((struct hot_set *)context)->closed);
+}
+
+static void drop_stream(void *context)
+{
+    struct hot_set *set = context;
+    rpc_stream_unref(set->stream);
+    set->stream = NULL;
+    disable(set);
+}
+
+/* Every request releases the previous grant. One without names does nothing else. */
+static void ask(struct hot_set *set, struct msg_grant_request request)
+{
+    static const struct rpc_stream_events events = {.message = on_message, .closed = on_closed};
+    if (set->stream == NULL) {
+        set->stream = client_open_leader_stream(store_client(set->store), METHOD_CONTROLLER_GRANTS,
+                                                &events, set);
+    }
+    struct buf message = {0};
+    msg_grant_request_encode(&request, &message);
+    if (set->stream == NULL || rpc_stream_send(set->stream, &message) != 0) {
+        disable(set);
+    } else if (request.name_count > 0) {
+        enter(set, SET_ASKED, WAIT_MS_MAX);
+    } else {
+        enter(set, SET_IDLE, LINGER_MS);
+        scheduler_review();
+    }
+    buf_deinit(&message);
+}
+
+static void take_grant(void *context)
+{
+    struct hot_set *set = context;
+    if (set->state == SET_ASKED) {
+        metric_add(&redis_grant_count, 1);
+        set->heat += set->waited ? set->heat < HEAT_MAX : -1;
+        set->next_granted = granted_sets;
+        granted_sets = set;
+        enter(set, SET_GRANTED, HOT_SET_HOLD_MS_MAX);
+        scheduler_review();
+    }
+}
+
+/* While other gateways take their turns, this one's clients usually send more commands. Asking for
+ * the next grant at once then saves a message. */
+static void hand_over(struct hot_set *set, bool was_used)
+{
+    struct msg_grant_request request = prune_keys(set);
+    request.name_count = was_used && set->waited ? request.name_count : 0;
+    ask(set, request);
+}
+
+static void on_timer(evutil_socket_t fd, short events, void *context)
+{
+    (void)fd;
+    (void)events;
+    struct hot_set *set = context;
+    if (set->state == SET_IDLE || set->state == SET_DISABLED) {
+        set->heat = 0;
+        (void)prune_keys(set);
+    }
+    if (set->stream != NULL || set->batch_count > 0) {
+        disable(set);
+        return;
+    }
+    ASSERT(set->heat == 0);
+    event_free(set->timer);
+    charge_release(&set->slot);
+    store_unref(set->store);
+    free(set);
+}
+
+/* NULL: the user has too many. */
+static struct hot_set *create_set(struct store *store)
+{
+    static uint64_t last_number;
+    struct charge slot = {.budget = &slots, .account = store_account(store)};
+    if (!charge_set(&slot, 1)) {
+        return NULL;
+    }
+    struct hot_set *set = mem_alloc(sizeof(*set));
+    *set = (struct hot_set){.store = store_ref(store),
+                            .slot = slot,
+                            .number = ++last_number,
+                            .timer = evtimer_new(loop_base(), on_timer, set),
+                            .heat = HEAT_INITIAL,
+                            .granted = {.run = take_grant, .context = set},
+                            .closed = {.run = drop_stream, .context = set}};
+    enter(set, SET_IDLE, LINGER_MS);
+    return set;
+}
+
+/* ---- batches ---- */
+
+bool hot_sets_admit(const struct session_state *state, struct hot_set **granted)
+{
+    bool may_conflict = hash_table_count(&hot_keys) > 0 && !state->turn.blind;
+    struct hot_set *set = may_conflict ? unite_keys(state) : NULL;
+    if (set != NULL && set->state == SET_IDLE) {
+        ask(set, prune_keys(set));
+    }
+    *granted = set != NULL && set->state == SET_GRANTED ? set : NULL;
+    return set == NULL || (set->state != SET_ASKED && set->state != SET_RUNNING);
+}
+
+struct batch *hot_set_batch(const struct hot_set *set)
+{
+    return set->newest;
+}
+
+void hot_set_add_batch(struct hot_set *set, struct batch *batch)
+{
+    ASSERT(set->state == SET_GRANTED);
+    if (batch->hot_set == NULL) {
+        batch->hot_set = set;
+        set->newest = batch;
+        set->batch_count++;
+    }
+}
+
+bool hot_set_may_mix(const struct batch *batch, const struct session_state *state)
+{
+    if (batch->hot_set == NULL || unite_keys(state) != batch->hot_set) {
+        return false;
+    }
+    uint64_t unproven = batch->groups | state->turn.groups;
+    for (size_t i = 0; i < RECENT_BATCHES; i++) {
+        unproven &= ~batch->hot_set->recent_groups[i];
+    }
+    return unproven == 0;
+}
+
+void hot_sets_end_pass(void)
+{
+    for (; granted_sets != NULL; granted_sets = granted_sets->next_granted) {
+        struct hot_set *set = granted_sets;
+        set->newest = NULL;
+        if (set->state == SET_GRANTED && set->batch_count > 0) {
+            set->state = SET_RUNNING;
+        } else if (set->state == SET_GRANTED) {
+            hand_over(set, false);
+        }
+    }
+}
+
+void hot_set_note_change(const struct hot_set *set, const struct object *object)
+{
+    uint64_t name = layout_hash(object->db, object->key);
+    struct hot_key *key = find_key(set->store, scheduler_key_hash(set->store, name));
+    if (key != NULL) {
+        key->changed_ms = loop_monotonic_ms();
+    }
+}
+
+static void note_conflict(const struct batch *batch, uint64_t name)
+{
+    if (find_key(batch->store, scheduler_key_hash(batch->store, name)) == NULL) {
+        struct hot_set *set = batch->hot_set != NULL ? batch->hot_set : create_set(batch->store);
+        if (set != NULL) {
+            (void)add_key(set, name);
+        }
+    }
+}
+
+void hot_sets_end_batch(const struct batch *batch, const struct tx_result *result)
+{
+    struct hot_set *set = batch->hot_set;
+    if (batch->writes && result->conflict_count >= (set != NULL ? 1 : CONFLICTS_BEFORE_HOT)) {
+        note_conflict(batch, result->conflict_hash);
+    }
+    if (set == NULL) {
+        return;
+    }
+    if (result->outcome == SKV_DONE) {
+        set->recent_groups[set->done_count++ % RECENT_BATCHES] = batch->groups;
+    } else {
+        memset(set->recent_groups, 0, sizeof(set->recent_groups));
+    }
+    if (--set->batch_count == 0 && set->state == SET_RUNNING) {
+        hand_over(set, true);
+    }
+}
