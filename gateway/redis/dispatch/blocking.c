@@ -1,5 +1,5 @@
-/* Blocking commands. A blocked session watches its keys' heads, and runs its command again when one
- * changes. It also does so when a watch opens, because the key may have changed before that. */
+/* Blocking commands. A blocked session waits in a line for each of its keys (wait_lines.c), and runs its
+ * command again when it is woken. */
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/assert.h"
@@ -7,7 +7,6 @@
 #include "base/min_max.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/options.h"
-#include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/row_watch.h"
 
 #include <event2/event.h>
@@ -76,7 +75,10 @@ void call_rewrite(struct call *call, size_t index, struct bytes argument)
 void block_clear(struct session_state *state)
 {
     struct block *block = &state->block;
-    session__totals.blocked -= block->interests != NULL;
+    if (block->interests != NULL) {
+        session__totals.blocked--;
+        block->interests->owner->was_awake = block->woken || state->phase != SESSION_PARKED;
+    }
     interest_remove_all(&block->interests);
     if (block->timer != NULL) {
         event_free(block->timer);
@@ -134,22 +136,10 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
     evtimer_add(state->block.timer, &delay);
 }
 
-static bool may_add_elements(const struct skv_change *change)
+void block_recheck(struct session_state *state)
 {
-    return change->kind == SKV_CHANGE_PUT || change->kind == SKV_CHANGE_LOST;
-}
-
-/* While keys are being added, the opening of the last one stands for the others. */
-static void on_row_event(void *context, const struct row_event *event)
-{
-    struct session_state *state = ((const struct interest_owner *)context)->state;
-    if (state == NULL) {
-        return;
-    }
-    if (event->kind == ROW_WATCH_FAILED) {
-        cancel(state, event->error);
-    } else if (event->kind == ROW_WATCH_OPEN ? state->block.watched_offset == state->block.keys.size
-                                             : may_add_elements(event->change)) {
+    state->block.woken = true;
+    if (state->block.watched_offset == state->block.keys.size) {
         block_wake(state);
     }
 }
@@ -160,34 +150,33 @@ static void watch_next_keys(evutil_socket_t fd, short events, void *context)
     (void)events;
     struct session_state *state = context;
     struct block *block = &state->block;
-    struct buf head = {0};
     struct reader keys = reader_of(buf_view(&block->keys));
     (void)get_bytes(&keys, block->watched_offset);
     for (size_t i = 0; i < TURN_KEYS_MAX && reader_left(&keys) > 0; i++) {
         struct bytes key = get_sized(&keys, SIZE_MAX);
         charge_force(&block->charge, block->charge.amount - cost_of(key));
         struct interest *interest = interest_add(&block->interests, state, state->session.db, key);
-        buf_clear(&head);
-        layout_head(&head, state->session.db, key);
-        interest->listener = row_watch_add(state->session.store, buf_view(&head), false,
-                                           on_row_event, interest->owner);
-        if (interest->key->blocked_count++ == 0) {
+        block->woken |= !wait_line_join(interest);
+        if (interest->key->blocked_count == 1) {
             interest_count_bytes(interest->owner, row_watch_cost(key.size));
         }
     }
-    buf_deinit(&head);
     block->watched_offset = block->keys.size - reader_left(&keys);
     if (reader_left(&keys) > 0) {
         if (block->next_keys == NULL) {
             block->next_keys = evtimer_new(loop_base(), watch_next_keys, state);
         }
         evtimer_add(block->next_keys, &(struct timeval){0});
+    } else if (block->woken) {
+        block_wake(state);
     }
 }
 
 static void begin(struct session_state *state)
 {
     struct block *block = &state->block;
+    static uint64_t last_number;
+    block->number = ++last_number;
     block->charge = accounting_charge_of(state->session.store);
     charge_force(&block->charge, block->cost); /* the run has just released it */
     watch_next_keys(-1, 0, state);
@@ -226,12 +215,17 @@ bool session_is_blocked(const struct session *session)
     return ((const struct session_state *)session)->block.interests != NULL;
 }
 
-bool session_unblock(struct session *session, bool with_error)
+bool block_cancel(struct session_state *state, const char *error)
 {
-    if (!session_is_blocked(session)) {
+    if (!session_is_blocked(&state->session)) {
         return false;
     }
-    cancel((struct session_state *)session,
-           with_error ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : NULL);
+    cancel(state, error);
     return true;
+}
+
+bool session_unblock(struct session *session, bool with_error)
+{
+    return block_cancel((struct session_state *)session,
+                        with_error ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : NULL);
 }

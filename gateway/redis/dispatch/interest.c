@@ -4,7 +4,6 @@
 #include "base/containers/hash_table.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
-#include "gateway/redis/storage/row_watch.h"
 
 enum {
     TABLE_ENTRY_BYTES = 80, /* with the allocator's overhead */
@@ -76,12 +75,12 @@ static struct interest *remove_first(struct interest *interest)
 {
     struct interest *next = interest->next;
     struct interesting_key *key = interest->key;
-    if (interest->listener != NULL) {
-        row_watch_remove(interest->listener);
-        key->blocked_count--;
+    if (interest->line != NULL) {
+        wait_line_leave(interest);
+    } else {
+        TAILQ_REMOVE(&key->interests, interest, link);
     }
-    TAILQ_REMOVE(&key->interests, interest, link);
-    if (TAILQ_EMPTY(&key->interests)) {
+    if (TAILQ_EMPTY(&key->interests) && key->blocked_count == 0) {
         hash_table_remove(&keys, layout_hash(key->db, key->name), key);
         free(key);
     }
@@ -121,25 +120,18 @@ void interest_remove_all(struct interest **list)
     }
 }
 
-/* Blocked clients go before all waiting turns, and the one that has waited longest goes first. */
 void interest_notify(const struct object *object)
 {
-    struct interesting_key *key = interest_find_key(object->db, object->key);
-    for (struct interest *interest = key != NULL ? TAILQ_LAST(&key->interests, interest_list)
-                                                 : NULL;
-         interest != NULL; interest = TAILQ_PREV(interest, interest_list, link)) {
-        struct session_state *state = interest->owner->state;
-        if (state == NULL) {
-            continue;
-        }
-        if (interest->listener == NULL) {
+    const struct interesting_key *key = interest_find_key(object->db, object->key);
+    if (key == NULL) {
+        return;
+    }
+    for (const struct interest *watch = TAILQ_FIRST(&key->interests); watch != NULL;
+         watch = TAILQ_NEXT(watch, link)) {
+        if (watch->owner->state != NULL) {
             /* A key that is created and deleted again has the same version, 0. */
-            state->multi.watch_touched |= interest->version == 0;
-        } else if (object->type != OBJECT_NONE) {
-            block_wake(state);
-            if (state->phase == SESSION_WAITING) {
-                scheduler_prioritize(state);
-            }
+            watch->owner->state->multi.watch_touched |= watch->version == 0;
         }
     }
+    wait_lines_notify(key, object);
 }

@@ -32,6 +32,7 @@ struct request_queue {
 struct interest_owner {
     struct session_state *state; /* NULL once the list has been removed */
     size_t bytes;                /* its part of state->interest_bytes */
+    bool was_awake;              /* its blocked session has left, and may have ignored an element */
     struct charge charge;
 };
 
@@ -41,12 +42,13 @@ struct interest {
     struct interest *next; /* of the same session and purpose */
     struct interesting_key *key;
     struct interest_owner *owner;
-    struct row_listener *listener; /* NULL for WATCH */
-    uint64_t version;              /* for WATCH */
+    struct wait_line *line; /* NULL for WATCH */
+    uint64_t version;       /* for WATCH */
 };
 
 struct interesting_key {
-    TAILQ_HEAD(interest_list, interest) interests; /* oldest first */
+    TAILQ_HEAD(interest_list, interest) interests; /* those that are in no line */
+    LIST_HEAD(, wait_line) lines;
     size_t blocked_count;
     uint32_t db;
     struct bytes name;
@@ -88,7 +90,8 @@ struct block {
     struct charge charge;       /* for `keys`, and for the interests that are still to be added */
     struct event *timer;
     uint64_t deadline_ms;
-    bool woken;    /* a key may have changed since the current run began */
+    uint64_t number; /* lower for sessions that blocked earlier */
+    bool woken;      /* a key may have changed since the current run began */
     bool canceled; /* it ends with `error`, or with a null reply, unless the current run succeeds */
     char *error;
 };
@@ -201,7 +204,17 @@ void interest_notify(const struct object *object);
 /* After a committed run in which the first request called call_block. */
 void block_park(struct session_state *state);
 void block_wake(struct session_state *state);
+/* As block_wake, but only once it has an interest in each of its keys. */
+void block_recheck(struct session_state *state);
+/* Ends the command with `error`, or with a null reply. False: the session is not blocked. */
+bool block_cancel(struct session_state *state, const char *error);
 void block_clear(struct session_state *state);
+
+/* ---- wait_lines.c ---- */
+/* For a new interest. False: the session must read the key again, because it may have missed a change. */
+bool wait_line_join(struct interest *interest);
+void wait_line_leave(struct interest *interest);
+void wait_lines_notify(const struct interesting_key *key, const struct object *object);
 
 /* ---- popped.c ---- */
 /* Suspends. Takes `list` and `doubt`, and puts the elements back if the commit was executed. */

@@ -247,7 +247,9 @@ static void advance(void *context)
         destroy(state);
         return;
     }
-    while (has_work(state) && !is_congested(&state->session)) {
+    /* A woken client must run, because the others in its line wait for it. */
+    while (has_work(state) &&
+           (!is_congested(&state->session) || session_is_blocked(&state->session))) {
         start_first(state);
     }
 }

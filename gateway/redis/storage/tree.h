@@ -50,6 +50,8 @@ struct tree *tree_open(const struct tree_pager *pager, void *context, struct byt
 struct bytes tree_save(struct tree *tree);
 
 uint64_t tree_count(const struct tree *tree);
+/* The same without opening the tree. For a corrupt root, the result is arbitrary. */
+uint64_t tree_root_count(struct bytes root);
 /* rank < count. Visiting neighboring ranks in either direction costs O(1) each. */
 struct tree_entry tree_at(struct tree *tree, uint64_t rank);
 void tree_set_value(struct tree *tree, uint64_t rank, struct bytes value);

@@ -147,6 +147,10 @@ void tx_observe_rows(struct tx *tx, tx_observer_fn observer, void *context);
 bool tx_is_full(const struct tx *tx);
 /* The version that was read; 0: the key was absent. UINT64_MAX: this run has changed the object. */
 uint64_t object_version(struct object *object);
+/* After the commit: the value of a changed object's head row. */
+struct bytes object_committed_head(const struct object *object);
+/* The size of the list or sorted set in such a value, or 0. Any bytes are safe. */
+uint64_t head_element_count(struct bytes value);
 
 /* ---- objects ---- */
 

@@ -56,6 +56,41 @@ class Blocking(TwoGatewaysTest):
                     self.assertEqual(self.connect(server)(*push.split()), 6)
                     self.assertEqual([client.read() for client in clients], [expected(b"%d" % n) for n in range(6)])
 
+    def test_a_push_reads_no_more_if_many_clients_wait(self):
+        """Each client also waits for a key of its own, so waking it costs a read."""
+        clients = [self.block(self.near, "BLPOP", f"{{crowd}}{n}", "{crowd}", 0) for n in range(100)]
+        self.connect(self.near)("DEL", "{crowd}")
+        before = self.near.metric("row_read_total")
+        for n, client in enumerate(clients[:10]):
+            self.connect((self.near, self.far)[n % 2])("RPUSH", "{crowd}", n)
+            self.assertEqual(client.read(), [b"{crowd}", b"%d" % n])
+        self.assertLess(self.near.metric("row_read_total") - before, 200)
+
+        before = self.near.metric("transaction_total")
+        elements = [b"%0200d" % n for n in range(90)]  # several pages
+        self.connect(self.far)("RPUSH", "{crowd}", *elements)
+        self.assertEqual([client.read()[1] for client in clients[10:]], elements)
+        self.assertLess(self.near.metric("transaction_total") - before, 6)
+
+    def test_a_woken_client_that_takes_nothing_wakes_the_next(self):
+        for server in (self.near, self.far):
+            client = self.connect(server)
+            client("SET", "{next}text", "x")
+            failing, served = (self.block(self.near, "BLMOVE", "{next}", to, "LEFT", "LEFT", 0) for to in ("{next}text", "{next}list"))
+            client("RPUSH", "{next}", "a")
+            self.assertIn("WRONGTYPE", failing.read().text)
+            self.assertEqual(served.read(), b"a")
+
+    def test_different_commands_on_one_key_are_served_in_order(self):
+        self.block(self.near, "BZPOPMIN", "kinds", 0)
+        for server in (self.near, self.far):
+            clients = [self.block(self.near, command, "kinds", 0) for command in ("BLPOP", "BRPOP", "BLPOP", "BRPOP")]
+            self.connect(self.near)("DEL", "kinds")
+            self.connect(server)("RPUSH", "kinds", 0, 2, 1)
+            self.assertEqual([client.read()[1] for client in clients[:3]], [b"0", b"1", b"2"])
+            self.connect(server)("RPUSH", "kinds", 3)
+            self.assertEqual(clients[3].read()[1], b"3")
+
     def test_a_timeout_returns_null_and_the_pipeline_continues(self):
         commands = ["BLPOP none 0.02", "BLMOVE none to LEFT LEFT 0.02", "BZPOPMIN none 0.02", "XREAD BLOCK 20 STREAMS none $", "PING"]
         self.assertEqual(self.connect(self.near).pipeline([command.split() for command in commands]), [None] * 4 + ["PONG"])

@@ -2,7 +2,7 @@
 import unittest
 
 from cluster import wait_until
-from redis_gateway import Gateway
+from page_rows import MeteredGateway
 from server_checks import info
 from two_groups import TwoGroups
 
@@ -11,8 +11,8 @@ class TwoGatewaysTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(TwoGroups(shards=2))
-        cls.near = cls.enterClassContext(Gateway(cls.cluster))
-        cls.far = cls.enterClassContext(Gateway(cls.cluster))
+        cls.near = cls.enterClassContext(MeteredGateway(cls.cluster))
+        cls.far = cls.enterClassContext(MeteredGateway(cls.cluster))
 
     def connect(self, server):
         return self.enterContext(server.client())

@@ -41,6 +41,14 @@ bool head_decode(struct bytes value, struct head *out)
            out->expire_at_ms >= 0 && out->claims.size % HEAD_CLAIM_BYTES == 0;
 }
 
+uint64_t head_element_count(struct bytes value)
+{
+    struct head head;
+    bool has_elements =
+        head_decode(value, &head) && (head.type == OBJECT_LIST || head.type == OBJECT_ZSET);
+    return has_elements ? tree_root_count(head.roots[0]) : 0;
+}
+
 bool intent_decode(struct bytes value, struct intent *out)
 {
     if (value.size == 0 || value.data[0] != TAG_INTENT) {

@@ -158,6 +158,11 @@ uint64_t object_version(struct object *object)
     return entry->stored.size > 0 || entry->tx->reads_as_stored ? entry->version : 0;
 }
 
+struct bytes object_committed_head(const struct object *object)
+{
+    return ((const struct tx_entry *)object)->encoded;
+}
+
 static struct tree *open_tree(struct object *object, size_t index)
 {
     struct tx_entry *entry = (struct tx_entry *)object;

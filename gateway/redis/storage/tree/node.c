@@ -205,6 +205,21 @@ struct tree *tree_open(const struct tree_pager *pager, void *context, struct byt
     return tree;
 }
 
+uint64_t tree_root_count(struct bytes root)
+{
+    struct reader reader = reader_of(root);
+    bool is_leaf = get_u8(&reader) == 0;
+    uint64_t slot_count = get_varint(&reader);
+    uint64_t count = is_leaf ? slot_count : 0;
+    for (uint64_t i = 0; !is_leaf && i < slot_count && !reader.failed; i++) {
+        (void)get_sized(&reader, root.size);
+        (void)get_u64(&reader);
+        (void)get_varint(&reader);
+        count += get_varint(&reader);
+    }
+    return count;
+}
+
 /* ---- storing ---- */
 
 void tree__start_page(struct tree *tree, struct tree_node *leaf, uint32_t entry_weight)

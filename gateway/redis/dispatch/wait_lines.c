@@ -1,0 +1,175 @@
+/* Decides which blocked clients a change wakes, so that its cost does not depend on their number.
+ *
+ * A *line* is a key's clients that can replace each other: they have the same user, command and
+ * replica groups. A change wakes as many of each line as the key has elements. XREAD takes nothing,
+ * so its whole line wakes.
+ *
+ * Invariant: if a pop could succeed, the first client of its line is awake, or an event of the line's
+ * watch is due. So a client that leaves while it is awake wakes the next one. */
+#include "gateway/redis/dispatch/internal.h"
+
+#include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/row_watch.h"
+
+struct wait_line {
+    LIST_ENTRY(wait_line) link;
+    struct interesting_key *key;
+    const struct store *store; /* NULL after its watch has failed */
+    const struct command *command;
+    uint64_t groups;
+    struct row_listener *listener;
+    bool is_open;
+    struct interest_list waiters; /* oldest first */
+};
+
+struct waiters {
+    ARRAY(struct session_state *) states;
+};
+
+static bool pops(const struct wait_line *line)
+{
+    return (line->command->flags & COMMAND_WRITE) != 0;
+}
+
+static void collect(const struct wait_line *line, uint64_t element_count, struct waiters *out)
+{
+    for (const struct interest *waiter = TAILQ_FIRST(&line->waiters);
+         waiter != NULL && element_count > 0; waiter = TAILQ_NEXT(waiter, link)) {
+        if (waiter->owner->state != NULL) {
+            ARRAY_PUSH(&out->states, waiter->owner->state);
+            element_count -= pops(line);
+        }
+    }
+}
+
+static int compare_ages(const void *left, const void *right)
+{
+    uint64_t a = (*(struct session_state *const *)left)->block.number;
+    uint64_t b = (*(struct session_state *const *)right)->block.number;
+    return (a > b) - (a < b);
+}
+
+/* The client that has waited longest goes first. `watcher` is the user whose watch has reported the
+ * change. If it is NULL, this gateway has committed it, and the clients go before all waiting turns. */
+static void wake(const struct interesting_key *key, const struct store *watcher, struct bytes head)
+{
+    struct waiters waiters = {0};
+    uint64_t element_count = head_element_count(head);
+    for (const struct wait_line *line = LIST_FIRST(&key->lines); line != NULL;
+         line = LIST_NEXT(line, link)) {
+        if (watcher == NULL || line->store == watcher) {
+            collect(line, element_count > 0 ? element_count : 1, &waiters);
+        }
+    }
+    if (waiters.states.count > 1) {
+        qsort(waiters.states.items, waiters.states.count, sizeof(void *), compare_ages);
+    }
+    for (size_t i = 0; i < waiters.states.count; i++) {
+        block_wake(waiters.states.items[i]);
+    }
+    for (size_t i = waiters.states.count; watcher == NULL && i-- > 0;) {
+        if (waiters.states.items[i]->phase == SESSION_WAITING) {
+            scheduler_prioritize(waiters.states.items[i]);
+        }
+    }
+    ARRAY_DEINIT(&waiters.states);
+}
+
+void wait_lines_notify(const struct interesting_key *key, const struct object *object)
+{
+    if (key->blocked_count > 0 && object->type != OBJECT_NONE) {
+        wake(key, NULL, object_committed_head(object));
+    }
+}
+
+static void on_row_event(void *context, const struct row_event *event)
+{
+    struct wait_line *line = context;
+    const struct skv_change *change = event->change;
+    struct waiters waiters = {0};
+    switch (event->kind) {
+    case ROW_WATCH_OPEN:
+        line->is_open = true;
+        collect(line, 1, &waiters);
+        for (size_t i = 0; i < waiters.states.count; i++) {
+            block_recheck(waiters.states.items[i]);
+        }
+        break;
+    case ROW_WATCH_CHANGE:
+        if (change->kind == SKV_CHANGE_PUT || change->kind == SKV_CHANGE_LOST) {
+            wake(line->key, line->store, bytes_of(change->value, change->value_size));
+        }
+        break;
+    case ROW_WATCH_FAILED:
+        line->store = NULL;
+        collect(line, UINT64_MAX, &waiters);
+        for (size_t i = 0; i < waiters.states.count; i++) { /* may free the line */
+            (void)block_cancel(waiters.states.items[i], event->error);
+        }
+        break;
+    }
+    ARRAY_DEINIT(&waiters.states);
+}
+
+static struct wait_line *line_of(struct interesting_key *key, const struct session_state *state)
+{
+    const struct wait_line wanted = {.key = key,
+                                     .store = state->session.store,
+                                     .command = state->queue.first->command,
+                                     .groups = state->turn.groups};
+    struct wait_line *line = LIST_FIRST(&key->lines);
+    while (line != NULL && (line->store != wanted.store || line->command != wanted.command ||
+                            line->groups != wanted.groups)) {
+        line = LIST_NEXT(line, link);
+    }
+    if (line == NULL) {
+        struct buf head = {0};
+        layout_head(&head, key->db, key->name);
+        line = mem_dup(&wanted, sizeof(wanted));
+        TAILQ_INIT(&line->waiters);
+        LIST_INSERT_HEAD(&key->lines, line, link);
+        line->listener =
+            row_watch_add(state->session.store, buf_view(&head), false, on_row_event, line);
+        buf_deinit(&head);
+    }
+    return line;
+}
+
+bool wait_line_join(struct interest *interest)
+{
+    struct wait_line *line = line_of(interest->key, interest->owner->state);
+    const struct interest *last = TAILQ_LAST(&line->waiters, interest_list);
+    bool is_covered = !line->is_open || (pops(line) && last != NULL && last->owner->state != NULL);
+    TAILQ_REMOVE(&interest->key->interests, interest, link);
+    TAILQ_INSERT_TAIL(&line->waiters, interest, link);
+    interest->line = line;
+    interest->key->blocked_count++;
+    return is_covered;
+}
+
+static void pass_on(struct interest_owner *next)
+{
+    if (next->state == NULL) {
+        next->was_awake = true; /* it is being removed, and then wakes its own successor */
+        return;
+    }
+    bool was_parked = next->state->phase == SESSION_PARKED;
+    block_wake(next->state);
+    if (was_parked) {
+        scheduler_prioritize(next->state);
+    }
+}
+
+void wait_line_leave(struct interest *interest)
+{
+    struct wait_line *line = interest->line;
+    interest->key->blocked_count--;
+    TAILQ_REMOVE(&line->waiters, interest, link);
+    if (TAILQ_EMPTY(&line->waiters)) {
+        row_watch_remove(line->listener);
+        LIST_REMOVE(line, link);
+        free(line);
+    } else if (interest->owner->was_awake && pops(line)) {
+        pass_on(TAILQ_FIRST(&line->waiters)->owner);
+    }
+}
