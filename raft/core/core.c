@@ -331,8 +331,8 @@ void raft_core_tick(struct raft_core *core)
 static uint32_t leader_quiet_ticks(const struct raft_core *core)
 {
     uint32_t quiet = core->options.heartbeat_ticks - 1 - core->heartbeat_elapsed;
-    bool busy =
-        core->transfer_target != 0 || core->writes.count > 0 || !core__quorum_active(core, quiet);
+    bool busy = core->transfer_target != 0 || core->writes.count > 0 || core->uses_standbys ||
+                !core__quorum_active(core, quiet);
     for (size_t i = 0; i < core->progress_count; i++) {
         busy = busy || core->progress[i].mode == RAFT_SNAPSHOT;
     }
@@ -575,7 +575,8 @@ bool raft_core_forks_at(const struct raft_core *core, struct raft_position posit
 {
     uint32_t own = core__log_checksum_at(&core->log, position.index);
     return own != 0 && checksum != 0 && own != checksum &&
-           core__log_term_at(&core->log, position.index) == position.term && !MUTANT(fork_unnoticed);
+           core__log_term_at(&core->log, position.index) == position.term &&
+           !MUTANT(fork_unnoticed);
 }
 
 /* --- end of life; its beginning is in create.c --- */

@@ -65,6 +65,9 @@ struct raft_core_options {
     uint32_t late_ticks_max;
     /* Messages have checksums once the membership has this level, because older versions refuse them. */
     uint32_t checksum_level;
+    /* Under load, a leader defers up to this many bytes of entries for each follower that its quorum
+     * does not need (standby.c). 0: it defers nothing. */
+    uint64_t standby_bytes_max;
 };
 
 /* Sensible values for everything but id and seed: election_ticks 10, heartbeat_ticks 1, no leases. */
@@ -190,6 +193,9 @@ int raft_core_read(struct raft_core *core, uint64_t context) MUST_USE;
  * Like an echo, the request shows that its sender was in this term after its reads began. With three
  * voters, the sender and the leader are a quorum. The index is valid only for that request. */
 uint64_t raft_core_read_for(const struct raft_core *core, const struct raft_message *request);
+/* `peer` serves follower reads, which wait for its entries. For an election timeout, a leader defers
+ * none of them. */
+void raft_core_peer_reads(struct raft_core *core, uint64_t peer);
 /* A leader has given out `position` as a read index. A follower whose log contains that entry commits
  * up to it. Otherwise nothing happens. */
 void raft_core_learn_commit(struct raft_core *core, struct raft_position position);
@@ -339,6 +345,9 @@ bool raft_core_awaits(struct raft_core *core, uint64_t peer);
 /* How many of the next ticks will only be counted if no other input comes, so that the owner may
  * sleep for as long. The true number may be higher. */
 uint32_t raft_core_quiet_ticks(const struct raft_core *core);
+/* Whether messages may wait for a tick, so that the owner must run each tick on time. It
+ * becomes true only in a tick that sends heartbeats. */
+bool raft_core_uses_standbys(const struct raft_core *core);
 
 /* Entries [from, ...) held in memory, up to `bytes_max` but at least one; *entries is good until
  * the next input. 0 when `from` is not in memory. */

@@ -9,6 +9,7 @@
  *   replicate_follower.c  the other side of them
  *   snapshot.c            streams of chunks, both sides
  *   read.c                rounds for linearizable reads, the lease
+ *   standby.c             which followers get their messages late under load
  *   membership.c          who belongs to the group at which index; changes
  *   transfer.c            handing leadership over
  *   check.c, trace.c      invariants; lines for tests
@@ -35,6 +36,7 @@ enum {
     CORE_CAMPAIGNS_SKIPPED_MAX = 3,
     /* With less than this in flight, a heartbeat shares the appends' frame, which saves a send. */
     CORE_OVERTAKE_BYTES = 32 * 1024,
+    CORE_STANDBY_ENTRIES_MAX = 32, /* deferred for one follower */
     CORE_ELECTION_TICKS_MAX = 10000,
     CORE_UNAPPLIED_CACHES = 8, /* cache_bytes_max so often: entries that wait to be applied */
 };
@@ -58,7 +60,7 @@ struct core_log {
     size_t run_count;
     size_t run_capacity;
     ARRAY(uint32_t) checksums; /* consecutive, ending at last; none before start */
-    struct raft_entry *slots; /* the cache is slots[head .. head + count) */
+    struct raft_entry *slots;  /* the cache is slots[head .. head + count) */
     size_t head;
     size_t count;
     size_t capacity;
@@ -181,6 +183,10 @@ struct core_progress {
     bool append_due; /* an append is owed even if it is empty */
     bool acked_since_heartbeat;
     uint64_t acked_round;
+    uint64_t sent_round;            /* of the newest heartbeat */
+    uint64_t appends_due_tick;      /* until then it is a standby for appends (standby.c) */
+    uint64_t rounds_due_tick;       /* the same for read rounds */
+    uint64_t reads_until_tick;      /* see raft_core_peer_reads */
     struct core_inflight *inflight; /* ring of CORE_INFLIGHT_MAX, made when first used */
     uint32_t inflight_head;
     uint32_t inflight_count;
@@ -239,7 +245,7 @@ struct core_incoming {
     uint64_t term;    /* of the leader that began it */
     struct raft_snapshot snapshot;
     uint32_t checksum; /* of its last entry */
-    uint64_t offset; /* next byte wanted; counts a chunk that waits or is being written */
+    uint64_t offset;   /* next byte wanted; counts a chunk that waits or is being written */
     uint64_t chunk_offset;
     struct bytes chunk;
     struct blob *chunk_owner;
@@ -289,10 +295,12 @@ struct raft_core {
     uint32_t heartbeat_elapsed;
     uint64_t uncommitted_bytes;
     struct core_reads reads;
+    uint64_t quorum_count; /* commits and confirmed rounds in this heartbeat interval */
+    bool uses_standbys;
 
     bool avoids_leadership;
     bool is_retired;
-    uint32_t wait_ticks; /* what remains of options.sole_voter_wait_ticks */
+    uint32_t wait_ticks;        /* what remains of options.sole_voter_wait_ticks */
     uint32_t campaigns_skipped; /* for that reason, since there last was a leader */
 
     uint64_t transfer_target;
@@ -403,6 +411,15 @@ void core__read_round_start(struct raft_core *core);
 void core__on_round(struct raft_core *core, struct core_progress *progress, uint64_t round);
 void core__reads_confirm(struct raft_core *core);
 bool core__lease_holds(const struct raft_core *core);
+
+/* standby.c */
+void core__standby_recall(struct raft_core *core);       /* none until the next quorum */
+void core__standby_measure_load(struct raft_core *core); /* once per heartbeat interval */
+void core__standby_committed(struct raft_core *core, uint64_t index);
+void core__standby_confirmed(struct raft_core *core, uint64_t round);
+bool core__standby_skips_round(const struct raft_core *core, const struct core_progress *progress);
+bool core__standby_defers_append(const struct raft_core *core,
+                                 const struct core_progress *progress);
 
 /* membership.c */
 /* the newest, committed or not */

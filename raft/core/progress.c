@@ -94,6 +94,8 @@ void core__progress_clear(struct raft_core *core)
 void core__progress_reset(struct raft_core *core)
 {
     core__progress_clear(core);
+    core->quorum_count = 0;
+    core->uses_standbys = false;
     const struct raft_membership *members = core__members(core);
     for (uint32_t i = 0; i < members->count; i++) {
         struct core_progress *progress = &core->progress[i];
@@ -136,6 +138,7 @@ void core__progress_follow_members(struct raft_core *core)
         }
     }
     core->progress_count = members->count;
+    core__standby_recall(core); /* the quorum may have changed */
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
         if (i < old_count && !kept[i]) {
             leave_mode(&old[i]);

@@ -157,12 +157,6 @@ void core__reads_flush(struct raft_core *core)
         return;
     }
     core__read_round_start(core);
-    for (size_t i = 0; i < core->progress_count; i++) {
-        struct core_progress *progress = &core->progress[i];
-        if (progress->voter && progress->id != core->options.id) {
-            progress->heartbeat_due = true;
-        }
-    }
 }
 
 void core__reads_confirm(struct raft_core *core)
@@ -173,6 +167,7 @@ void core__reads_confirm(struct raft_core *core)
         return;
     }
     reads->confirmed = round;
+    core__standby_confirmed(core, round);
     if (MUTANT(lease_starts_at_reply)) {
         reads->sent_tick[round % CORE_ROUND_RING] = core->tick;
     }

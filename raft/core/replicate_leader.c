@@ -74,6 +74,7 @@ void core__maybe_commit(struct raft_core *core)
     uint64_t index = core__quorum_match(core);
     if (index > core->commit && (core__log_term_at(&core->log, index) == core->term ||
                                  MUTANT(commit_an_old_term_by_count))) {
+        core__standby_committed(core, index);
         core__commit_to(core, index);
     }
 }
@@ -176,11 +177,20 @@ static void flush_probe(struct raft_core *core, struct core_progress *progress)
 
 static void flush_replicate(struct raft_core *core, struct core_progress *progress)
 {
-    while (append_from_cache(core, progress)) {
+    if (!core__standby_defers_append(core, progress)) {
+        while (append_from_cache(core, progress)) {
+        }
     }
     if (progress->append_due) {
         append_new(core, progress);
     }
+}
+
+static bool is_round_due(const struct raft_core *core, const struct core_progress *progress)
+{
+    const struct core_reads *reads = &core->reads;
+    return progress->voter && reads->count > reads->unassigned &&
+           progress->sent_round < reads->round && !core__standby_skips_round(core, progress);
 }
 
 static void flush_peer(struct raft_core *core, struct core_progress *progress)
@@ -202,7 +212,7 @@ static void flush_peer(struct raft_core *core, struct core_progress *progress)
         core__snapshot_flush(core, progress);
         break;
     }
-    if (progress->heartbeat_due) {
+    if (progress->heartbeat_due || is_round_due(core, progress)) {
         struct raft_message *message = core__send(core, RAFT_MSG_HEARTBEAT, progress->id);
         message->commit = core->commit < progress->match || MUTANT(heartbeat_commit_not_clamped)
                               ? core->commit
@@ -211,6 +221,7 @@ static void flush_peer(struct raft_core *core, struct core_progress *progress)
         message->urgent =
             progress->mode != RAFT_REPLICATE || progress->inflight_bytes >= CORE_OVERTAKE_BYTES;
         progress->heartbeat_due = false;
+        progress->sent_round = core->reads.round;
     }
 }
 
@@ -244,6 +255,7 @@ void core__leader_tick(struct raft_core *core)
         return;
     }
     core->heartbeat_elapsed = 0;
+    core__standby_measure_load(core);
     core__read_round_start(core); /* also without a read: it tells the answers from older ones */
     for (size_t i = 0; i < core->progress_count; i++) {
         core->progress[i].heartbeat_due = core->progress[i].id != core->options.id;
@@ -447,7 +459,7 @@ bool raft_core_awaits(struct raft_core *core, uint64_t peer)
         return true;
     }
     return progress->mode != RAFT_REPLICATE || progress->inflight_count > 0 ||
-           progress->acked_round < core->reads.round;
+           progress->acked_round < progress->sent_round;
 }
 
 void raft_core_peer_lost_entries(struct raft_core *core, uint64_t peer)
@@ -471,6 +483,7 @@ void raft_core_unreachable(struct raft_core *core, uint64_t peer)
     if (progress->mode == RAFT_REPLICATE) {
         core__progress_probe(progress, progress->match + 1);
     }
+    core__standby_recall(core);
     progress->chunk_out = false;
     progress->paused = true; /* until it shows life: what is sent now would be lost as well */
 }

@@ -295,6 +295,11 @@ uint32_t replica_quiet_ticks(const struct replica *replica)
     return busy ? 0 : raft_core_quiet_ticks(replica->core);
 }
 
+bool replica_uses_standbys(const struct replica *replica)
+{
+    return raft_core_uses_standbys(replica->core);
+}
+
 void replica_peer_closed(struct replica *replica, uint64_t peer)
 {
     if (!replica->dead) {

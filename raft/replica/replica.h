@@ -59,8 +59,8 @@ enum {
     REPLICA_APPLY_COMMANDS_MAX = 65536,
     /* messages packed into one frame; a larger one goes alone */
     REPLICA_FRAME_BYTES_MAX = 4 * 1024 * 1024,
-    REPLICA_LOG_RECYCLED_MAX = 17,        /* segments kept for reuse: what a flush of 256 MiB frees */
-    REPLICA_PARKED_FRAMES_MAX = 64,       /* waiting for a peer's incarnation to be written down */
+    REPLICA_LOG_RECYCLED_MAX = 17,  /* segments kept for reuse: what a flush of 256 MiB frees */
+    REPLICA_PARKED_FRAMES_MAX = 64, /* waiting for a peer's incarnation to be written down */
     REPLICA_READS_LATELY_HEARTBEATS = 10, /* as long ago reads are thought to go on */
 };
 
@@ -152,6 +152,7 @@ void replica_tick(struct replica *replica);
 uint32_t replica_ticks_at_once(const struct replica *replica);
 /* So many ticks, if nothing else comes, lose nothing by being run late and at once. */
 uint32_t replica_quiet_ticks(const struct replica *replica);
+bool replica_uses_standbys(const struct replica *replica); /* see raft_core_uses_standbys */
 /* A frame as `send` of a peer got it. References it. Gives the sender's id, 0 when it was refused. */
 uint64_t replica_receive(struct replica *replica, struct blob *frame);
 /* Appends a frame for `peer` that has no messages, and only describes this replica. */
@@ -161,7 +162,7 @@ void replica_set_listen_port(struct replica *replica, uint16_t listen_port);
 void replica_unreachable(struct replica *replica, uint64_t peer);
 /* How much room its disk has from now on. */
 void replica_set_room(struct replica *replica, enum node_room room);
-void replica_yield_leadership(struct replica *replica, uint64_t ticks); /* node_yield_leadership */
+void replica_yield_leadership(struct replica *replica, uint64_t ticks);  /* node_yield_leadership */
 void replica_set_snapshot_room(struct replica *replica, uint64_t bytes); /* 0: not known */
 void replica_set_snapshot_rate(struct replica *replica, uint64_t bytes_per_s); /* see node.h */
 /* The connection with it was closed from there. */

@@ -32,6 +32,7 @@ static void receive_request(struct replica *replica, const struct raft_message *
         return;
     }
     const struct remote_read remote = {.peer = message->from, .request_id = message->read_round};
+    raft_core_peer_reads(replica->core, message->from);
     uint64_t index = raft_core_read_for(replica->core, message);
     if (index != 0) {
         send_reply(replica, remote, index);

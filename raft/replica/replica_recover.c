@@ -27,6 +27,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include "raft/replica/storage/damage.h"
 #include "raft/replica/storage/log_entry.h"
@@ -324,7 +325,9 @@ static int recover_loss(struct recovery *r)
 {
     int error = replica__loss_recover(r->replica);
     return error == 0 ? 0
-                      : complain(r, error, "cannot read the file `lost-entries`, `led-term` or `only-voter`", err_text(error));
+                      : complain(r, error,
+                                 "cannot read the file `lost-entries`, `led-term` or `only-voter`",
+                                 err_text(error));
 }
 
 static int sweep_attachments(struct recovery *r)
@@ -399,6 +402,8 @@ static struct raft_core_options core_options(struct replica *replica)
     core.lease_reads = options->lease_reads;
     core.late_ticks_max = REPLICA_LATE_TICKS(options->election_ticks);
     core.checksum_level = NODE_LEVEL_V0_4;
+    /* Larger batches would blur the different points at which replicas flush. */
+    core.standby_bytes_max = min_of(core.append_bytes_max / 4, options->flush_log_bytes / 32);
     return core;
 }
 

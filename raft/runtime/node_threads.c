@@ -457,7 +457,8 @@ void node__publish(struct node *node)
  * runs those that are due by then. */
 static uint64_t sleep_until_ns(const struct node *node)
 {
-    if (node->next_tick_ns == UINT64_MAX || node->stop_deadline_ns != 0) {
+    if (node->next_tick_ns == UINT64_MAX || node->stop_deadline_ns != 0 ||
+        replica_uses_standbys(node->replica)) {
         return node->next_tick_ns;
     }
     uint64_t together = node->options.heartbeat_ticks / 3;

@@ -76,6 +76,7 @@ static void draw_core(struct rng *rng, const struct swarm_features *features,
         core->cache_bytes_max = CHOOSE(rng, 1, 300, 2000, 20000);
         core->uncommitted_bytes_max = CHOOSE(rng, 2000, 10000, 1000000);
     }
+    core->standby_bytes_max = core->append_bytes_max / 4;
 }
 
 static void draw_disk(struct rng *rng, const struct swarm_features *features,

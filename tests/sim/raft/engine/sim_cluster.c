@@ -27,6 +27,7 @@ struct sim_cluster_options sim_cluster_options_course(uint32_t servers, uint64_t
     replica->core.election_ticks = 30;
     replica->core.heartbeat_ticks = 10;
     replica->core.chunk_bytes_max = 256;
+    replica->core.standby_bytes_max = replica->core.append_bytes_max / 4;
     replica->core.lease_reads = false;
     replica->tick_ns = 10 * SIM_MS;
     replica->pump_delay_ns = 20 * SIM_US;

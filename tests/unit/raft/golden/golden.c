@@ -209,6 +209,7 @@ static void command_cluster(struct golden *golden)
         options->chunk_bytes_max =
             (uint32_t)golden__option_number(golden, "chunk", options->chunk_bytes_max);
         options->heartbeat_ticks = (uint32_t)golden__option_number(golden, "heartbeat", 1);
+        options->standby_bytes_max = golden__option_number(golden, "standby", 0);
         options->lease_reads = golden__flag(golden, "lease");
         if (id <= voters + learners) {
             node->snapshot.membership = pump->bootstrap;
