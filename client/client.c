@@ -36,6 +36,8 @@ OPERATIONS(PUBLIC_OPERATION)
 OPERATIONS_ON_MANY(PUBLIC_OPERATION)
 
 enum { ROUND_BATCHES_MAX = 8, ROUND_COMPLETIONS_MAX = 128 };
+/* For this many rounds, callbacks run before a batch is sent, so that their commands join it. */
+enum { CALLBACKS_FIRST_ROUNDS = 4 };
 
 /* What one round took out of the router, to be done without the mutex. */
 struct round {
@@ -142,7 +144,7 @@ static void notice_sleep(struct skv_client *client)
 }
 
 /* Mutex held. True when there is something to do. */
-static bool collect(struct skv_client *client, bool deliver, struct round *round)
+static bool collect(struct skv_client *client, bool deliver, bool send, struct round *round)
 {
     uint64_t now_ns = clock_now_ns(client->clock);
     uint64_t connection;
@@ -150,7 +152,7 @@ static bool collect(struct skv_client *client, bool deliver, struct round *round
     round->completion_count = 0;
     round->query = false;
     notice_sleep(client);
-    while (round->batch_count < ROUND_BATCHES_MAX) {
+    while (send && round->batch_count < ROUND_BATCHES_MAX) {
         struct router_batch *batch = &round->batches[round->batch_count];
         if (!router_next_batch(client->router, now_ns, batch)) {
             break;
@@ -291,9 +293,10 @@ static void query(struct skv_client *client)
 static void pump(struct skv_client *client, bool user)
 {
     struct round round;
-    for (;;) {
+    for (uint64_t i = 0;; i++) {
         pthread_mutex_lock(&client->mutex);
-        bool any = collect(client, !user, &round);
+        bool send = user || i >= CALLBACKS_FIRST_ROUNDS || !router_has_completion(client->router);
+        bool any = collect(client, !user, send, &round);
         if (!any && user) {
             client->users_inside--;
             if (client->closing) {

@@ -384,6 +384,28 @@ static void test_callbacks_may_start_further_commands(void **state)
     (void)sem_destroy(&tally.ended_sem);
 }
 
+/* The first command leaves alone. Its successors must not remain a batch of their own. */
+static void test_commands_of_callbacks_join_the_waiting_batch(void **state)
+{
+    (void)state;
+    enum { COUNT = 800, IN_FLIGHT = 8 };
+    struct setup setup = setup_make(0);
+    struct tally tally;
+    struct skv_stats before, after;
+    tally_init(&tally, setup.client, COUNT - IN_FLIGHT);
+    struct skv_result result; /* finds the leader, because a retry would merge the batches too */
+    assert_int_equal(skv_put(setup.client, "k", 1, "v", 1, TIMEOUT_MS, &result), SKV_OK);
+    for (int i = 0; i < IN_FLIGHT; i++) {
+        assert_int_equal(start_append(&tally, "chain", count_end), SKV_OK);
+    }
+    skv_stats(setup.client, &before);
+    wait_ends(&tally, COUNT);
+    skv_stats(setup.client, &after);
+    assert_in_range(after.batches - before.batches, 0, COUNT / IN_FLIGHT + 10);
+    setup_end(&setup);
+    (void)sem_destroy(&tally.ended_sem);
+}
+
 /* Returns when the server has seen more than `seen` batches; fails after 30 seconds. */
 static void wait_for_a_batch(struct fake_server *server, uint32_t seen)
 {
@@ -534,6 +556,7 @@ int main(void)
         cmocka_unit_test(test_inherited_client_is_refused_in_a_child),
         cmocka_unit_test(test_many_commands_end_each_with_its_result),
         cmocka_unit_test(test_callbacks_may_start_further_commands),
+        cmocka_unit_test(test_commands_of_callbacks_join_the_waiting_batch),
         cmocka_unit_test(test_appends_across_dying_leaders_execute_once_each),
         cmocka_unit_test(test_many_threads_share_a_client_and_wait_for_room),
         cmocka_unit_test(test_close_waits_for_every_callback),
