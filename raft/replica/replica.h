@@ -64,6 +64,7 @@ enum {
     REPLICA_READS_LATELY_HEARTBEATS = 10, /* as long ago reads are thought to go on */
 };
 
+struct msg_frame;
 struct replica;
 
 enum replica_worker {
@@ -155,6 +156,9 @@ uint32_t replica_quiet_ticks(const struct replica *replica);
 bool replica_uses_standbys(const struct replica *replica); /* see raft_core_uses_standbys */
 /* A frame as `send` of a peer got it. References it. Gives the sender's id, 0 when it was refused. */
 uint64_t replica_receive(struct replica *replica, struct blob *frame);
+/* The same for a caller that has already decoded `frame_bytes` into `frame`. */
+uint64_t replica_receive_decoded(struct replica *replica, struct blob *frame_bytes,
+                                 const struct msg_frame *frame);
 /* Appends a frame for `peer` that has no messages, and only describes this replica. */
 void replica_greeting(struct replica *replica, uint64_t peer, struct buf *out);
 /* What its frames say about this process from now on (raft/runtime/claims.h). */

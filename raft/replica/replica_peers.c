@@ -358,48 +358,55 @@ static void step_messages(struct replica *replica, const struct msg_frame *frame
 uint64_t replica_receive(struct replica *replica, struct blob *frame_bytes)
 {
     struct msg_frame frame;
+    if (msg_frame_decode(blob_view(frame_bytes), &frame) != 0) {
+        metric_add(&peer_frames_received_count, 1);
+        metric_add(&peer_frames_refused_count, 1);
+        return 0;
+    }
+    return replica_receive_decoded(replica, frame_bytes, &frame);
+}
+
+uint64_t replica_receive_decoded(struct replica *replica, struct blob *frame_bytes,
+                                 const struct msg_frame *frame)
+{
     if (replica->dead || replica->stopping) {
         return 0;
     }
     metric_add(&peer_frames_received_count, 1);
-    if (msg_frame_decode(blob_view(frame_bytes), &frame) != 0) {
-        metric_add(&peer_frames_refused_count, 1);
+    if (!frame_is_for_us(replica, frame)) {
         return 0;
     }
-    if (!frame_is_for_us(replica, &frame)) {
-        return 0;
-    }
-    struct peer_seen *seen = see(replica, &frame);
-    replica__loss_check_split(replica, &frame);
+    struct peer_seen *seen = see(replica, frame);
+    replica__loss_check_split(replica, frame);
     const char *reason = NULL;
     const char *advice = NULL;
-    enum peer_verdict verdict = replica__judge_group(replica, &frame, &reason, &advice);
+    enum peer_verdict verdict = replica__judge_group(replica, frame, &reason, &advice);
     if (verdict == PEER_REFUSE) {
-        refuse(replica, &frame, reason, advice);
+        refuse(replica, frame, reason, advice);
     } else if (verdict == PEER_KNOWN) {
-        verdict = judge_sender(replica, &frame);
+        verdict = judge_sender(replica, frame);
     }
     switch (verdict) {
     case PEER_REFUSE:
         return 0;
     case PEER_GREETS:
-        return frame.from;
+        return frame->from;
     case PEER_PARK:
         if (replica->parked_count < REPLICA_PARKED_FRAMES_MAX) {
             replica->parked[replica->parked_count++] = blob_ref(frame_bytes);
         }
         write_identity(replica);
-        return frame.from;
+        return frame->from;
     case PEER_ASKS:
     case PEER_KNOWN:
         break;
     }
     if (!MUTANT(peer_log_time_ignored)) {
-        replica__log_time_receive(replica, &frame);
+        replica__log_time_receive(replica, frame);
     }
-    replica__loss_receive(replica, &frame, seen);
-    step_messages(replica, &frame, frame_bytes, verdict == PEER_KNOWN);
-    return frame.from;
+    replica__loss_receive(replica, frame, seen);
+    step_messages(replica, frame, frame_bytes, verdict == PEER_KNOWN);
+    return frame->from;
 }
 
 void replica__identity_stored(struct replica *replica)

@@ -33,12 +33,15 @@ void node__greet(struct node *node, uint64_t peer, enum frame_kind kind)
     transport_send(node->transport, peer, &greeting, kind);
 }
 
-/* Gives the sender's ID, or 0 if the frame was refused. */
-static uint64_t deliver(struct node *node, struct blob *bytes)
+/* Gives the sender's ID, or 0 if the frame was refused. `decoded` may be NULL. */
+static uint64_t deliver(struct node *node, struct blob *bytes, const struct msg_frame *decoded)
 {
-    bool is_dropped = node->hooks.received != NULL &&
-                      !node->hooks.received(node->hooks.context, blob_view(bytes));
-    return is_dropped ? 0 : replica_receive(node->replica, bytes);
+    if (node->hooks.received != NULL &&
+        !node->hooks.received(node->hooks.context, blob_view(bytes))) {
+        return 0;
+    }
+    return decoded != NULL ? replica_receive_decoded(node->replica, bytes, decoded)
+                           : replica_receive(node->replica, bytes);
 }
 
 static bool is_meant(const struct node *node, const struct msg_frame *frame)
@@ -126,7 +129,7 @@ static void release_withheld(struct node *node, const struct msg_frame *frame, u
         }
         struct blob *bytes = take_withheld(node, index);
         if (frame->loss_id == 0) {
-            (void)deliver(node, bytes);
+            (void)deliver(node, bytes, NULL);
         }
         blob_unref(bytes);
     }
@@ -153,7 +156,7 @@ bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *
     struct msg_frame frame;
     *from = 0;
     if (msg_frame_decode(blob_view(bytes), &frame) != 0 || !is_meant(node, &frame)) {
-        (void)deliver(node, bytes); /* which refuses it, and logs why */
+        (void)deliver(node, bytes, NULL); /* which refuses it, and logs why */
         if (origin->stream != NULL) {
             rpc_stream_finish(origin->stream); /* so that the sender looks elsewhere */
         }
@@ -172,7 +175,7 @@ bool node__frame_receive(struct node *node, struct node_event *event, uint64_t *
     }
     if (counts) {
         release_withheld(node, &frame, origin->serial);
-        *from = deliver(node, bytes);
+        *from = deliver(node, bytes, &frame);
     } else {
         withhold(node, bytes, origin->serial);
     }
