@@ -179,6 +179,7 @@ bool replica_abandon_term(struct replica *replica);
 void replica_propose(struct replica *replica, struct bytes payload, struct blob *owner,
                      node_done_fn done, void *context);
 void replica_read(struct replica *replica, node_read_fn serve, void *context);
+void replica_read_small(struct replica *replica, node_read_fn serve, void *context);
 void replica_read_any(struct replica *replica, uint32_t staleness_ms, node_read_fn serve,
                       void *context);
 void replica_transfer(struct replica *replica, uint64_t target, node_change_fn done, void *context);

@@ -24,6 +24,7 @@ enum {
     RESULT_BYTES_KEPT = 64 * 1024, /* of an answer's memory, for the next one */
     RESULTS_KEPT = 4096,
     SMALL_BYTES_MAX = 16 * 1024, /* applied in less time than another thread needs to wake up */
+    SMALL_READS_MAX = 2, /* with more, the RPC thread has other requests to receive meanwhile */
 };
 
 /* ---- worker: a batch ------------------------------------------------------------------------- */
@@ -407,6 +408,8 @@ void replica__apply_hand(struct replica *replica)
         struct read_job *job = mem_calloc(1, sizeof(*job));
         replica__job_init(&job->base, replica, REPLICA_APPLY, "read", &read_ops);
         job->groups = groups;
+        job->base.is_small = groups->next == NULL && groups->count <= SMALL_READS_MAX &&
+                             groups->small_count == groups->count;
         replica__submit(replica, &job->base);
     }
 }

@@ -115,13 +115,13 @@ int node_propose(struct node *node, struct bytes payload, struct blob *owner, no
     return 0;
 }
 
-static int push_read(struct node *node, bool any_role, uint32_t staleness_ms, node_read_fn serve,
-                     void *context)
+static int push_read(struct node *node, enum node_read_kind kind, uint32_t staleness_ms,
+                     node_read_fn serve, void *context)
 {
     struct node_event *event = event_create(EVENT_READ);
     event->as.read.serve = serve;
     event->as.read.context = context;
-    event->as.read.any_role = any_role;
+    event->as.read.kind = kind;
     event->as.read.staleness_ms = staleness_ms;
     int error = queue_push(node->mailbox, event, sizeof(*event));
     if (error != 0) {
@@ -134,12 +134,17 @@ static int push_read(struct node *node, bool any_role, uint32_t staleness_ms, no
 
 int node_read(struct node *node, node_read_fn serve, void *context)
 {
-    return push_read(node, false, 0, serve, context);
+    return push_read(node, READ_ON_LEADER, 0, serve, context);
+}
+
+int node_read_small(struct node *node, node_read_fn serve, void *context)
+{
+    return push_read(node, READ_SMALL, 0, serve, context);
 }
 
 int node_read_any(struct node *node, uint32_t staleness_ms, node_read_fn serve, void *context)
 {
-    return push_read(node, true, staleness_ms, serve, context);
+    return push_read(node, READ_IN_ANY_ROLE, staleness_ms, serve, context);
 }
 
 /* Few and important: a mailbox full of commands must not keep an administrator out. */

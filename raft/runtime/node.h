@@ -57,7 +57,10 @@ int node_propose(struct node *node, struct bytes payload, struct blob *owner, no
  * machine holds everything acknowledged before this call; or with ERR_NOT_LEADER, ERR_BUSY,
  * ERR_NO_QUORUM, ERR_SHUTDOWN. It may read the state machine and should be short. Any thread. */
 int node_read(struct node *node, node_read_fn serve, void *context) MUST_USE;
-/* The same on a replica in any role. The state machine holds everything that was acknowledged
+/* The same for a `serve` that looks up only a few rows. Like a small write, it may run on an RPC thread
+ * while the apply thread is idle. */
+int node_read_small(struct node *node, node_read_fn serve, void *context) MUST_USE;
+/* As node_read, on a replica in any role. The state machine holds everything that was acknowledged
  * `staleness_ms` before this call, so 0 is linearizable. ERR_NOT_LEADER: this replica lags, or no
  * leader has confirmed the read. */
 int node_read_any(struct node *node, uint32_t staleness_ms, node_read_fn serve,

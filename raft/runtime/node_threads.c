@@ -319,9 +319,11 @@ static void take_request(struct node *node, struct node_event *event)
                         event->as.propose.done, event->as.propose.context);
         break;
     case EVENT_READ:
-        if (event->as.read.any_role) {
+        if (event->as.read.kind == READ_IN_ANY_ROLE) {
             replica_read_any(node->replica, event->as.read.staleness_ms, event->as.read.serve,
                              event->as.read.context);
+        } else if (event->as.read.kind == READ_SMALL) {
+            replica_read_small(node->replica, event->as.read.serve, event->as.read.context);
         } else {
             replica_read(node->replica, event->as.read.serve, event->as.read.context);
         }

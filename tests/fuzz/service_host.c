@@ -107,6 +107,12 @@ int __wrap_node_read(struct node *node, node_read_fn serve, void *context)
     return 0;
 }
 
+int __wrap_node_read_small(struct node *node, node_read_fn serve, void *context);
+int __wrap_node_read_small(struct node *node, node_read_fn serve, void *context)
+{
+    return __wrap_node_read(node, serve, context);
+}
+
 bool __wrap_node_is_leader(struct node *node);
 bool __wrap_node_is_leader(struct node *node)
 {

@@ -7,7 +7,7 @@
  *
  * While rows come from memory, the caller alone is quicker than any thread that has to be woken. So
  * the caller reports how long its own lookups take (row_readers_note), and gathers lookups for a
- * run only if that pays (row_readers_wanted). One caller, always on the same thread. */
+ * run only if that pays (row_readers_wanted). One caller at a time. */
 #ifndef SHARDKV_MACHINE_ROW_READERS_H
 #define SHARDKV_MACHINE_ROW_READERS_H
 

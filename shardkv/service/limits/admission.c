@@ -27,6 +27,7 @@ enum {
     SURCHARGE_DECAY = 8, /* each cheaper write lowers the surcharge by this fraction */
     SHARED_MS = 5000,    /* how long windows stay narrow after another user's request */
     BACKOFF_MS_MAX = 250,
+    SMALL_READ_GETS_MAX = 64,
 };
 
 struct ticket {
@@ -229,8 +230,11 @@ static int send_to_node(struct ticket *ticket)
         return deferral_propose(admission->deferral, request->payload, request->owner, written,
                                 ticket);
     }
-    return request->any_role
-               ? node_read_any(admission->node, request->staleness_ms, confirmed, ticket)
+    if (request->any_role) {
+        return node_read_any(admission->node, request->staleness_ms, confirmed, ticket);
+    }
+    return request->operation_count <= SMALL_READ_GETS_MAX
+               ? node_read_small(admission->node, confirmed, ticket)
                : node_read(admission->node, confirmed, ticket);
 }
 

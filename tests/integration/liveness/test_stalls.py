@@ -97,7 +97,8 @@ class StuckApply(ClusterTest):
     def check_group(self, part: str, *flags: str) -> None:
         self.start_group(CONTROLLERS, 1)
         group = self.start_group(1, 3, *flags)
-        self.check_failover(group, part, ["append", "key", "x"], ["get", "key"], ["append", "key", "y"])
+        large_put = ["put", "large", "x" * 20_000]  # small requests may not need the worker
+        self.check_failover(group, part, ["append", "key", "x"], ["get", "key"], large_put, ["append", "key", "y"])
         self.assertEqual(self.ctl("get", "key").strip(), b"xy")
 
     def test_worker(self) -> None:

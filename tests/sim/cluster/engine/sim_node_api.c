@@ -160,6 +160,12 @@ int __wrap_node_read(struct node *node, node_read_fn serve, void *context)
     return post_request(node, mail);
 }
 
+int __wrap_node_read_small(struct node *node, node_read_fn serve, void *context);
+int __wrap_node_read_small(struct node *node, node_read_fn serve, void *context)
+{
+    return __wrap_node_read(node, serve, context);
+}
+
 int __wrap_node_read_any(struct node *node, uint32_t staleness_ms, node_read_fn serve,
                          void *context);
 int __wrap_node_read_any(struct node *node, uint32_t staleness_ms, node_read_fn serve,

@@ -29,6 +29,40 @@ static void test_node_three_propose_and_read(void **state)
     assert_int_equal(propose(follower->node, &command, NULL), ERR_NOT_LEADER);
 }
 
+static void note_thread(void *context, int error)
+{
+    struct call *call = context;
+    char name[16] = "";
+    (void)pthread_getname_np(pthread_self(), name, sizeof(name));
+    call->code = error == 0 && strcmp(name, "rpc-queue") == 0;
+    change_done(call, error);
+}
+
+static bool reads_on_rpc_thread(struct fixture *fixture, bool is_small)
+{
+    struct node *node = fixture->servers[wait_leader(fixture)].node;
+    struct call call;
+    call_init(&call);
+    assert_int_equal((is_small ? node_read_small : node_read)(node, note_thread, &call), 0);
+    call_wait(&call);
+    bool on_rpc_thread = call.code != 0;
+    call_deinit(&call);
+    return on_rpc_thread;
+}
+
+static void test_node_serves_only_small_reads_on_the_rpc_thread(void **state)
+{
+    struct fixture *fixture = *state;
+    start_members(fixture);
+    uint64_t end_ns = now_ns() + LIMIT_NS;
+    while (!reads_on_rpc_thread(fixture, true)) {
+        assert_true(now_ns() < end_ns);
+    }
+    for (int i = 0; i < 100; i++) {
+        assert_false(reads_on_rpc_thread(fixture, false));
+    }
+}
+
 struct writer {
     struct fixture *fixture;
     uint32_t number;
@@ -202,6 +236,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         NODE_TEST(test_node_three_propose_and_read),
+        NODE_TEST(test_node_serves_only_small_reads_on_the_rpc_thread),
         NODE_TEST(test_node_many_writers_through_transfers_once_each_in_order),
         NODE_TEST(test_node_leader_stops_another_takes_over_and_it_returns),
         NODE_TEST(test_node_all_stop_and_start_again_with_everything),
