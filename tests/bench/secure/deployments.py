@@ -25,6 +25,18 @@ class Deployment:
     owners: list[int] = dataclasses.field(default_factory=list)
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
 
+    def redis_option(self, flag, default=None):
+        return self.redis_flags[self.redis_flags.index(flag) + 1] if flag in self.redis_flags else default
+
+    def redis_clients(self, stack, count):
+        """Yields connections that have logged in. The stack closes them."""
+        ca, token = self.redis_option("--cacert"), self.redis_option("-a")
+        tls = ca and ssl.create_default_context(cafile=ca)
+        for _ in range(count):
+            client = stack.enter_context(Client(int(self.redis_option("-p", 6379)), self.redis_option("-h", "127.0.0.1"), tls))
+            assert not token or client("AUTH", token) == "OK"
+            yield client
+
 
 def start(stack, *command, **options):
     process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options))

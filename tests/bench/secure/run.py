@@ -7,6 +7,7 @@ import collections
 import contextlib
 import os
 import re
+import resource
 import shutil
 import statistics
 import sys
@@ -32,6 +33,7 @@ RATIOS = [
     ("latency of a transaction in one group, over a put", "secure put-1", "secure txn-1"),
     ("latency of a transaction in two groups, over a put", "secure put-1", "secure txn-2"),
     *((f"{ROWS[row][0]}, over Valkey", f"secure {row}", f"valkey {row}") for row in ROWS if row.isupper()),
+    *((f"{ROWS[row][0]}, over `SET` alone", f"secure {row}", "secure SET") for row in ROWS if row.startswith("beside")),
     *((f"{ROWS[row][0]}, over puts to 100,000 keys", f"secure {row}", "secure put-1000") for row in ("large-load", "large-put")),
     *((f"{ROWS[row][0]}, over the baseline", f"secure {row}", f"baseline {row}") for row in ROWS),
 ]
@@ -66,6 +68,7 @@ def main():
         parser.error("put etcd and the programs of Valkey 9.1 or later on PATH; conda-forge's package is valkey-server")
     with contextlib.suppress(PermissionError):
         os.setpriority(os.PRIO_PROCESS, 0, -10)  # for all processes alike; otherwise only shardkv's servers raise theirs
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     columns = [column for column in arguments.columns if column != "baseline" or arguments.baseline]
     rows = [row for row in ROWS if re.search(arguments.rows, row)]
     figures = collections.defaultdict(list)

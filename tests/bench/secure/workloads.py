@@ -1,14 +1,18 @@
 """The rows of run.py. A workload returns its figure, or None if the deployment cannot run it."""
 from __future__ import annotations
 
+import contextlib
 import csv
 import json
 import os
 import subprocess
 import time
 
+from deployments import wait_for
+
 KEYS = 100_000
 LARGE_KEYS = 10_000_000
+CROWD = 2000
 
 
 class Workloads:
@@ -60,6 +64,20 @@ class Workloads:
                            "--warmup", 1, "--duration", self.seconds, "--csv")
         return float(next(csv.DictReader(text.splitlines()))["rps"])
 
+    def redis_beside(self, command):
+        """SET beside a crowd of connections. Each has sent `command`, with its own number in place of {}."""
+        if not self.deployment.redis_flags:
+            return None
+        with contextlib.ExitStack() as stack:
+            observer, *crowd = self.deployment.redis_clients(stack, 1 + CROWD)
+            for number, client in enumerate(crowd):
+                client.send(*command.format(number).split())
+            if command.startswith("BLPOP"):
+                wait_for(lambda: b"blocked_clients:%d" % CROWD in observer("INFO", "clients"), "all clients are blocked")
+            else:
+                assert all(isinstance(client.read(), str | list) for client in crowd)
+            return self.redis("set", 1)
+
     def large_load(self):
         began = time.monotonic()
         self.load(LARGE_KEYS)
@@ -85,6 +103,9 @@ ROWS = {
     "SET-16": ("Redis `SET`, pipelines of 16", Workloads.redis, "set", 16),
     "GET-16": ("Redis `GET`, pipelines of 16, a tenth absent", Workloads.redis, "get", 16, KEYS * 10 // 9),
     "MSET": ("Redis `MSET` of ten keys", Workloads.redis, "mset", 1),
+    "beside-idle": (f"Redis `SET` beside {CROWD:,} idle clients", Workloads.redis_beside, "PING"),
+    "beside-blocked": (f"Redis `SET` beside {CROWD:,} blocked clients", Workloads.redis_beside, "BLPOP queue:{} 0"),
+    "beside-subscribed": (f"Redis `SET` beside {CROWD:,} subscribers", Workloads.redis_beside, "SUBSCRIBE channel:{}"),
     "large-load": ("loading 10 million keys", Workloads.large_load),
     "large-put": ("put over 10 million keys, 1,000 in flight", Workloads.large_puts),
 }
