@@ -11,6 +11,7 @@
 
 #include "base/containers/array.h"
 #include "gateway/redis/commands/command.h"
+#include "gateway/redis/dispatch/gathering.h"
 #include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/loop.h"
@@ -69,6 +70,8 @@ struct turn {
     bool writes; /* or reads a key on which clients are blocked, which are served first */
     bool blind;  /* all its commands write without reading */
     bool alone;
+    struct held_turns *peers; /* with which it may start; or NULL */
+    struct gathered_turn gathered;
     /* The results of the current run. */
     size_t done_count;
     uint32_t db;
@@ -110,7 +113,7 @@ struct session_state {
     struct loop_task advance;
     struct request_queue queue;
     struct reply reply;
-    TAILQ_ENTRY(session_state) link; /* in the scheduler's queue, or in a batch */
+    TAILQ_ENTRY(session_state) link; /* held, in the scheduler's queue, or in a batch */
     struct turn turn;
     ARRAY(struct turn_key) keys; /* of the turn */
     size_t solo_count;           /* the next so many requests each get a transaction of their own */
@@ -156,9 +159,16 @@ void session__refuse(struct session_state *state, const char *error);
 /* For tx_cleanup. Frees the reply of a failed run, which is no longer charged. */
 void session__end_run(void *context, bool committed);
 
+/* ---- held_turns.c ---- */
+/* Passes the session's new turn to scheduler_enqueue, now or after a short wait. */
+void held_turns_add(struct session_state *state);
+void held_turns_note_start(struct turn *turn);
+void held_turns_note_end(struct turn *turn);
+
 /* ---- scheduler.c ---- */
 /* Forms the session's turn, and queues it. The first request must be valid. */
 void scheduler_submit(struct session_state *state);
+void scheduler_enqueue(struct session_state *state); /* for held_turns.c */
 /* Moves a waiting turn to the front. */
 void scheduler_prioritize(struct session_state *state);
 void scheduler_release(struct batch *batch);

@@ -11,6 +11,7 @@
  * first. It runs only when a wait may have ended, so waiting turns do not slow other commands. */
 #include "gateway/redis/dispatch/internal.h"
 
+#include "base/assert.h"
 #include "base/limits/budget.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
@@ -32,7 +33,7 @@ enum {
     CLASS_BATCHES_MIN = 16,
     /* Pipelines for a group that is down must not fill the client's window. */
     CLASS_KEYS_MAX = STORE_OUTSTANDING_MAX / 4,
-    BULK_WAIT_MS = 20,
+    REVIEW_MS = 20,
     STALLED_MS = 100, /* an older batch may be waiting for a group that is down */
 };
 
@@ -168,6 +169,11 @@ void scheduler_submit(struct session_state *state)
         state->keys.count = 0;
     }
     session__set_phase(state, SESSION_WAITING);
+    held_turns_add(state);
+}
+
+void scheduler_enqueue(struct session_state *state)
+{
     TAILQ_INSERT_TAIL(&waiting, state, link);
     first_new = first_new != NULL ? first_new : state;
     loop_defer(&pass_task);
@@ -175,6 +181,7 @@ void scheduler_submit(struct session_state *state)
 
 void scheduler_prioritize(struct session_state *state)
 {
+    ASSERT(state->turn.peers == NULL); /* blocking commands are never held */
     TAILQ_REMOVE(&waiting, state, link);
     TAILQ_INSERT_HEAD(&waiting, state, link);
     scheduler_review();
@@ -257,8 +264,7 @@ static bool is_bulk(const struct turn *turn)
 }
 
 /* A cross-shard commit costs two operations for each shard, however many keys it has there. So
- * MSETs and pipelines of SETs, which cannot conflict, share a batch even without common keys. They
- * also wait briefly for the previous such batch, so that more of them gather. */
+ * MSETs and pipelines of SETs, which cannot conflict, share a batch even without common keys. */
 static enum admission check_class(const struct session_state *state, struct batch **out)
 {
     struct batch_class *class = find_class(state);
@@ -274,10 +280,6 @@ static enum admission check_class(const struct session_state *state, struct batc
         return ADMIT_NOW;
     }
     struct batch *bulk = class->bulk;
-    if (bulk->pass != pass && pass_ms - bulk->opened_ms < BULK_WAIT_MS) {
-        bulk->is_awaited = true;
-        return ADMIT_SOON;
-    }
     bool fits = bulk->key_count + state->turn.key_count <= request_limit(bulk->store);
     *out = fits && accepts(bulk, state) ? bulk : NULL;
     return ADMIT_NOW;
@@ -334,6 +336,7 @@ static void join(struct batch *batch, struct session_state *state, struct hot_se
     TAILQ_REMOVE(&waiting, state, link);
     TAILQ_INSERT_TAIL(&batch->sessions, state, link);
     session__set_phase(state, SESSION_RUNNING);
+    held_turns_note_start(&state->turn);
     batch->request_count += state->turn.request_count;
     batch->bytes += state->turn.bytes;
     batch->key_count += state->turn.key_count;
@@ -376,7 +379,7 @@ static void schedule_review(void)
         timer = evtimer_new(loop_base(), on_timer, NULL);
     }
     if (!evtimer_pending(timer, NULL)) {
-        struct timeval delay = loop_timeval(BULK_WAIT_MS);
+        struct timeval delay = loop_timeval(REVIEW_MS);
         evtimer_add(timer, &delay);
     }
 }
@@ -430,6 +433,7 @@ void scheduler_release(struct batch *batch)
                 LIST_REMOVE(&state->keys.items[i], link);
             }
         }
+        held_turns_note_end(&state->turn);
         if (state->keys.capacity > IDLE_KEYS_MAX) {
             ARRAY_DEINIT(&state->keys);
         }

@@ -6,6 +6,7 @@
 #include <event2/event.h>
 #include <pthread.h>
 #include <sys/eventfd.h>
+#include <sys/timerfd.h>
 
 struct task_queue {
     struct loop_task *first;
@@ -16,6 +17,8 @@ static struct event_base *base;
 static struct task_queue deferred;
 static bool stopping;
 static int wakeup_fd;
+static int alarm_fd;
+static struct loop_task *alarm_task;
 static uint64_t poll_count;
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER; /* protects the following */
@@ -51,6 +54,22 @@ static void on_wakeup(evutil_socket_t fd, short events, void *context)
     (void)context;
 }
 
+static void on_alarm(evutil_socket_t fd, short events, void *context)
+{
+    on_wakeup(fd, events, context);
+    loop_defer(alarm_task);
+}
+
+void loop_set_alarm(struct loop_task *task, uint64_t delay_ns)
+{
+    ASSERT(delay_ns > 0);
+    alarm_task = task;
+    const struct itimerspec delay = {
+        .it_value = {(time_t)(delay_ns / NS_PER_S), (long)(delay_ns % NS_PER_S)}};
+    int error = timerfd_settime(alarm_fd, 0, &delay, NULL);
+    ASSERT(error == 0);
+}
+
 void loop_init(void)
 {
     struct event_config *config = event_config_new();
@@ -63,6 +82,9 @@ void loop_init(void)
     wakeup_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     ASSERT(wakeup_fd >= 0);
     event_add(event_new(base, wakeup_fd, EV_READ | EV_PERSIST | EV_ET, on_wakeup, NULL), NULL);
+    alarm_fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
+    ASSERT(alarm_fd >= 0);
+    event_add(event_new(base, alarm_fd, EV_READ | EV_PERSIST | EV_ET, on_alarm, NULL), NULL);
 }
 
 struct event_base *loop_base(void)

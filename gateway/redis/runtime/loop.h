@@ -29,6 +29,9 @@ void loop_stop(void);
 void loop_defer(struct loop_task *task);
 /* The same from any thread. Use either loop_defer or loop_post for one task, not both. */
 void loop_post(struct loop_task *task);
+/* Defers the task after a positive delay. The loop has one alarm, so this replaces the previous one.
+ * It is precise, whereas libevent's timers can be several milliseconds late. */
+void loop_set_alarm(struct loop_task *task, uint64_t delay_ns);
 bool loop_has_deferred(void);
 /* How often the loop has polled the sockets. */
 uint64_t loop_poll_count(void);

@@ -28,6 +28,7 @@ struct store {
     struct skv_client *client;
     uint32_t timeout_ms;
     size_t references;
+    struct held_turns *held_turns;
     struct loop_task flush; /* holds a reference while it is queued */
     uint64_t throttled_count;
     uint64_t throttled_until_ms;
@@ -102,6 +103,7 @@ static void destroy(void *context)
 {
     struct store *store = context;
     fiber_offload(close_client, store->client);
+    free(store->held_turns);
     free(store);
 }
 
@@ -120,6 +122,11 @@ struct skv_client *store_client(const struct store *store)
 uint64_t store_account(const struct store *store)
 {
     return (uintptr_t)store;
+}
+
+struct held_turns **store_held_turns(struct store *store)
+{
+    return &store->held_turns;
 }
 
 uint32_t store_timeout_ms(const struct store *store)

@@ -25,6 +25,8 @@ struct skv_client *store_client(const struct store *store);
 /* The user's account (base/limits/budget.h). A user has one token, and thus one store. */
 uint64_t store_account(const struct store *store);
 uint32_t store_timeout_ms(const struct store *store);
+/* The dispatcher's state for this user. It starts as NULL, and the store frees it. */
+struct held_turns **store_held_turns(struct store *store);
 
 /* Suspends. As skv_run_many, for any count; a command's timeout of 0 means the store's. Free each
  * result with skv_result_free. */

@@ -1,6 +1,7 @@
 """Redis clients that count, transfer, pipeline and expire."""
 from __future__ import annotations
 
+import contextlib
 import itertools
 import random
 import time
@@ -109,7 +110,8 @@ class RedisPipelines(RedisWorkload):
         replies = [one.read() for _ in commands]
         expect(replies == ["OK"] * 5 + [2, [b"bc", b"a", b"a", b"a"]], f"the pipeline on {keys} returned {replies}")
         expect(seen == sorted(seen), f"{keys} were written in order, but a reader in the opposite order found {seen}")
-        self.overwrite_together(keys, one, other)
+        if number % 4 == 0:
+            self.write_together(keys, one, other)
         expect(other("DEL", *keys[1:]) == len(keys) - 1, f"DEL did not find all of {keys[1:]}")
         one.send("RENAME", *keys[:2])
         counts = {other("EXISTS", *keys) for _ in range(4)}
@@ -117,17 +119,18 @@ class RedisPipelines(RedisWorkload):
         expect(other("DEL", *keys) == 1, f"DEL did not find {keys[1]}")
         return True
 
-    def overwrite_together(self, keys: list[str], one: Connection, other: Connection) -> None:
-        """Two clients of one gateway send MSETs for the same shards, which may share a transaction."""
-        twins = [key + ":twin" for key in keys]
-        with self.gateways.connect(one.gateway) as neighbor:
-            neighbor.may_fail = one.may_fail
-            for connection, own in ((one, keys), (neighbor, twins)):
-                connection.send("MSET", *(word for key in own for word in (key, "m")))
-            seen = other("MGET", *twins)
-            expect(len(set(seen)) == 1, f"the keys of one MSET, {twins}, have the values {seen}")
-            expect(one.read() == neighbor.read() == "OK", f"an MSET of {keys} or {twins} did not return OK")
-        expect(other("DEL", *twins) == len(twins), f"DEL did not find all of {twins}")
+    def write_together(self, keys: list[str], one: Connection, other: Connection) -> None:
+        """Enough clients of one gateway send MSETs for the same shards that it holds and merges some."""
+        sets = [[f"{key}:{number}" for key in keys] for number in range(5)]
+        with contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(self.gateways.connect(one.gateway)) for _ in sets]
+            for client, own in zip(clients, sets):
+                client.may_fail = one.may_fail
+                client.send("MSET", *(word for key in own for word in (key, "m")))
+            seen = other("MGET", *sets[-1])
+            expect(len(set(seen)) == 1, f"the keys of one MSET, {sets[-1]}, have the values {seen}")
+            expect(all(client.read() == "OK" for client in clients), f"an MSET of {sets} did not return OK")
+        expect(other("DEL", *itertools.chain(*sets)) == len(sets) * len(keys), f"DEL did not find all of {sets}")
 
 
 class RedisTtls(RedisWorkload):

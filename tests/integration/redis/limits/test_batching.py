@@ -48,6 +48,15 @@ class Batching(unittest.TestCase):
         self.assertEqual(set(replies), {"OK"})
         self.assertEqual(self.other("MGET", *keys), [None if number == 7 else b"1" for number in range(CLIENTS)])
 
+    def test_held_command_runs_although_no_other_client_returns(self):
+        for command in (["GET", "held"], ["SET", "held", 1], mset(names("held", 2), 1)):
+            with self.cluster.stopped_group():
+                for client in self.clients:
+                    client.send(*command)
+                self.other("PING")
+            [reply] = {client.read() for client in self.clients}
+            self.assertEqual(self.other(*command), reply)
+
     def test_other_commands_do_not_check_the_waiting_ones(self):
         with self.cluster.stopped_group():
             for client in self.clients:
