@@ -15,7 +15,7 @@ skv_test(raft.Planted default COMMAND raft_suite --test Planted)
 
 # ---- A whole cluster (cluster/engine/sim.h). The linker replaces what is below the product: all of base/rpc/ (the simulator
 # defines its functions, so its library is not used), the threads, the clock and the system's randomness.
-skv_test_program(sim_suite SOURCES cluster/*.c cluster/engine/*.c cluster/suites/*.c
+skv_test_program(sim_suite SOURCES cluster/*.c cluster/engine/*.c cluster/suites/*.c cluster/suites/reads/*.c
     USES shardkv shardctrler shardctl test-fake-store test-lin)
 foreach(function
         clock_system rng_seed_from_system pthread_create pthread_join pthread_setname_np pthread_cond_wait pthread_cond_timedwait
