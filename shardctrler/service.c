@@ -196,7 +196,7 @@ struct service *service_create(const struct service_options *options,
     struct service *service = mem_calloc(1, sizeof(*service));
     service->options = *options;
     service->machine = machine;
-    service->grants = grants_create();
+    service->grants = grants_create(options->auth);
     service->quotas = quota_sums_create();
     service->hub = watch_hub_create(machine, options->cluster_id, options->auth);
     pthread_mutex_init(&service->certificate_mutex, NULL);

@@ -5,14 +5,16 @@
 #include "base/bytes.h"
 #include "base/error.h"
 
-enum { GRANT_NAMES_MAX = 16, GRANT_LEASE_MS = 1200 };
+enum { GRANT_NAMES_MAX = 16, GRANT_NOTE_BYTES_MAX = 16 * 1024, GRANT_LEASE_MS = 1200 };
 
 struct msg_grant_request {
     uint32_t name_count;
     uint64_t names[GRANT_NAMES_MAX];
+    struct bytes note;
 };
 struct msg_grant_response {
     bool waited;
+    struct bytes note;
 };
 
 void msg_grant_request_encode(const struct msg_grant_request *message, struct buf *out);

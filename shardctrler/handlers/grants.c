@@ -7,10 +7,14 @@
 #include "base/limits/budget.h"
 #include "base/rng.h"
 #include "proto/messages/messages_grants.h"
+#include "server/auth/auth.h"
 
 #include <sys/queue.h>
 
-enum { REQUEST_BYTES_MAX = 1024, REQUESTER_BYTES = 4096 /* with its queues */ };
+enum {
+    REQUEST_BYTES_MAX = GRANT_NOTE_BYTES_MAX + 1024,
+    REQUESTER_BYTES = 4096 /* with its queues */
+};
 
 struct queue {
     uint64_t user;
@@ -28,7 +32,7 @@ struct place {
 struct requester {
     struct rpc_stream *stream;
     struct charge charge;
-    uint64_t user; /* 0 for all callers that are not users */
+    uint64_t user; /* at its last request */
     struct place places[GRANT_NAMES_MAX];
     uint32_t place_count;
     uint32_t awaited_count; /* places that are not the first of their queue */
@@ -36,15 +40,17 @@ struct requester {
 };
 
 struct grants {
+    struct auth *auth;
     pthread_mutex_t mutex; /* protects the rest, and all requesters */
     struct hash_table queues;
     uint64_t seed; /* callers choose the names, but must not choose the buckets */
     bool leading;
 };
 
-struct grants *grants_create(void)
+struct grants *grants_create(struct auth *auth)
 {
     struct grants *grants = mem_calloc(1, sizeof(*grants));
+    grants->auth = auth;
     pthread_mutex_init(&grants->mutex, NULL);
     return grants;
 }
@@ -81,18 +87,18 @@ static struct queue *find_queue(const struct grants *grants, const struct queue 
     return hash_table_find(&grants->queues, hash_of(grants, key), is_same_queue, key);
 }
 
-static void grant(struct requester *requester, bool waited)
+static void grant(struct requester *requester, struct msg_grant_response response)
 {
     struct buf message = {0};
     requester->granted_ns = clock_now_ns(clock_system());
-    msg_grant_response_encode(&(struct msg_grant_response){waited}, &message);
+    msg_grant_response_encode(&response, &message);
     if (rpc_stream_send(requester->stream, &message) != 0) {
         rpc_stream_cancel(requester->stream);
     }
     buf_deinit(&message);
 }
 
-static void leave_queues(struct grants *grants, struct requester *requester)
+static void leave_queues(struct grants *grants, struct requester *requester, struct bytes note)
 {
     for (uint32_t i = 0; i < requester->place_count; i++) {
         struct place *place = &requester->places[i];
@@ -104,7 +110,7 @@ static void leave_queues(struct grants *grants, struct requester *requester)
             hash_table_remove(&grants->queues, hash_of(grants, queue), queue);
             free(queue);
         } else if (was_first && --first->requester->awaited_count == 0) {
-            grant(first->requester, true);
+            grant(first->requester, (struct msg_grant_response){.waited = true, .note = note});
         }
     }
     requester->place_count = 0;
@@ -117,7 +123,7 @@ static void revoke_if_expired(struct grants *grants, const struct queue *queue)
     struct requester *first = queue != NULL ? TAILQ_FIRST(&queue->places)->requester : NULL;
     if (first != NULL && first->awaited_count == 0 &&
         clock_now_ns(clock_system()) - first->granted_ns > GRANT_LEASE_MS * NS_PER_MS) {
-        leave_queues(grants, first);
+        leave_queues(grants, first, BYTES_EMPTY);
     }
 }
 
@@ -153,7 +159,7 @@ static void enqueue(struct grants *grants, struct requester *requester,
         join_queue(grants, requester, request->names[i]);
     }
     if (requester->awaited_count == 0) {
-        grant(requester, false);
+        grant(requester, (struct msg_grant_response){0});
     } else {
         rpc_stream_rest(requester->stream);
     }
@@ -164,13 +170,21 @@ static int on_opened(void *context, struct rpc_stream *stream)
     (void)context;
     uint64_t account = rpc_stream_account(stream);
     struct requester requester = {.stream = stream,
-                                  .charge = {.budget = budget_client_memory(), .account = account},
-                                  .user = account_is_user(account) ? account : 0};
+                                  .charge = {.budget = budget_client_memory(), .account = account}};
     if (!charge_set(&requester.charge, REQUESTER_BYTES)) {
         return ERR_BUSY;
     }
     rpc_stream_set_user(stream, mem_dup(&requester, sizeof(requester)));
     return 0;
+}
+
+/* A note must not reach another user. Authorization can be switched on while a stream is open, so the
+ * stream's own account may be outdated. */
+static uint64_t user_of(const struct grants *grants, struct rpc_stream *stream)
+{
+    uint64_t account = auth_account(grants->auth, rpc_stream_caller(stream));
+    return account == ACCOUNT_CLUSTER || account_is_user(account) ? account
+                                                                  : account_of_address(BYTES_EMPTY);
 }
 
 static bool on_message(void *context, struct rpc_stream *stream, struct bytes message,
@@ -180,10 +194,13 @@ static bool on_message(void *context, struct rpc_stream *stream, struct bytes me
     struct grants *grants = context;
     struct requester *requester = rpc_stream_user(stream);
     struct msg_grant_request request = {0};
+    uint64_t user = user_of(grants, stream);
     bool is_valid =
         message.size <= REQUEST_BYTES_MAX && msg_grant_request_decode(message, &request) == 0;
     pthread_mutex_lock(&grants->mutex);
-    leave_queues(grants, requester);
+    leave_queues(grants, requester,
+                 is_valid && user == requester->user ? request.note : BYTES_EMPTY);
+    requester->user = user;
     if (!is_valid || !grants->leading) {
         rpc_stream_finish(stream);
     } else if (request.name_count > 0) {
@@ -200,7 +217,7 @@ static void on_closed(void *context, struct rpc_stream *stream, int error, const
     struct grants *grants = context;
     struct requester *requester = rpc_stream_user(stream);
     pthread_mutex_lock(&grants->mutex);
-    leave_queues(grants, requester);
+    leave_queues(grants, requester, BYTES_EMPTY);
     pthread_mutex_unlock(&grants->mutex);
     charge_release(&requester->charge);
     free(requester);

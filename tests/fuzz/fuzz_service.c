@@ -437,7 +437,8 @@ static void seed_rest(const char *method, struct buf *out)
         msg_watch_request_encode(
             &(struct msg_watch_request){.cluster_id = CLUSTER, .with_roles = true}, out);
     } else if (IS(METHOD_CONTROLLER_GRANTS)) {
-        msg_grant_request_encode(&(struct msg_grant_request){3, {1, 2, 1}}, out);
+        msg_grant_request_encode(&(struct msg_grant_request){3, {1, 2, 1}, bytes_of_string("note")},
+                                 out);
     } else if (IS(METHOD_CONTROLLER_CHANGE_ROLES)) {
         struct msg_change_roles_request request = {
             .header = header, .change = {.kind = ROLES_USER_ADD, .user = "alice"}};

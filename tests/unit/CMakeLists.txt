@@ -148,7 +148,8 @@ target_link_options(test_backup_files PRIVATE -Wl,--wrap=write,--wrap=renameat,-
 target_link_options(test_clock_sampler PRIVATE
     -Wl,--wrap=client__group_use,--wrap=client__group_release,--wrap=controller_client_call_wait)
 target_link_options(test_grants PRIVATE -Wl,--wrap=clock_system,--wrap=rpc_stream_account,--wrap=rpc_stream_set_user
-    -Wl,--wrap=rpc_stream_user,--wrap=rpc_stream_rest,--wrap=rpc_stream_finish,--wrap=rpc_stream_send)
+    -Wl,--wrap=rpc_stream_user,--wrap=rpc_stream_rest,--wrap=rpc_stream_finish,--wrap=rpc_stream_send
+    -Wl,--wrap=rpc_stream_caller,--wrap=auth_account)
 target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)
 target_link_options(test_redis_credentials PRIVATE

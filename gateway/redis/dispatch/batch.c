@@ -157,6 +157,9 @@ static void run_turns(struct tx *tx, void *context)
         tx_observe_rows(tx, note_row, batch);
         tx_cleanup(tx, notify_changes, batch);
     }
+    if (batch->hot_set != NULL) {
+        tx_guess_heads(tx, hot_set_guess, batch->hot_set);
+    }
     if (batch->is_mixed) {
         tx_limit_reads(tx,
                        (uint32_t)min_of(HOT_SET_HOLD_MS_MAX, store_timeout_ms(batch->store) / 2));

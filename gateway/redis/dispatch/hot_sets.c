@@ -4,6 +4,9 @@
  * until the controller leader sends a *grant* for the set, and then all run as one batch. Grants are
  * advisory: without them, transactions are still correct, and claims prevent starvation.
  *
+ * With the grant, a gateway passes on a *note* of the heads that were last written, which saves the
+ * next one a read: { u64 layout_hash, sized head }, newest first.
+ *
  *   IDLE --ask--> ASKED --take_grant--> GRANTED --hot_sets_end_pass--> RUNNING
  *     ^             ^                                                     |
  *     '-------------'--------------------- hand_over ---------------------'
@@ -13,6 +16,7 @@
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/assert.h"
+#include "base/codec.h"
 #include "base/metrics.h"
 #include "client/controller/leader_stream.h"
 #include "gateway/redis/storage/layout.h"
@@ -54,6 +58,9 @@ struct hot_set {
     struct event *timer;
     struct hot_key keys[GRANT_NAMES_MAX];
     int heat;
+    struct buf note;
+    bool waited;         /* for the last grant */
+    bool has_conflicted; /* under that grant, so the note is unreliable */
     struct hot_set *next_granted;
     struct batch *newest; /* while it is GRANTED, or NULL */
     size_t batch_count;
@@ -61,7 +68,7 @@ struct hot_set {
     size_t done_count;
 
     struct rpc_stream *stream; /* or NULL; its thread uses the following */
-    atomic_bool waited;
+    _Atomic(struct blob *) response;
     struct loop_task granted;
     struct loop_task closed;
 };
@@ -135,6 +142,45 @@ static struct hot_set *unite_keys(const struct session_state *state)
     return set;
 }
 
+/* ---- notes ---- */
+
+bool hot_set_guess(const void *set, uint64_t hash, struct bytes *head)
+{
+    struct reader reader = reader_of(buf_view(&((const struct hot_set *)set)->note));
+    for (size_t i = 0; i < GRANT_NAMES_MAX && reader_left(&reader) > 0; i++) {
+        uint64_t name = get_u64(&reader);
+        *head = get_sized(&reader, GRANT_NOTE_BYTES_MAX);
+        if (name == hash) {
+            return !reader.failed;
+        }
+    }
+    return false;
+}
+
+static void put_if_fits(struct buf *note, uint64_t name, struct bytes head)
+{
+    if (note->size + 2 * sizeof(name) + head.size <= GRANT_NOTE_BYTES_MAX) {
+        put_u64(note, name);
+        put_sized(note, head);
+    }
+}
+
+static void update_note(struct hot_set *set, uint64_t name, struct bytes head)
+{
+    struct buf note = {0};
+    put_if_fits(&note, name, head);
+    struct reader reader = reader_of(buf_view(&set->note));
+    for (size_t i = 1; i < GRANT_NAMES_MAX && reader_left(&reader) > 0; i++) {
+        uint64_t other = get_u64(&reader);
+        struct bytes other_head = get_sized(&reader, GRANT_NOTE_BYTES_MAX);
+        if (other != name && !reader.failed) {
+            put_if_fits(&note, other, other_head);
+        }
+    }
+    buf_deinit(&set->note);
+    set->note = note;
+}
+
 /* ---- grants ---- */
 
 static void enter(struct hot_set *set, enum set_state state, uint64_t timeout_ms)
@@ -159,8 +205,7 @@ static bool on_message(void *context, struct rpc_stream *stream, struct bytes me
 {
     (void)owner;
     struct hot_set *set = context;
-    struct msg_grant_response response;
-    set->waited = msg_grant_response_decode(message, &response) == 0 && response.waited;
+    blob_unref(atomic_exchange(&set->response, blob_copy(message)));
     rpc_stream_rest(stream);
     loop_post(&set->granted);
     return true;
@@ -207,7 +252,14 @@ static void ask(struct hot_set *set, struct msg_grant_request request)
 static void take_grant(void *context)
 {
     struct hot_set *set = context;
-    if (set->state == SET_ASKED) {
+    struct blob *message = atomic_exchange(&set->response, NULL);
+    struct msg_grant_response response;
+    if (set->state == SET_ASKED && message != NULL &&
+        msg_grant_response_decode(blob_view(message), &response) == 0) {
+        set->waited = response.waited;
+        set->has_conflicted = false;
+        buf_clear(&set->note);
+        buf_append_bytes(&set->note, response.note);
         metric_add(&redis_grant_count, 1);
         set->heat += set->waited ? set->heat < HEAT_MAX : -1;
         set->next_granted = granted_sets;
@@ -215,6 +267,7 @@ static void take_grant(void *context)
         enter(set, SET_GRANTED, HOT_SET_HOLD_MS_MAX);
         scheduler_review();
     }
+    blob_unref(message);
 }
 
 /* While other gateways take their turns, this one's clients usually send more commands. Asking for
@@ -223,6 +276,7 @@ static void hand_over(struct hot_set *set, bool was_used)
 {
     struct msg_grant_request request = prune_keys(set);
     request.name_count = was_used && set->waited ? request.name_count : 0;
+    request.note = set->has_conflicted ? BYTES_EMPTY : buf_view(&set->note);
     ask(set, request);
 }
 
@@ -240,6 +294,7 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
         return;
     }
     ASSERT(set->heat == 0);
+    buf_deinit(&set->note);
     event_free(set->timer);
     charge_release(&set->slot);
     store_unref(set->store);
@@ -319,16 +374,19 @@ void hot_sets_end_pass(void)
     }
 }
 
-void hot_set_note_change(const struct hot_set *set, const struct object *object)
+void hot_set_note_change(struct hot_set *set, const struct object *object)
 {
     uint64_t name = layout_hash(object->db, object->key);
     struct hot_key *key = find_key(set->store, scheduler_key_hash(set->store, name));
     if (key != NULL) {
         key->changed_ms = loop_monotonic_ms();
     }
+    if (key != NULL || hot_set_guess(set, name, &(struct bytes){0})) {
+        update_note(set, name, object_committed_head(object));
+    }
 }
 
-static void note_conflict(const struct batch *batch, uint64_t name)
+static void mark_hot(const struct batch *batch, uint64_t name)
 {
     if (find_key(batch->store, scheduler_key_hash(batch->store, name)) == NULL) {
         struct hot_set *set = batch->hot_set != NULL ? batch->hot_set : create_set(batch->store);
@@ -342,11 +400,12 @@ void hot_sets_end_batch(const struct batch *batch, const struct tx_result *resul
 {
     struct hot_set *set = batch->hot_set;
     if (batch->writes && result->conflict_count >= (set != NULL ? 1 : CONFLICTS_BEFORE_HOT)) {
-        note_conflict(batch, result->conflict_hash);
+        mark_hot(batch, result->conflict_hash);
     }
     if (set == NULL) {
         return;
     }
+    set->has_conflicted |= result->conflict_count > 0 || result->outcome != SKV_DONE;
     if (result->outcome == SKV_DONE) {
         set->recent_groups[set->done_count++ % RECENT_BATCHES] = batch->groups;
     } else {

@@ -186,7 +186,8 @@ struct batch *hot_set_batch(const struct hot_set *set); /* the last one of this 
 /* Whether a turn of another class may join: it needs the same grant, and all groups have just answered. */
 bool hot_set_may_mix(const struct batch *batch, const struct session_state *state);
 void hot_sets_end_pass(void);
-void hot_set_note_change(const struct hot_set *set, const struct object *object);
+bool hot_set_guess(const void *set, uint64_t hash, struct bytes *head); /* a tx_guess_fn */
+void hot_set_note_change(struct hot_set *set, const struct object *object);
 void hot_sets_end_batch(const struct batch *batch, const struct tx_result *result);
 
 /* ---- batch.c ---- */

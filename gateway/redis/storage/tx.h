@@ -74,7 +74,7 @@ _Noreturn void tx_retry(struct tx *tx);
 /* The same, after a write of the body's own has found that this object's version is outdated. Repeated
  * conflicts make the key's other writers wait. */
 _Noreturn void tx_conflict(struct object *object);
-/* Whether the run has fetched the key from the cluster, and it existed. Does not suspend. */
+/* Whether the run has fetched or guessed the key, and it existed. Does not suspend. */
 bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key);
 /* Whether the run has read or written anything so far. */
 bool tx_uses_cluster(const struct tx *tx);
@@ -137,6 +137,10 @@ void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose);
 
 /* Lets this run start from heads that the gateway has just written, which saves a read. */
 void tx_expect_writes(struct tx *tx);
+/* Lets the first run start from guessed heads instead of reading them. The commit compares their
+ * values, so any guess is safe. `guess` gets a key's layout_hash; an empty head means absent. */
+typedef bool (*tx_guess_fn)(const void *context, uint64_t hash, struct bytes *head);
+void tx_guess_heads(struct tx *tx, tx_guess_fn guess, const void *context);
 /* Replaces the store's timeout for this run's reads of heads. */
 void tx_limit_reads(struct tx *tx, uint32_t timeout_ms);
 /* From now on, reports each head that the run uses for the first time, and each tx_put_row. The

@@ -9,6 +9,7 @@
 struct rpc_stream {
     uint64_t account;
     void *user;
+    bool has_note;
     char state; /* since its last request: '-', 'g' granted at once, 'w' after a wait, 'x' ended */
 };
 
@@ -38,6 +39,17 @@ WRAP(uint64_t, rpc_stream_account, const struct rpc_stream *stream)
     return stream->account;
 }
 
+WRAP(const struct rpc_caller *, rpc_stream_caller, struct rpc_stream *stream)
+{
+    return (const void *)stream;
+}
+
+WRAP(uint64_t, auth_account, struct auth *auth, const struct rpc_caller *caller)
+{
+    (void)auth;
+    return ((const struct rpc_stream *)(const void *)caller)->account;
+}
+
 WRAP(void, rpc_stream_set_user, struct rpc_stream *stream, void *user)
 {
     stream->user = user;
@@ -63,6 +75,7 @@ WRAP(int, rpc_stream_send, struct rpc_stream *stream, struct buf *message)
     struct msg_grant_response response;
     assert_int_equal(msg_grant_response_decode(buf_view(message), &response), 0);
     assert_int_equal(stream->state, '-');
+    stream->has_note = response.note.size > 0;
     stream->state = response.waited ? 'w' : 'g';
     return 0;
 }
@@ -70,12 +83,12 @@ WRAP(int, rpc_stream_send, struct rpc_stream *stream, struct buf *message)
 static int set_up(void **state)
 {
     (void)state;
-    grants = grants_create();
+    grants = grants_create(NULL);
     grants_set_leading(grants, true);
     for (size_t i = 0; i < STREAMS; i++) {
         struct bytes name = bytes_of(&"aaabcd"[i], 1);
         streams[i] = (struct rpc_stream){i < 4 ? account_of_user(name) : account_of_address(name),
-                                         NULL, '-'};
+                                         NULL, false, '-'};
         assert_int_equal(grants_events.opened(grants, &streams[i]), 0);
     }
     return 0;
@@ -97,7 +110,8 @@ static const char *ask(size_t index, const char *names)
     static char states[STREAMS + 1];
     struct buf message = {0};
     for (; *names != '\0'; names++) { /* protobuf concatenates repeated fields */
-        msg_grant_request_encode(&(struct msg_grant_request){1, {(uint8_t)*names}}, &message);
+        msg_grant_request_encode(
+            &(struct msg_grant_request){1, {(uint8_t)*names}, bytes_of("n", 1)}, &message);
     }
     streams[index].state = '-';
     grants_events.message(grants, &streams[index], buf_view(&message), NULL);
@@ -125,6 +139,18 @@ static void test_only_users_have_names_of_their_own(void **state)
     assert_string_equal(ask(3, "a"), "g--g--");
     assert_string_equal(ask(4, "a"), "g--gg-");
     assert_string_equal(ask(5, "a"), "g--gg-");
+}
+
+static void test_note_stays_with_its_user_when_authorization_starts(void **state)
+{
+    (void)state;
+    assert_string_equal(ask(4, "a"), "----g-");
+    assert_string_equal(ask(5, "a"), "----g-");
+    assert_string_equal(ask(4, "a"), "-----w");
+    assert_true(streams[5].has_note);
+    streams[5].account = streams[0].account;
+    assert_string_equal(ask(5, "a"), "----wg");
+    assert_false(streams[4].has_note);
 }
 
 static void test_expired_grant_passes_to_the_next(void **state)
@@ -155,6 +181,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_overlapping_requests_are_granted_in_order),
         TEST(test_only_users_have_names_of_their_own),
+        TEST(test_note_stays_with_its_user_when_authorization_starts),
         TEST(test_expired_grant_passes_to_the_next),
         TEST(test_too_many_names_or_a_follower_end_the_stream),
     };

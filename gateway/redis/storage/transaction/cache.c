@@ -1,5 +1,5 @@
 /* Caches that cannot make a result stale: pages never change, and a run that used a cached head
- * always checks its version. */
+ * always checks its version, or the value of a guessed one. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include <sys/queue.h>
@@ -102,5 +102,36 @@ bool head_cache_load(struct tx_entry *entry)
     entry->stored = tx_copy(entry->tx, buf_view(&slot->value));
     entry->version = slot->version;
     entry->read_ms = slot->read_ms;
+    return true;
+}
+
+void tx_guess_heads(struct tx *tx, tx_guess_fn guess, const void *context)
+{
+    tx->guess = tx->retries->runs == 0 ? guess : NULL;
+    tx->guess_context = context;
+}
+
+/* A guess costs log space, so it pays only if it saves the whole round trip. */
+bool tx__load_guesses(struct tx *tx, const struct tx_list *entries)
+{
+    for (size_t i = 0; i < entries->count; i++) {
+        struct tx_entry *entry = entries->items[i];
+        struct bytes value;
+        struct head head;
+        if (tx->guess == NULL || !tx->guess(tx->guess_context, entry->hash, &value) ||
+            !head_decode(value, &head)) {
+            return false;
+        }
+        entry->stored = tx_copy(tx, value);
+        entry->version = value.size > 0 ? UINT64_MAX : 0;
+        if (tx__is_overdue(entry)) {
+            return false;
+        }
+    }
+    for (size_t i = 0; i < entries->count; i++) {
+        struct tx_entry *entry = entries->items[i];
+        entry->loaded = true;
+        entry->is_guess = true;
+    }
     return true;
 }

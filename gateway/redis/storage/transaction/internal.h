@@ -36,6 +36,7 @@ struct tx_entry {
     uint64_t version;
     struct read_span span; /* zero: from the cache */
     uint64_t read_ms;      /* of a cached head: when the cluster last authorized a read of it */
+    bool is_guess;         /* if it is present, `version` matches no row */
     bool is_intent;        /* the row is an intent, and `stored` is its outcome, with: */
     int64_t intent_ttl_ms; /* 0: none */
 
@@ -95,6 +96,8 @@ struct tx {
     struct tx_list garbage;
     struct tx_list rows;
     tx_enclose_fn enclose;
+    tx_guess_fn guess;
+    const void *guess_context;
     tx_observer_fn observer;
     void *observer_context;
     uint64_t commit_id;
@@ -177,6 +180,8 @@ struct bytes page_cache_get(struct bytes row_key); /* valid until the next put; 
 /* Remembers entry->encoded as this version, or with 0 forgets the key. */
 void head_cache_put(const struct tx_entry *entry, uint64_t version);
 bool head_cache_load(struct tx_entry *entry);
+/* False: the caller must fetch them all. */
+bool tx__load_guesses(struct tx *tx, const struct tx_list *entries);
 
 /* ---- commit.c ---- */
 void tx__commit(struct tx *tx);
@@ -187,6 +192,10 @@ struct skv_command tx__pack(struct tx *tx, const struct txn_step *steps, size_t 
 struct txn_step tx__head_step(const struct tx_entry *entry, struct bytes value, int64_t ttl_ms);
 static inline struct txn_step tx__version_step(const struct tx_entry *entry)
 {
+    if (entry->is_guess && entry->version != 0) {
+        return (struct txn_step){
+            .kind = TXN_IF_VALUE, .key = entry->row_key, .value = entry->stored};
+    }
     return (struct txn_step){
         .kind = TXN_IF_VERSION, .key = entry->row_key, .version = entry->version};
 }

@@ -62,7 +62,8 @@ bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
 {
     const struct tx_entry *entry =
         find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key});
-    return entry != NULL && entry->span.batch_id != 0 && entry->stored.size > 0;
+    return entry != NULL && (entry->span.batch_id != 0 || entry->is_guess) &&
+           entry->stored.size > 0;
 }
 
 static void want(struct tx_entry *entry)
@@ -87,6 +88,9 @@ bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key)
     if (!entry->loaded) {
         want(entry);
         tx__load_wanted(tx);
+    }
+    if (entry->is_guess) {
+        tx_retry(tx); /* the commit would not check it */
     }
     return entry->stored.size > 0;
 }
@@ -151,6 +155,9 @@ struct txn_step *tx__step(struct tx *tx, enum txn_step_kind kind, struct bytes k
 uint64_t object_version(struct object *object)
 {
     struct tx_entry *entry = (struct tx_entry *)object;
+    if (entry->is_guess) {
+        tx_retry(entry->tx);
+    }
     entry->watched = true;
     if (entry->changed) {
         return UINT64_MAX;

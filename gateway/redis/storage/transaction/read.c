@@ -168,6 +168,9 @@ void tx__load_wanted(struct tx *tx)
 {
     struct tx_list entries = tx->wanted;
     tx->wanted = (struct tx_list){0};
+    if (tx__load_guesses(tx, &entries)) {
+        return;
+    }
     if (entries.count == 1 && tx->expects_writes && tx->retries->runs == 0 &&
         head_cache_load(entries.items[0]) && !tx__is_overdue(entries.items[0])) {
         return;

@@ -1,7 +1,9 @@
 """Gateways that take turns on a hot key depend neither on each other nor on the controllers."""
 import contextlib
 import signal
+import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from cluster import wait_until
 from hot_queue import WAITING, HotQueueTest
@@ -44,6 +46,27 @@ class HotKeyFaults(HotQueueTest):
 
         with gateways[0].client() as client:
             wait_until(needs_no_grant, "the key has cooled down")
+
+    def test_a_write_without_a_grant_is_not_lost(self):
+        """A plain SET outdates the head that the gateways pass to each other."""
+        stop = threading.Event()
+
+        def count(gateway):
+            with gateway.client() as client:
+                while not stop.is_set():
+                    self.assertGreater(client("INCR", "counter"), 0)
+
+        with ThreadPoolExecutor(6) as pool, self.gateways[2].client() as client:
+            workers = [pool.submit(count, gateway) for gateway in self.gateways[:2] * 3]
+            try:
+                for floor in range(10**9, 10**10, 10**9):
+                    client("SET", "counter", floor)
+                    self.await_grants(self.gateways[:2])
+                    self.assertGreater(int(client("GET", "counter")), floor)
+            finally:
+                stop.set()
+        for worker in workers:
+            worker.result()
 
 
 if __name__ == "__main__":
