@@ -16,6 +16,7 @@
 #include "client/embedded.h"
 #include "client/login_check.h"
 #include "client/request_id.h"
+#include "client/transaction/homes.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
@@ -110,6 +111,12 @@ int client__code(int error)
 
 /* ---- rounds ---- */
 
+/* Mutex held. */
+static uint64_t forgets_due_ns(const struct skv_client *client)
+{
+    return client->forgets == NULL ? UINT64_MAX : client->closing ? 0 : client->forgets_due_ns;
+}
+
 static void arm_timer(struct skv_client *client, bool deliver)
 {
     if (client->closing && client->undelivered == 0) {
@@ -124,6 +131,9 @@ static void arm_timer(struct skv_client *client, bool deliver)
     }
     if (client->caller_check_ns != 0 && client->caller_check_ns < wake_ns) {
         wake_ns = client->caller_check_ns;
+    }
+    if (forgets_due_ns(client) < wake_ns) {
+        wake_ns = forgets_due_ns(client);
     }
     /* Firing early is harmless and moving it at every command is not free: only sooner is worth it. */
     if (wake_ns < client->timer_ns) {
@@ -341,7 +351,11 @@ static void timer_fired(void *context)
         client->caller_check_ns = client->undelivered > 0 ? now_ns + CALLER_CHECK_NS : 0;
     }
     router_tick(client->router, now_ns);
+    bool forgets = forgets_due_ns(client) <= now_ns;
     pthread_mutex_unlock(&client->mutex);
+    if (forgets) {
+        homes_forget_now(client, HOMES_ALL);
+    }
     client__pump(client);
 }
 
@@ -381,9 +395,11 @@ static struct router_command make_routed(const struct skv_command *command, uint
         .deadline_ns = now_ns + command->timeout_ms * NS_PER_MS,
         .gives_way = (manner & CLIENT_GIVES_WAY) != 0,
         .context = started,
+        .is_out_of_order = (manner & CLIENT_OUT_OF_ORDER) != 0,
     };
     if ((manner & CLIENT_GROUP_TXN) != 0) {
-        routed.options = OP_OPTION_GROUP_TXN;
+        routed.options =
+            OP_OPTION_GROUP_TXN | ((manner & CLIENT_AS_PARTS) != 0 ? OP_OPTION_AS_PARTS : 0);
     } else {
         client__translate(command, &routed);
     }
@@ -438,6 +454,26 @@ int client__start_together(struct skv_client *client, const struct skv_command *
     return taken > 0 ? 0 : error;
 }
 
+int client__start_cleanup(struct skv_client *client, const struct skv_command *command,
+                          skv_done_fn sent, skv_done_fn done, void *context)
+{
+    pthread_mutex_lock(&client->mutex);
+    uint64_t now_ns = clock_now_ns(client->clock);
+    struct router_command routed = make_routed(command, 0, done, context, now_ns);
+    const struct started receipt = {.done = sent, .context = context};
+    routed.is_cleanup = true;
+    routed.sent_context = sent != NULL ? mem_dup(&receipt, sizeof(receipt)) : NULL;
+    int error = client->stopped ? ERR_SHUTDOWN : router_submit(client->router, &routed, now_ns);
+    if (error == 0) {
+        client->undelivered += sent != NULL ? 2 : 1;
+    } else {
+        free(routed.context);
+        free(routed.sent_context);
+    }
+    pthread_mutex_unlock(&client->mutex);
+    return error;
+}
+
 int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
                   skv_done_fn done, void *context)
 {
@@ -460,8 +496,12 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
         command = &limited;
     }
     if (command->op == SKV_TXN) {
+        int error = client__try_group_txn(client, command, id, manner, done, context);
+        if (error != ERR_NOT_FOUND) {
+            return error;
+        }
         struct txn_across *across = NULL;
-        int error = client__across_create(client, command, done, context, &across);
+        error = client__across_create(client, command, done, context, &across);
         if (error == ERR_TOO_LARGE) {
             return client__large_txn_start(client, command, id, manner, done, context);
         }
@@ -672,6 +712,9 @@ static void destroy(struct skv_client *client)
     pthread_mutex_lock(&client->mutex);
     client->closing = true;
     pthread_cond_broadcast(&client->changed); /* whoever waits for room gives up */
+    if (client->forgets != NULL) {
+        arm_timer(client, true);
+    }
     while (client->undelivered > 0 || client->room_waiters > 0 || client->users_inside > 0 ||
            client->query_starting) {
         pthread_cond_wait(&client->changed, &client->mutex);
@@ -847,6 +890,7 @@ void client_embedded_stop(struct skv_client *client)
 {
     pthread_mutex_lock(&client->mutex);
     client->closing = true;
+    client->stopped = true;
     router_expire_all(client->router);
     pthread_cond_broadcast(&client->changed);
     arm_timer(client, false);

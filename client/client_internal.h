@@ -58,9 +58,14 @@ struct skv_client {
     struct watch_room *watches; /* watch_internal.h; NULL: there was none yet */
     /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. NULL: none is */
     uint64_t *txn_epochs;
-    uint64_t group_txns_resume_ns; /* until then, group_txn.c uses two-phase commit */
-    uint64_t group_txns_throttled; /* the router's count when it last looked */
-    uint64_t timer_ns;             /* when the timer is set to fire */
+    uint64_t group_txns_resume_ns;  /* until then, group_txn.c uses two-phase commit */
+    uint64_t group_txns_throttled;  /* the router's count when it last looked */
+    bool has_seen_v0_4;             /* a group has accepted a command of that cluster version */
+    uint64_t next_probe_ns;         /* for that version, after a refusal */
+    uint64_t ordered_txns_until_ns; /* until then, a transaction's home is its lowest shard */
+    struct waiting_forget *forgets; /* homes.c */
+    uint64_t forgets_due_ns;        /* of the oldest */
+    uint64_t timer_ns;              /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t caller_check_ns; /* 0: no command has a caller (caller.h) */
     uint64_t undelivered;     /* commands taken whose `done` has not returned */
@@ -70,6 +75,7 @@ struct skv_client {
     bool querying;
     bool query_starting;
     bool closing;
+    bool stopped; /* closing, and it starts no cleanup either */
 };
 
 /* ---- client_connection.c ---- */
@@ -110,12 +116,15 @@ int client__code(int error);
 /* Completes `routed`, a field-by-field copy of `command`, with its operation and options. If the
  * arguments are invalid it clears the key, so that router_submit returns ERR_INVALID. */
 void client__translate(const struct skv_command *command, struct router_command *routed);
-enum {                         /* how to start a command; any of these, or 0 */
-       CLIENT_WAITS = 1,       /* for room, until the deadline; else there may be none: ERR_BUSY */
-       CLIENT_DEFERS = 64,     /* only queue it: the caller will call client__pump */
-       CLIENT_GROUP_TXN = 128, /* OP_OPTION_GROUP_TXN */
-       CLIENT_OVERDRAFT = 256, /* OP_OPTION_OVERDRAFT */
-       CLIENT_GIVES_WAY = 2    /* router_command.gives_way */
+enum {                          /* how to start a command; any of these, or 0 */
+       CLIENT_WAITS = 1,        /* for room, until the deadline; else there may be none: ERR_BUSY */
+       CLIENT_DEFERS = 64,      /* only queue it: the caller will call client__pump */
+       CLIENT_GROUP_TXN = 128,  /* OP_OPTION_GROUP_TXN */
+       CLIENT_AS_PARTS = 2048,  /* OP_OPTION_AS_PARTS */
+       CLIENT_TWO_PHASE = 4096, /* do not try a group transaction */
+       CLIENT_OUT_OF_ORDER = 8192, /* router_command.is_out_of_order */
+       CLIENT_OVERDRAFT = 256,     /* OP_OPTION_OVERDRAFT */
+       CLIENT_GIVES_WAY = 2        /* router_command.gives_way */
 };
 /* skv_start, but told how. */
 int client__start(struct skv_client *client, const struct skv_command *command, uint32_t manner,
@@ -126,6 +135,14 @@ int client__start(struct skv_client *client, const struct skv_command *command, 
 int client__start_together(struct skv_client *client, const struct skv_command *commands,
                            const struct request_tag *const *tags, uint32_t count, uint32_t manner,
                            skv_done_fn done, void *const *contexts, atomic_uint *started) MUST_USE;
+/* Queues a FINISH, CANCEL or FORGET, even while skv_close waits. Call it from a callback, or pump.
+ * `sent` may be NULL. It runs once the command has left or ended, possibly in parallel with `done`. */
+int client__start_cleanup(struct skv_client *client, const struct skv_command *command,
+                          skv_done_fn sent, skv_done_fn done, void *context);
+
+/* ---- transaction.c ---- */
+/* An OP_TXN_PART for the shard of `key`. It borrows both. */
+struct skv_command client__part_command(struct bytes key, struct bytes part, uint32_t timeout_ms);
 
 /* ---- txn_across.c ---- */
 struct txn_across;
@@ -144,7 +161,11 @@ int client__large_txn_start(struct skv_client *client, const struct skv_command 
                             struct request_id id, uint32_t manner, skv_done_fn done, void *context);
 
 /* ---- group_txn.c ---- */
-/* As client__start for SKV_TXN. The command's key and value must stay valid until `done`. */
+/* As client__start_once for SKV_TXN. ERR_NOT_FOUND: it cannot be a group transaction now. */
+int client__try_group_txn(struct skv_client *client, const struct skv_command *command,
+                          struct request_id id, uint32_t manner, skv_done_fn done, void *context);
+/* As client__start for the Redis gateway's SKV_TXN. A rate limit counts each of its writes, because
+ * they are separate Redis commands. The key and value must stay valid until `done`. */
 int client__start_group_txn(struct skv_client *client, const struct skv_command *command,
                             uint32_t manner, skv_done_fn done, void *context);
 

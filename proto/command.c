@@ -77,7 +77,7 @@ static size_t tag_bytes(enum op_kind kind)
 static uint64_t wire_options(const struct op *op)
 {
     return op->options | (op->request != NULL ? OP_OPTION_REQUEST : 0) |
-           (op->overdraft ? OP_OPTION_OVERDRAFT : 0);
+           (op->overdraft ? OP_OPTION_OVERDRAFT : 0) | (op->as_parts ? OP_OPTION_AS_PARTS : 0);
 }
 
 /* Makes room once and stores the fields there: a client does this for every command. */
@@ -199,6 +199,7 @@ static int read_op(struct reader *reader, struct op *out)
     uint64_t options = 0;
     const uint8_t *request = NULL;
     bool overdraft = false;
+    bool as_parts = false;
     if (!op_is_known(kind)) {
         kind = (enum op_kind)((unsigned)kind ^ OP_KIND_HAS_OPTIONS);
         options = get_varint(reader);
@@ -209,6 +210,10 @@ static int read_op(struct reader *reader, struct op *out)
         if ((options & OP_OPTION_OVERDRAFT) != 0 && op_is(kind, OP_IS_WRITE)) {
             options ^= OP_OPTION_OVERDRAFT;
             overdraft = true;
+        }
+        if (options == (OP_OPTION_GROUP_TXN | OP_OPTION_AS_PARTS)) {
+            options = OP_OPTION_GROUP_TXN;
+            as_parts = true;
         }
         if (((request == NULL && !overdraft) || options != 0) &&
             !options_are_valid(kind, options)) {
@@ -241,6 +246,7 @@ static int read_op(struct reader *reader, struct op *out)
     }
     out->kind = kind;
     out->overdraft = overdraft;
+    out->as_parts = as_parts;
     out->options = options;
     out->request = request;
     out->sequence = sequence;

@@ -41,9 +41,11 @@ enum {
     OP_OPTION_RETURN_TTL = 2, /* GET: the result's value ends with a u64 TTL; 0: none */
     OP_OPTION_V0_3_STEPS = 4, /* TXN, TXN_PART: steps from TXN_PUT_KEEP_TTL on are valid */
     OP_OPTION_REQUEST = 8,    /* any write; block_next clears it and sets op.request */
-    OP_OPTION_GROUP_TXN = 16, /* TXN, instead of V0_3_STEPS: keys may be in any shards of the group */
+    OP_OPTION_GROUP_TXN =
+        16, /* TXN, instead of V0_3_STEPS: keys may be in any shards of the group */
     OP_OPTION_LARGE_TXN = 32, /* TXN_PART, instead of V0_3_STEPS; needs NODE_LEVEL_V0_4 */
     OP_OPTION_OVERDRAFT = 64, /* any write, from NODE_LEVEL_V0_4; becomes op.overdraft */
+    OP_OPTION_AS_PARTS = 128, /* with GROUP_TXN, from NODE_LEVEL_V0_4; becomes op.as_parts */
     OP_OPTION_TTL_SHIFT = 8,  /* PUT, CAS, INCR: the bits from here on are the TTL to set */
     RESULT_TTL_BYTES = 8,
 };
@@ -53,6 +55,7 @@ struct op {
     uint64_t sequence;
     uint32_t shard;
     bool overdraft; /* it is part of a removal, and may add a little to a full quota or disk */
+    bool as_parts;  /* rate limits and request records treat it like a two-phase commit */
     union {
         uint64_t expected_version; /* OP_TAKES_VERSION */
         uint64_t ttl_ms;           /* OP_TAKES_TTL: 1 .. TTL_MS_MAX, from when it is executed */
@@ -91,7 +94,7 @@ static inline uint64_t op_ttl_options(uint64_t ttl_ms, bool keep_ttl)
 
 static inline uint32_t op_level_with(enum op_kind kind, uint64_t options)
 {
-    if ((options & (OP_OPTION_LARGE_TXN | OP_OPTION_OVERDRAFT)) != 0) {
+    if ((options & (OP_OPTION_LARGE_TXN | OP_OPTION_OVERDRAFT | OP_OPTION_AS_PARTS)) != 0) {
         return NODE_LEVEL_V0_4;
     }
     return options != 0 ? NODE_LEVEL_V0_3 : op_level(kind);

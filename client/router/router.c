@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/backoff.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include "proto/shard_hash.h"
 #include <stdlib.h>
@@ -191,6 +192,14 @@ static int check_command(const struct router_command *command)
     return 0;
 }
 
+static bool has_capacity(const struct router *router, size_t bytes)
+{
+    uint32_t count = router->outstanding - router->cleanup_count;
+    uint64_t bytes_max = router->options.outstanding_bytes_max;
+    return count < router->options.outstanding_max &&
+           (count == 0 || bytes <= bytes_max - min_of(router->outstanding_bytes, bytes_max));
+}
+
 int router_submit(struct router *router, const struct router_command *command, uint64_t now_ns)
 {
     int error = check_command(command);
@@ -201,12 +210,7 @@ int router_submit(struct router *router, const struct router_command *command, u
         return ERR_UNAVAILABLE;
     }
     size_t bytes = command->key.size + command->value.size;
-    if (router->outstanding >= router->options.outstanding_max ||
-        (router->outstanding > 0 &&
-         bytes > router->options.outstanding_bytes_max -
-                     (router->outstanding_bytes < router->options.outstanding_bytes_max
-                          ? router->outstanding_bytes
-                          : router->options.outstanding_bytes_max))) {
+    if (!command->is_cleanup && !has_capacity(router, bytes)) {
         return ERR_BUSY;
     }
     uint32_t shard_index = shard_of_key(command->key, router->shard_count);
@@ -229,6 +233,9 @@ int router_submit(struct router *router, const struct router_command *command, u
         .expected_version = command->expected_version,
         .options = command->options,
         .staleness_ms = command->staleness_ms,
+        .is_out_of_order = command->is_out_of_order,
+        .is_cleanup = command->is_cleanup,
+        .sent_context = command->sent_context,
         .submitted_ns = now_ns,
         .deadline_ns = command->deadline_ns,
         .gives_way = command->gives_way,
@@ -246,6 +253,7 @@ int router_submit(struct router *router, const struct router_command *command, u
         router__shard_append(shard, taken);
     }
     router->outstanding++;
+    router->cleanup_count += taken->is_cleanup;
     router->outstanding_bytes += bytes;
     router->stats.commands++;
     timers_set(&router->timers, &taken->timer, taken->deadline_ns);
@@ -262,6 +270,8 @@ void router__end(struct router *router, struct command *command, enum err_outcom
     }
     ASSERT_CMP(router->outstanding, >, 0);
     router->outstanding--;
+    router->cleanup_count -= command->is_cleanup;
+    router__report_sent(router, command);
     router->outstanding_bytes -= (uint64_t)command->key_size + command->value_size;
     command->state = COMMAND_ENDED;
     command->outcome = outcome;

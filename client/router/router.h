@@ -66,6 +66,14 @@ struct router_command {
     /* Ends when it is told BUSY, where others come again: NOT_DONE, or UNKNOWN when a former attempt may yet be
      * executed. */
     bool gives_way;
+    /* Waiting for a lock could deadlock. After a few retries it ends with NOT_DONE and BUSY, unless
+     * an attempt may have executed. */
+    bool is_out_of_order;
+    /* It ends a transaction. The limits on outstanding commands do not apply to it. */
+    bool is_cleanup;
+    /* Not NULL: an additional completion has this context, once the command was put into its first
+     * batch or has ended. */
+    void *sent_context;
     void *context; /* comes back with the completion */
 };
 /* OK: completes later. ERR_INVALID, ERR_TOO_LARGE: never will be taken. ERR_BUSY: too much is

@@ -4,6 +4,7 @@
  *   router_config.c configs and routes: which group owns a shard
  *   router_group.c  groups: which replica leads, when to rest · blocks: what leaves next
  *   router_reply.c  answers, lost connections: what becomes of each command
+ *   router_locks.c  commands that meet or release a lock
  *   router_replicas.c  follower reads and stale reads
  *
  * A command's life:
@@ -86,6 +87,7 @@ struct command {
     uint64_t wake_ns;       /* while HELD */
     uint64_t first_sent_ns; /* by aging_ns; 0: never */
     void *context;
+    void *sent_context;
     struct group *group; /* while QUEUED */
     struct batch *batch; /* while FLYING */
     uint32_t batch_index;
@@ -93,6 +95,8 @@ struct command {
     uint32_t holds;
     uint32_t timeouts; /* attempts that nothing ended but time: a connection that broke says nothing
                           about load */
+    bool is_out_of_order;
+    bool is_cleanup;
     bool maybe_executed;
     bool gives_way;
     bool leader_only; /* a replica batch has failed to answer it */
@@ -198,6 +202,8 @@ struct shard {
     uint64_t number;              /* of the config or route that says so */
     struct command *first, *last; /* outstanding writes */
     uint64_t issued;
+    uint64_t unlocked_batch_id; /* the first batch after the client last released locks here */
+    bool has_blocked_read;      /* since then */
 };
 
 struct reset {
@@ -226,6 +232,7 @@ struct router {
     struct reset *resets;
     uint64_t next_sequence, next_batch_id, next_connection;
     uint32_t outstanding;
+    uint32_t cleanup_count; /* of those */
     uint64_t outstanding_bytes;
     bool any_stale;
     bool wants_config;
@@ -319,6 +326,14 @@ void router__reads_answered(const struct batch *batch, uint64_t now_ns);
 
 /* ---- router_reply.c ---- */
 void router__batch_timed_out(struct router *router, struct batch *batch, uint64_t now_ns);
+
+/* ---- router_locks.c ---- */
+/* Completes the command's sent_context, if it still has one. */
+void router__report_sent(struct router *router, struct command *command);
+/* The command is in no list. False: the caller must hold it; otherwise it has ended or is queued. */
+bool router__lock_met(struct router *router, struct command *command, uint64_t batch_id,
+                      uint64_t now_ns);
+void router__lock_released(struct router *router, uint32_t shard_index, uint64_t now_ns);
 
 /* ---- router_identity.c ---- */
 /* How a config from other controllers relates to the groups that the router knows. */

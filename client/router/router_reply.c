@@ -296,6 +296,10 @@ static void settle_busy(struct router *router, struct settlement *settlement,
                          settlement->now_ns);
         return;
     }
+    if (result->version == RESULT_LOCKED &&
+        router__lock_met(router, command, settlement->batch->id, settlement->now_ns)) {
+        return;
+    }
     if (!settlement->progress || !op_reads(command->kind) || result->version == RESULT_LOCKED) {
         /* A lock is gone sooner than an overload. */
         uint32_t share = result->version == RESULT_LOCKED ? 8 : 1;
@@ -330,6 +334,9 @@ static void settle_one(struct router *router, struct settlement *settlement,
     case ERR_TOO_LARGE:
         command->span = settlement->span;
         end_answered(router, command, result, settlement->owner);
+        if (command->is_cleanup) {
+            router__lock_released(router, command->shard, settlement->now_ns);
+        }
         break;
     case ERR_BUSY:
         settle_busy(router, settlement, command, result);

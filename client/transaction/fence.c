@@ -41,12 +41,8 @@ int client__start_fence(struct skv_client *client, const struct skv_command *com
     }
     struct buf value = {0};
     txn_part_put(&value, &(struct txn_part){.verb = TXN_RESOLVE, .failure = ERR_VERSION_MISMATCH});
-    const struct skv_command resolve = {.op = (enum skv_op)OP_TXN_PART,
-                                        .key = home.data,
-                                        .key_size = home.size,
-                                        .value = value.data,
-                                        .value_size = value.size,
-                                        .timeout_ms = command->timeout_ms};
+    const struct skv_command resolve =
+        client__part_command(home, buf_view(&value), command->timeout_ms);
     const struct request_tag tag = request_tag_of(id, fingerprint);
     const struct request_tag *tags[] = {&tag};
     atomic_uint started;

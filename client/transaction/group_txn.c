@@ -1,11 +1,20 @@
 /* Sends a cross-shard transaction as one command if one group serves all its shards, and falls back
- * to two-phase commit if the group declines it (docs/internals/transactions.md). */
+ * to two-phase commit if the group declines it (docs/internals/transactions.md).
+ *
+ * OP_OPTION_AS_PARTS needs cluster version 0.4, so a client first probes for that with a command
+ * that has no effect. The transaction cannot be the probe: if its first attempt were lost, a refusal
+ * of the retry would leave its outcome unknown. */
 #include "client/client_internal.h"
 
+#include "base/mutant.h"
+#include "base/rng.h"
+#include "client/request_id.h"
+#include "proto/access.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 /* How long the client uses only two-phase commit after each of these events. */
 #define DECLINED_PAUSE_NS    (100 * NS_PER_MS)
@@ -15,27 +24,36 @@
 struct attempt {
     struct skv_client *client;
     struct skv_command command;
-    uint64_t started_ns;
+    struct request_id id;
+    bool as_parts;
+    struct bytes home; /* the first key of the lowest shard, which keeps the record of `id` */
+    uint64_t deadline_ns;
     skv_done_fn done;
     void *context;
+    uint8_t copy[]; /* of the steps, unless they are borrowed */
 };
 
 static bool spans_one_group(const struct router *router, const struct txn_step *steps,
-                            uint32_t count)
+                            uint32_t count, struct bytes *home)
 {
     uint32_t shard_count = router_shard_count(router);
     if (shard_count == 0) {
         return false;
     }
-    uint32_t first = shard_of_key(steps[0].key, shard_count);
-    uint64_t group = router_server_id(router, first);
+    *home = steps[0].key;
+    uint32_t lowest = shard_of_key(steps[0].key, shard_count);
+    uint64_t group = router_server_id(router, lowest);
     bool has_several_shards = false;
     for (uint32_t i = 1; i < count; i++) {
         uint32_t shard = shard_of_key(steps[i].key, shard_count);
         if (router_server_id(router, shard) != group) {
             return false;
         }
-        has_several_shards |= shard != first;
+        has_several_shards |= shard != lowest;
+        if (shard < lowest) {
+            lowest = shard;
+            *home = steps[i].key;
+        }
     }
     return has_several_shards;
 }
@@ -59,7 +77,8 @@ static void pause_if_throttled(struct skv_client *client, uint64_t now_ns)
     }
 }
 
-static bool is_eligible(struct skv_client *client, struct bytes packed, uint64_t now_ns)
+static bool is_eligible(struct skv_client *client, struct bytes packed, uint64_t now_ns,
+                        struct bytes *home)
 {
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     uint32_t count = 0;
@@ -67,58 +86,190 @@ static bool is_eligible(struct skv_client *client, struct bytes packed, uint64_t
     pthread_mutex_lock(&client->mutex);
     pause_if_throttled(client, now_ns);
     eligible = eligible && now_ns >= client->group_txns_resume_ns &&
-               spans_one_group(client->router, steps, count);
+               spans_one_group(client->router, steps, count, home);
     pthread_mutex_unlock(&client->mutex);
     free(steps);
     return eligible;
 }
 
-static void fall_back(struct attempt *attempt, int code)
+/* takes `attempt` */
+static void deliver(struct attempt *attempt, const struct skv_result *result)
+{
+    attempt->done(attempt->context, result);
+    free(attempt);
+}
+
+/* takes `attempt` */
+static void fail(struct attempt *attempt, int code)
+{
+    deliver(attempt, &(struct skv_result){.outcome = SKV_NOT_DONE, .code = code});
+}
+
+/* Sets the command's timeout to what remains of it. */
+static int update_timeout(struct attempt *attempt)
+{
+    uint64_t now_ns = clock_now_ns(attempt->client->clock);
+    if (now_ns + NS_PER_MS > attempt->deadline_ns) {
+        return ERR_TIMEOUT;
+    }
+    attempt->command.timeout_ms = (uint32_t)((attempt->deadline_ns - now_ns) / NS_PER_MS);
+    return 0;
+}
+
+/* takes `attempt` */
+static void fall_back(struct attempt *attempt, const struct skv_result *result)
 {
     struct skv_client *client = attempt->client;
-    uint64_t now_ns = clock_now_ns(client->clock);
     pthread_mutex_lock(&client->mutex);
-    pause_until(client,
-                now_ns + (code == SKV_UNSUPPORTED ? UNSUPPORTED_PAUSE_NS : DECLINED_PAUSE_NS));
+    if (result->code == SKV_UNSUPPORTED && attempt->as_parts) {
+        client->has_seen_v0_4 = false;
+        client->next_probe_ns = clock_now_ns(client->clock) + UNSUPPORTED_PAUSE_NS;
+    } else if (result->code == SKV_UNSUPPORTED) {
+        pause_until(client, clock_now_ns(client->clock) + UNSUPPORTED_PAUSE_NS);
+    } else if (result->code == SKV_INVALID && result->version != RESULT_ID_RECORDED) {
+        pause_until(client, clock_now_ns(client->clock) + DECLINED_PAUSE_NS);
+    }
     pthread_mutex_unlock(&client->mutex);
-    uint64_t spent_ms = (now_ns - attempt->started_ns) / NS_PER_MS;
-    int error = ERR_TIMEOUT;
-    if (spent_ms < attempt->command.timeout_ms) {
-        attempt->command.timeout_ms -= (uint32_t)spent_ms;
-        error = client__start(client, &attempt->command, 0, attempt->done, attempt->context);
+    int error = update_timeout(attempt);
+    if (error == 0) {
+        error = client__start_once(client, &attempt->command, attempt->id, CLIENT_TWO_PHASE,
+                                   attempt->done, attempt->context);
     }
     if (error != 0) {
-        attempt->done(attempt->context,
-                      &(struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)});
+        fail(attempt, result->code == SKV_NO_SPACE ? SKV_NO_SPACE : client__code(error));
+    } else {
+        free(attempt);
     }
+}
+
+/* Two-phase commit limits the appended bytes of each shard separately, and may use the overdraft. */
+static bool may_fit_in_parts(const struct skv_result *result)
+{
+    return result->code == SKV_TOO_LARGE || result->code == SKV_NO_SPACE ||
+           (result->code == SKV_DENIED && result->version == RESULT_QUOTA_FULL);
 }
 
 static void on_result(void *context, const struct skv_result *result)
 {
     struct attempt *attempt = context;
-    if (result->outcome == SKV_NOT_DONE &&
-        (result->code == SKV_INVALID || result->code == SKV_UNSUPPORTED)) {
-        fall_back(attempt, result->code);
+    bool is_declined = result->code == SKV_INVALID || result->code == SKV_UNSUPPORTED ||
+                       (attempt->as_parts && may_fit_in_parts(result));
+    if (result->outcome == SKV_NOT_DONE && is_declined) {
+        fall_back(attempt, result);
     } else {
-        attempt->done(attempt->context, result);
+        deliver(attempt, result);
     }
-    free(attempt);
+}
+
+static int send_txn(struct attempt *attempt, uint32_t manner)
+{
+    struct skv_command command = attempt->command;
+    const struct request_tag tag = request_tag_of(attempt->id, 0);
+    const struct request_tag *tags[] = {request_id_is_set(attempt->id) ? &tag : NULL};
+    if (tags[0] != NULL && !MUTANT(group_txn_recorded_in_first_shard)) {
+        command.key = attempt->home.data;
+        command.key_size = attempt->home.size;
+    }
+    atomic_uint started = 0;
+    manner |= CLIENT_GROUP_TXN | (attempt->as_parts ? CLIENT_AS_PARTS : 0U);
+    return client__start_together(attempt->client, &command, tags, 1, manner, on_result,
+                                  (void *[]){attempt}, &started);
+}
+
+static void on_probe(void *context, const struct skv_result *result)
+{
+    struct attempt *attempt = context;
+    if (result->code == SKV_UNSUPPORTED || result->code == SKV_INVALID) {
+        fall_back(attempt, result);
+        return;
+    }
+    if (result->outcome != SKV_DONE) {
+        fail(attempt, result->code);
+        return;
+    }
+    pthread_mutex_lock(&attempt->client->mutex);
+    attempt->client->has_seen_v0_4 = true;
+    pthread_mutex_unlock(&attempt->client->mutex);
+    int error = update_timeout(attempt);
+    error = error != 0 ? error : send_txn(attempt, 0);
+    if (error != 0) {
+        fail(attempt, client__code(error));
+    }
+}
+
+/* Forgets a transaction that does not exist, with an option of version 0.4. */
+static int send_probe(struct attempt *attempt, uint32_t manner)
+{
+    struct buf value = {0};
+    const struct txn_id id = {{rng_seed_from_system(), rng_seed_from_system()}};
+    txn_part_put(&value, &(struct txn_part){.verb = TXN_FORGET, .id = id});
+    const struct skv_command command =
+        client__part_command(attempt->home, buf_view(&value), attempt->command.timeout_ms);
+    atomic_uint started = 0;
+    int error =
+        client__start_together(attempt->client, &command, NULL, 1, manner | CLIENT_OVERDRAFT,
+                               on_probe, (void *[]){attempt}, &started);
+    buf_deinit(&value);
+    return error;
+}
+
+/* gives. A copy that owns its command's key and value. */
+static struct attempt *copy_attempt(const struct attempt *fields)
+{
+    const struct skv_command *command = &fields->command;
+    struct attempt *attempt = mem_alloc(sizeof(*attempt) + command->value_size + command->key_size);
+    *attempt = *fields;
+    attempt->command.value = memcpy(attempt->copy, command->value, command->value_size);
+    attempt->command.key =
+        memcpy(attempt->copy + command->value_size, command->key, command->key_size);
+    attempt->home.data = attempt->copy + (fields->home.data - (const uint8_t *)command->value);
+    return attempt;
+}
+
+static int start(struct attempt *fields, uint32_t manner)
+{
+    struct skv_client *client = fields->client;
+    const struct skv_command *command = &fields->command;
+    uint64_t now_ns = clock_now_ns(client->clock);
+    pthread_mutex_lock(&client->mutex);
+    bool probes = fields->as_parts && !client->has_seen_v0_4;
+    bool is_unsupported = probes && now_ns < client->next_probe_ns;
+    pthread_mutex_unlock(&client->mutex);
+    if (is_unsupported || !is_eligible(client, bytes_of(command->value, command->value_size),
+                                       now_ns, &fields->home)) {
+        return ERR_NOT_FOUND;
+    }
+    fields->deadline_ns = now_ns + command->timeout_ms * NS_PER_MS;
+    struct attempt *attempt =
+        fields->as_parts ? copy_attempt(fields) : mem_dup(fields, sizeof(*fields));
+    int error = probes ? send_probe(attempt, manner) : send_txn(attempt, manner);
+    if (error != 0) {
+        free(attempt);
+    }
+    return error;
+}
+
+int client__try_group_txn(struct skv_client *client, const struct skv_command *command,
+                          struct request_id id, uint32_t manner, skv_done_fn done, void *context)
+{
+    struct attempt fields = {.client = client,
+                             .command = *command,
+                             .id = id,
+                             .as_parts = true,
+                             .done = done,
+                             .context = context};
+    bool may_try = (manner & (CLIENT_TWO_PHASE | CLIENT_OVERDRAFT)) == 0 && command->key_size > 0 &&
+                   command->key_size <= KEY_BYTES_MAX;
+    return may_try ? start(&fields, manner) : ERR_NOT_FOUND;
 }
 
 int client__start_group_txn(struct skv_client *client, const struct skv_command *command,
                             uint32_t manner, skv_done_fn done, void *context)
 {
-    uint64_t now_ns = clock_now_ns(client->clock);
-    if (!is_eligible(client, bytes_of(command->value, command->value_size), now_ns)) {
-        return client__start(client, command, manner, done, context);
-    }
-    const struct attempt fields = {client, *command, now_ns, done, context};
-    void *attempt = mem_dup(&fields, sizeof(fields));
-    atomic_uint started = 0;
-    int error = client__start_together(client, command, NULL, 1, manner | CLIENT_GROUP_TXN,
-                                       on_result, &attempt, &started);
-    if (error != 0) {
-        free(attempt);
-    }
-    return error;
+    struct attempt fields = {
+        .client = client, .command = *command, .done = done, .context = context};
+    int error = start(&fields, manner);
+    return error != ERR_NOT_FOUND
+               ? error
+               : client__start(client, command, manner | CLIENT_TWO_PHASE, done, context);
 }

@@ -1,5 +1,5 @@
 /* Transactions of the public header: checked and packed, then one command like any other. When their keys turn out to
- * be in several shards, client__start passes them to txn_across.c. Large ones go to large_txn.c. */
+ * be in several shards, client__start passes them to group_txn.c or txn_across.c. Large ones go to large_txn.c. */
 #include "client/client_internal.h"
 
 #include "proto/operations.h"
@@ -88,6 +88,16 @@ static int make_command(const struct skv_step *steps, size_t count, size_t step_
     }
     free(taken);
     return error;
+}
+
+struct skv_command client__part_command(struct bytes key, struct bytes part, uint32_t timeout_ms)
+{
+    return (struct skv_command){.op = (enum skv_op)OP_TXN_PART,
+                                .key = key.data,
+                                .key_size = key.size,
+                                .value = part.data,
+                                .value_size = part.size,
+                                .timeout_ms = timeout_ms};
 }
 
 int skv_txn(struct skv_client *client, const struct skv_step *steps, size_t count, size_t step_size,

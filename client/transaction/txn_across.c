@@ -2,7 +2,7 @@
  *
  *   FORGET at a home that this client does not know yet: can it do this, and which epoch does it have?
  *        |
- *   PREPARE at all others, together --> DECIDE at the home --> FINISH at all others --> told: done --> FORGET at home
+ *   PREPARE at all others, together --> DECIDE at the home --> FINISH sent to all others --> told: done
  *        | a key is locked | refused       | refused  | unknown
  *        v                 v               v          v
  *   one after the other   CANCEL where it was        told: unknown; the shards' leaders bring it to its end
@@ -18,6 +18,10 @@
  *   2. what comes before the shard that was waited for stays prepared, so a transaction has at most as many rounds as
  *      shards, and those that disturb each other by locks that they give back come to an end of that.
  *
+ * The result has the version of the last write, which a participant would assign only at FINISH. So the first attempt
+ * makes that write's shard the home. Its DECIDE is then out of order, and waits only briefly for a lock. After that,
+ * the transaction starts again with the lowest shard as its home. FORGET follows the replies to FINISH (homes.h).
+ *
  * With a request ID, the home decides between the attempts. An attempt that cannot commit gets its
  * result from there with RESOLVE, before it cancels (docs/internals/request-ids.md).
  *
@@ -28,18 +32,18 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/rng.h"
+#include "client/transaction/homes.h"
 #include "client/transaction/overdraft.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
+#include <string.h>
 
-enum {
-    /* Shards that do not answer by then finish later, by their leaders: the caller need not wait for them. */
-    LAST_STEP_MS = 1000,
-    SHARD_MS = 30, /* more of the owner's time for each shard */
-};
+enum { SHARD_MS = 30 }; /* more of the owner's time for each shard */
+/* After a DECIDE has given way, the client keeps to the lock order for so long. */
+#define ORDERED_NS NS_PER_S
 
 struct part { /* one shard's */
     struct txn_across *across;
@@ -59,7 +63,7 @@ struct txn_across {
     void *context;
     uint64_t deadline_ns;
     struct buf packed;  /* the caller's steps; keys are views into it */
-    struct part *parts; /* by falling shard: the last is the home */
+    struct part *parts; /* the participants by falling shard, and then the home */
     uint32_t part_count;
     uint32_t last_write; /* the part that has the last change, */
     bool writes;         /* if there is one */
@@ -73,7 +77,9 @@ struct txn_across {
     uint64_t epoch;           /* of the home */
     bool waiting;             /* this round waits for the locks of one part */
     struct skv_result result; /* what the caller is told */
+    bool gave_way;            /* the next attempt must keep to the lock order */
     atomic_uint left;
+    atomic_uint unsent; /* FINISH commands */
     atomic_bool all_done;
     bool finishing;
     bool told;
@@ -166,6 +172,50 @@ static int split(struct txn_across *across, const struct txn_step *steps, uint32
     return parts_fit(across) ? 0 : ERR_TOO_LARGE;
 }
 
+static void move_last_write(struct txn_across *across, uint32_t to)
+{
+    struct part *parts = across->parts;
+    uint32_t from = across->last_write;
+    const struct part moved = parts[from];
+    if (from < to) {
+        memmove(&parts[from], &parts[from + 1], (to - from) * sizeof(*parts));
+    } else {
+        memmove(&parts[to + 1], &parts[to], (from - to) * sizeof(*parts));
+    }
+    parts[to] = moved;
+    across->last_write = to;
+}
+
+static bool is_out_of_order(const struct txn_across *across)
+{
+    return across->parts[across->part_count - 1].shard >
+           across->parts[across->part_count - 2].shard;
+}
+
+static void restore_order(struct txn_across *across)
+{
+    uint32_t to = 0;
+    while (across->parts[to].shard > across->parts[across->last_write].shard) {
+        to++;
+    }
+    move_last_write(across, to);
+}
+
+/* All attempts of a request must meet at the lowest shard, also those of older clients. */
+static void choose_home(struct txn_across *across)
+{
+    struct skv_client *client = across->client;
+    pthread_mutex_lock(&client->mutex);
+    bool is_contended = clock_now_ns(client->clock) < client->ordered_txns_until_ns;
+    pthread_mutex_unlock(&client->mutex);
+    if (across->writes && !across->has_request && !is_contended) {
+        move_last_write(across, across->part_count - 1);
+        if (!parts_fit(across)) {
+            restore_order(across);
+        }
+    }
+}
+
 static bool is_of_one_shard(const struct txn_step *steps, uint32_t count, uint32_t shard_count)
 {
     uint32_t shard = shard_of_key(steps[0].key, shard_count);
@@ -224,17 +274,6 @@ static uint32_t left_ms(const struct txn_across *across)
                                         : 0;
 }
 
-static struct skv_command command_of(const struct part *part, const struct buf *packed,
-                                     uint32_t timeout_ms)
-{
-    return (struct skv_command){.op = (enum skv_op)OP_TXN_PART,
-                                .key = part->key.data,
-                                .key_size = part->key.size,
-                                .value = packed->data,
-                                .value_size = packed->size,
-                                .timeout_ms = timeout_ms};
-}
-
 static struct part *home_of(struct txn_across *across)
 {
     return &across->parts[across->part_count - 1];
@@ -259,12 +298,23 @@ static int send(struct part *part, const struct txn_part *packed, uint32_t timeo
 {
     struct buf value = {0};
     txn_part_put(&value, packed);
-    struct skv_command command = command_of(part, &value, timeout_ms);
+    struct skv_command command = client__part_command(part->key, buf_view(&value), timeout_ms);
     const struct request_tag *tag = tag_of(part, packed->verb);
     void *context = part;
     atomic_uint started;
     int error = client__start_together(part->across->client, &command, &tag, 1, manner, done,
                                        &context, &started);
+    buf_deinit(&value);
+    return error;
+}
+
+static int send_end(struct part *part, enum txn_verb verb, uint32_t timeout_ms, skv_done_fn sent,
+                    skv_done_fn done)
+{
+    struct buf value = {0};
+    txn_part_put(&value, &(struct txn_part){.verb = verb, .id = part->across->id});
+    struct skv_command command = client__part_command(part->key, buf_view(&value), timeout_ms);
+    int error = client__start_cleanup(part->across->client, &command, sent, done, part);
     buf_deinit(&value);
     return error;
 }
@@ -285,12 +335,6 @@ static void tell(struct txn_across *across)
     }
 }
 
-static void forgotten(void *context, const struct skv_result *result)
-{
-    (void)result; /* when it failed, the home's leader does it again */
-    across_free(((struct part *)context)->across);
-}
-
 static void send_resolve(struct part *part, int failure, uint64_t failed_step, skv_done_fn done)
 {
     struct txn_part packed = {.verb = TXN_RESOLVE, .failure = failure, .failed_step = failed_step};
@@ -301,7 +345,6 @@ static void send_resolve(struct part *part, int failure, uint64_t failed_step, s
     }
 }
 
-/* FORGET is sent first: who is told may close the client at once. */
 static void end(struct txn_across *across)
 {
     if (across->result.outcome == SKV_NOT_DONE && !across->told) {
@@ -312,16 +355,12 @@ static void end(struct txn_across *across)
         across_free(across);
         return;
     }
-    struct txn_part part = {.verb = TXN_FORGET, .id = across->id};
-    bool forget = across->finishing && atomic_load(&across->all_done);
-    struct txn_across last = {.done = across->done,
-                              .context = across->context,
-                              .result = across->result,
-                              .told = across->told};
-    if (!forget || send(home_of(across), &part, LAST_STEP_MS, 0, forgotten) != 0) {
-        across_free(across);
+    if (across->finishing && atomic_load(&across->all_done)) {
+        homes_forget_later(across->client, home_of(across)->shard, home_of(across)->key,
+                           across->id);
     }
-    tell(&last);
+    tell(across);
+    across_free(across);
 }
 
 static void version_resolved(void *context, const struct skv_result *result)
@@ -342,48 +381,70 @@ static void parts_ended(struct txn_across *across)
     }
 }
 
-static void ended(void *context, const struct skv_result *result)
+static bool awaits_version(struct txn_across *across)
 {
-    struct part *part = context;
-    struct txn_across *across = part->across;
-    if (result->outcome != SKV_DONE) {
-        atomic_store(&across->all_done, false);
-    } else if (across->finishing && part == &across->parts[across->last_write]) {
-        across->result.version = result->version;
-    }
+    return across->finishing && across->writes &&
+           &across->parts[across->last_write] != home_of(across);
+}
+
+static void leave_round(struct txn_across *across)
+{
     if (atomic_fetch_sub(&across->left, 1) == 1) {
         parts_ended(across);
     }
 }
 
-/* FINISH or CANCEL where it is prepared; then the caller is told, unless his time is over already. */
-static void end_parts(struct txn_across *across, enum txn_verb verb)
+static void ended(void *context, const struct skv_result *result)
 {
-    struct txn_part part = {
-        .verb = MUTANT(client_aborts_committed_txn) && across->part_count > 2 ? TXN_CANCEL : verb,
-        .id = across->id};
-    uint32_t timeout_ms = left_ms(across);
-    if (timeout_ms == 0) {
+    struct part *part = context;
+    struct txn_across *across = part->across;
+    if (result->outcome != SKV_DONE && !MUTANT(decision_forgotten_before_finish)) {
+        atomic_store(&across->all_done, false);
+    } else if (awaits_version(across) && part == &across->parts[across->last_write]) {
+        across->result.version = result->version;
+    }
+    leave_round(across);
+}
+
+/* The application may exit as soon as it has the result. A FINISH that was still queued would then
+ * leave its keys locked for seconds. */
+static void finish_sent(void *context, const struct skv_result *result)
+{
+    struct txn_across *across = ((struct part *)context)->across;
+    (void)result;
+    if (atomic_fetch_sub(&across->unsent, 1) == 1) {
         tell(across);
     }
-    timeout_ms = timeout_ms == 0 || timeout_ms > LAST_STEP_MS ? LAST_STEP_MS : timeout_ms;
+    leave_round(across);
+}
+
+/* Sends FINISH or CANCEL to the prepared parts. The caller waits for the replies only if it needs a
+ * version from them, or if the transaction has failed. */
+static void end_parts(struct txn_across *across, enum txn_verb verb)
+{
+    uint32_t timeout_ms = left_ms(across);
+    if (timeout_ms == 0 || MUTANT(txn_returns_before_finish_is_sent)) {
+        tell(across);
+    }
+    timeout_ms = timeout_ms == 0 || timeout_ms > TXN_CLEANUP_MS ? TXN_CLEANUP_MS : timeout_ms;
     across->finishing = verb == TXN_FINISH;
+    skv_done_fn sent = across->finishing && !awaits_version(across) ? finish_sent : NULL;
+    unsigned callback_count = sent != NULL ? 2 : 1;
+    verb = MUTANT(client_aborts_committed_txn) && across->part_count > 2 ? TXN_CANCEL : verb;
     atomic_store(&across->all_done, true);
+    atomic_store(&across->unsent, across->part_count - 1);
     atomic_store(&across->left, 1); /* this function */
-    for (uint32_t i = 0; i < across->part_count; i++) {
-        if (!across->parts[i].prepared) {
+    for (struct part *part = across->parts; part < home_of(across); part++) {
+        if (!part->prepared) {
             continue;
         }
-        atomic_fetch_add(&across->left, 1);
-        int error = send(&across->parts[i], &part, timeout_ms, 0, ended);
-        if (error != 0) {
-            struct skv_result result = not_started(error);
-            ended(&across->parts[i], &result);
+        atomic_fetch_add(&across->left, callback_count);
+        if (send_end(part, verb, timeout_ms, sent, ended) != 0) {
+            atomic_store(&across->all_done, false);
+            atomic_fetch_sub(&across->left, callback_count);
         }
     }
-    if (atomic_fetch_sub(&across->left, 1) == 1) {
-        parts_ended(across);
-    }
+    leave_round(across);
 }
 
 /* ---- the result of a request ID ---- */
@@ -415,7 +476,7 @@ static void resolved(void *context, const struct skv_result *result)
 
 /* ---- the beginning ---- */
 
-static int prepare(struct txn_across *across, uint32_t manner);
+static int begin(struct txn_across *across, uint32_t manner);
 
 /* The answer in the words of the whole transaction. `part` is where it comes from. */
 static void refuse(struct txn_across *across, const struct part *part,
@@ -444,37 +505,10 @@ static void go_on(struct txn_across *across, const struct part *part, int error)
     }
 }
 
-/* The epoch is learned before the first shard is prepared: the home relies on it. */
-static void begin(struct txn_across *across, uint64_t epoch)
+static void restart(struct txn_across *across)
 {
-    across->epoch = epoch;
-    across->id = (struct txn_id){{rng_seed_from_system(), rng_seed_from_system()}};
-    for (uint32_t i = 0; i < across->part_count; i++) {
-        across->parts[i].prepared = false;
-    }
-}
-
-/* False: this client has not heard of one. */
-static bool known_epoch(struct txn_across *across, uint64_t *epoch)
-{
-    struct skv_client *client = across->client;
-    pthread_mutex_lock(&client->mutex);
-    uint64_t known = client->txn_epochs == NULL ? 0 : client->txn_epochs[home_of(across)->shard];
-    pthread_mutex_unlock(&client->mutex);
-    *epoch = known - 1;
-    return known != 0;
-}
-
-static void learn_epoch(struct txn_across *across, uint64_t epoch)
-{
-    struct skv_client *client = across->client;
-    pthread_mutex_lock(&client->mutex);
-    if (client->txn_epochs == NULL) {
-        client->txn_epochs =
-            mem_calloc(router_shard_count(client->router), sizeof(*client->txn_epochs));
-    }
-    client->txn_epochs[home_of(across)->shard] = epoch + 1;
-    pthread_mutex_unlock(&client->mutex);
+    const struct part *first = across->parts; /* once it has begun, another thread may free it */
+    go_on(across, first, begin(across, 0));
 }
 
 static void canceled(void *context, const struct skv_result *result)
@@ -482,20 +516,18 @@ static void canceled(void *context, const struct skv_result *result)
     struct txn_across *across = ((struct part *)context)->across;
     (void)result; /* if it failed, it is the leader's */
     if (atomic_fetch_sub(&across->left, 1) == 1) {
-        begin(across, across->epoch);
-        go_on(across, &across->parts[0], prepare(across, 0));
+        restart(across);
     }
 }
 
 /* With another id, so that nothing that is still on its way for the former one can meet this attempt. */
 static void again(struct txn_across *across)
 {
-    struct txn_part part = {.verb = TXN_CANCEL, .id = across->id};
     atomic_store(&across->left, 1); /* this function */
     for (uint32_t i = 0; i < across->part_count; i++) {
         if (across->parts[i].prepared) {
             atomic_fetch_add(&across->left, 1);
-            if (send(&across->parts[i], &part, LAST_STEP_MS, 0, canceled) != 0) {
+            if (send_end(&across->parts[i], TXN_CANCEL, TXN_CLEANUP_MS, NULL, canceled) != 0) {
                 atomic_fetch_sub(&across->left, 1); /* not the last: this function counts */
             }
         }
@@ -519,8 +551,13 @@ static void decided(void *context, const struct skv_result *result)
         send_resolve(home_of(across), 0, 0, resolved);
     } else if (result->code == SKV_NOT_FOUND) {
         /* The home has begun another epoch, since some transaction's owner was gone. */
-        learn_epoch(across, result->version);
-        across->epoch = result->version;
+        homes_learn_epoch(across->client, home->shard, result->version);
+        again(across);
+    } else if (result->code == SKV_BUSY && is_out_of_order(across) && left_ms(across) > 0) {
+        pthread_mutex_lock(&across->client->mutex);
+        across->client->ordered_txns_until_ns = clock_now_ns(across->client->clock) + ORDERED_NS;
+        pthread_mutex_unlock(&across->client->mutex);
+        across->gave_way = true;
         again(across);
     } else {
         refuse(across, home, result);
@@ -540,7 +577,12 @@ static void decide(struct txn_across *across)
                               .keys = buf_view(&keys),
                               .key_count = across->part_count,
                               .steps = buf_view(&home->steps)};
-    int error = send(home, &packed, left_ms(across), across->overdraft, decided);
+    bool gives_way = is_out_of_order(across) && !MUTANT(decide_waits_out_of_order);
+    uint32_t manner = across->overdraft | (gives_way ? CLIENT_OUT_OF_ORDER : 0U);
+    struct skv_client *client = across->client; /* `decided` may free `across` */
+    uint32_t shard = home->shard;
+    int error = send(home, &packed, left_ms(across), manner, decided);
+    homes_forget_now(client, shard);
     buf_deinit(&keys);
     go_on(across, home, error);
 }
@@ -581,7 +623,8 @@ static int ask(struct txn_across *across, uint32_t manner)
             packed.steps = buf_view(&part->steps);
         }
         txn_part_put(&values[count], &packed);
-        commands[count] = command_of(part, &values[count], left_ms(across));
+        commands[count] =
+            client__part_command(part->key, buf_view(&values[count]), left_ms(across));
         part->answer = not_started(ERR_BUSY);
         tags[count] = tag_of(part, part->asked);
         parts[count++] = part;
@@ -671,12 +714,28 @@ static void met(void *context, const struct skv_result *result)
 {
     struct txn_across *across = ((struct part *)context)->across;
     if (result->outcome == SKV_DONE) {
-        learn_epoch(across, result->version);
-        begin(across, result->version);
-        go_on(across, &across->parts[0], prepare(across, 0));
+        homes_learn_epoch(across->client, home_of(across)->shard, result->version);
+        restart(across);
     } else {
         refuse(across, home_of(across), result);
     }
+}
+
+/* Starts an attempt. It has its epoch before the first shard is prepared: the home relies on that. */
+static int begin(struct txn_across *across, uint32_t manner)
+{
+    if (across->gave_way) {
+        restore_order(across);
+    }
+    across->id = (struct txn_id){{rng_seed_from_system(), rng_seed_from_system()}};
+    for (uint32_t i = 0; i < across->part_count; i++) {
+        across->parts[i].prepared = false;
+    }
+    if (homes_epoch(across->client, home_of(across)->shard, &across->epoch)) {
+        return prepare(across, manner);
+    }
+    const struct txn_part nothing = {.verb = TXN_FORGET, .id = across->id};
+    return send(home_of(across), &nothing, left_ms(across), manner, met);
 }
 
 int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner)
@@ -690,12 +749,8 @@ int client__across_start(struct txn_across *across, struct request_id id, uint32
         id.part[0] ^= fingerprint;
         across->version_tag = request_tag_of(id, REQUEST_VERSION_FINGERPRINT);
     }
-    uint64_t epoch = 0;
-    bool known = known_epoch(across, &epoch);
-    begin(across, epoch);
-    struct txn_part nothing = {.verb = TXN_FORGET, .id = across->id};
-    int error = known ? prepare(across, manner)
-                      : send(home_of(across), &nothing, left_ms(across), manner, met);
+    choose_home(across);
+    int error = begin(across, manner);
     if (error != 0) {
         across_free(across);
     }

@@ -61,7 +61,9 @@ set(sim_tests
     sim.ControllersRebuiltAmidAMove sim.ControllersRebuiltWithoutTheDestination sim.ControllersRestoredFromAnOlderSave
     sim.ControllersThatKnowHalf sim.FrozenShardIsTakenBack sim.ShardStaysUntilItIsFetched sim.LostShardsDoNotBeginEmpty
     sim.GroupsWaitForALostOneUntilTold sim.GroupOutlivesItsFounders sim.ReplicasMoveHouse sim.SourceIsReplaced
-    sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone sim.RequestAttemptsRace sim.RequestFailureIsFinal)
+    sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone sim.RequestAttemptsRace sim.RequestFailureIsFinal
+    sim.RequestChangesProtocol sim.TransactionCosts sim.TransactionsInOppositeOrders sim.TransactionLosesFinish
+    sim.GroupTransactions)
 foreach(name ${sim_tests})
     skv_test(${name} default COMMAND sim_suite --test ${name})
 endforeach()

@@ -3,6 +3,9 @@
 
 #include "base/codec.h"
 #include "base/mutant.h"
+#include "proto/shard_hash.h"
+
+#include <stdlib.h>
 
 struct attempt {
     struct kv_machine *machine;
@@ -17,6 +20,9 @@ static uint64_t fingerprint_of(const struct op *op)
 {
     if (op->kind == OP_TXN_PART) {
         return load_u64(op->request + REQUEST_ID_BYTES) | 1U;
+    }
+    if (op->as_parts) {
+        return request_fingerprint(0, op->value) | 1U;
     }
     uint8_t numbers[2 * sizeof(uint64_t)];
     store_u64(numbers, op->expected_version);
@@ -104,15 +110,15 @@ static struct request_id link_id(const struct txn_part *part)
     return (struct request_id){{part->id.part[0], part->id.part[1]}};
 }
 
-static int put_record(const struct attempt *attempt, struct request_record record)
+static int put_record(const struct attempt *attempt, uint32_t shard, struct request_record record)
 {
     struct request_record older;
-    int error = kv__request_find(attempt->machine, attempt->op->shard, record.id, &older);
+    int error = kv__request_find(attempt->machine, shard, record.id, &older);
     if (error != 0 && error != ERR_NOT_FOUND) {
         return error;
     }
     record.expiry_ms = attempt->record.expiry_ms;
-    kv__request_add(attempt->machine, attempt->op->shard, &record, error == 0);
+    kv__request_add(attempt->machine, shard, &record, error == 0);
     return 0;
 }
 
@@ -123,9 +129,10 @@ static int run_prepare(const struct attempt *attempt, const struct txn_part *par
     if (error != 0 || result->error != 0) {
         return error;
     }
-    return put_record(attempt, (struct request_record){.id = link_id(part),
-                                                       .fingerprint = attempt->record.id.part[0],
-                                                       .version = attempt->record.id.part[1]});
+    return put_record(attempt, attempt->op->shard,
+                      (struct request_record){.id = link_id(part),
+                                              .fingerprint = attempt->record.id.part[0],
+                                              .version = attempt->record.id.part[1]});
 }
 
 static int run_finish(const struct attempt *attempt, const struct txn_part *part,
@@ -141,9 +148,47 @@ static int run_finish(const struct attempt *attempt, const struct txn_part *part
     if (error != 0) {
         return error == ERR_NOT_FOUND ? 0 : error;
     }
-    return put_record(attempt, (struct request_record){.id = {{link.fingerprint, link.version}},
-                                                       .fingerprint = REQUEST_VERSION_FINGERPRINT,
-                                                       .version = version});
+    return put_record(attempt, attempt->op->shard,
+                      (struct request_record){.id = {{link.fingerprint, link.version}},
+                                              .fingerprint = REQUEST_VERSION_FINGERPRINT,
+                                              .version = version});
+}
+
+/* The shard that assigned the version of a committed group transaction. */
+static uint32_t last_write_shard(const struct attempt *attempt)
+{
+    struct txn_step *steps = NULL;
+    uint32_t count = 0;
+    int error = txn_read_large(attempt->op->value, &steps, &count);
+    ASSERT(error == 0);
+    uint32_t shard = attempt->op->shard;
+    for (uint32_t i = 0; i < count; i++) {
+        if (txn_step_writes(&steps[i]) && steps[i].kind != TXN_DELETE) {
+            shard = shard_of_key(steps[i].key, attempt->machine->shard_count);
+        }
+    }
+    free(steps);
+    return shard;
+}
+
+/* Leaves the records of a two-phase commit, because another attempt may be one. After INVALID and
+ * TOO_LARGE, the client continues with a two-phase commit, so these are not final. */
+static int run_group_txn(struct attempt *attempt, struct op_result *result)
+{
+    int error = run_decide(attempt, result);
+    if (error == 0 && txn_is_step_failure(result->error) && result->error != ERR_TOO_LARGE &&
+        !MUTANT(group_txn_failure_not_recorded)) {
+        record_result(attempt, result);
+    }
+    if (error != 0 || result->error != 0 || MUTANT(group_txn_version_not_recorded)) {
+        return error;
+    }
+    struct request_record version = {.id = attempt->record.id,
+                                     .fingerprint = REQUEST_VERSION_FINGERPRINT,
+                                     .version = result->version};
+    version.id.part[0] ^= request_fingerprint(0, attempt->op->value);
+    uint32_t shard = last_write_shard(attempt);
+    return shard != attempt->op->shard ? put_record(attempt, shard, version) : 0;
 }
 
 int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_ms, kv_run_fn run,
@@ -157,7 +202,7 @@ int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_
         attempt.record.fingerprint = fingerprint_of(op);
     }
     if (op->kind != OP_TXN_PART) {
-        return run_write(&attempt, result);
+        return op->as_parts ? run_group_txn(&attempt, result) : run_write(&attempt, result);
     }
     struct txn_part part;
     if (txn_part_of(op, &part) != 0 || (op->request == NULL && part.verb != TXN_FINISH)) {

@@ -23,7 +23,8 @@
 #include <string.h>
 
 enum {
-    LARGE_VALUE_BYTES = 32 * 1024, /* reading it again costs more than comparing the keys of all steps */
+    LARGE_VALUE_BYTES =
+        32 * 1024, /* reading it again costs more than comparing the keys of all steps */
     MANY_APPENDS = 8,
 };
 
@@ -36,7 +37,7 @@ struct txn_run {
     uint64_t key_hashes[TXN_STEPS_MAX];
     uint32_t count;
     struct txn_key_state states[TXN_STEPS_MAX]; /* after each step that writes */
-    bool known_to_hold[TXN_STEPS_MAX]; /* conditions that an earlier read has answered */
+    bool known_to_hold[TXN_STEPS_MAX];          /* conditions that an earlier read has answered */
     uint32_t evicted_count; /* the change log cannot keep the changes of so many first steps */
     size_t copied; /* values that are copied to be appended to: all are in memory at once */
     /* A chunk of a large transaction; else NULL: */
@@ -85,7 +86,8 @@ static void hash_keys(struct txn_run *run)
 
 static bool have_same_key(const struct txn_run *run, uint32_t a, uint32_t b)
 {
-    return run->key_hashes[a] == run->key_hashes[b] && bytes_equal(run->steps[a].key, run->steps[b].key);
+    return run->key_hashes[a] == run->key_hashes[b] &&
+           bytes_equal(run->steps[a].key, run->steps[b].key);
 }
 
 static void state_append(struct txn_key_state *state, struct bytes tail)
@@ -337,7 +339,8 @@ static bool may_use_shard(const struct kv_machine *machine, const struct op *op,
         return shard == op->shard;
     }
     const struct shard_record *record = &machine->shards[shard];
-    return kv__serves(machine, record) == 0 && record->noted_from == 0;
+    return (kv__serves(machine, record) == 0 && record->noted_from == 0) ||
+           MUTANT(group_txn_ignores_migration);
 }
 
 /* Sets run->shards. 0, ERR_INVALID for a key of a shard that `op` may not use, or ERR_BUSY: a transaction over several
@@ -350,6 +353,9 @@ static int check_keys(struct txn_run *run, const struct op *op)
         if (!may_use_shard(run->machine, op, run->shards[i])) {
             return ERR_INVALID;
         }
+    }
+    if (MUTANT(group_txn_ignores_locks) && op->options == OP_OPTION_GROUP_TXN) {
+        return 0;
     }
     for (uint32_t i = 0; i < run->count && txns->prepared_count > 0; i++) {
         enum txn_lock lock =
@@ -548,7 +554,8 @@ static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_
         return CHANGE_LOCKED_UNKNOWN;
     }
     uint64_t now_ms = machine->time_ms;
-    uint64_t locked_ms = now_ms > entry->since_ms ? now_ms - entry->since_ms : 1; /* 0: not prepared */
+    uint64_t locked_ms =
+        now_ms > entry->since_ms ? now_ms - entry->since_ms : 1; /* 0: not prepared */
     return locked_ms < UINT32_MAX ? (uint32_t)locked_ms : UINT32_MAX;
 }
 

@@ -20,7 +20,7 @@
  * rest by the shards, so that a group finds something when clients turn to it. */
 static const double SHARED_BY_USE = 0.9;
 
-enum { COUNT_WAIT_MS = 100 }; /* the retry delay of a chunk that waits for a count */
+enum { COUNT_WAIT_MS = 100 };     /* the retry delay of a chunk that waits for a count */
 #define TURN_NS (500 * NS_PER_MS) /* after its count, for the waiting transaction to come back */
 
 /* The large transaction whose turn it is to be judged by a new count. */
@@ -66,6 +66,7 @@ struct quota_gate {
     uint32_t known;        /* the number that `entries` are of */
     uint32_t count;
     struct entry *entries;
+    uint32_t shard_count; /* of the cluster; an upper bound until the first report */
     bool has_users;
     bool has_learned; /* what all groups see; until then a rate is shared by shards */
     bool counting;
@@ -208,6 +209,7 @@ struct quota_gate *quota_gate_create(struct auth *auth)
 {
     struct quota_gate *gate = mem_calloc(1, sizeof(*gate));
     gate->auth = auth;
+    gate->shard_count = SHARD_COUNT_MAX;
     gate->number = auth_quotas_number(auth);
     pthread_mutex_init(&gate->mutex, NULL);
     return gate;
@@ -396,16 +398,42 @@ struct judged {
     char *text;
 };
 
-/* A group transaction counts once for each write, and has already counted once. */
-static void charge_further_writes(struct entry *entry, const struct touched *touched,
-                                  uint64_t now_ns)
+static bool covers(const struct entry *entry, struct bytes key)
+{
+    return entry->quota.user[0] != '\0' || bytes_has_prefix(key, quota_prefix(&entry->quota));
+}
+
+static uint32_t count_writes(const struct entry *entry, const struct touched *touched)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < touched->count; i++) {
-        count += touched->keys[i].kind >= TXN_PUT &&
-                 (entry->quota.user[0] != '\0' ||
-                  bytes_has_prefix(touched->keys[i].key, quota_prefix(&entry->quota)));
+        count += touched->keys[i].kind >= TXN_PUT && covers(entry, touched->keys[i].key);
     }
+    return count;
+}
+
+static uint32_t count_shards(const struct entry *entry, const struct touched *touched,
+                             uint32_t shard_count)
+{
+    uint8_t seen[SHARD_COUNT_MAX / 8] = {0};
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < touched->count; i++) {
+        uint32_t shard = shard_of_key(touched->keys[i].key, shard_count);
+        uint8_t bit = (uint8_t)(1U << shard % 8);
+        if ((seen[shard / 8] & bit) == 0 && covers(entry, touched->keys[i].key)) {
+            seen[shard / 8] |= bit;
+            count++;
+        }
+    }
+    return count;
+}
+
+/* The transaction has already counted once. */
+static void charge_group_txn(const struct quota_gate *gate, struct entry *entry,
+                             const struct touched *touched, uint64_t now_ns)
+{
+    uint32_t count = touched->as_parts ? count_shards(entry, touched, gate->shard_count)
+                                       : count_writes(entry, touched);
     if (count > 1) {
         entry->asked += count - 1;
         entry->done += count - 1;
@@ -486,7 +514,7 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
             }
             bucket_take(&entry->bucket, judged->now_ns);
             if (touched->is_group_txn) {
-                charge_further_writes(entry, touched, judged->now_ns);
+                charge_group_txn(gate, entry, touched, judged->now_ns);
             }
         }
     }
@@ -625,6 +653,7 @@ void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, ui
 {
     *out = (struct quota_uses){0};
     pthread_mutex_lock(&gate->mutex);
+    gate->shard_count = table->shard_count != 0 ? table->shard_count : gate->shard_count;
     refresh(gate);
     double seconds = (double)(now_ns - gate->reported_ns) / (double)NS_PER_S;
     bool is_first = gate->reported_ns == 0 || seconds <= 0;
@@ -692,8 +721,9 @@ void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
 static bool is_due(const struct entry *entry, uint64_t now_ns)
 {
     return entry->quota.bytes > 0 && now_ns >= entry->next_count_ns &&
-           (!entry->is_counted || entry->prepared + entry->chunked > 0 || entry->excess.uncounted_bytes > 0 ||
-            entry->waiting.state == WAITING_FOR_COUNT || entry->waiting.state == WAITING_COUNTING ||
+           (!entry->is_counted || entry->prepared + entry->chunked > 0 ||
+            entry->excess.uncounted_bytes > 0 || entry->waiting.state == WAITING_FOR_COUNT ||
+            entry->waiting.state == WAITING_COUNTING ||
             entry->bytes + entry->written + entry->others_bytes >= entry->quota.bytes ||
             now_ns - entry->counted_ns >= QUOTA_COUNT_MAX_NS);
 }

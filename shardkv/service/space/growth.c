@@ -48,6 +48,7 @@ void touched_init(struct touched *touched, const struct op *op)
     if (op->kind == OP_TXN) {
         touch_steps(touched, op->value);
         touched->is_group_txn = op->options == OP_OPTION_GROUP_TXN;
+        touched->as_parts = op->as_parts;
     } else if (op->kind != OP_TXN_PART) {
         touched->count = 1;
         if (op_is(op->kind, OP_TAKES_VALUE) || op->kind == OP_INCR) {

@@ -29,6 +29,7 @@ struct touched {
     struct touched_key *keys;
     struct touched_key one;
     bool is_group_txn;
+    bool as_parts;
     bool is_chunk;
     struct txn_id id; /* of the chunk */
     bool overdraft;

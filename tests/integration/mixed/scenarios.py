@@ -114,7 +114,7 @@ class Scenarios:
             self.place(shard, source.id)
             db, lease = self.ttls.db, self.ttls.new_lease(shard, 2)
             # The client must know the coordinator shard's epoch, or it would not prepare anything.
-            Write().perform(lambda: db.txn(lease.steps(home)[0], shardkv.then_delete(lease.key + "-other"), timeout=30))
+            Write().perform(lambda: db.txn(lease.steps(home)[-1], shardkv.then_delete(lease.key + "-other"), timeout=30))
 
             def installs() -> int:
                 return sum(server.log.read_text(errors="replace").count(f"shard.installed shard={shard} ")

@@ -171,13 +171,14 @@ class Snapshots(unittest.TestCase):
     def test_acknowledged_transaction_of_a_participant_that_died(self):
         self.move(1, 1)
         self.move(2, 2)
-        keys = [IN_SHARD[1], IN_SHARD[2]]
+        keys = [IN_SHARD[2], IN_SHARD[1]]  # the last write is in the coordinator shard
         self.db.txn(*(shardkv.then_put(key, "old") for key in keys))
+        self.db.get(keys[0])  # waits for FINISH
         with ThreadPoolExecutor(1) as pool:
             with self.cluster.stopped_group():
                 self.cluster.processes["second"].send_signal(signal.SIGCONT)
                 txn = pool.submit(self.db.txn, *(shardkv.then_put(key, "new") for key in keys))
-                harness.wait_until(lambda: self.is_locked(keys[1]), "the participant is prepared")
+                harness.wait_until(lambda: self.is_locked(keys[0]), "the participant is prepared")
                 self.cluster.processes["second"].send_signal(signal.SIGKILL)
             txn.result()
         self.stop_second()

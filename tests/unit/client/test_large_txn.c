@@ -8,8 +8,10 @@
 #include "base/assert.h"
 #include "base/threads/semaphore.h"
 #include "client/batching.h"
+#include "client/client_internal.h"
 #include "client/request_id.h"
 #include "client/shardkv.h"
+#include "proto/access.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 #include "support/fake_cluster.h"
@@ -87,8 +89,9 @@ enum shape {
     LARGE_ONCE, /* with a request ID */
     SMALL,      /* in two shards */
     SMALL_ONCE,
-    GROUP, /* SMALL as one command */
-    FENCE, /* of SMALL_ONCE */
+    GROUP,  /* SMALL as one command of the gateway */
+    PROBED, /* the same of the library */
+    FENCE,  /* of SMALL_ONCE */
 };
 
 /* A command is a letter: Prepare, Decide, Finish, Cancel, forGet, Resolve, Begin, or T for a whole
@@ -146,6 +149,12 @@ static const struct script scripts[] = {
     {GROUP, {{'T', 1, ERR_SESSION_EXPIRED, 0}}, "T", SKV_UNKNOWN, SKV_SESSION_EXPIRED, 0},
     {GROUP, {{'T', 1, ERR_INVALID, 0}}, "TGPD|FG", SKV_DONE, SKV_OK, ANY_VERSION},
     {GROUP, {{'T', 1, ERR_UNSUPPORTED, 0}}, "TGPD|FG", SKV_DONE, SKV_OK, ANY_VERSION},
+    {PROBED, {{'T', 1, 0, 5}}, "GT", SKV_DONE, SKV_OK, 5},
+    {PROBED, {{'G', 1, ERR_UNSUPPORTED, 0}, {'D', 1, 0, 5}}, "GGPD|FG", SKV_DONE, SKV_OK, 5},
+    {PROBED, {{'G', 1, ERR_SESSION_EXPIRED, 0}}, "G", SKV_NOT_DONE, SKV_SESSION_EXPIRED, 0},
+    {PROBED, {{'T', 1, ERR_DENIED, 0}}, "GT", SKV_NOT_DONE, SKV_DENIED, 0},
+    {PROBED, {{'T', 1, ERR_TOO_LARGE, 1}}, "GTGPD|FG", SKV_DONE, SKV_OK, 0},
+    {PROBED, {{'T', 1, ERR_NO_SPACE, RESULT_QUOTA_FULL}}, "GTGPD|FG", SKV_DONE, SKV_OK, 0},
     {FENCE, {{'R', 1, ERR_VERSION_MISMATCH, 0}}, "R", SKV_NOT_DONE, SKV_VERSION_MISMATCH, 0},
 };
 /* clang-format on */
@@ -228,10 +237,13 @@ static int start(struct skv_client *client, enum shape shape, const struct skv_c
     switch (shape) {
     case LARGE:
     case SMALL:
-        return client__start_once(client, command, (struct request_id){0}, 0, keep_result, NULL);
+        return client__start_once(client, command, (struct request_id){0}, CLIENT_TWO_PHASE,
+                                  keep_result, NULL);
     case LARGE_ONCE:
     case SMALL_ONCE:
-        return client__start_once(client, command, id, 0, keep_result, NULL);
+        return client__start_once(client, command, id, CLIENT_TWO_PHASE, keep_result, NULL);
+    case PROBED:
+        return skv_start(client, command, keep_result, NULL);
     case GROUP:
         return client_start_deferred(client, command, 1, keep_result, (void *[]){NULL}, &started);
     case FENCE:

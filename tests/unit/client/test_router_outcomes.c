@@ -3,6 +3,7 @@
 #include "router_fixture.h"
 
 #include "proto/access.h"
+#include "proto/transaction.h"
 
 static void test_connection_lost_retries_under_the_same_sequence(void **state)
 {
@@ -441,6 +442,99 @@ static void test_over_a_quota_until_the_deadline_says_so(void **state)
     fixture_end(&fixture);
 }
 
+/* ---- locks ---- */
+
+static void submit_part(struct fixture *fixture, struct router_command command)
+{
+    command.kind = OP_TXN_PART;
+    command.key = bytes_of_string(key_of(0, 0));
+    command.deadline_ns = fixture->now_ns + 5 * NS_PER_S;
+    command.context = (void *)(uintptr_t)++fixture->tag;
+    assert_int_equal(router_submit(fixture->router, &command, fixture->now_ns), 0);
+}
+
+static void test_get_behind_own_lock_is_retried_without_backoff(void **state)
+{
+    (void)state;
+    for (int finish_is_first = 0; finish_is_first < 2; finish_is_first++) {
+        struct fixture fixture = fixture_make();
+        struct flight finish;
+        struct flight get;
+        submit_part(&fixture, (struct router_command){.is_cleanup = true});
+        take(&fixture, &finish);
+        submit(&fixture, OP_GET, 0);
+        take(&fixture, &get);
+        if (finish_is_first) {
+            answer_all(&fixture, &finish, 0);
+            answer_first(&fixture, &get, ERR_BUSY, RESULT_LOCKED);
+        } else {
+            answer_first(&fixture, &get, ERR_BUSY, RESULT_LOCKED);
+            take_none(&fixture);
+            answer_all(&fixture, &finish, 0);
+        }
+        expect_completion(&fixture, 1, OUTCOME_DONE, 0);
+        take(&fixture, &get);
+        answer_first(&fixture, &get, ERR_BUSY, RESULT_LOCKED); /* another client's lock */
+        take_none(&fixture);
+        advance(&fixture, 10 * MS);
+        take(&fixture, &get);
+        answer_all(&fixture, &get, 0);
+        expect_completion(&fixture, 2, OUTCOME_DONE, 0);
+        fixture_end(&fixture);
+    }
+}
+
+static void test_cleanup_needs_no_capacity_and_reports_when_it_leaves(void **state)
+{
+    (void)state;
+    struct router_options options = router_options_default();
+    options.outstanding_max = 1;
+    struct fixture fixture = fixture_make_with(options);
+    struct flight flight;
+    submit(&fixture, OP_PUT, 0);
+    take(&fixture, &flight);
+    submit_part(&fixture, (struct router_command){.is_cleanup = true, .sent_context = &fixture});
+    answer_all(&fixture, &flight, 0);
+    expect_completion(&fixture, 1, OUTCOME_DONE, 0);
+    expect_no_completion(&fixture);
+    take(&fixture, &flight);
+    expect_completion(&fixture, (uintptr_t)&fixture, OUTCOME_UNKNOWN, 0);
+    submit(&fixture, OP_PUT, 0);
+    answer_all(&fixture, &flight, 0);
+    expect_completion(&fixture, 2, OUTCOME_DONE, 0);
+    take(&fixture, &flight);
+    answer_all(&fixture, &flight, 0);
+    expect_completion(&fixture, 3, OUTCOME_DONE, 0);
+    fixture_end(&fixture);
+}
+
+static void test_out_of_order_command_gives_way_unless_it_may_have_executed(void **state)
+{
+    (void)state;
+    for (int is_lost = 0; is_lost < 2; is_lost++) {
+        struct fixture fixture = fixture_make();
+        struct flight flight;
+        submit_part(&fixture, (struct router_command){.is_out_of_order = true});
+        if (is_lost) {
+            take(&fixture, &flight);
+            router_connection_lost(fixture.router, flight.batch.connection, fixture.now_ns);
+            flight_end(&flight);
+        }
+        for (int i = 0; i < 3; i++) {
+            take(&fixture, &flight);
+            answer_first(&fixture, &flight, ERR_BUSY, RESULT_LOCKED);
+            advance(&fixture, 10 * MS);
+        }
+        if (is_lost) {
+            take(&fixture, &flight);
+            answer_all(&fixture, &flight, 0);
+        }
+        expect_completion(&fixture, 1, is_lost ? OUTCOME_DONE : OUTCOME_NOT_DONE,
+                          is_lost ? 0 : ERR_BUSY);
+        fixture_end(&fixture);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -462,6 +556,9 @@ int main(void)
         cmocka_unit_test(test_full_quota_ends_a_command_at_once),
         cmocka_unit_test(test_over_a_quota_waits_as_long_as_it_is_told),
         cmocka_unit_test(test_over_a_quota_until_the_deadline_says_so),
+        cmocka_unit_test(test_get_behind_own_lock_is_retried_without_backoff),
+        cmocka_unit_test(test_cleanup_needs_no_capacity_and_reports_when_it_leaves),
+        cmocka_unit_test(test_out_of_order_command_gives_way_unless_it_may_have_executed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -19,7 +19,7 @@ OPENING_BALANCE = 1000
 ACCOUNTS = [key_in(shard, PREFIX, f"account{i}") for shard in range(SHARD_COUNT) for i in range(2)]
 TOTAL = OPENING_BALANCE * len(ACCOUNTS[::2])
 # Scripted faults have a teller and accounts of their own, so that no other transfer conflicts with theirs.
-# That teller is in shard 0, which makes shard 0 the coordinator of its transactions.
+# That teller is in shard 0 and is written last, which makes shard 0 the coordinator of its transactions.
 SCRIPT_TELLER = 0
 TELLERS = [key_in(shard, PREFIX, "teller") for shard in (0, 3, 6)]
 SCRIPT_ACCOUNTS = [[key_in(shard, PREFIX, f"reserved{i}") for i in range(2)] for shard in range(SHARD_COUNT)]
@@ -58,9 +58,9 @@ class Bank(Workload):
         self.transfers[teller].append(write)
         return write, [
             *(shardkv.if_version(key, row.version if row else 0) for key, row in zip(keys, rows)),
-            shardkv.then_put(keys[0], f"{balance_of(rows[0]) + fee} {number}"),
             shardkv.then_delete(source) if close else shardkv.then_put(source, str(balance_of(rows[1]) - amount)),
             shardkv.then_put(target, str(balance_of(rows[2]) + amount - fee)),
+            shardkv.then_put(keys[0], f"{balance_of(rows[0]) + fee} {number}"),
         ]
 
     def step(self, rng: random.Random, thread: int) -> bool:

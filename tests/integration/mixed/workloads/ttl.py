@@ -32,8 +32,8 @@ class Lease:
 
     def steps(self, coordinator_shard: int) -> list[shardkv._txn.Step]:
         """A cross-shard transaction that builds the value from a put with a TTL and an append."""
-        return [shardkv.then_put(key_in(coordinator_shard, PREFIX, "last"), self.key),
-                shardkv.then_put(self.key, "put;", ttl=self.ttl_s), shardkv.then_append(self.key, "appended;")]
+        return [shardkv.then_put(self.key, "put;", ttl=self.ttl_s), shardkv.then_append(self.key, "appended;"),
+                shardkv.then_put(key_in(coordinator_shard, PREFIX, "last"), self.key)]
 
 
 class Ttls(Workload):

@@ -2,11 +2,12 @@
  * one, leaders that crash and shards that move at every moment of one. Thread: one. */
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/bank.h"
-#include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/sometimes.h"
+#include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/suites/suite.h"
 
 #include "base/assert.h"
+#include "proto/shard_hash.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -61,11 +62,14 @@ static bool has_answer(void *context)
     return ((struct answer *)context)->ended;
 }
 
+/* Keys "0" and "1" start in different groups, so that they need two-phase commit. */
 static struct shard_test *open_groups(bool unreliable)
 {
     struct shard_test *test = shard_test_open(&(struct shard_test_options){
         .snapshots = sim_between(0, 1) == 0, .unreliable = unreliable});
     (void)cluster_join(test->cluster, (const uint64_t[]){100, 101}, 2);
+    (void)cluster_move(test->cluster, shard_of_key(bytes_of_string("0"), SHARD_TEST_SHARDS), 100);
+    (void)cluster_move(test->cluster, shard_of_key(bytes_of_string("1"), SHARD_TEST_SHARDS), 101);
     cluster_wait_settled(test->cluster, SETTLE_NS);
     return test;
 }
@@ -305,6 +309,7 @@ static void begin_puts(struct clerk *clerk, uint64_t keys, bool backward, struct
 static uint64_t time_of_puts(struct clerk *clerk, uint64_t keys)
 {
     struct answer answer;
+    sim_run(50 * SIM_MS); /* the previous transaction's FINISH and FORGET */
     uint64_t begun_ns = sim_now_ns();
     begin_puts(clerk, keys, false, &answer);
     bool ended = sim_run_until(SETTLE_NS, has_answer, &answer);
@@ -338,6 +343,7 @@ static void crowd(void)
         }
         SIM_CHECK_CMP(sim_now_ns() - begun_ns, <, 2000 * SIM_MS);
     }
+    sim_run(SIM_S); /* after contention, a client may need a third round */
     for (uint32_t round = 0; round < CROWD_ROUNDS; round++) {
         uint64_t took_ns = time_of_puts(&clerks[0], 3);
         few_ns = took_ns < few_ns ? took_ns : few_ns;
@@ -464,6 +470,169 @@ static void among_others(void)
     shard_test_close(test);
 }
 
+/* ---- group transactions, and returning before FINISH ---- */
+
+enum { NEAR = 0, NEIGHBOR = 1, FAR = 2 }; /* shards and their keys; only FAR is in group 101 */
+
+static struct shard_test *open_placed(void)
+{
+    struct shard_test *test = open_groups(false);
+    for (uint32_t shard = 0; shard < SHARD_TEST_SHARDS; shard++) {
+        (void)cluster_move(test->cluster, shard, shard == FAR ? 101 : 100);
+    }
+    cluster_wait_settled(test->cluster, SETTLE_NS);
+    return test;
+}
+
+static struct skv_step step_in(uint32_t shard, enum skv_step_kind kind, const char *value)
+{
+    static char keys[KEYS][SIM_NAME_BYTES_MAX];
+    clerk_key_in_shard(shard, SHARD_TEST_SHARDS, 1, keys[shard]);
+    return (struct skv_step){kind, keys[shard], strlen(keys[shard]), value, strlen(value), 0};
+}
+
+static struct skv_result await(struct answer *answer)
+{
+    bool ended = sim_run_until(SETTLE_NS, has_answer, answer);
+    SIM_CHECK(ended);
+    return answer->result;
+}
+
+struct pair {
+    struct clerk *clerk;
+    uint32_t shards[2];
+    struct answer answer;
+    struct skv_stats stats; /* when it returned */
+};
+
+static void pair_returned(void *context, const struct skv_result *result)
+{
+    struct pair *pair = context;
+    SIM_CHECK_EQ(result->code, SKV_OK);
+    skv_stats(pair->clerk->client, &pair->stats);
+    take_answer(&pair->answer, result);
+}
+
+static void begin_pair(struct pair *pair, const char *value)
+{
+    const struct skv_step steps[] = {step_in(pair->shards[0], SKV_THEN_PUT, value),
+                                     step_in(pair->shards[1], SKV_THEN_PUT, value)};
+    pair->answer.ended = false;
+    begin_txn(pair->clerk, steps, 2, pair_returned, pair);
+}
+
+static struct kv_machine *machine_of(struct shard_test *test, uint32_t shard)
+{
+    return server_machine(group_wait_leader(shard_test_group(test, shard == FAR ? 101 : 100)));
+}
+
+static void check_cost(struct shard_test *test, struct pair pair, uint64_t batch_count)
+{
+    struct skv_stats before;
+    begin_pair(&pair, "learns the leaders, their version and the epoch");
+    (void)await(&pair.answer);
+    sim_run(SIM_S);
+    skv_stats(pair.clerk->client, &before);
+    for (uint32_t i = 1; i <= ROUNDS; i++) {
+        begin_pair(&pair, "v");
+        (void)await(&pair.answer);
+        SIM_CHECK_EQ(pair.stats.batches - before.batches, i * batch_count);
+        SIM_CHECK_EQ(kv_machine_has_prepared(machine_of(test, pair.shards[0]), pair.shards[0]),
+                     batch_count > 1);
+    }
+    struct skv_step check = step_in(pair.shards[1], SKV_IF_VERSION, "");
+    struct answer answer = {0};
+    check.version = pair.answer.result.version;
+    begin_txn(&test->clerk, &check, 1, take_answer, &answer);
+    SIM_CHECK_EQ(await(&answer).code, SKV_OK);
+}
+
+/* Across groups, a transaction returns when FINISH is sent but not applied. FORGET needs no batch. */
+static void costs(void)
+{
+    struct shard_test *test = open_placed();
+    struct clerk clerk;
+    clerk_open(&clerk, test->cluster, NULL);
+    struct pair last = {.clerk = &clerk, .shards = {NEAR, FAR}};
+    check_cost(test, (struct pair){.clerk = &clerk, .shards = {NEAR, NEIGHBOR}}, 1);
+    check_cost(test, (struct pair){.clerk = &clerk, .shards = {FAR, NEAR}}, 3);
+    check_cost(test, last, 3);
+    begin_pair(&last, "v");
+    (void)await(&last.answer);
+    clerk_close(&clerk);
+    static struct kv_due_txns due;
+    SIM_CHECK(
+        !kv_machine_txns_due(machine_of(test, NEAR), 0, &due)); /* no lock or decision is left */
+    SIM_CHECK(!kv_machine_txns_due(machine_of(test, FAR), 0, &due));
+    shard_test_close(test);
+}
+
+/* Each locks the key that the other's DECIDE needs. */
+static void opposite_orders(void)
+{
+    struct shard_test *test = open_placed();
+    struct pair pairs[] = {{.clerk = &test->clerk, .shards = {NEAR, FAR}},
+                           {.clerk = &test->clerk, .shards = {FAR, NEAR}}};
+    for (uint32_t round = 0; round < KEYS; round++) {
+        begin_pair(&pairs[0], "a");
+        begin_pair(&pairs[1], "b");
+        sim_run(1500 * SIM_MS); /* less than the leaders need to break a deadlock */
+        SIM_CHECK(pairs[0].answer.ended && pairs[1].answer.ended);
+    }
+    shard_test_close(test);
+}
+
+static bool near_is_prepared(void *test)
+{
+    return kv_machine_has_prepared(machine_of(test, NEAR), NEAR);
+}
+
+/* FINISH never arrives. A group transaction that begins after the result must still see the write. */
+static void finish_is_lost(void)
+{
+    struct shard_test *test = open_placed();
+    struct clerk owner;
+    clerk_open(&owner, test->cluster, NULL);
+    struct pair pair = {.clerk = &owner, .shards = {NEAR, FAR}};
+    begin_pair(&pair, "acknowledged");
+    SIM_CHECK(sim_run_until(SETTLE_NS, near_is_prepared, test));
+    const struct group *participant = shard_test_group(test, 100);
+    for (uint32_t i = 0; i < participant->server_count; i++) {
+        sim_cut(owner.host, participant->servers[i].host, true);
+    }
+    (void)await(&pair.answer);
+    const struct skv_step steps[] = {step_in(NEAR, SKV_IF_VALUE, "acknowledged"),
+                                     step_in(NEIGHBOR, SKV_THEN_PUT, "v")};
+    struct answer answer = {0};
+    begin_txn(&test->clerk, steps, 2, take_answer, &answer);
+    SIM_CHECK_EQ(await(&answer).code, SKV_OK);
+    clerk_close(&owner);
+    shard_test_close(test);
+}
+
+/* Most transfers are group transactions. Each account leaves the group and returns. */
+static void bank_in_one_group(void)
+{
+    struct shard_test *test = open_placed();
+    struct bank bank;
+    bank_open(&bank, test->cluster, (uint32_t)sim_between(500, 5000), true);
+    for (uint32_t i = 0; i < 2 * SHARD_TEST_SHARDS; i++) {
+        /* Without the controllers, the client learns of a migration only from the group. */
+        const struct group *controllers = &test->cluster->controllers;
+        for (uint32_t k = 0; k < controllers->server_count; k++) {
+            sim_cut_both(bank.clerk.host, controllers->servers[k].host, i % 2 == 0);
+        }
+        (void)cluster_move(test->cluster, i / 2, i % 2 == 0 ? 101 : 100);
+        sim_run(sim_between(300, 1500) * SIM_MS);
+        if (sim_between(0, 4) == 0) {
+            disturb(test);
+        }
+    }
+    bank_stop(&bank);
+    bank_close(&bank, SETTLE_NS);
+    shard_test_close(test);
+}
+
 struct suite_list suite_across(void)
 {
     static const struct suite_test tests[] = {
@@ -476,6 +645,10 @@ struct suite_list suite_across(void)
          .seeds = 3,
          .searched = true},
         {.name = "sim.TransactionsTogether", .run = crowd, .seeds = 3, .searched = true},
+        {.name = "sim.TransactionCosts", .run = costs},
+        {.name = "sim.TransactionsInOppositeOrders", .run = opposite_orders, .searched = true},
+        {.name = "sim.TransactionLosesFinish", .run = finish_is_lost, .searched = true},
+        {.name = "sim.GroupTransactions", .run = bank_in_one_group, .seeds = 2, .searched = true},
         {.name = "sim.NoWriteSkew", .run = no_write_skew, .seeds = 5, .searched = true},
         {.name = "sim.TransactionsAmongOthers", .run = among_others, .seeds = 5, .searched = true},
     };

@@ -280,11 +280,11 @@ static void migrate_prepared(struct shard_test *test, uint64_t from, uint32_t mo
     move_and_wait(test, 1, from);
     cluster_wait_settled(test->cluster, SETTLE_NS);
     const struct skv_step steps[] = {
-        {SKV_THEN_PUT, home, strlen(home), "1", 1, 0},
         {SKV_THEN_PUT_TTL, lease, strlen(lease), "put;", 4, 3000},
         {SKV_THEN_APPEND, lease, strlen(lease), "appended;", 9, 0},
+        {SKV_THEN_PUT, home, strlen(home), "1", 1, 0},
     };
-    const struct skv_step first[] = {steps[0], {SKV_THEN_DELETE, lease, strlen(lease), NULL, 0, 0}};
+    const struct skv_step first[] = {steps[2], {SKV_THEN_DELETE, lease, strlen(lease), NULL, 0, 0}};
     struct txn_answer answer;
     start_txn(&test->clerk, first, 2, &answer); /* the client learns the coordinator's epoch */
     finish_txn(&answer);

@@ -249,10 +249,43 @@ static void records_migrate_and_expire(void)
     shard_test_close(test);
 }
 
+static void place_others(struct shard_test *test, uint64_t group)
+{
+    for (uint32_t shard = 1; shard < KEYS; shard++) {
+        (void)cluster_move(test->cluster, shard, group);
+    }
+    cluster_wait_settled(test->cluster, SETTLE_NS);
+}
+
+/* One attempt is a group transaction, and the other a two-phase commit, in both orders. */
+static void attempts_change_protocol(void)
+{
+    char keys[KEYS][SIM_NAME_BYTES_MAX];
+    struct shard_test *test = open_groups(keys);
+    const struct txn_step appends[] = {step_of(TXN_APPEND, keys[1], "x"),
+                                       step_of(TXN_APPEND, keys[0], "x"),
+                                       step_of(TXN_APPEND, keys[2], "x")};
+    for (uint32_t i = 0; i < 2; i++) {
+        const char *value = i == 0 ? "x" : "xx";
+        const struct txn_step early[] = {appends[1], step_of(TXN_IF_VALUE, keys[1], value)};
+        for (uint32_t attempt = 0; attempt < 2; attempt++) {
+            place_others(test, 100 + (i ^ attempt));
+            struct skv_result failed = run(&test->clerk, 2 * i, early, 2);
+            SIM_CHECK_EQ(failed.code, SKV_VERSION_MISMATCH);
+            SIM_CHECK_EQ(failed.version, 1);
+            uint64_t version = run(&test->clerk, 2 * i + 1, appends, KEYS).version;
+            SIM_CHECK_EQ(version, version_of(&test->clerk, keys[2]));
+            clerk_check(&test->clerk, keys[0], value);
+        }
+    }
+    shard_test_close(test);
+}
+
 struct suite_list suite_requests(void)
 {
     static const struct suite_test tests[] = {
         {.name = "sim.RequestAttemptsRace", .run = attempts_race, .seeds = 3, .searched = true},
+        {.name = "sim.RequestChangesProtocol", .run = attempts_change_protocol, .seeds = 1},
         {.name = "sim.RequestFailureIsFinal", .run = failure_is_final, .seeds = 1},
         {.name = "sim.RequestsMigrateAndExpire", .run = records_migrate_and_expire, .seeds = 1},
     };

@@ -1,7 +1,7 @@
 /* Quotas at groups' leaders: whom they concern, what is refused and how, how groups share a rate,
  * and when bytes are counted. By a clock of the test's own. */
-#include "support/keywords.h"
 #include "support/base_test.h"
+#include "support/keywords.h"
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
@@ -176,6 +176,28 @@ static void test_group_transaction_counts_once_for_each_write(void **state)
     assert_int_equal(ask(fixture, 0, NULL, op, 2), 1);
     fixture->now_ns += 1100 * NS_PER_MS;
     assert_int_equal(put(fixture, "a/1", 100), 90);
+    buf_deinit(&packed);
+}
+
+static void test_group_transaction_as_parts_counts_once_for_each_shard(void **state)
+{
+    struct fixture *fixture = *state;
+    const char *const keys[] = {"a/{x}1", "a/{x}2", "a/{y}1", "b/{z}1"};
+    struct txn_step steps[40];
+    for (size_t i = 0; i < 40; i++) {
+        steps[i] = (struct txn_step){.kind = i % 4 == 2 ? TXN_IF_PRESENT : TXN_DELETE,
+                                     .key = bytes_of_string(keys[i % 4])};
+    }
+    struct buf packed = {0};
+    txn_put(&packed, steps, 40);
+    const struct op op = {.kind = OP_TXN,
+                          .options = OP_OPTION_GROUP_TXN,
+                          .as_parts = true,
+                          .key = steps[0].key,
+                          .value = buf_view(&packed)};
+    set_quota(fixture, "", "a/", 100, 0);
+    assert_int_equal(ask(fixture, 0, NULL, op, 1), 0);
+    assert_int_equal(put(fixture, "a/1", 100), 2);
     buf_deinit(&packed);
 }
 
@@ -553,6 +575,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_a_rate_bounds_its_prefix_alone_and_says_when_to_come_back),
         TEST(test_group_transaction_counts_once_for_each_write),
+        TEST(test_group_transaction_as_parts_counts_once_for_each_shard),
         TEST(test_a_transaction_is_bounded_by_each_of_its_keys_until_it_is_decided),
         TEST(test_over_its_bytes_nothing_grows_and_the_rest_goes_on),
         TEST(test_between_two_counts_only_what_is_new_fills_a_quota),
