@@ -28,7 +28,8 @@ class Workloads:
 
     def load(self, keys):
         if self.loaded_keys < keys:
-            self.output(f"{self.bin}/shardkv-bench", *self.deployment.bench_flags, f"--keys={keys}", "--preload-only", "--timeout=60s")
+            self.output(f"{self.bin}/shardkv-bench", *self.deployment.bench_flags, f"--keys={keys}", "--preload-only", "--timeout=60s",
+                        "--outstanding=1000")
             self.loaded_keys = keys
 
     def bench(self, kind, in_flight, *flags, keys=KEYS):
