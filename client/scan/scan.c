@@ -279,6 +279,9 @@ static void ask_all(struct skv_scan *scan, uint64_t now_ns)
     if (scan->consistent && (scan->snapshot == NULL || scan->failure != 0)) {
         return;
     }
+    if (scan->phase == BY_GROUP && scan_groups_is_short(scan->groups)) {
+        scan_merge_stop_prefetching(scan->merge);
+    }
     while (scan->phase != LEAVING_GROUPS && may_fetch(scan) &&
            scan_merge_next_fetch(scan->merge, now_ns, &fetch)) {
         int error = ask(scan, &fetch, now_ns);

@@ -20,6 +20,7 @@ enum {
 struct group_lane {
     uint64_t group;
     uint32_t first_shard;
+    uint32_t shard_count;
     uint32_t page_count;
     uint8_t *shards; /* bitmap */
 };
@@ -35,7 +36,7 @@ struct scan_groups {
     uint32_t shard_count;
     uint32_t changed_count;
     size_t bitmap_bytes;
-    bool limit_fits;
+    uint32_t limit; /* of the scan, if it fits into one page; else 0 */
 };
 
 static struct group_lane *find_or_add(struct scan_groups *groups, uint64_t group, uint32_t shard)
@@ -56,10 +57,12 @@ struct scan_groups *scan_groups_create(const uint64_t *owners, uint32_t shard_co
     struct scan_groups *groups = mem_calloc(1, sizeof(*groups));
     groups->shard_count = shard_count;
     groups->bitmap_bytes = ((size_t)shard_count + 7) / 8;
-    groups->limit_fits = limit != 0 && limit <= SCAN_ROWS_MAX;
+    groups->limit = limit <= SCAN_ROWS_MAX ? (uint32_t)limit : 0;
     uint32_t shard = 0;
     for (; shard < shard_count && owners[shard] != 0; shard++) {
-        find_or_add(groups, owners[shard], shard)->shards[shard / 8] |= (uint8_t)(1U << shard % 8);
+        struct group_lane *lane = find_or_add(groups, owners[shard], shard);
+        lane->shards[shard / 8] |= (uint8_t)(1U << shard % 8);
+        lane->shard_count++;
     }
     if (shard < shard_count || groups->lanes.count == shard_count) {
         scan_groups_destroy(groups);
@@ -87,14 +90,34 @@ uint32_t scan_groups_lane_count(const struct scan_groups *groups)
     return (uint32_t)groups->lanes.count;
 }
 
+bool scan_groups_is_short(const struct scan_groups *groups)
+{
+    return groups != NULL && groups->limit != 0;
+}
+
+/* Hashing spreads keys evenly, so a group rarely exceeds its share by three standard deviations. */
+static uint32_t likely_rows_max(const struct scan_groups *groups, const struct group_lane *lane)
+{
+    uint32_t share = groups->limit * lane->shard_count / groups->shard_count + 1;
+    uint32_t margin = 0;
+    while (margin * margin < 9 * share) {
+        margin++;
+    }
+    return share + margin;
+}
+
 bool scan_groups_plan(struct scan_groups *groups, uint32_t lane, struct msg_scan_request *request)
 {
     struct group_lane *planned = &groups->lanes.items[lane];
     if (planned->page_count == PAGES_MAX) {
         return false;
     }
-    uint32_t rows = planned->page_count++ == 0 ? FIRST_PAGE_ROWS : LATER_PAGE_ROWS;
-    if (!groups->limit_fits && request->rows_max > rows) {
+    bool is_first = planned->page_count++ == 0;
+    uint32_t rows = is_first ? FIRST_PAGE_ROWS : LATER_PAGE_ROWS;
+    if (scan_groups_is_short(groups)) {
+        rows = is_first ? likely_rows_max(groups, planned) : groups->limit;
+    }
+    if (request->rows_max > rows) {
         request->rows_max = rows;
     }
     request->shard = planned->first_shard;

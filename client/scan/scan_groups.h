@@ -18,6 +18,8 @@ struct scan_groups *scan_groups_create(const uint64_t *owners, uint32_t shard_co
                                        uint64_t limit);
 void scan_groups_destroy(struct scan_groups *groups); /* NULL is fine */
 uint32_t scan_groups_lane_count(const struct scan_groups *groups);
+/* Whether the limit fits into one page. The first pages then probably suffice. NULL: false. */
+bool scan_groups_is_short(const struct scan_groups *groups);
 
 /* Sets `shard` and `shards` for the lane's next page, and may lower `rows_max`. False: the scan is
  * long, and should continue by shard. */

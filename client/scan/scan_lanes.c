@@ -85,7 +85,7 @@ uint64_t scan__rows_left(const struct scan_merge *merge)
 static bool wants_ahead(const struct scan_merge *merge, const struct lane *lane)
 {
     const struct piece *piece = lane->first;
-    return piece != NULL && piece == lane->last && !lane->crowded &&
+    return piece != NULL && piece == lane->last && !lane->crowded && !merge->is_on_demand &&
            2 * (piece->at + 1) >= piece->count &&
            piece->count - piece->at < scan__rows_left(merge) &&
            merge->held < merge->options.bytes_max / 2;

@@ -123,6 +123,11 @@ struct scan_merge *scan_merge_restart(struct scan_merge *merge, uint32_t lane_co
     return next;
 }
 
+void scan_merge_stop_prefetching(struct scan_merge *merge)
+{
+    merge->is_on_demand = true;
+}
+
 bool scan_merge_is_fetching(const struct scan_merge *merge)
 {
     return merge->flying_count > 0;

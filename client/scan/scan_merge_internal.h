@@ -67,6 +67,7 @@ struct scan_merge {
     uint64_t held;
     size_t fetch_bytes;
     uint32_t fetch_rows;
+    bool is_on_demand; /* no lane fetches ahead */
 };
 
 /* ---- scan_lanes.c ---- */

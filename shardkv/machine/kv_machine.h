@@ -119,12 +119,16 @@ typedef bool (*kv_row_fn)(void *context, struct bytes key, uint64_t version, str
                           uint64_t end_ms);
 struct kv_range { /* of a shard's keys; what is empty says nothing */
     struct bytes after_key, before_key, prefix;
+    /* A key in the range that replaces its far bound. The scan cache may read on to that bound. */
+    struct bytes stop_key;
     bool backward;      /* from the last one down */
     bool ignores_locks; /* gives the stored row of a locked key: not for clients */
     uint64_t moment;    /* the rows as they were at this hold (below); 0: as they are now */
     /* `take` wants hardly more: fewer may be given, with *end false; 0: it may want all */
     size_t rows;
 };
+/* The range with `stop_key`, if it has one, as its far bound. */
+struct kv_range kv_range_until_stop(const struct kv_range *range);
 /* Gives the range's rows in key order, as of one moment, until `take` has enough. *end: no row of it
  * is left. Whether the shard was this group's at that moment must be asked
  * afterwards: kv_machine_serves. *until_ms: as of kv_machine_read_until. Of a moment that is held, `end_ms` is how

@@ -19,6 +19,8 @@ enum {
     SPARE_ROWS_SHARE = 4, /* of those that a reader wants */
     GAPS_MAX = 8,         /* that are filled for one reader */
     READS_SPARED = 64,    /* after rows that were too large, so many readers do not try */
+    READ_AHEAD_BYTES_MAX = 16 * 1024,
+    FULL_READ_AHEAD_SHARE = 32, /* of the misses, while the cache is full */
 };
 
 struct row_piece {
@@ -38,7 +40,8 @@ struct row_pieces {
     size_t count;
     size_t capacity;
     size_t bytes, bytes_max;
-    size_t hand;    /* the next to make room, unless it was used */
+    size_t hand; /* the next to make room, unless it was used */
+    uint64_t full_miss_count;
     uint64_t epoch; /* of the store below: rows were written there */
     bool renewing;  /* the list is out of date */
 };
@@ -257,19 +260,29 @@ static bool step_down(const struct row_pieces *pieces, struct walk *walk)
     return false;
 }
 
-struct piece_size {
-    size_t rows, bytes;
-};
+static bool has_read_ahead_enough(const struct walk *walk, const struct row_piece *piece,
+                                  struct bytes next_key)
+{
+    if (walk->piece->read_ahead_end.size == 0 || piece->data.size < READ_AHEAD_BYTES_MAX) {
+        return false;
+    }
+    int order = bytes_compare(next_key, walk->end);
+    return walk->piece->backward ? order < 0 : order >= 0;
+}
 
-/* Up to `max->rows` rows. Returns whether there are more, or an error. */
+/* Up to `walk->rows_max` rows. Returns whether there are more, or an error. */
 static int read_rows(const struct store *below, struct store_iterator *iterator,
-                     const struct piece_size *max, struct row_piece *out)
+                     const struct walk *walk, size_t bytes_max, struct row_piece *out)
 {
     const struct store_ops *ops = below->ops;
-    for (; ops->iterator_valid(iterator) && out->count < max->rows; ops->iterator_next(iterator)) {
+    for (; ops->iterator_valid(iterator) && out->count < walk->rows_max;
+         ops->iterator_next(iterator)) {
         struct bytes key = ops->iterator_key(iterator);
         struct bytes value = ops->iterator_value(iterator);
-        if (out->data.size + key.size + value.size > max->bytes) {
+        if (has_read_ahead_enough(walk, out, key)) {
+            break;
+        }
+        if (out->data.size + key.size + value.size > bytes_max) {
             return ERR_TOO_LARGE;
         }
         piece_add(out, key, value);
@@ -290,8 +303,7 @@ static struct row_piece *read_gap(const struct store *below, const struct walk *
     const struct row_piece *behind = walk->behind;
     size_t joined_max = behind != NULL ? behind->count : 0;
     struct row_piece *piece = piece_create(walk->rows_max + joined_max);
-    const struct piece_size max = {walk->rows_max, bytes_max};
-    int more = read_rows(below, iterator, &max, piece);
+    int more = read_rows(below, iterator, walk, bytes_max, piece);
     struct buf next = {0};
     if (more == 1) {
         buf_append_bytes(&next, ops->iterator_key(iterator));
@@ -338,6 +350,15 @@ static bool fill_gap(struct row_pieces *pieces, const struct store *below, struc
     return piece != NULL && list_add(pieces, piece);
 }
 
+/* Reading ahead costs more than the reader's own rows, and pays only if the piece stays. A full
+ * cache therefore admits only a few, which lets it follow a changing load. With the mutex held. */
+static bool admits(struct row_pieces *pieces, const struct store_piece *piece)
+{
+    return piece->read_ahead_end.size == 0 ||
+           pieces->bytes <= pieces->bytes_max - pieces->bytes_max / PIECE_SHARE ||
+           ++pieces->full_miss_count % FULL_READ_AHEAD_SHARE == 0;
+}
+
 static bool is_spared(struct row_pieces *pieces)
 {
     unsigned spared = atomic_load_explicit(&pieces->spared, memory_order_relaxed);
@@ -354,15 +375,19 @@ bool row_pieces_shorten(struct row_pieces *pieces, const struct store *below,
     if (piece->rows > ROW_PIECES_ROWS_MAX || is_spared(pieces)) {
         return false;
     }
+    struct store_piece readable = *piece;
+    if (piece->read_ahead_end.size > 0) {
+        *(piece->backward ? &readable.from : &readable.to) = piece->read_ahead_end;
+    }
     struct walk walk = {
-        .piece = piece, .end = end, .rows_max = piece->rows + piece->rows / SPARE_ROWS_SHARE};
+        .piece = &readable, .end = end, .rows_max = piece->rows + piece->rows / SPARE_ROWS_SHARE};
     set_key(&walk.at, piece->backward ? piece->to : piece->from);
     uint32_t gaps = 0;
     bool fetched = true;
     pthread_mutex_lock(&pieces->mutex);
     while (fetched && walk.rows < walk.rows_max && !is_through(&walk)) {
         if (!(piece->backward ? step_down : step_up)(pieces, &walk)) {
-            fetched = gaps < GAPS_MAX && fill_gap(pieces, below, &walk);
+            fetched = gaps < GAPS_MAX && admits(pieces, piece) && fill_gap(pieces, below, &walk);
             gaps++;
         }
     }

@@ -26,7 +26,8 @@ uint64_t row_pieces_bytes(struct row_pieces *pieces);
 
 /* `shorten` of store.h, for what is below and a reader who goes no further than `end`, which may lie in
  * *bound: reads from below the first `piece->rows` rows (`backward`: the last), unless they are here.
- * False, too, when they are not to be kept, as they are many or large, or have just been written. */
+ * False, too, when they are not to be kept, as they are many or large, or have just been written.
+ * A full cache also declines most readers with a `read_ahead_end`. */
 bool row_pieces_shorten(struct row_pieces *pieces, const struct store *below,
                         const struct store_piece *piece, struct bytes end,
                         struct buf *bound) MUST_USE;

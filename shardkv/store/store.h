@@ -25,6 +25,9 @@ struct store_piece { /* of the rows with keys in [from, to), neither of them emp
     struct bytes from, to;
     size_t rows;   /* about so many are wanted */
     bool backward; /* the last ones */
+    /* Not empty: the range has only a few rows, and a cache may read past its far end, up to this
+     * key, for later scans. */
+    struct bytes read_ahead_end;
 };
 
 struct store_row {
@@ -206,8 +209,9 @@ struct store_rocksdb_options { /* 0: the default */
     /* Rows of fewer bytes gather in the memtable, and get no table of their own. Each view brings some, and eight
      * tables, however small, are a merge of all that they overlap. Default: 1 MiB, or 4096 rows. */
     uint64_t table_bytes_min;
-    bool statistics; /* RocksDB counts what it does, for store_rocksdb_metrics */
-    bool tracks_garbage; /* for space/store_space.h */
+    uint32_t compaction_threads; /* that share one compaction; default 1 */
+    bool statistics;             /* RocksDB counts what it does, for store_rocksdb_metrics */
+    bool tracks_garbage;         /* for space/store_space.h */
     /* Not 0: the store fits its own writes into the free space. `reserve` then computes how much of
      * this is kept free on a disk of a given size. */
     uint64_t reserve_bytes;

@@ -61,6 +61,7 @@ static void open_store(struct kv_replica *replica)
     replica->store = replica->tables;
     if (replica->buffer_bytes > 0) {
         struct write_buffer_options options = {.table_bytes_max = replica->buffer_bytes,
+                                               .row_cache_bytes = replica->row_cache_bytes,
                                                .without_thread = true};
         assert_int_equal(write_buffer_open(&replica->tables, &options, &replica->store), 0);
     }
@@ -169,6 +170,7 @@ void kv_single_open(struct kv_single *single, uint64_t group_id)
     struct kv_replica options = {.sessions_max = single->replica.sessions_max,
                                  .session_cache_bytes = single->replica.session_cache_bytes,
                                  .buffer_bytes = single->replica.buffer_bytes,
+                                 .row_cache_bytes = single->replica.row_cache_bytes,
                                  .noted_changes_max = single->replica.noted_changes_max};
     *single = (struct kv_single){.replica = options};
     kv_replica_open(&single->replica, group_id);

@@ -11,10 +11,10 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
-#include "support/fake_store.h"
 #include "proto/command.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/kv_machine.h"
+#include "support/fake_store.h"
 
 /* A group's log in memory. A command belongs to an entry; an entry without commands is one of
  * Raft's own. */
@@ -42,6 +42,7 @@ struct kv_replica {
     struct store tables;   /* over `fake` */
     struct store store;    /* the same, or a write buffer over it */
     uint64_t buffer_bytes; /* of its tables; 0: there is none */
+    uint64_t row_cache_bytes;
     struct kv_machine *machine;
     struct state_machine sm;
     uint64_t group_id;

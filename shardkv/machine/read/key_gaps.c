@@ -203,7 +203,8 @@ void key_gaps_clear(struct key_gaps *gaps)
 void gap_walk_begin(struct gap_walk *walk, struct key_gaps *gaps, const struct key_span *range,
                     bool backward)
 {
-    *walk = (struct gap_walk){.gaps = gaps, .backward = backward, .range = *range};
+    *walk = (struct gap_walk){.gaps = gaps, .backward = backward};
+    key_span_copy(&walk->range, range);
     store_key_set(&walk->edge, store_key_view(backward ? &range->to : &range->from));
     store_skips_begin();
     pthread_mutex_lock(&gaps->mutex);

@@ -22,6 +22,13 @@ struct key_span { /* [from, to) */
     struct store_key from, to;
 };
 
+/* An assignment would also copy the kilobytes that the keys do not use. */
+static inline void key_span_copy(struct key_span *out, const struct key_span *span)
+{
+    store_key_set(&out->from, store_key_view(&span->from));
+    store_key_set(&out->to, store_key_view(&span->to));
+}
+
 struct key_gaps *key_gaps_create(void); /* gives */
 void key_gaps_destroy(struct key_gaps *gaps);
 

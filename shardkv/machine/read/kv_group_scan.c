@@ -17,7 +17,7 @@ enum {
     STEP_BYTES_MAX = 4 * 1024 * 1024,
     LOCKED_SHARDS_MAX = 1024, /* records that are read while holding the apply lock */
     HINT_KEY_BYTES_MAX = 128,
-    CACHED_PAGE_ROWS_MAX = 256, /* larger pages bypass the store's scan cache (row_pieces.h) */
+    SPARE_ROWS = 32, /* so that a few deleted or expired rows do not cut the page short */
 };
 
 struct hint {
@@ -242,17 +242,15 @@ static int observe_all(struct kv_group_scan *scan, bool first)
 static struct kv_range open_range(struct kv_group_scan *scan)
 {
     const struct msg_scan_request *request = scan->request;
-    /* Most shards contribute a row or none. Filling the scan cache for each would cost far more. */
-    size_t rows = (size_t)request->rows_max + CACHED_PAGE_ROWS_MAX;
     struct kv_range range = {.after_key = request->after_key,
                              .before_key = request->before_key,
                              .prefix = request->prefix,
                              .backward = request->backward,
                              .moment = request->moment,
-                             .rows = rows};
+                             .rows = (size_t)request->rows_max + SPARE_ROWS};
     if (scan->cut) {
         set_key(&scan->bound, page_last_key(scan));
-        *(range.backward ? &range.after_key : &range.before_key) = buf_view(&scan->bound);
+        range.stop_key = buf_view(&scan->bound);
     }
     return range;
 }
@@ -278,7 +276,7 @@ static int read_shard(struct kv_group_scan *scan, const struct member *member,
             free(page_pop(scan));
         }
     }
-    remember_empty(scan, member, *range);
+    remember_empty(scan, member, kv_range_until_stop(range));
     return 0;
 }
 
@@ -329,7 +327,8 @@ bool kv_group_scan_step(struct kv_group_scan *scan)
             return false;
         }
         size_t index = scan->order.items[scan->next];
-        if (is_known_empty(scan, &scan->members.items[index], &range)) {
+        const struct kv_range stopped = kv_range_until_stop(&range);
+        if (is_known_empty(scan, &scan->members.items[index], &stopped)) {
             continue;
         }
         read_count++;

@@ -5,8 +5,8 @@
 #include "shardkv/store/space/store_skips.h"
 
 enum {
-    PIECE_ROWS_MIN = 64,         /* an iterator costs as much as so many rows */
-    GROWN_PIECE_ROWS_MAX = 2048, /* buffered rows are collected under the apply lock */
+    PIECE_ROWS_MIN = 64,                   /* an iterator costs as much as so many rows */
+    GROWN_PIECE_ROWS_MAX = 2048,           /* buffered rows are collected under the apply lock */
     PAGE_READ_BYTES_MAX = VALUE_BYTES_MAX, /* also counts the values that the page omits */
 };
 
@@ -48,6 +48,15 @@ static void find_bounds(uint32_t shard, const struct kv_range *range, struct sto
     }
 }
 
+struct kv_range kv_range_until_stop(const struct kv_range *range)
+{
+    struct kv_range stopped = *range;
+    if (range->stop_key.size > 0) {
+        *(range->backward ? &stopped.after_key : &stopped.before_key) = range->stop_key;
+    }
+    return stopped;
+}
+
 /* Of the moment that an iterator shows. */
 struct scan_time {
     uint64_t shard_ms;
@@ -76,6 +85,7 @@ struct scan {
     struct kv_mark *held; /* NULL: the rows as they are now */
     struct gap_walk walk; /* unless `held` */
     struct key_span left;
+    const struct key_span *whole; /* the range without its stop key */
     kv_row_fn take;
     void *context;
     bool any;   /* a row was offered to `take` */
@@ -84,9 +94,8 @@ struct scan {
     struct kv_read_count count;
 };
 
-static struct store_iterator *create_iterator(const struct scan *scan,
-                                              const struct store_view *view,
-                                              const struct key_span *span)
+static struct store_iterator *
+create_iterator(const struct scan *scan, const struct store_view *view, const struct key_span *span)
 {
     const struct store *store = &scan->machine->store;
     return (scan->range->backward ? store->ops->iterator_create_backward
@@ -110,7 +119,8 @@ static struct store_iterator *open_current(struct scan *scan, struct key_span *p
     struct kv_machine *machine = scan->machine;
     const struct store_ops *ops = machine->store.ops;
     bool backward = scan->range->backward;
-    struct key_span read = *piece;
+    struct key_span read;
+    key_span_copy(&read, piece);
     kv__apply_lock(machine);
     gap_walk_narrow(&scan->walk, &read, scan->range->rows > 0);
     cut_at(scan, piece, &read);
@@ -210,34 +220,46 @@ static int scan_piece(struct scan *scan, struct key_span *piece, bool *end)
     return error;
 }
 
+/* `span` supplies the bounds of `piece`. */
+static void shorten(const struct store *store, const struct store_view *view, struct key_span *span,
+                    struct store_piece piece)
+{
+    piece.from = store_key_view(&span->from);
+    piece.to = store_key_view(&span->to);
+    struct buf bound = {0};
+    if (store->ops->shorten != NULL && store->ops->shorten(store->store, view, &piece, &bound)) {
+        store_key_set(piece.backward ? &span->from : &span->to, buf_view(&bound));
+    }
+    buf_deinit(&bound);
+}
+
 void kv__shorten(struct kv_machine *machine, const struct store_view *view, struct key_span *span,
                  size_t rows, bool backward)
 {
-    const struct store *store = &machine->store;
-    const struct store_piece piece = {.from = store_key_view(&span->from),
-                                      .to = store_key_view(&span->to),
-                                      .rows = rows,
-                                      .backward = backward};
-    struct buf bound = {0};
-    if (store->ops->shorten != NULL && store->ops->shorten(store->store, view, &piece, &bound)) {
-        store_key_set(backward ? &span->from : &span->to, buf_view(&bound));
-    }
-    buf_deinit(&bound);
+    shorten(&machine->store, view, span, (struct store_piece){.rows = rows, .backward = backward});
 }
 
 /* The next piece: up to a gap, or about `rows` rows. */
 static void plan_piece(const struct scan *scan, size_t rows, struct key_span *piece)
 {
-    *piece = scan->left;
+    key_span_copy(piece, &scan->left);
     if (scan->range->rows == 0) {
         return;
     }
-    struct key_span read = scan->left;
+    struct store_piece wanted = {.rows = rows, .backward = scan->range->backward};
+    struct key_span read;
+    struct key_span ahead;
+    key_span_copy(&read, &scan->left);
     if (scan->held == NULL) {
         gap_walk_preview(&scan->walk, &read);
     }
-    kv__shorten(scan->machine, scan->held != NULL ? scan->held->view : NULL, &read, rows,
-                scan->range->backward);
+    if (scan->held == NULL && scan->range->stop_key.size > 0) {
+        key_span_copy(&ahead, &scan->left);
+        cut_at(scan, &ahead, scan->whole);
+        gap_walk_preview(&scan->walk, &ahead);
+        wanted.read_ahead_end = store_key_view(wanted.backward ? &ahead.from : &ahead.to);
+    }
+    shorten(&scan->machine->store, scan->held != NULL ? scan->held->view : NULL, &read, wanted);
     cut_at(scan, piece, &read);
 }
 
@@ -268,7 +290,9 @@ static int scan_pieces(struct scan *scan, bool *end)
 int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_range *range,
                     kv_row_fn take, void *context, bool *end, uint64_t *until_ms)
 {
+    struct key_span whole;
     struct scan scan = {.machine = machine,
+                        .whole = &whole,
                         .shard = shard,
                         .range = range,
                         .take = take,
@@ -285,8 +309,10 @@ int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_
         kv__gate_leave(machine);
         return ERR_NOT_FOUND;
     }
-    find_bounds(shard, range, &scan.left.from, &scan.left.to);
-    bool all = range->prefix.size == 0 && range->before_key.size == 0 && !range->backward;
+    const struct kv_range stopped = kv_range_until_stop(range);
+    find_bounds(shard, range, &whole.from, &whole.to);
+    find_bounds(shard, &stopped, &scan.left.from, &scan.left.to);
+    bool all = range->prefix.size == 0 && stopped.before_key.size == 0 && !range->backward;
     if (scan.held != NULL && all) {
         kv__read_count_begin(machine, scan.held, store_key_view(&scan.left.from), &scan.count);
     }

@@ -232,7 +232,7 @@ void model_scan_pages(const struct store *store, const struct store_view *view,
     for (uint32_t at = range.from; at < range.to; at += PAGE_ROWS) {
         uint32_t end = range.to - at > PAGE_ROWS ? at + PAGE_ROWS : range.to;
         const struct store_piece page = {model_key(at, from), model_key(end, to), PAGE_ROWS / 4,
-                                         backward};
+                                         backward, BYTES_EMPTY};
         scan_page(store, view, page, seen);
     }
 }

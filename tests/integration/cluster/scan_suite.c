@@ -1,8 +1,8 @@
 /* skv_scan_... over real processes: rows are read while shards move, leaders are killed and others write.
  * Rows that were there all the time come exactly once and in order, and none that never was. */
+#include "backup/formats/jsonl.h"
 #include "base/rng.h"
 #include "client/shardkv.h"
-#include "backup/formats/jsonl.h"
 #include "support/cluster/harness.h"
 #include "support/ports.h"
 #include "support/suite.h"
@@ -349,6 +349,34 @@ static void check_long_scan(struct skv_client *client)
     skv_scan_close(scan);
 }
 
+static uint64_t count_calls_for_rows(struct skv_client *client, const char *prefix, uint32_t limit)
+{
+    const struct skv_scan_options options = {
+        .size = sizeof(options), .prefix = prefix, .prefix_size = strlen(prefix), .limit = limit};
+    struct skv_scan *scan;
+    uint64_t before = count_scan_calls();
+    CHECK_EQ(skv_scan_open(client, &options, &scan, NULL, 0), SKV_OK);
+    for (uint32_t i = 0; i <= limit; i++) {
+        CHECK_EQ(skv_scan_next(scan, TIMEOUT_MS)->code, i < limit ? SKV_OK : SKV_NOT_FOUND);
+    }
+    skv_scan_close(scan);
+    return count_scan_calls() - before;
+}
+
+/* Each group is asked for its share of the limit. One that has all the rows is asked again. */
+static void check_shares(struct skv_client *client)
+{
+    enum { TAGGED_ROWS = 50 };
+    CHECK_EQ(count_calls_for_rows(client, "k", 400), GROUPS);
+    for (uint32_t i = 0; i < TAGGED_ROWS; i++) {
+        char key[32];
+        struct skv_result result;
+        size_t size = (size_t)snprintf(key, sizeof(key), "z{one}%u", i);
+        CHECK_EQ(skv_put(client, key, size, "", 0, TIMEOUT_MS, &result), SKV_OK);
+    }
+    CHECK_EQ(count_calls_for_rows(client, "z", TAGGED_ROWS), GROUPS + 1);
+}
+
 static void first_rows_take_one_call_per_group(void)
 {
     static const struct skv_scan_options cases[] = {
@@ -373,6 +401,7 @@ static void first_rows_take_one_call_per_group(void)
         skv_scan_close(read_ten(client, cases[i]));
         CHECK_EQ(count_scan_calls() - before, GROUPS);
     }
+    check_shares(client);
     check_long_scan(client);
     skv_close(client);
     cluster_destroy(&cluster);

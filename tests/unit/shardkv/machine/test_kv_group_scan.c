@@ -25,6 +25,7 @@ static void model_open(struct model *model)
     static const uint64_t sources[SHARDS] = {0};
     *model = (struct model){.hints = kv_scan_hints_create()};
     model->single.replica.buffer_bytes = 100000;
+    model->single.replica.row_cache_bytes = 8000000;
     kv_single_open(&model->single, GROUP);
     assert_int_equal(kv_single_config(&model->single, 1, SHARDS, owners, sources), 0);
 }
@@ -47,6 +48,13 @@ static void write_row(struct model *model, uint32_t number, enum op_kind kind)
     assert_int_equal(kv_single_op(&model->single, 0, &op).error, 0);
     uint64_t end_ms = kind == OP_PUT ? UINT64_MAX : model->single.log.time_ms + op.ttl_ms;
     model->end_ms[number] = kind == OP_DELETE ? 0 : end_ms;
+}
+
+static void flush(struct model *model)
+{
+    const struct kv_replica *replica = &model->single.replica;
+    assert_int_equal(kv_machine_settle(replica->machine), 0);
+    assert_int_equal(replica->store.ops->flush(replica->store.store), 0);
 }
 
 struct taken {
@@ -127,8 +135,35 @@ static void test_kv_group_scan_pages_match_a_model(void **state)
         check_page(&model, &request);
         write_row(&model, (uint32_t)rng_below(&rng, KEYS), kinds[round % 4]);
         check_page(&model, &request); /* with the hints of the first page */
+        if (round % 20 < 2) {
+            flush(&model);
+        }
     }
     model_close(&model);
+}
+
+static void test_kv_group_scan_near_an_earlier_page_reads_no_disk(void **state)
+{
+    (void)state;
+    for (int backward = 0; backward < 2; backward++) {
+        struct msg_scan_request request = {
+            .shards = KEY("\xff"), .rows_max = 10, .bytes_max = 100000, .backward = backward};
+        struct model model;
+        char start[KEY_BYTES];
+        model_open(&model);
+        for (uint32_t i = 0; i < KEYS; i++) {
+            write_row(&model, i, OP_PUT);
+        }
+        flush(&model);
+        check_page(&model, &request);
+        (void)fake_store_fail_read(model.single.replica.fake, 1);
+        for (uint32_t i = 0; i < KEYS; i++) {
+            *(backward ? &request.before_key : &request.after_key) = key_of(i, start);
+            check_page(&model, &request);
+        }
+        assert_true(fake_store_fail_read(model.single.replica.fake, 0));
+        model_close(&model);
+    }
 }
 
 static void test_kv_group_scan_fails_if_a_shard_leaves_meanwhile(void **state)
@@ -153,6 +188,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_kv_group_scan_pages_match_a_model),
+        cmocka_unit_test(test_kv_group_scan_near_an_earlier_page_reads_no_disk),
         cmocka_unit_test(test_kv_group_scan_fails_if_a_shard_leaves_meanwhile),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

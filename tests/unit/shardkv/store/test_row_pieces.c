@@ -9,8 +9,8 @@
 
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
-#include "support/fake_store.h"
 #include "shardkv/store/row_pieces.h"
+#include "support/fake_store.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,6 +23,7 @@ struct fixture {
     struct row_pieces *pieces;
     struct rng rng;
     uint32_t found, missed;
+    bool reads_ahead;
     uint32_t reads; /* of the store below */
 };
 
@@ -116,7 +117,11 @@ static void read_piece(struct fixture *fixture, uint32_t first, uint32_t last, u
                        bool backward)
 {
     char low[KEY_BYTES], high[KEY_BYTES];
-    struct store_piece piece = {key_of(first, low), key_of(last, high), rows, backward};
+    struct store_piece piece = {key_of(first, low), key_of(last, high), rows, backward,
+                                BYTES_EMPTY};
+    if (fixture->reads_ahead) {
+        piece.read_ahead_end = bytes_of_string(backward ? "k" : "l");
+    }
     struct buf bound = {0};
     if (row_pieces_shorten(fixture->pieces, &fixture->below, &piece,
                            backward ? piece.from : piece.to, &bound)) {
@@ -141,6 +146,7 @@ static void test_pieces_say_what_the_store_below_has(void **state)
         for (uint32_t i = 0; i < 1500; i++) {
             uint32_t first = (uint32_t)rng_below(&fixture.rng, KEYS - 1);
             uint32_t last = (uint32_t)rng_between(&fixture.rng, first + 1, KEYS);
+            fixture.reads_ahead = seed > 10 && i % 2 == 0;
             if (rng_chance(&fixture.rng, 1, 20)) {
                 write_rows(&fixture, first, 1 + (uint32_t)rng_below(&fixture.rng, 50),
                            1 + (uint32_t)rng_below(&fixture.rng, 400));
@@ -204,12 +210,30 @@ static void test_pieces_of_large_rows_are_not_kept(void **state)
     close_fixture(&fixture);
 }
 
+static void test_pieces_read_ahead_rarely_when_full(void **state)
+{
+    (void)state;
+    enum { READS = 3000 };
+    struct fixture fixture;
+    open_fixture(&fixture, 9, MIB / 32);
+    fixture.reads_ahead = true;
+    write_rows(&fixture, 0, 1, KEYS);
+    for (uint32_t i = 0; i < READS; i++) {
+        uint32_t first = (uint32_t)rng_below(&fixture.rng, KEYS - 2);
+        read_piece(&fixture, first, first + 2, 16, false);
+    }
+    assert_in_range(fixture.missed, READS / 2, READS);
+    assert_in_range(fixture.reads, READS / 100, READS / 10);
+    close_fixture(&fixture);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_pieces_say_what_the_store_below_has),
         cmocka_unit_test(test_pieces_that_are_read_stay),
         cmocka_unit_test(test_pieces_of_large_rows_are_not_kept),
+        cmocka_unit_test(test_pieces_read_ahead_rarely_when_full),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -116,7 +116,8 @@ static bool has(struct fixture *fixture, const struct store_view *view, struct b
 static uint32_t count_rows(struct fixture *fixture, const struct store_view *view)
 {
     const struct store_ops *ops = fixture->store.ops;
-    const struct store_piece piece = {bytes_of_string("k"), bytes_of_string("l"), ROWS + 1, false};
+    const struct store_piece piece = {bytes_of_string("k"), bytes_of_string("l"), ROWS + 1, false,
+                                      BYTES_EMPTY};
     struct rows rows = {0};
     struct store_row row;
     struct buf bound = {0};

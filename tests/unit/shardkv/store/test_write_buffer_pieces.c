@@ -10,10 +10,10 @@
 #include "base/codec.h"
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
-#include "support/fake_store.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_keys.h"
 #include "shardkv/store/write_buffer.h"
+#include "support/fake_store.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -122,7 +122,8 @@ static uint32_t read_shard(struct two_stores *stores, const struct views *views,
     buf_append(&high, to, sizeof(to));
     uint32_t pieces = 1;
     for (;; pieces++) {
-        struct store_piece piece = {buf_view(&low), buf_view(&high), PIECE_ROWS, backward};
+        struct store_piece piece = {buf_view(&low), buf_view(&high), PIECE_ROWS, backward,
+                                    BYTES_EMPTY};
         bool shorter =
             stores->buffer.ops->shorten(stores->buffer.store, views->buffer, &piece, &bound);
         if (shorter) {
@@ -256,7 +257,7 @@ static void test_pieces_miss_no_row_while_a_thread_writes(void **state)
         before = atomic_load(&writer.written);
         buf_append_bytes(&from, first);
         while (shorter) {
-            const struct store_piece piece = {buf_view(&from), to, PIECE_ROWS, false};
+            const struct store_piece piece = {buf_view(&from), to, PIECE_ROWS, false, BYTES_EMPTY};
             shorter = store.ops->shorten(store.store, NULL, &piece, &bound);
             struct store_iterator *iterator = store.ops->iterator_create(
                 store.store, NULL, piece.from, shorter ? buf_view(&bound) : to);
