@@ -4,7 +4,9 @@
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
 #include "base/min_max.h"
+#include "base/threads/cpu_count.h"
 #include "node/recent_logs.h"
+#include "server/server_limits.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -27,6 +29,7 @@ static const char *const reserved[] = {
 
 /* The settings file of a controller or gateway may replace its share. */
 static const char *const memory_flags[] = {"memory", NULL};
+static const char *const compaction_flags[] = {"compaction-threads", NULL};
 
 /* The gateway has the node's certificate, so its clients must never act as its own user. */
 static const char *const anonymous_flags[] = {"allow-anonymous", NULL};
@@ -217,6 +220,11 @@ static void add_arguments(const struct child_common *common, const struct replic
         add_gateway_arguments(options, extra, words);
     } else {
         add_replica_arguments(common, spec, words);
+    }
+    if (kind == CHILD_SERVER && find_setting(extra, compaction_flags).size == 0) {
+        uint32_t cpus = cpu_count() / (uint32_t)max_of(common->data_replica_count, 1);
+        add(words, "--compaction-threads=%u",
+            server_limits_compaction_threads(cpus, common->memory.replica));
     }
     if (kind != CHILD_CONTROLLER) {
         /* The node knows the controllers, wherever they move. */

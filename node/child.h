@@ -23,6 +23,7 @@ struct child_common {
     char *cluster;
     uint64_t snapshot_bytes_per_s;
     struct memory_shares memory;
+    uint32_t data_replica_count;
 };
 
 /* Finds the programs beside this one. False: the message is printed. */

@@ -334,6 +334,7 @@ static void divide_memory(struct supervisor *supervisor)
     supervisor->missing_memory_bytes = missing_bytes;
     supervisor->must_reload |= shares.replica != supervisor->common.memory.replica;
     supervisor->common.memory = shares;
+    supervisor->common.data_replica_count = count;
     api_set_process_memory(shares.node);
 }
 

@@ -14,11 +14,12 @@
  * it a nice value keeps that. */
 #include "server/server_limits.h"
 
-#include "base/threads/cpu_count.h"
 #include "base/interpose/server_accept.h"
 #include "base/interpose/server_reads.h"
 #include "base/limits/port_gate.h"
+#include "base/min_max.h"
 #include "base/rpc/limits/intake.h"
+#include "base/threads/cpu_count.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -32,6 +33,8 @@ enum {
     /* The apply thread, the log and RocksDB need most of the CPUs. */
     CPUS_PER_RPC_THREAD = 4,
     RPC_THREADS_MAX = 4,
+    COMPACTION_THREADS_MAX = 4,                       /* keep up with the one thread that flushes */
+    MEMORY_PER_COMPACTION_THREAD = 512 * 1024 * 1024, /* each reads ahead in every input file */
     /* More arenas reduce lock contention, but each retains freed memory. */
     CPUS_PER_MALLOC_ARENA = 2,
     MALLOC_ARENAS_MIN = 2,
@@ -76,6 +79,12 @@ static uint32_t malloc_arena_count(void)
         return MALLOC_ARENAS_MIN; /* each reserves 64 MiB of address space */
     }
     return clamp(cpu_count() / CPUS_PER_MALLOC_ARENA, MALLOC_ARENAS_MIN, MALLOC_ARENAS_MAX);
+}
+
+uint32_t server_limits_compaction_threads(uint32_t cpus, uint64_t memory_bytes)
+{
+    uint64_t threads = min_of(cpus > 0 ? cpus - 1 : 0, memory_bytes / MEMORY_PER_COMPACTION_THREAD);
+    return (uint32_t)max_of(1, min_of(threads, COMPACTION_THREADS_MAX));
 }
 
 void server_limits_set(uint64_t priority)

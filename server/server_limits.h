@@ -18,4 +18,7 @@ uint32_t server_limits_rpc_threads(void);
  * of it, and releases the charges of closed connections. */
 void server_limits_trim(void);
 
+/* The automatic --compaction-threads of a replica that has these resources to itself. */
+uint32_t server_limits_compaction_threads(uint32_t cpus, uint64_t memory_bytes);
+
 #endif

@@ -14,6 +14,7 @@
 #include "server/monitor/monitor.h"
 #include "server/recover_command.h"
 #include "server/server_access.h"
+#include "server/server_limits.h"
 #include "server/server_main.h"
 #include "server/server_reload.h"
 #include "server/server_room.h"
@@ -47,6 +48,7 @@ struct program {
     struct store_rocksdb_options store_options;
     struct memory_settings memory;
     struct memory_plan memory_plan;
+    uint64_t compaction_threads;
     uint64_t scrub_rate_bytes;
     uint64_t scrub_every_ns;
 
@@ -254,6 +256,10 @@ static enum server_exit open_machine(struct program *program)
     program->store_options.memtable_bytes = plan.sizes.memtable_bytes;
     program->store_options.block_cache_bytes = limits.block_bytes;
     program->store_options.table_bytes_min = plan.table_bytes_min;
+    program->store_options.compaction_threads =
+        program->compaction_threads != 0
+            ? (uint32_t)program->compaction_threads
+            : server_limits_compaction_threads(cpu_count(), plan.sizes.budget_bytes);
     program->store_options.tracks_garbage = true;
     program->store_options.reserve_bytes = program->server.settings.disk_reserve_bytes;
     program->store_options.reserve = server_room_reserve;
@@ -649,6 +655,9 @@ int main(int argc, char **argv)
          false, NULL, "SIZE",
          "memory for the log of recent key changes; used only while there are watchers; 0: sized "
          "from --memory"},
+        {"compaction-threads", FLAG_UINT, &program.compaction_threads, 0, 16, false, NULL, "N",
+         "number of concurrent compactions, and of threads that share a large one; 0: from 1 to 4, "
+         "by the cores and --memory"},
         {"scrub-rate", FLAG_BYTES, &program.scrub_rate_bytes, 0, 65536 * mib, false, NULL, "SIZE",
          "bytes per second that a scrub reads to compare this replica with the others; 0: scrub "
          "only on request"},

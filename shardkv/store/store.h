@@ -209,7 +209,7 @@ struct store_rocksdb_options { /* 0: the default */
     /* Rows of fewer bytes gather in the memtable, and get no table of their own. Each view brings some, and eight
      * tables, however small, are a merge of all that they overlap. Default: 1 MiB, or 4096 rows. */
     uint64_t table_bytes_min;
-    uint32_t compaction_threads; /* that share one compaction; default 1 */
+    uint32_t compaction_threads; /* concurrent compactions, and parts of one; default 1 */
     bool statistics;             /* RocksDB counts what it does, for store_rocksdb_metrics */
     bool tracks_garbage;         /* for space/store_space.h */
     /* Not 0: the store fits its own writes into the free space. `reserve` then computes how much of

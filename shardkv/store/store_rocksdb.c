@@ -142,6 +142,7 @@ static int db_get(void *store, const struct store_view *view, struct bytes key,
 {
     struct store_rocksdb *db = store;
     char *message = NULL;
+    atomic_fetch_add_explicit(&db->read_count, 1, memory_order_relaxed);
     rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(
         db->db, view == NULL ? db->read : view->read, (const char *)key.data, key.size, &message);
     int error = store__failed(db, "get", message);
@@ -471,10 +472,9 @@ static rocksdb_options_t *make_options(uint64_t memtable_bytes, rocksdb_cache_t 
     rocksdb_options_set_write_buffer_size(options, (size_t)memtable_bytes);
     rocksdb_options_set_max_write_buffer_number(options, MEMTABLES_MAX);
     /* RocksDB asserts that an empty memtable is not full, so a block may not exceed it. */
-    rocksdb_options_set_arena_block_size(
-        options, memtable_bytes < STORE__ARENA_BLOCK_BYTES ? (size_t)memtable_bytes
-                                                           : STORE__ARENA_BLOCK_BYTES);
-    rocksdb_options_set_max_background_jobs(options, 2);
+    rocksdb_options_set_arena_block_size(options, memtable_bytes < STORE__ARENA_BLOCK_BYTES
+                                                      ? (size_t)memtable_bytes
+                                                      : STORE__ARENA_BLOCK_BYTES);
     rocksdb_options_set_max_open_files(options, OPEN_FILES_MAX);
     rocksdb_options_set_max_file_opening_threads(options, 1);
     rocksdb_options_set_table_cache_numshardbits(options, TABLE_CACHE_SHARD_BITS);
@@ -554,6 +554,17 @@ static void init_space(struct store_rocksdb *db, const struct store_rocksdb_opti
     pthread_mutex_init(&db->space.tuning_mutex, NULL);
 }
 
+/* store__tune lowers the number of concurrent compactions when disk space is short. */
+static void init_threads(struct store_rocksdb *db, const struct store_rocksdb_options *options)
+{
+    db->compaction_threads =
+        options != NULL && options->compaction_threads > 0 ? options->compaction_threads : 1;
+    rocksdb_options_set_max_background_flushes(db->options, 1);
+    rocksdb_options_set_max_background_compactions(db->options, (int)db->compaction_threads);
+    rocksdb_options_set_max_subcompactions(db->options, db->compaction_threads);
+    store__let_merges_rest(db);
+}
+
 int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *options,
                        struct store *out, char *why, size_t why_size)
 {
@@ -579,7 +590,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
         rocksdb_options_set_max_manifest_file_size(db->options, options->manifest_bytes_max);
     }
     init_space(db, options, memtable_bytes);
-    store__let_merges_rest(db);
+    init_threads(db, options);
     if (options != NULL && options->statistics) {
         rocksdb_options_enable_statistics(db->options);
     }

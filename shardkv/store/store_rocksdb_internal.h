@@ -12,7 +12,7 @@ enum {
     STORE__TABLE_BYTES = 32 * 1024 * 1024,
     STORE__LEVEL1_BYTES = 128 * 1024 * 1024,
     STORE__ARENA_BLOCK_BYTES = 1024 * 1024,
-    STORE__FILE_BUFFER_BYTES = 256 * 1024, /* RocksDB writes so much at once */
+    STORE__FILE_BUFFER_BYTES = 256 * 1024,       /* RocksDB writes so much at once */
     STORE__VALUES_FILE_BYTES = 64 * 1024 * 1024, /* of a file of large values */
     /* Each merge of level 0 rewrites much of the level below, so it takes many tables at once; but
      * a get searches them all. */
@@ -44,6 +44,9 @@ struct store__tuning {
     uint64_t memtable_bytes, base_level_bytes, table_bytes;
     double blob_gc_share; /* of the blob files, oldest first, that compactions rewrite */
     bool paused;          /* automatic compactions */
+    bool defers;          /* level 0 is compacted at twice the usual number of files */
+    bool
+        is_level0_deep; /* writers tolerate that: while deferring, and until those files are gone */
 };
 
 /* What is known about the garbage in the files. */
@@ -74,7 +77,9 @@ struct store__space {
     pthread_mutex_t tuning_mutex; /* taken last */
     struct store__tuning tuning;
     double pass_blob_gc_share;
-    bool is_canceling; /* a pass: automatic compactions pause */
+    uint64_t reads_counted_ns;       /* when db->read_count was last reset */
+    uint64_t read_until_ns;          /* until then, the SST files count as being read */
+    bool is_canceling;               /* a pass: automatic compactions pause */
     uint64_t resized_memtable_bytes; /* replaces memtable_bytes; 0: never resized */
 };
 
@@ -98,6 +103,9 @@ struct store_rocksdb {
     uint64_t ingest_bytes_min;
     _Atomic uint32_t merge_rests_times; /* as long as it has worked; the writer sets it */
     atomic_bool used;                   /* by programs, since a merge has looked */
+    _Atomic uint64_t read_count;        /* gets and seeks */
+    _Atomic uint64_t seek_count;        /* never reset */
+    uint32_t compaction_threads;
     struct store__aside aside;
     struct store__space space;
 };
@@ -151,6 +159,9 @@ struct store__disk store__measure_disk(const struct store_rocksdb *db);
 uint64_t store__base_level_bytes(uint64_t memtable_bytes);
 /* Adapts the options to the free space and to the blob garbage. Returns store_space.backlogged. */
 bool store__tune(struct store_rocksdb *db);
+struct store__tuning store__current_tuning(struct store_rocksdb *db);
+/* With more files in level 0, rows go through a memtable. */
+uint64_t store__ingest_level0_max(const struct store__tuning *tuning);
 uint64_t store__write_bytes_max(void *store);
 /* Waits until the memtables and `bytes` more fit on the disk. ERR_NO_SPACE after store_space_stop. */
 int store__await_space(struct store_rocksdb *db, uint64_t bytes);

@@ -1,7 +1,8 @@
 /* Merges take their time while they have it. One that goes as fast as it can has a core and the disk for seconds, and
  * every command waits for both; yet nobody needs it to be done before further tables have come. So it rests between
  * its rows, and the less the more tables wait. That keeps it just as fast as the writes need. While no program
- * uses the store it is in nobody's way, and does not rest.
+ * uses the store it is in nobody's way, and does not rest. Nor does it rest while many scans seek in the files
+ * that it is about to replace.
  *
  * RocksDB's C interface has a limiter of one fixed rate only. So the rests are taken in a filter, which is shown each
  * row on the merging thread, and keeps all. A store with files of large values gets none: they would be read for it.
@@ -15,10 +16,9 @@
 #include <stdlib.h>
 #include <time.h>
 
-METRIC(store_merge_rests_count, COUNTER,
-       "pauses of compactions in favor of client requests")
+METRIC(store_merge_rests_count, COUNTER, "pauses of compactions in favor of client requests")
 
-enum { SLICE_BYTES = 256 * 1024 };
+enum { SLICE_BYTES = 256 * 1024, SEEKS_PER_SLICE = 32 /* cost about as much */ };
 #define REST_MAX_NS (20 * NS_PER_MS) /* and so much later the store closes */
 #define USED_FOR_NS (200 * NS_PER_MS)
 
@@ -27,8 +27,9 @@ struct merge {
     bool is_manual;
     bool is_tight; /* see store__pass_is_tight */
     uint64_t used_until_ns;
-    uint64_t bytes;  /* since the last rest, */
-    uint64_t cpu_ns; /* and the thread's time then */
+    uint64_t seek_count; /* of db->seek_count: came earlier, or have already saved a rest */
+    uint64_t bytes;      /* since the last rest, */
+    uint64_t cpu_ns;     /* and the thread's time then */
 };
 
 uint32_t store__merge_rests_times(uint64_t level0_tables)
@@ -67,6 +68,8 @@ static void end_slice(struct merge *merge)
     times = merge->is_manual && times > 1 ? 1 : times; /* other compactions queue behind it */
     if (merge->is_tight) {
         store__hold_pass(merge->db);
+    } else if (atomic_load(&merge->db->seek_count) - merge->seek_count >= SEEKS_PER_SLICE) {
+        merge->seek_count += SEEKS_PER_SLICE;
     } else if (times > 0 && now_ns < merge->used_until_ns) {
         metric_add(&store_merge_rests_count, 1);
         thread_rest(times * (thread_cpu_ns() - merge->cpu_ns), REST_MAX_NS);
@@ -108,6 +111,7 @@ static rocksdb_compactionfilter_t *begin_merge(void *db, rocksdb_compactionfilte
     }
     struct merge *merge = mem_alloc(sizeof(*merge));
     *merge = begun;
+    merge->seek_count = atomic_load(&merge->db->seek_count);
     return rocksdb_compactionfilter_create(merge, free, pass_row, name_of);
 }
 

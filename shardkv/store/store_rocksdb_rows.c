@@ -12,14 +12,6 @@ enum {
 /* With more to merge in the lower levels nobody rests; at eight times as much RocksDB slows the writer down. */
 #define UNMERGED_BYTES_MAX (8ull * 1024 * 1024 * 1024)
 
-static bool collects_blobs(struct store_rocksdb *db)
-{
-    pthread_mutex_lock(&db->space.tuning_mutex);
-    bool collects = db->space.tuning.blob_gc_share > 0;
-    pthread_mutex_unlock(&db->space.tuning_mutex);
-    return collects;
-}
-
 static int write_batch(struct store_rocksdb *db, rocksdb_writebatch_t *batch,
                        const struct store_row *const *rows, size_t count)
 {
@@ -37,7 +29,7 @@ static int write_batch(struct store_rocksdb *db, rocksdb_writebatch_t *batch,
     rocksdb_write(db->db, db->write, batch, &message);
     /* An SST file that no write overlaps is never compacted, and keeps all newer blob files alive.
      * The empty key extends the next compaction to the files before these rows. */
-    if (message == NULL && collects_blobs(db)) {
+    if (message == NULL && store__current_tuning(db).blob_gc_share > 0) {
         store__touch_empty_key(db, &message);
     }
     return store__failed(db, "write", message);
@@ -114,8 +106,9 @@ int store__write_rows(void *store, const struct store_row *const *rows, size_t c
         !large && store__write_bytes_max(db) == UINT64_MAX &&
         store__property(db, "rocksdb.num-blob-files") == 0 &&
         store__property(db, "rocksdb.estimate-pending-compaction-bytes") < UNMERGED_BYTES_MAX;
-    atomic_store(&db->merge_rests_times,
-                 may_rest ? store__merge_rests_times(store__level0_tables(db) + 1) : 0);
+    const struct store__tuning tuning = store__current_tuning(db);
+    uint64_t waiting = (store__level0_tables(db) + 1) / (tuning.defers ? 2 : 1);
+    atomic_store(&db->merge_rests_times, may_rest ? store__merge_rests_times(waiting) : 0);
     if (large) {
         return write_large_rows(db, rows, count);
     }
@@ -126,7 +119,7 @@ int store__write_rows(void *store, const struct store_row *const *rows, size_t c
     /* With level 0 empty, an ingested file can land right above the last level and overlap all of
      * it. Its compaction would need space for a second copy of the store. */
     uint64_t level0 = store__level0_tables(db);
-    if (are_worth_a_table(db, rows, count) && level0 <= STORE__INGEST_LEVEL0_MAX &&
+    if (are_worth_a_table(db, rows, count) && level0 <= store__ingest_level0_max(&tuning) &&
         (level0 > 0 || !atomic_load(&db->space.is_cramped))) {
         return store__ingest(db, rows, count);
     }

@@ -175,6 +175,8 @@ static struct store_iterator *make_iterator(struct store_rocksdb *db, const stru
                                             struct bytes from, struct bytes to)
 {
     struct store_iterator *iterator = mem_calloc(1, sizeof(*iterator));
+    atomic_fetch_add_explicit(&db->read_count, 1, memory_order_relaxed);
+    atomic_fetch_add_explicit(&db->seek_count, 1, memory_order_relaxed);
     iterator->db = db;
     iterator->epoch = atomic_load(&db->aside.epoch);
     iterator->read = store__scan_options();

@@ -3,7 +3,8 @@
  *   - Memtables, levels and SST files shrink with the disk, so each flush and compaction is small.
  *   - Automatic compactions cannot be canceled, so they pause while the largest one might not fit.
  *     Passes (store_rocksdb_reclaim.c) do their work meanwhile.
- *   - A flush or an ingestion that does not fit waits. */
+ *   - A flush or an ingestion that does not fit waits.
+ *   - Compactions are deferred, or run concurrently, only while there is plenty of space. */
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -31,7 +32,14 @@ enum {
     SMALL_COMPACTION_TABLES = 6,
     METADATA_BYTES = 128 * 1024, /* for MANIFEST records and an OPTIONS file */
     BLOB_FILES_SPARE = 256,
+    /* A replica with smaller memtables lacks the memory to read as many files at once. */
+    DEFER_MEMTABLE_BYTES_MIN = 32 * 1024 * 1024,
+    DEFER_READS_PER_S_MAX = 500,
+    /* Files beyond store__ingest_level0_max at which RocksDB delays and stops writes: */
+    SLOWDOWN_LEVEL0_TABLES = 4,
+    STOP_LEVEL0_TABLES = 20,
 };
+#define READ_MEMORY_NS (60 * NS_PER_S)
 
 static uint64_t smaller(uint64_t a, uint64_t b)
 {
@@ -151,6 +159,54 @@ static uint64_t wanted_memtable_bytes(const struct store__space *space)
                                               : space->memtable_bytes;
 }
 
+/* Whether many gets or scans have lately missed the caches. */
+static bool is_read(struct store_rocksdb *db)
+{
+    struct store__space *space = &db->space;
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (atomic_load(&db->read_count) > DEFER_READS_PER_S_MAX) {
+        space->read_until_ns = now_ns + READ_MEMORY_NS;
+    }
+    if (now_ns - space->reads_counted_ns >= NS_PER_S) {
+        space->reads_counted_ns = now_ns;
+        atomic_store(&db->read_count, 0);
+    }
+    return now_ns < space->read_until_ns;
+}
+
+/* A compaction of level 0 rewrites the levels below, so twice the files cost little more. Each file
+ * slows down uncached reads, however, and holds garbage. */
+static void choose_deferral(struct store_rocksdb *db, const struct store__disk *disk,
+                            struct store__tuning *tuning)
+{
+    uint64_t sst_bytes = store__property(db, "rocksdb.live-sst-files-size");
+    bool has_space = !atomic_load(&db->space.is_cramped) &&
+                     tuning->memtable_bytes * 4 <= disk->free_bytes / MEMTABLE_FREE_SHARE;
+    tuning->defers = !is_read(db) && has_space &&
+                     tuning->memtable_bytes >= DEFER_MEMTABLE_BYTES_MIN &&
+                     sst_bytes >= tuning->memtable_bytes &&
+                     sst_bytes >= store__property(db, "rocksdb.live-blob-file-size");
+    tuning->base_level_bytes *= tuning->defers ? 2 : 1;
+    tuning->is_level0_deep =
+        tuning->defers || (has_space && db->space.tuning.is_level0_deep &&
+                           store__level0_tables(db) > STORE__MERGE_LEVEL0_TABLES);
+}
+
+/* Concurrent compactions have disjoint inputs, so together they write at most one copy of the
+ * store. The C API cannot change their number, but it can resize the process's thread pool. */
+static void limit_concurrency(const struct store_rocksdb *db, const struct store__disk *disk)
+{
+    if (db->compaction_threads == 1 || disk->reserve_bytes == 0) {
+        return;
+    }
+    uint64_t bytes = store__property(db, "rocksdb.live-sst-files-size") +
+                     store__property(db, "rocksdb.live-blob-file-size") + disk->reserve_bytes;
+    bool has_space = !atomic_load(&db->space.is_cramped) && bytes <= disk->free_bytes / 2;
+    rocksdb_env_t *env = rocksdb_create_default_env();
+    rocksdb_env_set_background_threads(env, has_space ? (int)db->compaction_threads : 1);
+    rocksdb_env_destroy(env);
+}
+
 static struct store__tuning choose(struct store_rocksdb *db, const struct store__disk *disk)
 {
     struct store__space *space = &db->space;
@@ -179,13 +235,22 @@ static struct store__tuning choose(struct store_rocksdb *db, const struct store_
         sst_bytes + other_bytes > usable && largest_compaction_bytes(db) + other_bytes > usable;
     atomic_store(&space->is_cramped,
                  tuning.table_bytes < STORE__TABLE_BYTES || sst_bytes * 2 > disk->free_bytes);
+    choose_deferral(db, disk, &tuning);
     return tuning;
 }
 
 static uint64_t level0_trigger(const struct store__tuning *tuning)
 {
+    if (tuning->defers) {
+        return 2 * STORE__MERGE_LEVEL0_TABLES;
+    }
     return tuning->base_level_bytes < STORE__LEVEL1_BYTES / 2 ? SMALL_LEVEL0_TABLES
                                                               : STORE__MERGE_LEVEL0_TABLES;
+}
+
+uint64_t store__ingest_level0_max(const struct store__tuning *tuning)
+{
+    return tuning->is_level0_deep ? 2 * STORE__INGEST_LEVEL0_MAX : STORE__INGEST_LEVEL0_MAX;
 }
 
 static int apply(const struct store_rocksdb *db, const struct store__tuning *tuning)
@@ -208,6 +273,10 @@ static int apply(const struct store_rocksdb *db, const struct store__tuning *tun
         {"max_compaction_bytes",
          (double)smaller(tables * tuning->table_bytes, 7 * tuning->base_level_bytes)},
         {"level0_file_num_compaction_trigger", (double)level0_trigger(tuning)},
+        {"level0_slowdown_writes_trigger",
+         (double)(store__ingest_level0_max(tuning) + SLOWDOWN_LEVEL0_TABLES)},
+        {"level0_stop_writes_trigger",
+         (double)(store__ingest_level0_max(tuning) + STOP_LEVEL0_TABLES)},
     };
     enum { COUNT = sizeof(options) / sizeof(options[0]), COUNT_WITHOUT_SIZES = 3 };
     enum { COUNT_WITH_MEMTABLE = COUNT_WITHOUT_SIZES + 2 };
@@ -231,7 +300,8 @@ static bool is_same(const struct store__tuning *a, const struct store__tuning *b
 {
     return a->memtable_bytes == b->memtable_bytes && a->base_level_bytes == b->base_level_bytes &&
            a->table_bytes == b->table_bytes && a->blob_gc_share == b->blob_gc_share &&
-           a->paused == b->paused;
+           a->paused == b->paused && a->defers == b->defers &&
+           a->is_level0_deep == b->is_level0_deep;
 }
 
 bool store__tune(struct store_rocksdb *db)
@@ -240,6 +310,7 @@ bool store__tune(struct store_rocksdb *db)
     pthread_mutex_lock(&space->tuning_mutex);
     const struct store__disk disk = store__measure_disk(db);
     const struct store__tuning tuning = choose(db, &disk);
+    limit_concurrency(db, &disk);
     if (!is_same(&tuning, &space->tuning) && disk.free_bytes >= METADATA_BYTES / 2 &&
         apply(db, &tuning) == 0) {
         space->tuning = tuning;
@@ -249,6 +320,14 @@ bool store__tune(struct store_rocksdb *db)
     atomic_store(&space->write_bytes_max, shrunk ? tuning.memtable_bytes : UINT64_MAX);
     pthread_mutex_unlock(&space->tuning_mutex);
     return tuning.paused && store__level0_tables(db) >= level0_trigger(&tuning);
+}
+
+struct store__tuning store__current_tuning(struct store_rocksdb *db)
+{
+    pthread_mutex_lock(&db->space.tuning_mutex);
+    const struct store__tuning tuning = db->space.tuning;
+    pthread_mutex_unlock(&db->space.tuning_mutex);
+    return tuning;
 }
 
 uint64_t store__write_bytes_max(void *store)

@@ -7,6 +7,7 @@
 
 #include "base/clock.h"
 #include "base/codec.h"
+#include "base/min_max.h"
 #include "base/threads/thread.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
@@ -83,9 +84,18 @@ void store__note_garbage(struct store_rocksdb *db, const struct store_row *const
     /* Deletes have a sample of their own, so that many puts do not hide a few of them. */
     struct store_sample samples[2] = {0};
     uint64_t seed = rocksdb_get_latest_sequence_number(db->db);
+    size_t deleted_count = 0;
     for (size_t i = 0; i < count; i++) {
+        deleted_count += rows[i]->deleted;
+    }
+    samples[0].population = count - deleted_count;
+    samples[1].population = deleted_count;
+    uint64_t missing[2] = {min_of(samples[0].population, STORE_SAMPLE_ROWS / 2),
+                           min_of(samples[1].population, STORE_SAMPLE_ROWS / 2)};
+    for (size_t i = 0; i < count && missing[0] + missing[1] > 0; i++) {
         const struct store_row *row = rows[store_sample_pick(seed, i, count)];
-        if (samples[row->deleted].population++ < STORE_SAMPLE_ROWS / 2) {
+        if (missing[row->deleted] > 0) {
+            missing[row->deleted]--;
             store_sample_add(&samples[row->deleted], row);
         }
     }
@@ -275,7 +285,8 @@ static int compact(struct store_rocksdb *db, bool rewrites_bottom)
 {
     struct compaction compaction = {.db = db->db, .rewrites_bottom = rewrites_bottom};
     uint64_t errors = store__property(db, "rocksdb.background-errors");
-    uint64_t floor = store__measure_disk(db).free_bytes / 8 + 2 * STORE__FILE_BUFFER_BYTES;
+    uint64_t floor = store__measure_disk(db).free_bytes / 8 +
+                     (uint64_t)db->compaction_threads * 2 * STORE__FILE_BUFFER_BYTES;
     atomic_store(&db->space.floor_bytes, floor < FLOOR_BYTES_MAX ? floor : FLOOR_BYTES_MAX);
     store__end_aside(db);
     pthread_t thread;

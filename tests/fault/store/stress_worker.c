@@ -105,6 +105,7 @@ static void shrink_levels(struct stress_worker *worker)
                                         "arena_block_size",
                                         "blob_file_size",
                                         "level0_file_num_compaction_trigger",
+                                        "soft_pending_compaction_bytes_limit",
                                         "enable_blob_garbage_collection"};
     const char *const values[] = {"16384",
                                   "32768",
@@ -112,6 +113,7 @@ static void shrink_levels(struct stress_worker *worker)
                                   "4096",
                                   "65536",
                                   worker->run->seed % 2 == 0 ? "8" : "3",
+                                  "0", /* compactions are concurrent even without a backlog */
                                   worker->forces_blob_gc ? "true" : "false"};
     struct store_rocksdb *db = stress_rocksdb(worker);
     char *message = NULL;
@@ -184,6 +186,7 @@ static void choose_options(struct stress_worker *worker)
     worker->large_percent = large_percents[rng_below(&rng, 3)];
     worker->has_background = rng_chance(&rng, 1, 2);
     worker->forces_blob_gc = rng_chance(&rng, 2, 3);
+    worker->rocksdb_options.compaction_threads = rng_chance(&rng, 1, 2) ? 4 : 1;
 }
 
 /* The store must hold one whole state that is not older than the last durable one. */

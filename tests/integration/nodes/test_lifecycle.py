@@ -260,11 +260,12 @@ class Lifecycle(NodesTest):
     def test_OwnTiming(self):
         with self.cluster() as cluster:
             # With the node's own heartbeat interval, this timeout would be invalid.
-            (cluster.work / "server.conf").write_text("election-timeout = 200ms\r\n")
+            (cluster.work / "server.conf").write_text("election-timeout = 200ms\r\ncompaction-threads = 7\n")
             cluster[1].start(f"--server-config={cluster.work}/server.conf")
             cluster.ctl("put", "a", "b", f"--controllers={cluster[1].address}")
             self.assertEqual({path.name[0]: "heartbeat" in path.read_text() for path in cluster[1].data.glob("replicas/*.conf")},
                              {"0": True, "1": False})
+            self.assertIn("max_subcompactions=7", max(cluster[1].data.glob("replicas/1-*/state/OPTIONS-*[0-9]")).read_text())
 
 
 if __name__ == "__main__":

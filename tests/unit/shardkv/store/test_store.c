@@ -11,9 +11,10 @@
 #include "base/metrics.h"
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
-#include "support/fake_store.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 #include "shardkv/store/write_buffer.h"
+#include "support/fake_store.h"
+#include <dlfcn.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -711,6 +712,27 @@ static uint64_t merge_rests(void)
     return count;
 }
 
+static atomic_bool is_scanned;
+static const struct store *scanned_store;
+
+/* Wraps RocksDB's function, which a compaction calls at its start, to run scans after that. */
+rocksdb_compactionfilter_t *rocksdb_compactionfilter_create(
+    void *state, void (*destructor)(void *),
+    unsigned char (*filter)(void *, int, const char *, size_t, const char *, size_t, char **,
+                            size_t *, unsigned char *),
+    const char *(*name)(void *))
+{
+    __typeof__(rocksdb_compactionfilter_create) *real;
+    void *symbol = dlsym(RTLD_NEXT, __func__);
+    memcpy(&real, &symbol, sizeof(real));
+    for (int i = 0; i < 500 && is_scanned; i++) {
+        const struct store_ops *ops = scanned_store->ops;
+        ops->iterator_destroy(
+            ops->iterator_create(scanned_store->store, NULL, bytes_of_string("z"), BYTES_EMPTY));
+    }
+    return real(state, destructor, filter, name);
+}
+
 /* Whether a merge of so many new tables rests. */
 static bool rests(struct fixture *fixture, uint32_t tables, bool used)
 {
@@ -743,6 +765,10 @@ static void test_store_rocksdb_merges_rest_for_programs_until_they_fall_behind(v
     assert_null(message);
     assert_false(rests(fixture, 2, false));
     assert_true(rests(fixture, 2, true));
+    scanned_store = &fixture->store;
+    is_scanned = true;
+    assert_false(rests(fixture, 2, true));
+    is_scanned = false;
     assert_false(rests(fixture, STORE__INGEST_LEVEL0_MAX - 2, true));
 }
 

@@ -54,9 +54,8 @@ static void *compact_all(void *store)
 static void test_options_keep_known_bugs_out_of_reach(void **state)
 {
     static const char *const required[] = {
-        " max_background_jobs=2\n", /* one flush and one compaction at a time */
-        " max_background_flushes=-1\n",
-        " max_background_compactions=-1\n",
+        " max_background_flushes=1\n",
+        " max_background_compactions=1\n", /* unless more threads are requested */
         " max_subcompactions=1\n",
         " max_write_buffer_number=2\n",
         " compaction_style=kCompactionStyleLevel\n",

@@ -7,6 +7,7 @@
 #include "base/threads/thread.h"
 #include "shardkv/store/space/store_skips.h"
 #include "shardkv/store/space/store_space.h"
+#include "shardkv/store/store_rocksdb_internal.h"
 
 #include <dirent.h>
 #include <dlfcn.h>
@@ -22,8 +23,10 @@ enum { SMALL = 2000, LARGE = 20000, DELETED = 0 };
 
 static char dir[VFS_PATH_BYTES_MAX];
 static _Atomic uint64_t capacity_bytes;
+static _Atomic uint64_t foreign_bytes; /* used by other processes */
 static _Atomic uint64_t check_count;
 static atomic_bool overflowed;
+static uint32_t compaction_threads;
 
 static uint64_t used_bytes(void)
 {
@@ -45,7 +48,7 @@ int statvfs(const char *path, struct statvfs *out)
 {
     (void)path;
     uint64_t capacity = capacity_bytes;
-    uint64_t used = used_bytes();
+    uint64_t used = used_bytes() + foreign_bytes;
     if (used > capacity) {
         overflowed = true;
     }
@@ -65,8 +68,10 @@ static uint64_t whole_reserve(uint64_t reserve_bytes, uint64_t disk_bytes)
 
 static struct store open_store(const struct place *place)
 {
-    const struct store_rocksdb_options options = {
-        .tracks_garbage = true, .reserve_bytes = MB, .reserve = whole_reserve};
+    const struct store_rocksdb_options options = {.tracks_garbage = true,
+                                                  .reserve_bytes = MB,
+                                                  .reserve = whole_reserve,
+                                                  .compaction_threads = compaction_threads};
     char why[256];
     struct store store;
     capacity_bytes = 1000000 * MB;
@@ -186,6 +191,79 @@ static void test_compaction_that_does_not_fit_is_canceled_and_leaves_nothing(voi
     store_rocksdb_close(&store);
 }
 
+static int pool_threads(const struct store *store)
+{
+    (void)poll_space(store);
+    rocksdb_env_t *env = rocksdb_create_default_env();
+    int threads = rocksdb_env_get_background_threads(env);
+    rocksdb_env_destroy(env);
+    return threads;
+}
+
+static void test_compactions_are_concurrent_only_with_plenty_of_space(void **state)
+{
+    compaction_threads = 4;
+    test_compaction_that_does_not_fit_is_canceled_and_leaves_nothing(state);
+    struct store store = open_store(*state);
+    compaction_threads = 0;
+    assert_int_equal(pool_threads(&store), 4);
+    foreign_bytes = capacity_bytes - 2 * used_bytes();
+    assert_int_equal(pool_threads(&store), 1);
+    foreign_bytes = 0;
+    assert_int_equal(pool_threads(&store), 4);
+    capacity_bytes = 1000 * MB;
+    assert_int_equal(pool_threads(&store), 1);
+    store_rocksdb_close(&store);
+}
+
+static uint64_t settled_level0_files(const struct store *store)
+{
+    (void)poll_space(store);
+    for (int ms = 0;
+         ms < 60000 && (store__property(store->store, "rocksdb.compaction-pending") > 0 ||
+                        store__property(store->store, "rocksdb.num-running-compactions") > 0);
+         ms++) {
+        thread_rest(NS_PER_MS, NS_PER_MS);
+    }
+    return store__level0_tables(store->store);
+}
+
+static uint64_t add_level0_files(const struct store *store, int count)
+{
+    for (int i = 0; i < count; i++) {
+        struct store_batch *batch = store->ops->batch_create(store->store);
+        store->ops->batch_put(batch, bytes_of_string("z"), BYTES_EMPTY);
+        assert_int_equal(store->ops->write(store->store, batch), 0);
+        assert_int_equal(store->ops->flush(store->store), 0);
+        store->ops->batch_destroy(batch);
+    }
+    return settled_level0_files(store);
+}
+
+static void test_compaction_is_deferred_until_reads_or_the_disk_need_it(void **state)
+{
+    struct store store = open_store(*state);
+    assert_int_equal(write_rows(&store, 34000, 1, SMALL), 0);
+    assert_int_equal(store_space_compact(&store, false), 0);
+    assert_int_equal(add_level0_files(&store, 15), 15);
+    assert_in_range(add_level0_files(&store, 1), 0, 1);
+
+    assert_in_range(add_level0_files(&store, 9), 9, 10);
+    foreign_bytes = capacity_bytes - 4000 * MB;
+    assert_in_range(settled_level0_files(&store), 0, 1);
+    foreign_bytes = 0;
+    (void)poll_space(&store);
+
+    assert_in_range(add_level0_files(&store, 9), 9, 10);
+    for (int i = 0; i < 1000; i++) {
+        struct store_value value;
+        assert_int_equal(store.ops->get(store.store, NULL, bytes_of_string("x"), &value),
+                         ERR_NOT_FOUND);
+    }
+    assert_in_range(settled_level0_files(&store), 0, 1);
+    store_rocksdb_close(&store);
+}
+
 static void *enlarge_disk_later(void *context)
 {
     for (int ms = 0; ms < 60000 && check_count < 6; ms++) {
@@ -281,6 +359,8 @@ int main(void)
         TEST(test_inserts_are_no_garbage_but_overwrites_are_also_after_reopening),
         TEST(test_pinned_garbage_counts_again_when_the_snapshot_ends),
         TEST(test_compaction_that_does_not_fit_is_canceled_and_leaves_nothing),
+        TEST(test_compactions_are_concurrent_only_with_plenty_of_space),
+        TEST(test_compaction_is_deferred_until_reads_or_the_disk_need_it),
         TEST(test_write_that_does_not_fit_waits_until_space_or_shutdown),
         TEST(test_no_automatic_compaction_starts_while_a_pass_is_canceled),
     };
