@@ -432,13 +432,11 @@ void row_piece_list_gather(const struct row_piece_list *list, struct bytes from,
                            struct store_row_list *out)
 {
     for (size_t i = 0; i < list->count; i++) {
-        out->capacity += list->pieces[i]->count;
-    }
-    out->rows = mem_alloc((out->capacity + 1) * sizeof(out->rows[0]));
-    for (size_t i = 0; i < list->count; i++) {
         const struct row_piece *piece = list->pieces[i];
         uint32_t first = i == 0 ? piece_rows_before(piece, from) : 0;
         uint32_t end = i + 1 == list->count ? piece_rows_before(piece, to) : piece->count;
+        out->capacity += end - first;
+        out->rows = mem_realloc(out->rows, (out->capacity + 1) * sizeof(out->rows[0]));
         for (; first < end; first++) {
             out->rows[out->count++] = piece->rows[first];
         }

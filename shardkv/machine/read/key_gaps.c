@@ -203,7 +203,13 @@ void key_gaps_clear(struct key_gaps *gaps)
 void gap_walk_begin(struct gap_walk *walk, struct key_gaps *gaps, const struct key_span *range,
                     bool backward)
 {
-    *walk = (struct gap_walk){.gaps = gaps, .backward = backward};
+    walk->gaps = gaps; /* field by field, to leave the unused bytes of the keys alone */
+    walk->backward = backward;
+    walk->skipped = 0;
+    walk->jumped = 0;
+    walk->skipped_total = 0;
+    walk->spoiled = false;
+    buf_init(&walk->puts);
     key_span_copy(&walk->range, range);
     store_key_set(&walk->edge, store_key_view(backward ? &range->to : &range->from));
     store_skips_begin();

@@ -82,9 +82,9 @@ struct scan {
     struct kv_machine *machine;
     uint32_t shard;
     const struct kv_range *range;
-    struct kv_mark *held; /* NULL: the rows as they are now */
-    struct gap_walk walk; /* unless `held` */
-    struct key_span left;
+    struct kv_mark *held;  /* NULL: the rows as they are now */
+    struct gap_walk *walk; /* unless `held` */
+    struct key_span *left;
     const struct key_span *whole; /* the range without its stop key */
     kv_row_fn take;
     void *context;
@@ -122,7 +122,7 @@ static struct store_iterator *open_current(struct scan *scan, struct key_span *p
     struct key_span read;
     key_span_copy(&read, piece);
     kv__apply_lock(machine);
-    gap_walk_narrow(&scan->walk, &read, scan->range->rows > 0);
+    gap_walk_narrow(scan->walk, &read, scan->range->rows > 0);
     cut_at(scan, piece, &read);
     const struct shard_record *record = kv__shard(machine, scan->shard);
     *time = (struct scan_time){0};
@@ -172,7 +172,7 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
         struct data_row row;
         if (is_behind_lock(time, scan->range,
                            bytes_of(key.data + KEY_PREFIX_BYTES, key.size - KEY_PREFIX_BYTES))) {
-            gap_walk_row(&scan->walk, key); /* so that each retry does not skip as much again */
+            gap_walk_row(scan->walk, key); /* so that each retry does not skip as much again */
             break;
         }
         if (read_bytes >= PAGE_READ_BYTES_MAX && scan->any && scan->range->rows > 0) {
@@ -188,7 +188,7 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
             continue;
         }
         if (scan->held == NULL) {
-            gap_walk_row(&scan->walk, key);
+            gap_walk_row(scan->walk, key);
         }
         uint64_t end_ms = row.end_ms != 0 ? row.end_ms - time->ahead_ms : UINT64_MAX;
         scan->taken = error == 0 &&
@@ -242,21 +242,21 @@ void kv__shorten(struct kv_machine *machine, const struct store_view *view, stru
 /* The next piece: up to a gap, or about `rows` rows. */
 static void plan_piece(const struct scan *scan, size_t rows, struct key_span *piece)
 {
-    key_span_copy(piece, &scan->left);
+    key_span_copy(piece, scan->left);
     if (scan->range->rows == 0) {
         return;
     }
     struct store_piece wanted = {.rows = rows, .backward = scan->range->backward};
     struct key_span read;
     struct key_span ahead;
-    key_span_copy(&read, &scan->left);
+    key_span_copy(&read, scan->left);
     if (scan->held == NULL) {
-        gap_walk_preview(&scan->walk, &read);
+        gap_walk_preview(scan->walk, &read);
     }
     if (scan->held == NULL && scan->range->stop_key.size > 0) {
-        key_span_copy(&ahead, &scan->left);
+        key_span_copy(&ahead, scan->left);
         cut_at(scan, &ahead, scan->whole);
-        gap_walk_preview(&scan->walk, &ahead);
+        gap_walk_preview(scan->walk, &ahead);
         wanted.read_ahead_end = store_key_view(wanted.backward ? &ahead.from : &ahead.to);
     }
     shorten(&scan->machine->store, scan->held != NULL ? scan->held->view : NULL, &read, wanted);
@@ -269,7 +269,7 @@ static int scan_pieces(struct scan *scan, bool *end)
 {
     size_t rows = scan->range->rows > PIECE_ROWS_MIN ? scan->range->rows : PIECE_ROWS_MIN;
     bool backward = scan->range->backward;
-    struct bytes last = store_key_view(backward ? &scan->left.from : &scan->left.to);
+    struct bytes last = store_key_view(backward ? &scan->left->from : &scan->left->to);
     for (;;) {
         struct key_span piece;
         plan_piece(scan, rows, &piece);
@@ -277,12 +277,12 @@ static int scan_pieces(struct scan *scan, bool *end)
         struct bytes cut = store_key_view(backward ? &piece.from : &piece.to);
         if (!*end || scan->any || bytes_equal(cut, last)) {
             if (*end && scan->held == NULL) {
-                gap_walk_exhausted(&scan->walk, &piece);
+                gap_walk_exhausted(scan->walk, &piece);
             }
             *end = *end && bytes_equal(cut, last);
             return error;
         }
-        store_key_set(backward ? &scan->left.to : &scan->left.from, cut);
+        store_key_set(backward ? &scan->left->to : &scan->left->from, cut);
         rows = rows <= GROWN_PIECE_ROWS_MAX / 2 ? rows * 2 : rows;
     }
 }
@@ -290,8 +290,12 @@ static int scan_pieces(struct scan *scan, bool *end)
 int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_range *range,
                     kv_row_fn take, void *context, bool *end, uint64_t *until_ms)
 {
+    struct gap_walk walk; /* these three are too large to clear for each shard */
+    struct key_span left;
     struct key_span whole;
     struct scan scan = {.machine = machine,
+                        .walk = &walk,
+                        .left = &left,
                         .whole = &whole,
                         .shard = shard,
                         .range = range,
@@ -311,14 +315,14 @@ int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_
     }
     const struct kv_range stopped = kv_range_until_stop(range);
     find_bounds(shard, range, &whole.from, &whole.to);
-    find_bounds(shard, &stopped, &scan.left.from, &scan.left.to);
+    find_bounds(shard, &stopped, &left.from, &left.to);
     bool all = range->prefix.size == 0 && stopped.before_key.size == 0 && !range->backward;
     if (scan.held != NULL && all) {
-        kv__read_count_begin(machine, scan.held, store_key_view(&scan.left.from), &scan.count);
+        kv__read_count_begin(machine, scan.held, store_key_view(&left.from), &scan.count);
     }
     if (scan.held == NULL) {
         kv__apply_lock(machine);
-        gap_walk_begin(&scan.walk, machine->gaps, &scan.left, range->backward);
+        gap_walk_begin(&walk, machine->gaps, &left, range->backward);
         kv__apply_unlock(machine);
     }
     error = scan_pieces(&scan, end);
@@ -327,7 +331,7 @@ int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_
     if (scan.held != NULL) {
         kv__mark_unref(machine, scan.held);
     } else {
-        gap_walk_end(&scan.walk);
+        gap_walk_end(&walk);
     }
     kv__gate_leave(machine);
     return error;
