@@ -4,9 +4,12 @@ import signal
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
+import test_security as secured
 from cluster import wait_until
 from hot_queue import WAITING, HotQueueTest
+from page_rows import MeteredGateway, await_value
 
 
 @contextlib.contextmanager
@@ -67,6 +70,25 @@ class HotKeyFaults(HotQueueTest):
                 stop.set()
         for worker in workers:
             worker.result()
+
+
+class LimitedUser(secured.SecurityTest):
+    def test_gateways_take_turns_with_the_users_token(self):
+        secured.setUpModule()
+        cluster = SimpleNamespace(environment=secured.cluster.environment("root"))
+        gateways = [self.enterContext(MeteredGateway(cluster)) for _ in range(2)]
+        clients = [self.connect(secured.tokens["ann"], gateway) for gateway in gateways]
+        commands, values = [("INCR", "shop:hot"), ("UNWATCH",)] * 50, []  # UNWATCH separates the commits
+
+        def most_commits_need_no_read():
+            grants, reads = (gateways[0].metric(name) for name in ("grant_total", "row_read_total"))
+            for replies in pool.map(lambda client: client.pipeline(commands), clients):
+                values.extend(replies[::2])
+            return gateways[0].metric("grant_total") - grants > 30 and gateways[0].metric("row_read_total") - reads < 15
+
+        with ThreadPoolExecutor(2) as pool:
+            await_value(most_commits_need_no_read, True)
+        self.assertCountEqual(values, range(1, len(values) + 1))
 
 
 if __name__ == "__main__":
