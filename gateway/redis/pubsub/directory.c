@@ -12,6 +12,7 @@
 #include "gateway/redis/server/login.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 enum {
     ROW_TTL_MS = 10 * 1000,
@@ -21,6 +22,7 @@ enum {
     DENIED_RETRY_MS = 60 * 1000,
     PATTERN_COST_MAX = 128 * 1024,
     LONG_PATTERN_BYTES = 128,
+    COUNT_ATTEMPTS_MAX = 3,
 };
 
 struct directory_bucket {
@@ -46,7 +48,8 @@ struct subscriber_directory {
 };
 
 static struct hash_table directories;
-static struct topic_table local_tallies;
+static struct pattern_index local_patterns;
+static struct topic_table local_tallies = {.index = &local_patterns};
 
 /* The command points into `memory`. */
 static struct skv_command bucket_command(const struct subscriber_directory *directory, size_t index,
@@ -157,6 +160,7 @@ static struct subscriber_directory *directory_of(struct store *store)
         directory->store = store_ref(store);
         directory->number = ++last_number;
         directory->replica.store = store;
+        directory->replica.tallies.index = &directory->replica.patterns;
         directory->replica.charge = accounting_charge_of(store);
         hash_table_add(&directories, (uintptr_t)store, directory);
         fiber_start_for(store_account(store), maintain, directory);
@@ -234,32 +238,76 @@ static void remove_reader(void *directory, bool committed)
     ((struct subscriber_directory *)directory)->reader_count--;
 }
 
-const struct topic_table *subscriber_directory_remote(struct tx *tx)
+/* It lives until the run ends. */
+static struct directory_replica *replica_of(struct tx *tx)
 {
     struct subscriber_directory *directory = directory_of(tx_store(tx));
     tx_cleanup(tx, remove_reader, directory);
     directory->reader_count++;
-    const struct topic_table *remote = directory_replica_read(&directory->replica);
-    if (directory->replica.code == STORE_NO_MEMORY) {
-        tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
-    }
-    return remote;
+    return &directory->replica;
 }
 
 const struct topic_table *subscriber_directory_require_remote(struct tx *tx)
 {
-    const struct topic_table *remote = subscriber_directory_remote(tx);
-    if (directory_of(tx_store(tx))->replica.uncached_count > 0) {
+    struct directory_replica *replica = replica_of(tx);
+    const struct topic_table *remote = directory_replica_read(replica);
+    if (replica->code == STORE_NO_MEMORY || replica->uncached_count > 0) {
         tx_fail(tx, SKV_NOT_DONE, STORE_NO_MEMORY);
     }
     return remote;
 }
 
-int64_t subscriber_directory_count_uncached(struct tx *tx, struct topic channel,
-                                            topic_receives_fn receives)
+struct receiver_count {
+    struct topic channel;
+    topic_receives_fn receives;
+    struct pattern_search search;
+    int64_t total;
+};
+
+/* A subscriber may read all channels with its pattern's literal prefix. Its patterns thus cost nothing
+ * for other channels, and subscriber_directory_has_capacity limits their cost for these. */
+static void count_patterns(struct tx *tx, void *context)
 {
-    return directory_replica_count_uncached(&directory_of(tx_store(tx))->replica, tx, channel,
-                                            receives);
+    struct receiver_count *count = context;
+    const struct topic_tally *found = NULL;
+    while ((found = pattern_search_next(&count->search)) != NULL) {
+        uint8_t name[TOPIC_NAME_BYTES_MAX]; /* the item can be freed while the fiber yields */
+        struct topic_tally tally = *found;
+        tally.topic.name.data = memcpy(name, tally.topic.name.data, tally.topic.name.size);
+        fiber_work(FIBER_ITEM_WORK + tally.topic.name.size);
+        count->total += count->receives(tx, tally.topic, count->channel) ? tally.count : 0;
+    }
+}
+
+static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
+                               struct topic channel, topic_receives_fn receives)
+{
+    struct receiver_count count = {channel, receives, .total = topic_tally_get(tallies, channel)};
+    if (channel.kind == TOPIC_CHANNEL) {
+        pattern_search_init(&count.search, tallies, channel.name);
+        bool returned = tx_try(tx, count_patterns, &count);
+        pattern_search_deinit(&count.search);
+        if (!returned) {
+            tx_rethrow(tx);
+        }
+    }
+    return count.total;
+}
+
+int64_t subscriber_directory_count(struct tx *tx, struct topic channel, topic_receives_fn receives)
+{
+    struct directory_replica *replica = replica_of(tx);
+    int64_t remote = 0;
+    /* A row that enters or leaves the cache between the two counts would be in neither, or in both. */
+    for (int attempt = 1; directory_replica_read(replica) != NULL; attempt++) {
+        uint64_t move_count = replica->move_count;
+        remote = count_receivers(tx, &replica->tallies, channel, receives);
+        if (replica->move_count == move_count || attempt == COUNT_ATTEMPTS_MAX) {
+            remote += directory_replica_count_uncached(replica, tx, channel, receives);
+            break;
+        }
+    }
+    return remote + count_receivers(tx, &local_tallies, channel, receives);
 }
 
 int64_t subscriber_directory_own_count(struct store *store, struct topic topic)

@@ -24,14 +24,13 @@ void subscriber_directory_flush(struct store *store);
 /* These return tables of struct topic_tally, whose items are valid until the caller suspends. */
 const struct topic_table *subscriber_directory_local(void);
 /* Suspends at the first use. The table lives until the run ends. NULL: the user may not read the
- * rows, or they are unavailable. The table omits the rows that do not fit in memory. */
-const struct topic_table *subscriber_directory_remote(struct tx *tx);
-/* The same, but an omitted row fails the run. */
+ * rows, or they are unavailable. The run fails unless they all fit in memory. */
 const struct topic_table *subscriber_directory_require_remote(struct tx *tx);
-/* Suspends. Counts the channel's receivers in the omitted rows, which it reads from the cluster. */
+
+/* Suspends. Counts a channel's receivers on all gateways, or only on this one if the rows are
+ * unavailable. `receives` may suspend or abort. */
 typedef bool (*topic_receives_fn)(struct tx *tx, struct topic subscription, struct topic channel);
-int64_t subscriber_directory_count_uncached(struct tx *tx, struct topic channel,
-                                            topic_receives_fn receives);
+int64_t subscriber_directory_count(struct tx *tx, struct topic channel, topic_receives_fn receives);
 
 /* How many of the user's clients on this gateway subscribe to the topic. */
 int64_t subscriber_directory_own_count(struct store *store, struct topic topic);

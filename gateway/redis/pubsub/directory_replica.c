@@ -2,7 +2,9 @@
 
 #include "base/codec.h"
 #include "base/log.h"
+#include "base/min_max.h"
 #include "base/rng.h"
+#include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/runtime/fiber.h"
@@ -10,11 +12,15 @@
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 enum { GATEWAY_DIGITS = 16, LOAD_WAIT_MS = 2000, RETRY_MS = 1000, DENIED_RETRY_MS = 60 * 1000 };
 enum {
     ROW_BYTES = 256,
     TOPIC_BYTES = 96,
+    INDEXED_PATTERN_BYTES = 64,
+    SHARED_PREFIX_BYTES_MAX = 64,
+    NO_MEMORY_RETRY_MS = 10 * 1000,
     SCAN_BUFFER_BYTES = 256 * 1024,
     LOG_INTERVAL_MS = 10 * 1000
 };
@@ -27,6 +33,9 @@ struct replica_row {
     bool is_uncached;
     bool has_patterns;
     size_t bucket;
+    size_t prefix_size;
+    uint8_t
+        prefix[SHARED_PREFIX_BYTES_MAX]; /* every channel that its patterns match starts with it */
 };
 
 struct replica_scan {
@@ -38,6 +47,7 @@ struct replica_scan {
 };
 
 static size_t cached_bytes; /* of all replicas' values */
+static size_t listed_bytes; /* of their rows without the values */
 
 struct bytes directory_gateway_prefix(void)
 {
@@ -84,6 +94,30 @@ static void count_topics(struct directory_replica *replica, struct bytes value, 
     }
 }
 
+static void note_pattern(struct replica_row *row, struct bytes pattern)
+{
+    struct bytes prefix =
+        pattern_literal_prefix(bytes_of(pattern.data, min_of(pattern.size, sizeof(row->prefix))));
+    if (!row->has_patterns) {
+        row->has_patterns = true;
+        row->prefix_size = prefix.size;
+        if (prefix.size > 0) {
+            memcpy(row->prefix, prefix.data, prefix.size);
+        }
+    }
+    while (!bytes_has_prefix(prefix, bytes_of(row->prefix, row->prefix_size))) {
+        row->prefix_size--;
+    }
+}
+
+static void warn_not_cached(void)
+{
+    static uint64_t logged_ms;
+    if (log_rate_limit(&logged_ms, loop_monotonic_ms(), LOG_INTERVAL_MS)) {
+        log_event(LOG_WARN, "redis.subscribers_not_cached", "reason=no_memory");
+    }
+}
+
 /* Other users' subscriptions determine a replica's size, so the values of all replicas together get only a
  * quarter of the budget, and never evict a client. */
 static void set_value(struct directory_replica *replica, struct replica_row *row,
@@ -94,19 +128,21 @@ static void set_value(struct directory_replica *replica, struct replica_row *row
     row->has_patterns = false;
     for (struct reader reader = reader_of(value); read_tally(&reader, &tally);) {
         cost += TOPIC_BYTES + tally.topic.name.size;
-        row->has_patterns |= tally.topic.kind == TOPIC_PATTERN;
+        if (tally.topic.kind == TOPIC_PATTERN) {
+            cost += INDEXED_PATTERN_BYTES;
+            note_pattern(row, tally.topic.name);
+        }
         row->bucket = directory_bucket_index(tally.topic.name);
     }
     size_t other_bytes = replica->charge.amount - row->value_cost;
     cached_bytes -= row->value_cost;
     replica->uncached_count -= row->is_uncached;
-    row->is_uncached = cached_bytes + cost > budget_limit(replica->charge.budget) / 4 ||
-                       !charge_set(&replica->charge, other_bytes + cost);
+    bool fits = cached_bytes + cost <= budget_limit(replica->charge.budget) / 4 &&
+                charge_set(&replica->charge, other_bytes + cost);
+    replica->move_count += row->is_uncached == fits;
+    row->is_uncached = !fits;
     if (row->is_uncached) {
-        static uint64_t logged_ms;
-        if (log_rate_limit(&logged_ms, loop_monotonic_ms(), LOG_INTERVAL_MS)) {
-            log_event(LOG_WARN, "redis.subscribers_not_cached", "reason=no_memory");
-        }
+        warn_not_cached();
         charge_force(&replica->charge, other_bytes);
         replica->uncached_count++;
         value = BYTES_EMPTY;
@@ -129,6 +165,7 @@ static void remove_row(struct directory_replica *replica, struct replica_row *ro
                  replica->charge.amount - ROW_BYTES - row->key.size - row->value_cost);
     cached_bytes -= row->value_cost;
     replica->uncached_count -= row->is_uncached;
+    listed_bytes -= ROW_BYTES + row->key.size;
     buf_deinit(&row->key);
     buf_deinit(&row->value);
     free(row);
@@ -137,6 +174,10 @@ static void remove_row(struct directory_replica *replica, struct replica_row *ro
 static void fail(struct directory_replica *replica, int code)
 {
     uint64_t delay_ms = code == SKV_DENIED ? DENIED_RETRY_MS : RETRY_MS;
+    if (code == STORE_NO_MEMORY) {
+        delay_ms = NO_MEMORY_RETRY_MS;
+        warn_not_cached();
+    }
     replica->code = code;
     replica->retry_at_ms = loop_monotonic_ms() + delay_ms;
     directory_replica_reset(replica);
@@ -151,10 +192,13 @@ static void apply(struct directory_replica *replica, struct bytes key, struct by
     }
     struct replica_row *row = hash_table_find(&replica->rows, layout_hash(0, key), has_key, &key);
     if (row == NULL) {
-        if (!charge_set(&replica->charge, replica->charge.amount + ROW_BYTES + key.size)) {
+        /* Each user's replica lists every user's rows, so the keys need a limit too. */
+        if (listed_bytes > budget_limit(replica->charge.budget) / 8 ||
+            !charge_set(&replica->charge, replica->charge.amount + ROW_BYTES + key.size)) {
             fail(replica, STORE_NO_MEMORY);
             return;
         }
+        listed_bytes += ROW_BYTES + key.size;
         row = mem_calloc(1, sizeof(*row));
         buf_append_bytes(&row->key, key);
         hash_table_add(&replica->rows, layout_hash(0, key), row);
@@ -269,12 +313,12 @@ const struct topic_table *directory_replica_read(struct directory_replica *repli
     return replica->loaded ? &replica->tallies : NULL;
 }
 
-/* The value belongs to `result`. It is empty if the row has gone. */
+/* The value belongs to `result`. It is empty if the row has gone, or the user may no longer read it. */
 static struct bytes fetch_value(struct tx *tx, struct bytes key, struct skv_result *result)
 {
     struct skv_command get = {.op = SKV_GET, .key = key.data, .key_size = key.size};
     int code = store_run(tx_store(tx), &get, 1, result);
-    if (code != SKV_OK && code != SKV_NOT_FOUND) {
+    if (code != SKV_OK && code != SKV_NOT_FOUND && code != SKV_DENIED) {
         tx_fail(tx, SKV_NOT_DONE, code);
     }
     return bytes_of(result->value, result->value_size);
@@ -284,6 +328,12 @@ static void free_result(void *result, bool committed)
 {
     (void)committed;
     skv_result_free(result);
+}
+
+static bool may_match(const struct replica_row *row, struct topic channel)
+{
+    return row->has_patterns && channel.kind == TOPIC_CHANNEL &&
+           bytes_has_prefix(channel.name, bytes_of(row->prefix, row->prefix_size));
 }
 
 int64_t directory_replica_count_uncached(const struct directory_replica *replica, struct tx *tx,
@@ -302,8 +352,9 @@ int64_t directory_replica_count_uncached(const struct directory_replica *replica
     struct bytes *keys = tx_scratch(tx, key_count_max, sizeof(*keys));
     for (size_t i = 0; i < hash_table_count(&replica->rows) && key_count < key_count_max; i++) {
         const struct replica_row *row = hash_table_at(&replica->rows, i);
-        if (row->is_uncached && (row->has_patterns || row->bucket == bucket)) {
-            keys[key_count++] = tx_copy(tx, buf_view(&row->key));
+        if (row->is_uncached && (row->bucket == bucket || may_match(row, channel))) {
+            void *key = memcpy(tx_scratch(tx, row->key.size, 1), row->key.data, row->key.size);
+            keys[key_count++] = bytes_of(key, row->key.size);
         }
     }
     int64_t count = 0;

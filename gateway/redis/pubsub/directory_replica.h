@@ -10,7 +10,7 @@
 
 enum { DIRECTORY_BUCKETS = 128 };
 
-/* Zero it, and set `store` and the account of `charge`. */
+/* Zero it, and set `store`, the index of `tallies` and the account of `charge`. */
 struct directory_replica {
     struct store *store;
     struct row_listener *listener; /* NULL: not started, or failed */
@@ -24,6 +24,8 @@ struct directory_replica {
     struct hash_table rows;
     size_t uncached_count;
     struct topic_table tallies; /* of the cached rows */
+    struct pattern_index patterns;
+    uint64_t move_count; /* of rows into or out of the cache */
 };
 
 /* The start of the keys of this gateway's rows. */
@@ -31,9 +33,9 @@ struct bytes directory_gateway_prefix(void);
 /* The bucket of a topic. All gateways must agree on it. */
 size_t directory_bucket_index(struct bytes name);
 
-/* As subscriber_directory_remote. */
+/* Suspends at the first use. NULL: the rows are denied or unavailable, or their keys do not fit. */
 const struct topic_table *directory_replica_read(struct directory_replica *replica);
-/* As subscriber_directory_count_uncached. */
+/* Suspends. Counts the channel's receivers in the uncached rows, which it reads from the cluster. */
 int64_t directory_replica_count_uncached(const struct directory_replica *replica, struct tx *tx,
                                          struct topic channel, topic_receives_fn receives);
 /* Closes the watch, and frees the copy. */

@@ -11,7 +11,6 @@ enum { LARGE_MESSAGE_BYTES = 16 * 1024, DRAIN_WAIT_MS = 2000, DRAIN_POLL_MS = 5 
 struct audience {
     struct topic topic;
     LIST_HEAD(, subscription) subscriptions;
-    TAILQ_ENTRY(audience) link; /* of a pattern */
 };
 
 static struct hash_table feeds; /* those that have not failed */
@@ -32,9 +31,6 @@ static bool is_same_feed(const void *item, const void *key)
 static void remove_if_unused(struct channel_feed *feed, struct audience *audience)
 {
     if (LIST_EMPTY(&audience->subscriptions) && audience != feed->current) {
-        if (audience->topic.kind == TOPIC_PATTERN) {
-            TAILQ_REMOVE(&feed->patterns, audience, link);
-        }
         topic_table_remove(&feed->audiences, &audience->topic);
     }
 }
@@ -56,10 +52,9 @@ static bool needs_order(const struct subscription *subscription)
             topic_table_count(&subscription->subscriber->subscriptions) > 1);
 }
 
-/* Suspends. After a pattern, it returns the next one. */
-static struct audience *deliver_to(struct channel_feed *feed, struct audience *audience,
-                                   const struct channel_message *message,
-                                   enum reorder_timing timing)
+/* Suspends. */
+static void deliver_to(struct channel_feed *feed, struct audience *audience,
+                       const struct channel_message *message, enum reorder_timing timing)
 {
     feed->current = audience;
     fiber_yield_if_due();
@@ -81,10 +76,8 @@ static struct audience *deliver_to(struct channel_feed *feed, struct audience *a
         subscription_deliver(subscription, message);
         fiber_yield_if_due();
     }
-    struct audience *next = TAILQ_NEXT(audience, link);
     feed->current = NULL;
     remove_if_unused(feed, audience);
-    return next;
 }
 
 static void deliver(void *context, const struct channel_message *message,
@@ -94,12 +87,17 @@ static void deliver(void *context, const struct channel_message *message,
     feed->waited_ms = 0;
     struct audience *audience = topic_table_find(&feed->audiences, message->channel);
     if (audience != NULL) {
-        (void)deliver_to(feed, audience, message, timing);
+        deliver_to(feed, audience, message, timing);
     }
-    audience = message->channel.kind == TOPIC_CHANNEL ? TAILQ_FIRST(&feed->patterns) : NULL;
-    while (audience != NULL) {
-        audience = deliver_to(feed, audience, message, timing);
+    if (message->channel.kind != TOPIC_CHANNEL) {
+        return;
     }
+    struct pattern_search search;
+    pattern_search_init(&search, &feed->audiences, message->channel.name);
+    while ((audience = pattern_search_next(&search)) != NULL) {
+        deliver_to(feed, audience, message, timing);
+    }
+    pattern_search_deinit(&search);
 }
 
 static void disconnect_all(const struct channel_feed *feed, const char *reason)
@@ -145,7 +143,7 @@ struct channel_feed *channel_feed_acquire(struct store *store, struct topic scop
     if (feed == NULL) {
         feed = mem_alloc(sizeof(*feed) + scope.name.size);
         *feed = wanted;
-        TAILQ_INIT(&feed->patterns);
+        feed->audiences.index = &feed->patterns;
         feed->reorder.charge = accounting_charge_of(store);
         feed->scope.name.data =
             scope.name.size > 0 ? memcpy(feed + 1, scope.name.data, scope.name.size) : NULL;
@@ -198,9 +196,6 @@ void channel_feed_attach(struct subscription *subscription)
     struct audience *audience = topic_table_find(audiences, subscription->topic);
     if (audience == NULL) {
         audience = topic_table_add(audiences, subscription->topic, sizeof(*audience));
-        if (audience->topic.kind == TOPIC_PATTERN) {
-            TAILQ_INSERT_TAIL(&subscription->feed->patterns, audience, link);
-        }
     }
     LIST_INSERT_HEAD(&audience->subscriptions, subscription, link);
 }

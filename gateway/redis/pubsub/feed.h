@@ -22,7 +22,7 @@ struct channel_feed {
     struct reorder reorder;
     struct wait_queue waiters;
     struct topic_table audiences;
-    TAILQ_HEAD(, audience) patterns;
+    struct pattern_index patterns;
     /* A delivery can suspend, and subscriptions can end meanwhile. */
     struct audience *current;    /* it is not freed, even if it is empty */
     struct subscription *cursor; /* its next subscription */

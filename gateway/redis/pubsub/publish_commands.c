@@ -145,23 +145,6 @@ static bool receives(struct tx *tx, struct topic subscription, struct topic chan
     return pattern_matches(name, channel.name);
 }
 
-/* subscriber_directory_has_capacity limits the work that one user's patterns cause here. */
-static int64_t count_receivers(struct tx *tx, const struct topic_table *tallies,
-                               struct topic channel)
-{
-    int64_t count = topic_tally_get(tallies, channel);
-    struct topic_cursor cursor;
-    cursor_init(&cursor, &tallies->of[TOPIC_PATTERN]);
-    while (channel.kind == TOPIC_CHANNEL && cursor_next(tx, &cursor)) {
-        size_t prefix_size = cursor.tally.prefix_size;
-        if (bytes_has_prefix(channel.name, bytes_of(cursor.tally.topic.name.data, prefix_size)) &&
-            receives(tx, cursor_keep_name(&cursor), channel) && cursor_add_match(tx, &cursor)) {
-            count += cursor.tally.count;
-        }
-    }
-    return count;
-}
-
 static void publish(struct call *call, enum topic_kind kind)
 {
     struct topic channel = {kind, call->argv[1]};
@@ -173,12 +156,7 @@ static void publish(struct call *call, enum topic_kind kind)
         reply_error(call->reply, "ERR a message must not exceed %d bytes", TREE_ENTRY_BYTES_MAX);
         return;
     }
-    const struct topic_table *remote = subscriber_directory_remote(call->tx);
-    int64_t count = count_receivers(call->tx, subscriber_directory_local(), channel);
-    if (remote != NULL) {
-        count += count_receivers(call->tx, remote, channel);
-        count += subscriber_directory_count_uncached(call->tx, channel, receives);
-    }
+    int64_t count = subscriber_directory_count(call->tx, channel, receives);
     channel_publish(call->tx, channel, call->argv[2]);
     reply_integer(call->reply, count);
 }
@@ -306,12 +284,14 @@ const struct command publish_commands[] = {
     {"pubsub|help", call_list_subcommands, .arity = 2},
     {"pubsub|numpat", run_numpat, .arity = 2},
     {"pubsub|numsub", run_numsub, -2,
-     .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
-                   "late, and remain for 10 seconds after their gateway stops. They are included "
-                   "only if both users may read and write the prefix `redis:{channels}#`. "
-                   "Other users' subscribers appear only for channels that the caller may read. "
-                   "While other gateways' subscriptions need more than a "
-                   "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
+     .difference =
+         "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
+         "late, and remain for 10 seconds after their gateway stops. They are included "
+         "only if both users may read and write the prefix `redis:{channels}#`. "
+         "Other users' subscribers appear only for channels that the caller may read. "
+         "While other gateways' subscriptions need more than a "
+         "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower. If even the "
+         "list of their rows exceeds an eighth, PUBLISH counts only local subscribers."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},

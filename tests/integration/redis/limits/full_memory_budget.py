@@ -118,6 +118,10 @@ class MemoryBudget(unittest.TestCase):
             other("PSUBSCRIBE", f"{number}-?")
         wait_until(lambda: all(self.light("PUBLISH", f"{number}-x", "") == 1 for number in range(20)), "patterns are counted")
         self.assertEqual([self.light("PUBLISH", "0-xx", ""), self.light("SPUBLISH", "0-x", "")], [0, 0])
+        reads = metric(self.port, "shardkv_redis_row_read_total")
+        for _ in range(20):
+            self.assertEqual([self.light("PUBLISH", "unrelated", ""), self.light("SPUBLISH", "0-x", "")], [0, 0])
+        self.assertLess(metric(self.port, "shardkv_redis_row_read_total") - reads, 100, "rows with unrelated patterns are read")
         self.assert_refused(self.light("PUBSUB", "NUMSUB", "0" * 4000))
         self.assert_refused(self.light("PUBSUB", "CHANNELS"))
         other.close()
