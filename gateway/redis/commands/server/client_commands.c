@@ -54,6 +54,19 @@ static bool matches(const struct client_filter *filter, const struct redis_conne
            text_matches(filter->user, login_user(connection->login));
 }
 
+/* The connections that can match. A filter with one ID needs no search. */
+static size_t candidate_count(const struct client_filter *filter)
+{
+    return filter->id_count == 1 ? connections_find((uint64_t)filter->ids[0]) != NULL
+                                 : connections_count();
+}
+
+static struct redis_connection *candidate_at(const struct client_filter *filter, size_t index)
+{
+    return filter->id_count == 1 ? connections_find((uint64_t)filter->ids[0])
+                                 : connections_at(index);
+}
+
 static bool parse_type(struct call *call, struct bytes name, enum client_type *out)
 {
     if (argument_is(name, "normal")) {
@@ -169,10 +182,10 @@ static void run_list(struct call *call)
         return;
     }
     /* A connection that closes during a yield changes the indexes of others. */
-    size_t count = connections_count();
+    size_t count = candidate_count(&filter);
     uint64_t *ids = tx_scratch(call->tx, count, sizeof(*ids));
     for (size_t i = 0; i < count; i++) {
-        ids[i] = connections_at(i)->id;
+        ids[i] = candidate_at(&filter, i)->id;
     }
     for (size_t i = 0; i < count; i++) {
         const struct redis_connection *connection = connections_find(ids[i]);
@@ -233,8 +246,8 @@ static void run_kill(struct call *call)
         return;
     }
     int64_t count = 0;
-    for (size_t i = 0; i < connections_count(); i++) {
-        struct redis_connection *connection = connections_at(i);
+    for (size_t i = 0; i < candidate_count(&filter); i++) {
+        struct redis_connection *connection = candidate_at(&filter, i);
         if (!matches(&filter, connection)) {
             continue;
         }
