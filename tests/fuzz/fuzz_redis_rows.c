@@ -165,6 +165,9 @@ static void change_tree(struct tree *tree, bool is_sorted, struct reader *change
 static void use_tree(struct bytes root, bool is_sorted, struct reader changes)
 {
     struct tree *tree = tree_open(&PAGER, NULL, root);
+    if (reader_left(&changes) % 2 == 0) {
+        tree_allow_edits(tree);
+    }
     while (reader_left(&changes) > 0) {
         change_tree(tree, is_sorted, &changes);
     }
@@ -299,6 +302,22 @@ static struct bytes sparse_node(uint8_t height, uint8_t first_key, bool is_sorte
     return buf_view(&node);
 }
 
+static void seed_deltas(bool is_sorted, struct buf *out)
+{
+    static const uint8_t filler[100];
+    struct bytes root = sparse_node(2, 0, is_sorted);
+    for (uint64_t rank = 0; rank < 5; rank++) {
+        struct tree *tree = tree_open(&PAGER, NULL, root);
+        tree_allow_edits(tree);
+        tree_set_value(tree, rank, bytes_of(filler, sizeof(filler)));
+        if (rank == 1) {
+            tree_remove_range(tree, 6, 2); /* rewrites the root, which flushes it */
+        }
+        root = tree_save(tree);
+    }
+    put_tree(is_sorted, root, out);
+}
+
 bool fuzz_seed(uint32_t index, struct buf *out)
 {
     bool variant = index % 2 == 1;
@@ -317,6 +336,9 @@ bool fuzz_seed(uint32_t index, struct buf *out)
         return true;
     case 4:
         put_tree(variant, sparse_node(2, 0, variant), out);
+        return true;
+    case 5:
+        seed_deltas(variant, out);
         return true;
     default:
         return false;

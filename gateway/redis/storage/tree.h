@@ -3,6 +3,7 @@
  * The root is encoded into the key's head row, so a small tree has no pages. Other nodes are
  * immutable pages: a change stores new pages and releases the ones that they replace. The head
  * row's version therefore covers the whole tree, and pages can be cached without validation.
+ * With tree_allow_edits, a small change only adds a few bytes to the root (tree/delta.c).
  *
  * A tree is either sorted by unique keys (bytes_compare), or a sequence whose keys are all empty.
  * An entry's rank is its position, from 0. Operations on one entry cost O(log n).
@@ -30,7 +31,7 @@ struct tree_pager {
     void *(*alloc)(void *context, size_t size); /* aligned, not zeroed */
     /* Reads the pages in parallel. */
     void (*load)(void *context, const struct page_id *ids, size_t count, struct bytes *pages);
-    /* Only tree_save calls it. `page` comes from `alloc`, and is not copied. */
+    /* Only tree_save calls it. `page` lives as long as the tree, and is not copied. */
     struct page_id (*store)(void *context, struct bytes page);
     /* The tree no longer uses this page. `with_descendants`: nor the pages below it, which the tree
      * has not loaded and will not release one by one. */
@@ -46,6 +47,8 @@ struct tree_entry {
 
 /* `root` is a result of tree_save and must outlive the tree. If it is empty, so is the tree. */
 struct tree *tree_open(const struct tree_pager *pager, void *context, struct bytes root);
+/* Lets changes use a format that version 0.3 cannot read, and in which a removal frees space later. */
+void tree_allow_edits(struct tree *tree);
 /* Stores the changed pages, and returns the root: empty for an empty tree. Call it once, last. */
 struct bytes tree_save(struct tree *tree);
 
@@ -75,7 +78,7 @@ void tree_prefetch_keys(struct tree *tree, const struct bytes *keys, size_t coun
 /* Copies all entries into an empty tree. */
 void tree_copy(struct tree *to, struct tree *from);
 bool tree_has_pages(const struct tree *tree);
-/* Visits every page of an unchanged tree, without loading the leaves. */
+/* Visits every page of an unchanged tree, without loading the leaves. Call it last. */
 void tree_visit_pages(struct tree *tree, void (*visit)(void *context, struct page_id id),
                       void *context);
 

@@ -11,6 +11,9 @@
 
 enum { UNDERFULL_WEIGHT = NODE_WEIGHT_MAX / 4 };
 
+/* Beyond these limits, rewriting the leaves is cheaper than edits. */
+enum { COMMIT_EDIT_BYTES_MAX = 32 * 1024, LEAF_EDIT_BYTES_MAX = 2048, EDITED_RANGE_MAX = 16 };
+
 /* Which ends of the whole tree a position or a node touches. */
 struct ends {
     bool front;
@@ -22,11 +25,17 @@ static struct ends ends_of_child(struct ends ends, const struct tree_node *node,
     return (struct ends){ends.front && index == 0, ends.back && index + 1 == node->slot_count};
 }
 
-static void mark_changed(struct tree *tree, struct tree_node *node)
+void tree__mark_changed(struct tree *tree, struct tree_node *node)
 {
     tree->stored_root = BYTES_EMPTY;
     tree->recent_leaf = NULL;
     node->page = NULL;
+    node->last_edit = NULL;
+    node->edit_bytes = 0;
+    for (uint32_t i = 0; node->chain != NULL && i + 1 < node->chain->count; i++) {
+        tree->pager->release(tree->context, node->chain->ids[i], false);
+    }
+    node->chain = NULL;
     if (node->id.number != 0) {
         tree->pager->release(tree->context, node->id, node->slots == NULL && node->height > 0);
         node->id.number = 0;
@@ -38,6 +47,51 @@ static void set_first_key(struct tree_node *branch, struct bytes key)
     branch->weight = branch->weight - branch->slots->key_size + (uint32_t)key.size;
     branch->slots->data = key.data;
     branch->slots->key_size = (uint32_t)key.size;
+}
+
+/* ---- edits ---- */
+
+void tree_allow_edits(struct tree *tree)
+{
+    tree->allows_edits = true;
+    tree->edit_bytes_left = COMMIT_EDIT_BYTES_MAX;
+}
+
+static struct ends ends_of_path(const struct tree *tree, const struct tree_path *path,
+                                struct ends in_leaf)
+{
+    for (unsigned height = 1; height <= tree->root->height; height++) {
+        in_leaf = ends_of_child(in_leaf, path->nodes[height], path->indexes[height]);
+    }
+    return in_leaf;
+}
+
+/* Whether an edit may change an entry's weight from `before` to `after`, where 0 means no entry. An edit
+ * cannot merge or drop a leaf. */
+static bool may_edit(const struct tree *tree, const struct tree_path *path, size_t before,
+                     size_t after)
+{
+    const struct tree_node *leaf = path->nodes[0];
+    if (tree->edit_bytes_left <= 0 || leaf->id.number == 0 || after > EDITED_ENTRY_WEIGHT_MAX ||
+        leaf->weight > EDITED_LEAF_WEIGHT_MAX || leaf->edit_bytes > LEAF_EDIT_BYTES_MAX) {
+        return false;
+    }
+    size_t weight = leaf->weight - before + after;
+    struct ends ends = ends_of_path(tree, path, (struct ends){true, true});
+    bool may_join_root = tree->root->height == 1 && tree->root->slot_count <= 2;
+    return after >= before || weight >= UNDERFULL_WEIGHT ||
+           (weight > 0 && (ends.front || ends.back) && !may_join_root);
+}
+
+static bool remove_by_edit(struct tree *tree, uint64_t rank)
+{
+    struct tree_path path;
+    tree__seek_rank(tree, rank, &path);
+    if (!may_edit(tree, &path, slot_weight(&path.nodes[0]->slots[path.indexes[0]]), 0)) {
+        return false;
+    }
+    tree__edit(tree, &path, EDIT_REMOVE, (struct tree_entry){0});
+    return true;
 }
 
 /* ---- splitting ---- */
@@ -102,15 +156,10 @@ static void split_if_overfull(struct tree *tree, struct tree_node *parent, uint3
     }
 }
 
-/* Splits the overfull nodes of the path, from this height up. */
-static void split_path(struct tree *tree, const struct tree_path *path, unsigned height,
-                       struct ends ends)
+static void split_root(struct tree *tree, struct ends ends)
 {
-    struct tree_node *root = tree->root;
-    for (; height < root->height; height++) {
-        split_if_overfull(tree, path->nodes[height + 1], path->indexes[height + 1], ends);
-    }
-    if (root->weight > NODE_WEIGHT_MAX) {
+    while (tree->root->weight > NODE_WEIGHT_MAX) {
+        struct tree_node *root = tree->root;
         if (root->height + 1 == TREE_LEVELS_MAX) {
             tree__fail(tree, TREE_CORRUPT);
         }
@@ -119,6 +168,26 @@ static void split_path(struct tree *tree, const struct tree_path *path, unsigned
         tree__insert_slots(tree, tree->root, 0, &(struct tree_slot){.child = root}, 1);
         split_if_overfull(tree, tree->root, 0, ends);
     }
+}
+
+/* Splits the overfull nodes of the path, from this height up. */
+static void split_path(struct tree *tree, const struct tree_path *path, unsigned height,
+                       struct ends ends)
+{
+    for (; height < tree->root->height; height++) {
+        split_if_overfull(tree, path->nodes[height + 1], path->indexes[height + 1], ends);
+    }
+    split_root(tree, ends);
+}
+
+void tree__split_child(struct tree *tree, struct tree_node *parent, uint32_t index)
+{
+    split_if_overfull(tree, parent, index, (struct ends){0});
+}
+
+void tree__split_root(struct tree *tree)
+{
+    split_root(tree, (struct ends){0});
 }
 
 /* ---- merging ---- */
@@ -139,8 +208,8 @@ static bool merge_with_previous(struct tree *tree, struct tree_node *parent, uin
     if (separator.size + left->weight + right->weight > NODE_WEIGHT_MAX) {
         return false;
     }
-    mark_changed(tree, left);
-    mark_changed(tree, right);
+    tree__mark_changed(tree, left);
+    tree__mark_changed(tree, right);
     if (left->height > 0) {
         set_first_key(right, separator);
     }
@@ -177,7 +246,7 @@ static void shrink_root(struct tree *tree)
             return;
         }
         tree->root = root->slots->child;
-        mark_changed(tree, tree->root);
+        tree__mark_changed(tree, tree->root);
         tree__recycle_node(tree, root);
     }
 }
@@ -219,7 +288,7 @@ static void insert_into_leaf(struct tree *tree, struct tree_node *leaf, uint32_t
     uint8_t *page = fits_page ? leaf->page : NULL;
     struct tree_slot slot =
         copy_entry(tree, entry, page != NULL ? tree__extend_page(leaf, entry) : NULL);
-    mark_changed(tree, leaf);
+    tree__mark_changed(tree, leaf);
     leaf->page = page;
     tree__insert_slots(tree, leaf, index, &slot, 1);
     leaf->entry_count++;
@@ -230,15 +299,18 @@ static void insert(struct tree *tree, const struct tree_path *path, struct tree_
     uint32_t weight = checked_weight(tree, entry);
     struct tree_node *leaf = path->nodes[0];
     bool is_first = path->indexes[0] == 0;
-    struct ends ends = {is_first, path->indexes[0] == leaf->slot_count};
-    for (unsigned height = 1; height <= tree->root->height; height++) {
-        mark_changed(tree, path->nodes[height]);
-        path->nodes[height]->entry_count++;
-        ends = ends_of_child(ends, path->nodes[height], path->indexes[height]);
-    }
-    bool at_end = ends.front || ends.back;
+    struct ends ends =
+        ends_of_path(tree, path, (struct ends){is_first, path->indexes[0] == leaf->slot_count});
     bool keeps_page = leaf != tree->root && leaf->weight + weight > NODE_WEIGHT_MAX &&
-                      (at_end || leaf->slot_count == 1);
+                      (ends.front || ends.back || leaf->slot_count == 1);
+    if (!keeps_page && may_edit(tree, path, 0, weight)) {
+        tree__edit(tree, path, EDIT_INSERT, entry);
+        return;
+    }
+    for (unsigned height = 1; height <= tree->root->height; height++) {
+        tree__mark_changed(tree, path->nodes[height]);
+        path->nodes[height]->entry_count++;
+    }
     if (!keeps_page) {
         insert_into_leaf(tree, leaf, path->indexes[0], entry);
         split_path(tree, path, 0, ends);
@@ -263,10 +335,14 @@ static void replace_value(struct tree *tree, const struct tree_path *path, struc
     if (bytes_equal(slot_value(slot), value)) {
         return;
     }
+    if (may_edit(tree, path, slot_weight(slot), slot_weight(slot) - old_size + value.size)) {
+        tree__edit(tree, path, EDIT_REPLACE, (struct tree_entry){.value = value});
+        return;
+    }
     *slot = copy_entry(tree, (struct tree_entry){slot_key(slot), value}, NULL);
     leaf->weight = leaf->weight - old_size + slot->value_size;
     for (unsigned height = 0; height <= tree->root->height; height++) {
-        mark_changed(tree, path->nodes[height]);
+        tree__mark_changed(tree, path->nodes[height]);
     }
     if (value.size >= old_size) {
         split_path(tree, path, 0, (struct ends){0});
@@ -320,7 +396,7 @@ void tree_copy(struct tree *to, struct tree *from)
 /* NOLINTNEXTLINE(misc-no-recursion): once for each level */
 static void drop_subtree(struct tree *tree, struct tree_node *node)
 {
-    mark_changed(tree, node);
+    tree__mark_changed(tree, node);
     if (node->slots != NULL) {
         for (uint32_t i = 0; node->height > 0 && i < node->slot_count; i++) {
             drop_subtree(tree, node->slots[i].child);
@@ -334,7 +410,7 @@ static void drop_subtree(struct tree *tree, struct tree_node *node)
 static void remove_part(struct tree *tree, struct tree_node *node, uint64_t rank, uint64_t count,
                         struct ends ends)
 {
-    mark_changed(tree, node);
+    tree__mark_changed(tree, node);
     node->entry_count -= count;
     if (node->height == 0) {
         tree__remove_slots(node, (uint32_t)rank, (uint32_t)count);
@@ -377,7 +453,13 @@ void tree_remove_range(struct tree *tree, uint64_t rank, uint64_t count)
     if (count == tree_count(tree)) {
         drop_subtree(tree, tree->root);
         tree->root = tree__create_node(tree, 0);
-    } else {
+        return;
+    }
+    while (count > 0 && count <= EDITED_RANGE_MAX && tree->edit_bytes_left > 0 &&
+           remove_by_edit(tree, rank)) {
+        count--;
+    }
+    if (count > 0) {
         remove_part(tree, tree->root, rank, count, (struct ends){true, true});
         shrink_root(tree);
     }

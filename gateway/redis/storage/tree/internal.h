@@ -3,12 +3,16 @@
  * Invariants between operations:
  * 1. All leaves have height 0, and only the root can be empty.
  * 2. A node weighs at most NODE_WEIGHT_MAX, except for a leaf with one entry. The weight is an upper
- *    bound of the slots' encoded size.
+ *    bound of the slots' encoded size. Edits can make a leaf heavier, until it is rewritten.
  * 3. A node has a page ID only if it is unchanged, as are all nodes below it. The root has none.
+ *    An edit (delta.c) does not count as a change.
  * 4. In a branch, a slot's key is a separator: it is above the keys of the earlier children, and not
  *    above those of its own child. The first slot's key is empty.
  * 5. As an exception, a separator of SEPARATOR_BYTES_MAX may be truncated, so keys that start with it
- *    can be on both sides. They are compared with the child's first key instead. */
+ *    can be on both sides. They are compared with the child's first key instead.
+ * 6. An unchanged node equals its stored pages plus its pending edits, which are those that its ancestors
+ *    hold for it. Its entry count includes them, and so do its slots once it is loaded. A changed node
+ *    has no pending edits. */
 #ifndef REDIS_STORAGE_TREE_INTERNAL_H
 #define REDIS_STORAGE_TREE_INTERNAL_H
 
@@ -22,6 +26,9 @@ enum {
     CHILD_WEIGHT = 32,
     SEPARATOR_BYTES_MAX = 512,
     TREE_LEVELS_MAX = 32,
+    EDITED_ENTRY_WEIGHT_MAX = 320, /* an edit is written several times on its way to the leaf */
+    EDITED_LEAF_WEIGHT_MAX = NODE_WEIGHT_MAX * 3 / 2, /* before an edit */
+    CHAIN_PAGES_MAX = 8,
 };
 
 /* Smaller entries could leave most of such a page unused. */
@@ -39,6 +46,16 @@ struct tree_slot {
     };
 };
 
+/* These numbers are stored. */
+enum edit_kind { EDIT_INSERT = 0, EDIT_REMOVE = 1, EDIT_REPLACE = 2 };
+
+/* A branch's base page and deltas. The last ID is the node's own. */
+struct tree_chain {
+    uint32_t count;
+    struct page_id ids[CHAIN_PAGES_MAX];
+    struct bytes contents[CHAIN_PAGES_MAX]; /* the edits of each delta */
+};
+
 struct tree_node {
     struct page_id id; /* `number` is 0 if it has none */
     uint64_t entry_count;
@@ -48,6 +65,9 @@ struct tree_node {
     };
     /* Of a new leaf that has only been appended to: its encoding, into which the slots point. */
     uint8_t *page;
+    struct tree_chain *chain;    /* NULL: it has no deltas, or is not loaded */
+    struct tree_edit *last_edit; /* of the pending ones */
+    uint32_t edit_bytes;         /* an upper bound of their encoded size */
     uint32_t page_weight_max;
     uint32_t slot_count;
     uint32_t weight;
@@ -66,6 +86,11 @@ struct tree {
     /* The pager cannot free memory, so repeated splits and merges reuse it. */
     struct tree_node *free_nodes;
     struct tree_slot *free_slots[SLOT_ARRAY_ORDERS];
+    struct tree_edit *spare_edits;
+    size_t spare_edit_count;
+    int64_t edit_bytes_left;
+    bool allows_edits;
+    bool ignores_edits; /* loads provide only the IDs of pages */
 };
 
 /* A position in the tree. The arrays are indexed by height. */
@@ -106,6 +131,33 @@ uint8_t *tree__extend_page(struct tree_node *leaf, struct tree_entry entry);
 void tree__load(struct tree *tree, struct tree_node *const *nodes, size_t count);
 /* Loads the child if necessary. */
 struct tree_node *tree__child(struct tree *tree, const struct tree_node *node, uint32_t index);
+/* Encodes a changed node, and stores the changed nodes below it. */
+struct bytes tree__encode(struct tree *tree, const struct tree_node *node);
+
+/* ---- change.c ---- */
+
+/* Releases the node's pages. It must be loaded, unless it is being dropped. */
+void tree__mark_changed(struct tree *tree, struct tree_node *node);
+/* These split a changed node if it is overfull. */
+void tree__split_child(struct tree *tree, struct tree_node *parent, uint32_t index);
+void tree__split_root(struct tree *tree);
+
+/* ---- delta.c ---- */
+
+/* Applies a new edit to the path's leaf, which must be unchanged. */
+void tree__edit(struct tree *tree, const struct tree_path *path, enum edit_kind kind,
+                struct tree_entry entry);
+/* For each node whose page is a delta, loads the chain, and replaces that page with the base page. */
+void tree__load_chains(struct tree *tree, struct tree_node *const *nodes, size_t count,
+                       struct bytes *pages);
+/* Applies the chain and the pending edits to a node that was just decoded. */
+void tree__replay(struct tree *tree, struct tree_node *node);
+uint64_t tree__stored_count(const struct tree_node *node); /* without the pending edits */
+size_t tree__held_bytes(const struct tree_node *node);     /* of its children's pending edits */
+/* Moves an unchanged branch's pending edits to its chain, and returns the new last delta. */
+struct bytes tree__encode_pending(struct tree *tree, struct tree_node *branch);
+/* Returns `base`, the encoding of a changed node, or a delta on it if the node still holds edits. */
+struct bytes tree__encode_held(struct tree *tree, const struct tree_node *node, struct bytes base);
 
 /* ---- search.c ---- */
 

@@ -3,7 +3,9 @@
  *
  *   node    u8 height, slot count, slots
  *   leaf    each slot: key size, value size, key, value
- *   branch  each slot: key size, key, u64 commit, page number, entries below the child */
+ *   branch  each slot: key size, key, u64 commit, page number, entries below the child
+ *
+ * A branch can also be stored with deltas (delta.c). */
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/assert.h"
@@ -16,7 +18,8 @@
 
 enum { HEADER_BYTES_MAX = 3, NODE_SLOTS_MAX = NODE_WEIGHT_MAX / ENTRY_WEIGHT };
 
-static_assert(NODE_SLOTS_MAX < 1 << (SLOT_ARRAY_ORDERS - 1), "a node overflows before it splits");
+static_assert(EDITED_LEAF_WEIGHT_MAX / ENTRY_WEIGHT + 2 < 1 << (SLOT_ARRAY_ORDERS - 1),
+              "a node overflows before it splits");
 static_assert(TREE_ENTRY_BYTES_MAX < 1 << (7 * ENTRY_WEIGHT / 2), "the weight covers both sizes");
 static_assert(HEADER_BYTES_MAX + NODE_WEIGHT_MAX <= TREE_ROOT_BYTES_MAX, "a full root must fit");
 
@@ -159,7 +162,14 @@ static bool decode(struct tree *tree, struct tree_node *node, struct bytes page)
     node->slot_count = (uint32_t)count;
     bool valid =
         node->height == 0 ? decode_entries(node, &reader) : decode_children(tree, node, &reader);
-    return valid && reader_done(&reader) && (count == 1 || node->weight <= NODE_WEIGHT_MAX);
+    if (!valid || !reader_done(&reader) || (count > 1 && node->weight > NODE_WEIGHT_MAX) ||
+        (node->height == 0 && node->chain != NULL)) {
+        return false;
+    }
+    if (!tree->ignores_edits) {
+        tree__replay(tree, node);
+    }
+    return true;
 }
 
 void tree__load(struct tree *tree, struct tree_node *const *nodes, size_t count)
@@ -173,11 +183,12 @@ void tree__load(struct tree *tree, struct tree_node *const *nodes, size_t count)
         ids[i] = nodes[i]->id;
     }
     tree->pager->load(tree->context, ids, count, pages);
+    tree__load_chains(tree, nodes, count, pages);
     for (size_t i = 0; i < count; i++) {
         fiber_work(pages[i].size);
-        struct tree_node node = {.id = ids[i]};
+        struct tree_node node = *nodes[i];
         if (!decode(tree, &node, pages[i]) || node.height != nodes[i]->height ||
-            node.entry_count != nodes[i]->entry_count) {
+            (node.entry_count != nodes[i]->entry_count && !tree->ignores_edits)) {
             tree__fail(tree, TREE_CORRUPT);
         }
         *nodes[i] = node;
@@ -198,7 +209,8 @@ struct tree *tree_open(const struct tree_pager *pager, void *context, struct byt
     struct tree *tree = pager->alloc(context, sizeof(*tree));
     *tree = (struct tree){.pager = pager, .context = context, .stored_root = root};
     tree->root = tree__create_node(tree, 0);
-    if (root.size > 0 &&
+    tree__load_chains(tree, &tree->root, 1, &root);
+    if (tree->stored_root.size > 0 &&
         (!decode(tree, tree->root, root) || tree->root->weight > NODE_WEIGHT_MAX)) {
         tree__fail(tree, TREE_CORRUPT);
     }
@@ -264,14 +276,13 @@ static uint8_t *encode_slot(uint8_t *at, const struct tree_slot *slot)
         store_u64(at, slot->child->id.commit);
         at += sizeof(uint64_t);
         at += put_varint_at(at, slot->child->id.number);
-        at += put_varint_at(at, slot->child->entry_count);
+        at += put_varint_at(at, tree__stored_count(slot->child));
     }
     return at;
 }
 
-/* Also stores the changed nodes below it. */
 /* NOLINTNEXTLINE(misc-no-recursion): once for each level */
-static struct bytes encode(struct tree *tree, const struct tree_node *node)
+struct bytes tree__encode(struct tree *tree, const struct tree_node *node)
 {
     size_t capacity = HEADER_BYTES_MAX + node->weight;
     fiber_work(capacity);
@@ -285,18 +296,10 @@ static struct bytes encode(struct tree *tree, const struct tree_node *node)
     for (uint32_t i = 0; i < node->slot_count; i++) {
         struct tree_node *child = node->slots[i].child;
         if (child != NULL && child->id.number == 0) {
-            child->id = tree->pager->store(tree->context, encode(tree, child));
+            child->id = tree->pager->store(tree->context, tree__encode(tree, child));
         }
         at = encode_slot(at, &node->slots[i]);
     }
     ASSERT_CMP(at - page, <=, capacity);
-    return bytes_of(page, (size_t)(at - page));
-}
-
-struct bytes tree_save(struct tree *tree)
-{
-    if (tree->stored_root.size == 0 && tree->root->slot_count > 0) {
-        tree->stored_root = encode(tree, tree->root);
-    }
-    return tree->stored_root;
+    return tree__encode_held(tree, node, bytes_of(page, (size_t)(at - page)));
 }

@@ -228,16 +228,32 @@ void tree_prefetch_keys(struct tree *tree, const struct bytes *keys, size_t coun
     }
 }
 
+/* NOLINTNEXTLINE(misc-no-recursion): once for each level */
+static void visit_below(struct tree *tree, const struct tree_node *branch,
+                        void (*visit)(void *context, struct page_id id), void *context)
+{
+    for (uint32_t i = 0; branch->chain != NULL && i + 1 < branch->chain->count; i++) {
+        visit(context, branch->chain->ids[i]);
+    }
+    struct load_batch batch;
+    batch.count = 0;
+    for (uint32_t i = 0; branch->height > 1 && i < branch->slot_count; i++) {
+        batch_add(tree, &batch, branch->slots[i].child);
+    }
+    batch_flush(tree, &batch);
+    for (uint32_t i = 0; i < branch->slot_count; i++) {
+        visit(context, branch->slots[i].child->id);
+        if (branch->height > 1) {
+            visit_below(tree, branch->slots[i].child, visit, context);
+        }
+    }
+}
+
 void tree_visit_pages(struct tree *tree, void (*visit)(void *context, struct page_id id),
                       void *context)
 {
-    for (unsigned height = tree->root->height; height > 0; height--) {
-        load_level(tree, height, 0, tree_count(tree));
-        for (uint64_t rank = 0; rank < tree_count(tree);) {
-            const struct tree_node *branch = next_node(tree, height, &rank);
-            for (uint32_t i = 0; i < branch->slot_count; i++) {
-                visit(context, branch->slots[i].child->id);
-            }
-        }
+    tree->ignores_edits = true;
+    if (tree_has_pages(tree)) {
+        visit_below(tree, tree->root, visit, context);
     }
 }

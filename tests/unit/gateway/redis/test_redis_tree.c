@@ -6,7 +6,7 @@
 #include "client/shardkv.h"
 #include "gateway/redis/storage/tree.h"
 
-enum { MILLION = 1000 * 1000, NO_FAILURE = -1 };
+enum { MILLION = 1000 * 1000, NO_FAILURE = -1, DELTA_TAG = 0x80 };
 
 /* ---- a pager in memory ---- */
 
@@ -28,10 +28,12 @@ static struct costs {
     size_t loads;
     size_t round_trips;
     size_t stored_bytes;
+    size_t stores;
     size_t memory_bytes;
 } costs;
 
 static struct tree *tree;
+static bool allows_edits;
 static struct rng rng;
 static uint8_t zeroes[TREE_ENTRY_BYTES_MAX + 1];
 
@@ -85,6 +87,7 @@ static struct page_id pager_store(void *context, struct bytes bytes)
     buf_append_bytes(&page.bytes, bytes);
     ARRAY_PUSH(&disk.pages, page);
     disk.live_count++;
+    costs.stores++;
     costs.stored_bytes += bytes.size;
     return (struct page_id){~(uint64_t)disk.pages.count, (uint32_t)disk.pages.count};
 }
@@ -95,13 +98,17 @@ static void pager_release(void *context, struct page_id id, bool with_descendant
 {
     struct page *page = live_page(id);
     struct reader reader = reader_of(buf_view(&page->bytes));
-    bool descends = with_descendants && get_u8(&reader) > 0;
-    for (uint64_t left = descends ? get_varint(&reader) : 0; left > 0; left--) {
-        (void)get_sized(&reader, SIZE_MAX);
+    uint8_t tag = with_descendants ? get_u8(&reader) : 0;
+    for (uint64_t i = 0, count = tag > 0 ? get_varint(&reader) : 0; i < count; i++) {
+        if (tag != DELTA_TAG) {
+            (void)get_sized(&reader, SIZE_MAX);
+        }
         struct page_id child = {.commit = get_u64(&reader)};
         child.number = (uint32_t)get_varint(&reader);
-        (void)get_varint(&reader);
-        pager_release(context, child, true);
+        if (tag != DELTA_TAG) {
+            (void)get_varint(&reader);
+        }
+        pager_release(context, child, tag != DELTA_TAG || i == 0);
     }
     buf_deinit(&page->bytes);
     disk.live_count--;
@@ -122,6 +129,9 @@ static void reopen(void)
     free_memory();
     costs = (struct costs){0};
     tree = tree_open(&pager, NULL, temporary_copy(buf_view(&disk.root)));
+    if (allows_edits) {
+        tree_allow_edits(tree);
+    }
 }
 
 /* Returns the costs of the transaction, and starts the next one. */
@@ -177,6 +187,7 @@ static int reset(void **state)
         buf_deinit(&disk.pages.items[--disk.pages.count].bytes);
     }
     disk.live_count = 0;
+    allows_edits = false;
     buf_clear(&disk.root);
     rng_init(&rng, 1);
     reopen();
@@ -338,7 +349,68 @@ static void test_tree_random_changes_match_a_model(void **state)
     }
 }
 
+/* Few changes here split or merge, so that edits pile up and are flushed. Long keys make the tree deep. */
+static void run_model_with_edits(void)
+{
+    while (model.count < 6000) {
+        put_random();
+    }
+    for (size_t step = 1; step <= 20000; step++) {
+        size_t rank = rng_below(&rng, model.count);
+        check_entry(rank);
+        model.items[rank].value = bytes_of(noise + step % 256, step % profile.value_bytes_max);
+        tree_set_value(tree, rank, model.items[rank].value);
+        if (step % 8 == 0) {
+            put_random();
+        }
+        if (rng_chance(&rng, 1, 8)) {
+            allows_edits = !rng_chance(&rng, 1, 50);
+            (void)(rng_chance(&rng, 1, 50) ? commit_and_audit() : commit());
+        }
+    }
+    allows_edits = true;
+    run_model();
+}
+
+static void test_tree_random_edits_match_a_model(void **state)
+{
+    static const struct profile profiles[] = {
+        {false, 0, 2}, {false, 0, 300}, {true, 0, 150}, {true, 220, 80}};
+    for (size_t i = 0; i < sizeof(noise); i++) {
+        noise[i] = (uint8_t)rng_next(&rng);
+    }
+    for (size_t seed = 0; seed < sizeof(profiles) / sizeof(*profiles); seed++) {
+        reset(state);
+        profile = profiles[seed];
+        run_model_with_edits();
+    }
+}
+
 /* ---- costs ---- */
+
+/* It runs until each branch has been flushed several times, so no cost is merely postponed. */
+static void test_tree_edits_write_little_in_the_long_run(void **state)
+{
+    (void)state;
+    enum { COUNT = 40000, COMMITS = 10000, CHANGES = 6, ROW_BYTES = 160 };
+    for (uint64_t i = 0; i < COUNT; i++) {
+        tree_put(tree, numbered(14, i * 7919 % COUNT), numbered(4, 0));
+    }
+    allows_edits = true;
+    size_t tree_bytes = commit().stored_bytes;
+    size_t total_bytes = 0;
+    for (uint64_t i = 1; i <= COMMITS; i++) {
+        for (int k = 0; k < CHANGES; k++) {
+            tree_put(tree, numbered(14, rng_below(&rng, COUNT)), numbered(4, i));
+        }
+        struct costs spent = commit();
+        total_bytes += spent.stored_bytes + spent.stores * ROW_BYTES;
+        assert_in_range(spent.stored_bytes, 1, tree_bytes / 2);
+    }
+    print_message("%zu bytes per change\n", total_bytes / COMMITS / CHANGES);
+    assert_in_range(total_bytes / COMMITS / CHANGES, 1, 300);
+    commit_and_audit();
+}
 
 static void test_tree_of_a_million_entries_loads_few_pages(void **state)
 {
@@ -488,6 +560,28 @@ static void test_tree_corrupt_nodes_fail(void **state)
     }
 }
 
+/* A changed edit can be valid, but must never crash its reader. */
+static void test_tree_corrupt_deltas_fail(void **state)
+{
+    (void)state;
+    for (size_t i = 0; i < 100; i++) {
+        tree_put(tree, numbered(0, 2 * i), bytes_of(zeroes, 100));
+    }
+    allows_edits = true;
+    commit();
+    tree_put(tree, numbered(0, 51), numbered(0, 1));
+    tree_put(tree, numbered(0, 52), numbered(0, 1));
+    tree_remove(tree, numbered(0, 100));
+    commit();
+    assert_int_equal(disk.root.data[0], DELTA_TAG);
+    for (size_t bit = 0; bit < 8 * disk.root.size; bit++) {
+        disk.root.data[bit / 8] ^= (uint8_t)(1 << bit % 8);
+        int failure = failure_of(read_everything);
+        assert_true(failure == TREE_CORRUPT || (failure == NO_FAILURE && bit >= 8 * 11));
+        disk.root.data[bit / 8] ^= (uint8_t)(1 << bit % 8);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -498,6 +592,9 @@ int main(void)
         cmocka_unit_test_setup(test_tree_repeated_splits_reuse_memory, reset),
         cmocka_unit_test_setup(test_tree_huge_keys_with_one_prefix_are_stored_once, reset),
         cmocka_unit_test_setup(test_tree_corrupt_nodes_fail, reset),
+        cmocka_unit_test_setup(test_tree_random_edits_match_a_model, reset),
+        cmocka_unit_test_setup(test_tree_edits_write_little_in_the_long_run, reset),
+        cmocka_unit_test_setup(test_tree_corrupt_deltas_fail, reset),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
