@@ -15,7 +15,8 @@ struct clock_offset {
 };
 
 /* Blocks until all controllers have answered, or for `timeout_ms`. False: no majority has reported
- * its time, which controllers before version 0.4 never do. */
-bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out);
+ * its time, which controllers before version 0.4 never do. `level` gets their enum node_level. */
+bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out,
+                       uint32_t *level);
 
 #endif

@@ -17,6 +17,7 @@ struct poll {
     pthread_cond_t changed;
     uint32_t pending;
     uint32_t member_count;
+    uint32_t level; /* the lowest */
     uint32_t count;
     uint64_t replica_ids[CONTROLLER_ENDPOINTS_MAX];
     int64_t lows_ns[CONTROLLER_ENDPOINTS_MAX];
@@ -43,6 +44,9 @@ static void on_status(void *context, const struct rpc_result *result)
     bool decoded = result->error == 0 && msg_status_response_decode(result->reply, status) == 0;
     pthread_mutex_lock(&poll->mutex);
     if (decoded && is_new_vote(poll, status)) {
+        if (poll->count == 0 || status->level < poll->level) {
+            poll->level = status->level;
+        }
         poll->replica_ids[poll->count] = status->replica_id;
         poll->lows_ns[poll->count] = (int64_t)status->unix_time_ns - (int64_t)received_ns;
         poll->highs_ns[poll->count++] = (int64_t)status->unix_time_ns - (int64_t)poll->sent_ns;
@@ -84,7 +88,8 @@ static int compare_offsets(const void *left, const void *right)
     return (a > b) - (a < b);
 }
 
-bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out)
+bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out,
+                       uint32_t *level)
 {
     struct poll poll = {.clock = client->clock, .sent_ns = clock_now_ns(client->clock)};
     int error = pthread_mutex_init(&poll.mutex, NULL) | pthread_cond_init(&poll.changed, NULL);
@@ -103,5 +108,6 @@ bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct cl
     qsort(poll.lows_ns, poll.count, sizeof(*poll.lows_ns), compare_offsets);
     qsort(poll.highs_ns, poll.count, sizeof(*poll.highs_ns), compare_offsets);
     *out = (struct clock_offset){poll.lows_ns[(poll.count - 1) / 2], poll.highs_ns[poll.count / 2]};
+    *level = poll.level;
     return true;
 }

@@ -11,6 +11,7 @@
 enum { TIMEOUT_MS = 1000, TOLERATED_MS = 1000, WARNING_INTERVAL_MS = 10 * 60 * 1000 };
 
 static bool synchronized;
+static uint32_t feature_level;
 static int64_t offset_ns; /* from the monotonic clock, so a step of the wall clock has no effect */
 
 static int64_t monotonic_ns(void)
@@ -38,9 +39,15 @@ bool cluster_time_is_synchronized(void)
     return synchronized;
 }
 
+uint32_t cluster_feature_level(void)
+{
+    return feature_level;
+}
+
 struct reading {
     struct skv_client *client;
     bool succeeded;
+    uint32_t level;
     struct clock_offset bounds;
     int64_t own_ns; /* the offset of this machine's wall clock */
 };
@@ -49,7 +56,8 @@ struct reading {
 static void read_clocks(void *context)
 {
     struct reading *reading = context;
-    reading->succeeded = client_read_clock(reading->client, TIMEOUT_MS, &reading->bounds);
+    reading->succeeded =
+        client_read_clock(reading->client, TIMEOUT_MS, &reading->bounds, &reading->level);
     reading->own_ns = wall_ns() - monotonic_ns();
 }
 
@@ -71,6 +79,7 @@ void cluster_time_synchronize(struct skv_client *client)
     }
     offset_ns = clamp(synchronized ? offset_ns : reading.own_ns, reading.bounds);
     synchronized = true;
+    feature_level = reading.level;
     static uint64_t logged_ms;
     long long ahead_ms = (reading.own_ns - offset_ns) / (int64_t)NS_PER_MS;
     if (llabs(ahead_ms) > TOLERATED_MS &&

@@ -7,10 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 from cluster import Cluster
 from page_rows import (
     ELEMENTS,
+    LARGE_ELEMENT,
     MeteredGateway,
     auxiliary_row,
     await_value,
     count_auxiliary,
+    count_root_pages,
     list_rows,
 )
 from redis_gateway import BIN_DIR
@@ -56,15 +58,15 @@ class Sweeper(unittest.TestCase):
         await_value(lambda: client("EXISTS", "recreated"), 0)
         self.fill(client, "recreated")
         for command in [("DEL", *keys[:3]), ("SET", "overwritten", "x"), ("PEXPIRE", "expired", 100), ("LTRIM", "trimmed", 0, 59),
-                        ("LSET", "changed", 0, "x"), ("RENAME", "renamed", "moved")]:
+                        ("LSET", "changed", 0, LARGE_ELEMENT), ("RENAME", "renamed", "moved")]:
             self.assertIn(client(*command), ("OK", 1, 3))
         self.assertEqual(flusher("FLUSHALL"), "OK")
         await_value(lambda: count_auxiliary(list_rows(cluster, "own:")),
-                    {"own:a:0:trimmed": 2, "own:a:0:changed": 10, "own:a:0:recreated": 10, "own:a:0:moved": 10})
+                    {"own:a:0:trimmed": 2, "own:a:0:changed": 11, "own:a:0:recreated": 10, "own:a:0:moved": 10})
         self.assertEqual(gateway.metric("sweep_passes_total"), 0)
         _, uncached = self.start("own:a:")
         self.assertEqual([uncached("LRANGE", key, 0, -1) for key in ("trimmed", "changed", "recreated", "moved")],
-                         [ELEMENTS[:60], [b"x", *ELEMENTS[1:]], ELEMENTS, ELEMENTS])
+                         [ELEMENTS[:60], [LARGE_ELEMENT, *ELEMENTS[1:]], ELEMENTS, ELEMENTS])
 
     def test_the_garbage_of_a_hot_key_is_deleted_while_it_is_written(self):
         gateway, client = self.start("hot:")
@@ -85,18 +87,18 @@ class Sweeper(unittest.TestCase):
                 done.set()
         for writer in writers:
             writer.result()
-        await_value(lambda: count_auxiliary(list_rows(cluster, "hot:")), {"hot:0:list": 10})
+        await_value(lambda: count_auxiliary(list_rows(cluster, "hot:")), {"hot:0:list": 10 + count_root_pages(cluster, "hot:0:list")})
         _, uncached = self.start("hot:")
         self.assertEqual(uncached("LRANGE", "list", 0, -1), ELEMENTS)
 
     def test_a_graceful_shutdown_leaves_no_garbage(self):
         gateway, client = self.start("stop:", "--stop-grace=60s")
         self.fill(client, "deleted", "changed")
-        self.assertEqual([client("DEL", "deleted"), client("LSET", "changed", 0, "x")], [1, "OK"])
+        self.assertEqual([client("DEL", "deleted"), client("LSET", "changed", 0, LARGE_ELEMENT)], [1, "OK"])
         client.close()
         gateway.process.terminate()
         self.assertEqual(gateway.process.wait(90), 0)
-        self.assertEqual(count_auxiliary(list_rows(cluster, "stop:")), {"stop:0:changed": 10})
+        self.assertEqual(count_auxiliary(list_rows(cluster, "stop:")), {"stop:0:changed": 11})
 
     def test_passes_clean_up_after_a_killed_gateway(self):
         victim, client = self.start("kill:")

@@ -6,7 +6,7 @@ import time
 import unittest
 
 from cluster import Cluster, is_stopped, wait_until
-from page_rows import ELEMENTS, MeteredGateway, await_value, list_rows
+from page_rows import ELEMENTS, LARGE_ELEMENT, MeteredGateway, await_value, list_rows
 from redis_gateway import BIN_DIR, Gateway
 
 
@@ -31,7 +31,7 @@ class Restore(unittest.TestCase):
 
     def test_queued_deletions_spare_the_pages_that_a_rollback_revives(self):
         with MeteredGateway(cluster, "--sweep-interval=100ms") as gateway, gateway.client() as client:
-            self.assertEqual(client.pipeline([("LSET", key, 0, "x") for key in lists]), ["OK"] * len(lists))
+            self.assertEqual(client.pipeline([("LSET", key, 0, LARGE_ELEMENT) for key in lists]), ["OK"] * len(lists))
             gateway.process.send_signal(signal.SIGSTOP)
             result = cluster.ctl("restore", backup, "--rollback", "--yes")
             gateway.process.send_signal(signal.SIGCONT)

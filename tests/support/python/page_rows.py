@@ -7,6 +7,8 @@ from server_checks import metric
 
 # 30 of these elements fill a page.
 ELEMENTS = [b"%0128d" % i for i in range(300)]
+# It is too large for a delta, so LSET replaces a full page with two new ones.
+LARGE_ELEMENT = b"x" * 400
 
 
 def await_value(read, expected, pause_s=0.2):
@@ -29,6 +31,13 @@ def list_rows(cluster, prefix):
 def count_auxiliary(rows):
     """The number of auxiliary rows by head."""
     return dict(Counter(row.partition("\0\1")[0] for row in rows if "\0\1" in row))
+
+
+def count_root_pages(cluster, head):
+    """The length of the root's chain (storage/tree/delta.c), for a list without a TTL."""
+    value = bytes.fromhex(cluster.ctl("get", "--hex", head.encode().hex()).stdout)
+    root = value[3 if value[2] < 0x80 else 4:]
+    return root[1] if root[0] == 0x80 else 0
 
 
 def auxiliary_row(head, kind, commit, number=0):

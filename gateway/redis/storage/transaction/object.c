@@ -3,6 +3,8 @@
 
 #include "base/assert.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/cluster_time.h"
+#include "proto/node_level.h"
 
 enum {
     UNINDEXED_ENTRIES_MAX = 32,
@@ -175,6 +177,9 @@ static struct tree *open_tree(struct object *object, size_t index)
     struct tx_entry *entry = (struct tx_entry *)object;
     if (entry->trees[index] == NULL) {
         entry->trees[index] = tree_open(&tx__pager, entry, entry->head.roots[index]);
+        if (cluster_feature_level() >= NODE_LEVEL_V0_4 && tx_shortage(entry->tx) == NULL) {
+            tree_allow_edits(entry->trees[index]);
+        }
     }
     return entry->trees[index];
 }

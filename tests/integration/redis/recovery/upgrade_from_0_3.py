@@ -4,7 +4,7 @@ import sys
 import unittest
 
 from cluster import Cluster
-from page_rows import await_value
+from page_rows import await_value, count_root_pages
 from redis_gateway import BIN_DIR, Gateway
 
 OLD_BIN_DIR = os.environ["SHARDKV_OLD_BIN_DIR"]
@@ -13,6 +13,15 @@ KEYS = [f"key:{i}" for i in range(1500)]
 
 def mset(keys, value):
     return ["MSET", *(word for key in keys for word in (key, value))]
+
+
+def writes_deltas(cluster, client):
+    """Whether a small change to a large list uses the format that gateways of 0.3.0 cannot read."""
+    client("RPUSH", "list", *KEYS)
+    client("LPOP", "list")
+    count = count_root_pages(cluster, "redis:0:list")
+    client("DEL", "list")
+    return count > 0
 
 
 class Upgrade(unittest.TestCase):
@@ -42,7 +51,10 @@ class Upgrade(unittest.TestCase):
                 cluster.start_replica(number)
             await_value(lambda: client("EXISTS", "small"), 1)
             self.check_unfinished(client)
+            with Gateway(cluster) as restarted, restarted.client() as other:
+                self.assertFalse(writes_deltas(cluster, other))
             await_value(lambda: cluster.ctl("upgrade", "finish").returncode, 0)
+            await_value(lambda: writes_deltas(cluster, client), True)
             self.assertEqual(client(*mset(KEYS, "new")), "OK")
             self.assertEqual(client("MGET", *KEYS), [b"new"] * len(KEYS))
 
