@@ -101,7 +101,7 @@ static int api_pcall(lua_State *lua)
         reply_error(&vm->reply, "ERR %.*s command is not allowed with BLOCK option from scripts",
                     ARGUMENT_TEXT(vm->call.argv[0]));
     } else {
-        vm_run_command(vm);
+        vm_run_command(lua);
     }
     tx_scratch_release(vm->call.tx, mark);
     vm_enter_lua(vm);

@@ -10,6 +10,7 @@
 void sandbox_open(lua_State *lua);
 /* Pops a value into a global. */
 void sandbox_set_global(lua_State *lua, const char *name);
+void sandbox_push_global(lua_State *lua, const char *name); /* runs no metamethod */
 /* Raises an error unless the first argument is a table that the script may change. */
 void sandbox_check_writable(lua_State *lua);
 /* Pushes a function, or returns false and pushes a message. Refuses bytecode. */
@@ -38,5 +39,8 @@ void script__pop_reply(lua_State *lua, struct reply *reply);
 void script__wrap(lua_State *lua, const char *name);
 /* If the top value is a table whose raw field has this type, pushes the field. */
 bool script__push_field(lua_State *lua, const char *name, int type);
+
+/* Before vm->call runs: reads the keys that the script's loop will probably use next. */
+void script__read_ahead(lua_State *lua);
 
 #endif

@@ -92,6 +92,17 @@ void sandbox_set_global(lua_State *lua, const char *name)
     lua_pop(lua, 1);
 }
 
+void sandbox_push_global(lua_State *lua, const char *name)
+{
+    lua_pushvalue(lua, LUA_GLOBALSINDEX);
+    lua_rawget(lua, LUA_REGISTRYINDEX);
+    if (lua_istable(lua, -1)) {
+        lua_pushstring(lua, name);
+        lua_rawget(lua, -2);
+        lua_remove(lua, -2);
+    }
+}
+
 static int raw_write(lua_State *lua)
 {
     sandbox_check_writable(lua);

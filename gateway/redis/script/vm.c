@@ -1,6 +1,7 @@
 #include "gateway/redis/script/vm.h"
 
 #include "base/clock.h"
+#include "base/metrics.h"
 #include "base/min_max.h"
 #include "base/rng.h"
 #include "gateway/redis/memory/accounting.h"
@@ -31,6 +32,8 @@ enum {
     /* The least charge for a command that waited. It makes an endless loop of reads reach the limit. */
     WAITING_COMMAND_NS = 50 * 1000,
 };
+
+METRIC(redis_script_wait_count, COUNTER, "commands of scripts that waited for the cluster")
 
 static uint64_t limit_ms = 5000;
 static uint64_t limit_bytes = 256 * 1024 * 1024;
@@ -117,14 +120,17 @@ int vm_call_unabortable(lua_State *lua, size_t input_bytes)
     return status;
 }
 
-void vm_run_command(struct vm *vm)
+void vm_run_command(lua_State *lua)
 {
+    struct vm *vm = vm_of(lua);
     struct fiber_times before = fiber_times();
+    script__read_ahead(lua);
     command_run(&vm->call);
     struct fiber_times after = fiber_times();
     if (after.waited_ns == before.waited_ns) {
         return;
     }
+    metric_add(&redis_script_wait_count, 1);
     int64_t surcharge_ns = WAITING_COMMAND_NS - (after.used_ns - before.used_ns);
     vm->started.used_ns -= surcharge_ns > 0 ? surcharge_ns : 0;
     check_limits(vm);
@@ -369,6 +375,8 @@ static void prepare(struct vm *vm, const struct call *call)
     uint64_t seed = rng_next(&seeds);
     memcpy(vm->random, &seed, sizeof(vm->random));
     vm->killed = false;
+    vm->start_read_count = tx_read_count(call->tx);
+    vm->predicted_count = 0;
     vm->attached_bytes_max = ATTACHED_STATE_BYTES_MAX;
     vm->used_ns = 0;
     vm->started = fiber_times();

@@ -38,6 +38,8 @@ struct vm {
     unsigned short random[3];
     size_t start_bytes;
     size_t collect_at_bytes;
+    size_t start_read_count;    /* tx_read_count */
+    size_t predicted_count;     /* of keys (read_ahead.c) */
     size_t reply_bytes_charged; /* to the transaction, for `reply` */
     struct fiber_guard outer_guard;
     struct fiber_times started;
@@ -47,9 +49,9 @@ struct vm {
 /* Suspends. Runs `body` with a state from the pool, under the limits. */
 void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void *context);
 struct vm *vm_of(lua_State *lua);
-/* Runs vm->call. Its waits for the cluster count towards the store's timeout instead of the time
- * limit. */
-void vm_run_command(struct vm *vm);
+/* Runs vm->call for this Lua thread. Its waits for the cluster count towards the store's timeout
+ * instead of the time limit. */
+void vm_run_command(lua_State *lua);
 /* A full garbage collection that yields. Like any yield in a script, it may abort the script. */
 void vm_collect(lua_State *lua);
 /* These enclose code that uses only the Lua state, and may therefore run detached. */

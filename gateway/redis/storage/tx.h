@@ -119,6 +119,13 @@ void tx_read_as_stored(struct tx *tx);
 struct object *tx_replace(struct tx *tx, uint32_t db, struct bytes key, enum object_type type);
 /* The next tx_get that must read from the cluster also reads this key, in parallel. */
 void tx_prefetch(struct tx *tx, uint32_t db, struct bytes key);
+/* Reads keys that the run may need, into scratch and run memory. Unlike with tx_prefetch, a key that is
+ * denied or unavailable fails the run only if it is used. `count` is at most tx_read_ahead_limit. */
+void tx_read_ahead(struct tx *tx, uint32_t db, const struct bytes *keys, size_t count);
+size_t tx_read_ahead_limit(const struct tx *tx);
+/* Whether the run has used or prefetched the key, or has tried to read it ahead. */
+bool tx_knows_key(const struct tx *tx, uint32_t db, struct bytes key);
+size_t tx_read_count(const struct tx *tx); /* of the keys that the commit depends on */
 /* The objects that this run has changed or deleted. */
 size_t tx_changed_count(const struct tx *tx);
 struct object *tx_changed_at(const struct tx *tx, size_t index);

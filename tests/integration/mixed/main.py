@@ -51,7 +51,7 @@ from redis_keys import (  # noqa: E402
     RedisTransfers,
     RedisTtls,
 )
-from redis_large import RedisLargeCommits  # noqa: E402
+from redis_large import RedisLargeCommits, RedisRanking  # noqa: E402
 from redis_messages import RedisPubSub, RedisQueue, RedisStreams  # noqa: E402
 from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
@@ -76,7 +76,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     LargeTransactions,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
-    RedisLargeCommits)}
+    RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]

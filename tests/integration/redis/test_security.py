@@ -59,6 +59,15 @@ class SecurityTest(unittest.TestCase):
         self.assertRegex(reply.text, pattern)
 
 
+class ReadAhead(SecurityTest):
+    def test_a_denied_key_fails_a_script_only_if_it_is_used(self):
+        client, keys = self.connect(tokens["ann"]), [f"shop:loop:{i}" for i in range(40)]
+        keys[20] = "secret"
+        script = "for i = 2, #ARGV do if ARGV[i] ~= ARGV[1] then redis.call('GET', ARGV[i]) end end return 1"
+        self.assertEqual(client("EVAL", script, 0, "secret", *keys), 1)
+        self.assert_error(client("EVAL", script, 0, "", *keys), "^NOPERM")
+
+
 class Authentication(SecurityTest):
     def test_only_a_valid_token_gives_access(self):
         client, token = self.connect(), tokens["ann"]

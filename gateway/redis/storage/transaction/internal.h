@@ -40,6 +40,8 @@ struct tx_entry {
     bool is_intent;        /* the row is an intent, and `stored` is its outcome, with: */
     int64_t intent_ttl_ms; /* 0: none */
 
+    size_t unused_bytes; /* its part of the run's, until it is opened */
+
     struct head head; /* what `stored` holds, until object_reset */
     struct tree *trees[HEAD_TREES];
     struct bytes claims;
@@ -108,6 +110,8 @@ struct tx {
     size_t scratch_count;
     size_t memory_bytes;
     size_t loaded_bytes; /* the part of it that holds fetched heads */
+    size_t unused_bytes; /* the part that was read ahead, and has not been used */
+    bool read_ahead_failed;
     size_t charged_bytes;
     struct charge charge; /* at least the sum of memory_bytes and charged_bytes */
     bool overdraws;
@@ -165,6 +169,7 @@ bool tx__is_overdue(const struct tx_entry *entry);
 struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries);
 
 /* ---- object.c ---- */
+struct tx_entry *tx__entry_of(struct tx *tx, uint32_t db, struct bytes key); /* adds it if needed */
 struct tx_entry *tx__mark_changed(struct object *object);
 /* Sets entry->encoded, and adds its new pages to tx->pages. */
 void tx__encode(struct tx_entry *entry);

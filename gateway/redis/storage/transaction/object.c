@@ -33,7 +33,7 @@ static struct tx_entry *find_entry(const struct tx *tx, uint64_t hash, const str
     return NULL;
 }
 
-static struct tx_entry *entry_of(struct tx *tx, uint32_t db, struct bytes key)
+struct tx_entry *tx__entry_of(struct tx *tx, uint32_t db, struct bytes key)
 {
     fiber_work(FIBER_ITEM_WORK + key.size);
     uint64_t hash = layout_hash(db, key);
@@ -68,9 +68,19 @@ bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
            entry->stored.size > 0;
 }
 
+bool tx_knows_key(const struct tx *tx, uint32_t db, struct bytes key)
+{
+    return find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key}) != NULL;
+}
+
+size_t tx_read_count(const struct tx *tx)
+{
+    return tx->reads.count;
+}
+
 static void want(struct tx_entry *entry)
 {
-    if (!entry->wanted && !entry->opened) {
+    if (!entry->wanted && !entry->opened && !entry->loaded) {
         entry->wanted = true;
         tx__push(entry->tx, &entry->tx->wanted, entry);
     }
@@ -79,13 +89,13 @@ static void want(struct tx_entry *entry)
 void tx_prefetch(struct tx *tx, uint32_t db, struct bytes key)
 {
     if (layout_key_fits(key)) {
-        want(entry_of(tx, db, key));
+        want(tx__entry_of(tx, db, key));
     }
 }
 
 bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key)
 {
-    struct tx_entry *entry = entry_of(tx, db, key);
+    struct tx_entry *entry = tx__entry_of(tx, db, key);
     ASSERT(!entry->changed);
     if (!entry->loaded) {
         want(entry);
@@ -99,7 +109,7 @@ bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key)
 
 struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key)
 {
-    struct tx_entry *entry = entry_of(tx, db, key);
+    struct tx_entry *entry = tx__entry_of(tx, db, key);
     if (entry->opened) {
         return &entry->object;
     }
@@ -118,13 +128,14 @@ struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key)
     entry->ttl_ms = entry->intent_ttl_ms;
     entry->opened = true;
     entry->read = true;
+    tx->unused_bytes -= entry->unused_bytes;
     tx__push(tx, &tx->reads, entry);
     return &entry->object;
 }
 
 struct object *tx_replace(struct tx *tx, uint32_t db, struct bytes key, enum object_type type)
 {
-    struct tx_entry *entry = entry_of(tx, db, key);
+    struct tx_entry *entry = tx__entry_of(tx, db, key);
     entry->opened = true;
     object_reset(&entry->object, type);
     return &entry->object;

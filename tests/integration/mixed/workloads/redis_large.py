@@ -1,4 +1,4 @@
-"""A Redis client whose commands need large transactions."""
+"""Redis clients with large transactions and large collections."""
 from __future__ import annotations
 
 import math
@@ -7,7 +7,7 @@ import random
 from cluster import expect
 from gateways import Connection
 from keys import SHARD_WITHOUT_TTLS, key_in
-from redis_workload import RedisWorkload, new_write, recording
+from redis_workload import RedisWorkload, check_count, new_write, recording
 from workload import Image, Outcome, Write
 
 
@@ -67,3 +67,41 @@ class RedisLargeCommits(RedisWorkload):
         newest = max((writes[number].sent for _, number, writes in found if number is not None), default=-math.inf)
         for what, number, writes in found:
             check_latest(f"beside a later write, {what}", number, writes, Image(window.source, {}, newest, window.ended, True))
+
+
+class RedisRanking(RedisWorkload):
+    """Small changes to collections of several pages are stored as deltas. The audit's script reads its keys ahead."""
+
+    name = "redis-ranking"
+    KEYS = (key_in(2, "ranking:", "scores"), key_in(2, "ranking:", "visits"))
+    PREFIX = key_in(2, "ranking:", "player")
+    PLAYERS, ACTIVE, CHANGES = 600, 40, 5
+    CHANGE = f"""
+        for player = redis.call('ZCARD', KEYS[1]) + 1, {PLAYERS} do
+            redis.call('ZADD', KEYS[1], 0, player) redis.call('HSET', KEYS[2], player, 0)
+        end
+        for i = 2, #ARGV do
+            redis.call('ZINCRBY', KEYS[1], 1, ARGV[i])
+            redis.call('SET', ARGV[1] .. ARGV[i], redis.call('HINCRBY', KEYS[2], ARGV[i], 1))
+        end"""
+    READ = """
+        local rows, ranking = {}, redis.call('ZRANGEBYSCORE', KEYS[1], 1, 'inf', 'WITHSCORES')
+        for i = 1, #ranking, 2 do
+            rows[#rows + 1] = {ranking[i + 1], redis.call('HGET', KEYS[2], ranking[i]), redis.call('GET', ARGV[1] .. ranking[i])}
+        end
+        return rows"""
+
+    def set_up(self) -> None:
+        self.writes: list[Write] = []
+
+    def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
+        with recording(new_write(self.writes)):
+            one("EVAL", self.CHANGE, 2, *self.KEYS, self.PREFIX, *rng.sample(range(1, self.ACTIVE + 1), self.CHANGES))
+        return True
+
+    def audit(self, connection: Connection, window: Image) -> None:
+        rows = connection("EVAL", self.READ, 2, *self.KEYS, self.PREFIX)
+        expect(all(len(set(row)) == 1 for row in rows), f"the sorted set, the hash and the keys differ: {rows}")
+        count, rest = divmod(sum(int(row[0]) for row in rows), self.CHANGES)
+        expect(rest == 0, f"a script was applied in part: {rows}")
+        check_count("the number of scripts", count, self.writes, window)
