@@ -5,7 +5,7 @@
  * Its parent refers to the last delta, which lists the rest of the chain. The root's last delta is in
  * the head. A leaf has no chain. Numbers are varints unless they have a type:
  *
- *   delta  u8 0x80, page count, for each page { u64 commit, page number }, edits
+ *   delta  u8 0x80, page count, for each page { u64 commit, page number }, entries after the edits, edits
  *   edit   4 * size + kind, and in that size: u8 slot for each branch down to the leaf, slot in the leaf,
  *          [key size, key] for an insertion, [value] unless it is a removal
  *
@@ -20,7 +20,7 @@
 #include <string.h>
 
 enum {
-    DELTA_TAG = 0x80,
+    DELTA_HEADER_BYTES_MAX = 12, /* without the page IDs */
     KIND_BITS = 2,
     PAGE_ID_BYTES_MAX = 13,
     NUMBER_BYTES_MAX = 2, /* of a size or slot in an edit */
@@ -164,6 +164,9 @@ void tree__replay(struct tree *tree, struct tree_node *node)
     for (uint32_t i = 1; node->chain != NULL && i < node->chain->count; i++) {
         apply_delta(tree, node, node->chain->contents[i]);
     }
+    if (node->chain != NULL && node->chain->entry_count != node->entry_count) {
+        tree__fail(tree, TREE_CORRUPT);
+    }
     for (const struct tree_edit *at = next_edit(node, NULL); at != NULL; at = next_edit(node, at)) {
         apply(tree, node, *at);
     }
@@ -208,10 +211,22 @@ static struct bytes decode_delta(struct tree *tree, struct bytes delta, struct t
         reader.failed |= number == 0 || number > UINT32_MAX;
         chain->ids[chain->count] = (struct page_id){commit, (uint32_t)number};
     }
+    chain->entry_count = get_varint(&reader);
     if (reader.failed || chain->count == 0) {
         tree__fail(tree, TREE_CORRUPT);
     }
     return bytes_of(reader.at, reader_left(&reader));
+}
+
+uint64_t tree__delta_count(struct bytes delta)
+{
+    struct reader reader = reader_of(delta);
+    (void)get_u8(&reader);
+    for (uint64_t left = get_varint(&reader); left > 0 && !reader.failed; left--) {
+        (void)get_u64(&reader);
+        (void)get_varint(&reader);
+    }
+    return get_varint(&reader);
 }
 
 static void push_page(struct tree_chain *chain, struct page_id id, struct bytes contents)
@@ -278,7 +293,7 @@ static uint8_t *encode_pending(uint8_t *at, const struct tree_node *node, struct
 static struct bytes encode_delta(struct tree *tree, struct tree_chain *chain, uint32_t kept,
                                  struct bytes edits)
 {
-    size_t capacity = 2 + kept * PAGE_ID_BYTES_MAX + edits.size;
+    size_t capacity = DELTA_HEADER_BYTES_MAX + kept * PAGE_ID_BYTES_MAX + edits.size;
     for (uint32_t i = kept; i < chain->count; i++) {
         capacity += chain->contents[i].size;
     }
@@ -291,6 +306,7 @@ static struct bytes encode_delta(struct tree *tree, struct tree_chain *chain, ui
         at += sizeof(uint64_t);
         at += put_varint_at(at, chain->ids[i].number);
     }
+    at += put_varint_at(at, chain->entry_count);
     for (uint32_t i = kept; i < chain->count; i++) {
         at = append(at, chain->contents[i]);
         if (chain->ids[i].number != 0) {
@@ -304,8 +320,10 @@ static struct bytes encode_delta(struct tree *tree, struct tree_chain *chain, ui
 /* A new delta absorbs the earlier ones of a similar size. A chain thus has O(log n) pages, and each
  * edit is written O(log n) times. */
 static struct bytes extend_chain(struct tree *tree, struct tree_chain chain, struct bytes edits,
-                                 bool is_root)
+                                 const struct tree_node *branch)
 {
+    bool is_root = branch == tree->root;
+    chain.entry_count = branch->entry_count;
     uint32_t kept = chain.count;
     size_t size = edits.size;
     if (chain.ids[kept - 1].number == 0) {
@@ -338,7 +356,7 @@ struct bytes tree__encode_pending(struct tree *tree, struct tree_node *branch)
     size_t size = (size_t)(encode_pending(edits, branch, BYTES_EMPTY) - edits);
     branch->last_edit = NULL;
     branch->edit_bytes = 0;
-    return extend_chain(tree, chain, bytes_of(edits, size), branch == tree->root);
+    return extend_chain(tree, chain, bytes_of(edits, size), branch);
 }
 
 size_t tree__held_bytes(const struct tree_node *node)
@@ -363,5 +381,5 @@ struct bytes tree__encode_held(struct tree *tree, const struct tree_node *node, 
         at = encode_pending(at, node->slots[i].child, bytes_of(&(uint8_t){(uint8_t)i}, 1));
     }
     struct tree_chain chain = {.count = 1, .ids = {tree->pager->store(tree->context, base)}};
-    return extend_chain(tree, chain, bytes_of(edits, (size_t)(at - edits)), node == tree->root);
+    return extend_chain(tree, chain, bytes_of(edits, (size_t)(at - edits)), node);
 }

@@ -29,6 +29,7 @@ enum {
     EDITED_ENTRY_WEIGHT_MAX = 320, /* an edit is written several times on its way to the leaf */
     EDITED_LEAF_WEIGHT_MAX = NODE_WEIGHT_MAX * 3 / 2, /* before an edit */
     CHAIN_PAGES_MAX = 8,
+    DELTA_TAG = 0x80,
 };
 
 /* Smaller entries could leave most of such a page unused. */
@@ -51,6 +52,7 @@ enum edit_kind { EDIT_INSERT = 0, EDIT_REMOVE = 1, EDIT_REPLACE = 2 };
 
 /* A branch's base page and deltas. The last ID is the node's own. */
 struct tree_chain {
+    uint64_t entry_count;
     uint32_t count;
     struct page_id ids[CHAIN_PAGES_MAX];
     struct bytes contents[CHAIN_PAGES_MAX]; /* the edits of each delta */
@@ -150,6 +152,7 @@ void tree__edit(struct tree *tree, const struct tree_path *path, enum edit_kind 
 /* For each node whose page is a delta, loads the chain, and replaces that page with the base page. */
 void tree__load_chains(struct tree *tree, struct tree_node *const *nodes, size_t count,
                        struct bytes *pages);
+uint64_t tree__delta_count(struct bytes delta); /* as tree_root_count */
 /* Applies the chain and the pending edits to a node that was just decoded. */
 void tree__replay(struct tree *tree, struct tree_node *node);
 uint64_t tree__stored_count(const struct tree_node *node); /* without the pending edits */

@@ -219,6 +219,9 @@ struct tree *tree_open(const struct tree_pager *pager, void *context, struct byt
 
 uint64_t tree_root_count(struct bytes root)
 {
+    if (root.size > 0 && root.data[0] == DELTA_TAG) {
+        return tree__delta_count(root);
+    }
     struct reader reader = reader_of(root);
     bool is_leaf = get_u8(&reader) == 0;
     uint64_t slot_count = get_varint(&reader);

@@ -140,6 +140,7 @@ static struct costs commit(void)
     buf_clear(&disk.root);
     buf_append_bytes(&disk.root, tree_save(tree));
     assert_in_range(disk.root.size, 0, TREE_ROOT_BYTES_MAX);
+    assert_int_equal(tree_root_count(buf_view(&disk.root)), tree_count(tree));
     struct costs spent = costs;
     spent.stored_bytes += disk.root.size;
     reopen();
