@@ -307,6 +307,9 @@ int64_t subscriber_directory_count(struct tx *tx, struct topic channel, topic_re
             break;
         }
     }
+    if (replica->code == STORE_NO_MEMORY) {
+        remote = directory_count_by_scan(tx, channel, receives);
+    }
     return remote + count_receivers(tx, &local_tallies, channel, receives);
 }
 

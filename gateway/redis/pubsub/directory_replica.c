@@ -22,6 +22,8 @@ enum {
     SHARED_PREFIX_BYTES_MAX = 64,
     NO_MEMORY_RETRY_MS = 10 * 1000,
     SCAN_BUFFER_BYTES = 256 * 1024,
+    SCAN_BYTES =
+        3 * SCAN_BUFFER_BYTES, /* the library's buffer, and a copy that grows by doubling */
     LOG_INTERVAL_MS = 10 * 1000
 };
 
@@ -336,6 +338,61 @@ static bool may_match(const struct replica_row *row, struct topic channel)
            bytes_has_prefix(channel.name, bytes_of(row->prefix, row->prefix_size));
 }
 
+static int64_t count_in_value(struct tx *tx, struct bytes value, struct topic channel,
+                              topic_receives_fn receives)
+{
+    int64_t count = 0;
+    struct topic_tally tally;
+    tx_charge(tx, value.size);
+    for (struct reader reader = reader_of(value); read_tally(&reader, &tally);) {
+        fiber_work(FIBER_ITEM_WORK);
+        count += receives(tx, tally.topic, channel) ? tally.count : 0;
+    }
+    tx_refund(tx, value.size);
+    return count;
+}
+
+struct scanned_count {
+    struct replica_scan job;
+    struct topic channel;
+    topic_receives_fn receives;
+    int64_t total;
+};
+
+static void count_scanned(struct tx *tx, void *context)
+{
+    struct scanned_count *count = context;
+    while (count->job.code == SKV_OK) {
+        fiber_offload(scan_rows, &count->job);
+        for (struct reader rows = reader_of(buf_view(&count->job.rows)); reader_left(&rows) > 0;
+             (void)get_u64(&rows)) {
+            bool is_own = bytes_has_prefix(get_sized(&rows, SIZE_MAX), directory_gateway_prefix());
+            struct bytes value = get_sized(&rows, SIZE_MAX);
+            count->total += is_own ? 0 : count_in_value(tx, value, count->channel, count->receives);
+        }
+    }
+    if (count->job.code != SKV_NOT_FOUND && count->job.code != SKV_DENIED) {
+        tx_fail(tx, SKV_NOT_DONE, count->job.code);
+    }
+}
+
+int64_t directory_count_by_scan(struct tx *tx, struct topic channel, topic_receives_fn receives)
+{
+    struct scanned_count count = {
+        {.store = tx_store(tx), .prefix = common_prefix()}, channel, receives, 0};
+    tx_charge(tx, SCAN_BYTES);
+    bool returned = tx_try(tx, count_scanned, &count);
+    if (count.job.code == SKV_OK) {
+        skv_scan_close(count.job.scan);
+    }
+    buf_deinit(&count.job.rows);
+    if (!returned) {
+        tx_rethrow(tx);
+    }
+    tx_refund(tx, SCAN_BYTES);
+    return count.total;
+}
+
 int64_t directory_replica_count_uncached(const struct directory_replica *replica, struct tx *tx,
                                          struct topic channel, topic_receives_fn receives)
 {
@@ -359,14 +416,7 @@ int64_t directory_replica_count_uncached(const struct directory_replica *replica
     }
     int64_t count = 0;
     for (size_t i = 0; i < key_count; i++) {
-        struct bytes value = fetch_value(tx, keys[i], result);
-        tx_charge(tx, value.size);
-        struct topic_tally tally;
-        for (struct reader reader = reader_of(value); read_tally(&reader, &tally);) {
-            fiber_work(FIBER_ITEM_WORK);
-            count += receives(tx, tally.topic, channel) ? tally.count : 0;
-        }
-        tx_refund(tx, value.size);
+        count += count_in_value(tx, fetch_value(tx, keys[i], result), channel, receives);
         skv_result_free(result);
     }
     return count;

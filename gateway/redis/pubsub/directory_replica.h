@@ -38,6 +38,8 @@ const struct topic_table *directory_replica_read(struct directory_replica *repli
 /* Suspends. Counts the channel's receivers in the uncached rows, which it reads from the cluster. */
 int64_t directory_replica_count_uncached(const struct directory_replica *replica, struct tx *tx,
                                          struct topic channel, topic_receives_fn receives);
+/* Suspends. Counts the other gateways' receivers without a replica, for when not even its keys fit. */
+int64_t directory_count_by_scan(struct tx *tx, struct topic channel, topic_receives_fn receives);
 /* Closes the watch, and frees the copy. */
 void directory_replica_reset(struct directory_replica *replica);
 

@@ -290,8 +290,7 @@ const struct command publish_commands[] = {
          "only if both users may read and write the prefix `redis:{channels}#`. "
          "Other users' subscribers appear only for channels that the caller may read. "
          "While other gateways' subscriptions need more than a "
-         "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower. If even the "
-         "list of their rows exceeds an eighth, PUBLISH counts only local subscribers."},
+         "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},

@@ -1,5 +1,6 @@
 """The gateway stays within --memory, and only its heaviest user is refused."""
 import contextlib
+import json
 import re
 import resource
 import select
@@ -126,6 +127,19 @@ class MemoryBudget(unittest.TestCase):
         self.assert_refused(self.light("PUBSUB", "CHANNELS"))
         other.close()
         wait_until(lambda: not cluster.ctl("ls redis:{channels}#"), "their rows are deleted")
+
+    def test_subscribers_are_counted_when_not_even_the_directory_keys_fit(self):
+        other = self.connect_to_other_gateway()
+        for subscriber in (other, self.heavy):
+            subscriber("SUBSCRIBE", "news")
+        other("PSUBSCRIBE", "n?ws")
+        with tempfile.NamedTemporaryFile("w", suffix=".jsonl") as rows:
+            rows.writelines(json.dumps({"key": f"redis:{{channels}}#x{i:04000}", "value": "x"}) + "\n" for i in range(2500))
+            rows.flush()
+            cluster.ctl(f"load {rows.name}")
+        self.addCleanup(cluster.ctl, "delete --prefix redis:{channels}#x")
+        self.assert_refused(self.light("PUBSUB", "NUMSUB", "news"))
+        self.assertEqual([self.light("PUBLISH", channel, "") for channel in ("news", "nows", "none")], [3, 1, 0])
 
     def test_a_connection_may_idle_before_auth(self):
         client = self.clients.enter_context(self.gateway.client())
