@@ -207,7 +207,7 @@ struct walk {
     size_t rows_max;  /* some more than he wants: the write buffer may know of deletes */
     /* What he needs next is not here: between `at` and this key. */
     struct buf gap_end;
-    struct row_piece *behind; /* begins there; a reference; NULL: none, or he goes down */
+    struct row_piece *behind; /* begins there; borrowed from the list; NULL: none, or backward */
     uint64_t epoch;
 };
 
@@ -237,7 +237,7 @@ static bool step_up(const struct row_pieces *pieces, struct walk *walk)
         return true;
     }
     bool ends = next != NULL && bytes_compare(next->from, walk->piece->to) < 0;
-    walk->behind = ends ? piece_ref(next) : NULL;
+    walk->behind = ends ? next : NULL;
     set_key(&walk->gap_end, ends ? next->from : walk->piece->to);
     return false;
 }
@@ -333,6 +333,9 @@ static bool fill_gap(struct row_pieces *pieces, const struct store *below, struc
 {
     bool renewing = pieces->renewing;
     walk->epoch = pieces->epoch;
+    if (walk->behind != NULL) {
+        piece_ref(walk->behind);
+    }
     pthread_mutex_unlock(&pieces->mutex);
     struct row_piece *piece = renewing ? NULL : read_gap(below, walk, pieces->piece_bytes_max);
     if (piece == NULL && !renewing) {
@@ -376,7 +379,9 @@ bool row_pieces_shorten(struct row_pieces *pieces, const struct store *below,
         return false;
     }
     struct store_piece readable = *piece;
-    if (piece->read_ahead_end.size > 0) {
+    /* A nearer bound would cache empty or inverted ranges, because the walk continues to `end`. */
+    int order = bytes_compare(piece->read_ahead_end, end);
+    if (piece->read_ahead_end.size > 0 && (piece->backward ? order < 0 : order > 0)) {
         *(piece->backward ? &readable.from : &readable.to) = piece->read_ahead_end;
     }
     struct walk walk = {

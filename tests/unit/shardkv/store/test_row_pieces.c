@@ -11,6 +11,7 @@
 #include "base/vfs/vfs.h"
 #include "shardkv/store/row_pieces.h"
 #include "support/fake_store.h"
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -227,6 +228,42 @@ static void test_pieces_read_ahead_rarely_when_full(void **state)
     close_fixture(&fixture);
 }
 
+static void test_pieces_declined_reads_leak_nothing(void **state)
+{
+    (void)state;
+    struct fixture fixture;
+    open_fixture(&fixture, 10, MIB / 32);
+    fixture.reads_ahead = true;
+    write_rows(&fixture, 0, 1, KEYS);
+    size_t before = mallinfo2().uordblks;
+    for (uint32_t i = 0; i < 60000; i++) {
+        uint32_t first = (uint32_t)rng_below(&fixture.rng, KEYS - 2);
+        read_piece(&fixture, first, first + 2, 16, false);
+    }
+    assert_in_range(mallinfo2().uordblks, 0, before + MIB / 2);
+    close_fixture(&fixture);
+}
+
+/* Another scan can record a key gap after a scan has chosen its range, and before it chooses this bound. */
+static void test_pieces_ignore_a_read_ahead_end_within_the_range(void **state)
+{
+    (void)state;
+    for (int backward = 0; backward < 2; backward++) {
+        struct fixture fixture;
+        open_fixture(&fixture, 11, 4 * MIB);
+        write_rows(&fixture, 0, 1, KEYS);
+        read_piece(&fixture, 110, 130, 64, false);
+        char low[KEY_BYTES], high[KEY_BYTES], middle[KEY_BYTES];
+        const struct store_piece piece = {key_of(100, low), key_of(140, high), 64, backward,
+                                          key_of(120, middle)};
+        struct buf bound = {0};
+        assert_false(row_pieces_shorten(fixture.pieces, &fixture.below, &piece,
+                                        backward ? piece.from : piece.to, &bound));
+        assert_true(compare(&fixture, piece.from, piece.to));
+        close_fixture(&fixture);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -234,6 +271,8 @@ int main(void)
         cmocka_unit_test(test_pieces_that_are_read_stay),
         cmocka_unit_test(test_pieces_of_large_rows_are_not_kept),
         cmocka_unit_test(test_pieces_read_ahead_rarely_when_full),
+        cmocka_unit_test(test_pieces_declined_reads_leak_nothing),
+        cmocka_unit_test(test_pieces_ignore_a_read_ahead_end_within_the_range),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
