@@ -52,6 +52,7 @@ struct part { /* one shard's */
     struct buf steps; /* packed */
     uint32_t *places; /* of its steps, in the caller's order */
     uint32_t count;
+    bool writes_tagged_key;
     bool prepared;            /* or perhaps */
     enum txn_verb asked;      /* in this round; 0: nothing */
     struct skv_result answer; /* to that */
@@ -150,6 +151,8 @@ static int split(struct txn_across *across, const struct txn_step *steps, uint32
             part->places = mem_calloc(count, sizeof(*part->places));
         }
         part->places[part->count++] = i;
+        part->writes_tagged_key |=
+            txn_step_writes(&steps[i]) && shard_hash_tag(steps[i].key).size < steps[i].key.size;
     }
     qsort(across->parts, across->part_count, sizeof(*across->parts), compare_parts);
     struct txn_step *own = mem_calloc(count, sizeof(*own));
@@ -387,6 +390,18 @@ static bool awaits_version(struct txn_across *across)
            &across->parts[across->last_write] != home_of(across);
 }
 
+/* Watches keep the order of a tag's changes, and Redis channels share a tag. No lock would stop a later
+ * write to another key of the tag from overtaking FINISH. */
+static bool awaits_finish(struct txn_across *across)
+{
+    for (const struct part *part = across->parts; part < home_of(across); part++) {
+        if (part->writes_tagged_key && !MUTANT(write_overtakes_txn_in_tag)) {
+            return true;
+        }
+    }
+    return awaits_version(across);
+}
+
 static void leave_round(struct txn_across *across)
 {
     if (atomic_fetch_sub(&across->left, 1) == 1) {
@@ -418,8 +433,8 @@ static void finish_sent(void *context, const struct skv_result *result)
     leave_round(across);
 }
 
-/* Sends FINISH or CANCEL to the prepared parts. The caller waits for the replies only if it needs a
- * version from them, or if the transaction has failed. */
+/* Sends FINISH or CANCEL to the prepared parts. The caller waits for the replies only if the
+ * transaction has failed, or if awaits_finish says so. */
 static void end_parts(struct txn_across *across, enum txn_verb verb)
 {
     uint32_t timeout_ms = left_ms(across);
@@ -428,7 +443,7 @@ static void end_parts(struct txn_across *across, enum txn_verb verb)
     }
     timeout_ms = timeout_ms == 0 || timeout_ms > TXN_CLEANUP_MS ? TXN_CLEANUP_MS : timeout_ms;
     across->finishing = verb == TXN_FINISH;
-    skv_done_fn sent = across->finishing && !awaits_version(across) ? finish_sent : NULL;
+    skv_done_fn sent = across->finishing && !awaits_finish(across) ? finish_sent : NULL;
     unsigned callback_count = sent != NULL ? 2 : 1;
     verb = MUTANT(client_aborts_committed_txn) && across->part_count > 2 ? TXN_CANCEL : verb;
     atomic_store(&across->all_done, true);

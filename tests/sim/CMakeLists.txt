@@ -62,6 +62,7 @@ set(sim_tests
     sim.ControllersThatKnowHalf sim.FrozenShardIsTakenBack sim.ShardStaysUntilItIsFetched sim.LostShardsDoNotBeginEmpty
     sim.GroupsWaitForALostOneUntilTold sim.GroupOutlivesItsFounders sim.ReplicasMoveHouse sim.SourceIsReplaced
     sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone sim.RequestAttemptsRace sim.RequestFailureIsFinal
+    sim.TransactionKeepsTagOrder
     sim.RequestChangesProtocol sim.TransactionCosts sim.TransactionsInOppositeOrders sim.TransactionLosesFinish
     sim.GroupTransactions)
 foreach(name ${sim_tests})

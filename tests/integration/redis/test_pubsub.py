@@ -63,8 +63,11 @@ class PubSub(TwoGatewaysTest):
             stalled |= time.monotonic() - started >= PUBSUB_WAIT_S
 
         change(b"ssubscribe", 1)  # keeps the watch open
-        for prefix in (b"", b"p") * 20:
-            publisher("PUBLISH", "edge", "before")
+        for i, prefix in enumerate((b"", b"p") * 40):
+            if i < 40:
+                publisher("PUBLISH", "edge", "before")
+            else:  # about half of these need two-phase commit
+                publisher.pipeline([("MULTI",), ("PUBLISH", "edge", "before"), ("SET", f"edge:{i}", 1), ("EXEC",)])
             change(prefix + b"subscribe", 1)
             publisher("PUBLISH", "edge", "during")
             payload = subscriber.read()[-1]

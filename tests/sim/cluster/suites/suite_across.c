@@ -567,6 +567,21 @@ static void costs(void)
     shard_test_close(test);
 }
 
+/* If the participant were still prepared, a write to another key of the tag could come first. */
+static void tag_order(void)
+{
+    struct shard_test *test = open_placed();
+    struct skv_step steps[] = {step_in(NEAR, SKV_THEN_PUT, "v"), step_in(FAR, SKV_THEN_PUT, "v")};
+    char key[2 * SIM_NAME_BYTES_MAX];
+    steps[0].key_size = (size_t)snprintf(key, sizeof(key), "{%s}a", (const char *)steps[0].key);
+    steps[0].key = key;
+    struct answer answer = {0};
+    begin_txn(&test->clerk, steps, 2, take_answer, &answer);
+    SIM_CHECK_EQ(await(&answer).code, SKV_OK);
+    SIM_CHECK(!kv_machine_has_prepared(machine_of(test, NEAR), NEAR));
+    shard_test_close(test);
+}
+
 /* Each locks the key that the other's DECIDE needs. */
 static void opposite_orders(void)
 {
@@ -646,6 +661,7 @@ struct suite_list suite_across(void)
          .searched = true},
         {.name = "sim.TransactionsTogether", .run = crowd, .seeds = 3, .searched = true},
         {.name = "sim.TransactionCosts", .run = costs},
+        {.name = "sim.TransactionKeepsTagOrder", .run = tag_order},
         {.name = "sim.TransactionsInOppositeOrders", .run = opposite_orders, .searched = true},
         {.name = "sim.TransactionLosesFinish", .run = finish_is_lost, .searched = true},
         {.name = "sim.GroupTransactions", .run = bank_in_one_group, .seeds = 2, .searched = true},
