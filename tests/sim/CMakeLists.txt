@@ -64,7 +64,7 @@ set(sim_tests
     sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone sim.RequestAttemptsRace sim.RequestFailureIsFinal
     sim.TransactionKeepsTagOrder
     sim.RequestChangesProtocol sim.TransactionCosts sim.TransactionsInOppositeOrders sim.TransactionLosesFinish
-    sim.GroupTransactions)
+    sim.GroupTransactions sim.GroupTransactionAfterMigration)
 foreach(name ${sim_tests})
     skv_test(${name} default COMMAND sim_suite --test ${name})
 endforeach()

@@ -620,8 +620,31 @@ static void finish_is_lost(void)
                                      step_in(NEIGHBOR, SKV_THEN_PUT, "v")};
     struct answer answer = {0};
     begin_txn(&test->clerk, steps, 2, take_answer, &answer);
+    sim_run(1200 * SIM_MS);
+    /* This restarts the coordinator's timer, so the participant asks first. */
+    (void)cluster_move(test->cluster, FAR, 100);
     SIM_CHECK_EQ(await(&answer).code, SKV_OK);
     clerk_close(&owner);
+    shard_test_close(test);
+}
+
+/* Without the controllers, the client still believes that one group has both shards. */
+static void shard_has_left(void)
+{
+    struct shard_test *test = open_placed();
+    struct clerk outdated;
+    clerk_open(&outdated, test->cluster, NULL);
+    const struct group *controllers = &test->cluster->controllers;
+    for (uint32_t i = 0; i < controllers->server_count; i++) {
+        sim_cut_both(outdated.host, controllers->servers[i].host, true);
+    }
+    (void)cluster_move(test->cluster, NEIGHBOR, 101);
+    cluster_wait_settled(test->cluster, SETTLE_NS);
+    struct pair pair = {.clerk = &outdated, .shards = {NEAR, NEIGHBOR}};
+    begin_pair(&pair, "v");
+    (void)await(&pair.answer);
+    clerk_check(&test->clerk, step_in(NEIGHBOR, SKV_IF_PRESENT, "").key, "v");
+    clerk_close(&outdated);
     shard_test_close(test);
 }
 
@@ -632,11 +655,6 @@ static void bank_in_one_group(void)
     struct bank bank;
     bank_open(&bank, test->cluster, (uint32_t)sim_between(500, 5000), true);
     for (uint32_t i = 0; i < 2 * SHARD_TEST_SHARDS; i++) {
-        /* Without the controllers, the client learns of a migration only from the group. */
-        const struct group *controllers = &test->cluster->controllers;
-        for (uint32_t k = 0; k < controllers->server_count; k++) {
-            sim_cut_both(bank.clerk.host, controllers->servers[k].host, i % 2 == 0);
-        }
         (void)cluster_move(test->cluster, i / 2, i % 2 == 0 ? 101 : 100);
         sim_run(sim_between(300, 1500) * SIM_MS);
         if (sim_between(0, 4) == 0) {
@@ -665,6 +683,7 @@ struct suite_list suite_across(void)
         {.name = "sim.TransactionsInOppositeOrders", .run = opposite_orders, .searched = true},
         {.name = "sim.TransactionLosesFinish", .run = finish_is_lost, .searched = true},
         {.name = "sim.GroupTransactions", .run = bank_in_one_group, .seeds = 2, .searched = true},
+        {.name = "sim.GroupTransactionAfterMigration", .run = shard_has_left},
         {.name = "sim.NoWriteSkew", .run = no_write_skew, .seeds = 5, .searched = true},
         {.name = "sim.TransactionsAmongOthers", .run = among_others, .seeds = 5, .searched = true},
     };

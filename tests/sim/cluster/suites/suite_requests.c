@@ -176,6 +176,9 @@ static void failure_is_final(void)
 {
     char keys[KEYS][SIM_NAME_BYTES_MAX];
     struct shard_test *test = open_groups(keys);
+    (void)cluster_move(test->cluster, 1, 101); /* both requests need two-phase commit */
+    (void)cluster_move(test->cluster, 2, 100);
+    cluster_wait_settled(test->cluster, SETTLE_NS);
     struct clerk slow;
     clerk_open(&slow, test->cluster, NULL);
     for (uint32_t id = 0; id <= 2; id += 2) {
