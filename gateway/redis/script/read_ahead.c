@@ -77,9 +77,11 @@ static void add_locals(lua_State *lua, const lua_Debug *frame, struct variables 
     int count = 0;
     int64_t limit = 0;
     for (; lua_getlocal(lua, frame, count + 1) != NULL; count++) {
+        fiber_yield_if_due(); /* Lua searches all declarations of the function for each one */
         lua_pop(lua, 1);
     }
     for (int local = count; local > 0; local--) { /* the innermost first */
+        fiber_yield_if_due();
         (void)lua_getlocal(lua, frame, local);
         add_array(lua, variables);
         struct counter counter = {.step = 1, .left = -1};
