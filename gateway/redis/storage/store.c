@@ -19,6 +19,7 @@ enum {
     UNCHARGED_VALUE_BYTES = 4096, /* of a window; the charge for its fiber covers them */
     COMBINE_LIMIT_MIN = 4,
     THROTTLE_MEMORY_MS = 5000,
+    LIMIT_MEMORY_MS = 10 * 60 * 1000,
 };
 
 METRIC(redis_row_read_count, COUNTER, "rows that the gateway read from the cluster")
@@ -32,6 +33,7 @@ struct store {
     struct loop_task flush; /* holds a reference while it is queued */
     uint64_t throttled_count;
     uint64_t throttled_until_ms;
+    uint64_t limited_until_ms;
     uint64_t flushed_ms;
     size_t admitted_count; /* operations since the store was idle or throttled */
 };
@@ -60,6 +62,7 @@ static void flush(void *context)
     if (throttled_count != store->throttled_count) {
         store->throttled_count = throttled_count;
         store->throttled_until_ms = now_ms + THROTTLE_MEMORY_MS;
+        store_note_limit(store);
     }
     if (now_ms < store->throttled_until_ms || now_ms - store->flushed_ms > THROTTLE_MEMORY_MS) {
         store->admitted_count = 0;
@@ -76,6 +79,16 @@ size_t store_combine_limit(const struct store *store)
     }
     bool idle = now_ms - store->flushed_ms > THROTTLE_MEMORY_MS;
     return COMBINE_LIMIT_MIN + (idle ? 0 : 2 * store->admitted_count);
+}
+
+void store_note_limit(struct store *store)
+{
+    store->limited_until_ms = loop_monotonic_ms() + LIMIT_MEMORY_MS;
+}
+
+bool store_was_limited(const struct store *store)
+{
+    return loop_monotonic_ms() < store->limited_until_ms;
 }
 
 struct store *store_create(struct skv_client *client, uint32_t timeout_ms)

@@ -57,6 +57,9 @@ struct skv_result store_settle(struct store *store, struct skv_command command,
  * a transaction with too many shards. So the number starts low, grows with each operation, and is 1
  * while the user is being throttled. */
 size_t store_combine_limit(const struct store *store);
+/* Whether the user has recently been throttled, or has lacked space or memory for a commit. */
+bool store_was_limited(const struct store *store);
+void store_note_limit(struct store *store);
 
 /* In results, it replaces SKV_DENIED if the reason is a storage quota. */
 enum { STORE_QUOTA_FULL = 1000 };

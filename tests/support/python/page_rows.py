@@ -34,9 +34,10 @@ def count_auxiliary(rows):
 
 
 def count_root_pages(cluster, head):
-    """The length of the root's chain (storage/tree/delta.c), for a list without a TTL."""
+    """The length of the root's chain (storage/tree/delta.c), for a collection without a TTL."""
     value = bytes.fromhex(cluster.ctl("get", "--hex", head.encode().hex()).stdout)
-    root = value[3 if value[2] < 0x80 else 4:]
+    roots = value[2 + value[1]:]
+    root = roots[1 if roots[0] < 0x80 else 2:]
     return root[1] if root[0] == 0x80 else 0
 
 

@@ -259,6 +259,7 @@ void tx__commit(struct tx *tx)
         return;
     }
     tx__respect_claims(tx);
+    tx->is_committing = true;
     for (size_t i = 0; i < tx->changes.count; i++) {
         tx__encode(tx->changes.items[i]);
     }
@@ -283,6 +284,7 @@ void tx__commit(struct tx *tx)
         loop_monotonic_ms() < tx->retries->deadline_ms) {
         if (!tx->retries->lacks_space) {
             tx->retries->lacks_space = true;
+            store_note_limit(tx->store);
             tx_retry(tx);
         }
         retry_if_stale(tx);

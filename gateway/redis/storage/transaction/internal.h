@@ -84,6 +84,7 @@ struct tx {
     bool expects_writes;
     bool reads_as_stored;
     bool tracks_outcome;
+    bool is_committing;
     uint32_t read_timeout_ms; /* 0: the store's */
     struct shortage shortage;
     uint64_t started_ms;

@@ -60,6 +60,9 @@ void tx__out_of_memory(struct tx *tx, size_t size)
     struct budget *budget = tx->charge.budget;
     uint64_t now_ms = loop_monotonic_ms();
     size_t needed = cost_of(tx) + size;
+    if (tx->is_committing) {
+        store_note_limit(tx->store);
+    }
     if (retries->memory_deadline_ms == 0) {
         retries->memory_deadline_ms = min_of(now_ms + MEMORY_WAIT_MS, retries->deadline_ms);
     }

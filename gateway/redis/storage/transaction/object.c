@@ -183,12 +183,19 @@ struct bytes object_committed_head(const struct object *object)
     return ((const struct tx_entry *)object)->encoded;
 }
 
+/* An edit frees no space. It can also need a flush, which a user at a limit might never complete. */
+static bool allows_edits(struct tx *tx)
+{
+    return cluster_feature_level() >= NODE_LEVEL_V0_4 && tx_shortage(tx) == NULL &&
+           !store_was_limited(tx->store);
+}
+
 static struct tree *open_tree(struct object *object, size_t index)
 {
     struct tx_entry *entry = (struct tx_entry *)object;
     if (entry->trees[index] == NULL) {
         entry->trees[index] = tree_open(&tx__pager, entry, entry->head.roots[index]);
-        if (cluster_feature_level() >= NODE_LEVEL_V0_4 && tx_shortage(entry->tx) == NULL) {
+        if (allows_edits(entry->tx)) {
             tree_allow_edits(entry->trees[index]);
         }
     }

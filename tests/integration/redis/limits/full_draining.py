@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import Cluster
+from page_rows import count_root_pages
 from redis_gateway import BIN_DIR, Error, Gateway
 
 JOBS = [b"%04d" % i + bytes(996) for i in range(1500)]
@@ -110,6 +111,21 @@ class Draining(unittest.TestCase):
         self.assertTrue(any(isinstance(self.client("EVAL", hoard, 0, i), Error) for i in range(200)))
         self.assertEqual([self.client("EXPIRE", "pagedl", 600), self.client("FLUSHDB")], [1, "OK"])
         wait_until(lambda: not self.is_full())
+
+    def test_removed_fields_free_space(self):
+        cluster = self.enterContext(Cluster(BIN_DIR))
+        self.client = self.enterContext(self.enterContext(Gateway(cluster)).client())
+        self.numbers = itertools.count()
+        self.client("HSET", "hash", *(word for field in range(100, 300) for word in (field, bytes(500))))
+        self.client("HDEL", "hash", 201)
+        self.assertEqual(count_root_pages(cluster, "redis:0:hash"), 1)
+        cluster.ctl("quota", "set", "--prefix=redis:", "--bytes=50KiB").check_returncode()
+        wait_until(self.is_full)
+        # The first removals make space for deltas, as this quota does.
+        cluster.ctl("quota", "set", "--prefix=redis:", "--bytes=1MiB").check_returncode()
+        wait_until(lambda: not self.is_full())
+        self.assertEqual(self.client("HDEL", "hash", *range(100, 300, 2)), 100)
+        self.assertEqual(count_root_pages(cluster, "redis:0:hash"), 0)
 
     @unittest.skipUnless("OWN_MOUNTS" in os.environ, "cannot create a mount namespace")
     def test_disk(self):
