@@ -114,8 +114,8 @@ static void run_watch(struct call *call)
         tx_refund(call->tx, interest_cost(call->argv[i]));
         struct object *object = tx_get(call->tx, call->db, call->argv[i]);
         if (!is_watching(state, object)) {
-            interest_add(&state->multi.watches, state, object->db, object->key)->version =
-                object_version(object);
+            uint64_t version = object_version(object); /* may restart the run */
+            interest_add(&state->multi.watches, state, object->db, object->key)->version = version;
         }
     }
 }
