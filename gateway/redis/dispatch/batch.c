@@ -4,7 +4,6 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/metrics.h"
-#include "base/min_max.h"
 #include "gateway/redis/dispatch/placement.h"
 #include "gateway/redis/runtime/fiber.h"
 
@@ -160,10 +159,6 @@ static void run_turns(struct tx *tx, void *context)
     if (batch->hot_set != NULL) {
         tx_guess_heads(tx, hot_set_guess, batch->hot_set);
     }
-    if (batch->is_mixed) {
-        tx_limit_reads(tx,
-                       (uint32_t)min_of(HOT_SET_HOLD_MS_MAX, store_timeout_ms(batch->store) / 2));
-    }
     struct session_state *first = TAILQ_FIRST(&batch->sessions);
     bool may_block = false;
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
@@ -257,11 +252,8 @@ void batch_run(void *context)
     }
     hot_sets_end_batch(batch, &result);
     scheduler_release(batch);
-    bool must_split =
-        batch->is_mixed && (now_ns - started_ns) / NS_PER_MS < store_timeout_ms(batch->store);
     bool runs_again = result.outcome == SKV_NOT_DONE && store_is_outage(result.code) &&
-                      batch->request_count > 1 &&
-                      (must_split || outage_abort_affected(batch, result.error));
+                      batch->request_count > 1 && outage_abort_affected(batch, result.error);
     struct popped *unsent = hand_over_pops(batch, result.outcome);
     for (struct session_state *next = TAILQ_FIRST(&batch->sessions); next != NULL;) {
         struct session_state *state = next;

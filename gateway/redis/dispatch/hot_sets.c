@@ -1,7 +1,7 @@
 /* Lets one gateway at a time write the keys on which gateways keep conflicting.
  *
  * A *hot set* is a user's contended keys that its commands use together. Turns that write them wait
- * until the controller leader sends a *grant* for the set, and then all run as one batch. Grants are
+ * until the controller leader sends a *grant* for the set, and then run in batches by class. Grants are
  * advisory: without them, transactions are still correct, and claims prevent starvation.
  *
  * With the grant, a gateway passes on a *note* of the heads that were last written, which saves the
@@ -11,7 +11,8 @@
  *     ^             ^                                                     |
  *     '-------------'--------------------- hand_over ---------------------'
  *
- * After a timeout or an error, the set is DISABLED, and delays no turn. The timer destroys a set that
+ * A slow batch may be waiting for a group that is down, so the timer hands its grant over early. After
+ * an error or a long wait, the set is DISABLED, and delays no turn. The timer destroys a set that
  * stays IDLE or DISABLED. */
 #include "gateway/redis/dispatch/internal.h"
 
@@ -29,14 +30,14 @@
 enum {
     SETS_MAX = 128, /* each has a stream, and a connection carries 512 */
     CONFLICTS_BEFORE_HOT = 2,
+    HOLD_MS_MAX = 200,
     WAIT_MS_MAX = 1500,
     LINGER_MS = 2000, /* of an unused set, and of a key that this gateway does not change */
     /* A grant that had to wait adds one to the heat, and any other subtracts one. */
     HEAT_INITIAL = 8,
     HEAT_MAX = 32,
-    RECENT_BATCHES = 8,
 };
-static_assert((int)HOT_SET_HOLD_MS_MAX < GRANT_LEASE_MS, "a live gateway releases in time");
+static_assert((int)HOLD_MS_MAX < GRANT_LEASE_MS, "a live gateway releases in time");
 static_assert((int)WAIT_MS_MAX > GRANT_LEASE_MS, "the next request revokes a frozen one's grant");
 
 METRIC(redis_grant_count, COUNTER, "turns that the gateway was granted on contended keys")
@@ -64,8 +65,8 @@ struct hot_set {
     struct hot_set *next_granted;
     struct batch *newest; /* while it is GRANTED, or NULL */
     size_t batch_count;
-    uint64_t recent_groups[RECENT_BATCHES]; /* of the last batches, which all succeeded */
-    size_t done_count;
+    uint64_t pass;        /* that opened the batches of the last grant */
+    size_t running_count; /* of those batches */
 
     struct rpc_stream *stream; /* or NULL; its thread uses the following */
     _Atomic(struct blob *) response;
@@ -258,13 +259,14 @@ static void take_grant(void *context)
         msg_grant_response_decode(blob_view(message), &response) == 0) {
         set->waited = response.waited;
         set->has_conflicted = false;
+        set->running_count = 0;
         buf_clear(&set->note);
         buf_append_bytes(&set->note, response.note);
         metric_add(&redis_grant_count, 1);
         set->heat += set->waited ? set->heat < HEAT_MAX : -1;
         set->next_granted = granted_sets;
         granted_sets = set;
-        enter(set, SET_GRANTED, HOT_SET_HOLD_MS_MAX);
+        enter(set, SET_GRANTED, HOLD_MS_MAX);
         scheduler_review();
     }
     blob_unref(message);
@@ -285,6 +287,11 @@ static void on_timer(evutil_socket_t fd, short events, void *context)
     (void)fd;
     (void)events;
     struct hot_set *set = context;
+    if (set->state == SET_RUNNING) {
+        buf_clear(&set->note);
+        hand_over(set, true);
+        return;
+    }
     if (set->state == SET_IDLE || set->state == SET_DISABLED) {
         set->heat = 0;
         (void)prune_keys(set);
@@ -345,20 +352,10 @@ void hot_set_add_batch(struct hot_set *set, struct batch *batch)
     if (batch->hot_set == NULL) {
         batch->hot_set = set;
         set->newest = batch;
+        set->pass = batch->pass;
         set->batch_count++;
+        set->running_count++;
     }
-}
-
-bool hot_set_may_mix(const struct batch *batch, const struct session_state *state)
-{
-    if (batch->hot_set == NULL || unite_keys(state) != batch->hot_set) {
-        return false;
-    }
-    uint64_t unproven = batch->groups | state->turn.groups;
-    for (size_t i = 0; i < RECENT_BATCHES; i++) {
-        unproven &= ~batch->hot_set->recent_groups[i];
-    }
-    return unproven == 0;
 }
 
 void hot_sets_end_pass(void)
@@ -366,7 +363,7 @@ void hot_sets_end_pass(void)
     for (; granted_sets != NULL; granted_sets = granted_sets->next_granted) {
         struct hot_set *set = granted_sets;
         set->newest = NULL;
-        if (set->state == SET_GRANTED && set->batch_count > 0) {
+        if (set->state == SET_GRANTED && set->running_count > 0) {
             set->state = SET_RUNNING;
         } else if (set->state == SET_GRANTED) {
             hand_over(set, false);
@@ -406,12 +403,8 @@ void hot_sets_end_batch(const struct batch *batch, const struct tx_result *resul
         return;
     }
     set->has_conflicted |= result->conflict_count > 0 || result->outcome != SKV_DONE;
-    if (result->outcome == SKV_DONE) {
-        set->recent_groups[set->done_count++ % RECENT_BATCHES] = batch->groups;
-    } else {
-        memset(set->recent_groups, 0, sizeof(set->recent_groups));
-    }
-    if (--set->batch_count == 0 && set->state == SET_RUNNING) {
+    set->batch_count--;
+    if (set->state == SET_RUNNING && batch->pass == set->pass && --set->running_count == 0) {
         hand_over(set, true);
     }
 }

@@ -132,7 +132,6 @@ struct batch {
     size_t bytes;
     struct batch_class *class;
     struct hot_set *hot_set; /* whose grant it uses, or NULL */
-    bool is_mixed;           /* it has turns of several classes */
     size_t key_count;
     uint64_t groups; /* of the keys that its turns name, and of those that it has used */
     uint64_t opened_ms;
@@ -178,13 +177,10 @@ void scheduler_review(void);
 uint64_t scheduler_key_hash(const struct store *store, uint64_t hash);
 
 /* ---- hot_sets.c ---- */
-enum { HOT_SET_HOLD_MS_MAX = 1000 };
 /* False: the turn must wait for a grant. Otherwise *granted is NULL, or the set whose grant it uses. */
 bool hot_sets_admit(const struct session_state *state, struct hot_set **granted);
 void hot_set_add_batch(struct hot_set *set, struct batch *batch);
 struct batch *hot_set_batch(const struct hot_set *set); /* the last one of this pass, or NULL */
-/* Whether a turn of another class may join: it needs the same grant, and all groups have just answered. */
-bool hot_set_may_mix(const struct batch *batch, const struct session_state *state);
 void hot_sets_end_pass(void);
 bool hot_set_guess(const void *set, uint64_t hash, struct bytes *head); /* a tx_guess_fn */
 void hot_set_note_change(struct hot_set *set, const struct object *object);

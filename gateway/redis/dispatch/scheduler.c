@@ -227,8 +227,7 @@ static struct batch *find_holder(const struct turn *turn, uint64_t hash)
 
 static bool accepts(const struct batch *batch, const struct session_state *state)
 {
-    return batch->pass == pass &&
-           (is_class_of(batch->class, state) || hot_set_may_mix(batch, state)) && !batch->alone &&
+    return batch->pass == pass && is_class_of(batch->class, state) && !batch->alone &&
            !state->turn.alone && batch->bytes + state->turn.bytes <= BATCH_BYTES_MAX &&
            batch->request_count + state->turn.request_count <= request_limit(batch->store);
 }
@@ -285,7 +284,7 @@ static enum admission check_class(const struct session_state *state, struct batc
     return ADMIT_NOW;
 }
 
-/* A grant is scarce, so the turns that have waited for it share a batch even without common keys. */
+/* A grant is scarce, so the turns of one class that use it share a batch even without common keys. */
 static enum admission check_grant(const struct session_state *state, struct hot_set **granted,
                                   struct batch **out)
 {
@@ -331,8 +330,6 @@ static void join(struct batch *batch, struct session_state *state, struct hot_se
     if (granted != NULL) {
         hot_set_add_batch(granted, batch);
     }
-    batch->is_mixed |= !is_class_of(batch->class, state);
-    batch->groups |= state->turn.groups;
     TAILQ_REMOVE(&waiting, state, link);
     TAILQ_INSERT_TAIL(&batch->sessions, state, link);
     session__set_phase(state, SESSION_RUNNING);

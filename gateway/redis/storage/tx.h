@@ -148,8 +148,6 @@ void tx_expect_writes(struct tx *tx);
  * values, so any guess is safe. `guess` gets a key's layout_hash; an empty head means absent. */
 typedef bool (*tx_guess_fn)(const void *context, uint64_t hash, struct bytes *head);
 void tx_guess_heads(struct tx *tx, tx_guess_fn guess, const void *context);
-/* Replaces the store's timeout for this run's reads of heads. */
-void tx_limit_reads(struct tx *tx, uint32_t timeout_ms);
 /* From now on, reports each head that the run uses for the first time, and each tx_put_row. The
  * observer may abort the run, but must not suspend. */
 typedef void (*tx_observer_fn)(void *context, struct bytes row_key);

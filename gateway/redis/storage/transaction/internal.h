@@ -85,7 +85,6 @@ struct tx {
     bool reads_as_stored;
     bool tracks_outcome;
     bool is_committing;
-    uint32_t read_timeout_ms; /* 0: the store's */
     struct shortage shortage;
     uint64_t started_ms;
     int64_t now_ms;

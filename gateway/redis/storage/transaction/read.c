@@ -59,7 +59,6 @@ struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, 
     for (size_t i = 0; i < entries->count; i++) {
         fiber_work(FIBER_ITEM_WORK);
         commands[i] = tx__command(op, ((struct tx_entry *)entries->items[i])->row_key);
-        commands[i].timeout_ms = tx->read_timeout_ms;
     }
     return tx__read(tx, commands, entries->count, spans);
 }

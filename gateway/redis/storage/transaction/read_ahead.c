@@ -42,8 +42,7 @@ void tx_read_ahead(struct tx *tx, uint32_t db, const struct bytes *keys, size_t 
     struct skv_command *gets = tx_scratch(tx, count, sizeof(*gets));
     struct skv_result *results = tx_scratch(tx, count, sizeof(*results));
     struct read_span *spans = tx_scratch(tx, count, sizeof(*spans));
-    uint32_t timeout_ms =
-        tx->read_timeout_ms != 0 ? tx->read_timeout_ms : store_timeout_ms(tx->store);
+    uint32_t timeout_ms = store_timeout_ms(tx->store);
     size_t get_count = 0;
     for (size_t i = 0; i < count; i++) {
         if (layout_key_fits(keys[i]) && !tx_knows_key(tx, db, keys[i])) {

@@ -119,11 +119,6 @@ void tx_expect_writes(struct tx *tx)
     tx->expects_writes = true;
 }
 
-void tx_limit_reads(struct tx *tx, uint32_t timeout_ms)
-{
-    tx->read_timeout_ms = timeout_ms;
-}
-
 void tx_observe_rows(struct tx *tx, tx_observer_fn observer, void *context)
 {
     tx->observer = observer;

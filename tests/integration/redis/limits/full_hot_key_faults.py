@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import test_security as secured
 from cluster import wait_until
-from hot_queue import WAITING, HotQueueTest
+from hot_queue import RUNNING, WAITING, HotQueueTest
 from page_rows import MeteredGateway, await_value
 
 
@@ -49,6 +49,28 @@ class HotKeyFaults(HotQueueTest):
 
         with gateways[0].client() as client:
             wait_until(needs_no_grant, "the key has cooled down")
+
+    def test_outage_of_one_group_stops_no_command_of_the_other(self):
+        """The script joins both keys into one hot set, but locks nothing in group 1."""
+        stop, counts = threading.Event(), [0] * 4
+        script = ("EVAL", "return redis.call('INCR', KEYS[2])", 2, WAITING, RUNNING)
+
+        def repeat(number):
+            with self.gateways[number % 2].client() as client:
+                while not stop.is_set():
+                    self.assertGreater(client(*(("INCR", WAITING) if number < 2 else script)), 0)
+                    counts[number] += 1
+
+        with ThreadPoolExecutor(4) as pool, contextlib.ExitStack() as outage:
+            outage.callback(stop.set)
+            workers = [pool.submit(repeat, number) for number in range(4)]
+            self.await_grants(self.gateways[:2])
+            for number in (1, 2, 3):
+                outage.enter_context(frozen(self.cluster.processes[f"g2r{number}"]))
+            target = max(counts) + 20
+            await_value(lambda: min(counts[:2]) > target, True)
+        for worker in workers:
+            worker.result()
 
     def test_a_write_without_a_grant_is_not_lost(self):
         """A plain SET outdates the head that the gateways pass to each other."""

@@ -7,6 +7,7 @@ from hot_queue import HotQueueTest
 class HotKeys(HotQueueTest):
     def test_gateways_stop_conflicting_and_combine_their_commands(self):
         names = ("retry_total", "cluster_write_total", "row_read_total", "command_total")
+        self.cluster.migrate(2)  # only commands that need the same groups are combined
         with self.load():
             for _ in range(10):  # conflicts start the turns, at first and after each stall of the machine
                 before = [self.total(name) for name in names]
