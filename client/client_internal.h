@@ -9,12 +9,12 @@
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
-#include "base/rpc/rpc.h"
 #include "client/callbacks.h"
 #include "client/controller/controller_client.h"
 #include "client/fork.h"
 #include "client/router/router.h"
 #include "client/shardkv.h"
+#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -44,7 +44,7 @@ struct asked_group {
 struct skv_client {
     const struct clock *clock;
     uint32_t fork_depth; /* of the process that opened it */
-    uint64_t asleep_ns;  /* the machine, as far as the router knows */
+    uint64_t asleep_ns; /* the machine, as far as the router knows */
     struct rpc *rpc;
     struct rpc_timer *timer;
     struct controller_client *controllers;
@@ -68,7 +68,7 @@ struct skv_client {
     uint64_t timer_ns;              /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t caller_check_ns; /* 0: no command has a caller (caller.h) */
-    uint64_t undelivered;     /* commands taken whose `done` has not returned */
+    uint64_t undelivered; /* commands taken whose `done` has not returned */
     uint32_t large_txn_count; /* running; each also counts as undelivered */
     uint32_t room_waiters;
     uint32_t users_inside; /* threads sending what they started */

@@ -41,8 +41,7 @@ enum {
     OP_OPTION_RETURN_TTL = 2, /* GET: the result's value ends with a u64 TTL; 0: none */
     OP_OPTION_V0_3_STEPS = 4, /* TXN, TXN_PART: steps from TXN_PUT_KEEP_TTL on are valid */
     OP_OPTION_REQUEST = 8,    /* any write; block_next clears it and sets op.request */
-    OP_OPTION_GROUP_TXN =
-        16, /* TXN, instead of V0_3_STEPS: keys may be in any shards of the group */
+    OP_OPTION_GROUP_TXN = 16, /* TXN, instead of V0_3_STEPS: keys may be in any shards of the group */
     OP_OPTION_LARGE_TXN = 32, /* TXN_PART, instead of V0_3_STEPS; needs NODE_LEVEL_V0_4 */
     OP_OPTION_OVERDRAFT = 64, /* any write, from NODE_LEVEL_V0_4; becomes op.overdraft */
     OP_OPTION_AS_PARTS = 128, /* with GROUP_TXN, from NODE_LEVEL_V0_4; becomes op.as_parts */

@@ -14,12 +14,12 @@
  * it a nice value keeps that. */
 #include "server/server_limits.h"
 
+#include "base/threads/cpu_count.h"
 #include "base/interpose/server_accept.h"
 #include "base/interpose/server_reads.h"
 #include "base/limits/port_gate.h"
 #include "base/min_max.h"
 #include "base/rpc/limits/intake.h"
-#include "base/threads/cpu_count.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -16,7 +16,7 @@ enum { PEM_BYTES_MAX = 1024 * 1024 };
 /* ---- shared ---------------------------------------------------------------------------------- */
 
 void handlers__fill_header(struct service *service, struct msg_response_header *header, int error,
-                           const char *why)
+                          const char *why)
 {
     msg_response_header_set(header, error, why);
     if (error == 0) {

@@ -41,7 +41,7 @@ struct program {
     struct server server;
     uint64_t group_id;
     const char *controllers;
-    uint64_t controllers_id;     /* their instance ID at startup; 0: not known */
+    uint64_t controllers_id; /* their instance ID at startup; 0: not known */
     _Atomic uint64_t roles_from; /* the instance ID of the controllers that sent the roles */
     atomic_bool has_roles;
     bool new_group;

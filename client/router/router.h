@@ -56,10 +56,10 @@ void router_avoid_host(struct router *router, const char *address);
 struct msg_route; /* proto/messages/messages.h */
 struct router_command {
     enum op_kind kind;
-    struct bytes key;                  /* copied */
-    struct bytes value;                /* copied */
-    uint64_t expected_version;         /* or the time to live, of what takes one */
-    uint64_t options;                  /* as in struct op */
+    struct bytes key;          /* copied */
+    struct bytes value;        /* copied */
+    uint64_t expected_version; /* or the time to live, of what takes one */
+    uint64_t options;          /* as in struct op */
     const struct request_tag *request; /* copied; NULL: the write has no request ID */
     uint64_t deadline_ns;
     uint32_t staleness_ms; /* of a read; not 0: the nearest replica may answer with data this old */

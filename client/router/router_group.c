@@ -158,8 +158,7 @@ void router_avoid_host(struct router *router, const char *address)
     const char *colon = strrchr(address, ':');
     for (uint32_t i = 0; colon != NULL && i < router->group_count; i++) {
         struct group *group = router->groups[i];
-        if (group->leader != NULL &&
-            strncmp(group->leader->address, address, (size_t)(colon + 1 - address)) == 0) {
+        if (group->leader != NULL && strncmp(group->leader->address, address, (size_t)(colon + 1 - address)) == 0) {
             next_in_turn(router, group);
         }
     }
@@ -270,8 +269,8 @@ void router__group_sweep(struct router *router)
     for (uint32_t i = 0; i < router->group_count; i++) {
         struct group *group = router->groups[i];
         if (group->listed || group->serves_on || group->ready || group->batch_count > 0 ||
-            group->queues[ROUTER_STALE_READS].count > 0 || group->queues[ROUTER_WRITES].count > 0 ||
-            group->queues[ROUTER_READS].count > 0) {
+            group->queues[ROUTER_STALE_READS].count > 0 ||
+            group->queues[ROUTER_WRITES].count > 0 || group->queues[ROUTER_READS].count > 0) {
             router->groups[kept++] = group;
             continue;
         }

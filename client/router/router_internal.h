@@ -134,7 +134,7 @@ struct batch {
     uint64_t id;
     struct group *group;
     struct endpoint *endpoint;
-    uint64_t leader_epoch;        /* of the group when it was sent; 0 for a replica batch */
+    uint64_t leader_epoch; /* of the group when it was sent; 0 for a replica batch */
     struct read_replica *replica; /* NULL: not a replica batch, and the next three are zero */
     struct timer_node fallback_timer;
     uint32_t staleness_ms;

@@ -31,7 +31,7 @@ struct scan_merge *scan_merge_restart(struct scan_merge *merge, uint32_t lane_co
 /* Until the next restart, a lane fetches only when it has no row left. */
 void scan_merge_stop_prefetching(struct scan_merge *merge);
 bool scan_merge_is_fetching(const struct scan_merge *merge);
-void scan_merge_destroy(struct scan_merge *merge); /* NULL is fine */
+void scan_merge_destroy(struct scan_merge *merge);                              /* NULL is fine */
 
 /* A question to Kv.Scan that should be asked now. Its keys are good until the next call. Every fetch
  * ends in scan_merge_take or scan_merge_failed. */

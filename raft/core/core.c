@@ -575,8 +575,7 @@ bool raft_core_forks_at(const struct raft_core *core, struct raft_position posit
 {
     uint32_t own = core__log_checksum_at(&core->log, position.index);
     return own != 0 && checksum != 0 && own != checksum &&
-           core__log_term_at(&core->log, position.index) == position.term &&
-           !MUTANT(fork_unnoticed);
+           core__log_term_at(&core->log, position.index) == position.term && !MUTANT(fork_unnoticed);
 }
 
 /* --- end of life; its beginning is in create.c --- */

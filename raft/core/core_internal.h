@@ -60,7 +60,7 @@ struct core_log {
     size_t run_count;
     size_t run_capacity;
     ARRAY(uint32_t) checksums; /* consecutive, ending at last; none before start */
-    struct raft_entry *slots;  /* the cache is slots[head .. head + count) */
+    struct raft_entry *slots; /* the cache is slots[head .. head + count) */
     size_t head;
     size_t count;
     size_t capacity;
@@ -245,7 +245,7 @@ struct core_incoming {
     uint64_t term;    /* of the leader that began it */
     struct raft_snapshot snapshot;
     uint32_t checksum; /* of its last entry */
-    uint64_t offset;   /* next byte wanted; counts a chunk that waits or is being written */
+    uint64_t offset; /* next byte wanted; counts a chunk that waits or is being written */
     uint64_t chunk_offset;
     struct bytes chunk;
     struct blob *chunk_owner;
@@ -300,7 +300,7 @@ struct raft_core {
 
     bool avoids_leadership;
     bool is_retired;
-    uint32_t wait_ticks;        /* what remains of options.sole_voter_wait_ticks */
+    uint32_t wait_ticks; /* what remains of options.sole_voter_wait_ticks */
     uint32_t campaigns_skipped; /* for that reason, since there last was a leader */
 
     uint64_t transfer_target;

@@ -221,9 +221,8 @@ static int propose_entry(struct replica *replica, struct command *commands, size
     uint64_t time_ns = log_time_ns(replica);
     log_time_join(replica, time_ns / NS_PER_MS);
     if (replica->status.membership.level >= NODE_LEVEL_V0_4) {
-        const struct log_entry_time time = {.log_us = time_ns / NS_PER_US,
-                                            .unix_ms =
-                                                clock_wall_ns(replica->env.clock) / NS_PER_MS};
+        const struct log_entry_time time = {
+            .log_us = time_ns / NS_PER_US, .unix_ms = clock_wall_ns(replica->env.clock) / NS_PER_MS};
         log_entry_put_header_v3(&entry, time, (uint32_t)count);
     } else {
         log_entry_put_header(&entry, time_ns / NS_PER_MS, (uint32_t)count);

@@ -325,9 +325,7 @@ static int recover_loss(struct recovery *r)
 {
     int error = replica__loss_recover(r->replica);
     return error == 0 ? 0
-                      : complain(r, error,
-                                 "cannot read the file `lost-entries`, `led-term` or `only-voter`",
-                                 err_text(error));
+                      : complain(r, error, "cannot read the file `lost-entries`, `led-term` or `only-voter`", err_text(error));
 }
 
 static int sweep_attachments(struct recovery *r)

@@ -10,9 +10,9 @@
 
 #include "base/threads/queue.h"
 #include "proto/limits.h"
-#include "raft/replica/replica.h"
 #include "raft/runtime/continuity.h"
 #include "raft/runtime/node.h"
+#include "raft/replica/replica.h"
 #include "raft/runtime/transport.h"
 
 #include <pthread.h>
@@ -163,7 +163,7 @@ struct node {
     atomic_bool leader;
     _Atomic int shortage; /* enum node_shortage */
     atomic_bool follower_exhausted;
-    _Atomic int room;             /* enum node_room: what the replica is told in the next round */
+    _Atomic int room; /* enum node_room: what the replica is told in the next round */
     _Atomic uint64_t yield_ticks; /* for the next round; 0: no request */
     _Atomic uint64_t snapshot_room_bytes;
     _Atomic uint64_t snapshot_bytes_per_s;

@@ -42,8 +42,7 @@ static void put_applied(struct kv_machine *machine, struct raft_position positio
     put_u64(&machine->scratch, machine->partial_index);
     put_u32(&machine->scratch, machine->partial_count);
     bool has_cost = machine->partial_index != 0 && machine->cost.entry_bytes > 0;
-    if (machine->partial_ops > 0 || machine->rows_end ||
-        has_cost) { /* unknown to earlier versions */
+    if (machine->partial_ops > 0 || machine->rows_end || has_cost) { /* unknown to earlier versions */
         put_u32(&machine->scratch, machine->partial_ops);
     }
     if (machine->rows_end || has_cost) {
@@ -572,8 +571,7 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
     machine->stamp = (struct entry_stamp){
         .term = command->time_us != 0 ? command->position.term : 0, .time_us = command->time_us};
     machine->unix_ms = command->unix_ms;
-    if (ordinal == 0 &&
-        (command->position.index != machine->partial_index || machine->partial_ops == 0)) {
+    if (ordinal == 0 && (command->position.index != machine->partial_index || machine->partial_ops == 0)) {
         apply_cost_reset(&machine->cost);
     }
     struct kv_command decoded;

@@ -123,7 +123,7 @@ struct kv_range { /* of a shard's keys; what is empty says nothing */
     struct bytes stop_key;
     bool backward;      /* from the last one down */
     bool ignores_locks; /* gives the stored row of a locked key: not for clients */
-    uint64_t moment;    /* the rows as they were at this hold (below); 0: as they are now */
+    uint64_t moment; /* the rows as they were at this hold (below); 0: as they are now */
     /* `take` wants hardly more: fewer may be given, with *end false; 0: it may want all */
     size_t rows;
 };
@@ -322,10 +322,10 @@ struct kv_live_state kv_live_state(struct kv_machine *machine, uint32_t shard, u
 int kv_live_read(struct kv_machine *machine, uint32_t shard, uint64_t number, uint64_t to_group,
                  struct bytes after_row, size_t bytes_max, struct kv_move_rows *out) MUST_USE;
 struct kv_live_changes {
-    struct buf rows;       /* packed, as they are now; without a value: deleted */
-    uint64_t to;           /* all changes up to this number are in them, or in earlier ones */
-    bool end;              /* there were no others */
-    bool frozen;           /* nor will there be any */
+    struct buf rows; /* packed, as they are now; without a value: deleted */
+    uint64_t to;     /* all changes up to this number are in them, or in earlier ones */
+    bool end;        /* there were no others */
+    bool frozen;     /* nor will there be any */
     uint64_t last_request; /* the number of the shard's newest request record; 0: it has none */
 };
 /* What was changed behind change number `after`. Replaces what `out` held. ERR_SEQUENCE_STALE: not all of it is noted

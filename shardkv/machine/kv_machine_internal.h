@@ -269,7 +269,7 @@ struct kv_row_change {
     uint64_t txn;       /* for the change log, as msg_key_change.txn; 0: not in a transaction */
     uint32_t locked_ms; /* the same, as msg_key_change.locked_ms */
     bool ended;         /* DELETE: because that was over */
-    bool skips_log;     /* the change log would evict it before its transaction ends */
+    bool skips_log; /* the change log would evict it before its transaction ends */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it
  * back. The first release gave none to deletes (then: 0), and its replicas apply the same log: so deletes take

@@ -10,10 +10,10 @@
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
+#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/log.h"
 #include "proto/methods.h"
-#include "server/auth/auth.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>

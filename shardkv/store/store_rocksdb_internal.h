@@ -12,7 +12,7 @@ enum {
     STORE__TABLE_BYTES = 32 * 1024 * 1024,
     STORE__LEVEL1_BYTES = 128 * 1024 * 1024,
     STORE__ARENA_BLOCK_BYTES = 1024 * 1024,
-    STORE__FILE_BUFFER_BYTES = 256 * 1024,       /* RocksDB writes so much at once */
+    STORE__FILE_BUFFER_BYTES = 256 * 1024, /* RocksDB writes so much at once */
     STORE__VALUES_FILE_BYTES = 64 * 1024 * 1024, /* of a file of large values */
     /* Each merge of level 0 rewrites much of the level below, so it takes many tables at once; but
      * a get searches them all. */

@@ -16,7 +16,8 @@
 #include <stdlib.h>
 #include <time.h>
 
-METRIC(store_merge_rests_count, COUNTER, "pauses of compactions in favor of client requests")
+METRIC(store_merge_rests_count, COUNTER,
+       "pauses of compactions in favor of client requests")
 
 enum { SLICE_BYTES = 256 * 1024, SEEKS_PER_SLICE = 32 /* cost about as much */ };
 #define REST_MAX_NS (20 * NS_PER_MS) /* and so much later the store closes */

@@ -10,9 +10,11 @@
 
 #include "base/crc32c.h"
 #include "fuzz/service_host.h"
+#include "support/fake_store.h"
+#include "support/fake_vfs.h"
 #include "proto/command.h"
-#include "proto/messages/messages.h"
 #include "proto/messages/messages_clock.h"
+#include "proto/messages/messages.h"
 #include "proto/messages/messages_compact.h"
 #include "proto/messages/messages_grants.h"
 #include "proto/messages/messages_snapshot.h"
@@ -22,8 +24,6 @@
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/service/service.h"
-#include "support/fake_store.h"
-#include "support/fake_vfs.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -11,10 +11,10 @@
 #include <cmocka.h>
 
 #include "base/rng.h"
+#include "support/fake_store.h"
 #include "proto/command.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/kv_machine.h"
-#include "support/fake_store.h"
 
 /* A group's log in memory. A command belongs to an entry; an entry without commands is one of
  * Raft's own. */

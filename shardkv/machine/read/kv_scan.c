@@ -5,8 +5,8 @@
 #include "shardkv/store/space/store_skips.h"
 
 enum {
-    PIECE_ROWS_MIN = 64,                   /* an iterator costs as much as so many rows */
-    GROWN_PIECE_ROWS_MAX = 2048,           /* buffered rows are collected under the apply lock */
+    PIECE_ROWS_MIN = 64,         /* an iterator costs as much as so many rows */
+    GROWN_PIECE_ROWS_MAX = 2048, /* buffered rows are collected under the apply lock */
     PAGE_READ_BYTES_MAX = VALUE_BYTES_MAX, /* also counts the values that the page omits */
 };
 
@@ -94,8 +94,9 @@ struct scan {
     struct kv_read_count count;
 };
 
-static struct store_iterator *
-create_iterator(const struct scan *scan, const struct store_view *view, const struct key_span *span)
+static struct store_iterator *create_iterator(const struct scan *scan,
+                                              const struct store_view *view,
+                                              const struct key_span *span)
 {
     const struct store *store = &scan->machine->store;
     return (scan->range->backward ? store->ops->iterator_create_backward

@@ -23,8 +23,7 @@
 #include <string.h>
 
 enum {
-    LARGE_VALUE_BYTES =
-        32 * 1024, /* reading it again costs more than comparing the keys of all steps */
+    LARGE_VALUE_BYTES = 32 * 1024, /* reading it again costs more than comparing the keys of all steps */
     MANY_APPENDS = 8,
 };
 
@@ -37,7 +36,7 @@ struct txn_run {
     uint64_t key_hashes[TXN_STEPS_MAX];
     uint32_t count;
     struct txn_key_state states[TXN_STEPS_MAX]; /* after each step that writes */
-    bool known_to_hold[TXN_STEPS_MAX];          /* conditions that an earlier read has answered */
+    bool known_to_hold[TXN_STEPS_MAX]; /* conditions that an earlier read has answered */
     uint32_t evicted_count; /* the change log cannot keep the changes of so many first steps */
     size_t copied; /* values that are copied to be appended to: all are in memory at once */
     /* A chunk of a large transaction; else NULL: */
@@ -86,8 +85,7 @@ static void hash_keys(struct txn_run *run)
 
 static bool have_same_key(const struct txn_run *run, uint32_t a, uint32_t b)
 {
-    return run->key_hashes[a] == run->key_hashes[b] &&
-           bytes_equal(run->steps[a].key, run->steps[b].key);
+    return run->key_hashes[a] == run->key_hashes[b] && bytes_equal(run->steps[a].key, run->steps[b].key);
 }
 
 static void state_append(struct txn_key_state *state, struct bytes tail)
@@ -554,8 +552,7 @@ static uint32_t locked_ms_of(const struct kv_machine *machine, const struct txn_
         return CHANGE_LOCKED_UNKNOWN;
     }
     uint64_t now_ms = machine->time_ms;
-    uint64_t locked_ms =
-        now_ms > entry->since_ms ? now_ms - entry->since_ms : 1; /* 0: not prepared */
+    uint64_t locked_ms = now_ms > entry->since_ms ? now_ms - entry->since_ms : 1; /* 0: not prepared */
     return locked_ms < UINT32_MAX ? (uint32_t)locked_ms : UINT32_MAX;
 }
 

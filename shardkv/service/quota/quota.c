@@ -20,7 +20,7 @@
  * rest by the shards, so that a group finds something when clients turn to it. */
 static const double SHARED_BY_USE = 0.9;
 
-enum { COUNT_WAIT_MS = 100 };     /* the retry delay of a chunk that waits for a count */
+enum { COUNT_WAIT_MS = 100 }; /* the retry delay of a chunk that waits for a count */
 #define TURN_NS (500 * NS_PER_MS) /* after its count, for the waiting transaction to come back */
 
 /* The large transaction whose turn it is to be judged by a new count. */
@@ -721,9 +721,8 @@ void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
 static bool is_due(const struct entry *entry, uint64_t now_ns)
 {
     return entry->quota.bytes > 0 && now_ns >= entry->next_count_ns &&
-           (!entry->is_counted || entry->prepared + entry->chunked > 0 ||
-            entry->excess.uncounted_bytes > 0 || entry->waiting.state == WAITING_FOR_COUNT ||
-            entry->waiting.state == WAITING_COUNTING ||
+           (!entry->is_counted || entry->prepared + entry->chunked > 0 || entry->excess.uncounted_bytes > 0 ||
+            entry->waiting.state == WAITING_FOR_COUNT || entry->waiting.state == WAITING_COUNTING ||
             entry->bytes + entry->written + entry->others_bytes >= entry->quota.bytes ||
             now_ns - entry->counted_ns >= QUOTA_COUNT_MAX_NS);
 }

@@ -1,8 +1,8 @@
 /* skv_scan_... over real processes: rows are read while shards move, leaders are killed and others write.
  * Rows that were there all the time come exactly once and in order, and none that never was. */
-#include "backup/formats/jsonl.h"
 #include "base/rng.h"
 #include "client/shardkv.h"
+#include "backup/formats/jsonl.h"
 #include "support/cluster/harness.h"
 #include "support/ports.h"
 #include "support/suite.h"

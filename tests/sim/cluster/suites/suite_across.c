@@ -2,8 +2,8 @@
  * one, leaders that crash and shards that move at every moment of one. Thread: one. */
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/bank.h"
-#include "sim/cluster/sometimes.h"
 #include "sim/cluster/suites/shard_test.h"
+#include "sim/cluster/sometimes.h"
 #include "sim/cluster/suites/suite.h"
 
 #include "base/assert.h"

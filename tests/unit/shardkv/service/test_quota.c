@@ -1,7 +1,7 @@
 /* Quotas at groups' leaders: whom they concern, what is refused and how, how groups share a rate,
  * and when bytes are counted. By a clock of the test's own. */
-#include "support/base_test.h"
 #include "support/keywords.h"
+#include "support/base_test.h"
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"

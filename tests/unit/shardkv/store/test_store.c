@@ -11,6 +11,7 @@
 #include "base/metrics.h"
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
+#include "support/fake_store.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 #include "shardkv/store/write_buffer.h"
 #include "support/fake_store.h"

@@ -10,10 +10,10 @@
 #include "base/codec.h"
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
+#include "support/fake_store.h"
 #include "shardkv/store/recent_rows.h"
 #include "shardkv/store/row_keys.h"
 #include "shardkv/store/write_buffer.h"
-#include "support/fake_store.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
