@@ -79,7 +79,7 @@ static void run_op(struct kv_single *single, enum op_kind kind, const char *valu
 static void test_kv_watch_keeps_each_change_with_the_whole_value(void **state)
 {
     (void)state;
-    struct kv_single single;
+    struct kv_single single = {0};
     open_group(&single);
     run_op(&single, OP_PUT, "before", 0);
     assert_string_equal(kept(single.replica.machine, 0), "");
@@ -107,7 +107,7 @@ static void test_kv_watch_keeps_each_change_with_the_whole_value(void **state)
 static void test_kv_watch_keeps_the_changes_of_a_transaction(void **state)
 {
     (void)state;
-    struct kv_single single;
+    struct kv_single single = {0};
     open_group(&single);
     keep(&single, true);
     const struct txn_step steps[] = {
@@ -133,7 +133,7 @@ static void test_kv_watch_keeps_the_changes_of_a_transaction(void **state)
 static void test_kv_watch_tells_what_has_expired(void **state)
 {
     (void)state;
-    struct kv_single single;
+    struct kv_single single = {0};
     open_group(&single);
     keep(&single, true);
     run_op(&single, OP_PUT_TTL, "v", 5);
@@ -149,7 +149,7 @@ static void test_kv_watch_tells_what_has_expired(void **state)
 static void test_kv_watch_is_kept_by_a_replica_that_starts_anew(void **state)
 {
     (void)state;
-    struct kv_single single;
+    struct kv_single single = {0};
     open_group(&single);
     keep(&single, true);
     const struct op put = {.kind = OP_PUT, .sequence = 1, .key = KEY("k"), .value = KEY("once")};

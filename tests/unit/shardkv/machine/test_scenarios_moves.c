@@ -188,7 +188,7 @@ struct driver {
 
 static void driver_record(struct fixture *fixture, size_t bytes_max, struct driver *driver)
 {
-    struct kv_single scratch;
+    struct kv_single scratch = {0};
     *driver = (struct driver){0};
     kv_single_open(&scratch, GROUP_B);
     kv_replica_apply(&scratch.replica, &fixture->b.log, fixture->b.log.last_index, NULL);
