@@ -3,7 +3,7 @@
 #include "client/client_internal.h"
 
 int client_start_deferred(struct skv_client *client, const struct skv_command *commands,
-                          uint32_t count, skv_done_fn done, void *const *contexts,
+                          uint32_t count, uint32_t manner, skv_done_fn done, void *const *contexts,
                           uint32_t *started)
 {
     uint32_t single_key_count = 0;
@@ -11,13 +11,14 @@ int client_start_deferred(struct skv_client *client, const struct skv_command *c
         single_key_count++;
     }
     if (single_key_count == 0) {
-        int error = client__start_group_txn(client, commands, CLIENT_DEFERS, done, contexts[0]);
+        int error =
+            client__start_group_txn(client, commands, manner | CLIENT_DEFERS, done, contexts[0]);
         *started = error == 0;
         return client__code(error);
     }
     atomic_uint taken = 0;
-    int error = client__start_together(client, commands, NULL, single_key_count, CLIENT_DEFERS,
-                                       done, contexts, &taken);
+    int error = client__start_together(client, commands, NULL, single_key_count,
+                                       manner | CLIENT_DEFERS, done, contexts, &taken);
     *started = taken;
     return client__code(error);
 }

@@ -7,15 +7,15 @@
 
 /* As skv_start for the first *started of the commands, but they may stay queued until client_flush.
  * A transaction may run as a group transaction, so its key and value must stay valid until `done`.
- * Returns SKV_OK, or why the first command cannot start. */
+ * `manner` is 0 or CLIENT_SHORT_WAIT. Returns SKV_OK, or why the first command cannot start. */
 int client_start_deferred(struct skv_client *client, const struct skv_command *commands,
-                          uint32_t count, skv_done_fn done, void *const *contexts,
+                          uint32_t count, uint32_t manner, skv_done_fn done, void *const *contexts,
                           uint32_t *started);
 struct txn_step;
 /* As skv_start for a large transaction, but it borrows the steps and their bytes until `done`. They
  * must be within the limits. At a full quota or disk, it does not try the overdraft. */
 int client_start_large_txn(struct skv_client *client, const struct txn_step *steps, uint32_t count,
-                           uint32_t timeout_ms, skv_done_fn done, void *context);
+                           uint32_t timeout_ms, uint32_t manner, skv_done_fn done, void *context);
 /* May run callbacks on the calling thread. */
 void client_flush(struct skv_client *client);
 

@@ -396,6 +396,7 @@ static struct router_command make_routed(const struct skv_command *command, uint
         .gives_way = (manner & CLIENT_GIVES_WAY) != 0,
         .context = started,
         .is_out_of_order = (manner & CLIENT_OUT_OF_ORDER) != 0,
+        .limits_lock_wait = (manner & CLIENT_SHORT_WAIT) != 0,
     };
     if ((manner & CLIENT_GROUP_TXN) != 0) {
         routed.options =

@@ -123,6 +123,7 @@ enum {                          /* how to start a command; any of these, or 0 */
        CLIENT_AS_PARTS = 2048,  /* OP_OPTION_AS_PARTS */
        CLIENT_TWO_PHASE = 4096, /* do not try a group transaction */
        CLIENT_OUT_OF_ORDER = 8192, /* router_command.is_out_of_order */
+       CLIENT_SHORT_WAIT = 16384,  /* router_command.limits_lock_wait */
        CLIENT_OVERDRAFT = 256,     /* OP_OPTION_OVERDRAFT */
        CLIENT_GIVES_WAY = 2        /* router_command.gives_way */
 };

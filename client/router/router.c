@@ -234,6 +234,7 @@ int router_submit(struct router *router, const struct router_command *command, u
         .options = command->options,
         .staleness_ms = command->staleness_ms,
         .is_out_of_order = command->is_out_of_order,
+        .limits_lock_wait = command->limits_lock_wait,
         .is_cleanup = command->is_cleanup,
         .sent_context = command->sent_context,
         .submitted_ns = now_ns,

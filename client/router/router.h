@@ -54,6 +54,8 @@ void router_set_read_policy(struct router *router, enum router_read_policy polic
 void router_avoid_host(struct router *router, const char *address);
 
 struct msg_route; /* proto/messages/messages.h */
+enum { ROUTER_LOCK_WAIT_MS = 250 };
+
 struct router_command {
     enum op_kind kind;
     struct bytes key;          /* copied */
@@ -69,6 +71,8 @@ struct router_command {
     /* Waiting for a lock could deadlock. After a few retries it ends with NOT_DONE and BUSY, unless
      * an attempt may have executed. */
     bool is_out_of_order;
+    /* It ends in the same way if its key is still locked after ROUTER_LOCK_WAIT_MS. */
+    bool limits_lock_wait;
     /* It ends a transaction. The limits on outstanding commands do not apply to it. */
     bool is_cleanup;
     /* Not NULL: an additional completion has this context, once the command was put into its first

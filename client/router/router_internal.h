@@ -96,6 +96,7 @@ struct command {
     uint32_t timeouts; /* attempts that nothing ended but time: a connection that broke says nothing
                           about load */
     bool is_out_of_order;
+    bool limits_lock_wait;
     bool is_cleanup;
     bool maybe_executed;
     bool gives_way;

@@ -26,8 +26,10 @@ bool router__lock_met(struct router *router, struct command *command, uint64_t b
                       uint64_t now_ns)
 {
     struct shard *shard = &router->shards[command->shard];
-    if (command->is_out_of_order && !command->maybe_executed &&
-        command->holds >= OUT_OF_ORDER_HOLDS_MAX) {
+    bool stops_waiting = (command->is_out_of_order && command->holds >= OUT_OF_ORDER_HOLDS_MAX) ||
+                         (command->limits_lock_wait &&
+                          now_ns >= command->submitted_ns + ROUTER_LOCK_WAIT_MS * NS_PER_MS);
+    if (stops_waiting && !command->maybe_executed) {
         router__end(router, command, OUTCOME_NOT_DONE, ERR_BUSY);
         return true;
     }

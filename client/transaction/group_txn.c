@@ -26,6 +26,7 @@ struct attempt {
     struct skv_command command;
     struct request_id id;
     bool as_parts;
+    uint32_t manner;   /* CLIENT_SHORT_WAIT or 0 */
     struct bytes home; /* the first key of the lowest shard, which keeps the record of `id` */
     uint64_t deadline_ns;
     skv_done_fn done;
@@ -132,8 +133,9 @@ static void fall_back(struct attempt *attempt, const struct skv_result *result)
     pthread_mutex_unlock(&client->mutex);
     int error = update_timeout(attempt);
     if (error == 0) {
-        error = client__start_once(client, &attempt->command, attempt->id, CLIENT_TWO_PHASE,
-                                   attempt->done, attempt->context);
+        error =
+            client__start_once(client, &attempt->command, attempt->id,
+                               attempt->manner | CLIENT_TWO_PHASE, attempt->done, attempt->context);
     }
     if (error != 0) {
         fail(attempt, result->code == SKV_NO_SPACE ? SKV_NO_SPACE : client__code(error));
@@ -191,7 +193,7 @@ static void on_probe(void *context, const struct skv_result *result)
     attempt->client->has_seen_v0_4 = true;
     pthread_mutex_unlock(&attempt->client->mutex);
     int error = update_timeout(attempt);
-    error = error != 0 ? error : send_txn(attempt, 0);
+    error = error != 0 ? error : send_txn(attempt, attempt->manner);
     if (error != 0) {
         fail(attempt, client__code(error));
     }
@@ -239,6 +241,7 @@ static int start(struct attempt *fields, uint32_t manner)
                                        now_ns, &fields->home)) {
         return ERR_NOT_FOUND;
     }
+    fields->manner = manner & CLIENT_SHORT_WAIT;
     fields->deadline_ns = now_ns + command->timeout_ms * NS_PER_MS;
     struct attempt *attempt =
         fields->as_parts ? copy_attempt(fields) : mem_dup(fields, sizeof(*fields));

@@ -57,7 +57,7 @@ struct large_txn {
     uint64_t deadline_ns;
     uint32_t shard_count;
     struct request_id request;
-    uint32_t overdraft;             /* CLIENT_OVERDRAFT or 0 */
+    uint32_t manner;                /* CLIENT_OVERDRAFT and CLIENT_SHORT_WAIT */
     struct request_tag request_tag; /* names the result at the home */
     struct request_tag version_tag; /* names the version in the shard of the last write */
     struct buf packed;
@@ -247,7 +247,7 @@ static uint32_t run_round(struct large_txn *txn, uint32_t manner)
     for (uint32_t at = 0; at < count;) {
         atomic_uint started = 0;
         int error = client__start_together(txn->client, &txn->commands[at], &txn->tags[at],
-                                           count - at, manner | txn->overdraft | CLIENT_WAITS,
+                                           count - at, manner | txn->manner | CLIENT_WAITS,
                                            answered, &contexts[at], &started);
         at += started;
         for (; error != 0 && at < count; at++) {
@@ -417,7 +417,9 @@ static enum step_end wait_for(struct large_txn *txn, uint32_t place)
         return START_AGAIN;
     }
     add_prepare(txn, place);
-    return run_prepares(txn, 0, &busy);
+    enum step_end end = run_prepares(txn, 0, &busy);
+    bool stops_waiting = end == GO_ON && busy == place && (txn->manner & CLIENT_SHORT_WAIT) != 0;
+    return stops_waiting ? refuse(txn, SKV_BUSY, 0) : end;
 }
 
 static enum step_end prepare_all(struct large_txn *txn)
@@ -641,7 +643,7 @@ static void *drive(void *context)
         tell(txn);
     }
     if (!txn->told) {
-        const struct ended_txn ended = {txn->client, txn->request, txn->overdraft, txn->deadline_ns,
+        const struct ended_txn ended = {txn->client, txn->request, txn->manner, txn->deadline_ns,
                                         txn->result, txn->done,    txn->context};
         client__txn_deliver(&ended, &txn->packed);
     }
@@ -706,7 +708,7 @@ int client__large_txn_start(struct skv_client *client, const struct skv_command 
     txn->done = done;
     txn->context = context;
     txn->request = id;
-    txn->overdraft = manner & CLIENT_OVERDRAFT;
+    txn->manner = manner & (CLIENT_OVERDRAFT | CLIENT_SHORT_WAIT);
     txn->deadline_ns = now_ns(txn) + command->timeout_ms * NS_PER_MS;
     buf_append(&txn->packed, command->value, command->value_size);
     error = txn_read_large(buf_view(&txn->packed), &txn->steps, &txn->step_count);
@@ -718,7 +720,7 @@ int client__large_txn_start(struct skv_client *client, const struct skv_command 
 }
 
 int client_start_large_txn(struct skv_client *client, const struct txn_step *steps, uint32_t count,
-                           uint32_t timeout_ms, skv_done_fn done, void *context)
+                           uint32_t timeout_ms, uint32_t manner, skv_done_fn done, void *context)
 {
     struct large_txn *txn = NULL;
     int error = txn_create(client, &txn);
@@ -731,5 +733,6 @@ int client_start_large_txn(struct skv_client *client, const struct txn_step *ste
     txn->steps = (struct txn_step *)steps;
     txn->step_count = count;
     txn->borrows_steps = true;
+    txn->manner = manner;
     return client__code(launch(txn));
 }

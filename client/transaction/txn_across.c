@@ -68,7 +68,7 @@ struct txn_across {
     uint32_t part_count;
     uint32_t last_write; /* the part that has the last change, */
     bool writes;         /* if there is one */
-    uint32_t overdraft;  /* CLIENT_OVERDRAFT or 0 */
+    uint32_t manner;     /* CLIENT_OVERDRAFT and CLIENT_SHORT_WAIT */
     struct request_id request_id;
     bool has_request;
     struct request_tag request;     /* names the result at the home */
@@ -351,7 +351,7 @@ static void send_resolve(struct part *part, int failure, uint64_t failed_step, s
 static void end(struct txn_across *across)
 {
     if (across->result.outcome == SKV_NOT_DONE && !across->told) {
-        const struct ended_txn txn = {across->client,      across->request_id, across->overdraft,
+        const struct ended_txn txn = {across->client,      across->request_id, across->manner,
                                       across->deadline_ns, across->result,     across->done,
                                       across->context};
         client__txn_deliver(&txn, &across->packed);
@@ -593,7 +593,7 @@ static void decide(struct txn_across *across)
                               .key_count = across->part_count,
                               .steps = buf_view(&home->steps)};
     bool gives_way = is_out_of_order(across) && !MUTANT(decide_waits_out_of_order);
-    uint32_t manner = across->overdraft | (gives_way ? CLIENT_OUT_OF_ORDER : 0U);
+    uint32_t manner = across->manner | (gives_way ? CLIENT_OUT_OF_ORDER : 0U);
     struct skv_client *client = across->client; /* `decided` may free `across` */
     uint32_t shard = home->shard;
     int error = send(home, &packed, left_ms(across), manner, decided);
@@ -645,7 +645,7 @@ static int ask(struct txn_across *across, uint32_t manner)
         parts[count++] = part;
     }
     int error = client__start_together(across->client, commands, tags, count,
-                                       manner | across->overdraft, answered, parts, &across->left);
+                                       manner | across->manner, answered, parts, &across->left);
     for (uint32_t i = 0; i < count; i++) {
         buf_deinit(&values[i]);
     }
@@ -755,7 +755,7 @@ static int begin(struct txn_across *across, uint32_t manner)
 
 int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner)
 {
-    across->overdraft = manner & CLIENT_OVERDRAFT;
+    across->manner = manner & (CLIENT_OVERDRAFT | CLIENT_SHORT_WAIT);
     across->request_id = id;
     if (request_id_is_set(id)) {
         uint64_t fingerprint = request_fingerprint(0, buf_view(&across->packed));

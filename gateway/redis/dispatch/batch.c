@@ -96,6 +96,11 @@ static void cancel_abandoned_read(void *context)
     }
 }
 
+static bool is_shared(const struct batch *batch)
+{
+    return TAILQ_NEXT(TAILQ_FIRST(&batch->sessions), link) != NULL;
+}
+
 /* A script can use keys that it does not name. Other clients must not depend on their groups, so a
  * shared batch then fails, and its turns run again separately. */
 static void note_row(void *context, struct bytes row_key)
@@ -105,7 +110,7 @@ static void note_row(void *context, struct bytes row_key)
         return;
     }
     uint64_t group = placement_row_group(placement_of(batch->store), row_key);
-    if ((group & ~batch->groups) != 0 && TAILQ_NEXT(TAILQ_FIRST(&batch->sessions), link) != NULL) {
+    if ((group & ~batch->groups) != 0 && is_shared(batch)) {
         tx_fail(batch->tx, SKV_NOT_DONE, SKV_CANCELED);
     }
     batch->groups |= group;
@@ -146,6 +151,15 @@ static void notify_changes(void *context, bool committed)
     }
 }
 
+static bool has_watches(const struct batch *batch)
+{
+    const struct session_state *state = TAILQ_FIRST(&batch->sessions);
+    while (state != NULL && state->multi.watches == NULL) {
+        state = TAILQ_NEXT(state, link);
+    }
+    return state != NULL;
+}
+
 static void run_turns(struct tx *tx, void *context)
 {
     struct batch *batch = context;
@@ -156,7 +170,11 @@ static void run_turns(struct tx *tx, void *context)
         tx_observe_rows(tx, note_row, batch);
         tx_cleanup(tx, notify_changes, batch);
     }
-    if (batch->hot_set != NULL) {
+    if (is_shared(batch)) {
+        tx_mark_shared(tx);
+    }
+    /* What a run sees of a watched key outlasts the run, so it must not be a guess. */
+    if (batch->hot_set != NULL && !has_watches(batch)) {
         tx_guess_heads(tx, hot_set_guess, batch->hot_set);
     }
     struct session_state *first = TAILQ_FIRST(&batch->sessions);
@@ -260,7 +278,8 @@ void batch_run(void *context)
         next = TAILQ_NEXT(state, link);
         state->reply.overflow = NULL;
         state->reply.grows = NULL;
-        if (runs_again) {
+        state->is_split = result.code == STORE_KEY_LOCKED;
+        if (runs_again || state->is_split) {
             buf_clear(&state->reply.buf);
             session__complete(state, 0);
         } else if (result.outcome != SKV_DONE) {

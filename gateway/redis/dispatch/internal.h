@@ -117,6 +117,7 @@ struct session_state {
     struct turn turn;
     ARRAY(struct turn_key) keys; /* of the turn */
     size_t solo_count;           /* the next so many requests each get a transaction of their own */
+    bool is_split;               /* its shared batch met a lock, so its next turn runs alone */
     char *abort_error;           /* the reply to the requests that are marked as aborted */
     size_t interest_bytes;
     struct charge charge;  /* for its requests and idle buffers */
@@ -138,6 +139,7 @@ struct batch {
     uint64_t pass; /* of the scheduler; the batch accepts turns only during that pass */
     bool writes;
     bool alone;
+    bool is_split;   /* as its session was */
     bool is_awaited; /* a turn waits for it to end */
     /* The request that is running, if any. */
     struct session_state *current_state;

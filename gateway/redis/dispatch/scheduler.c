@@ -164,6 +164,7 @@ void scheduler_submit(struct session_state *state)
                !pubsub_is_subscribed(&state->session)) {
         extend_turn(state);
     }
+    state->turn.alone |= state->is_split;
     state->turn.key_count = min_of(state->keys.count, BATCH_REQUESTS_MAX);
     if (!state->turn.writes) {
         state->keys.count = 0;
@@ -212,13 +213,14 @@ static bool is_stalled(const struct batch *batch)
     return pass_ms - batch->opened_ms >= STALLED_MS;
 }
 
-/* Ignores a batch that may be waiting for a group that the turn does not need. */
+/* Ignores a batch that may be waiting for a group or a locked key that the turn does not need. */
 static struct batch *find_holder(const struct turn *turn, uint64_t hash)
 {
     for (const struct turn_key *key = LIST_FIRST(&slots[hash % SLOT_COUNT].held); key != NULL;
          key = LIST_NEXT(key, link)) {
         if (key->hash == hash &&
-            (!is_stalled(key->holder) || (key->holder->groups & ~turn->groups) == 0)) {
+            (!is_stalled(key->holder) ||
+             (!key->holder->is_split && (key->holder->groups & ~turn->groups) == 0))) {
             return key->holder;
         }
     }
@@ -314,7 +316,8 @@ static struct batch *open_batch(const struct session_state *state)
                             .opened_ms = pass_ms,
                             .pass = pass,
                             .writes = state->turn.writes,
-                            .alone = state->turn.alone};
+                            .alone = state->turn.alone,
+                            .is_split = state->is_split};
     TAILQ_INIT(&batch->sessions);
     class->bulk = is_bulk(&state->turn) ? batch : class->bulk;
     class->batch_count++;

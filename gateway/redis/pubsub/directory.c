@@ -101,8 +101,8 @@ static void write_buckets(struct subscriber_directory *directory, bool renew)
         if (may_overdraw && store_is_full(results[i].code)) {
             skv_result_free(&results[i]);
             commands[i].timeout_ms = RENEW_MS;
-            results[i] =
-                store_run_removal(directory->store, commands[i], (struct request_id){{0, 0}});
+            results[i] = store_run_removal(directory->store, commands[i],
+                                           (struct request_id){{0, 0}}, LOCK_WAIT_FULL);
             may_overdraw = results[i].code == SKV_OK;
         }
         skv_result_free(&results[i]);

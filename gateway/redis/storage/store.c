@@ -22,6 +22,8 @@ enum {
     LIMIT_MEMORY_MS = 10 * 60 * 1000,
 };
 
+static_assert((int)LOCK_WAIT_SHORT_MS == ROUTER_LOCK_WAIT_MS, "the router ends the wait");
+
 METRIC(redis_row_read_count, COUNTER, "rows that the gateway read from the cluster")
 METRIC(redis_cluster_write_count, COUNTER, "writes and transactions that the gateway sent")
 
@@ -214,6 +216,11 @@ static bool is_slow_to_copy(const struct skv_command *command)
     return (has_update ? update->value_size : command->value_size) > STORE_QUICK_WRITE_BYTES;
 }
 
+static uint32_t manner_of(enum lock_wait wait)
+{
+    return wait == LOCK_WAIT_SHORT ? CLIENT_SHORT_WAIT : 0;
+}
+
 struct write_start {
     struct skv_client *client;
     const struct skv_command *command;
@@ -231,10 +238,10 @@ static void call_start(void *context)
     if (start->fences) {
         start->error = client__start_fence(start->client, start->command, start->id, on_done,
                                            start->operation);
-    } else if (start->command->op == SKV_TXN && start->manner == 0 &&
+    } else if (start->command->op == SKV_TXN && (start->manner & CLIENT_OVERDRAFT) == 0 &&
                !request_id_is_set(start->id)) {
-        start->error =
-            client__start_group_txn(start->client, start->command, 0, on_done, start->operation);
+        start->error = client__start_group_txn(start->client, start->command, start->manner,
+                                               on_done, start->operation);
     } else {
         start->error = client__start_once(start->client, start->command, start->id, start->manner,
                                           on_done, start->operation);
@@ -254,17 +261,19 @@ static int start_write(struct write_start start)
 
 /* Suspends while the client has too many commands in flight. */
 static void start_all(struct store *store, const struct skv_command *commands, uint32_t count,
-                      void *const *contexts)
+                      void *const *contexts, uint32_t manner)
 {
     uint64_t deadline_ms = 0;
     for (uint32_t at = 0, started = 0; at < count; at += started) {
         int code = SKV_OK;
         if (is_slow_to_copy(&commands[at])) {
-            code = start_write((struct write_start){
-                .client = store->client, .command = &commands[at], .operation = contexts[at]});
+            code = start_write((struct write_start){.client = store->client,
+                                                    .command = &commands[at],
+                                                    .operation = contexts[at],
+                                                    .manner = manner});
             started = code == SKV_OK;
         } else {
-            code = client_start_deferred(store->client, commands + at, count - at, on_done,
+            code = client_start_deferred(store->client, commands + at, count - at, manner, on_done,
                                          contexts + at, &started);
         }
         defer_flush(store);
@@ -281,7 +290,7 @@ static void start_all(struct store *store, const struct skv_command *commands, u
 }
 
 static void run_window(struct store *store, const struct skv_command *commands, uint32_t count,
-                       struct skv_result *results, struct read_span *spans)
+                       struct skv_result *results, struct read_span *spans, enum lock_wait wait)
 {
     enum { EACH_BYTES = sizeof(struct skv_command) + sizeof(struct operation) + sizeof(void *) };
     _Alignas(max_align_t) uint8_t small[INLINE_COMMANDS * EACH_BYTES];
@@ -303,7 +312,7 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     }
     metric_add(&redis_row_read_count, read_count);
     metric_add(&redis_cluster_write_count, count - read_count);
-    start_all(store, copies, count, contexts);
+    start_all(store, copies, count, contexts, manner_of(wait));
     await_window(&window);
     store->admitted_count += count;
     struct charge values = window.empty_charge;
@@ -312,12 +321,13 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     free(large);
 }
 
-int store_read(struct store *store, const struct skv_command *commands, size_t count,
-               struct skv_result *results, struct read_span *spans)
+int store_run_with(struct store *store, const struct skv_command *commands, size_t count,
+                   struct skv_result *results, struct read_span *spans, enum lock_wait wait)
 {
     for (size_t at = 0; at < count; at += WINDOW_COMMANDS) {
         uint32_t size = count - at < WINDOW_COMMANDS ? (uint32_t)(count - at) : WINDOW_COMMANDS;
-        run_window(store, commands + at, size, results + at, spans != NULL ? spans + at : NULL);
+        run_window(store, commands + at, size, results + at, spans != NULL ? spans + at : NULL,
+                   wait);
     }
     for (size_t i = 0; i < count; i++) {
         if (results[i].outcome != SKV_DONE) {
@@ -330,7 +340,7 @@ int store_read(struct store *store, const struct skv_command *commands, size_t c
 int store_run(struct store *store, const struct skv_command *commands, size_t count,
               struct skv_result *results)
 {
-    return store_read(store, commands, count, results, NULL);
+    return store_run_with(store, commands, count, results, NULL, LOCK_WAIT_FULL);
 }
 
 /* Suspends. `code` is the result of starting the operation, which has a window of its own. */
@@ -349,12 +359,13 @@ static struct skv_result await_write(struct store *store, const struct operation
 }
 
 struct skv_result store_run_large(struct store *store, const struct txn_step *steps, uint32_t count,
-                                  uint32_t timeout_ms)
+                                  uint32_t timeout_ms, enum lock_wait wait)
 {
     struct skv_result result;
     struct window window = {.fiber = fiber_current(), .left = 2};
     struct operation operation = {&window, &result, NULL, false};
-    int code = client_start_large_txn(store->client, steps, count, timeout_ms, on_done, &operation);
+    int code = client_start_large_txn(store->client, steps, count, timeout_ms, manner_of(wait),
+                                      on_done, &operation);
     return await_write(store, &operation, code);
 }
 
@@ -370,17 +381,18 @@ static struct skv_result run_request(struct store *store, const struct skv_comma
 }
 
 struct skv_result store_run_once(struct store *store, struct skv_command command,
-                                 struct request_id id)
+                                 struct request_id id, enum lock_wait wait)
 {
-    return run_request(store, &command, id, false, 0);
+    return run_request(store, &command, id, false, manner_of(wait));
 }
 
 struct skv_result store_run_removal(struct store *store, struct skv_command command,
-                                    struct request_id id)
+                                    struct request_id id, enum lock_wait wait)
 {
-    struct skv_result result = run_request(store, &command, id, false, CLIENT_OVERDRAFT);
+    struct skv_result result =
+        run_request(store, &command, id, false, manner_of(wait) | CLIENT_OVERDRAFT);
     bool needs_upgrade = result.outcome == SKV_NOT_DONE && result.code == SKV_UNSUPPORTED;
-    return needs_upgrade ? store_run_once(store, command, id) : result;
+    return needs_upgrade ? store_run_once(store, command, id, wait) : result;
 }
 
 struct skv_result store_settle(struct store *store, struct skv_command command,
@@ -388,7 +400,7 @@ struct skv_result store_settle(struct store *store, struct skv_command command,
 {
     struct skv_result result = run_request(store, &command, id, true, 0);
     bool has_record = result.code == SKV_INVALID && result.version == RESULT_ID_REUSED;
-    return has_record ? store_run_removal(store, command, id) : result;
+    return has_record ? store_run_removal(store, command, id, LOCK_WAIT_FULL) : result;
 }
 
 bool store_is_outage(int code)

@@ -16,6 +16,11 @@ enum { STORE_QUICK_WRITE_BYTES = 1024 * 1024 };
 
 struct store;
 
+/* How long an operation waits for a key that a transaction has locked. After a short wait, it fails
+ * with SKV_NOT_DONE and SKV_BUSY. A write that may have executed always waits until its timeout. */
+enum lock_wait { LOCK_WAIT_FULL, LOCK_WAIT_SHORT };
+enum { LOCK_WAIT_SHORT_MS = 250 };
+
 /* Takes `client`, and gives one reference. `timeout_ms` limits each wait for the cluster. */
 struct store *store_create(struct skv_client *client, uint32_t timeout_ms);
 struct store *store_ref(struct store *store);
@@ -32,22 +37,22 @@ struct held_turns **store_held_turns(struct store *store);
  * result with skv_result_free. */
 int store_run(struct store *store, const struct skv_command *commands, size_t count,
               struct skv_result *results);
-/* The same for gets. `spans` reports when each result was current, and may be NULL. */
-int store_read(struct store *store, const struct skv_command *commands, size_t count,
-               struct skv_result *results, struct read_span *spans);
+/* The same with options. `spans` reports when each get's result was current, and may be NULL. */
+int store_run_with(struct store *store, const struct skv_command *commands, size_t count,
+                   struct skv_result *results, struct read_span *spans, enum lock_wait wait);
 
 struct txn_step;
 /* Suspends. Runs a large transaction without copying it (client/batching.h). */
 struct skv_result store_run_large(struct store *store, const struct txn_step *steps, uint32_t count,
-                                  uint32_t timeout_ms);
+                                  uint32_t timeout_ms, enum lock_wait wait);
 
 /* Suspends. Runs a write, which needs a timeout, at most once for each `id`. A repetition returns
  * the first result. */
 struct skv_result store_run_once(struct store *store, struct skv_command command,
-                                 struct request_id id);
+                                 struct request_id id, enum lock_wait wait);
 /* The same for a write that may overdraw a full quota or disk (shortage.h). `id` may be zero. */
 struct skv_result store_run_removal(struct store *store, struct skv_command command,
-                                    struct request_id id);
+                                    struct request_id id, enum lock_wait wait);
 /* Suspends. Returns the result of an earlier store_run_once, and never executes the write. If it had
  * none, it now fails with SKV_VERSION_MISMATCH. After any other failure, its outcome is still unknown. */
 struct skv_result store_settle(struct store *store, struct skv_command command,
@@ -65,6 +70,8 @@ void store_note_limit(struct store *store);
 enum { STORE_QUOTA_FULL = 1000 };
 /* A transaction or a get did not fit into the memory budget. A get's `version` is then its size. */
 enum { STORE_NO_MEMORY = 1100 };
+/* A transaction has stopped waiting for a lock (tx_mark_shared). */
+enum { STORE_KEY_LOCKED = 1200 };
 static inline bool store_is_full(int code)
 {
     return code == STORE_QUOTA_FULL || code == SKV_NO_SPACE;

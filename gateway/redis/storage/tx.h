@@ -74,7 +74,7 @@ _Noreturn void tx_retry(struct tx *tx);
 /* The same, after a write of the body's own has found that this object's version is outdated. Repeated
  * conflicts make the key's other writers wait. */
 _Noreturn void tx_conflict(struct object *object);
-/* Whether the run has fetched or guessed the key, and it existed. Does not suspend. */
+/* Whether the run has fetched the key, and it existed. Does not suspend. */
 bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key);
 /* Whether the run has read or written anything so far. */
 bool tx_uses_cluster(const struct tx *tx);
@@ -142,6 +142,9 @@ void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose);
 
 /* ---- for the dispatcher ---- */
 
+/* The run serves several clients. If it uses several keys and one stays locked, it soon fails with
+ * SKV_NOT_DONE and STORE_KEY_LOCKED. */
+void tx_mark_shared(struct tx *tx);
 /* Lets this run start from heads that the gateway has just written, which saves a read. */
 void tx_expect_writes(struct tx *tx);
 /* Lets the first run start from guessed heads instead of reading them. The commit compares their

@@ -245,7 +245,8 @@ static int start(struct skv_client *client, enum shape shape, const struct skv_c
     case PROBED:
         return skv_start(client, command, keep_result, NULL);
     case GROUP:
-        return client_start_deferred(client, command, 1, keep_result, (void *[]){NULL}, &started);
+        return client_start_deferred(client, command, 1, 0, keep_result, (void *[]){NULL},
+                                     &started);
     case FENCE:
         return client__start_fence(client, command, id, keep_result, NULL);
     }

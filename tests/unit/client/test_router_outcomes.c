@@ -508,6 +508,21 @@ static void test_cleanup_needs_no_capacity_and_reports_when_it_leaves(void **sta
     fixture_end(&fixture);
 }
 
+static void test_short_lock_wait_ends_as_not_done(void **state)
+{
+    (void)state;
+    struct fixture fixture = fixture_make();
+    struct flight flight;
+    submit_part(&fixture, (struct router_command){.limits_lock_wait = true});
+    for (int i = 0; i <= 5; i++) {
+        take(&fixture, &flight);
+        answer_first(&fixture, &flight, ERR_BUSY, RESULT_LOCKED);
+        advance(&fixture, ROUTER_LOCK_WAIT_MS * MS / 5);
+    }
+    expect_completion(&fixture, 1, OUTCOME_NOT_DONE, ERR_BUSY);
+    fixture_end(&fixture);
+}
+
 static void test_out_of_order_command_gives_way_unless_it_may_have_executed(void **state)
 {
     (void)state;
@@ -558,6 +573,7 @@ int main(void)
         cmocka_unit_test(test_over_a_quota_until_the_deadline_says_so),
         cmocka_unit_test(test_get_behind_own_lock_is_retried_without_backoff),
         cmocka_unit_test(test_cleanup_needs_no_capacity_and_reports_when_it_leaves),
+        cmocka_unit_test(test_short_lock_wait_ends_as_not_done),
         cmocka_unit_test(test_out_of_order_command_gives_way_unless_it_may_have_executed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -177,9 +177,10 @@ static struct skv_result run_packed(struct tx *tx, struct plan plan, uint32_t ti
     if (tx->tracks_outcome) {
         result = tx__write_tracked(tx, command);
     } else if (tx__may_overdraw(tx)) {
-        result = store_run_removal(tx->store, command, (struct request_id){{0, 0}});
+        result =
+            store_run_removal(tx->store, command, (struct request_id){{0, 0}}, tx__lock_wait(tx));
     } else {
-        (void)store_run(tx->store, &command, 1, &result);
+        (void)tx__run_commands(tx, &command, 1, &result);
     }
     buffer_free(packing.packed.data, packing.packed.size);
     if (command.op == SKV_CAS_EX && result.code == SKV_VERSION_MISMATCH) {
@@ -208,7 +209,8 @@ static struct skv_result run_plan(struct tx *tx, struct plan plan)
         tx_charge(tx, 2 * plan.bytes);
         return run_packed(tx, plan, timeout_ms);
     }
-    return store_run_large(tx->store, plan.steps, (uint32_t)plan.count, timeout_ms);
+    return store_run_large(tx->store, plan.steps, (uint32_t)plan.count, timeout_ms,
+                           tx__lock_wait(tx));
 }
 
 static void after_commit(struct tx *tx, uint64_t last_version)
@@ -276,7 +278,9 @@ void tx__commit(struct tx *tx)
     if (result.outcome == SKV_NOT_DONE && result.code == SKV_VERSION_MISMATCH) {
         tx__conflict(tx, result.version < tx->reads.count ? tx->reads.items[result.version] : NULL);
     }
-    if (result.outcome == SKV_NOT_DONE && result.code == SKV_BUSY &&
+    bool stops_waiting = tx__lock_wait(tx) == LOCK_WAIT_SHORT &&
+                         loop_monotonic_ms() - tx->started_ms >= LOCK_WAIT_SHORT_MS;
+    if (result.outcome == SKV_NOT_DONE && result.code == SKV_BUSY && !stops_waiting &&
         loop_monotonic_ms() < tx->retries->deadline_ms) {
         tx_retry(tx); /* the client had no capacity for a later phase */
     }

@@ -69,11 +69,12 @@ static void claim(struct tx *tx, const struct tx_list *entries)
         fiber_work(FIBER_ITEM_WORK);
         commands[i] = tx__pack(tx, steps, 2);
     }
-    (void)store_run(tx->store, commands, entries->count, results);
+    (void)tx__run_commands(tx, commands, entries->count, results);
     for (size_t i = 0; i < entries->count; i++) {
         if (store_is_full(results[i].code)) { /* a pop or the sweeper must still get its turn */
             commands[i].timeout_ms = TX_REPAIR_TIMEOUT_MS;
-            (void)store_run_removal(tx->store, commands[i], (struct request_id){{0, 0}});
+            (void)store_run_removal(tx->store, commands[i], (struct request_id){{0, 0}},
+                                    tx__lock_wait(tx));
         }
     }
 }
@@ -142,7 +143,7 @@ static void load_claims_of_blind_writes(struct tx *tx)
     for (size_t i = 0; i < due.count; i++) {
         gets[i] = tx__command(SKV_GET, ((struct tx_entry *)due.items[i])->row_key);
     }
-    int code = store_run(tx->store, gets, due.count, results);
+    int code = tx__run_commands(tx, gets, due.count, results);
     tx__adopt(tx, results, due.count);
     if (store_is_outage(code)) {
         tx_fail(tx, SKV_NOT_DONE, code);
@@ -234,5 +235,5 @@ void tx__drop_claims(struct tx *tx, void *context)
             commands[count++] = tx__pack(tx, steps, 2);
         }
     }
-    (void)store_run(tx->store, commands, count, tx_alloc(tx, count * sizeof(struct skv_result)));
+    (void)tx__run_commands(tx, commands, count, tx_alloc(tx, count * sizeof(struct skv_result)));
 }

@@ -50,8 +50,9 @@ struct skv_result tx__write_tracked(struct tx *tx, struct skv_command command)
     last_id.part[1]++;
     struct request_id id = last_id;
     uint64_t sent_ms = loop_monotonic_ms();
-    struct skv_result result = tx__may_overdraw(tx) ? store_run_removal(tx->store, command, id)
-                                                    : store_run_once(tx->store, command, id);
+    struct skv_result result = tx__may_overdraw(tx)
+                                   ? store_run_removal(tx->store, command, id, tx__lock_wait(tx))
+                                   : store_run_once(tx->store, command, id, tx__lock_wait(tx));
     if (result.outcome == SKV_UNKNOWN) {
         tx->result->doubt = copy_command(command);
         tx->result->doubt->id = id;

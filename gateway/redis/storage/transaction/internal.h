@@ -82,6 +82,7 @@ struct tx {
     jmp_buf *catcher;
     bool retry; /* the reason of the abort is a conflict */
     bool expects_writes;
+    bool is_shared;
     bool reads_as_stored;
     bool tracks_outcome;
     bool is_committing;
@@ -134,6 +135,10 @@ void tx__await_memory(struct store *store, struct tx_retries *retries);
 void tx__release(struct tx *tx, bool committed);
 
 /* ---- run.c ---- */
+enum lock_wait tx__lock_wait(const struct tx *tx);
+/* As store_run, with that wait. */
+int tx__run_commands(struct tx *tx, const struct skv_command *commands, size_t count,
+                     struct skv_result *results);
 void tx__observe(struct tx *tx, struct bytes row_key);
 _Noreturn void tx__corrupt(struct tx_entry *entry);
 /* Sleeps for a time that grows with the time since `since_ms`. Aborts at the deadline. */

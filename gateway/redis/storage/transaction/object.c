@@ -64,8 +64,7 @@ bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
 {
     const struct tx_entry *entry =
         find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key});
-    return entry != NULL && (entry->span.batch_id != 0 || entry->is_guess) &&
-           entry->stored.size > 0;
+    return entry != NULL && entry->span.batch_id != 0 && entry->stored.size > 0;
 }
 
 bool tx_knows_key(const struct tx *tx, uint32_t db, struct bytes key)

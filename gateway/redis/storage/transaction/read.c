@@ -38,8 +38,8 @@ struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, s
             library_bytes += OPERATION_BYTES + 2 * commands[i].key_size;
         }
         tx_charge(tx, library_bytes);
-        int code = store_read(tx->store, commands + at, size, results + at,
-                              spans != NULL ? spans + at : NULL);
+        int code = store_run_with(tx->store, commands + at, size, results + at,
+                                  spans != NULL ? spans + at : NULL, tx__lock_wait(tx));
         tx_refund(tx, library_bytes);
         tx__adopt(tx, results + at, size);
         if (code == STORE_NO_MEMORY) {

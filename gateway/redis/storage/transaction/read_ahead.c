@@ -51,7 +51,8 @@ void tx_read_ahead(struct tx *tx, uint32_t db, const struct bytes *keys, size_t 
             gets[get_count++].timeout_ms = timeout_ms / TIMEOUT_DIVISOR;
         }
     }
-    tx->read_ahead_failed |= store_read(tx->store, gets, get_count, results, spans) != SKV_OK;
+    tx->read_ahead_failed |=
+        store_run_with(tx->store, gets, get_count, results, spans, tx__lock_wait(tx)) != SKV_OK;
     tx__adopt(tx, results, get_count);
     for (size_t i = 0; i < get_count; i++) {
         fiber_work(FIBER_ITEM_WORK);

@@ -55,7 +55,9 @@ void tx_abort(struct tx *tx, const char *format, ...)
 void tx_fail(struct tx *tx, enum skv_outcome outcome, int code)
 {
     store_error_text(tx->store, code, tx->result->error);
-    fail(tx, outcome, code);
+    bool is_locked =
+        outcome == SKV_NOT_DONE && code == SKV_BUSY && tx__lock_wait(tx) == LOCK_WAIT_SHORT;
+    fail(tx, outcome, is_locked ? STORE_KEY_LOCKED : code);
 }
 
 void tx__corrupt(struct tx_entry *entry)
@@ -112,6 +114,23 @@ int64_t tx_now_ms(struct tx *tx)
         tx->now_ms = cluster_time_ms();
     }
     return tx->now_ms;
+}
+
+void tx_mark_shared(struct tx *tx)
+{
+    tx->is_shared = true;
+}
+
+enum lock_wait tx__lock_wait(const struct tx *tx)
+{
+    return tx->is_shared && tx->entries.count + tx->rows.count > 1 ? LOCK_WAIT_SHORT
+                                                                   : LOCK_WAIT_FULL;
+}
+
+int tx__run_commands(struct tx *tx, const struct skv_command *commands, size_t count,
+                     struct skv_result *results)
+{
+    return store_run_with(tx->store, commands, count, results, NULL, tx__lock_wait(tx));
 }
 
 void tx_expect_writes(struct tx *tx)

@@ -1,5 +1,6 @@
 """Gateways that take turns on a hot key depend neither on each other nor on the controllers."""
 import contextlib
+import json
 import signal
 import threading
 import unittest
@@ -10,6 +11,8 @@ import test_security as secured
 from cluster import wait_until
 from hot_queue import RUNNING, WAITING, HotQueueTest
 from page_rows import MeteredGateway, await_value
+from redis_gateway import Error, Gateway, encode
+from two_groups import TwoGroups
 
 
 @contextlib.contextmanager
@@ -92,6 +95,82 @@ class HotKeyFaults(HotQueueTest):
                 stop.set()
         for worker in workers:
             worker.result()
+
+    def test_an_outdated_head_does_not_abort_exec(self):
+        """The third gateway deletes a key without a grant, so the others still pass its head on."""
+        outsider, watcher = (self.enterContext(self.gateways[number].client()) for number in (2, 0))
+        keys, rounds = ["{hot}busy"], [0] * 4
+
+        def repeat(number):
+            with self.gateways[number % 2].client() as client:
+                while keys:
+                    client.pipeline([("INCR", key) for key in keys[::-1]])
+                    rounds[number] += 1
+
+        def await_rounds():
+            target = [count + 20 for count in rounds]
+            await_value(lambda: all(count > least for count, least in zip(rounds, target)), True)
+
+        with ThreadPoolExecutor(4) as pool, contextlib.ExitStack() as load:
+            load.callback(keys.clear)
+            workers = [pool.submit(repeat, number) for number in range(4)]
+            self.await_grants(self.gateways[:2])
+            for _ in range(5):
+                keys.append("{hot}watched")
+                for _ in range(20):  # conflicts make it hot
+                    outsider("SET", keys[1], 0)
+                await_rounds()
+                key = keys.pop()
+                await_rounds()
+                self.assertEqual(outsider("DEL", key), 1)
+                commands = [("WATCH", key), ("PERSIST", key), ("MULTI",), ("EXEC",)]
+                self.assertEqual(watcher.pipeline(commands), ["OK", 0, "OK", []])
+        for worker in workers:
+            worker.result()
+
+
+class LockedKey(unittest.TestCase):
+    def test_only_the_clients_that_need_the_key_wait(self):
+        cluster = self.enterContext(TwoGroups())
+        for number in (1, 2):  # the tag 'session' is in shard 1, and 'cart' in shard 2
+            if int(json.loads(cluster.must("query", "--json"))["owners"][number]) != number:
+                cluster.migrate(number)
+        server, hasty = (self.enterContext(Gateway(cluster, f"--timeout={timeout}")) for timeout in ("5m", "1s"))
+        owner, probe = (self.enterContext(gateway.client()) for gateway in (server, hasty))
+        a, b, c, d, free, other = (f"{{session}}{name}" for name in "abcdef")
+        lock = ("MSET", a, 1, b, 1, c, 1, d, 1, "{cart}coordinator", 1)
+        self.assertEqual(owner(*lock), "OK")
+        spread = [f"key{number}" for number in range(24)]
+        owner("MGET", a, *spread)
+        waiting = []
+        with contextlib.ExitStack() as outage:
+            for number in (1, 2, 3):
+                outage.enter_context(frozen(cluster.processes[f"g2r{number}"]))
+            owner.send(*lock)
+            wait_until(lambda: isinstance(probe("GET", a), Error), "the keys are locked")
+            spread = [key for key, reply in zip(spread, self.read_each(hasty, spread)) if reply is None]
+            pairs = [part for key in spread for part in (key, 1)]
+            for stuck, healthy, replies in (
+                ([("MSET", a, 2, free, 2)], [("MSET", free, 3, other, 3)], ["OK"]),
+                ([("SET", b, 2)] * 2, [("SET", other, 4)] * 2, ["OK"] * 2),
+                ([("INCR", c), ("INCR", other)], [("INCR", other)], [5]),
+                ([("MSET", d, 2, *pairs)], [("MSET", free, 3, free, 4)], ["OK"]),  # two-phase commit
+            ):
+                first, second = (self.enterContext(server.client(timeout=20)) for _ in range(2))
+                for client in (first, second):
+                    client("MGET", *spread)  # an idle gateway combines few commands
+                with frozen(server.process):  # so that the requests arrive together
+                    for client, commands in ((first, stuck), (second, healthy)):
+                        client.socket.sendall(b"".join(encode(*command) for command in commands))
+                self.assertEqual([second.read() for _ in healthy], replies)
+                waiting += [first] * len(stuck)
+        self.assertEqual([client.read() for client in waiting], ["OK", "OK", "OK", 2, 6, "OK"])
+
+    def read_each(self, gateway, keys):
+        clients = [self.enterContext(gateway.client()) for _ in keys]
+        for client, key in zip(clients, keys):
+            client.send("GET", key)
+        return [client.read() for client in clients]
 
 
 class LimitedUser(secured.SecurityTest):
