@@ -170,7 +170,8 @@ static void run_turns(struct tx *tx, void *context)
         tx_observe_rows(tx, note_row, batch);
         tx_cleanup(tx, notify_changes, batch);
     }
-    if (is_shared(batch)) {
+    /* Other clients can also depend on a writing batch by queueing for its keys. */
+    if (is_shared(batch) || (batch->writes && !batch->alone)) {
         tx_mark_shared(tx);
     }
     /* What a run sees of a watched key outlasts the run, so it must not be a guess. */

@@ -142,8 +142,8 @@ void tx_enclose_rows(struct tx *tx, tx_enclose_fn enclose);
 
 /* ---- for the dispatcher ---- */
 
-/* The run serves several clients. If it uses several keys and one stays locked, it soon fails with
- * SKV_NOT_DONE and STORE_KEY_LOCKED. */
+/* Several clients may depend on the run. If it uses several keys and one stays locked, it soon fails
+ * with SKV_NOT_DONE and STORE_KEY_LOCKED. */
 void tx_mark_shared(struct tx *tx);
 /* Lets this run start from heads that the gateway has just written, which saves a read. */
 void tx_expect_writes(struct tx *tx);

@@ -138,7 +138,7 @@ class LockedKey(unittest.TestCase):
         server, hasty = (self.enterContext(Gateway(cluster, f"--timeout={timeout}")) for timeout in ("5m", "1s"))
         owner, probe = (self.enterContext(gateway.client()) for gateway in (server, hasty))
         a, b, c, d, free, other = (f"{{session}}{name}" for name in "abcdef")
-        lock = ("MSET", a, 1, b, 1, c, 1, d, 1, "{cart}coordinator", 1)
+        lock = ("MSET", a, 1, b, 1, c, 1, d, 1, "{session}set", 1, "{cart}coordinator", 1)
         self.assertEqual(owner(*lock), "OK")
         spread = [f"key{number}" for number in range(24)]
         owner("MGET", a, *spread)
@@ -164,6 +164,10 @@ class LockedKey(unittest.TestCase):
                         client.socket.sendall(b"".join(encode(*command) for command in commands))
                 self.assertEqual([second.read() for _ in healthy], replies)
                 waiting += [first] * len(stuck)
+            first = self.enterContext(server.client(timeout=20))
+            first.send("SUNIONSTORE", "{session}union", "{session}set")
+            self.assertIsInstance(probe("GET", a), Error)  # by now, that command waits in a batch of its own
+            self.assertEqual(second("SADD", "{session}union", 1), 1)
         self.assertEqual([client.read() for client in waiting], ["OK", "OK", "OK", 2, 6, "OK"])
 
     def read_each(self, gateway, keys):
