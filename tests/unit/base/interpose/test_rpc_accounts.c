@@ -21,7 +21,7 @@ static struct {
     struct gate closed[ACCOUNTS]; /* at the client */
     struct gate done;
     atomic_int busy;
-    struct rpc_stream *last_stream;
+    _Atomic(struct rpc_stream *) last_stream; /* only the network orders a read and the next write */
 } fixture;
 
 /* Methods are named "/ACCOUNT/Name". */
