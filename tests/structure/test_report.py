@@ -48,6 +48,12 @@ class Report(unittest.TestCase):
             self.assertEqual(code, 1)
             self.assertIn("1 passed, 1 failed, 0 skipped", output)
 
+    def test_failure_is_shown_with_its_error(self):
+        for script in ("seq 100; echo Traceback cause; seq 100", "seq 100; echo cause"):
+            output = report({"bad": f'sh -c "{script}; exit 1"'})[1]
+            self.assertIn("cause\n", output)
+            self.assertNotIn(" 50\n", output)
+
     def test_the_ten_slowest_are_listed(self):
         output = report({f"t{number}": "true" for number in range(12)})[1]
         seconds = [float(line.split()[0]) for line in output.splitlines() if " s  t" in line]

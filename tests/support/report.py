@@ -12,6 +12,8 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 SLOWEST_SHOWN = 10
+EXCERPT_LINES = 20
+EXCERPT_WIDTH = 400
 
 
 @dataclass
@@ -21,6 +23,14 @@ class Result:
     outcome: str  # passed, failed or skipped
     skip_reasons: list[str]
     seconds: float
+    output: str
+
+
+def excerpt_of(output: str) -> list[str]:
+    """The lines that most likely explain a failure, for logs whose middle is cut."""
+    error = re.search(r"^(Traceback |\[  ERROR   \]|.*\w+Sanitizer:)", output, re.MULTILINE)
+    lines = output[error.start():].splitlines()[:EXCERPT_LINES] if error else output.splitlines()[-EXCERPT_LINES:]
+    return [line[:EXCERPT_WIDTH] for line in lines]
 
 
 def results_of(path: Path) -> list[Result]:
@@ -28,7 +38,8 @@ def results_of(path: Path) -> list[Result]:
     # A test may print bytes that XML does not allow.
     text = re.sub(r"[\x00-\x08\x0b\x0c\x0e-\x1f]", "", path.read_text(errors="replace"))
     for case in ElementTree.fromstring(text).iter("testcase"):
-        reasons = re.findall(r"\bSKIP: (.*)", case.findtext("system-out") or "")
+        output = case.findtext("system-out") or ""
+        reasons = re.findall(r"\bSKIP: (.*)", output)
         outcome = "passed" if case.get("status") == "run" else "failed"
         # ctest also writes <skipped> for a missing program or a failed fixture, which are failures.
         skipped = case.find("skipped")
@@ -36,7 +47,7 @@ def results_of(path: Path) -> list[Result]:
             outcome = "skipped"
             reasons = reasons or ["the test gave no reason"]
         results.append(Result(path.parent.name, case.attrib["name"], outcome, list(dict.fromkeys(reasons)),
-                              float(case.get("time", 0))))
+                              float(case.get("time", 0)), output))
     return results
 
 
@@ -55,7 +66,7 @@ def main() -> int:
     is_ok = True
     for result in results:
         if result.outcome == "failed":
-            print(f"FAILED: {result.name} ({result.build})")
+            print(f"FAILED: {result.name} ({result.build})", *excerpt_of(result.output), sep="\n    ")
             is_ok = False
     skipping = [result for result in results if result.skip_reasons]
     print("Skipped:" if skipping else "No test was skipped.")
