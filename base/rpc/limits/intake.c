@@ -26,6 +26,7 @@ METRIC(rpc_requests_dropped_count, COUNTER,
 
 enum {
     SOCKETS_MAX = 65536,
+    EXPIRED_WAITS_MAX = 1024,
     STEP_BYTES = 64 * 1024, /* the precision of the estimate */
     /* Shorter reads are ignored, so that the pings of an idle connection do not add up. */
     READ_BYTES_MIN = 256,
@@ -83,6 +84,13 @@ static struct early_read {
     int64_t bytes;
 } early_reads[SOCKETS_MAX];
 
+/* Connections whose upload has recently waited in vain, by the hash of their peer. The uploads behind
+ * it have waited as well, although the server has not seen them yet, so they do not wait again. */
+static struct expired_wait {
+    uint64_t hash;
+    uint64_t until_ns;
+} expired_waits[EXPIRED_WAITS_MAX];
+
 /* ---- estimating ---- */
 
 static uint64_t hash_of(const char *peer)
@@ -112,14 +120,23 @@ static bool is_full(struct rpc__intake *intake)
 static void track_upload_locked(struct rpc__sender *sender)
 {
     bool is_upload = sender->call_count > 0 && sender->bytes > STEP_BYTES;
-    if (is_upload && sender->upload.next == NULL) {
+    if (is_upload == (sender->upload.next != NULL)) {
+        return;
+    }
+    uint64_t now_ns = clock_now_ns(clock_system());
+    struct expired_wait *expired = &expired_waits[(sender->hash >> 2) % EXPIRED_WAITS_MAX];
+    if (is_upload) {
+        bool has_waited = expired->hash == sender->hash && now_ns < expired->until_ns;
         bool is_service =
             RPC_CONTAINER_OF(sender->calls.next, struct rpc__receiver, link)->is_service;
         sender->wait_until_ns =
-            clock_now_ns(clock_system()) + (is_service ? SERVICE_WAIT_MAX_NS : WAIT_MAX_NS);
+            has_waited ? 0 : now_ns + (is_service ? SERVICE_WAIT_MAX_NS : WAIT_MAX_NS);
         rpc__list_add(&sender->intake->uploads, &sender->upload);
         sender->intake->upload_count++;
-    } else if (!is_upload && sender->upload.next != NULL) {
+    } else {
+        if (sender->wait_until_ns != 0 && now_ns > sender->wait_until_ns) {
+            *expired = (struct expired_wait){sender->hash, now_ns + WAIT_MAX_NS};
+        }
         rpc__list_remove(&sender->upload);
         sender->intake->upload_count--;
     }
