@@ -13,7 +13,7 @@ struct balance {
     uint64_t overdraft; /* the part of `amount` that the budget's total omits */
 };
 
-enum excess { EXCESS_REFUSED, EXCESS_FORCED, EXCESS_OVERDRAWN };
+enum excess { EXCESS_REFUSED, EXCESS_BORROWED, EXCESS_FORCED, EXCESS_OVERDRAWN };
 
 /* FNV-1a. The two lowest bits keep the kinds apart, so no address can share a user's account. */
 static uint64_t account_of(struct bytes name, uint64_t kind)
@@ -149,6 +149,23 @@ static void book(const struct charge *charge, struct balance *balance, uint64_t 
     }
 }
 
+static bool take_loan(struct budget *budget, uint64_t account, uint64_t growth)
+{
+    const struct balance *balance = find_balance(budget, account);
+    const struct balance *last = find_balance(budget, budget->borrower);
+    const struct balance own = balance != NULL ? *balance : (struct balance){0};
+    bool is_light = growth <= budget->limit / 2 && own.amount <= budget->limit / 2 - growth;
+    /* A borrower that has become heavy owes its overdraft for replies, which have their own limit. */
+    bool is_taken =
+        last != NULL && last != balance && last->overdraft > 0 && last->amount <= budget->limit / 2;
+    if (!is_light || is_taken ||
+        own.overdraft + growth > available(budget, balance) + BUDGET_LOAN_BYTES) {
+        return false;
+    }
+    budget->borrower = account;
+    return true;
+}
+
 static bool resize(struct charge *charge, uint64_t amount, enum excess excess)
 {
     bool fits = true;
@@ -157,6 +174,11 @@ static bool resize(struct charge *charge, uint64_t amount, enum excess excess)
         pthread_mutex_lock(&budget->mutex);
         struct balance *balance = find_balance(budget, charge->account);
         uint64_t growth = amount - min_of(amount, charge->amount);
+        if (excess == EXCESS_BORROWED) {
+            bool borrows =
+                growth > available(budget, balance) && take_loan(budget, charge->account, growth);
+            excess = borrows ? EXCESS_OVERDRAWN : EXCESS_REFUSED;
+        }
         fits = excess != EXCESS_REFUSED || growth <= available(budget, balance);
         if (fits) {
             book(charge, balance, amount, excess == EXCESS_OVERDRAWN ? growth : 0);
@@ -180,6 +202,11 @@ void charge_force(struct charge *charge, uint64_t amount)
 void charge_overdraw(struct charge *charge, uint64_t amount)
 {
     (void)resize(charge, amount, EXCESS_OVERDRAWN);
+}
+
+bool charge_request(struct charge *charge, uint64_t amount)
+{
+    return resize(charge, amount, EXCESS_BORROWED);
 }
 
 void charge_release(struct charge *charge)

@@ -21,12 +21,14 @@ uint64_t account_of_address(struct bytes address);
 bool account_is_user(uint64_t account);
 
 #define BUDGET_UNLIMITED (UINT64_C(1) << 56)
+enum { BUDGET_LOAN_BYTES = 20 << 20 }; /* the largest value and a copy of it fit */
 
 /* The fields are private. Without charges, a budget holds no memory. */
 struct budget {
     pthread_mutex_t mutex;
     uint64_t limit;
     uint64_t total;
+    uint64_t borrower; /* the last account that got a loan */
     struct hash_table balances;
 };
 #define BUDGET_INITIALIZER(amount)                                                                 \
@@ -62,6 +64,9 @@ void charge_force(struct charge *charge, uint64_t amount);
 /* As charge_force, but the part that does not fit is an *overdraft*. It counts only against its own
  * account, so the others keep their reserve. The caller must limit it. */
 void charge_overdraw(struct charge *charge, uint64_t amount);
+/* As charge_set, for the memory of a short-lived request, which may be larger than the reserve. If
+ * others have filled the budget, one light account at a time may overdraw it by BUDGET_LOAN_BYTES. */
+bool charge_request(struct charge *charge, uint64_t amount) MUST_USE;
 /* Also safe on a zeroed charge. */
 void charge_release(struct charge *charge);
 

@@ -352,7 +352,7 @@ static const char *call_admit(struct rpc_call *call)
     size_t request_bytes = grpc_byte_buffer_length(call->request);
     call->fixed_bytes = rpc__call_bytes(&call->initial, call->caller);
     call->memory = (struct charge){.budget = budget_client_memory(), .account = call->account};
-    bool fits = charge_set(&call->memory, call->fixed_bytes + request_bytes);
+    bool fits = charge_request(&call->memory, call->fixed_bytes + request_bytes);
     if (!fits && request_bytes <= SMALL_REQUEST_BYTES) {
         call->memory.budget = &server->spare;
         fits = charge_set(&call->memory, call->fixed_bytes + request_bytes);

@@ -160,7 +160,8 @@ static void deliver(const struct api_handler *handler, struct rpc_call *call, in
 /* False: there is more. */
 static bool inflate_slice(struct job *job)
 {
-    bool fits = api_charge_set(&job->memory, INFLATE_STATE_BYTES + job->output.size + SLICE_BYTES);
+    bool fits =
+        api_charge_request(&job->memory, INFLATE_STATE_BYTES + job->output.size + SLICE_BYTES);
     int state = fits ? Z_OK : Z_MEM_ERROR;
     for (int i = 0; i < SLICE_BYTES / STEP_BYTES && state == Z_OK; i++) {
         state = inflate_step(&job->stream, blob_view(job->request), &job->output);

@@ -22,13 +22,22 @@ struct charge api_charge(struct budget *budget, uint64_t account)
                                account != ACCOUNT_CLUSTER ? account : account_of_user(BYTES_EMPTY)};
 }
 
-bool api_charge_set(struct charge *charge, uint64_t amount)
+static bool count_refusal(bool fits)
 {
-    bool fits = charge_set(charge, amount);
     if (!fits) {
         metric_add(&api_overload_count, 1);
     }
     return fits;
+}
+
+bool api_charge_set(struct charge *charge, uint64_t amount)
+{
+    return count_refusal(charge_set(charge, amount));
+}
+
+bool api_charge_request(struct charge *charge, uint64_t amount)
+{
+    return count_refusal(charge_request(charge, amount));
 }
 
 static uint64_t headroom_bytes(uint64_t limit, enum api_headroom headroom)

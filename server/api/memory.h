@@ -10,8 +10,9 @@
 
 /* An empty charge. The cluster does not call this service, so a server's certificate has limits too. */
 struct charge api_charge(struct budget *budget, uint64_t account);
-/* As charge_set, and counts a refusal in the metrics. */
+/* As charge_set and charge_request, and they count a refusal in the metrics. */
 bool api_charge_set(struct charge *charge, uint64_t amount) MUST_USE;
+bool api_charge_request(struct charge *charge, uint64_t amount) MUST_USE;
 
 /* Streams hold memory for long, so the heaviest account must leave a part of the budget available. */
 enum api_headroom {

@@ -304,7 +304,7 @@ static void handle_fill(void *context, struct rpc_call *call, struct bytes reque
     fill->memory = charge_for_memory(rpc_call_account(call));
     fill->slots = charge_for_slots(&service->fill_slots, fill->memory.account);
     bool too_many =
-        !charge_set(&fill->slots, CALL_SLOTS) || !charge_set(&fill->memory, request.size);
+        !charge_set(&fill->slots, CALL_SLOTS) || !charge_request(&fill->memory, request.size);
     const char *why = NULL;
     int error = msg_fill_request_decode(request, &fill->request);
     error = error != 0 ? error : service__check_cluster(service, fill->request.header.cluster_id);

@@ -583,7 +583,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
     if (request.alone) {
         rpc_stream_rest(handle); /* until the answer leaves */
     }
-    if (is_free || charge_set(&call->memory, BLOCK_OVERHEAD_BYTES + message.size)) {
+    if (is_free || charge_request(&call->memory, BLOCK_OVERHEAD_BYTES + message.size)) {
         call_start(call, &request);
     } else {
         call->refusal_text = CLIENT_MEMORY_FULL_TEXT;

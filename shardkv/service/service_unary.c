@@ -284,7 +284,7 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     }
     size_t bytes = op->key.size + op->value.size;
     asked->memory = charge_for_memory(rpc_call_account(asked->call));
-    if (bytes > UNCHARGED_BYTES_MAX && !charge_set(&asked->memory, bytes)) {
+    if (bytes > UNCHARGED_BYTES_MAX && !charge_request(&asked->memory, bytes)) {
         refuse(asked, ERR_BUSY, CLIENT_MEMORY_FULL_TEXT);
         return;
     }

@@ -351,7 +351,7 @@ static int admit(struct snapshot_call *call, const char **text)
         charge_force(&call->memory, bytes); /* the later steps release what a snapshot holds */
         return 0;
     }
-    if (!charge_set(&call->memory, bytes)) {
+    if (!charge_request(&call->memory, bytes)) {
         *text = CLIENT_MEMORY_FULL_TEXT;
         return ERR_BUSY;
     }

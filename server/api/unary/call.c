@@ -23,7 +23,7 @@ void *api_call_open(struct api_unary *unary, struct rpc_call *rpc, struct blob *
     struct api_client *client = NULL;
     if (!api_charge_set(&slot, 1)) {
         api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, NULL);
-    } else if (!api_charge_set(&memory, bytes)) {
+    } else if (!api_charge_request(&memory, bytes)) {
         api_call_fail(rpc, SKV_BUSY, SKV_NOT_DONE, API_MEMORY_TEXT);
     } else if (atomic_load(&unary->stopping)) {
         api_call_fail(rpc, SKV_SHUTDOWN, SKV_NOT_DONE, NULL);
@@ -75,7 +75,7 @@ bool api_call_reserve(struct api_call *call, size_t bytes)
 {
     /* Several threads may add to a call, so it keeps only the sum of their charges. */
     struct charge more = api_charge(budget_client_memory(), call->slot.account);
-    if (!api_charge_set(&more, bytes)) {
+    if (!api_charge_request(&more, bytes)) {
         return false;
     }
     atomic_fetch_add(&call->reserved_bytes, bytes);

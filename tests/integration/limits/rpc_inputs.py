@@ -117,6 +117,8 @@ def requests(path):
     large = [varint(1000 << 3 | 2) + sized(bytes(20 * MIB - 16))]
     if "json" in method.input_type.fields_by_name:
         large.append(request(json=b'{"a":[' + b"{}," * MIB + b"{}]}").SerializeToString())
+    if method.name == "Grants":
+        large.append(request(names=range(16), note=bytes(16384)).SerializeToString())
     return [small.SerializeToString(), *large]
 
 
@@ -126,7 +128,7 @@ def calls(address, credentials, path, request, count):
     over = threading.Event()
 
     def send():
-        yield request
+        yield from [request] * (1000 if path.endswith("Grants") and 0 < len(request) < MIB else 1)  # each passes a note on
         if path.endswith(("Kv/Watch", "Kv/Batch", "Controller/Watch", "Messages", "Info")):
             over.wait()
 
@@ -147,3 +149,4 @@ def flood(address, credentials, path, request, change):
         if has_inputs(path) and path.endswith("/Watch"):
             change()
             time.sleep(3)
+            change()  # now the watches hold all the memory that they can get

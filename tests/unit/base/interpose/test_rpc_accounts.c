@@ -252,6 +252,7 @@ static void test_reply_over_the_budget_leaves_the_reserve(void **state)
     assert_int_equal(send_zeroes(fixture.last_stream, 1), 0); /* pauses the client */
     assert_int_equal(send_zeroes(fixture.last_stream, 16 * MIB), 0);
     assert_int_equal(echo(LIGHT, MIB), 0);
+    assert_int_equal(echo(LIGHT, 8 * MIB), 0); /* more than the reserve */
     charge_release(&handler);
     assert_true(budget_total(budget_client_memory()) >= 16 * MIB);
 }

@@ -55,12 +55,37 @@ static void test_budget_overdrawn_admits_reductions_and_the_cluster(void **state
     assert_int_equal(budget_total(&budget), 0);
 }
 
+static void test_budget_lends_to_one_light_account_at_a_time(void **state)
+{
+    (void)state;
+    const uint64_t mib = 1 << 20;
+    struct budget budget = BUDGET_INITIALIZER(64 * mib);
+    struct charge heavy = {.budget = &budget, .account = 1};
+    struct charge first = {.budget = &budget, .account = 2};
+    struct charge second = {.budget = &budget, .account = 3};
+    assert_true(charge_set(&heavy, 64 * mib));
+    assert_false(charge_request(&heavy, 65 * mib));
+    assert_false(charge_set(&first, 8 * mib));
+    assert_true(charge_request(&first, 8 * mib));
+    assert_true(charge_request(&first, 25 * mib));
+    assert_false(charge_request(&first, 30 * mib));
+    assert_false(charge_request(&first, UINT64_MAX));
+    assert_false(charge_request(&second, 8 * mib));
+    assert_true(charge_request(&second, mib / 2));
+    charge_release(&first);
+    assert_true(charge_request(&second, 8 * mib));
+    charge_release(&second);
+    charge_release(&heavy);
+    assert_int_equal(budget_total(&budget), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_budget_one_account_gets_exactly_the_limit),
         cmocka_unit_test(test_budget_heavy_accounts_leave_a_reserve),
         cmocka_unit_test(test_budget_overdrawn_admits_reductions_and_the_cluster),
+        cmocka_unit_test(test_budget_lends_to_one_light_account_at_a_time),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
