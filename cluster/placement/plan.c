@@ -360,8 +360,12 @@ void plan_round(struct topology *topology, const struct cluster_view *view, stru
     count_load(&round);
     plan__retire_groups(&round);
     plan__repair(&round);
-    if (!round.is_repairing && !round.holds_repairs && !round.has_foreign_data) {
+    bool may_grow = !round.holds_repairs && !round.has_foreign_data;
+    bool may_balance = may_grow && !round.is_repairing;
+    if (may_grow) {
         plan__create_groups(&round);
+    }
+    if (may_balance) {
         plan__spread_zones(&round);
         plan__balance_replicas(&round);
     }

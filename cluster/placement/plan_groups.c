@@ -157,7 +157,8 @@ void plan__create_groups(struct round *round)
         count += stays(group) || group->is_creating;
     }
     uint32_t wanted = groups_wanted(round, false);
-    if (count >= wanted || !nodes_have_arrived(round, count == 0)) {
+    /* Missing nodes are reported even during a repair, because the operator must start them. */
+    if (count >= wanted || !nodes_have_arrived(round, count == 0) || round->is_repairing) {
         return;
     }
     while (count < wanted && plan__may_start_job(round) && create_group(round)) {

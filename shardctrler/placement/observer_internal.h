@@ -32,7 +32,7 @@ struct watched_group {
     uint64_t led_ns;           /* when it last had one, or was first watched */
     uint64_t term;             /* the highest one of a leader, */
     uint64_t term_instance_id; /* in this instance */
-    /* A replica has caught up if it has applied the commit index of about a second ago. */
+    /* A replica has caught up if it has applied the commit index of a poll at least a second older. */
     uint64_t goal_index;
     uint64_t next_goal_index;
     uint64_t goal_ns;

@@ -27,6 +27,7 @@ void observer__take_status(struct watched_group *group, struct watched_replica *
 void observer__choose_leader(struct watched_group *group, uint64_t now_ns)
 {
     const struct msg_status_response *leader = NULL;
+    uint64_t polled_ns = 0;
     for (size_t i = 0; i < group->replicas.count; i++) {
         const struct watched_replica *replica = &group->replicas.items[i];
         const struct msg_status_response *status = replica->status;
@@ -34,6 +35,7 @@ void observer__choose_leader(struct watched_group *group, uint64_t now_ns)
             strcmp(status->role, "leader") == 0 &&
             (status->term >= group->term || status->foundation != group->term_instance_id)) {
             leader = status;
+            polled_ns = replica->status_ns;
             group->term = status->term;
             group->term_instance_id = status->foundation;
         }
@@ -43,10 +45,11 @@ void observer__choose_leader(struct watched_group *group, uint64_t now_ns)
         return;
     }
     group->led_ns = now_ns;
-    if (now_ns - group->goal_ns >= GOAL_NS) {
+    /* Under load, no follower has applied the commit index of the same poll. */
+    if (polled_ns >= group->goal_ns + GOAL_NS) {
         group->goal_index = group->goal_ns != 0 ? group->next_goal_index : leader->commit;
         group->next_goal_index = leader->commit;
-        group->goal_ns = now_ns;
+        group->goal_ns = polled_ns;
     }
 }
 

@@ -100,7 +100,8 @@ static void tally_member(struct report *report, const struct group_view *group,
     }
     const char *problem = NULL;
     if (group->leader_id == 0) {
-        problem = "has no leader";
+        /* An election is brief, so it must not hide a lasting reason. */
+        problem = totals->stop_blocker[0] == '\0' ? "has no leader" : NULL;
     } else if (member->is_member && !member->is_learner && others * 2 <= quorum.voters) {
         problem = "would lose its quorum";
     } else if (member->id == group->leader_id && totals->stop_blocker[0] == '\0') {

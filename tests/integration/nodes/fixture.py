@@ -44,6 +44,12 @@ class NodesTest(unittest.TestCase):
                      f"{name} stores only {assigned}")
         return report
 
+    def assert_balanced(self, cluster: Nodes, up: int) -> None:
+        """Leaders may move after the cluster has settled, because a node gets none for a while after a slow sync."""
+        report = self.assert_placed(cluster, copies=3, up=up)
+        self.assertEqual([(node["mode"], node["replicas"]) for node in report["nodes"]], [("active", 3)] * up)
+        wait_for(lambda: [node["leaders"] for node in cluster.report()["nodes"]] == [1] * up, "each node leads one group")
+
     def assert_reverted_node_stops(self, cluster: Nodes, snapshot: Path) -> None:
         """Reverts the first of three machines to a snapshot from when it was alone."""
         first, others = cluster[1], f"{cluster[2].address},{cluster[3].address}"

@@ -14,7 +14,7 @@ from fixture import NodesTest, main
 
 # isort: split
 from key_value_api import OPTIONS
-from nodes import is_alive, wait_for
+from nodes import TIMEOUT, is_alive, wait_for
 
 
 class Lifecycle(NodesTest):
@@ -45,15 +45,13 @@ class Lifecycle(NodesTest):
                 token = cluster.ctl("node", "token")
                 for number in (4, 5):
                     cluster[number].start(f"--join={cluster[2].host}", f"--token={token}")
-                report = self.assert_placed(cluster, copies=3, up=5)
-                self.assertEqual([(node["replicas"], node["leaders"]) for node in report["nodes"]], [(3, 1)] * 5)
-                self.assertEqual(sorted(group["shards"] for group in report["groups"]), [0, 12, 13, 13, 13, 13])
+                self.assert_balanced(cluster, up=5)
+                self.assertEqual(sorted(group["shards"] for group in cluster.report()["groups"]), [0, 12, 13, 13, 13, 13])
                 self.assertIn("switch the machine off", cluster.ctl("node", "remove", cluster[1].host, cluster[2].address))
                 for number in (1, 2):
                     self.assertEqual(cluster[number].stored(), [])
                     cluster[number].kill()
-                report = self.assert_placed(cluster, copies=3, up=3)
-                self.assertEqual([(node["replicas"], node["leaders"]) for node in report["nodes"]], [(3, 1)] * 3)
+                self.assert_balanced(cluster, up=3)
             self.assert_rows(cluster, cluster[5].address)
             self.assertEqual([job["kind"] for job in cluster.history()].count("retire"), 2)
             self.assertNotIn("adoption", [job["reason"] for job in cluster.history()])
@@ -107,7 +105,7 @@ class Lifecycle(NodesTest):
                 self.assertIn("safe to restart", cluster.ctl("node", "drain", machine.host))
                 self.assertEqual(cluster.node(machine)["leaders"], 0)
                 self.assertNotEqual(cluster.holders(0)[0], machine)
-                self.assert_fails(cluster.run("node", "drain", other.host, "--wait-timeout=1s"), 7, "lose its quorum")
+                self.assert_fails(cluster.run(TIMEOUT, "node", "drain", other.host, "--wait-timeout=1s"), 7, "lose its quorum")
                 cluster.ctl("node", "activate", other.host)
                 children = machine.replicas().values()
                 self.assertEqual(machine.stop(), 0)
@@ -121,8 +119,7 @@ class Lifecycle(NodesTest):
                 wait_for(is_degraded, "the cluster is degraded because of the node")
                 machine.start()
                 wait_for(lambda: cluster.run("health", machine.address).returncode == 0, "the node is healthy")
-                report = self.assert_placed(cluster, copies=3, up=3)
-                self.assertEqual([(node["mode"], node["leaders"]) for node in report["nodes"]], [("active", 1)] * 3)
+                self.assert_balanced(cluster, up=3)
             copies = [job for job in cluster.history() if job["kind"] == "replace"]
             self.assertEqual(copies, [])
             # A node that dies alone takes its replicas with it, and the whole cluster survives a power failure.
@@ -143,9 +140,9 @@ class Lifecycle(NodesTest):
             cluster[1].start()
             wait_for(lambda: cluster[1].logged("node.waits"), "the node waits")
             self.assert_fails(cluster.run(*init, f"--join={cluster.join}", "--timeout=2s"), 3, "majority", "Repeat")
-            cluster[2].start()
             self.assert_fails(cluster.run("init", "--token=" + "x" * 32, f"--join={cluster.join}"), 1, "token differs")
             self.assertEqual(cluster[1].stored(), [])
+            cluster[2].start()  # this may complete the init that timed out
             # Two nodes may bootstrap, but no write is accepted with fewer copies than expected.
             self.assert_fails(cluster.run(*init, f"--join={cluster.join}", "--wait-timeout=3s"), 7, "of the 3 nodes")
             self.assertTrue(cluster.ctl("status").startswith("unavailable: "))

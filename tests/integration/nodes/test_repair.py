@@ -35,9 +35,8 @@ class Repair(NodesTest):
                 self.assertIn(f"note: node {victim.address} is dead", cluster.ctl("status"))
                 cluster.ctl("health")
                 victim.start()
-                report = self.assert_placed(cluster, copies=3, up=5)
+                self.assert_balanced(cluster, up=5)
                 self.assertFalse(set(before) & set(victim.stored()))
-                self.assertEqual([(node["replicas"], node["leaders"]) for node in report["nodes"]], [(3, 1)] * 5)
             self.assert_rows(cluster)
 
     def test_FailoverInEachStep(self):

@@ -21,6 +21,7 @@ from machine_faults import MachineFaults
 
 SOURCE = Path(__file__).resolve().parents[3]
 T = TypeVar("T")
+TIMEOUT = "--timeout=30s"  # for calls that need the controllers, which have no leader while the shared disk stalls
 
 
 def wait_for(condition: Callable[[], T], what: str, seconds: float = 90) -> T:
@@ -169,7 +170,7 @@ class Nodes:
                               capture_output=True, text=True, timeout=600, check=False, **options)
 
     def ctl(self, *arguments: str) -> str:
-        done = self.run("--timeout=30s", *arguments)
+        done = self.run(TIMEOUT, *arguments)
         assert done.returncode == 0, f"shardctl {' '.join(arguments)}: {done.returncode}: {done.stderr}"
         return done.stdout.strip()
 
