@@ -45,11 +45,21 @@ void client_shard_groups(struct skv_client *client, uint64_t *group_ids, uint32_
     pthread_mutex_unlock(&client->mutex);
 }
 
-uint64_t client_throttled_count(struct skv_client *client)
+static struct router_stats stats_of(struct skv_client *client)
 {
     struct router_stats stats;
     pthread_mutex_lock(&client->mutex);
     router_stats(client->router, &stats);
     pthread_mutex_unlock(&client->mutex);
-    return stats.throttled;
+    return stats;
+}
+
+uint64_t client_throttled_count(struct skv_client *client)
+{
+    return stats_of(client).throttled;
+}
+
+uint64_t client_no_space_count(struct skv_client *client)
+{
+    return stats_of(client).no_space;
 }

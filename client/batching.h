@@ -27,5 +27,7 @@ uint32_t client_shard_count(struct skv_client *client);
 void client_shard_groups(struct skv_client *client, uint64_t *group_ids, uint32_t count);
 /* How often a rate limit has delayed a command of this client. */
 uint64_t client_throttled_count(struct skv_client *client);
+/* How often a full disk or quota has delayed or failed one. */
+uint64_t client_no_space_count(struct skv_client *client);
 
 #endif

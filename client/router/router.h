@@ -187,6 +187,7 @@ struct router_stats {
     uint64_t retries;       /* commands sent again */
     uint64_t reroutes;      /* ... to another group or leader, told by a server */
     uint64_t throttled;     /* refusals by a rate limit */
+    uint64_t no_space;      /* refusals by a full disk or quota */
     uint64_t config_number; /* newest config known in full */
     uint32_t outstanding;
 };

@@ -211,6 +211,7 @@ static void batch_refused(struct router *router, struct batch *batch, int error,
         break;
     case ERR_BUSY:
     case ERR_NO_SPACE:
+        router->stats.no_space += error == ERR_NO_SPACE;
         if (group->leader_epoch == epoch && !group->resting) {
             router__group_rest(router, group, now_ns);
         }
@@ -342,6 +343,7 @@ static void settle_one(struct router *router, struct settlement *settlement,
         settle_busy(router, settlement, command, result);
         break;
     case ERR_NO_SPACE:
+        router->stats.no_space++;
         if (result->version == RESULT_QUOTA_FULL) {
             command->version = RESULT_QUOTA_FULL; /* distinguishes it from a missing permission */
             router__end(router, command,

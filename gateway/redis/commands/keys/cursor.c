@@ -1,6 +1,7 @@
 #include "gateway/redis/commands/keys/cursor.h"
 
 #include "base/rng.h"
+#include "client/batching.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
@@ -18,7 +19,7 @@
 enum {
     CURSOR_TTL_MS = 60 * 60 * 1000,
     REUSE_MS = 60 * 1000,
-    WRITE_WAIT_MS = 500,
+    SPACE_CHECK_MS = 500,
     WRITE_BYTES = 32 * 1024, /* its fiber, and the copies in the library */
     LOCAL_CURSORS_MAX = 8192,
     ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + 48,
@@ -133,6 +134,18 @@ static bool is_being_written(uint64_t id)
     return cursor != NULL && cursor->store != NULL;
 }
 
+/* The client's next call may reach another gateway, so the row must precede the reply, also during a
+ * failover. But a read must not wait for disk space. */
+static void await_row(struct skv_client *client, uint64_t id)
+{
+    uint64_t refusal_count = client_no_space_count(client);
+    do {
+        uint64_t deadline_ms = loop_monotonic_ms() + SPACE_CHECK_MS;
+        while (is_being_written(id) && wait_queue_wait(&write_waiters, deadline_ms)) {
+        }
+    } while (is_being_written(id) && client_no_space_count(client) == refusal_count);
+}
+
 uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing)
 {
     uint64_t account = store_account(tx_store(tx));
@@ -154,12 +167,9 @@ uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing)
                               .share = {.budget = &local, .account = account},
                               .memory = memory};
     cursor->position = bytes_of(memcpy(cursor + 1, position.data, position.size), position.size);
-    /* The client's next call may reach another gateway, so the row should precede the reply. */
-    uint64_t deadline_ms = cursor->created_ms + WRITE_WAIT_MS;
     TAILQ_INSERT_HEAD(&cursors, cursor, link);
     fiber_start_for(account, write_row, cursor);
-    while (is_being_written(id) && wait_queue_wait(&write_waiters, deadline_ms)) {
-    }
+    await_row(store_client(tx_store(tx)), id);
     return id;
 }
 

@@ -4,7 +4,7 @@
  *   PREFIX "cursor:" DB ":" CURSOR    the Redis key at which the scan continues
  *
  * The gateway also keeps a limited number of positions in memory, preferably those without a row. So
- * SCAN ignores a refused write, and lets a slow one finish in the background. */
+ * SCAN ignores a refused write, and does not wait for one that needs disk space. */
 #ifndef REDIS_COMMANDS_KEYS_CURSOR_H
 #define REDIS_COMMANDS_KEYS_CURSOR_H
 

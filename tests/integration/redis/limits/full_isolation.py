@@ -7,7 +7,8 @@ import unittest
 from pathlib import Path
 
 import test_security as secured
-from cluster import wait_until
+from cluster import Cluster, wait_until
+from machine_faults import MachineFaults
 from redis_gateway import BIN_DIR, Gateway, encode
 from server_checks import client_list
 from two_groups import TwoGroups
@@ -201,6 +202,24 @@ class Outage(secured.SecurityTest):
         self.assert_error(spanning.read(), "^TRYAGAIN")
         self.assert_error(mixed.read(), "^TRYAGAIN")
         self.assertEqual(mixed.read(), 1)
+
+
+class SlowElections(Cluster):
+    def start_replica(self, number):
+        super().start_replica(number, "--election-timeout=2s")
+
+
+class SlowDisks(unittest.TestCase):
+    def test_scan_replies_once_other_gateways_know_its_cursor(self):
+        cluster = SlowElections(BIN_DIR)
+        faults = MachineFaults(Path(BIN_DIR).resolve().parent, Path(cluster.work) / "faults")
+        cluster.environment |= faults.environment
+        self.enterContext(cluster)
+        first, second = (self.enterContext(self.enterContext(Gateway(cluster)).client()) for _ in range(2))
+        first.pipeline([("SET", f"key{number}", 1) for number in range(300)])
+        faults.set(sync_delay_ms=900)
+        cursor, keys = first("SCAN", 0)
+        self.assertEqual(len(keys + second("SCAN", cursor)[1]), 300)
 
 
 if __name__ == "__main__":
