@@ -280,6 +280,9 @@ void batch_run(void *context)
         state->reply.overflow = NULL;
         state->reply.grows = NULL;
         state->is_split = result.code == STORE_KEY_LOCKED;
+        if (state->is_split) {
+            wait_lines_bypass(state);
+        }
         if (runs_again || state->is_split) {
             buf_clear(&state->reply.buf);
             session__complete(state, 0);

@@ -223,6 +223,8 @@ void block_clear(struct session_state *state);
 /* For a new interest. False: the session must read the key again, because it may have missed a change. */
 bool wait_line_join(struct interest *interest);
 void wait_line_leave(struct interest *interest);
+/* The session's turn was split. If it is blocked, this wakes the clients that it has replaced. */
+void wait_lines_bypass(const struct session_state *state);
 void wait_lines_notify(const struct interesting_key *key, const struct object *object);
 
 /* ---- popped.c ---- */

@@ -5,7 +5,9 @@
  * so its whole line wakes.
  *
  * Invariant: if a pop could succeed, the first client of its line is awake, or an event of the line's
- * watch is due. So a client that leaves while it is awake wakes the next one. */
+ * watch is due. So a client that leaves while it is awake wakes the next one.
+ *
+ * A client whose turn was split may wait for a lock on another key, so it replaces no other. */
 #include "gateway/redis/dispatch/internal.h"
 
 #include "gateway/redis/storage/layout.h"
@@ -31,13 +33,18 @@ static bool pops(const struct wait_line *line)
     return (line->command->flags & COMMAND_WRITE) != 0;
 }
 
+static bool is_stuck(const struct interest *waiter)
+{
+    return waiter->owner->state != NULL && waiter->owner->state->is_split;
+}
+
 static void collect(const struct wait_line *line, uint64_t element_count, struct waiters *out)
 {
     for (const struct interest *waiter = TAILQ_FIRST(&line->waiters);
          waiter != NULL && element_count > 0; waiter = TAILQ_NEXT(waiter, link)) {
         if (waiter->owner->state != NULL) {
             ARRAY_PUSH(&out->states, waiter->owner->state);
-            element_count -= pops(line);
+            element_count -= pops(line) && !is_stuck(waiter);
         }
     }
 }
@@ -139,7 +146,8 @@ bool wait_line_join(struct interest *interest)
 {
     struct wait_line *line = line_of(interest->key, interest->owner->state);
     const struct interest *last = TAILQ_LAST(&line->waiters, interest_list);
-    bool is_covered = !line->is_open || (pops(line) && last != NULL && last->owner->state != NULL);
+    bool is_covered = !line->is_open ||
+                      (pops(line) && last != NULL && last->owner->state != NULL && !is_stuck(last));
     TAILQ_REMOVE(&interest->key->interests, interest, link);
     TAILQ_INSERT_TAIL(&line->waiters, interest, link);
     interest->line = line;
@@ -147,8 +155,16 @@ bool wait_line_join(struct interest *interest)
     return is_covered;
 }
 
-static void pass_on(struct interest_owner *next)
+static void wake_first(const struct wait_line *line)
 {
+    const struct interest *waiter = pops(line) ? TAILQ_FIRST(&line->waiters) : NULL;
+    for (; waiter != NULL && is_stuck(waiter); waiter = TAILQ_NEXT(waiter, link)) {
+        waiter->owner->state->block.woken = true;
+    }
+    if (waiter == NULL) {
+        return;
+    }
+    struct interest_owner *next = waiter->owner;
     if (next->state == NULL) {
         next->was_awake = true; /* it is being removed, and then wakes its own successor */
         return;
@@ -169,7 +185,14 @@ void wait_line_leave(struct interest *interest)
         row_watch_remove(line->listener);
         LIST_REMOVE(line, link);
         free(line);
-    } else if (interest->owner->was_awake && pops(line)) {
-        pass_on(TAILQ_FIRST(&line->waiters)->owner);
+    } else if (interest->owner->was_awake) {
+        wake_first(line);
+    }
+}
+
+void wait_lines_bypass(const struct session_state *state)
+{
+    for (const struct interest *at = state->block.interests; at != NULL; at = at->next) {
+        wake_first(at->line);
     }
 }

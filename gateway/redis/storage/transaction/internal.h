@@ -112,7 +112,7 @@ struct tx {
     size_t memory_bytes;
     size_t loaded_bytes; /* the part of it that holds fetched heads */
     size_t unused_bytes; /* the part that was read ahead, and has not been used */
-    bool read_ahead_failed;
+    uint32_t read_ahead_lost_ms;
     size_t charged_bytes;
     struct charge charge; /* at least the sum of memory_bytes and charged_bytes */
     bool overdraws;

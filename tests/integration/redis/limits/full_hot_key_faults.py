@@ -130,12 +130,37 @@ class HotKeyFaults(HotQueueTest):
 
 
 class LockedKey(unittest.TestCase):
-    def test_only_the_clients_that_need_the_key_wait(self):
+    def start(self):
         cluster = self.enterContext(TwoGroups())
         for number in (1, 2):  # the tag 'session' is in shard 1, and 'cart' in shard 2
             if int(json.loads(cluster.must("query", "--json"))["owners"][number]) != number:
                 cluster.migrate(number)
-        server, hasty = (self.enterContext(Gateway(cluster, f"--timeout={timeout}")) for timeout in ("5m", "1s"))
+        return cluster, *(self.enterContext(Gateway(cluster, f"--timeout={timeout}")) for timeout in ("5m", "1s"))
+
+    def test_keys_that_a_pop_or_script_does_not_need_do_not_stop_it(self):
+        cluster, server, hasty = self.start()
+        owner, first, second, third = (self.enterContext(server.client(timeout=20)) for _ in range(4))
+        probe = self.enterContext(hasty.client())
+        queue, locked = "{session}queue", "{session}locked"
+        lock = ("MSET", locked, 1, "{cart}coordinator", 1)
+        self.assertEqual([owner(*lock), owner("DEL", locked), owner("SET", "{session}20", 1)], ["OK", 1, "OK"])
+        for count, (client, keys) in enumerate(((first, (locked, queue)), (second, (queue,))), 1):
+            client.send("BLPOP", *keys, 0)
+            wait_until(lambda count=count: b"blocked_clients:%d" % count in third("INFO", "clients"), "it blocks")
+        with contextlib.ExitStack() as outage:
+            for number in (1, 2, 3):
+                outage.enter_context(frozen(cluster.processes[f"g2r{number}"]))
+            owner.send(*lock)
+            wait_until(lambda: isinstance(probe("GET", locked), Error), "the key is locked")
+            for job in (b"first", b"second"):
+                third("RPUSH", queue, job)
+                self.assertEqual(second.read(), [queue.encode(), job])
+                second.send("BLPOP", queue, 0)
+            keys = [f"{{{'session' if number <= 20 else 'cart'}}}{number}" for number in range(1, 60)]
+            self.assertEqual(third("EVAL", "for i=1,#ARGV do if redis.call('GET',ARGV[i]) then return i end end", 0, *keys), 20)
+
+    def test_only_the_clients_that_need_the_key_wait(self):
+        cluster, server, hasty = self.start()
         owner, probe = (self.enterContext(gateway.client()) for gateway in (server, hasty))
         a, b, c, d, free, other = (f"{{session}}{name}" for name in "abcdef")
         lock = ("MSET", a, 1, b, 1, c, 1, d, 1, "{session}set", 1, "{cart}coordinator", 1)
