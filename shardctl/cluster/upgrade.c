@@ -151,7 +151,8 @@ static void tell(const struct ctl *ctl, const struct group_stand *groups, size_t
         ctl_print_json(json_pack("{s:s, s:O}", "outcome", "done", "groups", list));
     } else if (is_kept) {
         printf("\nRun 'shardctl upgrade finish' to enable the new features. You cannot downgrade "
-               "afterwards.\n");
+               "afterwards.\nRedis gateways are not listed here; older ones must stop at that "
+               "point.\n");
     }
     json_decref(list);
 }
