@@ -21,7 +21,7 @@ static struct {
     struct gate closed[ACCOUNTS]; /* at the client */
     struct gate done;
     atomic_int busy;
-    _Atomic(struct rpc_stream *) last_stream; /* only the network orders a read and the next write */
+    _Atomic(struct rpc_stream *) last_stream; /* only the network orders its accesses */
 } fixture;
 
 /* Methods are named "/ACCOUNT/Name". */
