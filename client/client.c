@@ -467,6 +467,10 @@ int client__start_cleanup(struct skv_client *client, const struct skv_command *c
     int error = client->stopped ? ERR_SHUTDOWN : router_submit(client->router, &routed, now_ns);
     if (error == 0) {
         client->undelivered += sent != NULL ? 2 : 1;
+        if (delivering != client && client->timer_ns > now_ns) {
+            client->timer_ns = now_ns;
+            rpc_timer_set(client->timer, now_ns);
+        }
     } else {
         free(routed.context);
         free(routed.sent_context);
@@ -589,6 +593,12 @@ const char *skv_code_text(int code)
                "finish`";
     case SKV_SESSION_EXPIRED:
         return "client session expired";
+    case SKV_CONFLICT:
+        return "the transaction conflicts with other writes";
+    case SKV_RETRY:
+        return "run the transaction's function again";
+    case SKV_PENDING:
+        return "the call has not finished; repeat it";
     default:
         return err_text(-code);
     }

@@ -9,12 +9,13 @@
 #ifndef CLIENT_CLIENT_INTERNAL_H
 #define CLIENT_CLIENT_INTERNAL_H
 
+#include "base/containers/hash_table.h"
+#include "base/rpc/rpc.h"
 #include "client/callbacks.h"
 #include "client/controller/controller_client.h"
 #include "client/fork.h"
 #include "client/router/router.h"
 #include "client/shardkv.h"
-#include "base/rpc/rpc.h"
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -65,6 +66,7 @@ struct skv_client {
     uint64_t ordered_txns_until_ns; /* until then, a transaction's home is its lowest shard */
     struct waiting_forget *forgets; /* homes.c */
     uint64_t forgets_due_ns;        /* of the oldest */
+    struct hash_table tx_queues;    /* interactive/queue.c */
     uint64_t timer_ns;              /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t caller_check_ns; /* 0: no command has a caller (caller.h) */
@@ -136,12 +138,16 @@ int client__start(struct skv_client *client, const struct skv_command *command, 
 int client__start_together(struct skv_client *client, const struct skv_command *commands,
                            const struct request_tag *const *tags, uint32_t count, uint32_t manner,
                            skv_done_fn done, void *const *contexts, atomic_uint *started) MUST_USE;
-/* Queues a FINISH, CANCEL or FORGET, even while skv_close waits. Call it from a callback, or pump.
+/* Queues a FINISH, CANCEL or FORGET, even while skv_close waits. A thread of the library sends it.
  * `sent` may be NULL. It runs once the command has left or ended, possibly in parallel with `done`. */
 int client__start_cleanup(struct skv_client *client, const struct skv_command *command,
                           skv_done_fn sent, skv_done_fn done, void *context);
 
 /* ---- transaction.c ---- */
+/* Checks the steps, and makes views of them. */
+struct txn_step;
+int client__take_steps(const struct skv_step *given, size_t count, size_t step_size,
+                       struct txn_step *out);
 /* An OP_TXN_PART for the shard of `key`. It borrows both. */
 struct skv_command client__part_command(struct bytes key, struct bytes part, uint32_t timeout_ms);
 

@@ -5,6 +5,7 @@
 #include "proto/command.h"
 #include "proto/counter.h"
 #include "proto/limits.h"
+#include "proto/request/reservation.h"
 
 #include <stdlib.h>
 
@@ -15,12 +16,12 @@ static bool has_value(enum txn_step_kind kind)
 
 static bool has_number(enum txn_step_kind kind)
 {
-    return kind == TXN_IF_VERSION || kind >= TXN_PUT_TTL;
+    return kind == TXN_IF_VERSION || kind == TXN_IF_RESERVED || kind >= TXN_PUT_TTL;
 }
 
 static bool is_known(unsigned kind)
 {
-    return (kind >= TXN_IF_VERSION && kind <= TXN_IF_PRESENT) ||
+    return (kind >= TXN_IF_VERSION && kind <= TXN_IF_RESERVED) ||
            (kind >= TXN_PUT && kind <= TXN_INCR_KEEP_TTL);
 }
 
@@ -42,11 +43,26 @@ static bool read_step(struct reader *reader, struct txn_step *step)
     return !reader->failed && txn_step_is_valid(step);
 }
 
+uint64_t txn_reservation_of(const struct txn_step *steps, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        if (steps[i].kind == TXN_IF_RESERVED) {
+            return steps[i].version;
+        }
+    }
+    return 0;
+}
+
+static bool needs_v0_4(const struct txn_part *part)
+{
+    return part->large || part->user != 0 || part->verb >= TXN_RESERVE;
+}
+
 uint64_t txn_op_options(enum op_kind kind, struct bytes value)
 {
     struct txn_part part;
     if (kind == OP_TXN_PART && txn_part_read(value, &part) == 0) {
-        if (part.large || part.user != 0) {
+        if (needs_v0_4(&part)) {
             return OP_OPTION_LARGE_TXN;
         }
         value = part.steps;
@@ -165,6 +181,11 @@ void txn_part_put(struct buf *out, const struct txn_part *part)
     } else if (part->verb == TXN_RESOLVE) {
         put_varint(out, err_to_wire(part->failure));
         put_varint(out, part->failed_step);
+    } else if (part->verb == TXN_RESERVE) {
+        put_varint(out, part->owner_ms);
+        put_sized(out, part->home);
+        put_u8(out, part->extends);
+        buf_append_bytes(out, part->spans);
     }
     buf_append_bytes(out, part->steps);
 }
@@ -228,8 +249,8 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
         verb = out->user != 0 ? verb % TXN_VERB_YIELDS : verb;
         out->verb = (enum txn_verb)verb;
     }
-    bool right = verb >= TXN_PREPARE && verb <= TXN_FORGET;
-    if (verb == TXN_PREPARE) {
+    bool right = (verb >= TXN_PREPARE && verb <= TXN_FORGET) || verb == TXN_FENCE;
+    if (verb == TXN_PREPARE || verb == TXN_RESERVE) {
         out->owner_ms = get_varint(&reader);
         out->home = get_sized(&reader, KEY_BYTES_MAX);
         right = out->home.size > 0 && out->owner_ms <= TXN_OWNER_MS_MAX;
@@ -244,6 +265,11 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
     }
     if (verb == TXN_PREPARE || verb == TXN_DECIDE) {
         out->steps = get_bytes(&reader, reader_left(&reader));
+    } else if (verb == TXN_RESERVE) {
+        out->extends = get_u8(&reader) != 0;
+        out->spans = get_bytes(&reader, reader_left(&reader));
+        right =
+            right && out->id.part[0] != 0 && out->id.part[1] == 0 && spans_count(out->spans) > 0;
     }
     right = right && (out->user == 0 || packed.size <= VALUE_BYTES_MAX + sizeof(out->user));
     return right && reader_done(&reader) ? 0 : ERR_INVALID;
@@ -252,8 +278,7 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
 int txn_part_of(const struct op *op, struct txn_part *out)
 {
     int error = txn_part_read(op->value, out);
-    bool needs_option = out->large || out->user != 0;
-    return needs_option == (op->options == OP_OPTION_LARGE_TXN) ? error : ERR_INVALID;
+    return needs_v0_4(out) == (op->options == OP_OPTION_LARGE_TXN) ? error : ERR_INVALID;
 }
 
 void txn_part_put_op(struct buf *block, const struct op *op, const struct txn_part *part)

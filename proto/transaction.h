@@ -52,7 +52,14 @@
  * A small command with a user adds TXN_VERB_USER to the verb, has the u64 user after the ID, and also needs
  * OP_OPTION_LARGE_TXN. A command that meets another user's transaction gets DENIED, except that ASK answers
  * TXN_ABORTED, and a small DECIDE or a large PREPARE gets NOT_FOUND. User 0 matches every user.
- * TXN_VERB_YIELDS is the `yields` of a small command with a user. */
+ * TXN_VERB_YIELDS is the `yields` of a small command with a user.
+ *
+ * Interactive transactions add two small commands, which also need OP_OPTION_LARGE_TXN:
+ *
+ *     RESERVE   varint lease in milliseconds, sized key of this shard, u8 `extends`, spans (request/reservation.h).
+ *               The ID is a secret nonzero number, and 0. It needs a session. With `extends`, it replaces and renews
+ *               the reservation; NOT_FOUND: that is lost. CANCEL releases it, and then returns the version 1
+ *     FENCE     nothing. As RESOLVE with VERSION_MISMATCH, but for a request with any fingerprint */
 #ifndef PROTO_TRANSACTION_H
 #define PROTO_TRANSACTION_H
 
@@ -95,6 +102,9 @@ enum txn_step_kind {
     TXN_IF_VERSION = 1, /* the key's version is this one; 0: it is absent */
     TXN_IF_VALUE = 2,   /* the key is there, with this value */
     TXN_IF_PRESENT = 3,
+    /* The key's shard has the reservation with the number in `version`. That reservation does not block this
+     * transaction, stays while it is prepared, and ends with its commit. It belongs in a shard's first chunk. */
+    TXN_IF_RESERVED = 4,
     TXN_PUT = 16,
     TXN_APPEND = 17,
     TXN_DELETE = 18,
@@ -128,6 +138,8 @@ static inline bool txn_step_increments(const struct txn_step *step)
 
 /* Checks the kind, the TTL and the delta, and that the key is not empty. */
 bool txn_step_is_valid(const struct txn_step *step);
+/* The number in the first TXN_IF_RESERVED step, or 0. */
+uint64_t txn_reservation_of(const struct txn_step *steps, uint32_t count);
 /* The options (command.h) that an operation needs for the steps in its value, if it has any. */
 uint64_t txn_op_options(enum op_kind kind, struct bytes value);
 
@@ -156,6 +168,8 @@ enum txn_verb {
     TXN_RESOLVE = 7, /* only with a request tag: docs/internals/request-ids.md */
     TXN_BEGIN = 8,
     TXN_RENEW = 9,
+    TXN_RESERVE = 10,
+    TXN_FENCE = 11,
 };
 enum { TXN_VERB_YIELDS = 0x20, TXN_VERB_USER = 0x40, TXN_VERB_LARGE = 0x80 };
 
@@ -183,6 +197,8 @@ struct txn_part {
     bool yields;          /* it read-locks a key that its user may not write */
     uint32_t chunk;       /* of a large PREPARE, and: */
     bool reports_version; /* its FINISH returns the version of its last write, and not 0 */
+    bool extends;         /* RESERVE, and: */
+    struct bytes spans;
 };
 /* Appends to the list that txn_part.keys is. */
 void txn_part_add_key(struct buf *keys, struct bytes key);

@@ -617,6 +617,11 @@ static bool send_block(struct router *router, struct group *group, uint32_t queu
     return true;
 }
 
+uint64_t router_next_batch_id(const struct router *router)
+{
+    return router->next_batch_id;
+}
+
 bool router_next_batch(struct router *router, uint64_t now_ns, struct router_batch *out)
 {
     struct group *group;

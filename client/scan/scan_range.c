@@ -121,6 +121,7 @@ int scan_range_init(struct scan_range *range, const struct skv_scan_options *opt
     }
     if (from.size > 0) {
         key_before(from, &range->after);
+        buf_append_bytes(&range->from, from);
     }
     range->empty = range->before.size > 0 && from.size > 0 &&
                    bytes_compare(from, buf_view(&range->before)) >= 0;
@@ -133,6 +134,7 @@ void scan_range_deinit(struct scan_range *range)
 {
     buf_deinit(&range->after);
     buf_deinit(&range->before);
+    buf_deinit(&range->from);
     buf_deinit(&range->tag);
     buf_deinit(&range->hashed);
 }

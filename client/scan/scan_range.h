@@ -10,6 +10,7 @@
 struct scan_range {
     struct buf after;
     struct buf before;
+    struct buf from; /* the key that follows `after` */
     struct buf tag; /* only keys with this {tag}; empty: any */
     /* the tag that all its keys have, asked for or not; empty: they have several */
     struct buf hashed;

@@ -42,8 +42,8 @@ static int check_step(const struct skv_step *step)
 }
 
 /* The caller's steps may be of another version, with fewer fields or more. */
-static int take_steps(const struct skv_step *given, size_t count, size_t step_size,
-                      struct txn_step *out)
+int client__take_steps(const struct skv_step *given, size_t count, size_t step_size,
+                       struct txn_step *out)
 {
     const size_t known =
         offsetof(struct skv_step, version) + sizeof(uint64_t); /* of the first one */
@@ -56,11 +56,12 @@ static int take_steps(const struct skv_step *given, size_t count, size_t step_si
         if (error != 0) {
             return error;
         }
-        out[i] = (struct txn_step){.kind = (enum txn_step_kind)step.kind,
-                                   .key = bytes_of(step.key, step.key_size),
-                                   .value = bytes_of(step.value, step.value_size),
-                                   .version = step.version};
-        if (!txn_step_is_valid(&out[i])) {
+        out[i] = (struct txn_step){
+            .kind = (enum txn_step_kind)step.kind,
+            .key = bytes_of(step.key, step.key_size),
+            .value = bytes_of(step.value, takes_value(&step) ? step.value_size : 0),
+            .version = step.version};
+        if (!txn_step_is_valid(&out[i]) || out[i].kind == TXN_IF_RESERVED) {
             return ERR_INVALID;
         }
         bytes += step.key_size + (takes_value(&step) ? step.value_size : 0);
@@ -76,7 +77,7 @@ static int make_command(const struct skv_step *steps, size_t count, size_t step_
         return count > TXN_LARGE_STEPS_MAX ? ERR_TOO_LARGE : ERR_INVALID;
     }
     struct txn_step *taken = mem_calloc(count, sizeof(*taken));
-    int error = take_steps(steps, count, step_size, taken);
+    int error = client__take_steps(steps, count, step_size, taken);
     if (error == 0) {
         txn_put(packed, taken, (uint32_t)count);
         *out = (struct skv_command){.op = SKV_TXN,

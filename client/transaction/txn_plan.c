@@ -27,6 +27,9 @@ static int compare_placed(const void *a, const void *b)
     }
     int order = bytes_compare(left->step->key, right->step->key);
     if (order == 0) {
+        order = (right->step->kind == TXN_IF_RESERVED) - (left->step->kind == TXN_IF_RESERVED);
+    }
+    if (order == 0) {
         order = (int)txn_step_writes(right->step) - (int)txn_step_writes(left->step);
     }
     if (order == 0 && left->step != right->step) {

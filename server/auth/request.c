@@ -5,6 +5,7 @@
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_json.h"
 #include "proto/messages/messages_snapshot.h"
+#include "proto/request/reservation.h"
 #include "proto/transaction.h"
 #include <inttypes.h>
 #include <stdarg.h>
@@ -36,6 +37,8 @@ const struct request_method *request_method_find(const char *name)
 
 /* ---- keys ---- */
 
+#define READ_OR_WRITE ((enum right)(RIGHT_READ | RIGHT_WRITE))
+
 static bool claim_key(struct bytes key, enum right right, claim_fn take, void *context)
 {
     return take(context, &(struct claim){.right = right, .is_key = true, .range = {.prefix = key}});
@@ -49,11 +52,23 @@ static int txn_claims(struct bytes packed, claim_fn take, void *context)
     bool more = error == 0;
     for (uint32_t i = 0; i < count && more; i++) {
         const struct txn_step *step = &steps[i];
+        enum right right = step->kind == TXN_IF_RESERVED ? READ_OR_WRITE : RIGHT_READ;
         more = (!txn_step_increments(step) || claim_key(step->key, RIGHT_READ, take, context)) &&
-               claim_key(step->key, txn_step_writes(step) ? RIGHT_WRITE : RIGHT_READ, take, context);
+               claim_key(step->key, txn_step_writes(step) ? RIGHT_WRITE : right, take, context);
     }
     free(steps);
     return error;
+}
+
+/* The bounds of a claim are exclusive, so those of a span are claimed as keys. */
+static bool claim_span(const struct lock_span *span, claim_fn take, void *context)
+{
+    const struct claim between = {.right = READ_OR_WRITE,
+                                  .range = {.after = span->start, .before = span->end}};
+    bool is_key = span->includes_end && bytes_equal(span->start, span->end);
+    return (is_key ||
+            (take(context, &between) && claim_key(span->start, READ_OR_WRITE, take, context))) &&
+           (!span->includes_end || claim_key(span->end, READ_OR_WRITE, take, context));
 }
 
 /* The state machine keeps a command without steps to its user's transactions. Only servers need ASK,
@@ -68,11 +83,17 @@ static int txn_part_claims(const struct op *op, claim_fn take, void *context)
     if (part.verb == TXN_PREPARE || (part.verb == TXN_DECIDE && !part.large)) {
         return txn_claims(part.steps, take, context);
     }
+    if (part.verb == TXN_RESERVE) {
+        struct lock_span span;
+        while (span_next(&part.spans, &span) && claim_span(&span, take, context)) {
+        }
+        return 0;
+    }
     if (part.verb == TXN_ASK) {
         (void)take(context, &(struct claim){.right = RIGHT_WRITE, .or_server = true});
         return 0;
     }
-    (void)take(context, &(struct claim){.right = (enum right)(RIGHT_READ | RIGHT_WRITE),
+    (void)take(context, &(struct claim){.right = READ_OR_WRITE,
                                         .or_server = true,
                                         .is_key = true,
                                         .range = {.prefix = op->key}});

@@ -21,7 +21,6 @@ struct block_run {
     struct kv_machine *machine;
     const struct block_header *header;
     uint64_t time_ms;
-    bool counts_cost; /* from NODE_LEVEL_V0_4 on */
     uint8_t flags;
 };
 
@@ -241,7 +240,8 @@ static int run_delete(struct kv_machine *machine, const struct op *op, struct op
 /* BUSY: it was not executed. */
 static int run(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
-    if (machine->txns.prepared_count > 0 && kv__waits_for_txn(machine, op)) {
+    if (machine->txns.prepared_count + machine->txns.reserved_count > 0 &&
+        kv__waits_for_txn(machine, op)) {
         kv_renewals_note_writer(machine, op->shard, op->key, NULL);
         *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
         return 0;
@@ -439,7 +439,7 @@ static int run_counted(struct block_run *block, const struct coming_op *coming,
     machine->row_reads = &reads;
     int error = run_op(block, &coming->op, coming->fingerprint, result);
     machine->row_reads = NULL;
-    if (reads.value_bytes > 0 && block->counts_cost) {
+    if (reads.value_bytes > 0 && machine->block_is_v0_4) {
         apply_cost_add(&machine->cost, &coming->op, result, reads, machine->keeps_changes);
     }
     return error;
@@ -466,10 +466,10 @@ int kv__apply_block(struct kv_machine *machine, const struct sm_command *command
     if (block_open(command->payload, &reader) != 0) {
         return 0; /* the leader checked it before; whoever waits sees an empty answer */
     }
-    struct block_run block = {.machine = machine,
-                              .header = &reader.header,
-                              .time_ms = command->time_ms,
-                              .counts_cost = command->time_us != 0};
+    struct block_run block = {
+        .machine = machine, .header = &reader.header, .time_ms = command->time_ms};
+    machine->block_age_ms = reader.header.age_ms;
+    machine->block_is_v0_4 = command->time_us != 0;
     size_t flags_at = 0;
     if (out != NULL) {
         flags_at = out->size;

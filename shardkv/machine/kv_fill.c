@@ -23,7 +23,9 @@ static int check_shard(struct kv_machine *machine, uint32_t shard)
     if (error != 0) {
         return error;
     }
-    bool locks = shard < machine->txns.shard_count && machine->txns.shards[shard].prepared != NULL;
+    bool locks =
+        shard < machine->txns.shard_count && (machine->txns.shards[shard].prepared != NULL ||
+                                              machine->txns.shards[shard].reserved != NULL);
     return (machine->keeps_changes && !MUTANT(ingest_bypasses_watch)) ||
                    (record->noted_from != 0 && !MUTANT(ingest_bypasses_migration)) || locks
                ? ERR_UNSUPPORTED

@@ -154,8 +154,9 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
         error = kv__load_scrub(machine);
     }
     atomic_store(&machine->promised_bytes, machine->txns.chunk_step_bytes);
-    atomic_store(&machine->txns_told,
-                 machine->txns.prepared_count + machine->txns.decided_count > 0);
+    atomic_store(&machine->txns_told, machine->txns.prepared_count + machine->txns.decided_count +
+                                              machine->txns.reserved_count >
+                                          0);
     if (error != 0) {
         snprintf(why, why_size, "cannot read %s from the store: %s", what, err_text(error));
     }

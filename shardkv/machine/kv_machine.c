@@ -680,6 +680,7 @@ int kv_machine_create(const struct kv_machine_options *options, struct kv_machin
     pthread_mutex_init(&machine->turn_mutex, NULL);
     pthread_mutex_init(&machine->state_mutex, NULL);
     pthread_mutex_init(&machine->barriers.mutex, NULL);
+    kv_waiters_init(&machine->waiters);
     pthread_rwlock_init(&machine->gate, NULL);
     atomic_init(&machine->replacing, false);
     session_cache_init(&machine->sessions, options->session_cache_bytes > 0
@@ -725,6 +726,7 @@ void kv_machine_destroy(struct kv_machine *machine)
     free(machine->notes);
     pthread_rwlock_destroy(&machine->gate);
     pthread_mutex_destroy(&machine->barriers.mutex);
+    kv_waiters_deinit(&machine->waiters);
     pthread_mutex_destroy(&machine->state_mutex);
     pthread_mutex_destroy(&machine->turn_mutex);
     pthread_mutex_destroy(&machine->apply_mutex);

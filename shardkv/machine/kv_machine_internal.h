@@ -13,6 +13,7 @@
 #include "shardkv/machine/read/row_readers.h"
 #include "shardkv/machine/session_cache.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
+#include "shardkv/machine/transaction/kv_reservations.h"
 #include "shardkv/machine/transaction/txn_table.h"
 #include "shardkv/machine/watch/change_log.h"
 
@@ -118,6 +119,9 @@ struct kv_machine {
     /* Written with apply_mutex held. */
     struct txn_table txns;
     struct kv_renewals renewals;
+    struct kv_waiters waiters;
+    uint64_t block_age_ms; /* of the block that is being applied, and: */
+    bool block_is_v0_4;    /* it was logged at NODE_LEVEL_V0_4 or later */
     _Atomic uint64_t
         promised_bytes; /* txns.chunk_step_bytes after the last batch, for any thread */
     _Atomic uint64_t finished_bytes; /* see kv_machine_finished_bytes */
@@ -228,7 +232,7 @@ void kv__floor_shard_served(struct kv_machine *machine, uint32_t shard);
 int kv__load_floor(struct kv_machine *machine);
 
 /* kv_scan.c: moves the far end of `span` so that an iterator collects about `rows` buffered rows. */
-void kv__shorten(struct kv_machine *machine, const struct store_view *view, struct key_span *span,
+void kv__shorten(struct kv_machine *machine, const struct store_view *view, struct lock_span *span,
                  size_t rows, bool backward);
 
 /* kv_load.c */
@@ -329,10 +333,11 @@ int kv__chunk_finish(struct kv_machine *machine, struct txn_entry *entry, struct
 void kv__chunks_cancel(struct kv_machine *machine, struct txn_entry *entry);
 /* kv_txn_part.c */
 void kv__txn_row_put(struct kv_machine *machine, struct bytes store_key, struct bytes value);
+void kv__txn_entry_put(struct kv_machine *machine, const struct txn_entry *entry);
+void kv__txn_entry_remove(struct kv_machine *machine, struct txn_entry *entry);
 int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_result *result);
-/* Whether an operation on one key has to wait, since a transaction has locked it. Ask only while txns.prepared_count is
- * not 0. */
-bool kv__waits_for_txn(const struct kv_machine *machine, const struct op *op);
+/* Whether an operation on one key has to wait, since a transaction has locked or reserved it. */
+bool kv__waits_for_txn(struct kv_machine *machine, const struct op *op);
 
 /* kv_block.c: an error is the store's. `ordinal`: how many commands of its entry come before it. */
 int kv__apply_block(struct kv_machine *machine, const struct sm_command *command, uint32_t ordinal);

@@ -337,7 +337,7 @@ static bool takes_user(const struct kv_service *service, const struct rpc_caller
     }
     /* Servers and administrators end the transactions of the user that they name, or of any. */
     return part->verb == TXN_PREPARE || part->verb == TXN_DECIDE || part->verb == TXN_BEGIN ||
-           !auth_is_staff(service->options.auth, caller);
+           part->verb == TXN_RESERVE || !auth_is_staff(service->options.auth, caller);
 }
 
 void service__set_user(const struct kv_service *service, const struct rpc_caller *caller,
@@ -356,8 +356,8 @@ void service__set_user(const struct kv_service *service, const struct rpc_caller
         struct txn_part part;
         if (takes_user(service, caller, &op, &part)) {
             part.user = service__user_of(service, caller);
-            part.yields =
-                part.verb == TXN_PREPARE && !auth_may_write_all(service->options.auth, caller, &op);
+            part.yields = (part.verb == TXN_PREPARE || part.verb == TXN_RESERVE) &&
+                          !auth_may_write_all(service->options.auth, caller, &op);
             buf_append(&copy, copied, (size_t)(at - copied));
             txn_part_put_op(&copy, &op, &part);
             copied = reader.reader.at;

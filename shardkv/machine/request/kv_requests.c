@@ -12,6 +12,7 @@ struct attempt {
     const struct op *op;
     kv_run_fn run;
     struct request_record record; /* to be stored */
+    bool matches_any;             /* fingerprint */
 };
 
 /* A coordinator sees only its own steps, so the client supplies the fingerprint of a cross-shard
@@ -37,7 +38,7 @@ static int replay(const struct attempt *attempt, struct op_result *result)
     struct request_record first;
     int error = kv__request_find(attempt->machine, attempt->op->shard, attempt->record.id, &first);
     if (error == 0) {
-        bool same = first.fingerprint == attempt->record.fingerprint;
+        bool same = attempt->matches_any || first.fingerprint == attempt->record.fingerprint;
         result->error = same ? first.error : ERR_INVALID;
         result->version = same ? first.version : RESULT_ID_REUSED;
     }
@@ -217,6 +218,11 @@ int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_
         return run_finish(&attempt, &part, result);
     case TXN_RESOLVE:
         return run_resolve(&attempt, &part, result);
+    case TXN_FENCE:
+        attempt.matches_any = true;
+        part.failure = ERR_VERSION_MISMATCH;
+        return run_resolve(&attempt, &part, result);
+    case TXN_RESERVE:
     case TXN_CANCEL:
     case TXN_ASK:
     case TXN_FORGET:

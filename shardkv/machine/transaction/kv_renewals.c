@@ -149,6 +149,21 @@ void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct 
     }
 }
 
+void kv_renewals_note_reservation(struct kv_machine *machine, struct txn_entry *reservation)
+{
+    if (!reservation->part.yields) {
+        return;
+    }
+    if (reservation->blocks_since_ms == 0) {
+        reservation->blocks_since_ms = machine->time_ms;
+    }
+    struct txn_entry *pin = kv_reservation_pin(machine, reservation);
+    if (pin != NULL && pin->blocks_since_ms == 0) {
+        pin->blocks_since_ms = reservation->blocks_since_ms;
+    }
+    charge_wait(&machine->renewals, reservation, machine->time_ms);
+}
+
 static bool is_wanted(_Atomic uint64_t *slots, const struct txn_step *step, uint64_t now_ms)
 {
     uint64_t tag = 0;
@@ -162,14 +177,15 @@ uint64_t kv_renewals_pause_until(struct kv_machine *machine)
     uint64_t renewal_ms = atomic_load_explicit(&machine->renewals.latest_ms, memory_order_relaxed);
     uint64_t chunk_ms =
         atomic_load_explicit(&machine->renewals.wanted_until_ms, memory_order_relaxed);
-    return renewal_ms > chunk_ms ? renewal_ms : chunk_ms;
+    return max_of(max_of(renewal_ms, chunk_ms), machine->waiters.until_ms);
 }
 
 bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time)
 {
     struct txn_part part;
     if (op->kind != OP_TXN_PART || time.now_ms >= kv_renewals_pause_until(machine) ||
-        txn_part_read(op->value, &part) != 0 || part.verb != TXN_PREPARE) {
+        txn_part_read(op->value, &part) != 0 ||
+        (part.verb != TXN_PREPARE && part.verb != TXN_RESERVE)) {
         return false;
     }
     const struct kv_lock_debt *debt = &machine->renewals.debts[part.user % KV_RENEWAL_SLOTS];
@@ -179,7 +195,7 @@ bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct k
     bool overtakes = time.age_ms >= OVERTAKE_MS;
     uint32_t count;
     struct txn_step *steps = read_steps(part.steps, &count);
-    bool paused = false;
+    bool paused = kv_waiters_pause(machine, op, time);
     for (uint32_t i = 0; i < count && !paused; i++) {
         _Atomic uint64_t *slot = slot_of(machine, steps[i].key);
         bool delayed = (slot != NULL && time.now_ms < *slot) ||

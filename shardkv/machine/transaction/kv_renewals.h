@@ -48,9 +48,11 @@ void kv_renewals_note_chunk(struct kv_machine *machine, const struct txn_step *s
 struct txn_entry;
 void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct bytes key,
                              const struct txn_entry *own);
+/* Records that a command has met this reservation. Apply thread. */
+void kv_renewals_note_reservation(struct kv_machine *machine, struct txn_entry *reservation);
 /* Nothing is paused from this time on; 0: nothing is now. Any thread. */
 uint64_t kv_renewals_pause_until(struct kv_machine *machine);
-/* Whether `op` is to be refused with BUSY. Any thread. */
+/* Whether `op` is to be refused with BUSY, also for kv_waiters_pause. Any thread. */
 bool kv_renewals_pause(struct kv_machine *machine, const struct op *op, struct kv_write_time time);
 
 #endif

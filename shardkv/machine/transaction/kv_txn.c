@@ -53,6 +53,8 @@ static bool holds(const struct txn_step *step, const struct kv_row_view *row)
         return row->found && bytes_equal(row->row.value, step->value);
     case TXN_IF_PRESENT:
         return row->found;
+    case TXN_IF_RESERVED: /* no row proves it */
+        return false;
     case TXN_PUT:
     case TXN_APPEND:
     case TXN_DELETE:
@@ -218,6 +220,11 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
     if (txn_step_writes(step)) {
         return judge_write(run, at, refusal);
     }
+    if (step->kind == TXN_IF_RESERVED) {
+        bool is_held = kv_reservation_find(run->machine, run->shards[at], step->version) != NULL;
+        *refusal = is_held ? 0 : ERR_VERSION_MISMATCH;
+        return 0;
+    }
     if (run->known_to_hold[at]) {
         return 0;
     }
@@ -235,7 +242,33 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
     return error;
 }
 
-static int judge(struct txn_run *run, struct op_result *result)
+static uint64_t own_reservation(const struct txn_run *run, uint32_t shard)
+{
+    for (uint32_t i = 0; i < run->count; i++) {
+        if (run->steps[i].kind == TXN_IF_RESERVED && run->shards[i] == shard) {
+            return run->steps[i].version;
+        }
+    }
+    return run->own != NULL ? run->own->reservation : 0;
+}
+
+static bool meets_reservation(const struct txn_run *run, bool takes_locks)
+{
+    const struct txn_table *txns = &run->machine->txns;
+    for (uint32_t i = 0; i < run->count && txns->reserved_count > 0; i++) {
+        const struct txn_step *step = &run->steps[i];
+        uint32_t shard = run->shards[i];
+        if (txns->shards[shard].reserved != NULL && step->kind != TXN_IF_RESERVED &&
+            (takes_locks || txn_step_writes(step)) &&
+            kv_reservations_block(run->machine, shard, step, own_reservation(run, shard))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Reservations come last, so that an outdated transaction fails without waiting for them. */
+static int judge(struct txn_run *run, bool takes_locks, struct op_result *result)
 {
     hash_keys(run);
     memset(run->known_to_hold, 0, run->count * sizeof(run->known_to_hold[0]));
@@ -246,6 +279,7 @@ static int judge(struct txn_run *run, struct op_result *result)
             return error;
         }
     }
+    result->error = meets_reservation(run, takes_locks) ? ERR_BUSY : 0;
     return 0;
 }
 
@@ -373,6 +407,13 @@ static int make_changes(struct txn_run *run, struct op_result *result)
     int error = count_evicted(run);
     for (uint32_t i = 0; i < run->count && error == 0; i++) {
         error = txn_step_writes(&run->steps[i]) ? change(run, &run->steps[i], &result->version) : 0;
+        struct txn_entry *used =
+            run->steps[i].kind == TXN_IF_RESERVED
+                ? kv_reservation_find(run->machine, run->shards[i], run->steps[i].version)
+                : NULL;
+        if (used != NULL) {
+            kv__txn_entry_remove(run->machine, used);
+        }
     }
     return error;
 }
@@ -426,7 +467,8 @@ static int read_steps(struct txn_run *run, struct bytes steps, uint64_t options)
 {
     int error = txn_read(steps, run->steps, &run->count);
     for (uint32_t i = 0; error == 0 && i < run->count; i++) {
-        if (run->steps[i].kind >= TXN_PUT_KEEP_TTL && options == 0) {
+        if ((run->steps[i].kind >= TXN_PUT_KEEP_TTL && options == 0) ||
+            (run->steps[i].kind == TXN_IF_RESERVED && !run->machine->block_is_v0_4)) {
             error = ERR_INVALID;
         }
     }
@@ -457,7 +499,7 @@ int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct 
     result->error = read_steps(run, part != NULL ? part->steps : op->value, op->options);
     result->error = result->error != 0 ? result->error : check_keys(run, op);
     if (result->error == 0 && !MUTANT(txn_ignores_conditions)) {
-        error = judge(run, result);
+        error = judge(run, !changes, result);
     }
     if (result->error == ERR_BUSY && op->options == OP_OPTION_GROUP_TXN) {
         /* It could wait forever for all its keys to be unlocked at once. Two-phase commit cannot. */
@@ -531,7 +573,7 @@ int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct 
     }
     if (result->error == 0) {
         machine->judged_ms = row->judged_ms;
-        error = judge(run, result);
+        error = judge(run, true, result);
         machine->judged_ms = 0;
     }
     if (result->error == ERR_BUSY) {

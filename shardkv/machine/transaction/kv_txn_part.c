@@ -32,14 +32,21 @@ METRIC(txn_lease_refused_count, COUNTER,
 METRIC(txn_part_given_up_count, COUNTER,
        "undecided cross-shard transactions aborted because their client was gone");
 
-bool kv__waits_for_txn(const struct kv_machine *machine, const struct op *op)
+bool kv__waits_for_txn(struct kv_machine *machine, const struct op *op)
 {
-    bool of_many = op->kind == OP_TXN || op->kind == OP_TXN_PART; /* they look at all their keys */
+    if (op->kind == OP_TXN || op->kind == OP_TXN_PART) { /* they look at all their keys */
+        return false;
+    }
+    if (!MUTANT(put_ignores_reservation) &&
+        kv_reservations_block(machine, op->shard,
+                              &(struct txn_step){.kind = TXN_PUT, .key = op->key}, 0)) {
+        return true;
+    }
     if (MUTANT(put_ignores_read_lock) &&
         txn_table_lock(&machine->txns, op->shard, op->key) != TXN_LOCKED) {
         return false;
     }
-    return !of_many && !MUTANT(put_ignores_lock) &&
+    return !MUTANT(put_ignores_lock) &&
            txn_table_lock(&machine->txns, op->shard, op->key) != TXN_FREE;
 }
 
@@ -59,7 +66,7 @@ void kv__txn_row_put(struct kv_machine *machine, struct bytes store_key, struct 
     }
 }
 
-static void put_entry(struct kv_machine *machine, const struct txn_entry *entry)
+void kv__txn_entry_put(struct kv_machine *machine, const struct txn_entry *entry)
 {
     struct store_key key;
     key_of_txn(entry->shard, (uint8_t)entry->role, entry->id.part, &key);
@@ -68,7 +75,7 @@ static void put_entry(struct kv_machine *machine, const struct txn_entry *entry)
     kv__txn_row_put(machine, store_key_view(&key), buf_view(&machine->scratch));
 }
 
-static void remove_entry(struct kv_machine *machine, struct txn_entry *entry)
+void kv__txn_entry_remove(struct kv_machine *machine, struct txn_entry *entry)
 {
     struct store_key key;
     key_of_txn(entry->shard, (uint8_t)entry->role, entry->id.part, &key);
@@ -111,7 +118,7 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
     buf_deinit(&resolved);
     result->error = entry == NULL ? ERR_BUSY : 0;
     if (entry != NULL) {
-        put_entry(machine, entry);
+        kv__txn_entry_put(machine, entry);
         kv__barriers_note_txn(machine, entry, TXN_PREPARE);
         metric_add(&txn_part_prepared_count, 1);
     }
@@ -148,7 +155,7 @@ static int run_decide(struct kv_machine *machine, const struct op *op, const str
     }
     int error = kv__txn_judge(machine, op, part, NULL, result);
     if (error == 0 && result->error == 0) {
-        put_entry(machine, entry);
+        kv__txn_entry_put(machine, entry);
         kv__barriers_note_txn(machine, entry, TXN_DECIDE);
     } else {
         txn_table_remove(&machine->txns, entry); /* it has no row yet */
@@ -178,6 +185,9 @@ static void check_user(const struct kv_machine *machine, uint32_t shard,
     const struct txn_entry *entry =
         on_locks ? txn_table_find(&machine->txns, shard, TXN_ROLE_PREPARED, part->id)
                  : find_at_home(machine, shard, part->id);
+    if (part->verb == TXN_RESERVE || (on_locks && entry == NULL)) {
+        entry = txn_table_find(&machine->txns, shard, TXN_ROLE_RESERVED, part->id);
+    }
     if (part->verb == TXN_ASK || !is_of_another_user(entry, part)) {
         return;
     }
@@ -215,9 +225,9 @@ static void run_large_at_home(struct kv_machine *machine, const struct op *op,
         result->error = ERR_BUSY;
         return;
     }
-    put_entry(machine, entry);
+    kv__txn_entry_put(machine, entry);
     if (decides) {
-        remove_entry(machine, former);
+        kv__txn_entry_remove(machine, former);
         kv__barriers_note_txn(machine, entry, TXN_DECIDE);
     }
 }
@@ -234,7 +244,18 @@ static void run_renew(struct kv_machine *machine, const struct op *op, const str
     uint64_t passed_ms = machine->time_ms > entry->since_ms ? machine->time_ms - entry->since_ms : 0;
     entry->number += passed_ms < TXN_LEASE_MS_MAX ? passed_ms : TXN_LEASE_MS_MAX;
     entry->since_ms = machine->time_ms;
-    put_entry(machine, entry);
+    kv__txn_entry_put(machine, entry);
+}
+
+static bool release_reservation(struct kv_machine *machine, uint32_t shard, struct txn_id id)
+{
+    struct txn_entry *entry = txn_table_find(&machine->txns, shard, TXN_ROLE_RESERVED, id);
+    if (entry == NULL ||
+        (kv_reservation_pin(machine, entry) != NULL && !MUTANT(reservation_not_pinned))) {
+        return false;
+    }
+    kv__txn_entry_remove(machine, entry);
+    return true;
 }
 
 /* The rows are taken as they were when they were judged, also if their time has come since. */
@@ -243,8 +264,9 @@ static int run_finish(struct kv_machine *machine, const struct op *op, const str
 {
     struct txn_entry *entry =
         txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, part->id);
-    if (entry == NULL) {
-        return 0; /* done before */
+    if (entry == NULL) { /* done before, or a reservation */
+        result->version = release_reservation(machine, op->shard, part->id);
+        return 0;
     }
     if (entry->chunks != NULL && part->verb == TXN_FINISH) {
         return kv__chunk_finish(machine, entry, result);
@@ -261,7 +283,7 @@ static int run_finish(struct kv_machine *machine, const struct op *op, const str
         kv__barriers_note_txn(machine, entry, TXN_FINISH);
     }
     if (error == 0) {
-        remove_entry(machine, entry);
+        kv__txn_entry_remove(machine, entry);
     }
     return error;
 }
@@ -279,7 +301,7 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
             result->version = TXN_COMMITTED;
         } else {
             if (!MUTANT(expired_lease_commits)) {
-                remove_entry(machine, entry);
+                kv__txn_entry_remove(machine, entry);
             }
             metric_add(&txn_part_given_up_count, 1);
         }
@@ -294,7 +316,8 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
     if (former != NULL) {
         txn_table_remove(&machine->txns, former);
     }
-    put_entry(machine, txn_table_add(&machine->txns, machine->shard_count, &made, BYTES_EMPTY));
+    kv__txn_entry_put(machine,
+                      txn_table_add(&machine->txns, machine->shard_count, &made, BYTES_EMPTY));
     metric_add(&txn_part_given_up_count, 1);
 }
 
@@ -302,7 +325,8 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
 {
     struct txn_part part;
     result->error = txn_part_of(op, &part);
-    bool once = part.verb == TXN_PREPARE || part.verb == TXN_DECIDE || part.verb == TXN_BEGIN;
+    bool once = part.verb == TXN_PREPARE || part.verb == TXN_DECIDE || part.verb == TXN_BEGIN ||
+                part.verb == TXN_RESERVE;
     if (result->error == 0 && once && op->sequence == 0) {
         result->error = ERR_INVALID; /* without a session it might run twice */
     }
@@ -333,13 +357,17 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
     case TXN_ASK:
         run_ask(machine, op, &part, result);
         return 0;
+    case TXN_RESERVE:
+        kv_reserve(machine, op, &part, result);
+        return 0;
     case TXN_RESOLVE:
+    case TXN_FENCE:
         result->error = ERR_INVALID; /* it has no request tag */
         return 0;
     case TXN_FORGET:
         entry = find_at_home(machine, op->shard, part.id);
         if (entry != NULL) {
-            remove_entry(machine, entry);
+            kv__txn_entry_remove(machine, entry);
         }
         result->version = txn_table_epoch(&machine->txns, op->shard);
         return 0;
@@ -349,15 +377,16 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
 
 /* ---- what somebody has to bring to its end --------------------------------------------------- */
 
-static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *pass,
-                    struct kv_due_txns *out)
+static void add_due(const struct kv_machine *machine, const struct txn_entry *entry,
+                    uint64_t time_ms, uint32_t *pass, struct kv_due_txns *out)
 {
     for (; entry != NULL && out->count < KV_DUE_TXNS_MAX; entry = entry->next) {
         bool decided = entry->role == TXN_ROLE_DECIDED;
         uint64_t owner_ms = decided && !entry->part.large ? TXN_OWNER_MS : entry->part.owner_ms;
         bool blocks = entry->blocks_since_ms != 0 &&
                       entry->blocks_since_ms + txn_entry_yield_ms(entry) <= time_ms;
-        if (entry->since_ms + owner_ms > time_ms && !blocks) {
+        if ((entry->since_ms + owner_ms > time_ms && !blocks) ||
+            (entry->role == TXN_ROLE_RESERVED && kv_reservation_pin(machine, entry) != NULL)) {
             continue;
         }
         if (*pass > 0) {
@@ -371,7 +400,7 @@ static void add_due(const struct txn_entry *entry, uint64_t time_ms, uint32_t *p
         /* A small transaction has no lease, but its client may have given it the ID of one. */
         due->ends_lease = blocks || !entry->part.large;
         if (!decided) {
-            bool open = entry->role == TXN_ROLE_OPEN; /* the home asks itself */
+            bool open = entry->role != TXN_ROLE_PREPARED; /* the home asks itself */
             txn_part_add_key(&due->keys, open ? entry->part.home : entry->steps[0].key);
             txn_part_add_key(&due->keys, entry->part.home);
         } else {
@@ -389,12 +418,13 @@ bool kv_machine_txns_due(struct kv_machine *machine, uint64_t time_ms, struct kv
     }
     kv__apply_lock(machine);
     const struct txn_table *txns = &machine->txns;
-    bool any = txns->prepared_count + txns->decided_count > 0;
+    bool any = txns->prepared_count + txns->decided_count + txns->reserved_count > 0;
     for (uint32_t i = 0; any && i < txns->shard_count; i++) {
         if (shard_record_serves(&machine->shards[i]) == 0) {
-            add_due(txns->shards[i].prepared, time_ms, &pass, out);
-            add_due(txns->shards[i].decided, time_ms, &pass, out);
-            add_due(txns->shards[i].open, time_ms, &pass, out);
+            add_due(machine, txns->shards[i].prepared, time_ms, &pass, out);
+            add_due(machine, txns->shards[i].decided, time_ms, &pass, out);
+            add_due(machine, txns->shards[i].open, time_ms, &pass, out);
+            add_due(machine, txns->shards[i].reserved, time_ms, &pass, out);
         }
     }
     atomic_store(&machine->txns_told, any);

@@ -117,8 +117,10 @@ void txn_chunks_add(struct txn_chunks *chunks, const struct txn_chunk_row *row)
     uint32_t count = 0;
     int error = txn_read(row->part.steps, steps, &count);
     ASSERT(error == 0);
+    struct txn_chunk chunk = {.index = row->part.chunk,
+                              .step_bytes = row->part.steps.size,
+                              .reservation = txn_reservation_of(steps, count)};
     qsort(steps, count, sizeof(*steps), compare_steps);
-    struct txn_chunk chunk = {.index = row->part.chunk, .step_bytes = row->part.steps.size};
     uint64_t total = put_bytes_before(chunks, chunks->put_totals.count);
     for (uint32_t i = 0; i < count; i++) {
         if (i == 0 || !bytes_equal(steps[i].key, steps[chunk.lock_count - 1].key)) {

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "proto/request/reservation.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 #include "shardkv/machine/user_usage.h"
@@ -12,6 +13,7 @@
 static void free_entry(struct txn_entry *entry)
 {
     blob_unref(entry->packed);
+    free(entry->spans);
     if (entry->chunks != NULL) {
         txn_chunks_destroy(entry->chunks);
     } else {
@@ -70,10 +72,18 @@ void txn_entry_encode(const struct txn_entry *entry, struct buf *out)
 static int open_packed(struct txn_entry *entry, struct bytes packed)
 {
     int error = txn_part_read(packed, &entry->part);
-    enum txn_verb verb = entry->role == TXN_ROLE_PREPARED ? TXN_PREPARE
-                         : entry->role == TXN_ROLE_OPEN   ? TXN_BEGIN
-                                                          : TXN_DECIDE;
+    enum txn_verb verb = entry->role == TXN_ROLE_PREPARED   ? TXN_PREPARE
+                         : entry->role == TXN_ROLE_OPEN     ? TXN_BEGIN
+                         : entry->role == TXN_ROLE_RESERVED ? TXN_RESERVE
+                                                            : TXN_DECIDE;
     error = error == 0 && entry->part.verb != verb ? ERR_INVALID : error;
+    if (error == 0 && entry->role == TXN_ROLE_RESERVED) {
+        struct bytes spans = entry->part.spans;
+        entry->spans = mem_calloc(spans_count(spans), sizeof(*entry->spans));
+        for (struct lock_span span; span_next(&spans, &span);) {
+            entry->spans[entry->span_count++] = span;
+        }
+    }
     if (error != 0 || entry->role != TXN_ROLE_PREPARED) {
         return error;
     }
@@ -81,6 +91,7 @@ static int open_packed(struct txn_entry *entry, struct bytes packed)
     error = txn_read(entry->part.steps, steps, &entry->step_count);
     if (error == 0) {
         entry->steps = mem_realloc(steps, entry->step_count * sizeof(*steps));
+        entry->reservation = txn_reservation_of(entry->steps, entry->step_count);
     } else {
         free(steps);
     }
@@ -97,7 +108,7 @@ static int read_row(struct bytes store_key, struct bytes value, struct txn_entry
     *packed = get_bytes(&reader, reader_left(&reader));
     bool right = key_parse_txn(store_key, &out->shard, &role, out->id.part) &&
                  store_key.size == TXN_KEY_BYTES && reader_done(&reader) &&
-                 role >= TXN_ROLE_PREPARED && role <= TXN_ROLE_OPEN;
+                 role >= TXN_ROLE_PREPARED && role <= TXN_ROLE_RESERVED && role != TXN_ROLE_CHUNK;
     out->role = (enum txn_role)role;
     right = right && (role != TXN_ROLE_EPOCH || (out->id.part[0] == 0 && out->id.part[1] == 0));
     return right && (role == TXN_ROLE_EPOCH) == (packed->size == 0) ? 0 : ERR_CORRUPT;
@@ -114,6 +125,7 @@ bool txn_row_is_valid(struct bytes store_key, struct bytes value)
                  (entry.role == TXN_ROLE_EPOCH || open_packed(&entry, packed) == 0);
     if (valid) {
         free(entry.steps);
+        free(entry.spans);
     }
     return valid;
 }
@@ -193,6 +205,8 @@ static struct txn_entry **list_of(const struct txn_table *table, uint32_t shard,
         return &at->epoch;
     case TXN_ROLE_OPEN:
         return &at->open;
+    case TXN_ROLE_RESERVED:
+        return &at->reserved;
     }
     UNREACHABLE();
 }
@@ -217,7 +231,9 @@ static size_t entry_bytes(const struct txn_entry *entry)
     /* Not sizeof(): replicas of all versions must refuse the same commands. */
     enum { ENTRY_BYTES = 184, STEP_BYTES = 48 };
     size_t packed = entry->packed == NULL ? 0 : blob_view(entry->packed).size;
-    return entry->part.large ? 0 : ENTRY_BYTES + packed + (size_t)entry->step_count * STEP_BYTES;
+    return entry->part.large ? 0
+                             : ENTRY_BYTES + packed +
+                                   (size_t)(entry->step_count + entry->span_count) * STEP_BYTES;
 }
 
 static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry)
@@ -235,6 +251,7 @@ static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn
     table->shards[entry->shard].decided_count += is_of_home(entry) && !is_lease(entry);
     table->lease_count += is_lease(entry);
     table->prepared_count += entry->role == TXN_ROLE_PREPARED;
+    table->reserved_count += entry->role == TXN_ROLE_RESERVED;
     table->decided_count += is_of_home(entry);
 }
 
@@ -250,6 +267,7 @@ static void count_chunks(struct txn_table *table, struct txn_entry *entry)
     table->chunk_lock_bytes += entry->chunks->lock_bytes;
     table->chunk_step_bytes += entry->chunks->step_bytes;
     entry->steps = txn_chunks_locks(entry->chunks, &entry->step_count);
+    entry->reservation = entry->chunks->list.items[entry->chunks->first].reservation;
 }
 
 struct txn_entry *txn_table_add_chunk(struct txn_table *table, uint32_t shard_count, uint32_t shard,
@@ -332,7 +350,8 @@ static bool any_needs_v0_4(const struct txn_entry *entry)
 bool txn_table_has_large(const struct txn_table *table, uint32_t shard)
 {
     return shard < table->shard_count &&
-           (table->shards[shard].open != NULL || any_needs_v0_4(table->shards[shard].prepared) ||
+           (table->shards[shard].open != NULL || table->shards[shard].reserved != NULL ||
+            any_needs_v0_4(table->shards[shard].prepared) ||
             any_needs_v0_4(table->shards[shard].decided));
 }
 
@@ -418,13 +437,19 @@ static size_t step_count(const struct txn_entry *entry)
     return counted_steps(entry);
 }
 
+static size_t span_count(const struct txn_entry *entry)
+{
+    return entry->span_count;
+}
+
 /* How much of what `measure` counts in `count` shards limits `user`. */
 static uint64_t counted(const struct txn_shard *shards, uint32_t count,
                         size_t (*measure)(const struct txn_entry *), uint64_t user)
 {
     struct user_usage usage = {0};
     for (uint32_t i = 0; i < count; i++) {
-        const struct txn_entry *const lists[] = {shards[i].prepared, shards[i].decided};
+        const struct txn_entry *const lists[] = {shards[i].prepared, shards[i].decided,
+                                                 shards[i].reserved};
         for (size_t k = 0; k < sizeof(lists) / sizeof(lists[0]); k++) {
             for (const struct txn_entry *entry = lists[k]; entry != NULL; entry = entry->next) {
                 user_usage_add(&usage, (struct user_amount){entry->part.user, measure(entry)});
@@ -449,6 +474,10 @@ static bool has_room(const struct txn_table *table, const struct txn_entry *entr
     uint64_t table_bytes = table->bytes;
     /* Commands name a user only from NODE_LEVEL_V0_4 on, so older replicas decide alike. */
     uint64_t user = entry->part.user;
+    if (entry->role == TXN_ROLE_RESERVED &&
+        counted(shard, 1, span_count, user) + entry->span_count > TXN_RESERVED_SPANS_MAX) {
+        return false;
+    }
     if (user != 0 && steps + entry->step_count > TXN_LOCKED_STEPS_MAX) {
         steps = counted(shard, 1, step_count, user);
     }
@@ -505,6 +534,7 @@ void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
     table->shards[entry->shard].decided_count -= is_of_home(entry) && !is_lease(entry);
     table->lease_count -= is_lease(entry);
     table->prepared_count -= entry->role == TXN_ROLE_PREPARED;
+    table->reserved_count -= entry->role == TXN_ROLE_RESERVED;
     table->decided_count -= is_of_home(entry);
     if (entry->chunks != NULL) {
         uncount_chunks(table, entry);
@@ -515,10 +545,11 @@ void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
 
 void txn_table_drop_shard(struct txn_table *table, uint32_t shard)
 {
-    for (int role = TXN_ROLE_PREPARED; role <= TXN_ROLE_OPEN && shard < table->shard_count;
-         role++) {
+    static const enum txn_role roles[] = {TXN_ROLE_PREPARED, TXN_ROLE_DECIDED, TXN_ROLE_EPOCH,
+                                          TXN_ROLE_OPEN, TXN_ROLE_RESERVED};
+    for (size_t i = 0; i < sizeof(roles) / sizeof(roles[0]) && shard < table->shard_count; i++) {
         struct txn_entry *entry = NULL;
-        while ((entry = *list_of(table, shard, (enum txn_role)role)) != NULL) {
+        while ((entry = *list_of(table, shard, roles[i])) != NULL) {
             txn_table_remove(table, entry);
         }
     }

@@ -8,6 +8,8 @@
  *   EPOCH      no transaction: how often this home has said that an undecided one never will be decided. One that
  *              began under a former epoch cannot be decided any more
  *   OPEN       the shard is the home of an undecided large transaction, whose client holds a lease
+ *   RESERVED   an interactive transaction has locked keys and ranges (kv_reservations.h). The functions on locks
+ *              below ignore it
  *
  * A large transaction has one PREPARED entry in each shard, whose rows are its chunks (txn_chunks.h). */
 #ifndef SHARDKV_MACHINE_TXN_TABLE_H
@@ -19,7 +21,8 @@
 enum {
     /* of one shard's prepared transactions: each command may compare them all */
     TXN_LOCKED_STEPS_MAX = 4096,
-    TXN_DECIDED_MAX = 4096, /* of one shard */
+    TXN_DECIDED_MAX = 4096,        /* of one shard */
+    TXN_RESERVED_SPANS_MAX = 2048, /* the same */
     /* The homes of large transactions count only toward these. Only BEGIN is refused. Like the other
      * limits, these omit the other user who holds the most (user_usage.h). */
     TXN_SHARD_LEASES_MAX = 256,
@@ -31,7 +34,13 @@ enum {
 /* A large transaction gets more locks while those of the other large ones take less memory than this. */
 #define TXN_CHUNK_LOCK_BYTES_MAX (128ull * 1024 * 1024)
 
-enum txn_role { TXN_ROLE_PREPARED = 1, TXN_ROLE_DECIDED = 2, TXN_ROLE_EPOCH = 3, TXN_ROLE_OPEN = 4 };
+enum txn_role {
+    TXN_ROLE_PREPARED = 1,
+    TXN_ROLE_DECIDED = 2,
+    TXN_ROLE_EPOCH = 3,
+    TXN_ROLE_OPEN = 4,
+    TXN_ROLE_RESERVED = 6, /* 5 is TXN_ROLE_CHUNK */
+};
 
 struct txn_entry {
     struct txn_entry *next; /* of its shard and role */
@@ -45,6 +54,9 @@ struct txn_entry {
     struct txn_part part;   /* views into it */
     struct txn_step *steps; /* PREPARED */
     uint32_t step_count;
+    uint64_t reservation;    /* PREPARED: the number of the one that it relies on, or 0 */
+    struct lock_span *spans; /* RESERVED */
+    uint32_t span_count;
     /* PREPARED and large; else NULL. Then `steps` are its remaining locks: sorted by key, and without values.
      * The times are those of the newest chunk. */
     struct txn_chunks *chunks;
@@ -58,6 +70,7 @@ struct txn_shard {
     struct txn_entry *decided;
     struct txn_entry *epoch; /* NULL: 0 */
     struct txn_entry *open;
+    struct txn_entry *reserved;
     uint32_t step_count;    /* without those of large transactions */
     uint32_t decided_count; /* the same */
 };
@@ -68,6 +81,7 @@ struct txn_table { /* zeroed: empty */
     uint32_t prepared_count; /* in all shards: while it is 0, no key is locked */
     uint32_t decided_count;  /* with the leases */
     uint32_t lease_count;
+    uint32_t reserved_count;
     uint64_t bytes; /* without large transactions */
     struct txn_entry *removed; /* what the overlay may still borrow from, until txn_table_sweep */
     ARRAY(struct blob *) held; /* the same for rows of chunks */
@@ -115,11 +129,12 @@ static inline bool txn_table_has(const struct txn_table *table, uint32_t shard)
 {
     return shard < table->shard_count &&
            (table->shards[shard].prepared != NULL || table->shards[shard].decided != NULL ||
-            table->shards[shard].epoch != NULL || table->shards[shard].open != NULL);
+            table->shards[shard].epoch != NULL || table->shards[shard].open != NULL ||
+            table->shards[shard].reserved != NULL);
 }
 /* The size of the shard's prepared chunks in the store. */
 uint64_t txn_table_chunk_bytes(const struct txn_table *table, uint32_t shard);
-/* Whether the shard has rows that only version 0.4 can read: of a large transaction, or with a user. */
+/* Whether the shard has rows that only version 0.4 can read: of a large transaction, with a user, or a reservation. */
 bool txn_table_has_large(const struct txn_table *table, uint32_t shard);
 
 enum txn_lock { TXN_FREE, TXN_READ_ONLY, TXN_LOCKED };

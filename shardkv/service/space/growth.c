@@ -14,6 +14,8 @@ enum {
     LOOKUP_COST = 8 * 1024,
     BLOCK_COST_MAX = 8 * 1024 * 1024,
     OPERATION_COST_MAX = 32 * 1024 * 1024,
+    /* A range is reserved in every shard, which a low rate limit would not allow within the lease. */
+    FREE_SPAN_BYTES = 4 * KEY_BYTES_MAX,
     SMALL_GROWTH_BYTES = 32, /* as for an expiry time in a value */
 };
 
@@ -23,13 +25,15 @@ static void touch_steps(struct touched *touched, struct bytes packed)
     uint32_t count = 0;
     if (txn_read(packed, steps, &count) == 0) { /* else it is refused where it is applied */
         touched->keys = mem_calloc(count, sizeof(*touched->keys));
-        touched->count = count;
     }
-    for (uint32_t i = 0; i < touched->count; i++) {
+    for (uint32_t i = 0; touched->keys != &touched->one && i < count; i++) {
         const struct txn_step *step = &steps[i];
+        if (step->kind == TXN_IF_RESERVED) {
+            continue;
+        }
         bool grows = txn_step_writes(step) && step->kind != TXN_DELETE;
         size_t value_bytes = txn_step_increments(step) ? COUNTER_BYTES_MAX : step->value.size;
-        touched->keys[i] =
+        touched->keys[touched->count++] =
             (struct touched_key){.key = step->key,
                                  .kind = step->kind,
                                  .index = i,
@@ -58,7 +62,7 @@ void touched_init(struct touched *touched, const struct op *op)
                 op->key.size + (op->kind == OP_INCR ? COUNTER_BYTES_MAX : op->value.size);
         }
     } else if (txn_part_read(op->value, &part) == 0) {
-        touched->count = part.verb == TXN_BEGIN;
+        touched->count = part.verb == TXN_BEGIN || part.spans.size > FREE_SPAN_BYTES;
         if (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE) {
             touch_steps(touched, part.steps);
             touched->is_chunk = part.large;

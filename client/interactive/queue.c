@@ -1,0 +1,99 @@
+/* One client's transactions take turns on a contended key, so that only one of them competes for it
+ * in the cluster. A conflict creates the key's queue, which lasts until it is empty.
+ *
+ * A transaction is in at most one queue, and never waits there with a reservation. */
+#include "client/interactive/internal.h"
+
+#include "proto/request/request_id.h"
+
+/* The first transaction then loses its place. It may be waiting for one of the others. */
+#define TURN_NS (500 * NS_PER_MS)
+
+struct tx_queue {
+    uint64_t hash;
+    uint64_t turn_ends_ns;
+    TAILQ_HEAD(, skv_tx) members;
+};
+
+uint64_t tx__hash(struct bytes key)
+{
+    return request_fingerprint(0, key);
+}
+
+static bool has_hash(const void *item, const void *hash)
+{
+    return ((const struct tx_queue *)item)->hash == *(const uint64_t *)hash;
+}
+
+void tx__join_queue(struct skv_tx *tx, uint64_t hash, bool creates)
+{
+    struct skv_client *client = tx->client;
+    pthread_mutex_lock(&client->mutex);
+    struct tx_queue *queue = hash_table_find(&client->tx_queues, hash, has_hash, &hash);
+    if (tx->queue == NULL && queue == NULL && creates) {
+        queue = mem_alloc(sizeof(*queue));
+        *queue = (struct tx_queue){.hash = hash, .turn_ends_ns = tx__now_ns(tx) + TURN_NS};
+        TAILQ_INIT(&queue->members);
+        hash_table_add(&client->tx_queues, hash, queue);
+    }
+    if (tx->queue == NULL && queue != NULL) {
+        tx->queue = queue;
+        TAILQ_INSERT_TAIL(&queue->members, tx, queue_link);
+    }
+    pthread_mutex_unlock(&client->mutex);
+}
+
+/* Mutex held. Gives a reference to the transaction whose turn begins, or NULL. */
+static struct skv_tx *remove_member(struct skv_tx *tx)
+{
+    struct hash_table *queues = &tx->client->tx_queues;
+    struct tx_queue *queue = tx->queue;
+    struct skv_tx *next = tx == TAILQ_FIRST(&queue->members) ? TAILQ_NEXT(tx, queue_link) : NULL;
+    TAILQ_REMOVE(&queue->members, tx, queue_link);
+    tx->queue = NULL;
+    if (next != NULL) {
+        queue->turn_ends_ns = tx__now_ns(tx) + TURN_NS;
+        next->references++;
+    } else if (TAILQ_EMPTY(&queue->members)) {
+        hash_table_remove(queues, queue->hash, queue);
+        free(queue);
+    }
+    if (hash_table_count(queues) == 0) {
+        hash_table_deinit(queues);
+    }
+    return next;
+}
+
+static void begin_turn(struct skv_tx *next)
+{
+    if (next != NULL) {
+        tx__wake(next);
+        tx__unref(next);
+    }
+}
+
+int tx__await_turn(struct skv_tx *tx)
+{
+    struct skv_tx *next = NULL;
+    uint64_t now_ns = tx__now_ns(tx);
+    pthread_mutex_lock(&tx->client->mutex);
+    bool waits = tx->queue != NULL && tx != TAILQ_FIRST(&tx->queue->members);
+    uint64_t turn_ends_ns = waits ? tx->queue->turn_ends_ns : UINT64_MAX;
+    if (waits && now_ns >= turn_ends_ns) {
+        next = remove_member(TAILQ_FIRST(&tx->queue->members));
+    }
+    pthread_mutex_unlock(&tx->client->mutex);
+    begin_turn(next);
+    if (!waits) {
+        return SKV_OK;
+    }
+    return now_ns < tx->deadline_ns ? tx__wait_until(tx, turn_ends_ns) : SKV_CONFLICT;
+}
+
+void tx__leave_queue(struct skv_tx *tx)
+{
+    pthread_mutex_lock(&tx->client->mutex);
+    struct skv_tx *next = tx->queue != NULL ? remove_member(tx) : NULL;
+    pthread_mutex_unlock(&tx->client->mutex);
+    begin_turn(next);
+}
