@@ -232,7 +232,7 @@ void kv__floor_shard_served(struct kv_machine *machine, uint32_t shard);
 int kv__load_floor(struct kv_machine *machine);
 
 /* kv_scan.c: moves the far end of `span` so that an iterator collects about `rows` buffered rows. */
-void kv__shorten(struct kv_machine *machine, const struct store_view *view, struct lock_span *span,
+void kv__shorten(struct kv_machine *machine, const struct store_view *view, struct key_span *span,
                  size_t rows, bool backward);
 
 /* kv_load.c */
