@@ -204,6 +204,8 @@ enum method_for {
            METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
     METHOD(API_SNAPSHOT_STREAM, snapshot_stream, "/shardkv.api.v1.KeyValue/SnapshotStream",        \
            METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
+    METHOD(API_INTERACT, interact, "/shardkv.api.v1.KeyValue/Interact",                            \
+           METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
     METHOD(API_SCAN, scan, "/shardkv.api.v1.KeyValue/Scan",                                        \
            METHOD_BY_ALL, METHOD_NEEDS_ANY, METHOD_FOR_USER)                                       \
     METHOD(API_WATCH, watch, "/shardkv.api.v1.KeyValue/Watch",                                     \
