@@ -26,6 +26,7 @@ from ._election import Leader
 from ._errors import (
     Code,
     ConditionFailed,
+    Conflict,
     Incomplete,
     LibraryError,
     LockBusy,
@@ -33,11 +34,13 @@ from ._errors import (
     NotDone,
     OutageWarning,
     ShardkvError,
+    StepFailed,
     Unknown,
     VersionMismatch,
 )
 from ._lock import AsyncLock, Lock
 from ._scan import Scan
+from ._transaction import AsyncTransaction, Transaction
 from ._txn import if_absent, if_present, if_value, if_version, then_append, then_delete, then_incr, then_put
 from ._watch import Change, Watch
 from ._words import Row
@@ -46,11 +49,13 @@ __all__ = [
     "AsyncClient",
     "AsyncLock",
     "AsyncScan",
+    "AsyncTransaction",
     "AsyncWatch",
     "Change",
     "Client",
     "Code",
     "ConditionFailed",
+    "Conflict",
     "Incomplete",
     "Leader",
     "LibraryError",
@@ -62,6 +67,8 @@ __all__ = [
     "Row",
     "Scan",
     "ShardkvError",
+    "StepFailed",
+    "Transaction",
     "Unknown",
     "VersionMismatch",
     "Watch",

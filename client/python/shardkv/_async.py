@@ -11,9 +11,9 @@ import inspect
 import os
 import warnings
 from collections import deque
-from collections.abc import AsyncIterator, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
 from functools import partial
-from typing import Any
+from typing import Any, overload
 
 from . import _library, _requests
 from ._async_watch import AsyncWatch
@@ -27,6 +27,7 @@ from ._library import Command, Login, Options
 from ._lock import AsyncLock
 from ._requests import Request, T, to_command
 from ._scan import FINAL, Scan, to_scan_options
+from ._transaction import AsyncTransaction, decorate, transact_async
 from ._txn import Step
 from ._waiting import SLICE_S, DaemonExecutor, cleanup_timeout, in_background
 from ._watch import OutageReporter, Watch, to_watch_options
@@ -209,6 +210,21 @@ class AsyncClient:
         """Runs an atomic transaction; see Client.txn: await db.txn(shardkv.if_absent("{7}a"), ...)"""
         return await self._run(_requests.txn(steps), timeout)
 
+    async def transact(self, function: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: Duration | None = None) -> T:
+        """Awaits function(tx) as a transaction; see Client.transact. Cancellation aborts it, unless it is committing."""
+        return await transact_async(await self._connected(), function, self._seconds(timeout))
+
+    @overload
+    def transactional(self, function: Callable[..., T], *, timeout: Duration | None = None) -> Callable[..., T]: ...
+
+    @overload
+    def transactional(self, *, timeout: Duration | None = None) -> Callable[[Callable[..., T]], Callable[..., T]]: ...
+
+    def transactional(self, function: Callable[..., Any] | None = None, *, timeout: Duration | None = None) -> Any:
+        """Decorates an `async def` function; see Client.transactional. The client need not be open yet."""
+        decorator = partial(decorate, self.transact, self._seconds(timeout))
+        return decorator if function is None else decorator(function)
+
     async def _run(self, request: Request[T], timeout: Duration | None) -> T:
         timeout_s = self._seconds(timeout)
         command, decode = to_command(request, timeout_s), request[-1]
@@ -296,23 +312,29 @@ class AsyncClient:
         self,
         *,
         prefix: Text | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
         tag: Text | None = None,
-        backward: bool = False,
+        reverse: bool | None = None,
         consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
         cursor: Text | None = None,
         bytes_max: int = 0,
         timeout: Duration | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
+        backward: bool | None = None,
     ) -> AsyncScan:
         """Iterates over rows in key order. Takes the arguments of Client.scan.
 
         async for row in db.scan(prefix="user:"):
             print(row.key, row.value)
         """
-        options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward, consistent)
+        options = to_scan_options(
+            prefix=prefix, start=start, end=end, tag=tag, reverse=reverse, consistent=consistent, keys_only=keys_only,
+            limit=limit, cursor=cursor, bytes_max=bytes_max, from_=from_, to=to, backward=backward,
+        )
         timeout_s = self._seconds(timeout)
         return AsyncScan(Scan(self._opened(), self, options, timeout_s), timeout_s, self._threads)
 
@@ -341,16 +363,19 @@ class AsyncClient:
         self,
         *,
         prefix: Text | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
         tag: Text | None = None,
         consistent: bool = False,
         timeout: Duration | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
     ) -> int:
         """Counts the keys that scan would return. See Client.count."""
         await self._connected()
         async with self.scan(
-            prefix=prefix, from_=from_, to=to, tag=tag, consistent=consistent, keys_only=True, timeout=timeout
+            prefix=prefix, start=start, end=end, tag=tag, consistent=consistent, keys_only=True, timeout=timeout,
+            from_=from_, to=to,
         ) as rows:
             total = 0
             async for _ in rows:
@@ -365,17 +390,19 @@ class AsyncClient:
 
     async def delete_range(
         self,
-        from_: Text | None = None,
-        to: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
         *,
         prefix: Text | None = None,
         unbounded: bool = False,
         progress: Progress | None = None,
         timeout: Duration | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
     ) -> int:
-        """Deletes the keys from `from_` up to but excluding `to`, and returns their number. See Client.delete_range."""
+        """Deletes the keys from `start` up to but excluding `end`, and returns their number. See Client.delete_range."""
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(prefix, from_, to, unbounded, timeout_s)
+        options = to_deletion_options(unbounded, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
         with contextlib.closing(Deletion(await self._connected(), options)) as deletion:
             while not deletion.totals.finished:
                 if await asyncio.wrap_future(self._threads.submit(deletion.step)) and progress is not None:

@@ -18,7 +18,8 @@ from ._words import (
     Duration,
     Text,
     not_done,
-    to_bytes,
+    set_texts,
+    spelling,
     to_key,
     to_ms,
     to_value,
@@ -92,17 +93,11 @@ class Puts:
         raise Incomplete(text, first.code, done, unknown, errors)
 
 
-def to_deletion_options(
-    prefix: Text | None, from_: Text | None, to: Text | None, unbounded: bool, timeout_s: float
-) -> DeletionOptions:
+def to_deletion_options(unbounded: bool, timeout_s: float, **bounds: Text | None) -> DeletionOptions:
     options = DeletionOptions(size=ctypes.sizeof(DeletionOptions), timeout_ms=to_ms(timeout_s), unbounded=bool(unbounded))
-    for name, text in {"prefix": prefix, "from_": from_, "to": to}.items():
-        if text is not None:
-            bound = to_bytes(name, text)
-            if name == "to" and not bound:  # the C library would read it as "no upper bound"
-                raise ValueError("to is empty; give a key, or None for no upper bound")
-            setattr(options, name, bound)
-            setattr(options, name.rstrip("_") + "_size", len(bound))
+    set_texts(options, ("prefix", "from_", "to"), bounds)
+    if options.to is not None and options.to_size == 0:  # the C library would read it as "no upper bound"
+        raise ValueError(f"{spelling('to', bounds)} is empty; give a key, or None for no upper bound")
     return options
 
 

@@ -6,9 +6,10 @@ import ctypes
 import os
 import pathlib
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from queue import SimpleQueue
-from typing import Union
+from typing import Any, Union, overload
 
 from . import _library, _requests
 from ._bulk import Deletion, Items, Progress, Puts, to_deletion_options
@@ -20,6 +21,7 @@ from ._library import Login, Options
 from ._lock import Lock
 from ._requests import Request, T, to_command
 from ._scan import Scan, to_scan_options
+from ._transaction import Transaction, decorate, transact
 from ._txn import Step
 from ._waiting import in_background
 from ._watch import OutageReporter, Watch, to_watch_options
@@ -260,6 +262,35 @@ class Client:
         """
         return self._run(_requests.txn(steps), timeout)
 
+    def transact(self, function: Callable[[Transaction], T], *, timeout: Duration | None = None) -> T:
+        """Runs function(tx) as a strictly serializable transaction, and returns its result.
+
+        db.transact(lambda tx: tx.put("copy", tx.get("name").value))
+
+        After a conflict the function runs again, so it should have no other side effects. If it raises an exception,
+        nothing is written. `timeout` covers all attempts. Raises Conflict if conflicts last that long.
+        """
+        connection, timeout_s = self._connection, self._seconds(timeout)
+        return connection.wait(partial(transact, connection, function, timeout_s), timeout_s)
+
+    @overload
+    def transactional(self, function: Callable[..., T], *, timeout: Duration | None = None) -> Callable[..., T]: ...
+
+    @overload
+    def transactional(self, *, timeout: Duration | None = None) -> Callable[[Callable[..., T]], Callable[..., T]]: ...
+
+    def transactional(self, function: Callable[..., Any] | None = None, *, timeout: Duration | None = None) -> Any:
+        """Decorates a function or method so that each call runs through transact, which supplies the first argument.
+
+        @db.transactional                   # or @db.transactional(timeout=30)
+        def double(tx, key):
+            tx.put(key, str(2 * int(tx.get(key) or 0)))
+
+        double("score") runs a new transaction, and double(tx, "score") joins the caller's.
+        """
+        decorator = partial(decorate, self.transact, self._seconds(timeout))
+        return decorator if function is None else decorator(function)
+
     def _run(self, request: Request[T], timeout: Duration | None) -> T:
         timeout_s = self._seconds(timeout)
         command, decode = to_command(request, timeout_s), request[-1]
@@ -276,29 +307,35 @@ class Client:
         self,
         *,
         prefix: Text | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
         tag: Text | None = None,
-        backward: bool = False,
+        reverse: bool | None = None,
         consistent: bool = False,
         keys_only: bool = False,
         limit: int = 0,
         cursor: Text | None = None,
         bytes_max: int = 0,
         timeout: Duration | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
+        backward: bool | None = None,
     ) -> Scan:
         """Iterates over the rows of all shards in bytewise key order. A row must satisfy all given bounds.
 
         for row in db.scan(prefix="user:"):
             print(row.key, row.value)
-        for row in db.scan(from_="a", to="b", backward=True, limit=10): ...     # from "a" on, before "b"
+        for row in db.scan(start="a", end="b", reverse=True, limit=10): ...     # from "a" on, before "b"
         for row in db.scan(tag="user1", keys_only=True): ...                    # keys with {user1} in them; values are b""
 
         `timeout` applies to each row. `cursor` resumes an earlier scan; see Scan.cursor. `bytes_max` limits the read-
         ahead memory (0: 64 MiB). With `consistent`, all rows come from one snapshot of the cluster, which never
-        contains part of a transaction.
+        contains part of a transaction. `from_`, `to` and `backward` are aliases of `start`, `end` and `reverse`.
         """
-        options = to_scan_options(prefix, from_, to, tag, cursor, limit, bytes_max, keys_only, backward, consistent)
+        options = to_scan_options(
+            prefix=prefix, start=start, end=end, tag=tag, reverse=reverse, consistent=consistent, keys_only=keys_only,
+            limit=limit, cursor=cursor, bytes_max=bytes_max, from_=from_, to=to, backward=backward,
+        )
         timeout_s = self._seconds(timeout)
         return Scan(self._connection, self, options, timeout_s)
 
@@ -332,15 +369,18 @@ class Client:
         self,
         *,
         prefix: Text | None = None,
-        from_: Text | None = None,
-        to: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
         tag: Text | None = None,
         consistent: bool = False,
         timeout: Duration | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
     ) -> int:
         """Counts the keys that scan would return. It reads every such key, but no values."""
         with self.scan(
-            prefix=prefix, from_=from_, to=to, tag=tag, consistent=consistent, keys_only=True, timeout=timeout
+            prefix=prefix, start=start, end=end, tag=tag, consistent=consistent, keys_only=True, timeout=timeout,
+            from_=from_, to=to,
         ) as rows:
             return sum(1 for _ in rows)
 
@@ -350,21 +390,23 @@ class Client:
 
     def delete_range(
         self,
-        from_: Text | None = None,
-        to: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
         *,
         prefix: Text | None = None,
         unbounded: bool = False,
         progress: Progress | None = None,
         timeout: Duration | None = None,
+        from_: Text | None = None,
+        to: Text | None = None,
     ) -> int:
-        """Deletes the keys from `from_` up to but excluding `to`, and returns their number.
+        """Deletes the keys from `start` up to but excluding `end`, and returns their number.
 
         It needs a prefix, both ends, or `unbounded`. It works in batches, is not atomic, and calls progress(total)
         after each batch. `timeout` applies to each request. After Incomplete, call it again to delete the rest.
         """
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(prefix, from_, to, unbounded, timeout_s)
+        options = to_deletion_options(unbounded, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
         with contextlib.closing(Deletion(self._connection, options)) as deletion:
             while not deletion.totals.finished:
                 if deletion.connection.wait(deletion.step, timeout_s) and progress is not None:

@@ -29,6 +29,7 @@ from queue import SimpleQueue
 from typing import Any, Callable, Protocol, TypeVar
 
 from . import _library
+from ._dispatcher import Dispatcher
 from ._errors import Code, NotDone
 from ._library import Command, Key, Login, Options, Result
 from ._waiting import GRACE_S, cleanup_timeout, in_background
@@ -75,7 +76,8 @@ class Connection:
         if Connection.callbacks_stopped:
             raise NotDone("not connected: the process is exiting", Code.SHUTDOWN)
         self.library = _library.library()
-        self.scans: dict[int, weakref.ref[Closable]] = {}  # to be closed before the client
+        self.scans: dict[int, Callable[[], Closable | None]] = {}  # to be closed before the client
+        self.dispatcher = Dispatcher()
         self.closing = False
         self.was_opened = False
         self._process = os.getpid()
@@ -184,6 +186,7 @@ class Connection:
 
     def _has_closed(self) -> None:
         del self._callback  # it refers to this object, which refers to it
+        self.dispatcher.stop()
         _connections.pop(id(self), None)
         self._closed.set()
 

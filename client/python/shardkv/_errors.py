@@ -27,6 +27,7 @@ class Code(enum.IntEnum):
     VERSION_MISMATCH = 40
     NOT_INTEGER = 41
     OVERFLOW = 42
+    CONFLICT = 43
 
     @classmethod
     def _missing_(cls, value: object) -> Code:
@@ -55,6 +56,7 @@ REASONS = {
     Code.SESSION_EXPIRED: "the client's session has expired: try again",
     Code.NOT_INTEGER: "the value is not a signed 64-bit decimal integer: put a number, or use another key",
     Code.OVERFLOW: "the result would not fit into a signed 64-bit integer",
+    Code.CONFLICT: "other clients changed the keys that it read: try again, or use a longer timeout",
 }
 
 
@@ -92,13 +94,24 @@ class VersionMismatch(NotDone):
         self.version = version
 
 
-class ConditionFailed(NotDone):
+class StepFailed(NotDone):
     """The transaction changed nothing. `step` is the zero-based index of the step that failed."""
 
     def __init__(self, text: str, step: int, code: int = Code.VERSION_MISMATCH) -> None:
         super().__init__(text, code)
         self.args = (text, step, code)  # what pickle calls this with
         self.step = step
+
+
+class ConditionFailed(StepFailed):
+    """A condition of the transaction was false."""
+
+
+class Conflict(NotDone):
+    """An interactive transaction conflicted with other writes until its timeout. It changed nothing."""
+
+    def __init__(self, text: str, code: int = Code.CONFLICT) -> None:
+        super().__init__(text, code)
 
 
 class Unknown(ShardkvError):

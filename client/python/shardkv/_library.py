@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import os
 import site
+import sys
 from ctypes import POINTER, c_char_p, c_int, c_int64, c_size_t, c_uint32, c_uint64, c_void_p
 
 from ._errors import LibraryError
@@ -188,6 +189,15 @@ class LockOptions(ctypes.Structure):
     ]
 
 
+class TxOptions(ctypes.Structure):
+    _fields_ = [("size", c_size_t), ("timeout_ms", c_uint64), ("ready", c_void_p), ("ready_context", c_void_p)]
+
+
+def address_of(data: bytes) -> int:
+    """The caller must keep `data` alive."""
+    return int.from_bytes(c_char_p(data), sys.byteorder)
+
+
 DoneFunction = ctypes.CFUNCTYPE(None, c_void_p, POINTER(Result))
 ReadyFunction = ctypes.CFUNCTYPE(None, c_void_p)
 
@@ -229,6 +239,15 @@ FUNCTIONS = {
     "skv_observer_open": (c_int, [c_void_p, c_char_p, c_size_t, c_uint32, POINTER(c_void_p), c_char_p, c_size_t]),
     "skv_observer_next": (c_int, [c_void_p, c_uint32, POINTER(Result)]),
     "skv_observer_close": (None, [c_void_p]),
+    "skv_tx_open": (c_int, [c_void_p, POINTER(TxOptions), POINTER(c_void_p)]),
+    "skv_tx_get_many": (c_int, [c_void_p, POINTER(Key), c_size_t, POINTER(Result)]),
+    "skv_tx_scan": (c_int, [c_void_p, POINTER(ScanOptions), POINTER(c_size_t)]),
+    "skv_tx_row": (POINTER(ScanRow), [c_void_p, c_size_t]),
+    "skv_tx_step": (c_int, [c_void_p, POINTER(TxnStep), c_size_t]),
+    "skv_tx_finish": (c_int, [c_void_p, c_int, POINTER(Result)]),
+    "skv_tx_error": (c_char_p, [c_void_p]),
+    "skv_tx_close": (None, [c_void_p]),
+    "skv_code_text": (c_char_p, [c_int]),
     "skv_stop_callbacks": (None, []),
     "skv_version": (c_char_p, []),
 }

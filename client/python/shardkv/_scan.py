@@ -6,49 +6,64 @@ import math
 import threading
 import time
 import weakref
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
 from concurrent import futures
 from functools import partial
+from typing import TypedDict, Unpack
 
 from . import _library
 from ._connection import Connection, Handle
 from ._errors import Code
-from ._library import ScanOptions
+from ._library import ScanOptions, ScanRow
 from ._waiting import SLICE_S, cleanup_timeout, in_background
-from ._words import Row, Text, not_done, to_bytes, to_count, to_ms
+from ._words import Row, Text, not_done, set_texts, spelling, to_count, to_ms
 
 # What asking again does not mend.
 FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST, Code.DENIED}
 
 
+class RowOptions(TypedDict, total=False):
+    """The options of a scan in a transaction."""
+
+    prefix: Text | None
+    start: Text | None
+    end: Text | None
+    tag: Text | None
+    reverse: bool | None
+    keys_only: bool
+    limit: int
+    from_: Text | None
+    to: Text | None
+    backward: bool | None
+
+
+def check_names(method: str, given: Iterable[str], known: Container[str]) -> None:
+    for name in given:
+        if name not in known:
+            raise TypeError(f"{method}() in a transaction has no option {name!r}")
+
+
+def copy_row(given: ScanRow) -> Row:
+    value = ctypes.string_at(given.value, given.value_size) if given.value_size else b""
+    row = Row(ctypes.string_at(given.key, given.key_size), value, given.version)
+    row.ttl = given.ttl_ms / 1000 if given.ttl_ms else math.inf
+    return row
+
+
 def to_scan_options(
-    prefix: Text | None,
-    from_: Text | None,
-    to: Text | None,
-    tag: Text | None,
-    cursor: Text | None,
-    limit: int,
-    bytes_max: int,
-    keys_only: bool,
-    backward: bool,
-    consistent: bool,
+    *, cursor: Text | None = None, bytes_max: int = 0, consistent: bool = False, **given: Unpack[RowOptions]
 ) -> ScanOptions:
     options = ScanOptions(
         size=ctypes.sizeof(ScanOptions),
-        limit=to_count("limit", limit),
+        limit=to_count("limit", given.get("limit", 0)),
         bytes_max=to_count("bytes_max", bytes_max),
-        keys_only=bool(keys_only),
-        backward=bool(backward),
+        keys_only=bool(given.get("keys_only")),
+        backward=bool(given.get(spelling("backward", given))),
         consistent=bool(consistent),
     )
     if isinstance(cursor, str):
         raise TypeError(f"cursor is of type {type(cursor).__name__}; give the bytes from scan.cursor")
-    texts = {"prefix": prefix, "from_": from_, "to": to, "tag": tag, "cursor": cursor}
-    for name, text in texts.items():
-        if text is not None:
-            given = to_bytes(name, text)
-            setattr(options, name, given)
-            setattr(options, name.rstrip("_") + "_size", len(given))
+    set_texts(options, ("prefix", "from_", "to", "tag", "cursor"), {**given, "cursor": cursor})
     return options
 
 
@@ -125,13 +140,7 @@ class Scan(Iterator[Row]):
                 self._end = True
                 self._close_locked()
                 return None
-            row = Row(
-                ctypes.string_at(given.key, given.key_size),
-                ctypes.string_at(given.value, given.value_size) if given.value_size else b"",
-                given.version,
-            )
-            row.ttl = given.ttl_ms / 1000 if given.ttl_ms else math.inf
-            return row
+            return copy_row(given)
 
     # ---- where it is
 

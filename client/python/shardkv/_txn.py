@@ -1,10 +1,11 @@
 """Transaction steps and their wire encoding (see docs/reference/grpc-api.md)."""
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from . import _library
-from ._errors import Code, ConditionFailed, Unknown
+from ._errors import Code, ConditionFailed, StepFailed, Unknown
 from ._words import Answer, Duration, Text, not_done, to_count, to_delta, to_key, to_ttl_ms, to_value
 
 STEPS_MAX = 4 * 1024 * 1024
@@ -25,6 +26,8 @@ class Step(NamedTuple):
     key: bytes
     packed: bytes
     text: str
+    number: int  # the version, or the TTL in milliseconds
+    value_size: int  # the value is at the end of `packed`
 
 
 def _varint(number: int) -> bytes:
@@ -36,24 +39,24 @@ def _varint(number: int) -> bytes:
     return bytes(out)
 
 
-def _step(kind: int, text: str, key: Text, rest: bytes = b"") -> Step:
+def _step(kind: int, text: str, key: Text, number: int | None = None, value: bytes | None = None) -> Step:
     key_bytes = to_key(key)
-    return Step(key_bytes, bytes([kind]) + _varint(len(key_bytes)) + key_bytes + rest, f"{text}({key if isinstance(key, str) else key_bytes!r})")
-
-
-def _sized(value: Text) -> bytes:
-    value_bytes = to_value(value)
-    return _varint(len(value_bytes)) + value_bytes
+    packed = bytes([kind]) + _varint(len(key_bytes)) + key_bytes
+    if number is not None:
+        packed += _varint(number)
+    if value is not None:
+        packed = packed + _varint(len(value)) + value
+    return Step(key_bytes, packed, f"{text}({key if isinstance(key, str) else key_bytes!r})", number or 0, len(value or b""))
 
 
 def if_version(key: Text, version: int) -> Step:
     """Condition: the key has this version. Version 0 means that the key does not exist."""
-    return _step(IF_VERSION, "if_version", key, _varint(to_count("version", version)))
+    return _step(IF_VERSION, "if_version", key, to_count("version", version))
 
 
 def if_absent(key: Text) -> Step:
     """Condition: the key does not exist."""
-    return _step(IF_VERSION, "if_absent", key, _varint(0))
+    return _step(IF_VERSION, "if_absent", key, 0)
 
 
 def if_present(key: Text) -> Step:
@@ -63,28 +66,28 @@ def if_present(key: Text) -> Step:
 
 def if_value(key: Text, value: Text) -> Step:
     """Condition: the key exists and has this value."""
-    return _step(IF_VALUE, "if_value", key, _sized(value))
+    return _step(IF_VALUE, "if_value", key, value=to_value(value))
 
 
-def _ttl(ttl: Duration | None) -> bytes:
-    return _varint(0 if ttl is None else to_ttl_ms(ttl))
+def _ttl(ttl: Duration | None) -> int:
+    return 0 if ttl is None else to_ttl_ms(ttl)
 
 
 def then_put(key: Text, value: Text, *, ttl: Duration | None = None, keep_ttl: bool = False) -> Step:
     """Change: sets the value. The TTL options are those of Client.put: then_put("session", "me", ttl=10)"""
     if ttl is not None or keep_ttl:
-        return _step(PUT_KEEP_TTL if keep_ttl else PUT_TTL, "then_put", key, _ttl(ttl) + _sized(value))
-    return _step(PUT, "then_put", key, _sized(value))
+        return _step(PUT_KEEP_TTL if keep_ttl else PUT_TTL, "then_put", key, _ttl(ttl), to_value(value))
+    return _step(PUT, "then_put", key, value=to_value(value))
 
 
 def then_incr(key: Text, delta: int = 1, *, ttl: Duration | None = None, keep_ttl: bool = False) -> Step:
     """Change: adds to a counter, as Client.incr does. The transaction does not return the new value."""
-    return _step(INCR_KEEP_TTL if keep_ttl else INCR, "then_incr", key, _ttl(ttl) + _sized(str(to_delta(delta))))
+    return _step(INCR_KEEP_TTL if keep_ttl else INCR, "then_incr", key, _ttl(ttl), to_value(str(to_delta(delta))))
 
 
 def then_append(key: Text, value: Text) -> Step:
     """Change: appends to the value, creating the key if necessary."""
-    return _step(APPEND, "then_append", key, _sized(value))
+    return _step(APPEND, "then_append", key, value=to_value(value))
 
 
 def then_delete(key: Text) -> Step:
@@ -105,12 +108,18 @@ def pack(steps: tuple[Step, ...]) -> tuple[bytes, bytes]:
     return steps[0].key, b"".join([_varint(len(steps)), *(step.packed for step in steps)])
 
 
-def to_outcome(steps: tuple[Step, ...], answer: Answer) -> int:
+def check_commit(steps: Sequence[Step], answer: Answer, incurable: type[StepFailed] = StepFailed) -> None:
+    """Raises an error if the outcome is unknown or a step has failed."""
     if answer.outcome == _library.UNKNOWN:
         raise Unknown("the transaction may have been executed, or may be executed later; read a key to check", answer.code)
     if answer.code in STEP_FAILURES and answer.version < len(steps):
         why = STEP_FAILURES[answer.code]
-        raise ConditionFailed(f"nothing was changed: {steps[answer.version].text} {why}", answer.version, answer.code)
+        failed = ConditionFailed if answer.code == Code.VERSION_MISMATCH else incurable
+        raise failed(f"nothing was changed: {steps[answer.version].text} {why}", answer.version, answer.code)
+
+
+def to_outcome(steps: tuple[Step, ...], answer: Answer) -> int:
+    check_commit(steps, answer, ConditionFailed)
     if answer.outcome != _library.DONE:
         raise not_done("the transaction", answer.code, answer.value)
     return answer.version

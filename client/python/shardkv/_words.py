@@ -3,12 +3,12 @@ from __future__ import annotations
 
 import math
 import numbers
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import timedelta
-from typing import TYPE_CHECKING, NamedTuple, Union
+from typing import TYPE_CHECKING, Any, NamedTuple, Union
 
 from . import _library
-from ._errors import REASONS, Code, NotDone, Unknown, VersionMismatch
+from ._errors import REASONS, Code, Conflict, NotDone, Unknown, VersionMismatch
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
@@ -18,6 +18,7 @@ else:
 Text = Union[str, ReadableBuffer]
 Duration = Union[float, timedelta]  # a number is in seconds
 TIMEOUT_S_MAX = (2**32 - 1) // 1000
+OPTION_NAMES = {"from_": "start", "to": "end", "backward": "reverse"}  # by C field, whose name is an alias
 
 
 class _Row(NamedTuple):
@@ -32,6 +33,7 @@ class Row(_Row):
     row = db.get("name")
     row.value         # b"value"
     str(row)          # "value"; a value that is not UTF-8 raises UnicodeDecodeError
+    int(db.get("visits") or 0)
     db.cas("name", "new", version=row.version)
 
     For a row from a scan or from get(with_ttl=True), `ttl` is the remaining TTL in seconds when the row was read, or
@@ -42,6 +44,12 @@ class Row(_Row):
 
     def __str__(self) -> str:
         return self.value.decode()
+
+    def __int__(self) -> int:
+        return int(self.value)
+
+    def __float__(self) -> float:
+        return float(self.value)
 
 
 class Answer(NamedTuple):
@@ -67,6 +75,26 @@ def to_bytes(name: str, value: Text) -> bytes:
         if isinstance(value, numbers.Number) or view.format == "O":
             raise TypeError(f"{name} is of type {type(value).__name__}; convert it to str or bytes")
         return view.tobytes()
+
+
+def spelling(field: str, given: Mapping[str, object]) -> str:
+    """Returns the name under which the caller has passed the option for a C field."""
+    name = OPTION_NAMES.get(field)
+    if name is None or given.get(name) is None:
+        return field
+    if given.get(field) is not None:
+        raise TypeError(f"{field} is an alias of {name}; give only one of them")
+    return name
+
+
+def set_texts(options: object, fields: Iterable[str], given: Mapping[str, Any]) -> None:
+    """Sets pointers in a C struct, and their sizes, from the options that are not None."""
+    for field in fields:
+        name = spelling(field, given)
+        if given.get(name) is not None:
+            text = to_bytes(name, given[name])
+            setattr(options, field, text)
+            setattr(options, field.rstrip("_") + "_size", len(text))
 
 
 def to_value(value: Text) -> bytes:
@@ -127,7 +155,7 @@ def to_ttl_ms(ttl: Duration) -> int:
 def not_done(what: str, code: int, why: bytes = b"") -> NotDone:
     """`why`: what the servers said, if they did."""
     reason = why.decode(errors="replace") or REASONS.get(Code(code), "no reason is known: try again")
-    return NotDone(f"{what} was not done: {reason}", code)
+    return (Conflict if code == Code.CONFLICT else NotDone)(f"{what} was not done: {reason}", code)
 
 
 def to_version(name: str, answer: Answer) -> int:
