@@ -395,6 +395,7 @@ static struct router_command make_routed(const struct skv_command *command, uint
         .deadline_ns = now_ns + command->timeout_ms * NS_PER_MS,
         .gives_way = (manner & CLIENT_GIVES_WAY) != 0,
         .context = started,
+        .is_unlimited = (manner & CLIENT_UNLIMITED) != 0,
         .is_out_of_order = (manner & CLIENT_OUT_OF_ORDER) != 0,
         .limits_lock_wait = (manner & CLIENT_SHORT_WAIT) != 0,
     };

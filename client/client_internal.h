@@ -57,6 +57,7 @@ struct skv_client {
     struct connection *connections;
     struct asked_group *groups; /* of scans */
     struct watch_room *watches; /* watch_internal.h; NULL: there was none yet */
+    struct lock_scheduler *locks; /* lock/scheduler.c; NULL: there was no lock yet */
     /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. NULL: none is */
     uint64_t *txn_epochs;
     uint64_t group_txns_resume_ns;  /* until then, group_txn.c uses two-phase commit */
@@ -110,6 +111,10 @@ void client__watches_close(struct skv_client *client);
 /* Once no thread of the library is left. */
 void client__watches_free(struct skv_client *client);
 
+/* ---- lock/scheduler.c ---- */
+/* Stops the thread of the locks. The program has closed them. */
+void client__locks_close(struct skv_client *client);
+
 /* ---- client.c ---- */
 /* Without the mutex: does everything the router wants done. */
 void client__pump(struct skv_client *client);
@@ -126,6 +131,7 @@ enum {                          /* how to start a command; any of these, or 0 */
        CLIENT_TWO_PHASE = 4096, /* do not try a group transaction */
        CLIENT_OUT_OF_ORDER = 8192, /* router_command.is_out_of_order */
        CLIENT_SHORT_WAIT = 16384,  /* router_command.limits_lock_wait */
+       CLIENT_UNLIMITED = 65536,   /* router_command.is_unlimited */
        CLIENT_OVERDRAFT = 256,     /* OP_OPTION_OVERDRAFT */
        CLIENT_GIVES_WAY = 2        /* router_command.gives_way */
 };

@@ -194,7 +194,7 @@ static int check_command(const struct router_command *command)
 
 static bool has_capacity(const struct router *router, size_t bytes)
 {
-    uint32_t count = router->outstanding - router->cleanup_count;
+    uint32_t count = router->outstanding - router->unlimited_count;
     uint64_t bytes_max = router->options.outstanding_bytes_max;
     return count < router->options.outstanding_max &&
            (count == 0 || bytes <= bytes_max - min_of(router->outstanding_bytes, bytes_max));
@@ -210,7 +210,8 @@ int router_submit(struct router *router, const struct router_command *command, u
         return ERR_UNAVAILABLE;
     }
     size_t bytes = command->key.size + command->value.size;
-    if (!command->is_cleanup && !has_capacity(router, bytes)) {
+    bool is_unlimited = command->is_unlimited || command->is_cleanup;
+    if (!is_unlimited && !has_capacity(router, bytes)) {
         return ERR_BUSY;
     }
     uint32_t shard_index = shard_of_key(command->key, router->shard_count);
@@ -236,6 +237,7 @@ int router_submit(struct router *router, const struct router_command *command, u
         .is_out_of_order = command->is_out_of_order,
         .limits_lock_wait = command->limits_lock_wait,
         .is_cleanup = command->is_cleanup,
+        .is_unlimited = is_unlimited,
         .sent_context = command->sent_context,
         .submitted_ns = now_ns,
         .deadline_ns = command->deadline_ns,
@@ -254,7 +256,7 @@ int router_submit(struct router *router, const struct router_command *command, u
         router__shard_append(shard, taken);
     }
     router->outstanding++;
-    router->cleanup_count += taken->is_cleanup;
+    router->unlimited_count += taken->is_unlimited;
     router->outstanding_bytes += bytes;
     router->stats.commands++;
     timers_set(&router->timers, &taken->timer, taken->deadline_ns);
@@ -271,7 +273,7 @@ void router__end(struct router *router, struct command *command, enum err_outcom
     }
     ASSERT_CMP(router->outstanding, >, 0);
     router->outstanding--;
-    router->cleanup_count -= command->is_cleanup;
+    router->unlimited_count -= command->is_unlimited;
     router__report_sent(router, command);
     router->outstanding_bytes -= (uint64_t)command->key_size + command->value_size;
     command->state = COMMAND_ENDED;

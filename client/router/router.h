@@ -75,6 +75,7 @@ struct router_command {
     bool limits_lock_wait;
     /* It ends a transaction. The limits on outstanding commands do not apply to it. */
     bool is_cleanup;
+    bool is_unlimited; /* those limits do not apply to it either */
     /* Not NULL: an additional completion has this context, once the command was put into its first
      * batch or has ended. */
     void *sent_context;

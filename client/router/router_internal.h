@@ -98,6 +98,7 @@ struct command {
     bool is_out_of_order;
     bool limits_lock_wait;
     bool is_cleanup;
+    bool is_unlimited;
     bool maybe_executed;
     bool gives_way;
     bool leader_only; /* a replica batch has failed to answer it */
@@ -233,7 +234,7 @@ struct router {
     struct reset *resets;
     uint64_t next_sequence, next_batch_id, next_connection;
     uint32_t outstanding;
-    uint32_t cleanup_count; /* of those */
+    uint32_t unlimited_count; /* of those */
     uint64_t outstanding_bytes;
     bool any_stale;
     bool wants_config;
