@@ -100,6 +100,8 @@ struct scan_options {
     bool keys_only = false;
     bool backward = false;
     bool consistent = false;
+    std::optional<std::string> start{}, end{}; /* `from` and `to` are their aliases */
+    bool reverse = false;                      /* and `backward` */
 };
 
 /* As struct skv_watch_options: a key, a prefix or a tag, or none of them for all keys. */
@@ -184,6 +186,65 @@ struct raw_results {
     }
 };
 
+/* `read` fills in the results, or throws. */
+template <typename Read>
+std::vector<std::optional<row>> read_rows(const std::vector<std::string> &keys, Read read)
+{
+    std::vector<skv_key> given;
+    std::vector<std::optional<row>> rows(keys.size());
+    raw_results raw{std::vector<skv_result>(keys.size())};
+    for (const std::string &key : keys) {
+        given.push_back({key.data(), key.size()});
+    }
+    read(given.data(), given.size(), raw.all.data());
+    for (std::size_t i = 0; i < keys.size(); i++) {
+        if (raw.all[i].code == SKV_OK) {
+            result got = to_result(raw.all[i]);
+            rows[i] = row{keys[i], std::move(got.value), got.version};
+        }
+    }
+    return rows;
+}
+
+inline row to_row(const skv_row &raw)
+{
+    return {to_string(raw.key, raw.key_size), to_string(raw.value, raw.value_size), raw.version,
+            to_ttl(raw.ttl_ms)};
+}
+
+inline void set_bytes(const void *&data, std::size_t &size, const std::optional<std::string> &from)
+{
+    data = from ? from->data() : nullptr;
+    size = from ? from->size() : 0;
+}
+
+/* The one of a bound's two names that is set. */
+template <typename Bound> const Bound &either(const Bound &bound, const Bound &alias)
+{
+    if (bound != Bound{} && alias != Bound{}) {
+        throw error(SKV_NOT_DONE, SKV_INVALID,
+                    "`from` is an alias of `start`, and `to` of `end`; set only one of each");
+    }
+    return bound != Bound{} ? bound : alias;
+}
+
+inline skv_scan_options to_raw_scan(const scan_options &given)
+{
+    skv_scan_options raw{};
+    raw.size = sizeof(raw);
+    set_bytes(raw.prefix, raw.prefix_size, given.prefix);
+    set_bytes(raw.from, raw.from_size, either(given.start, given.from));
+    set_bytes(raw.to, raw.to_size, either(given.end, given.to));
+    set_bytes(raw.tag, raw.tag_size, given.tag);
+    set_bytes(raw.cursor, raw.cursor_size, given.cursor);
+    raw.limit = given.limit;
+    raw.bytes_max = given.bytes_max;
+    raw.keys_only = given.keys_only;
+    raw.backward = given.reverse || given.backward;
+    raw.consistent = given.consistent;
+    return raw;
+}
+
 /* Keeps the client open until the handle is closed. */
 template <typename Handle, void (*close)(Handle *)> struct closer {
     std::shared_ptr<skv_client> client;
@@ -261,6 +322,7 @@ class transaction
 
   private:
     friend class client;
+    friend class tx;
     struct owned_step {
         skv_step_kind kind;
         std::string key, value;
@@ -302,9 +364,7 @@ class rows
         if (given->code == SKV_NOT_FOUND) {
             return nullptr;
         }
-        row_ = {detail::to_string(given->key, given->key_size),
-                detail::to_string(given->value, given->value_size), given->version,
-                detail::to_ttl(given->ttl_ms)};
+        row_ = detail::to_row(*given);
         return &row_;
     }
 
@@ -481,24 +541,13 @@ class client
     std::vector<std::optional<row>> snapshot(const std::vector<std::string> &keys,
                                              milliseconds timeout = default_timeout)
     {
-        std::vector<skv_key> given;
-        std::vector<std::optional<row>> rows(keys.size());
-        detail::raw_results raw{std::vector<skv_result>(keys.size())};
-        for (const std::string &key : keys) {
-            given.push_back({key.data(), key.size()});
-        }
-        int code = skv_snapshot(client_.get(), given.data(), given.size(), detail::to_ms(timeout),
-                                raw.all.data());
-        if (code != SKV_OK) {
-            throw error(SKV_NOT_DONE, code, skv_code_text(code));
-        }
-        for (std::size_t i = 0; i < keys.size(); i++) {
-            if (raw.all[i].code == SKV_OK) {
-                result got = detail::to_result(raw.all[i]);
-                rows[i] = row{keys[i], std::move(got.value), got.version};
+        return detail::read_rows(keys, [&](const skv_key *given, std::size_t count,
+                                           skv_result *results) {
+            int code = skv_snapshot(client_.get(), given, count, detail::to_ms(timeout), results);
+            if (code != SKV_OK) {
+                throw error(SKV_NOT_DONE, code, skv_code_text(code));
             }
-        }
-        return rows;
+        });
     }
     result put(std::string_view key, std::string_view value, milliseconds timeout = default_timeout)
     {
@@ -620,23 +669,7 @@ class client
     /* Rows within the bounds; `timeout` is for each. Throws error when a bound is none. */
     rows scan(const scan_options &given = {}, milliseconds timeout = default_timeout)
     {
-        const auto set = [](const void *&data, std::size_t &size,
-                            const std::optional<std::string> &from) {
-            data = from ? from->data() : nullptr;
-            size = from ? from->size() : 0;
-        };
-        skv_scan_options raw{};
-        raw.size = sizeof(raw);
-        set(raw.prefix, raw.prefix_size, given.prefix);
-        set(raw.from, raw.from_size, given.from);
-        set(raw.to, raw.to_size, given.to);
-        set(raw.tag, raw.tag_size, given.tag);
-        set(raw.cursor, raw.cursor_size, given.cursor);
-        raw.limit = given.limit;
-        raw.bytes_max = given.bytes_max;
-        raw.keys_only = given.keys_only;
-        raw.backward = given.backward;
-        raw.consistent = given.consistent;
+        const skv_scan_options raw = detail::to_raw_scan(given);
         char why[SKV_ERROR_TEXT_BYTES] = "";
         skv_scan *opened = nullptr;
         int code = skv_scan_open(client_.get(), &raw, &opened, why, sizeof(why));
@@ -655,17 +688,12 @@ class client
      * `timeout`, or when the options are none. */
     changes watch(const watch_options &given = {}, milliseconds timeout = default_timeout)
     {
-        const auto set = [](const void *&data, std::size_t &size,
-                            const std::optional<std::string> &from) {
-            data = from ? from->data() : nullptr;
-            size = from ? from->size() : 0;
-        };
         skv_watch_options raw{};
         raw.size = sizeof(raw);
-        set(raw.key, raw.key_size, given.key);
-        set(raw.prefix, raw.prefix_size, given.prefix);
-        set(raw.tag, raw.tag_size, given.tag);
-        set(raw.token, raw.token_size, given.token);
+        detail::set_bytes(raw.key, raw.key_size, given.key);
+        detail::set_bytes(raw.prefix, raw.prefix_size, given.prefix);
+        detail::set_bytes(raw.tag, raw.tag_size, given.tag);
+        detail::set_bytes(raw.token, raw.token_size, given.token);
         raw.bytes_max = given.bytes_max;
         char why[SKV_ERROR_TEXT_BYTES] = "";
         skv_watch *opened = nullptr;

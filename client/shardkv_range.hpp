@@ -16,6 +16,7 @@ struct deletion_options {
     bool dry_run = false;
     std::uint32_t batch_keys = 0;
     milliseconds timeout = default_timeout;
+    std::string start{}, end{}; /* `from` and `to` are their aliases */
 };
 
 /* A deletion stopped before its end. `outcome` is about the keys that are not counted as deleted. */
@@ -36,14 +37,16 @@ class deletion
     /* Deletes nothing yet. Throws error if the options are invalid. */
     deletion(client &db, const deletion_options &options) : deletion_(nullptr, {db.handle()})
     {
+        const std::string &start = detail::either(options.start, options.from);
+        const std::string &end = detail::either(options.end, options.to);
         skv_deletion_options raw{};
         raw.size = sizeof(raw);
         raw.prefix = options.prefix.data();
         raw.prefix_size = options.prefix.size();
-        raw.from = options.from.data();
-        raw.from_size = options.from.size();
-        raw.to = options.to.data();
-        raw.to_size = options.to.size();
+        raw.from = start.data();
+        raw.from_size = start.size();
+        raw.to = end.data();
+        raw.to_size = end.size();
         raw.timeout_ms = detail::to_ms(options.timeout);
         raw.batch_keys = options.batch_keys;
         raw.unbounded = options.unbounded;

@@ -22,7 +22,7 @@ list(JOIN ARCHIVE_GRPC " " PC_ARCHIVE_GRPC)
 set(version_script ${CMAKE_CURRENT_SOURCE_DIR}/install/shardkv.map)
 set(library_include ${PROJECT_BINARY_DIR}/include)  # the public headers and no other
 file(MAKE_DIRECTORY ${library_include})
-set(public_headers shardkv.h shardkv_tx.h shardkv.hpp shardkv_lock.hpp shardkv_range.hpp)
+set(public_headers shardkv.h shardkv_tx.h shardkv.hpp shardkv_lock.hpp shardkv_range.hpp shardkv_tx.hpp)
 foreach(header ${public_headers})
     file(CREATE_LINK ${CMAKE_CURRENT_SOURCE_DIR}/${header} ${library_include}/${header} SYMBOLIC)
 endforeach()

@@ -267,6 +267,9 @@ skv_test_program(cut_probe SOURCES snapshot/cut_probe.c USES client)
 skv_test(snapshot.Cluster integration ENV ${snapshot_environment}
     COMMAND ${PYTHON3} ${here}/snapshot/test_cluster.py ${bin} $<TARGET_FILE:cut_probe>)
 skv_test(snapshot.Keys integration ENV ${snapshot_environment} COMMAND ${PYTHON3} ${here}/snapshot/test_keys.py ${bin})
+set(interactive_txns ${PYTHON3} ${here}/transactions/test_interactive.py ${build})
+skv_test(transactions.Interactive integration ENV ${python_environment} COMMAND ${interactive_txns} Isolation Contention)
+skv_test(transactions.InteractiveStress full TIMEOUT 600 ENV ${python_environment} COMMAND ${interactive_txns} Stress)
 set(large_txns ${PYTHON3} ${here}/transactions/test_large.py ${bin})
 skv_test(transactions.Large integration ENV ${python_environment} COMMAND ${large_txns} Semantics Quota Contention)
 skv_test(transactions.LargeJournal full TIMEOUT 600 ENV ${python_environment}

@@ -3,6 +3,7 @@
 #include <shardkv.hpp>
 #include <shardkv_lock.hpp>
 #include <shardkv_range.hpp>
+#include <shardkv_tx.hpp>
 
 #include <cstdlib>
 #include <iostream>
@@ -402,6 +403,55 @@ static void test_deletion(client &db)
     EQUAL(keys_of(db.scan("old")), "old0= ");
 }
 
+static void test_interactive(client &db)
+{
+    int attempts = 0;
+    const std::unique_ptr<std::size_t> count = shardkv::transact(
+        db,
+        [&](shardkv::tx &tx) {
+            const bool had_a = tx.get("tx/a").has_value();
+            if (++attempts == 1) {
+                must(db.run(shardkv::transaction().then_put("tx/a", "1").then_put("tx/b", "text")));
+            }
+            try {
+                EQUAL(tx.get("tx/b").has_value(), had_a);
+            } catch (const shardkv::conflict &) {
+                throw std::logic_error("is discarded with its attempt");
+            }
+            tx.increment("tx/a");
+            tx.put("tx/c", "x", {1h});
+            tx.append("tx/c", "y");
+            EQUAL(tx.scan("tx/c").at(0).ttl == 1h, true);
+            return std::make_unique<std::size_t>(tx.scan("tx/").size());
+        },
+        60s);
+    EQUAL(attempts > 1, true);
+    EQUAL(*count, 3u);
+    const auto own_error = [](shardkv::tx &tx) {
+        tx.remove("tx/a");
+        throw shardkv::error(SKV_NOT_DONE, 999, "");
+    };
+    EQUAL(thrown([&] { shardkv::transact(db, own_error); }), 999);
+    EQUAL(thrown([&] { shardkv::transact(db, [](auto &tx) { tx.increment("tx/b"); }); }),
+          SKV_NOT_INTEGER);
+    EQUAL(keys_of(db.scan("tx/")), "tx/a=2 tx/b=text tx/c=xy ");
+}
+
+static void test_option_names(client &db)
+{
+    shardkv::scan_options scan;
+    scan.start = "tx/b";
+    scan.end = "tx/d";
+    scan.reverse = true;
+    EQUAL(keys_of(db.scan(scan)), "tx/c=xy tx/b=text ");
+    scan.from = "tx/a";
+    EQUAL(thrown([&] { db.scan(scan); }), SKV_INVALID);
+    shardkv::deletion_options range;
+    range.start = "tx/b";
+    range.end = "tx/c";
+    EQUAL(shardkv::remove_range(db, range).deleted, 1u);
+}
+
 static void test_unknown(client &db)
 {
     client other{shardkv::options()};
@@ -444,6 +494,8 @@ int main()
     test_moves();
     test_locks(db);
     test_deletion(db);
+    test_interactive(db);
+    test_option_names(db);
     test_unknown(db);
     std::cout << failures << " failed" << std::endl;
     return failures == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
