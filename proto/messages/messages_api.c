@@ -108,6 +108,12 @@ static int merge_request(struct bytes input, enum msg_api_kind kind, struct msg_
         case TAG(IncrementRequest, delta):
             out->delta = (int64_t)as_number(&fields);
             break;
+        case TAG(GetRequest, max_staleness_ms):
+            out->max_staleness_ms = kind == MSG_API_GET ? as_number(&fields) : 0;
+            break;
+        case TAG(GetRequest, omit_value):
+            out->omit_value = kind == MSG_API_GET && as_number(&fields) != 0;
+            break;
         case TAG(PutRequest, request_id):
             out->request_id = as_bytes(&fields);
             break;

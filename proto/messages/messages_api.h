@@ -24,12 +24,14 @@ enum msg_api_kind {
 struct msg_api_operation {
     enum msg_api_kind kind;
     bool keep_ttl;
+    bool omit_value;
     struct bytes key;
     struct bytes value;
     struct bytes request_id;
     uint64_t ttl_ms;
     uint64_t version;
     int64_t delta;
+    uint64_t max_staleness_ms;
 };
 int msg_api_operation_decode(struct bytes input, enum msg_api_kind kind,
                              struct msg_api_operation *out) MUST_USE;

@@ -64,12 +64,17 @@ static void report_failure(struct api_operation *operation, const struct skv_res
 static void report_success(struct api_operation *operation, const struct skv_result *result)
 {
     struct msg_api_result reply = {.version = result->version};
-    if (operation->request.kind == MSG_API_GET) {
+    if (operation->request.max_staleness_ms != 0) {
+        reply.value = bytes_of(result->value, result->value_size);
+    } else if (operation->request.kind == MSG_API_GET) {
         int64_t ttl_ms = skv_result_split_ttl(result, &reply.value.size);
         reply.value.data = result->value;
         reply.ttl_ms = ttl_ms > 0 ? (uint64_t)ttl_ms : 0;
     } else if (operation->request.kind == MSG_API_INCREMENT) {
         reply = (struct msg_api_result){.counter = skv_result_counter(result)};
+    }
+    if (operation->request.omit_value) {
+        reply.value = BYTES_EMPTY;
     }
     operation->done(operation, &reply, NULL);
 }
@@ -123,6 +128,9 @@ void api_operation_start(struct api_operation *operation)
     if (command.op == SKV_PUT_EX || command.op == SKV_CAS_EX || command.op == SKV_INCR) {
         command.value = &update;
         command.value_size = sizeof(update);
+    } else if (request->max_staleness_ms != 0) {
+        command.op = SKV_GET_STALE;
+        command.expected = request->max_staleness_ms;
     }
     api_call_ref(operation->call);
     api_call_start(operation->call, command, request->request_id,
