@@ -24,6 +24,7 @@ from ._async_watch import AsyncWatch
 from ._client import Client, connect
 from ._election import Leader
 from ._errors import (
+    ChangeFailed,
     Code,
     ConditionFailed,
     Conflict,
@@ -34,7 +35,6 @@ from ._errors import (
     NotDone,
     OutageWarning,
     ShardkvError,
-    StepFailed,
     Unknown,
     VersionMismatch,
 )
@@ -52,6 +52,7 @@ __all__ = [
     "AsyncTransaction",
     "AsyncWatch",
     "Change",
+    "ChangeFailed",
     "Client",
     "Code",
     "ConditionFailed",
@@ -67,7 +68,6 @@ __all__ = [
     "Row",
     "Scan",
     "ShardkvError",
-    "StepFailed",
     "Transaction",
     "Unknown",
     "VersionMismatch",

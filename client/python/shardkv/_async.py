@@ -23,15 +23,16 @@ from ._connection import ROOM_RETRY_S, Connection
 from ._connector import Connector, check_opened
 from ._election import Leader, Observer, read_leader
 from ._errors import Code, NotDone
+from ._events import Promise, set_unless_done
 from ._library import Command, Login, Options
 from ._lock import AsyncLock
 from ._requests import Request, T, to_command
-from ._scan import FINAL, Scan, to_scan_options
+from ._scan import Scan, to_scan_options
 from ._transaction import AsyncTransaction, decorate, transact_async
 from ._txn import Step
 from ._waiting import SLICE_S, DaemonExecutor, cleanup_timeout, in_background
 from ._watch import OutageReporter, Watch, to_watch_options
-from ._words import Answer, Duration, Row, Text, not_done, to_key, to_keys, to_ms, to_rows, to_seconds
+from ._words import Answer, Duration, Row, Text, to_key, to_keys, to_ms, to_rows, to_seconds
 
 SCAN_THREADS_MAX = 8  # those that wait for rows; commands need none
 PUTS_IN_FLIGHT = 512  # of one put_many
@@ -116,8 +117,8 @@ class AsyncClient:
         given = to_keys(keys)
         timeout_s = self._seconds(timeout)
         connection = await self._connected()
-        answers: asyncio.Future[list[Answer]] = self._loop.create_future()
-        connection.read_many(given, at_once, timeout_s, partial(tell, self._loop, answers))
+        answers: Promise[list[Answer]] = Promise()
+        connection.read_many(given, at_once, timeout_s, answers.resolve)
         return to_rows(given, await answers)
 
     async def put(
@@ -255,7 +256,7 @@ class AsyncClient:
         connection = self._connector.current
         if connection is None or not connection.was_opened:
             connection, opened = self._connector.start()
-            check_opened(*await asyncio.wrap_future(opened))
+            check_opened(*await opened)
         return connection
 
     def _opened(self) -> Connection:
@@ -405,7 +406,7 @@ class AsyncClient:
         options = to_deletion_options(unbounded, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
         with contextlib.closing(Deletion(await self._connected(), options)) as deletion:
             while not deletion.totals.finished:
-                if await asyncio.wrap_future(self._threads.submit(deletion.step)) and progress is not None:
+                if await self._threads.submit(deletion.step) and progress is not None:
                     reported = progress(deletion.totals.deleted)
                     if inspect.isawaitable(reported):
                         await reported
@@ -425,16 +426,16 @@ class AsyncClient:
         """Returns the leader of an election or the holder of a lock, or None. See Client.leader."""
         name = to_key(name, "name")
         connection, timeout_s = await self._connected(), self._seconds(timeout)
-        return await asyncio.wrap_future(self._threads.submit(read_leader, connection, name, timeout_s))
+        return await self._threads.submit(read_leader, connection, name, timeout_s)
 
     async def observe(self, name: Text, *, timeout: Duration | None = None) -> AsyncIterator[Leader | None]:
         """Yields the current leader or None, then each change, until the client closes. See Client.observe."""
         name = to_key(name, "name")
         connection, timeout_s = await self._connected(), self._seconds(timeout)
-        observer = await asyncio.wrap_future(self._threads.submit(Observer, connection, name, timeout_s))
+        observer = await self._threads.submit(Observer, connection, name, timeout_s)
         with contextlib.closing(observer):
             while not connection.closing:
-                for state in await asyncio.wrap_future(in_background(observer.step)):
+                for state in await in_background(observer.step):
                     yield state
 
     # ---- its end
@@ -460,18 +461,6 @@ class AsyncClient:
             warnings.warn("a shardkv client was not closed: use it in 'async with'", ResourceWarning, source=self)
 
 
-def set_unless_done(future: asyncio.Future[Any], result: object) -> None:
-    """Who was cancelled does not want it any more."""
-    if not future.done():
-        future.set_result(result)
-
-
-def tell(loop: asyncio.AbstractEventLoop, future: asyncio.Future[Any], result: object) -> None:
-    """From any thread."""
-    with contextlib.suppress(RuntimeError):  # the loop has been closed, and nobody waits any more
-        loop.call_soon_threadsafe(set_unless_done, future, result)
-
-
 class AsyncScan(AsyncIterator[Row]):
     """The asynchronous iterator over rows that AsyncClient.scan returns. See Scan; close() must be awaited."""
 
@@ -482,7 +471,7 @@ class AsyncScan(AsyncIterator[Row]):
         self._turn = asyncio.Lock()
         self._given = 0
         # A thread that waits for the next row. When the task that wanted it is cancelled, the row is for the next call.
-        self._next: asyncio.Future[Row | int | None] | None = None
+        self._next: Promise[Row | bool | None] | None = None
         self._cursor = b""  # before that row
 
     def __aiter__(self) -> AsyncScan:
@@ -493,23 +482,23 @@ class AsyncScan(AsyncIterator[Row]):
             self._given += 1
             if self._given % ROWS_IN_A_ROW == 0:
                 await asyncio.sleep(0)
-            row = self._scan.next_within(0) if self._next is None else await self._wait()
+            row = self._scan._step(0) if self._next is None else await self._wait()
             loop = asyncio.get_running_loop()
             end = loop.time() + self._timeout_s
-            while isinstance(row, int):
-                if row in FINAL or loop.time() >= end:
-                    raise not_done("scan", row, self._scan.reason(row))
+            while row is None:
+                if loop.time() >= end:
+                    raise self._scan._error()
                 row = await self._wait()
-            if row is None:
-                raise StopAsyncIteration
-            return row
+            if isinstance(row, Row):
+                return row
+            await self.close()
+            raise StopAsyncIteration
 
-    async def _wait(self) -> Row | int | None:
+    async def _wait(self) -> Row | bool | None:
         if self._next is None:
             self._cursor = self._scan.cursor
-            loop = asyncio.get_running_loop()
-            self._next = loop.run_in_executor(self._threads, self._scan.next_within, min(SLICE_S, self._timeout_s))
-        await asyncio.wait([self._next])
+            self._next = self._threads.submit(self._scan._step, to_ms(min(SLICE_S, self._timeout_s)))
+        await self._next.wait_async()
         row, self._next = self._next, None
         return row.result()
 
@@ -525,7 +514,10 @@ class AsyncScan(AsyncIterator[Row]):
 
     async def close(self) -> None:
         """Closes the scan and frees its memory."""
-        await asyncio.wait([asyncio.wrap_future(in_background(self._scan.close))], timeout=cleanup_timeout())
+        # A thread that waits for a row holds the scan's lock.
+        closed = self._scan._start_closing() if self._next is None else in_background(self._scan.close)
+        if closed is not None:
+            await closed.wait_async(cleanup_timeout())
 
     async def __aenter__(self) -> AsyncScan:
         return self

@@ -2,23 +2,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import AsyncIterator, Callable, Generator
-from concurrent.futures import Executor
-from functools import partial
 from typing import Any
 
-from ._waiting import SLICE_S, cleanup_timeout, in_background
+from ._events import Event, Promise
+from ._waiting import SLICE_S, DaemonExecutor, cleanup_timeout
 from ._watch import Change, Watch
 from ._words import Duration, to_seconds
 
 CHANGES_IN_A_ROW = 256  # then others get their turn
-
-
-def wake(loop: asyncio.AbstractEventLoop, news: asyncio.Event) -> None:
-    """From any thread."""
-    with contextlib.suppress(RuntimeError):  # the loop has been closed, and nobody waits any more
-        loop.call_soon_threadsafe(news.set)
 
 
 class AsyncWatch(AsyncIterator[Change]):
@@ -31,24 +23,23 @@ class AsyncWatch(AsyncIterator[Change]):
         change = await watch.next(timeout=5)        # None if nothing changes in 5 seconds
     """
 
-    def __init__(self, begin: Callable[[Callable[[], object]], Watch], threads: Executor) -> None:
+    def __init__(self, begin: Callable[[Event], Watch], threads: DaemonExecutor) -> None:
         self._begin = begin
         self._threads = threads
         self._turn = asyncio.Lock()
-        self._news = asyncio.Event()
+        self._news = Event()
         self._given = 0
-        self._begun: asyncio.Future[Watch] | None = None
+        self._begun: Promise[Watch] | None = None
         self._closed = False
 
     async def _open(self) -> Watch:
         """When the task that began it is cancelled, it is for the next one."""
         if self._begun is None:
-            loop = asyncio.get_running_loop()
-            self._begun = loop.run_in_executor(self._threads, self._begin, partial(wake, loop, self._news))
+            self._begun = self._threads.submit(self._begin, self._news)
         begun = self._begun
-        if not begun.done():
-            await asyncio.wait([begun])
-        if begun.exception() is not None and self._begun is begun:
+        if not begun.is_set:
+            await begun.wait_async()
+        if begun.error is not None and self._begun is begun:
             self._begun = None  # the next call tries again
         return begun.result()
 
@@ -59,13 +50,10 @@ class AsyncWatch(AsyncIterator[Change]):
                 await asyncio.sleep(0)
             while not self._closed:
                 watch = await self._open()
-                self._news.clear()  # first, so that what comes now is noticed
-                change = watch.next_within(0)
+                change = watch._take()
                 if change is None or isinstance(change, Change):
                     return change
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(SLICE_S if watch.outage else None):  # for outage_timeout
-                        await self._news.wait()
+                await self._news.wait_async(SLICE_S if watch.outage else None)  # for outage_timeout
             return None
 
     def __aiter__(self) -> AsyncWatch:
@@ -88,21 +76,21 @@ class AsyncWatch(AsyncIterator[Change]):
     def token(self) -> bytes:
         """The position after the last change returned, or b"" before the watch starts; see Watch.token."""
         begun = self._begun
-        return begun.result().token if begun is not None and begun.done() and begun.exception() is None else b""
+        return begun.result().token if begun is not None and begun.is_set and begun.error is None else b""
 
     @property
     def outage(self) -> float:
         """See Watch.outage."""
         begun = self._begun
-        return begun.result().outage if begun is not None and begun.done() and begun.exception() is None else 0
+        return begun.result().outage if begun is not None and begun.is_set and begun.error is None else 0
 
     async def close(self) -> None:
         """Closes the watch. `token` remains available."""
         self._closed = True
         self._news.set()
-        if self._begun is not None and (self._begun.done() or cleanup_timeout() is None):
+        if self._begun is not None and (self._begun.is_set or cleanup_timeout() is None):
             watch = await self._open()
-            await asyncio.wrap_future(in_background(watch.close))
+            watch.close()
 
     def __await__(self) -> Generator[Any, None, AsyncWatch]:
         """Starts the watch: watch = await db.watch("name")"""

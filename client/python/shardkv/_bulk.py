@@ -4,15 +4,15 @@ from __future__ import annotations
 import ctypes
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from queue import SimpleQueue
 from typing import Any
 
 from . import _library, _requests
 from ._connection import Connection
 from ._errors import REASONS, Code, Incomplete, NotDone, Unknown
+from ._events import Promise
 from ._library import DeletionOptions, DeletionProgress
 from ._resource import Resource
-from ._waiting import SLICE_S
+from ._waiting import SLICE_S, share_thread
 from ._words import (
     Answer,
     Duration,
@@ -45,17 +45,19 @@ class Puts:
             self.rows[self._keys[-1]] = to_value(item[1])
 
     def record(self, key: bytes, answer: Answer) -> None:
-        self.answers[key] = answer
         if answer.outcome != _library.DONE:
             self.failed = True
+        self.answers[key] = answer  # last, because it lets run() return
 
     def run(self, connection: Connection, ttl: Duration | None, keep_ttl: bool, timeout_s: float) -> None:
         """Sends the puts until one fails, and blocks until all that were sent have an answer."""
-        finished: SimpleQueue[None] = SimpleQueue()
+        finished: Promise[None] = Promise()
+        total = None  # known after the last put was sent
 
         def done(key: bytes, answer: Answer) -> None:
             self.record(key, answer)
-            finished.put(None)
+            if len(self.answers) == total:
+                finished.resolve(None)
 
         sent = 0
         for key, value in self.rows.items():
@@ -67,10 +69,12 @@ class Puts:
             if code != Code.OK:
                 done(key, Answer(_library.NOT_DONE, code, 0, b""))
             sent += 1
+            share_thread(sent)
             if self.failed:
                 break
-        for _ in range(sent):
-            finished.get()
+        total = sent
+        if len(self.answers) < total:
+            finished.result()
 
     def versions(self) -> list[int]:
         if not self.failed:

@@ -8,7 +8,6 @@ import pathlib
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from queue import SimpleQueue
 from typing import Any, Union, overload
 
 from . import _library, _requests
@@ -17,13 +16,14 @@ from ._connection import Connection
 from ._connector import Connector
 from ._election import Leader, Observer, read_leader
 from ._errors import Code
+from ._events import Event, Promise
 from ._library import Login, Options
 from ._lock import Lock
 from ._requests import Request, T, to_command
 from ._scan import Scan, to_scan_options
 from ._transaction import Transaction, decorate, transact
 from ._txn import Step
-from ._waiting import in_background
+from ._waiting import in_background, run_slice
 from ._watch import OutageReporter, Watch, to_watch_options
 from ._words import Answer, Duration, Row, Text, to_count, to_key, to_keys, to_ms, to_rows, to_seconds
 
@@ -130,9 +130,9 @@ class Client:
     def _read_many(self, keys: Iterable[Text], at_once: bool, timeout: Duration | None) -> list[Row | None]:
         given = to_keys(keys)
         timeout_s = self._seconds(timeout)
-        answers: SimpleQueue[list[Answer]] = SimpleQueue()
-        self._connection.read_many(given, at_once, timeout_s, answers.put)
-        return to_rows(given, self._connection.wait(answers.get, timeout_s))
+        answers: Promise[list[Answer]] = Promise()
+        self._connection.read_many(given, at_once, timeout_s, answers.resolve)
+        return to_rows(given, self._connection.wait(answers.result, timeout_s))
 
     def put(
         self,
@@ -258,7 +258,7 @@ class Client:
         )
 
         Raises ConditionFailed if a condition does not hold. Conditions see the rows as they were before the
-        transaction.
+        transaction. A retry loop must first let ChangeFailed pass, which here is also a ConditionFailed.
         """
         return self._run(_requests.txn(steps), timeout)
 
@@ -294,12 +294,12 @@ class Client:
     def _run(self, request: Request[T], timeout: Duration | None) -> T:
         timeout_s = self._seconds(timeout)
         command, decode = to_command(request, timeout_s), request[-1]
-        answers: SimpleQueue[Answer] = SimpleQueue()
+        answers: Promise[Answer] = Promise()
         connection = self._connection
-        code = connection.start_when_room(command, answers.put, timeout_s)
+        code = connection.start_when_room(command, answers.resolve, timeout_s)
         if code != Code.OK:
             return decode(Answer(_library.NOT_DONE, code, 0, b""))
-        return decode(connection.wait(answers.get, timeout_s))  # the library answers by the deadline
+        return decode(connection.wait(answers.result, timeout_s))  # the library answers by the deadline
 
     # ---- rows
 
@@ -363,7 +363,8 @@ class Client:
         """
         options = to_watch_options(key, prefix, tag, token, bytes_max)
         timeout_s = self._seconds(timeout)
-        return Watch(self._connection, self, options, timeout_s, OutageReporter(outage_timeout))
+        reporter, connection = OutageReporter(outage_timeout), self._connection
+        return connection.wait(in_background(Watch, connection, self, options, timeout_s, reporter, Event()).result, timeout_s)
 
     def count(
         self,
@@ -409,7 +410,7 @@ class Client:
         options = to_deletion_options(unbounded, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
         with contextlib.closing(Deletion(self._connection, options)) as deletion:
             while not deletion.totals.finished:
-                if deletion.connection.wait(deletion.step, timeout_s) and progress is not None:
+                if deletion.connection.wait(partial(run_slice, deletion.step), timeout_s) and progress is not None:
                     progress(deletion.totals.deleted)
             return int(deletion.totals.deleted)
 
@@ -447,7 +448,7 @@ class Client:
         observer = connection.wait(in_background(Observer, connection, name, timeout_s).result, timeout_s)
         with contextlib.closing(observer):
             while not connection.closing:
-                yield from observer.step()
+                yield from run_slice(observer.step)
 
     # ---- its end
 
@@ -490,14 +491,16 @@ def connect(
     with shardkv.connect("127.0.0.1:7001", timeout=2.5) as db:
         db.put("name", "value")
 
-    `controllers` defaults to the environment variable SHARDKV_CONTROLLERS. Every server checks the name in `cluster`.
+    Addresses, TLS files and the token that you omit come from the SHARDKV_* variables or shardctl's profile; see
+    docs/reference/connection-settings.md. With no settings, it connects to a local node.
+
+    Every server checks the name in `cluster`.
     `timeout` applies to each command and `open_timeout` to connecting, both in seconds. `outstanding_max` (0: 4096) and
     `outstanding_bytes_max` (0: 64 MiB) limit the commands in flight; further commands wait.
     `reads` selects the replicas that serve linearizable gets: "auto", "leader" or "followers".
 
     The three TLS files are in PEM format. To authenticate, pass the output of 'shardctl user token' as `token` or in
-    `token_file`. The default is the environment variable SHARDKV_TOKEN. Without a token, the certificate identifies the
-    user. Tokens are sent over TLS only.
+    `token_file`. Without a token, the certificate identifies the user. Tokens are sent over TLS only.
     """
     options = to_options(
         controllers,

@@ -21,18 +21,17 @@ import itertools
 import math
 import os
 import sys
-import threading
 import time
 import weakref
-from _thread import start_new_thread
-from queue import SimpleQueue
 from typing import Any, Callable, Protocol, TypeVar
 
 from . import _library
 from ._dispatcher import Dispatcher
 from ._errors import Code, NotDone
+from ._events import Event
+from ._green import NativeQueue, native_thread_id, start_native_thread
 from ._library import Command, Key, Login, Options, Result
-from ._waiting import GRACE_S, cleanup_timeout, in_background
+from ._waiting import GRACE_S, cleanup_timeout
 from ._words import Answer, not_done, to_ms
 
 Done = Callable[[Answer], object]
@@ -84,14 +83,14 @@ class Connection:
         self._interrupted_until = 0.0  # the deadline of the last call whose caller was interrupted
         self._pointer = ctypes.c_void_p()
         self._handles: list[Handle] = []  # one while it is open; who takes it out closes the client
-        self._nobody_inside: SimpleQueue[object] = SimpleQueue()
-        self._closed = threading.Event()
+        self._nobody_inside: NativeQueue[object] = NativeQueue()
+        self._closed = Event()
         self._abandoned = False  # whoever wanted it open has gone
         self._under_way: dict[int, Done] = {}
         self._tokens = itertools.count(1)
         self._callback = _library.DoneFunction(self._done)
         self._states: dict[int, int] = {}  # of the library's threads, by their idents
-        self._room = threading.Condition()
+        self._room = Event()
         self._room_waiters = 0
 
     @property
@@ -115,7 +114,7 @@ class Connection:
 
     def open(self, options: Options, login: Login, opened: Callable[[tuple[int, str]], object]) -> None:
         """Calls opened((code, why)) on another thread."""
-        start_new_thread(self._open, (options, login, opened))
+        start_native_thread(self._open, (options, login, opened))
 
     def _open(self, options: Options, login: Login, opened: Callable[[tuple[int, str]], object]) -> None:
         _connections[id(self)] = self
@@ -141,14 +140,14 @@ class Connection:
         self._abandoned = True
         if self._handles:
             try:
-                start_new_thread(self._close, ())
+                start_native_thread(self._close, ())
             except RuntimeError:  # Python 3.12 starts no threads during shutdown
                 if not self._under_way and not self.interrupted:
                     self._close()
 
     def wait_closed(self) -> None:
         """After abandon(), waits for the commands in flight. Ctrl-C ends the waiting, not the closing."""
-        if threading.get_ident() not in self._states:  # a destructor on the library's thread would wait for itself
+        if native_thread_id() not in (*self._states, self.dispatcher.thread_id):  # a destructor there would wait for itself
             timeout_s = GRACE_S if self.interrupted else cleanup_timeout()
             if not self.wait(lambda: self._closed.wait(timeout_s), math.inf):
                 self._interrupted_until = math.inf
@@ -157,7 +156,7 @@ class Connection:
         task = asyncio.current_task()
         timeout_s = GRACE_S if task is not None and task.cancelling() else cleanup_timeout()
         try:
-            await asyncio.wrap_future(in_background(self._closed.wait, timeout_s))
+            await self._closed.wait_async(timeout_s)
         finally:
             self._interrupted_until = math.inf  # if it is still closing, the exit does not wait again
 
@@ -175,8 +174,7 @@ class Connection:
             self._handles.pop()
         except IndexError:  # another thread closes it
             return
-        with self._room:
-            self._room.notify_all()
+        self._room.set()
         self._nobody_inside.get()
         self.library.skv_close(self._pointer)
         for state in self._states.values():
@@ -222,7 +220,7 @@ class Connection:
     def read_many(self, keys: list[bytes], at_once: bool, timeout_s: float, done: Callable[[list[Answer]], object]) -> None:
         """Calls done(answers) on another thread."""
         self.handle()  # says what is wrong, if it is not open
-        start_new_thread(self._read_many, (keys, at_once, timeout_s, done))
+        start_native_thread(self._read_many, (keys, at_once, timeout_s, done))
 
     def _read_many(self, keys: list[bytes], at_once: bool, timeout_s: float, done: Callable[[list[Answer]], object]) -> None:
         if at_once and len(keys) > _library.SNAPSHOT_KEYS_MAX:  # converting them first would outlast the timeout
@@ -253,19 +251,10 @@ class Connection:
 
     def _keep_thread(self) -> None:
         """First in each callback."""
-        thread = threading.get_ident()
+        thread = native_thread_id()
         if thread not in self._states:
             _keep_state()
             self._states[thread] = _get_state()
-
-    def ready_function(self, ready: Callable[[], object]) -> Any:
-        """For WatchOptions.ready: calls ready() on a thread of the library."""
-
-        def called(_context: object) -> None:
-            self._keep_thread()
-            ready()
-
-        return _library.ReadyFunction(called)
 
     def _done(self, token: int, result: Any) -> None:
         self._keep_thread()
@@ -274,8 +263,7 @@ class Connection:
         if done is not None:  # else Ctrl-C came just when it was started
             done(answer)
         if self._room_waiters:
-            with self._room:
-                self._room.notify_all()
+            self._room.set()
 
     def start_when_room(self, command: Command, done: Done, timeout_s: float) -> int:
         """Like start, but waits up to timeout_s while too much is under way."""
@@ -283,16 +271,16 @@ class Connection:
         if code != Code.BUSY:
             return code
         end = time.monotonic() + timeout_s
-        with self._room:
-            self._room_waiters += 1  # before trying again, so that no end of a command is missed
-            try:
-                while (code := self.start(command, done)) == Code.BUSY:
-                    self.wait(lambda: self._room.wait(min(ROOM_RETRY_S, end - time.monotonic())), timeout_s)
-                    if time.monotonic() >= end:
-                        break
-                    command.timeout_ms = max(0, to_ms(end - time.monotonic()))
-            finally:
-                self._room_waiters -= 1
+        self._room_waiters += 1  # before trying again, so that no end of a command is missed
+        try:
+            while (code := self.start(command, done)) == Code.BUSY:
+                self.wait(lambda: self._room.wait(min(ROOM_RETRY_S, end - time.monotonic())), timeout_s)
+                self._room.clear()
+                if time.monotonic() >= end:
+                    break
+                command.timeout_ms = max(0, to_ms(end - time.monotonic()))
+        finally:
+            self._room_waiters -= 1
         return code
 
 
@@ -311,7 +299,7 @@ def _at_exit() -> None:
             if connection.was_opened:
                 wait_s = GRACE_S if interrupted or connection.interrupted else EXIT_WAIT_S
                 connection._closed.wait(start + wait_s - time.monotonic())
-    if any(connection.was_opened and not connection._closed.is_set() for connection in connections):
+    if any(connection.was_opened and not connection._closed.is_set for connection in connections):
         Connection.callbacks_stopped = True
         _library.library().skv_stop_callbacks()
 

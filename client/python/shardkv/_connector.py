@@ -2,22 +2,23 @@
 from __future__ import annotations
 
 import os
-import threading
-from concurrent.futures import Future
+from _thread import LockType
 
 from ._connection import Connection
 from ._errors import Code, NotDone
+from ._events import Promise
+from ._green import native_lock
 from ._library import Login, Options
 from ._words import not_done
 
-Opened = Future[tuple[int, str]]
+Opened = Promise[tuple[int, str]]
 
 
 class Connector:
     def __init__(self, options: Options, login: Login) -> None:
         self._options = options
         self._login = login
-        self._locks: dict[int, threading.Lock] = {}  # by process ID, because a child may inherit a held lock
+        self._locks: dict[int, LockType] = {}  # by process ID, because a child may inherit a held lock
         self._attempt: tuple[Connection, Opened] | None = None
         self._closed = False
 
@@ -29,14 +30,13 @@ class Connector:
 
     def start(self) -> tuple[Connection, Opened]:
         """Starts to connect if necessary. Concurrent callers share one attempt."""
-        with self._locks.setdefault(os.getpid(), threading.Lock()):
+        with self._locks.setdefault(os.getpid(), native_lock()):
             if self._closed:
                 raise not_done("a command", Code.SHUTDOWN)
             attempt = self._attempt
-            if attempt is None or attempt[0].detached or (attempt[1].done() and attempt[1].result()[0] != Code.OK):
-                attempt = Connection(), Future()
-                attempt[1].set_running_or_notify_cancel()
-                attempt[0].open(self._options, self._login, attempt[1].set_result)
+            if attempt is None or attempt[0].detached or (attempt[1].is_set and attempt[1].result()[0] != Code.OK):
+                attempt = Connection(), Promise()
+                attempt[0].open(self._options, self._login, attempt[1].resolve)
                 self._attempt = attempt
                 if self._closed:
                     attempt[0].abandon()

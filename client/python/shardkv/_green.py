@@ -42,7 +42,7 @@ _this_thread = _native("_local")()
 
 
 class Sleeper:
-    """Blocks the calling thread once. Any thread may wake it, even before it sleeps."""
+    """Blocks the calling thread once. Any thread may wake it, even before it sleeps. It may also wake early."""
 
     def __init__(self) -> None:
         self._wakes: NativeQueue[None] = NativeQueue()
@@ -68,7 +68,7 @@ class _Relay:
             self._wait_readable = partial(import_module("eventlet.hubs").trampoline, read=True)
         self._spawn = import_module(library).spawn
         self._woken: deque[Any] = deque()
-        self._sleeping: set[object] = set()
+        self._sleeping: set[Any] = set()
         self._running = False
         self._descriptor = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
 
@@ -79,17 +79,14 @@ class _Relay:
     def sleep(self, semaphore: Any, timeout_s: float | None) -> None:
         try:
             self._sleeping.add(semaphore)
-            self._start()
+            if not self._running:
+                self._spawn(self._run)
+                self._running = True
             semaphore.acquire(timeout=timeout_s)
         finally:
             self._sleeping.discard(semaphore)
             if self._running and not self._sleeping:
                 os.eventfd_write(self._descriptor, 1)
-
-    def _start(self) -> None:
-        if self._sleeping and not self._running:
-            self._spawn(self._run)
-            self._running = True
 
     def _run(self) -> None:
         try:
@@ -97,11 +94,13 @@ class _Relay:
                 self._wait_readable(self._descriptor)
                 if self.owner[1] != os.getpid():  # a child must not consume its parent's wake-ups
                     return
-                os.eventfd_read(self._descriptor)
-        except (KeyboardInterrupt, SystemExit):  # a signal handler ran here, and the program may survive it
-            self._spawn(self._run)
-            raise
-        self._running = False
+                with contextlib.suppress(BlockingIOError):
+                    os.eventfd_read(self._descriptor)
+        finally:
+            self._running = False
+            if self.owner[1] == os.getpid():
+                for semaphore in self._sleeping:  # a signal handler raised an exception here; they restart the relay
+                    semaphore.release()
 
     def _release_woken(self) -> bool:
         """Returns whether any greenlet still sleeps."""

@@ -3,20 +3,19 @@ from __future__ import annotations
 
 import ctypes
 import math
-import threading
-import time
 import weakref
 from collections.abc import Container, Iterable, Iterator
-from concurrent import futures
 from functools import partial
 from typing import TypedDict, Unpack
 
 from . import _library
 from ._connection import Connection, Handle
-from ._errors import Code
+from ._errors import Code, NotDone
+from ._events import Event
+from ._green import native_lock
 from ._library import ScanOptions, ScanRow
-from ._waiting import SLICE_S, cleanup_timeout, in_background
-from ._words import Row, Text, not_done, set_texts, spelling, to_count, to_ms
+from ._waiting import cleanup_timeout, in_background, poll, share_thread
+from ._words import Row, Text, not_done, set_texts, spelling, to_count
 
 # What asking again does not mend.
 FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST, Code.DENIED}
@@ -79,11 +78,13 @@ class Scan(Iterator[Row]):
         self._connection = connection
         self._owner = owner  # the client stays open as long as somebody reads
         self._timeout_s = timeout_s
-        self._lock = threading.Lock()  # one thread at a time may use a scan
+        self._lock = native_lock()  # one thread at a time may use a scan
         self._pointer = ctypes.c_void_p()
         self._cursor = b""
         self._changed = 0
         self._end = False
+        self._calls = 0
+        self._code: int = Code.TIMEOUT  # why the last step found no row
         self._consistent = bool(options.consistent)
         self._handle: Handle | None = None
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
@@ -108,39 +109,38 @@ class Scan(Iterator[Row]):
         return self
 
     def __next__(self) -> Row:
-        end = time.monotonic() + self._timeout_s
-        while True:
-            left = end - time.monotonic()
-            row = self.next_within(min(SLICE_S, max(left, 0)))
-            if isinstance(row, Row):
-                return row
-            if row is None:
-                raise StopIteration
-            if row in FINAL or left <= SLICE_S:
-                raise not_done("scan", row, self.reason(row))
+        self._calls += 1
+        share_thread(self._calls)
+        found = self._step(0) or poll(self._step, self._timeout_s)
+        if isinstance(found, Row):
+            return found
+        if found is None:
+            raise self._error()
+        self.close()
+        raise StopIteration
 
-    def reason(self, code: int) -> bytes:
-        return self._connection.reason(code) if self._handle is not None else b""
+    def _error(self) -> NotDone:
+        return not_done("scan", self._code, self._connection.reason(self._code) if self._handle is not None else b"")
 
-    def next_within(self, seconds: float) -> Row | int | None:
-        """Returns the next row, None at the end, or a Code that explains why no row arrived."""
+    def _step(self, wait_ms: int) -> Row | bool | None:
+        """Returns the next row, True at the end, or None if no row arrives in time."""
         if self._connection.detached:
             self._connection.handle()  # says what is wrong
         if self._connection.closing and not self._end:
             raise not_done("scan", Code.SHUTDOWN)
         with self._lock:
             if self._end:
-                return None
+                return True
             if not self._pointer:
                 raise not_done("scan", Code.SHUTDOWN)
-            given = self._connection.library.skv_scan_next(self._pointer, to_ms(seconds)).contents
+            given = self._connection.library.skv_scan_next(self._pointer, wait_ms).contents
             if given.outcome != _library.DONE:
-                return int(given.code)
-            if given.code == Code.NOT_FOUND:
-                self._end = True
-                self._close_locked()
+                self._code = given.code
+                if given.code in FINAL:
+                    raise self._error()
                 return None
-            return copy_row(given)
+            self._end = given.code == Code.NOT_FOUND
+            return True if self._end else copy_row(given)
 
     # ---- where it is
 
@@ -177,17 +177,19 @@ class Scan(Iterator[Row]):
 
     def close(self) -> None:
         """Closes the scan and frees its memory. `cursor` and `changed` remain available."""
-        if not self._connection.detached:
-            with self._lock:
-                self._close_locked()
+        released = self._start_closing()
+        if released is not None:
+            self._connection.wait(partial(released.wait, cleanup_timeout()), self._timeout_s)
 
-    def _close_locked(self) -> None:
-        self._look_locked()
-        closing = self._free()
-        if closing is not None:
-            self._connection.wait(partial(futures.wait, [closing], cleanup_timeout()), self._timeout_s)
+    def _start_closing(self) -> Event | None:
+        """For a consistent scan, returns an event for the release of its snapshot."""
+        if self._connection.detached:
+            return None
+        with self._lock:
+            self._look_locked()
+            return self._free()
 
-    def _free(self) -> futures.Future[object] | None:
+    def _free(self) -> Event | None:
         pointer, self._pointer = self._pointer, ctypes.c_void_p()
         close = self._connection.library.skv_scan_close
         try:

@@ -29,7 +29,7 @@ class _Attempt(Generic[Written]):
     _written: Written
 
     def __init__(self, runner: TxRunner) -> None:
-        runner.connection.handle()  # raises after a fork or close
+        runner.check_open()
         self._runner = runner
         self._number = runner.attempt
         self._ended = False

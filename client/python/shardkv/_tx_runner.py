@@ -17,13 +17,13 @@ from ._events import Promise
 from ._library import Key, Result, ScanOptions, TxnStep, TxOptions
 from ._scan import copy_row
 from ._txn import Step, check_commit
+from ._waiting import ITEMS_PER_TURN
 from ._words import Answer, Row, not_done, to_ms
 
 T = TypeVar("T")
 Work = Generator[None, None, T]  # yields until the next `ready`
 
 RETRY, PENDING = 44, 45
-ITEMS_PER_TURN = 1024  # rows or writes; other transactions then get the thread
 
 
 def attempt_ended() -> RuntimeError:
@@ -52,9 +52,14 @@ class TxRunner:
         self.submit(0, self._open())
         self._wake()
 
+    def check_open(self) -> None:
+        self.connection.handle()  # raises after a fork
+        if self.connection.closing:
+            raise not_done("the transaction", Code.SHUTDOWN)
+
     def submit(self, attempt: int, work: Work[T], promise: Promise[T] | None = None) -> None:
         """Work without a promise may wait in the queue for the next work that has one."""
-        self.connection.handle()  # raises after a fork or close
+        self.check_open()
         self._queue.append((attempt, work, promise))
         if promise is None:
             return

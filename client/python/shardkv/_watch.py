@@ -3,24 +3,25 @@ from __future__ import annotations
 
 import ctypes
 import math
-import threading
 import time
 import warnings
 import weakref
-from _thread import start_new_thread
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Literal
 
 from . import _library
 from ._connection import Connection, Handle
 from ._errors import Code, NotDone, OutageWarning
+from ._events import Event
+from ._green import native_lock
 from ._library import WatchOptions
-from ._waiting import SLICE_S, in_background
+from ._waiting import SLICE_S, share_thread
 from ._words import Duration, Text, not_done, to_bytes, to_count, to_ms, to_seconds
 
 Kind = Literal["put", "delete", "expired", "lost"]
 KINDS: dict[int, Kind] = {1: "put", 2: "delete", 3: "expired", 4: "lost"}
+RECHECK_S = 1  # if threads share a watch, one may clear the news that another has not seen
 
 
 @dataclass(frozen=True)
@@ -94,27 +95,20 @@ class Watch(Iterator[Change]):
         options: WatchOptions,
         timeout_s: float,
         reporter: OutageReporter,
-        ready: Callable[[], object] | None = None,
+        news: Event,
     ) -> None:
-        """After next_within finds nothing, any thread may call `ready` when a change arrives or the watch closes."""
+        """Blocks in the C library. After _take finds nothing, a change, an outage or close() sets `news`."""
         self._connection = connection
         self._reporter = reporter
-        self._ready = ready
-        self._ready_function = None if ready is None else connection.ready_function(ready)
-        if self._ready_function is not None:
-            options.ready = ctypes.cast(self._ready_function, ctypes.c_void_p)
+        self._news = news
+        self._calls = 0
+        self._handler = connection.dispatcher.add(news.set)
+        options.ready, options.ready_context = connection.dispatcher.ready, self._handler
         self._owner = owner  # the client stays open as long as somebody watches
-        self._lock = threading.Lock()  # one thread at a time may use a watch
+        self._lock = native_lock()  # one thread at a time may use a watch
         self._pointer = ctypes.c_void_p()
         self._token = b""
         self._handle: Handle | None = None
-        if threading.get_ident() == threading.main_thread().ident:  # the only thread that Ctrl-C interrupts
-            connection.wait(in_background(self._open, options, timeout_s).result, timeout_s)
-        else:
-            self._open(options, timeout_s)
-
-    def _open(self, options: WatchOptions, timeout_s: float) -> None:
-        connection = self._connection
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
         connection.scans[id(self)] = weakref.ref(self)
         try:
@@ -135,33 +129,35 @@ class Watch(Iterator[Change]):
         return self
 
     def __next__(self) -> Change:
-        while True:
-            change = self.next_within(SLICE_S)
-            if isinstance(change, Change):
-                return change
-            if change is None:
-                raise StopIteration
+        change = self._next_before(math.inf)
+        if change is None:
+            raise StopIteration
+        return change
 
     def next(self, timeout: Duration) -> Change | None:
         """Returns the next change, or None if none arrives within `timeout` seconds or the watch is closed."""
-        end = time.monotonic() + to_seconds("timeout", timeout)
-        while True:
-            left = end - time.monotonic()
-            change = self.next_within(min(SLICE_S, max(left, 0)))
-            if isinstance(change, Change):
-                return change
-            if change is None or left <= SLICE_S:
-                return None
+        return self._next_before(time.monotonic() + to_seconds("timeout", timeout))
 
-    def next_within(self, seconds: float) -> Change | int | None:
+    def _next_before(self, end: float) -> Change | None:
+        self._calls += 1
+        share_thread(self._calls)
+        while isinstance(change := self._take(), int):
+            left_s = end - time.monotonic()
+            if left_s <= 0:
+                return None
+            self._news.wait(min(left_s, SLICE_S if self.outage else RECHECK_S))
+        return change
+
+    def _take(self) -> Change | int | None:
         """Returns the next change, None if the watch is closed, or a Code that explains why no change arrived."""
         if self._connection.detached:
             self._connection.handle()  # says what is wrong
+        self._news.clear()  # before the call, so that no change goes unnoticed
         self._reporter.report(self.outage)  # first, so that an exception loses no change
         with self._lock:
             if not self._pointer:
                 return None
-            given = self._connection.library.skv_watch_next(self._pointer, to_ms(seconds)).contents
+            given = self._connection.library.skv_watch_next(self._pointer, 0).contents
             if given.outcome != _library.DONE:
                 if given.code == Code.DENIED:
                     raise not_done("watch", given.code, self._connection.reason(given.code))
@@ -205,19 +201,14 @@ class Watch(Iterator[Change]):
             with self._lock:
                 self._look_locked()
                 self._free()
-            if self._ready is not None:
-                self._ready()
+            self._news.set()
 
-    def _free(self, close: Callable[..., object] | None = None) -> None:
+    def _free(self) -> None:
         pointer, self._pointer = self._pointer, ctypes.c_void_p()
-        if pointer:
-            (close or self._connection.library.skv_watch_close)(pointer)
+        self._connection.library.skv_watch_close(pointer)
+        self._connection.dispatcher.remove(self._handler)
         self._connection.scans.pop(id(self), None)
         self._handle = None
-
-    def _close_elsewhere(self, pointer: ctypes.c_void_p) -> None:
-        """The garbage collector may be within `ready`, for which closing waits."""
-        start_new_thread(close_watch, (self._connection.library, pointer, self._handle, self._ready_function))
 
     def __enter__(self) -> Watch:
         return self
@@ -227,9 +218,4 @@ class Watch(Iterator[Change]):
 
     def __del__(self) -> None:
         if hasattr(self, "_handle") and not self._connection.detached:
-            self._free(None if self._ready is None else self._close_elsewhere)  # nobody else has it, so without the lock
-
-
-def close_watch(library: ctypes.CDLL, pointer: ctypes.c_void_p, *_kept: Any) -> None:
-    """What is kept has to live as long as that: the client, and the function that the library may be calling."""
-    library.skv_watch_close(pointer)
+            self._free()  # nobody else has it, so without the lock
