@@ -281,7 +281,11 @@ skv_test_program(fork_user TOOL SOURCES python/fork_user.c USES shardkv::shardkv
 add_dependencies(dependency_tests fork_user)
 skv_test(python.FollowerReads integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_follower_reads.py ${bin})
 skv_test(python.Calls integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_calls.py ${bin})
-foreach(case Fork CtrlC)
+skv_test(python.Transactions integration ENV ${python_environment}
+    COMMAND ${PYTHON3} ${here}/python/test_transactions.py ${bin})
+skv_test(python.GreenWorkers full ENV ${python_environment}
+    COMMAND ${PYTHON3} ${here}/python/test_processes.py ${bin} GreenWorkers)
+foreach(case Fork CtrlC Green)
     skv_test(python.${case} integration ENV ${python_environment}
         COMMAND ${PYTHON3} ${here}/python/test_processes.py ${bin} ${case})
 endforeach()

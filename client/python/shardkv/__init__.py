@@ -21,6 +21,7 @@ Unknown (it may have been executed). Invalid arguments raise TypeError or ValueE
 """
 from ._async import AsyncClient, AsyncScan, connect_async
 from ._async_watch import AsyncWatch
+from ._batch import Batch
 from ._client import Client, connect
 from ._election import Leader
 from ._errors import (
@@ -51,6 +52,7 @@ __all__ = [
     "AsyncScan",
     "AsyncTransaction",
     "AsyncWatch",
+    "Batch",
     "Change",
     "ChangeFailed",
     "Client",

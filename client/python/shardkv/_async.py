@@ -17,6 +17,7 @@ from typing import Any, overload
 
 from . import _library, _requests
 from ._async_watch import AsyncWatch
+from ._batch import Batch
 from ._bulk import Deletion, Items, Progress, Puts, to_deletion_options
 from ._client import Path, to_login, to_options
 from ._connection import ROOM_RETRY_S, Connection
@@ -170,6 +171,15 @@ class AsyncClient:
 
         await asyncio.gather(*(write() for _ in range(min(len(puts.rows), PUTS_IN_FLIGHT))))
         return puts.versions()
+
+    def batch(self) -> Batch[Awaitable[list[Any]]]:
+        """Collects commands to run concurrently; see Client.batch: await db.batch().put("a", "1").get("b").run()"""
+        return Batch(self._run_batch)
+
+    async def _run_batch(self, requests: list[Request[Any]], timeout: Duration | None) -> list[Any]:
+        timeout_s = self._seconds(timeout)
+        await self._connected()
+        return list(await asyncio.gather(*(self._run(request, timeout_s) for request in requests), return_exceptions=True))
 
     async def append(self, key: Text, value: Text, *, timeout: Duration | None = None) -> int:
         """Appends to the value and returns the key's new version: await db.append("log", "paid;")"""
@@ -396,6 +406,7 @@ class AsyncClient:
         *,
         prefix: Text | None = None,
         unbounded: bool = False,
+        dry_run: bool = False,
         progress: Progress | None = None,
         timeout: Duration | None = None,
         from_: Text | None = None,
@@ -403,7 +414,7 @@ class AsyncClient:
     ) -> int:
         """Deletes the keys from `start` up to but excluding `end`, and returns their number. See Client.delete_range."""
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(unbounded, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
+        options = to_deletion_options(unbounded, dry_run, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
         with contextlib.closing(Deletion(await self._connected(), options)) as deletion:
             while not deletion.totals.finished:
                 if await self._threads.submit(deletion.step) and progress is not None:

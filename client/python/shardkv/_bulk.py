@@ -4,10 +4,11 @@ from __future__ import annotations
 import ctypes
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from itertools import takewhile
 from typing import Any
 
 from . import _library, _requests
-from ._connection import Connection
+from ._connection import Connection, Done
 from ._errors import REASONS, Code, Incomplete, NotDone, Unknown
 from ._events import Promise
 from ._library import DeletionOptions, DeletionProgress
@@ -30,6 +31,34 @@ Items = Mapping[Any, Text] | Iterable[tuple[Text, Text]]
 Progress = Callable[[int], object]
 
 
+def send_all(connection: Connection, calls: Iterable[tuple[_requests.Request[Any], float, Done]]) -> None:
+    """Starts each request with its timeout and callback, and blocks until all callbacks have run."""
+    finished: Promise[None] = Promise()
+    pending = {0}  # 0 stands for the loop below
+
+    def answered(number: int, done: Done, answer: Answer) -> None:
+        done(answer)
+        pending.remove(number)
+        if not pending:
+            finished.resolve(None)
+
+    for number, (request, timeout_s, done) in enumerate(calls, 1):
+        pending.add(number)
+        callback = partial(answered, number, done)
+        code: int = Code.TIMEOUT
+        try:
+            if timeout_s > 0:
+                code = connection.start_when_room(_requests.to_command(request, timeout_s), callback, timeout_s)
+        except NotDone as error:
+            code = error.code
+        if code != Code.OK:
+            callback(Answer(_library.NOT_DONE, code, 0, b""))
+        share_thread(number)
+    pending.remove(0)
+    if pending:
+        finished.result()
+
+
 class Puts:
     """The validated rows of a put_many, and their answers. The last value of a repeated key wins."""
 
@@ -47,34 +76,12 @@ class Puts:
     def record(self, key: bytes, answer: Answer) -> None:
         if answer.outcome != _library.DONE:
             self.failed = True
-        self.answers[key] = answer  # last, because it lets run() return
+        self.answers[key] = answer
 
     def run(self, connection: Connection, ttl: Duration | None, keep_ttl: bool, timeout_s: float) -> None:
         """Sends the puts until one fails, and blocks until all that were sent have an answer."""
-        finished: Promise[None] = Promise()
-        total = None  # known after the last put was sent
-
-        def done(key: bytes, answer: Answer) -> None:
-            self.record(key, answer)
-            if len(self.answers) == total:
-                finished.resolve(None)
-
-        sent = 0
-        for key, value in self.rows.items():
-            command = _requests.to_command(_requests.put(key, value, ttl, keep_ttl), timeout_s)
-            try:
-                code = connection.start_when_room(command, partial(done, key), timeout_s)
-            except NotDone as error:
-                code = error.code
-            if code != Code.OK:
-                done(key, Answer(_library.NOT_DONE, code, 0, b""))
-            sent += 1
-            share_thread(sent)
-            if self.failed:
-                break
-        total = sent
-        if len(self.answers) < total:
-            finished.result()
+        rows = takewhile(lambda _: not self.failed, self.rows.items())
+        send_all(connection, ((_requests.put(*row, ttl, keep_ttl), timeout_s, partial(self.record, row[0])) for row in rows))
 
     def versions(self) -> list[int]:
         if not self.failed:
@@ -97,8 +104,10 @@ class Puts:
         raise Incomplete(text, first.code, done, unknown, errors)
 
 
-def to_deletion_options(unbounded: bool, timeout_s: float, **bounds: Text | None) -> DeletionOptions:
-    options = DeletionOptions(size=ctypes.sizeof(DeletionOptions), timeout_ms=to_ms(timeout_s), unbounded=bool(unbounded))
+def to_deletion_options(unbounded: bool, dry_run: bool, timeout_s: float, **bounds: Text | None) -> DeletionOptions:
+    options = DeletionOptions(
+        size=ctypes.sizeof(DeletionOptions), timeout_ms=to_ms(timeout_s), unbounded=bool(unbounded), dry_run=bool(dry_run)
+    )
     set_texts(options, ("prefix", "from_", "to"), bounds)
     if options.to is not None and options.to_size == 0:  # the C library would read it as "no upper bound"
         raise ValueError(f"{spelling('to', bounds)} is empty; give a key, or None for no upper bound")

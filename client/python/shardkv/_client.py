@@ -5,13 +5,15 @@ import contextlib
 import ctypes
 import os
 import pathlib
+import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Union, overload
 
 from . import _library, _requests
-from ._bulk import Deletion, Items, Progress, Puts, to_deletion_options
+from ._batch import Batch, result_or_error
+from ._bulk import Deletion, Items, Progress, Puts, send_all, to_deletion_options
 from ._connection import Connection
 from ._connector import Connector
 from ._election import Leader, Observer, read_leader
@@ -187,6 +189,21 @@ class Client:
         connection, timeout_s = self._connection, self._seconds(timeout)
         connection.wait(lambda: puts.run(connection, ttl, keep_ttl, timeout_s), timeout_s)
         return puts.versions()
+
+    def batch(self) -> Batch[list[Any]]:
+        """Collects commands to run concurrently. A batch is neither atomic nor ordered.
+
+        version, row, total = db.batch().put("a", "1").get("b").incr("c").run()
+        """
+        return Batch(self._run_batch)
+
+    def _run_batch(self, requests: list[Request[Any]], timeout: Duration | None) -> list[Any]:
+        connection, timeout_s = self._connection, self._seconds(timeout)
+        end = time.monotonic() + timeout_s
+        answers: dict[int, Answer] = {}
+        calls = ((request, end - time.monotonic(), partial(answers.__setitem__, i)) for i, request in enumerate(requests))
+        connection.wait(partial(send_all, connection, calls), timeout_s)
+        return [result_or_error(request, answers[i]) for i, request in enumerate(requests)]
 
     def append(self, key: Text, value: Text, *, timeout: Duration | None = None) -> int:
         """Appends to the value, creating the key if necessary. Returns the new version.
@@ -396,6 +413,7 @@ class Client:
         *,
         prefix: Text | None = None,
         unbounded: bool = False,
+        dry_run: bool = False,
         progress: Progress | None = None,
         timeout: Duration | None = None,
         from_: Text | None = None,
@@ -405,9 +423,10 @@ class Client:
 
         It needs a prefix, both ends, or `unbounded`. It works in batches, is not atomic, and calls progress(total)
         after each batch. `timeout` applies to each request. After Incomplete, call it again to delete the rest.
+        With `dry_run`, it only counts the keys.
         """
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(unbounded, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
+        options = to_deletion_options(unbounded, dry_run, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
         with contextlib.closing(Deletion(self._connection, options)) as deletion:
             while not deletion.totals.finished:
                 if deletion.connection.wait(partial(run_slice, deletion.step), timeout_s) and progress is not None:

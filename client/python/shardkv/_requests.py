@@ -87,8 +87,11 @@ def append(key: Text, value: Text) -> Request[int]:
     return APPEND, key, value, 0, partial(to_version, "append")
 
 
-def delete(key: Text) -> Request[int]:
-    return DELETE, key, b"", 0, partial(to_version, "delete")
+def delete(key: Text) -> Request[None]:
+    def decode(answer: Answer) -> None:
+        to_version("delete", answer)
+
+    return DELETE, key, b"", 0, decode
 
 
 def cas(key: Text, value: Text, version: int, ttl: Duration | None, keep_ttl: bool) -> Request[int]:

@@ -56,6 +56,29 @@ class Blocking(unittest.IsolatedAsyncioTestCase):
         row = await result(self.db.get(key, with_ttl=True))
         self.assertEqual((row.value, round(row.ttl / 3600, 1)), (value, hours))
 
+    async def test_batch_reports_each_result(self):
+        await result(self.db.put_many({"text": "x", "old": "x"}))
+        batch = self.db.batch().put("a", "1", ttl=HOUR).get("text").incr("n", 5).delete("old").incr("text")
+        self.assertRaises(ValueError, batch.delete, "")
+        _, row, total, deleted, error, mismatch = await result(batch.cas("text", "y", version=0).run())
+        self.assertEqual((row.value, total, deleted, error.code), (b"x", 5, None, Code.NOT_INTEGER))
+        self.assertIsInstance(mismatch, shardkv.VersionMismatch)
+        await self.check("a", b"1", 1)
+        self.assertEqual(await result(batch.run()), [])
+
+    async def test_range_options_and_their_aliases(self):
+        db = self.db
+        await result(db.put_many(zip("abcd", "abcd")))
+        for bounds, direction in (({"start": "b", "end": "d"}, "reverse"), ({"from_": "b", "to": "d"}, "backward")):
+            self.assertEqual((await result(self.next(db.scan(**bounds, **{direction: True})))).key, b"c")
+            self.assertEqual(await result(db.delete_range(**bounds, dry_run=True)), 2)
+            self.assertEqual(await result(db.count(**bounds)), 2)
+        for call in (db.scan, db.count, db.delete_range):
+            for both in ({"start": "a", "from_": "a"}, {"end": "c", "to": "c"}):
+                with self.assertRaisesRegex(TypeError, "alias"):
+                    await result(call(**both))
+        self.assertRaisesRegex(TypeError, "alias", db.scan, reverse=False, backward=True)
+
     async def test_counters(self):
         db = self.db
         self.assertEqual(await result(db.incr("n", -5, ttl=HOUR, keep_ttl=True)), -5)
@@ -68,6 +91,7 @@ class Blocking(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(shardkv.ConditionFailed) as step:
                 await result(db.txn(shardkv.then_delete("m"), shardkv.then_incr(key, -(2**63))))
             self.assertEqual((single.exception.code, step.exception.code, step.exception.step), (code, code, 1))
+            self.assertIsInstance(step.exception, shardkv.ChangeFailed)
         for delta, error in ((2**63, ValueError), (1.5, TypeError)):
             with self.assertRaises(error):
                 await result(db.incr("n", delta))

@@ -106,7 +106,11 @@ class Install(unittest.TestCase):
             for name in ("libgrpc", "libssl", "libabsl", "libnanopb", "Apache-2.0"):
                 self.assertIn(f"/licenses/{name}", " ".join(archive.namelist()))
         with Cluster(f"{BUILD}/bin") as cluster:
-            mapped = run(self.install(wheel), "-c", USER, SHARDKV_CONTROLLERS=cluster.controllers).split()
+            python = self.install(wheel)
+            with open(f"{SOURCE}/../../docs/guide/python.md", encoding="utf-8") as guide:
+                (example,) = re.findall(r"(?s)# transfer\.py\n(.*?)```", guide.read())
+            self.assertEqual(run(python, "-I", "-c", example, SHARDKV_CONTROLLERS=cluster.controllers), "70 30\n")
+            mapped = run(python, "-c", USER, SHARDKV_CONTROLLERS=cluster.controllers).split()
         self.assertIn("shardkv-libssl", " ".join(mapped))
         outside = {os.path.basename(path).split(".")[0] for path in mapped if "/shardkv.libs/" not in path}
         self.assertLessEqual(outside, {"libstdc++", "libgcc_s", "libm"})

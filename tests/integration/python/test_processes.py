@@ -1,4 +1,4 @@
-"""Clients in processes that fork or get Ctrl-C.
+"""Clients in processes that fork, get Ctrl-C or use greenlets.
 
     test_processes.py BIN_DIR [unittest's arguments]
 
@@ -108,6 +108,24 @@ with shardkv.connect() as other, other.lock("exit", ttl=60) as lock:
 """
         self.assertEqual(self.output(sys.executable, "-c", program), "50\n100")
 
+    def test_transaction_stays_with_the_parent(self):
+        program = """
+import os, shardkv, sys
+db = shardkv.connect(timeout=60)
+def work(tx):
+    tx.incr("forked")
+    tx.get("unrelated")
+    if os.fork() != 0:
+        assert os.wait()[1] == 0
+try:
+    db.transact(work)
+except shardkv.NotDone as error:
+    assert "fork" in str(error)
+    sys.exit(db.transact(lambda tx: tx.incr("forked", 10)))
+print(db.get("forked"))
+"""
+        self.assertEqual(self.output(sys.executable, "-c", program), "11")
+
     def test_gunicorn_preload(self):
         Path(self.cluster.work, "web.py").write_text("""
 import os, shardkv
@@ -135,6 +153,57 @@ def application(environ, start_response):
         self.assertEqual(server.returncode, 0)
 
 
+class Green(Processes):
+    def test_every_feature_cooperates(self):
+        replicas = [str(process.pid) for name, process in self.cluster.processes.items() if name != "c"]
+        for library in ("gevent", "eventlet"):
+            for order in ("before", "after"):
+                with self.subTest(library=library, order=order):
+                    program = Path(__file__).with_name("green_user.py")
+                    self.assertEqual(self.output(sys.executable, program, library, order, *replicas), "passed")
+
+
+class GreenWorkers(Processes):
+    APPLICATION = """
+import shardkv
+db = shardkv.connect(timeout=60)
+db.transact(lambda tx: tx.delete("arrived"))
+@db.transactional
+def arrive(tx):
+    tx.incr("arrived")
+    return tx.get("arrived").value
+def application(environ, start_response):
+    with db.watch("arrived") as watch:
+        number = arrive()
+        next(change for change in watch if change.value == b"8")
+    start_response("200 OK", [])
+    return [number]
+"""
+
+    def check(self, flags, preamble=""):
+        """One worker serves eight requests, each of which waits for all the others."""
+        Path(self.cluster.work, "web.py").write_text(preamble + self.APPLICATION)
+        listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        command = f"-B -m gunicorn {flags} --bind fd://{listener.fileno()} web"
+        server = self.start(sys.executable, *command.split(), cwd=self.cluster.work, pass_fds=[listener.fileno()])
+        connections = [http.client.HTTPConnection(*listener.getsockname(), timeout=GUARD_S) for _ in range(8)]
+        for connection in connections:
+            connection.request("GET", "/", headers={"Connection": "close"})
+        self.assertEqual(sorted(int(connection.getresponse().read()) for connection in connections), list(range(1, 9)))
+        server.terminate()
+        self.assertNotRegex(server.communicate(timeout=GUARD_S)[1], "Traceback|signal (6|9|11)")
+        self.assertEqual(server.returncode, 0)
+
+    def test_gevent(self):
+        self.check("-k gevent")
+        self.check("-k gevent --preload")
+        self.check("-k gevent --preload", "import gevent.monkey; gevent.monkey.patch_all(); gevent.sleep(0)")
+
+    def test_eventlet(self):
+        self.check("-k eventlet")
+        self.check("-k eventlet --preload")
+
+
 PREAMBLE = """
 import asyncio, shardkv, signal, threading, time
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -153,7 +222,8 @@ asyncio.run(main())
 class CtrlC(Processes):
     def test_in_every_blocking_call(self):
         calls = ["put('k', 'v')", "snapshot(['a', 'b'])", "put_many(zip('abcd', 'abcd'))", "count(consistent=True)",
-                 "watch('k')", "delete_prefix('k')", "lock('k').acquire()", "leader('k')"]
+                 "watch('k')", "delete_prefix('k')", "lock('k').acquire()", "leader('k')",
+                 "transact(lambda tx: tx.get('k'))", "transact(lambda tx: tx.put('k', 'v'))"]
         nobody = f"'127.0.0.1:{free_ports(1)[0]}', open_timeout=600"
         programs = [form.format("db." + call) for form in (BLOCKING, ASYNC) for call in calls]
         programs += [BLOCKING.format("next(db.observe('k'))"), ASYNC.format("anext(db.observe('k'))")]
