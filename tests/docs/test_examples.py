@@ -41,6 +41,9 @@ EXEMPT = {
     "deploy/quickstart.sh stop",
     "(cd client/node && npm ci && npm pack)",  # node_package.install runs these two.
     "npm install ./client/node/shardkv-*.tgz",
+    'mkdir -p third_party && cp -r "$SHARDKV_SOURCE/client/go/." third_party/shardkv',  # go.Install runs these two.
+    "go mod edit -require=shardkv@v0.0.0 -replace=shardkv=./third_party/shardkv",
+    "go mod tidy",  # It needs a module proxy.
 }
 QUICKSTART_CONTROLLERS = re.compile(r"127\.0\.0\.1:7001(,127\.0\.0\.[23]:7001)*")
 FILE_NAME = re.compile(r"(?:#!.*\n)?(?:#|//) (\w+\.(?:c|cpp|py|go|mjs))\n")

@@ -304,12 +304,17 @@ skv_test(shardctl.load_ingest_faults full ENV ${python_environment}
     COMMAND ${PYTHON3} ${here}/shardctl/test_load_ingest.py ${bin} Faults)
 skv_test(shardctl.load_formats integration COMMAND ${PYTHON3} ${here}/shardctl/test_load_formats.py ${build})
 
-# ---- The Node.js package and the Go example
+# ---- The Node.js package and the Go module
 set(languages ${PYTHON3} ${here}/languages/test_languages.py ${build})
 foreach(name Package Retries Calls Locks Failover Credentials)
     skv_test(node.${name} integration COMMAND ${languages} Node.test_${name})
 endforeach()
 skv_test(go.Example integration COMMAND ${languages} Go)
+set(go ${PYTHON3} ${here}/languages/test_go.py ${build})
+skv_test(go.Client integration TIMEOUT 600 LABELS normal-priority COMMAND ${go} Go.test_Client)
+foreach(name Race Install) # Each compiles gRPC again.
+    skv_test(go.${name} full TIMEOUT 900 LABELS normal-priority COMMAND ${go} Go.test_${name})
+endforeach()
 
 # ---- MapReduce, with applications that are built as users build theirs
 foreach(name map_parallelism reduce_parallelism job_count early_exit crash bad_row large slow_once patient inspect)

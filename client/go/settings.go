@@ -1,0 +1,232 @@
+package shardkv
+
+// This file implements docs/reference/connection-settings.md.
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"google.golang.org/grpc/credentials"
+)
+
+const (
+	defaultAddress = "127.0.0.1:7400"
+	portsPerNode   = 100
+)
+
+var (
+	hostPattern  = regexp.MustCompile(`^[\w.:%-]+$`)
+	tokenPattern = regexp.MustCompile(`^[!-~]+$`)
+)
+
+type settings struct {
+	addresses []string
+	tls       credentials.TransportCredentials // nil: plaintext
+	token     string
+	timeout   time.Duration
+}
+
+// Option is an argument of New.
+type Option func(*settings) error
+
+// WithAddresses names any servers or load balancers. Each argument is "host:port", or several such
+// addresses separated by commas.
+func WithAddresses(addresses ...string) Option {
+	return func(s *settings) error {
+		s.addresses = strings.Split(strings.Join(addresses, ","), ",")
+		for i, address := range s.addresses {
+			s.addresses[i] = strings.TrimSpace(address)
+			if _, port := splitAddress(s.addresses[i]); port == 0 {
+				return fmt.Errorf("invalid address %q: expected host:port, as in db1:7400 or [::1]:7400", address)
+			}
+		}
+		return nil
+	}
+}
+
+// WithTLSFiles names the PEM files of the CA, the client's certificate and its key. The client reads
+// them again for each new connection.
+func WithTLSFiles(ca, certificate, key string) Option {
+	return func(s *settings) (err error) {
+		s.tls, err = newFileCredentials(tlsFiles{ca, certificate, key})
+		return err
+	}
+}
+
+// WithTLS is an alternative to WithTLSFiles. Set ServerName if the server's certificate does not name
+// the host in its address.
+func WithTLS(config *tls.Config) Option {
+	return func(s *settings) error {
+		if config == nil {
+			return errors.New("the TLS config is nil")
+		}
+		s.tls = credentials.NewTLS(config)
+		return nil
+	}
+}
+
+// WithToken identifies the user by a token instead of the certificate. It requires TLS.
+func WithToken(token string) Option {
+	return func(s *settings) error {
+		if s.token = strings.TrimSpace(token); !tokenPattern.MatchString(s.token) {
+			return errors.New("the token must be one word of printable ASCII")
+		}
+		return nil
+	}
+}
+
+// WithTokenFile is WithToken with the contents of a file, which New reads once.
+func WithTokenFile(path string) Option {
+	return func(s *settings) error {
+		token, err := os.ReadFile(path)
+		if err != nil {
+			return fmt.Errorf("cannot read the token: %w", err)
+		}
+		return WithToken(string(token))(s)
+	}
+}
+
+// WithTimeout limits a call whose context has no deadline, and the wait for one response of a scan.
+// The default is 10 seconds.
+func WithTimeout(timeout time.Duration) Option {
+	return func(s *settings) error {
+		if s.timeout = timeout; timeout < time.Millisecond || timeout > timeoutMax {
+			return fmt.Errorf("the timeout must be from 1ms to %v, but is %v", timeoutMax, timeout)
+		}
+		return nil
+	}
+}
+
+func loadSettings(options []Option) (*settings, error) {
+	s := &settings{timeout: 10 * time.Second}
+	for _, apply := range append(clone(options), defaultAddresses, defaultTLS, defaultToken) {
+		if apply == nil {
+			return nil, errors.New("an option is nil")
+		}
+		if err := apply(s); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// applyFrom adds the setting's source to an error.
+func (s *settings) applyFrom(source string, apply Option) error {
+	if err := apply(s); err != nil {
+		return fmt.Errorf("%s: %w", source, err)
+	}
+	return nil
+}
+
+func defaultAddresses(s *settings) error {
+	if s.addresses != nil {
+		return nil
+	}
+	if addresses := os.Getenv("SHARDKV_CONTROLLERS"); addresses != "" {
+		return s.applyFrom("SHARDKV_CONTROLLERS", WithAddresses(addresses))
+	}
+	switch p, err := readProfile(); {
+	case err != nil:
+		return fmt.Errorf("cannot read the profile: %w", err)
+	case p.addresses != "":
+		return s.applyFrom(p.file("controllers"), WithAddresses(p.addresses))
+	case p.isExplicit:
+		return fmt.Errorf("SHARDKV_PROFILE is set, but %s is missing or empty", p.file("controllers"))
+	}
+	return WithAddresses(defaultAddress)(s)
+}
+
+func defaultTLS(s *settings) error {
+	if s.tls != nil {
+		return nil
+	}
+	mode := os.Getenv("SHARDKV_TLS_MODE")
+	if mode != "" && mode != "required" && mode != "optional" {
+		return fmt.Errorf("invalid SHARDKV_TLS_MODE %q: use required or optional", mode)
+	}
+	const variables = "SHARDKV_TLS_CA, SHARDKV_TLS_CERT and SHARDKV_TLS_KEY"
+	ca, certificate, key := os.Getenv("SHARDKV_TLS_CA"), os.Getenv("SHARDKV_TLS_CERT"), os.Getenv("SHARDKV_TLS_KEY")
+	if ca+certificate+key != "" {
+		return s.applyFrom(variables, WithTLSFiles(ca, certificate, key))
+	}
+	if p, _ := readProfile(); p.addresses != "" && (p.isExplicit || p.coversAny(s.addresses)) {
+		return s.applyFrom("the profile", WithTLSFiles(p.file("ca.pem"), p.file("root.pem"), p.file("root.key")))
+	}
+	if mode == "required" {
+		return errors.New("SHARDKV_TLS_MODE is required, but there are no TLS files; set " + variables)
+	}
+	return nil
+}
+
+func defaultToken(s *settings) error {
+	if s.token != "" && s.tls == nil {
+		return errors.New("a token is never sent in plaintext; configure TLS")
+	}
+	if token := os.Getenv("SHARDKV_TOKEN"); token != "" && s.token == "" && s.tls != nil {
+		return s.applyFrom("SHARDKV_TOKEN", WithToken(token))
+	}
+	return nil
+}
+
+type profile struct {
+	directory  string
+	addresses  string // empty: there is no profile
+	isExplicit bool
+}
+
+func readProfile() (profile, error) {
+	p := profile{directory: os.Getenv("SHARDKV_PROFILE")}
+	switch config, home := os.Getenv("XDG_CONFIG_HOME"), os.Getenv("HOME"); {
+	case p.directory != "":
+		p.isExplicit = true
+	case config != "":
+		p.directory = filepath.Join(config, "shardkv")
+	case home != "":
+		p.directory = filepath.Join(home, ".config", "shardkv")
+	default:
+		return p, nil
+	}
+	text, err := os.ReadFile(p.file("controllers"))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return p, nil
+	}
+	p.addresses = append(strings.Fields(string(text)), "")[0]
+	return p, err
+}
+
+func (p profile) file(name string) string {
+	return filepath.Join(p.directory, name)
+}
+
+func (p profile) coversAny(addresses []string) bool {
+	for _, node := range strings.Split(p.addresses, ",") {
+		nodeHost, firstPort := splitAddress(node)
+		for _, address := range addresses {
+			host, port := splitAddress(address)
+			if strings.EqualFold(host, nodeHost) && port >= firstPort && port < firstPort+portsPerNode {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// splitAddress returns port 0 for an invalid address.
+func splitAddress(address string) (string, uint64) {
+	host, digits, _ := net.SplitHostPort(address)
+	port, err := strconv.ParseUint(digits, 10, 16)
+	if err != nil || !hostPattern.MatchString(host) {
+		return "", 0
+	}
+	return host, port
+}
