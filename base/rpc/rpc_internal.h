@@ -544,6 +544,7 @@ struct rpc_stream {
     bool finishing;   /* no new sends; what is queued leaves, then the half-close */
     bool finish_started;
     int finish_error; /* server side: the status to end with */
+    bool is_in_doubt;
     bool writable_owed;
     bool cancelled_here;
     enum rpc__read read;

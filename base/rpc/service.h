@@ -52,6 +52,11 @@ void rpc_server_set_service(struct rpc_server *server, const char *prefix,
 void rpc_call_fail_status(struct rpc_call *call, const struct rpc_status *status);
 /* Server side. Ends the stream after its queued messages. No effect if it is already ending. */
 void rpc_stream_fail_status(struct rpc_stream *stream, const struct rpc_status *status);
+/* Server side. A stream is *in doubt* while a write that it has requested may take effect. If the
+ * server then ends it, for example over revoked credentials, the error is ERR_UNAVAILABLE.
+ * False: the stream is already ending, perhaps as not executed, so the write must not start. */
+bool rpc_stream_set_in_doubt(struct rpc_stream *stream, bool is_in_doubt);
+bool rpc_stream_is_in_doubt(struct rpc_stream *stream);
 
 enum rpc_encoding { RPC_ENCODING_IDENTITY, RPC_ENCODING_DEFLATE, RPC_ENCODING_GZIP };
 /* The encoding of the bytes that the handler received. */

@@ -401,12 +401,29 @@ void rpc__stream_end_by_server(struct rpc_stream *stream, int error, const char 
     pthread_mutex_lock(&stream->lock);
     if (stream->call != NULL && !stream->finishing) {
         stream->finishing = true;
-        stream->finish_error = error;
-        rpc__failure_init(&stream->failure, stream->method->service, error, text);
+        stream->finish_error = stream->is_in_doubt ? ERR_UNAVAILABLE : error;
+        rpc__failure_init(&stream->failure, stream->method->service, stream->finish_error, text);
         stream->failure_set = true;
         rpc__stream_send_next_locked(stream);
     }
     pthread_mutex_unlock(&stream->lock);
+}
+
+bool rpc_stream_set_in_doubt(struct rpc_stream *stream, bool is_in_doubt)
+{
+    pthread_mutex_lock(&stream->lock);
+    stream->is_in_doubt = is_in_doubt;
+    bool is_open = !stream->finishing && !stream->ended;
+    pthread_mutex_unlock(&stream->lock);
+    return is_open;
+}
+
+bool rpc_stream_is_in_doubt(struct rpc_stream *stream)
+{
+    pthread_mutex_lock(&stream->lock);
+    bool is_in_doubt = stream->is_in_doubt;
+    pthread_mutex_unlock(&stream->lock);
+    return is_in_doubt;
 }
 
 void rpc_stream_fail_status(struct rpc_stream *stream, const struct rpc_status *status)

@@ -216,6 +216,37 @@ int msg_api_transaction_decode(struct bytes input, struct msg_api_operations *ou
                        out);
 }
 
+int msg_api_interact_decode(struct bytes input, struct msg_api_interact *out)
+{
+    *out = (struct msg_api_interact){0};
+    struct fields fields = fields_of(input);
+    while (next_field(&fields)) {
+        switch (fields.tag) {
+        case TAG(InteractRequest, timeout_ms):
+            out->timeout_ms = (uint32_t)as_number(&fields);
+            break;
+        case TAG(InteractRequest, get):
+        case TAG(InteractRequest, scan):
+        case TAG(InteractRequest, resolve):
+            out->action = (enum msg_api_tx_action)fields.tag;
+            out->argument = as_bytes(&fields);
+            break;
+        case TAG(InteractRequest, finish):
+        case TAG(InteractRequest, commit):
+            out->action = (enum msg_api_tx_action)fields.tag;
+            keep_error(&fields, as_number(&fields) != 0 ? 0 : ERR_PROTOCOL);
+            break;
+        default:
+            break;
+        }
+    }
+    keep_error(&fields, decode_list(input, TAG(InteractRequest, conditions), decode_condition,
+                                    MSG_API_STEPS_MAX, &out->steps));
+    keep_error(&fields, decode_list(input, TAG(InteractRequest, mutations), decode_oneof,
+                                    MSG_API_STEPS_MAX, &out->steps));
+    return fields.error;
+}
+
 static bool write_number(pb_ostream_t *stream, uint32_t tag, uint64_t number)
 {
     return number == 0 ||

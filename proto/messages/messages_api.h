@@ -1,4 +1,4 @@
-/* Codecs for the unary calls of proto/shardkv_api.proto. Decoded bytes are views into the input.
+/* Codecs for the operations of proto/shardkv_api.proto. Decoded bytes are views into the input.
  * Decoders check only the encoding: ERR_PROTOCOL, or ERR_TOO_LARGE for too many elements. */
 #ifndef PROTO_MESSAGES_API_H
 #define PROTO_MESSAGES_API_H
@@ -47,6 +47,24 @@ struct msg_api_operations {
 int msg_api_batch_decode(struct bytes input, struct msg_api_operations *out) MUST_USE;
 enum { MSG_API_STEPS_MAX = 128 * 1024 }; /* conditions and mutations together */
 int msg_api_transaction_decode(struct bytes input, struct msg_api_operations *out) MUST_USE;
+
+/* The values are the field numbers of InteractRequest. */
+enum msg_api_tx_action {
+    MSG_API_TX_NONE = 0,
+    MSG_API_TX_GET = 4,
+    MSG_API_TX_SCAN = 5,
+    MSG_API_TX_FINISH = 6,
+    MSG_API_TX_COMMIT = 7,
+    MSG_API_TX_RESOLVE = 8,
+};
+struct msg_api_interact {
+    uint32_t timeout_ms;
+    struct msg_api_operations steps; /* as of a TransactionRequest */
+    enum msg_api_tx_action action;
+    struct bytes argument; /* an encoded SnapshotReadRequest or ScanRequest, or a ticket */
+};
+/* A `finish` or `commit` that is set to false is ERR_PROTOCOL. */
+int msg_api_interact_decode(struct bytes input, struct msg_api_interact *out) MUST_USE;
 
 enum msg_api_outcome { MSG_API_EXECUTED = 1, MSG_API_NOT_EXECUTED = 2, MSG_API_UNKNOWN = 3 };
 

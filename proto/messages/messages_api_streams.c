@@ -5,8 +5,9 @@
 #include "proto/messages/wire.h"
 #include "proto/shardkv_api.pb.h"
 
-static_assert(shardkv_api_v1_ScanResponse_entries_tag == 1, "one encoder serves both responses");
+static_assert(shardkv_api_v1_ScanResponse_entries_tag == 1, "one encoder serves these responses");
 static_assert(shardkv_api_v1_SnapshotReadResponse_entries_tag == 1, "as above");
+static_assert(shardkv_api_v1_InteractResponse_entries_tag == 1, "as above");
 
 static int take_view(void *context, struct bytes element)
 {
@@ -93,6 +94,20 @@ void msg_api_scan_finish(struct bytes cursor, struct buf *out)
     shardkv_api_v1_ScanResponse pb = shardkv_api_v1_ScanResponse_init_zero;
     wire_put_bytes(&pb.cursor, &cursor);
     wire_encode(shardkv_api_v1_ScanResponse_fields, &pb, out);
+}
+
+void msg_api_add_ticket(struct bytes ticket, struct buf *out)
+{
+    shardkv_api_v1_InteractResponse pb = shardkv_api_v1_InteractResponse_init_zero;
+    wire_put_bytes(&pb.ticket, &ticket);
+    wire_encode(shardkv_api_v1_InteractResponse_fields, &pb, out);
+}
+
+void msg_api_interact_finish(enum msg_api_tx_state state, bool more, struct buf *out)
+{
+    const shardkv_api_v1_InteractResponse pb = {
+        .state = (shardkv_api_v1_InteractResponse_State)state, .more = more};
+    wire_encode(shardkv_api_v1_InteractResponse_fields, &pb, out);
 }
 
 static bool put_event(pb_ostream_t *stream, const pb_field_t *field, const void *context,

@@ -1,4 +1,4 @@
-/* Codecs for Scan, Watch, DeleteRange and SnapshotRead of proto/shardkv_api.proto. Decoded bytes are
+/* Codecs for the streams and SnapshotRead of proto/shardkv_api.proto. Decoded bytes are
  * views into the input, and decoders return ERR_PROTOCOL for a bad encoding. Encoders append, so a
  * response is built from its elements and then its remaining fields. */
 #ifndef PROTO_MESSAGES_API_STREAMS_H
@@ -33,9 +33,19 @@ struct msg_api_entry {
     struct bytes key, value;
     uint64_t version, ttl_ms;
 };
-/* For a ScanResponse or a SnapshotReadResponse. */
+/* For a ScanResponse, a SnapshotReadResponse or an InteractResponse. */
 void msg_api_add_entry(const struct msg_api_entry *entry, struct buf *out);
 void msg_api_scan_finish(struct bytes cursor, struct buf *out);
+
+enum msg_api_tx_state {
+    MSG_API_TX_ACTIVE = 1,
+    MSG_API_TX_CONFLICT = 2,
+    MSG_API_TX_PREPARED = 3,
+    MSG_API_TX_RETRY = 4,
+    MSG_API_TX_COMMITTED = 5,
+};
+void msg_api_add_ticket(struct bytes ticket, struct buf *out);
+void msg_api_interact_finish(enum msg_api_tx_state state, bool more, struct buf *out);
 
 enum msg_api_watch_type {
     MSG_API_ESTABLISHED = 1,

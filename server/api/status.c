@@ -15,6 +15,8 @@ enum {
     MARGIN_MAX_MS = 500,
 };
 
+static const struct rpc_trailer UNKNOWN_TRAILER = {"shardkv-outcome", "unknown"};
+
 static enum rpc_status_code code_if_not_executed(int code)
 {
     switch (code) {
@@ -25,6 +27,7 @@ static enum rpc_status_code code_if_not_executed(int code)
         return RPC_STATUS_NOT_FOUND;
     case SKV_VERSION_MISMATCH:
     case SKV_SNAPSHOT_LOST:
+    case SKV_CONFLICT:
         return RPC_STATUS_ABORTED;
     case SKV_NOT_INTEGER:
         return RPC_STATUS_FAILED_PRECONDITION;
@@ -71,7 +74,7 @@ void api_status_of(int code, enum skv_outcome outcome, const char *text, struct 
     out->trailer_count = 1;
     if (outcome == SKV_UNKNOWN) {
         out->code = code == SKV_TIMEOUT ? RPC_STATUS_DEADLINE_EXCEEDED : RPC_STATUS_UNKNOWN;
-        out->trailers[0] = (struct rpc_trailer){"shardkv-outcome", "unknown"};
+        out->trailers[0] = UNKNOWN_TRAILER;
     } else {
         bool is_anonymous =
             code == SKV_DENIED && text != NULL && auth_denial_is_unauthenticated(text);
@@ -113,6 +116,9 @@ void api_stream_fail(struct rpc_stream *stream, int code, enum skv_outcome outco
 {
     struct rpc_status status;
     api_status_of(code, outcome, text, &status);
+    if (rpc_stream_is_in_doubt(stream)) {
+        status.trailers[0] = UNKNOWN_TRAILER;
+    }
     rpc_stream_fail_status(stream, &status);
 }
 

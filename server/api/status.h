@@ -14,7 +14,8 @@ void api_status_of_error(int error, const char *text, struct rpc_status *out);
 /* Adds a trailer. `key` has static storage. */
 void api_status_add_number(struct rpc_status *status, const char *key, uint64_t number);
 
-/* These end a call or a stream with the status of api_status_of. */
+/* These end a call or a stream with the status of api_status_of. The outcome trailer of a stream
+ * that is in doubt is always "unknown". */
 void api_call_fail(struct rpc_call *call, int code, enum skv_outcome outcome, const char *text);
 void api_stream_fail(struct rpc_stream *stream, int code, enum skv_outcome outcome,
                      const char *text);

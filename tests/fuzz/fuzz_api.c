@@ -38,6 +38,14 @@ void fuzz_one(struct bytes input)
         }
         free(list.items);
     }
+    struct msg_api_interact request;
+    if (msg_api_interact_decode(input, &request) == 0) {
+        check_view(request.argument, input);
+        for (uint32_t i = 0; i < request.steps.count; i++) {
+            check_operation(&request.steps.items[i], input);
+        }
+    }
+    free(request.steps.items);
 }
 
 bool fuzz_seed(uint32_t index, struct buf *out)
@@ -46,6 +54,7 @@ bool fuzz_seed(uint32_t index, struct buf *out)
         "\x0a\x01k\x12\x01v\x18\x05\x20\x01\x7a\x01r",                 /* a put */
         "\x0a\x05\x0a\x03\x0a\x01k\x0a\x07\x32\x05\x0a\x01k\x30\x02",  /* a batch */
         "\x0a\x05\x0a\x01k\x10\x07\x12\x05\x22\x03\x0a\x01k\x7a\x01r", /* a transaction */
+        "\x08\x05\x1a\x05\x22\x03\x0a\x01k\x22\x03\x0a\x01k",          /* an InteractRequest */
     };
     if (index >= sizeof(seeds) / sizeof(seeds[0])) {
         return false;

@@ -193,6 +193,8 @@ endforeach()
 # ---- The KeyValue service
 skv_test(api.Calls integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Calls)
 skv_test(api.Faults integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Faults)
+skv_test(api.Interact integration COMMAND ${PYTHON3} ${here}/api/test_interact.py ${build} Protocol)
+skv_test(api.InteractFaults full COMMAND ${PYTHON3} ${here}/api/test_interact.py ${build} Faults)
 skv_test(api.EmptyCluster full COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} EmptyCluster)
 
 # ---- Blocked logs, stuck apply loops and slow links

@@ -66,6 +66,27 @@ static uint64_t grow_pages(struct scan_task *self, uint64_t now_ns)
     return task_await_capacity(&self->task, API_MEMORY_TEXT, now_ns);
 }
 
+struct skv_scan_options api_scan_options(const struct msg_api_scan *request)
+{
+    return (struct skv_scan_options){
+        .size = sizeof(struct skv_scan_options),
+        .prefix = task_option(request->prefix),
+        .prefix_size = request->prefix.size,
+        .from = task_option(request->start),
+        .from_size = request->start.size,
+        .to = task_option(request->end),
+        .to_size = request->end.size,
+        .tag = task_option(request->tag),
+        .tag_size = request->tag.size,
+        .cursor = task_option(request->cursor),
+        .cursor_size = request->cursor.size,
+        .limit = request->limit,
+        .keys_only = request->keys_only,
+        .backward = request->reverse,
+        .consistent = request->consistent,
+    };
+}
+
 static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
 {
     struct task *task = &self->task;
@@ -84,25 +105,10 @@ static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
         task_release_slot(task);
         return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
     }
-    struct bytes cursor = self->row_count > 0 ? buf_view(&self->cursor) : request.cursor;
-    const struct skv_scan_options options = {
-        .size = sizeof(options),
-        .prefix = task_option(request.prefix),
-        .prefix_size = request.prefix.size,
-        .from = task_option(request.start),
-        .from_size = request.start.size,
-        .to = task_option(request.end),
-        .to_size = request.end.size,
-        .tag = task_option(request.tag),
-        .tag_size = request.tag.size,
-        .cursor = task_option(cursor),
-        .cursor_size = cursor.size,
-        .limit = request.limit != 0 ? request.limit - self->row_count : 0,
-        .bytes_max = self->read_ahead_bytes,
-        .keys_only = request.keys_only,
-        .backward = request.reverse,
-        .consistent = request.consistent,
-    };
+    request.cursor = self->row_count > 0 ? buf_view(&self->cursor) : request.cursor;
+    struct skv_scan_options options = api_scan_options(&request);
+    options.limit = request.limit != 0 ? request.limit - self->row_count : 0;
+    options.bytes_max = self->read_ahead_bytes;
     char why[SKV_ERROR_TEXT_BYTES];
     int code =
         skv_scan_open(api_client_library(task->client), &options, &self->scan, why, sizeof(why));

@@ -51,6 +51,19 @@ static bool on_snapshot(void *context, struct rpc_stream *stream, struct bytes r
     return start_stream(&API_SNAPSHOT_STREAM_TASK, context, stream, request, owner);
 }
 
+static bool on_interact(void *context, struct rpc_stream *stream, struct bytes request,
+                        struct blob *owner)
+{
+    if (rpc_stream_user(stream) == NULL) {
+        (void)rpc_stream_set_in_doubt(stream, api_interact_is_resolve(request));
+        if (!start_stream(&API_INTERACT_TASK, context, stream, BYTES_EMPTY, NULL)) {
+            return false;
+        }
+    }
+    task_deliver(rpc_stream_user(stream), owner);
+    return false;
+}
+
 static void on_writable(void *context, struct rpc_stream *stream)
 {
     (void)context;
@@ -60,8 +73,11 @@ static void on_writable(void *context, struct rpc_stream *stream)
 static void on_half_close(void *context, struct rpc_stream *stream)
 {
     (void)context;
-    if (rpc_stream_user(stream) == NULL) {
+    struct task *task = rpc_stream_user(stream);
+    if (task == NULL) {
         api_stream_fail(stream, SKV_INVALID, SKV_NOT_DONE, "the call has no request message");
+    } else if (task->kind == &API_INTERACT_TASK) {
+        task_deliver(task, NULL);
     }
 }
 
@@ -93,6 +109,10 @@ int api_streams_add_methods(struct api_streams *streams, struct rpc_server *serv
     if (error == 0) {
         events.message = on_snapshot;
         error = rpc_server_add_stream(server, METHOD_API_SNAPSHOT_STREAM, &events, streams);
+    }
+    if (error == 0) {
+        events.message = on_interact;
+        error = rpc_server_add_stream(server, METHOD_API_INTERACT, &events, streams);
     }
     return error;
 }

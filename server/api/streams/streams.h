@@ -1,4 +1,4 @@
-/* Scan, Watch, DeleteRange and SnapshotRead of the KeyValue service. They run as tasks (task.h) on
+/* The streaming methods and SnapshotRead of the KeyValue service. They run as tasks (task.h) on
  * a bounded number of threads, which start on first use. */
 #ifndef API_STREAMS_STREAMS_H
 #define API_STREAMS_STREAMS_H

@@ -116,6 +116,45 @@ uint64_t task_fail(struct task *task, int code, const char *text)
     return TASK_AGAIN;
 }
 
+uint64_t task_fail_status(struct task *task, const struct rpc_status *status)
+{
+    rpc_stream_fail_status(task->stream, status);
+    task->ended = true;
+    return TASK_AGAIN;
+}
+
+void task_deliver(struct task *task, struct blob *request)
+{
+    int code = SKV_INVALID;
+    if (request != NULL) {
+        code = api_charge_request(&task->inbox_memory, blob_view(request).size) ? SKV_OK : SKV_BUSY;
+    }
+    task->inbox = code == SKV_OK ? blob_ref(request) : NULL;
+    atomic_store(&task->inbox_code, code);
+    task_wake(task);
+}
+
+int task_receive(struct task *task, struct bytes *request)
+{
+    int code = atomic_load(&task->inbox_code);
+    *request = code == SKV_OK ? blob_view(task->inbox) : BYTES_EMPTY;
+    return code;
+}
+
+static void clear_inbox(struct task *task)
+{
+    blob_unref(task->inbox);
+    task->inbox = NULL;
+    charge_release(&task->inbox_memory);
+    atomic_store(&task->inbox_code, SKV_PENDING);
+}
+
+void task_release_request(struct task *task)
+{
+    clear_inbox(task);
+    rpc_stream_resume(task->stream);
+}
+
 static void start_waiting(struct task *task, uint64_t now_ns)
 {
     task->give_up_ns = now_ns + api_timeout_ms(task->deadline_ns, now_ns) * NS_PER_MS;
@@ -161,6 +200,9 @@ static bool flush(struct task *task)
 
 static uint64_t await_reader(struct task *task, uint64_t now_ns)
 {
+    if (now_ns >= task->expires_ns) {
+        return task_fail(task, SKV_TIMEOUT, "the responses were not read within the timeout");
+    }
     bool slot_is_wanted =
         task->slot.amount > 0 && budget_available(task->slot.budget, task->account) == 0;
     task->park_ns = task->park_ns != 0 ? task->park_ns : now_ns + PARK_AFTER_NS;
@@ -170,7 +212,7 @@ static uint64_t await_reader(struct task *task, uint64_t now_ns)
     if (task->kind->park != NULL) {
         task->kind->park(task);
     }
-    return UINT64_MAX;
+    return task->expires_ns;
 }
 
 static bool is_abandoned(void *context)
@@ -203,6 +245,7 @@ static uint64_t advance(struct task *task, uint64_t now_ns)
 static void unref(struct task *task)
 {
     if (atomic_fetch_sub(&task->references, 1) == 1) {
+        clear_inbox(task);
         free(task);
     }
 }
@@ -388,6 +431,9 @@ void task_start(const struct task *model)
     uint64_t account =
         task->stream != NULL ? rpc_stream_account(task->stream) : rpc_call_account(task->call);
     task->memory = task->buffers = task->unsent = api_charge(budget_client_memory(), account);
+    task->inbox_memory = task->memory;
+    atomic_init(&task->inbox_code, SKV_PENDING);
+    task->expires_ns = UINT64_MAX;
     task->thread = api_charge(&streams->blocking_threads, account);
     task->account = task->memory.account;
     task->item = (struct fair_item){.account = task->account, .context = task};

@@ -9,6 +9,8 @@
 #define API_STREAMS_TASK_H
 
 #include "base/limits/fair_queue.h"
+#include "base/rpc/service.h"
+#include "proto/messages/messages_api_streams.h"
 #include "server/api/streams/streams.h"
 
 #include <stdatomic.h>
@@ -29,7 +31,7 @@ struct task_kind {
     void (*close)(struct task *task);
 };
 extern const struct task_kind API_SCAN_TASK, API_WATCH_TASK, API_DELETE_RANGE_TASK,
-    API_SNAPSHOT_READ_TASK, API_SNAPSHOT_STREAM_TASK;
+    API_SNAPSHOT_READ_TASK, API_SNAPSHOT_STREAM_TASK, API_INTERACT_TASK;
 
 /* Costly activities, each with its own limit. */
 enum task_slot {
@@ -58,6 +60,7 @@ struct task {
     bool has_written; /* so a failure is not reported as "not executed" */
     bool close_blocks;
     uint64_t give_up_ns; /* of task_may_wait; a step that makes progress clears it */
+    uint64_t expires_ns; /* a stalled reader then fails the call; initially UINT64_MAX */
 
     /* Private to task.c. */
     struct charge slot;
@@ -69,6 +72,10 @@ struct task {
     bool on_blocking_pool;
     uint64_t park_ns; /* 0: the reader is keeping up */
     struct rpc_timer *timer;
+    /* The stream's thread fills these while inbox_code is SKV_PENDING. Otherwise it reads nothing. */
+    struct blob *inbox;
+    struct charge inbox_memory;
+    atomic_int inbox_code;
     atomic_uint references;
     atomic_bool cancelled;
     bool scheduled; /* queued, running or closed; this and the rest are under the mutex */
@@ -83,12 +90,19 @@ struct task {
  * the stream's user pointer, until task_cancel. Fails the call if the server is busy or stopping. */
 void task_start(const struct task *model);
 void task_cancel(struct task *task);
+/* For a method with several requests. Pause the stream afterwards. NULL: the caller sends no more. */
+void task_deliver(struct task *task, struct blob *request);
 /* Any thread. `context` is the task. */
 void task_wake(void *context);
 
 /* The rest is for steps. */
 /* Ends the call with an skv_code, and returns TASK_AGAIN. `text` may be NULL. */
 uint64_t task_fail(struct task *task, int code, const char *text);
+uint64_t task_fail_status(struct task *task, const struct rpc_status *status); /* of a stream */
+/* The delivered request, valid until task_release_request lets the stream read the next one.
+ * SKV_PENDING: none yet. SKV_BUSY: it exceeded the budget. SKV_INVALID: no more will come. */
+int task_receive(struct task *task, struct bytes *request);
+void task_release_request(struct task *task);
 /* Whether the failure `code` is temporary, and the caller's deadline allows more waiting. */
 bool task_may_wait(struct task *task, int code, uint64_t now_ns);
 /* Replaces the task's slot. False: its account gets no more. Closing a task releases its slot. */
@@ -102,6 +116,8 @@ void task_size_response(struct task *task, size_t payload_bytes);
 uint64_t task_await_capacity(struct task *task, const char *text, uint64_t now_ns);
 
 struct api_clients *api_streams_clients(const struct api_streams *streams);
+struct skv_scan_options api_scan_options(const struct msg_api_scan *request);
+bool api_interact_is_resolve(struct bytes message); /* quick for a message of any size */
 
 /* The library expects NULL for an option that is not set. */
 static inline const void *task_option(struct bytes field)

@@ -57,6 +57,16 @@ struct api_operation {
 /* Checks and starts the request, as api_call_start does. Holds a reference to the call meanwhile. */
 void api_operation_start(struct api_operation *operation);
 
+/* ---- transaction.c ---- */
+
+struct txn_step;
+struct api_decimal {
+    char text[sizeof("-9223372036854775808")];
+};
+/* Converts a condition or mutation. Returns as api_operation_check. `out` may point into `delta`. */
+int api_step_make(const struct msg_api_operation *operation, struct api_decimal *delta,
+                  struct txn_step *out, const char **why) MUST_USE;
+
 /* ---- legacy_get.c ---- */
 
 /* Produces the result of SKV_GET_EX from a group that runs release 0.2.0 or earlier. Call it from a

@@ -19,10 +19,6 @@ static const enum txn_step_kind STEP_OF_KIND[MSG_API_IF_EXISTS + 1] = {
     [MSG_API_IF_EXISTS] = TXN_IF_PRESENT,
 };
 
-struct decimal {
-    char text[sizeof("-9223372036854775808")];
-};
-
 static void blame_step(struct rpc_status *status, uint64_t index)
 {
     const struct rpc_status cause = *status;
@@ -31,10 +27,21 @@ static void blame_step(struct rpc_status *status, uint64_t index)
     api_status_add_number(status, "shardkv-failed-step", index);
 }
 
-/* False: a transaction cannot contain this operation. `out` may point into `delta`. */
-static bool make_step(const struct msg_api_operation *operation, struct decimal *delta,
-                      struct txn_step *out)
+int api_step_make(const struct msg_api_operation *operation, struct api_decimal *delta,
+                  struct txn_step *out, const char **why)
 {
+    int code = api_operation_check(operation, why);
+    if (code != SKV_OK) {
+        return code;
+    }
+    if (operation->request_id.size > 0) {
+        *why = "set request_id on the transaction, not on a mutation";
+        return SKV_INVALID;
+    }
+    if (STEP_OF_KIND[operation->kind] == 0) {
+        *why = "a mutation must be a put, append, delete or increment";
+        return SKV_INVALID;
+    }
     *out = (struct txn_step){.kind = STEP_OF_KIND[operation->kind],
                              .key = operation->key,
                              .value = operation->value,
@@ -49,26 +56,18 @@ static bool make_step(const struct msg_api_operation *operation, struct decimal 
         (void)snprintf(delta->text, sizeof(delta->text), "%" PRId64, operation->delta);
         out->value = bytes_of_string(delta->text);
     }
-    return out->kind != 0;
+    return SKV_OK;
 }
 
 static bool pack_steps(const struct msg_api_operations *operations, struct buf *packed,
                        struct rpc_status *failure)
 {
     struct txn_step *steps = mem_calloc(operations->count, sizeof(*steps));
-    struct decimal *deltas = mem_calloc(operations->count, sizeof(*deltas));
+    struct api_decimal *deltas = mem_calloc(operations->count, sizeof(*deltas));
     int code = SKV_OK;
     for (uint32_t i = 0; i < operations->count && code == SKV_OK; i++) {
-        const struct msg_api_operation *operation = &operations->items[i];
         const char *why = NULL;
-        code = api_operation_check(operation, &why);
-        if (code == SKV_OK && operation->request_id.size > 0) {
-            code = SKV_INVALID;
-            why = "set request_id on the transaction, not on a mutation";
-        } else if (code == SKV_OK && !make_step(operation, &deltas[i], &steps[i])) {
-            code = SKV_INVALID;
-            why = "a mutation must be a put, append, delete or increment";
-        }
+        code = api_step_make(&operations->items[i], &deltas[i], &steps[i], &why);
         if (code != SKV_OK) {
             api_status_of(code, SKV_NOT_DONE, why, failure);
             blame_step(failure, i);

@@ -39,6 +39,7 @@ def requests(prefix: bytes) -> list[tuple[str, dict]]:
             ("Increment", {"key": key}), ("Touch", {"key": key, "ttl_ms": 3_600_000}), ("Persist", {"key": key}),
             ("Delete", {"key": other}), ("CompareAndSet", {"key": other}), ("Batch", {"operations": [{"put": {"key": other}}]}),
             ("Transaction", {"mutations": [{"put": {"key": other + b"%d" % i}} for i in range(4)]}),
+            ("Interact", {"mutations": [{"put": {"key": other}}], "get": {"keys": [key]}}),
             ("SnapshotStream", {"keys": [key, other]}), ("SnapshotRead", {"keys": [key + b"%d" % i for i in range(2000)]}),
             ("SnapshotRead", {"keys": [key, other]}), ("Scan", {"prefix": prefix}), ("Scan", {"prefix": prefix, "consistent": True}),
             ("Watch", {"prefix": prefix}), ("DeleteRange", {"prefix": prefix}), ("Put", {"key": key})]
@@ -50,6 +51,8 @@ def status_of(kv: KeyValue, method: str, **fields: Any) -> str:
             next(kv.stream(method, **fields))
         elif method in ("Scan", "SnapshotStream", "DeleteRange"):
             list(kv.stream(method, **fields))
+        elif method == "Interact":
+            list(kv.interact([{"timeout_ms": 50_000, **fields}, {"finish": True}, {"commit": True}]))
         elif method == "Batch":
             number = kv(method, **fields).results[0].status
             return next(code.name for code in grpc.StatusCode if code.value[0] == number)

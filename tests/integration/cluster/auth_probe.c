@@ -51,6 +51,7 @@ static bool is_stream(const char *name)
                                           METHOD_API_WATCH,
                                           METHOD_API_DELETE_RANGE,
                                           METHOD_API_SNAPSHOT_STREAM,
+                                          METHOD_API_INTERACT,
                                           METHOD_CONTROLLER_GRANTS};
     for (size_t i = 0; i < sizeof(streams) / sizeof(streams[0]); i++) {
         if (strcmp(streams[i], name) == 0) {

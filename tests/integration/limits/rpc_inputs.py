@@ -79,6 +79,9 @@ def inputs():
         "Transaction": [{"mutations": [{"put": {"key": key, "value": VALUE[:4000]}} for key in KEYS]}],
         "SnapshotRead": [{"keys": LARGE[:1]}, {"keys": MANY}], "SnapshotStream": [{"keys": LARGE}, {"keys": MANY}],
         "Scan": [{"prefix": PREFIX + b"large"}, {"prefix": b"tenant/", "consistent": True}],
+        "Interact": [{"get": {"keys": keys}} for keys in (LARGE[:1], DISTINCT, MANY)] + [
+            {"scan": {"prefix": PREFIX + b"large"}}, {"mutations": [{"put": write[0]}] * 2, "finish": True},
+            {"mutations": [{"put": {"key": key}} for key in MANY[:131_072]], "finish": True}, {"resolve": VALUE[:16] + TARGET}],
         "Watch": [{"prefix": b"tenant/"}], "DeleteRange": [{"prefix": PREFIX + b"many"}],
     }
     return {"shardkv.v1.Kv": native, "shardkv.api.v1.KeyValue": forwarded}
@@ -129,7 +132,7 @@ def calls(address, credentials, path, request, count):
 
     def send():
         yield from [request] * (1000 if path.endswith("Grants") and 0 < len(request) < MIB else 1)  # each passes a note on
-        if path.endswith(("Kv/Watch", "Kv/Batch", "Controller/Watch", "Messages", "Info")):
+        if path.endswith(("Kv/Watch", "Kv/Batch", "Controller/Watch", "Interact", "Messages", "Info")):
             over.wait()
 
     with grpc.secure_channel(address, credentials, [*OPTIONS, ("grpc.http2.bdp_probe", 0)]) as channel:

@@ -4,6 +4,7 @@ from __future__ import annotations
 import functools
 import subprocess
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -57,3 +58,8 @@ class KeyValue:
         request, response = message_classes()[method]
         stub = self.channel.unary_stream(f"/{SERVICE}/{method}", request.SerializeToString, response.FromString)
         return stub(request(**fields), timeout=timeout)
+
+    def interact(self, requests: Iterable[dict], timeout: float | None = 60) -> Any:
+        request, response = message_classes()["Interact"]
+        stub = self.channel.stream_stream(f"/{SERVICE}/Interact", request.SerializeToString, response.FromString)
+        return stub((request(**fields) for fields in requests), timeout=timeout)
