@@ -1,57 +1,14 @@
 /* See s3_access.h. */
 #include "backup/storage/s3_access.h"
 
+#include "backup/storage/aws_file.h"
 #include "backup/storage/s3_http.h"
 #include "backup/storage/text_file.h"
-#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 /* ---- files ---- */
-
-static struct bytes trim(struct bytes text)
-{
-    while (text.size > 0 && isspace(text.data[0])) {
-        text = bytes_of(text.data + 1, text.size - 1);
-    }
-    while (text.size > 0 && isspace(text.data[text.size - 1])) {
-        text.size--;
-    }
-    return text;
-}
-
-static bool is_section(struct bytes line, const char *section)
-{
-    struct bytes name = trim(bytes_of(line.data + 1, line.size - 2));
-    return bytes_equal(name, bytes_of_string(section));
-}
-
-char *s3_ini_value(const char *text, const char *section, const char *name)
-{
-    bool inside = false;
-    while (*text != '\0') {
-        size_t size = strcspn(text, "\n");
-        struct bytes line = trim(bytes_of(text, size));
-        text += size + (text[size] == '\n');
-        if (line.size >= 2 && line.data[0] == '[' && line.data[line.size - 1] == ']') {
-            inside = is_section(line, section);
-            continue;
-        }
-        const uint8_t *equals = line.size > 0 ? memchr(line.data, '=', line.size) : NULL;
-        if (!inside || equals == NULL || line.data[0] == '#' || line.data[0] == ';') {
-            continue;
-        }
-        size_t before = (size_t)(equals - line.data);
-        if (bytes_equal(trim(bytes_of(line.data, before)), bytes_of_string(name))) {
-            struct bytes value = trim(bytes_of(equals + 1, line.size - before - 1));
-            char *copy = mem_calloc(value.size + 1, 1);
-            memcpy(copy, value.data, value.size);
-            return copy;
-        }
-    }
-    return NULL;
-}
 
 /* The whole file, or "" if it cannot be read; gives. */
 static char *read_file(const char *variable, const char *name)
@@ -62,6 +19,10 @@ static char *read_file(const char *variable, const char *name)
     struct buf own = {0};
     if (path == NULL || path[0] == '\0') {
         buf_printf(&own, "%s/.aws/%s", home != NULL ? home : "", name);
+    } else if (home != NULL && strncmp(path, "~/", 2) == 0) {
+        buf_printf(&own, "%s%s", home, path + 1);
+    }
+    if (own.size > 0) {
         buf_append(&own, "", 1);
         path = (const char *)own.data;
     }
@@ -77,7 +38,6 @@ struct files {
     char *credentials;
     char *config;
     const char *profile;
-    char config_section[256]; /* "default", or "profile NAME" */
 };
 
 static void files_read(struct files *files)
@@ -86,8 +46,6 @@ static void files_read(struct files *files)
     *files = (struct files){.credentials = read_file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
                             .config = read_file("AWS_CONFIG_FILE", "config"),
                             .profile = profile != NULL && profile[0] != '\0' ? profile : "default"};
-    (void)snprintf(files->config_section, sizeof(files->config_section), "%s%s",
-                   strcmp(files->profile, "default") == 0 ? "" : "profile ", files->profile);
 }
 
 static void files_deinit(struct files *files)
@@ -99,8 +57,15 @@ static void files_deinit(struct files *files)
 /* gives; NULL if the setting is missing or empty. */
 static char *from_files(const struct files *files, const char *name)
 {
-    char *value = s3_ini_value(files->credentials, files->profile, name);
-    value = value != NULL ? value : s3_ini_value(files->config, files->config_section, name);
+    const struct aws_section bare = {NULL, files->profile};
+    char *value = aws_file_value(files->credentials, bare, name);
+    if (value == NULL && strcmp(files->profile, "default") == 0) {
+        value = aws_file_value(files->config, bare, name);
+    }
+    if (value == NULL) {
+        value =
+            aws_file_value(files->config, (struct aws_section){"profile", files->profile}, name);
+    }
     if (value != NULL && value[0] == '\0') {
         free(value);
         return NULL;
@@ -140,6 +105,9 @@ static bool find_key(const struct files *files, struct s3_credentials *out)
     out->secret = from_files(files, "aws_secret_access_key");
     bool found = out->key_id != NULL || out->secret != NULL;
     out->token = found ? from_files(files, "aws_session_token") : NULL;
+    if (found && out->token == NULL) {
+        out->token = from_files(files, "aws_security_token"); /* its older name */
+    }
     return found;
 }
 
@@ -180,6 +148,27 @@ static bool find_temporary_key(const struct files *files, const struct s3_access
     return good;
 }
 
+static void explain_missing_key(const struct files *files, char *why, size_t why_size)
+{
+    static const char *const unsupported[] = {"sso_session", "sso_start_url", "source_profile",
+                                              "credential_source"};
+    (void)snprintf(why, why_size,
+                   "no credentials for the bucket: set AWS_ACCESS_KEY_ID and "
+                   "AWS_SECRET_ACCESS_KEY, or add keys, a credential_process or a "
+                   "web_identity_token_file to profile %s in ~/.aws",
+                   files->profile);
+    for (size_t i = 0; i < sizeof(unsupported) / sizeof(unsupported[0]); i++) {
+        char *value = from_files(files, unsupported[i]);
+        if (value != NULL) {
+            (void)snprintf(why, why_size,
+                           "%s in profile %s is not supported; use another profile with "
+                           "credential_process = aws configure export-credentials --profile %s",
+                           unsupported[i], files->profile, files->profile);
+        }
+        free(value);
+    }
+}
+
 static bool has_line_break(const char *text)
 {
     return text != NULL && strpbrk(text, "\r\n") != NULL;
@@ -192,11 +181,7 @@ bool s3_access_credentials(const struct s3_access *access, struct s3_credentials
     files_read(&files);
     bool good = find_key(&files, out) || find_temporary_key(&files, access, out, why, why_size);
     if (good && (out->key_id == NULL || out->secret == NULL)) {
-        (void)snprintf(why, why_size,
-                       "no credentials for the bucket: set AWS_ACCESS_KEY_ID and "
-                       "AWS_SECRET_ACCESS_KEY, or add keys, a credential_process or a "
-                       "web_identity_token_file to profile %s in ~/.aws",
-                       files.profile);
+        explain_missing_key(&files, why, why_size);
         good = false;
     } else if (good && (has_line_break(out->key_id) || has_line_break(out->token) ||
                         has_line_break(access->region))) {
@@ -210,11 +195,22 @@ bool s3_access_credentials(const struct s3_access *access, struct s3_credentials
 
 /* ---- endpoints ---- */
 
+/* gives S3's endpoint in the section that the profile's `services` names, or NULL. */
+static char *from_services(const struct files *files)
+{
+    char *name = from_files(files, "services");
+    const struct aws_section section = {"services", name};
+    char *endpoint = name != NULL ? aws_file_value(files->config, section, "endpoint_url") : NULL;
+    free(name);
+    return endpoint;
+}
+
 static void find_place(const struct files *files, const char *endpoint, struct s3_access *out)
 {
     out->endpoint =
         endpoint != NULL ? mem_strdup(endpoint) : from_environment("AWS_ENDPOINT_URL_S3");
     out->endpoint = out->endpoint != NULL ? out->endpoint : from_environment("AWS_ENDPOINT_URL");
+    out->endpoint = out->endpoint != NULL ? out->endpoint : from_services(files);
     out->endpoint = out->endpoint != NULL ? out->endpoint : from_files(files, "endpoint_url");
     out->region = from_environment("AWS_REGION");
     out->region = out->region != NULL ? out->region : from_environment("AWS_DEFAULT_REGION");

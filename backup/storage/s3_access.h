@@ -47,7 +47,4 @@ bool s3_access_credentials(const struct s3_access *access, struct s3_credentials
 void s3_access_url(const struct s3_access *access, const char *bucket, const char *key,
                    struct buf *out);
 
-/* The value of `name` in the section of an INI file; gives, or NULL. Pure. */
-char *s3_ini_value(const char *text, const char *section, const char *name);
-
 #endif

@@ -102,6 +102,56 @@ static void test_access_comes_from_the_profile_that_is_meant(void **state)
     s3_access_deinit(&access);
 }
 
+#define KEY "aws_access_key_id = id\naws_secret_access_key = #a;b:c\n"
+
+static void test_access_reads_each_spelling_of_a_profile(void **state)
+{
+    const struct scene *scene = *state;
+    const struct {
+        const char *profile, *credentials, *config;
+    } cases[] = {
+        {"", "[default] # see [other]\n" KEY, ""},
+        {"", "[ default ];backups\n" KEY, ""},
+        {"", "[default]\nAWS_ACCESS_KEY_ID=id\nAws_Secret_Access_Key=#a;b:c", ""},
+        {"", "[default]\r  aws_access_key_id: id\r  aws_secret_access_key : #a;b:c\r", ""},
+        {"", "[default]\naws_access_key_id = id # new\naws_secret_access_key = #a;b:c\t; x", ""},
+        {"", "[default]\n[other] # not ours\naws_access_key_id = x\n", "[default]\n" KEY},
+        {"", "", "[profile default]\n" KEY},
+        {"", "", "[default]\nsts =\n  aws_access_key_id = x\n" KEY},
+        {"a", "", "[profilea]\naws_access_key_id = x\n[profile \t a]\n" KEY},
+        {"a b", "", "[profile \"a b\"]\n" KEY},
+        {"a b", "", "[profile 'a b']\n" KEY},
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        struct s3_access access;
+        char why[BACKUP_WHY_BYTES];
+        assert_int_equal(setenv("AWS_PROFILE", cases[i].profile, 1), 0);
+        write_text(scene->credentials, cases[i].credentials);
+        write_text(scene->config, cases[i].config);
+        assert_true(s3_access_find("http://127.0.0.1:1", &access, why, sizeof(why)));
+        assert_string_equal(access.credentials.key_id, "id");
+        assert_string_equal(access.credentials.secret, "#a;b:c");
+        s3_access_deinit(&access);
+    }
+}
+
+static void test_access_follows_services_and_names_unsupported_sources(void **state)
+{
+    const struct scene *scene = *state;
+    struct s3_access access;
+    char why[BACKUP_WHY_BYTES];
+    assert_int_equal(setenv("HOME", scene->folder, 1), 0);
+    assert_int_equal(setenv("AWS_CONFIG_FILE", "~/config", 1), 0);
+    write_text(scene->credentials, "");
+    write_text(scene->config, "[default]\nservices = own\nsso_session = work\n[services own]\n"
+                              "sqs =\n  endpoint_url = http://127.0.0.1:1\n"
+                              "s3 =\n  endpoint_url = http://127.0.0.1:2\n");
+    assert_false(s3_access_find(NULL, &access, why, sizeof(why)));
+    assert_string_equal(access.endpoint, "http://127.0.0.1:2");
+    assert_non_null(strstr(why, "sso_session"));
+    s3_access_deinit(&access);
+}
+
 static void test_access_of_the_environment_is_not_mixed_with_that_of_files(void **state)
 {
     (void)state;
@@ -221,6 +271,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
 #define SCENE_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
         SCENE_TEST(test_access_comes_from_the_profile_that_is_meant),
+        SCENE_TEST(test_access_reads_each_spelling_of_a_profile),
+        SCENE_TEST(test_access_follows_services_and_names_unsupported_sources),
         SCENE_TEST(test_access_of_the_environment_is_not_mixed_with_that_of_files),
         SCENE_TEST(test_access_without_a_named_server_is_none),
         SCENE_TEST(test_access_builds_urls_and_the_sts_endpoint),
