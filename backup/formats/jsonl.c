@@ -160,22 +160,30 @@ static int take_part(const json_t *row, const struct part *want, struct buf *out
     return 0;
 }
 
+/* Also reads a number that keep_numbers() has wrapped. */
+static bool number_of(const json_t *member, double *out)
+{
+    const char *text = json_string_value(json_object_get(member, NUMBER_MEMBER));
+    char *end = NULL;
+    *out = text != NULL ? strtod(text, &end) : json_number_value(member);
+    return text != NULL ? *end == '\0' : json_is_number(member);
+}
+
 static enum ttl_result parse_ttl(enum ttl_field field, const json_t *member, uint64_t *ttl_ms)
 {
-    char digits[32] = "";
-    const json_t *text = field == TTL_FIELD_DURATION && json_is_string(member)
-                             ? member
-                             : json_object_get(member, NUMBER_MEMBER);
-    if (json_is_string(text)) {
-        return ttl_field_parse(field, bytes_of(json_string_value(text), json_string_length(text)),
-                               ttl_ms);
+    double number = 0;
+    *ttl_ms = 0;
+    if (number_of(member, &number)) {
+        return ttl_field_from_number(field, number, ttl_ms);
     }
-    if (json_is_number(member)) {
-        (void)snprintf(digits, sizeof(digits), "%.17g", json_number_value(member));
-    } else if (!json_is_null(member)) {
-        return field == TTL_FIELD_DURATION ? TTL_NO_UNIT : TTL_INVALID;
+    if (field == TTL_FIELD_DURATION && json_is_string(member)) {
+        return ttl_field_parse(
+            field, bytes_of(json_string_value(member), json_string_length(member)), ttl_ms);
     }
-    return ttl_field_parse(field, bytes_of_string(digits), ttl_ms);
+    if (json_is_null(member)) {
+        return TTL_VALID;
+    }
+    return field == TTL_FIELD_DURATION ? TTL_NO_UNIT : TTL_INVALID;
 }
 
 /* Whether the member is the key, the value, or bookkeeping that another store adds to every row. */
@@ -193,8 +201,9 @@ static bool is_expected(enum jsonl_dialect dialect, const json_t *row, const cha
             return find_member(row, *each) == member;
         }
     }
-    return dialect == JSONL_CONSUL && strcasecmp(name, "flags") == 0 && json_is_integer(member) &&
-           json_integer_value(member) == 0;
+    double flags = 0;
+    return dialect == JSONL_CONSUL && strcasecmp(name, "flags") == 0 && number_of(member, &flags) &&
+           flags == 0;
 }
 
 /* Takes the TTL, and lists the members that are not stored. */

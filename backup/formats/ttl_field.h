@@ -23,6 +23,8 @@ enum ttl_result {
 /* Sets *ttl_ms to 0 unless the text is a TTL. Empty text, NULL and Redis's -1 are valid, and mean
  * that the key does not expire. */
 enum ttl_result ttl_field_parse(enum ttl_field field, struct bytes text, uint64_t *ttl_ms);
+/* The same for a number, which must amount to whole milliseconds. */
+enum ttl_result ttl_field_from_number(enum ttl_field field, double number, uint64_t *ttl_ms);
 
 #define TTL_FIELD_ADVICE "use a positive integer (at most 100 years), or omit it for no TTL"
 

@@ -153,6 +153,15 @@ static void test_row_keeps_its_time_to_live(void **state)
     assert_int_equal(row.ttl_ms, 1500);
     assert_int_equal(row.ignored.size, 0);
     /* Beside a number that must keep its digits. */
+    const char *const ttls[] = {"\"ttl_ms\":1.5e3", "\"ttl_ms\":15E+2", "\"ttl_ms\":1500.000",
+                                "\"ttl_s\":1.5"};
+    for (size_t i = 0; i < 2 * sizeof(ttls) / sizeof(ttls[0]); i++) {
+        char line[64];
+        (void)snprintf(line, sizeof(line), "{\"key\":\"k\",\"value\":%s,%s}",
+                       i % 2 == 0 ? "7" : "\"v\"", ttls[i / 2]);
+        assert_int_equal(parse(line, &row, why), 0);
+        assert_int_equal(row.ttl_ms, 1500);
+    }
     assert_int_equal(parse("{\"key\":\"k\",\"value\":1.50,\"ttl_ms\":1500}", &row, why), 0);
     assert_int_equal(row.ttl_ms, 1500);
     assert_int_equal(parse("{\"key\":\"k\",\"value\":\"v\"}", &row, why), 0);

@@ -404,9 +404,24 @@ static void test_ttl_is_exact_or_refused(void **state)
         enum ttl_result result;
         uint64_t ttl_ms;
     } cases[] = {
-        {"30.0", TTL_VALID, 30000}, {"30.000", TTL_INVALID, 0}, {"", TTL_VALID, 0},
-        {"-1", TTL_VALID, 0},       {"-1.0", TTL_VALID, 0},     {"-2", TTL_INVALID, 0},
-        {"NULL", TTL_VALID, 0},     {"\\N", TTL_VALID, 0},      {"0.0", TTL_INVALID, 0},
+        {"30.0", TTL_VALID, 30000},
+        {"30.000", TTL_INVALID, 0},
+        {"", TTL_VALID, 0},
+        {"-1", TTL_VALID, 0},
+        {"-1.0", TTL_VALID, 0},
+        {"-2", TTL_INVALID, 0},
+        {"NULL", TTL_VALID, 0},
+        {"\\N", TTL_VALID, 0},
+        {"0.0", TTL_INVALID, 0},
+        {"1e+05", TTL_VALID, 100000000},
+        {"3.6E3", TTL_VALID, 3600000},
+        {"1.001e0", TTL_VALID, 1001},
+        {"1e-3", TTL_VALID, 1},
+        {"15e-4", TTL_INVALID, 0},
+        {"1e999", TTL_INVALID, 0},
+        {"1e", TTL_INVALID, 0},
+        {"0x1e", TTL_INVALID, 0},
+        {"-1e3", TTL_INVALID, 0},
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         uint64_t ttl_ms = 1;
