@@ -12,10 +12,11 @@
 #include "base/threads/condition.h"
 #include "client/batching.h"
 #include "client/caller.h"
-#include "client/client_rpc.h"
 #include "client/embedded.h"
 #include "client/login_check.h"
 #include "client/request_id.h"
+#include "client/settings/open.h"
+#include "client/settings/transport.h"
 #include "client/transaction/homes.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -769,56 +770,24 @@ static struct skv_client *make_client(const struct skv_options *options)
     return client;
 }
 
-/* What a program's own, perhaps older, struct has of it. */
-static struct skv_login read_login(const struct skv_login *given)
+int client__open(const struct skv_options *options, const struct client_settings *settings,
+                 struct skv_client **out, char *why, size_t why_size)
 {
-    struct skv_login login = {0};
-    if (given != NULL) {
-        memcpy(&login, given, given->size < sizeof(login) ? given->size : sizeof(login));
-    }
-    return login;
-}
-
-int skv_open(const struct skv_options *options, struct skv_client **out, char *why, size_t why_size)
-{
-    return skv_open_login(options, NULL, out, why, why_size);
-}
-
-static int open_client(const struct skv_options *options, const struct skv_login *login,
-                       struct skv_client **out, char *why, size_t why_size)
-{
-    const struct skv_options none = {0};
-    char unused[SKV_ERROR_TEXT_BYTES];
-    options = options != NULL ? options : &none;
-    if (why == NULL || why_size == 0) {
-        why = unused;
-        why_size = sizeof(unused);
-    }
-    why[0] = '\0';
-    const char *addresses =
-        options->controllers != NULL ? options->controllers : getenv("SHARDKV_CONTROLLERS");
-    if (addresses == NULL || addresses[0] == '\0') {
-        (void)snprintf(why, why_size,
-                       "no controllers given, and SHARDKV_CONTROLLERS is not set; expected "
-                       "\"host:port,host:port\"");
-        return SKV_INVALID;
-    }
     struct skv_client *client = make_client(options);
+    struct client_transport transport = {0};
     uint64_t timeout_ms = options->open_timeout_ms != 0 ? options->open_timeout_ms : 5000;
     uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
     int error = make_router(options, client, why, why_size);
     if (error == 0) {
-        struct client_tls_files files = {options->tls_ca_file, options->tls_certificate_file,
-                                         options->tls_key_file, login->token, login->token_file};
-        error = client__rpc_create(&files, &client->rpc, why, why_size);
+        error = client__transport_open(settings, options->cluster, deadline_ns, &transport, why,
+                                       why_size);
     }
     if (error == 0) {
+        client->rpc = transport.rpc;
+        client->controllers = transport.controllers;
+        client->cluster_id = transport.cluster_id;
+        router_set_cluster(client->router, transport.cluster_id);
         client->timer = rpc_timer_create(client->rpc, timer_fired, client);
-        error =
-            controller_client_create(client->rpc, client->clock, addresses, client->cluster_id,
-                                     rng_seed_from_system(), &client->controllers, why, why_size);
-    }
-    if (error == 0) {
         error = identify(client, deadline_ns, why, why_size);
     }
     if (error == 0) {
@@ -829,17 +798,14 @@ static int open_client(const struct skv_options *options, const struct skv_login
     }
     if (error != 0) {
         destroy(client);
+        client__explain_settings(settings, error, why, why_size);
         return client__code(error);
+    }
+    if (transport.cluster_id == 0) {
+        client__warn_of_other_cluster(settings, client->cluster_id);
     }
     *out = client;
     return 0;
-}
-
-int skv_open_login(const struct skv_options *options, const struct skv_login *given,
-                   struct skv_client **out, char *why, size_t why_size)
-{
-    const struct skv_login login = read_login(given);
-    return client__open_guarded(open_client, options, &login, out, why, why_size);
 }
 
 void skv_denied(struct skv_client *client, char *why, size_t why_size)

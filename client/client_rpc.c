@@ -52,7 +52,8 @@ static int read_token(const struct client_tls_files *files, struct buf *out, cha
     }
     put_u8(out, 0);
     memmove(out->data, out->data + begin, out->size - begin);
-    if (error != 0 || out->size - begin > TOKEN_FILE_BYTES_MAX) {
+    if (error != 0 || out->size - begin > TOKEN_FILE_BYTES_MAX ||
+        (files->needs_token && out->data[0] == '\0')) {
         (void)snprintf(why, why_size,
                        "invalid token: expected one word, as printed by `shardctl user token`");
         return ERR_INVALID;

@@ -3,6 +3,7 @@
 #define CLIENT_CLIENT_RPC_H
 
 #include "base/error.h"
+#include <stdbool.h>
 #include <stddef.h>
 
 struct rpc;
@@ -12,6 +13,7 @@ struct client_tls_files {
     /* Of the user; one or none. With neither that of SHARDKV_TOKEN, which without TLS is not
      * sent. */
     const char *token, *token_file;
+    bool needs_token; /* a blank token must not select the certificate's user */
 };
 /* ERR_INVALID: only some of the files are named, or a token without them. `why` says what is
  * wrong. gives *out. */

@@ -94,11 +94,8 @@ int client__open_guarded(client_open_fn open, const struct skv_options *options,
 {
     const struct skv_options defaults = {0};
     options = options != NULL ? options : &defaults;
-    /* A parent with TLS uses the thread too. Otherwise a short-lived caller would lock OpenSSL as
+    /* A parent uses the thread too. Otherwise a short-lived caller with TLS would lock OpenSSL as
      * it exits, which is just when a pre-fork server forks. */
-    if (fork_depth == 0 && options->tls_ca_file == NULL) {
-        return open(options, login, out, why, why_size);
-    }
     why_size = why != NULL ? why_size : 0;
     struct attempt *attempt = mem_alloc(sizeof(*attempt));
     *attempt = (struct attempt){.open = open, .options = *options, .login = *login};

@@ -5,6 +5,7 @@
 #include "base/flags/suggestion.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
+#include "client/settings/open.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "shardctl/completion.h"
@@ -23,7 +24,9 @@ void ctl_common_flags(struct ctl *ctl, struct flag rows[CTL_COMMON_FLAG_COUNT])
 {
     const struct flag common[] = {
         {"controllers", FLAG_STRING, &ctl->controllers, 0, 0, false, "SHARDKV_CONTROLLERS",
-         "ADDR,...", "Addresses of the controllers, host:port."},
+         "ADDR,...",
+         "Addresses of nodes or controllers, host:port. If unset, those of the profile, "
+         "or " CLIENT_ADDRESS_DEFAULT "."},
         {"cluster", FLAG_STRING, &ctl->cluster, 0, 0, false, "SHARDKV_CLUSTER", "NAME",
          "Expected cluster name. Servers of another cluster reject the request. If unset, the "
          "name is not checked."},
@@ -98,6 +101,31 @@ static void note_repeated_flags(const struct ctl_spec *spec, int argc, char **ar
                     count);
         }
     }
+}
+
+int ctl_count_flag(int argc, char **argv, const char *flag, bool bare)
+{
+    int count = 0;
+    size_t size = strlen(flag);
+    for (int i = 1; i < argc && strcmp(argv[i], "--") != 0; i++) {
+        count += strncmp(argv[i], flag, size) == 0 &&
+                 (argv[i][size] == '=' || (bare && argv[i][size] == '\0'));
+    }
+    return count;
+}
+
+/* Returns the complaint about a bound that is given under both its names, or NULL. */
+static const char *find_repeated_bound(int argc, char **argv)
+{
+    if (ctl_count_flag(argc, argv, "--start", true) > 0 &&
+        ctl_count_flag(argc, argv, "--from", true) > 0) {
+        return "--from is an alias of --start; give only one";
+    }
+    if (ctl_count_flag(argc, argv, "--end", true) > 0 &&
+        ctl_count_flag(argc, argv, "--to", true) > 0) {
+        return "--to is an alias of --end; give only one";
+    }
+    return NULL;
 }
 
 /* `set` ends with the global flags. They are only named here; `shardctl --help` describes them. */
@@ -181,6 +209,11 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
                          : ctl_usage(ctl, "%s", message);
         return false;
     }
+    const char *repeated = find_repeated_bound(argc, argv);
+    if (repeated != NULL) {
+        *exit_code = ctl_usage(ctl, "%s", repeated);
+        return false;
+    }
     if (spec->subcommands != NULL && *count > (int)spec->subcommand_needs_argument) {
         match_subcommand(ctl, spec->subcommands, positional[0]);
     }
@@ -247,6 +280,10 @@ static int say_failure(const struct ctl *ctl, int code, const char *text)
     }
     (void)fflush(stdout);
     fprintf(stderr, "error: %s: %s\n", ctl->command, text);
+    if (code == CTL_UNREACHABLE && ctl->has_default_address) {
+        fprintf(stderr, "note: the connection used " CLIENT_ADDRESS_DEFAULT
+                        "; " CLIENT_ADDRESS_DEFAULT_HINT "\n");
+    }
     if (code == CTL_UNREACHABLE && ctl->profile != NULL) {
         fprintf(stderr, "note: the connection used TLS with the credentials in %s\n", ctl->profile);
     }
@@ -330,7 +367,7 @@ int ctl_fail_error(const struct ctl *ctl, int error, bool read_only, const char 
 static int need_controllers(struct ctl *ctl)
 {
     if (!ctl->ignores_profile) {
-        profile_apply(ctl);
+        return profile_apply(ctl);
     }
     if (ctl->controllers == NULL || ctl->controllers[0] == '\0') {
         return ctl_usage(ctl, "no controllers specified: use --controllers=HOST:PORT,... or set "
@@ -424,7 +461,7 @@ int ctl_open(struct ctl *ctl, uint32_t outstanding_max, struct skv_client **out)
         .tls_key_file = ctl->tls_key,
     };
     const struct skv_login login = {.size = sizeof(login), .token_file = ctl->token_file};
-    int error = skv_open_login(&options, &login, out, why, sizeof(why));
+    int error = client_open_exact(&options, &login, out, why, sizeof(why));
     if (error == SKV_OK) {
         return CTL_DONE;
     }

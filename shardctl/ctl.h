@@ -45,6 +45,7 @@ struct ctl {
     struct controller_client *controller; /* likewise */
     const char *profile;                  /* the directory of the TLS files, if it supplied them */
     bool ignores_profile;
+    bool has_default_address;
     /* In a cluster of nodes, `controllers` lists nodes, and this is the controllers' addresses as of
      * the last query. Otherwise "". An array, because copies of this struct query on their own. */
     char controller_members[GROUP_REPLICAS_MAX * ADDRESS_BYTES_MAX];
@@ -89,6 +90,8 @@ int ctl_want(const struct ctl *ctl, const struct ctl_spec *spec);
 /* The common flags into `rows`, for main() to find the command behind them. */
 void ctl_common_flags(struct ctl *ctl, struct flag rows[CTL_COMMON_FLAG_COUNT]);
 
+/* How often `flag` occurs with a value attached, or with `bare` also without. */
+int ctl_count_flag(int argc, char **argv, const char *flag, bool bare);
 /* Does the word stand behind the -- that ends flags? `word` is one of argv's own. */
 bool ctl_is_behind_dashes(int argc, char **argv, const char *word);
 

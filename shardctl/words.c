@@ -220,7 +220,7 @@ const char *words_for_flag(const char *command, const char *flag)
         {"get", "order", "rows are sorted by ascending key; use --reverse for descending order"},
         {"get", "sort-by", "rows are sorted by ascending key; use --reverse for descending order"},
         {"get", "count-only", "shardctl count PREFIX counts keys"},
-        {"delete", "from-key", "use shardctl delete --from=KEY --unbounded"},
+        {"delete", "from-key", "use shardctl delete --start=KEY --unbounded"},
         {"move", "keep", KEEP_HINT},
         {"moves", "keep", KEEP_HINT},
         {"join", "keep", KEEP_HINT},

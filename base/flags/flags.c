@@ -31,8 +31,10 @@ static const struct alias {
     const char *old_environment; /* or NULL */
 } aliases[] = {
     {"allow-downgrade", "keep-way-back", "SHARDKV_KEEP_WAY_BACK"},
+    {"end", "to", NULL},
     {"full", "whole", NULL},
     {"speculative", "second-runners", NULL},
+    {"start", "from", NULL},
 };
 
 /* Returns NULL if the flag was never renamed. */

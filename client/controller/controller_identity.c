@@ -17,6 +17,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "client/client_rpc.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include <stdio.h>
@@ -285,8 +286,12 @@ struct vote {
 
 struct survey {
     const struct controller_client *client;
-    pthread_mutex_t mutex; /* guards `pending` and the votes' identities */
+    pthread_mutex_t mutex; /* guards the fields below */
     pthread_cond_t changed;
+    bool needs_one_answer; /* instead of a majority */
+    bool has_answer;
+    bool has_timeout;
+    char failure[RPC_ERROR_TEXT_BYTES_MAX]; /* of a connection */
     uint32_t pending;
     uint32_t count;
     struct vote votes[CONTROLLER_ADDRESSES_MAX];
@@ -302,6 +307,14 @@ static void vote_done(void *context, const struct rpc_result *result)
     if (decoded && status->header.error == 0 && status->group_id == 0) {
         vote->identity = (struct cluster_identity){status->cluster_id, status->foundation};
         vote->report = report_of(survey->client, status);
+    }
+    if (result->error == ERR_TIMEOUT) {
+        survey->has_timeout = true;
+    } else if (result->error == ERR_UNAVAILABLE || result->error == ERR_CANCELED) {
+        (void)snprintf(survey->failure, sizeof(survey->failure), "%s",
+                       client__plain_text(result->text));
+    } else {
+        survey->has_answer = true;
     }
     survey->pending--;
     pthread_cond_signal(&survey->changed);
@@ -371,9 +384,12 @@ static void start_votes(struct controller_client *client, struct survey *survey,
 static void run_survey(struct controller_client *client, struct survey *survey,
                        uint64_t deadline_ns)
 {
+    ASSERT(pthread_mutex_init(&survey->mutex, NULL) == 0);
+    ASSERT(pthread_cond_init(&survey->changed, NULL) == 0);
     pthread_mutex_lock(&survey->mutex);
     start_votes(client, survey, deadline_ns);
-    while (survey->pending > 0 && count_votes(survey).votes <= survey->count / 2) {
+    while (survey->pending > 0 && !(survey->needs_one_answer && survey->has_answer) &&
+           count_votes(survey).votes <= survey->count / 2) {
         pthread_cond_wait(&survey->changed, &survey->mutex);
     }
     for (uint32_t i = 0; i < survey->count; i++) {
@@ -386,6 +402,24 @@ static void run_survey(struct controller_client *client, struct survey *survey,
         pthread_cond_wait(&survey->changed, &survey->mutex);
     }
     pthread_mutex_unlock(&survey->mutex);
+    pthread_cond_destroy(&survey->changed);
+    pthread_mutex_destroy(&survey->mutex);
+}
+
+int controller_client_probe(struct controller_client *client, uint64_t deadline_ns, char *why,
+                            size_t why_size)
+{
+    struct survey survey = {.client = client, .needs_one_answer = true};
+    run_survey(client, &survey, deadline_ns);
+    if (survey.has_answer) {
+        return 0;
+    }
+    if (survey.failure[0] != '\0' || why[0] == '\0') {
+        (void)snprintf(why, why_size, "cannot reach a controller at %.100s: %.120s",
+                       client->addresses,
+                       survey.failure[0] != '\0' ? survey.failure : err_text(ERR_TIMEOUT));
+    }
+    return survey.has_timeout ? ERR_TIMEOUT : ERR_UNAVAILABLE;
 }
 
 /* Mutex held. True: a cluster is confirmed, now or from before. */
@@ -412,12 +446,8 @@ int controller_client_identify(struct controller_client *client, uint64_t deadli
     uint64_t now_ns = clock_now_ns(client->clock);
     uint64_t span_ns = deadline_ns > now_ns ? (deadline_ns - now_ns) / 4 : 0;
     struct survey survey = {.client = client};
-    ASSERT(pthread_mutex_init(&survey.mutex, NULL) == 0);
-    ASSERT(pthread_cond_init(&survey.changed, NULL) == 0);
     run_survey(client, &survey,
                now_ns + (span_ns < CONTROLLER_ATTEMPT_NS ? span_ns : CONTROLLER_ATTEMPT_NS));
-    pthread_cond_destroy(&survey.changed);
-    pthread_mutex_destroy(&survey.mutex);
 
     struct tally tally = count_votes(&survey);
     int error = tally.rival != tally.winner ? ERR_WRONG_CLUSTER : 0;

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "client/settings/open.h"
 #include "mapreduce/executable.h"
 #include "mapreduce/groups.h"
 #include "mapreduce/job_snapshot.h"
@@ -143,7 +144,7 @@ struct skv_client *task_cluster(struct task *task)
     char why[SKV_ERROR_TEXT_BYTES];
     const struct skv_login login = {.size = sizeof(login),
                                     .token_file = text_of(task->order, "token_file")};
-    if (skv_open_login(&options, &login, &task->cluster, why, sizeof(why)) != SKV_OK) {
+    if (client_open_exact(&options, &login, &task->cluster, why, sizeof(why)) != SKV_OK) {
         task_fail(task, "cannot reach the cluster: %s", why);
     }
     return task->cluster;

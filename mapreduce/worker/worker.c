@@ -4,10 +4,11 @@
 #include "base/host.h"
 #include "base/log.h"
 #include "base/log/log_stderr.h"
+#include "base/rpc/rpc.h"
 #include "base/threads/thread.h"
+#include "client/settings/open.h"
 #include "mapreduce/worker/share.h"
 #include "mapreduce/worker/slot.h"
-#include "base/rpc/rpc.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -168,7 +169,7 @@ static int start(const struct settings *settings)
     (void)pthread_cond_init(&worker->work_changed, NULL);
     (void)gethostname(host, sizeof(host) - 1);
     (void)snprintf(worker->name, sizeof(worker->name), "%s:%d", host, (int)getpid());
-    int code = skv_open_login(&worker->options, &login, &worker->client, why, sizeof(why));
+    int code = client_open_exact(&worker->options, &login, &worker->client, why, sizeof(why));
     if (code != SKV_OK) {
         fprintf(stderr, "shardkv-worker: %s\n", why);
         free(worker);

@@ -11,8 +11,9 @@
 #include <string.h>
 
 enum { STEP_WAIT_MS = 1000 };
-enum bound { BOUND_PREFIX, BOUND_FROM, BOUND_TO, BOUND_COUNT };
-static const char *const bound_flags[BOUND_COUNT] = {"--prefix", "--from", "--to"};
+enum bound { BOUND_PREFIX, BOUND_START, BOUND_END, BOUND_COUNT };
+static const char *const bound_flags[BOUND_COUNT] = {"--prefix", "--start", "--end"};
+static const char *const bound_aliases[BOUND_COUNT] = {NULL, "--from", "--to"};
 
 struct range_delete {
     struct ctl *ctl;
@@ -133,10 +134,10 @@ static int execute(struct range_delete *run)
     const struct skv_deletion_options options = {.size = sizeof(options),
                                                  .prefix = bounds[BOUND_PREFIX].data,
                                                  .prefix_size = bounds[BOUND_PREFIX].size,
-                                                 .from = bounds[BOUND_FROM].data,
-                                                 .from_size = bounds[BOUND_FROM].size,
-                                                 .to = bounds[BOUND_TO].data,
-                                                 .to_size = bounds[BOUND_TO].size,
+                                                 .from = bounds[BOUND_START].data,
+                                                 .from_size = bounds[BOUND_START].size,
+                                                 .to = bounds[BOUND_END].data,
+                                                 .to_size = bounds[BOUND_END].size,
                                                  .timeout_ms =
                                                      (uint32_t)(run->ctl->timeout_ns / NS_PER_MS),
                                                  .unbounded = run->unbounded,
@@ -168,18 +169,6 @@ static int execute(struct range_delete *run)
 
 /* ---- the command line ---- */
 
-/* How often `flag` occurs with a value attached, or with `bare` also without. */
-static int count_flag(int argc, char **argv, const char *flag, bool bare)
-{
-    int count = 0;
-    size_t size = strlen(flag);
-    for (int i = 1; i < argc && strcmp(argv[i], "--") != 0; i++) {
-        count += strncmp(argv[i], flag, size) == 0 &&
-                 (argv[i][size] == '=' || (bare && argv[i][size] == '\0'));
-    }
-    return count;
-}
-
 static int read_bounds(struct range_delete *run, int argc, char **argv)
 {
     struct ctl *ctl = run->ctl;
@@ -194,7 +183,9 @@ static int read_bounds(struct range_delete *run, int argc, char **argv)
         if (run->texts[i] == NULL) {
             continue;
         }
-        if (count_flag(argc, argv, flag, true) > 1) {
+        int alias_count =
+            bound_aliases[i] != NULL ? ctl_count_flag(argc, argv, bound_aliases[i], true) : 0;
+        if (ctl_count_flag(argc, argv, flag, true) + alias_count > 1) {
             return ctl_usage(ctl, "%s is given more than once; delete one range at a time", flag);
         }
         if (encoding_decode(encoding, bytes_of_string(run->texts[i]), &run->bounds[i]) != 0) {
@@ -206,11 +197,11 @@ static int read_bounds(struct range_delete *run, int argc, char **argv)
                 flag);
         }
     }
-    bool has_from = run->texts[BOUND_FROM] != NULL;
-    if (run->texts[BOUND_PREFIX] == NULL && !(has_from && run->texts[BOUND_TO] != NULL) &&
+    bool has_start = run->texts[BOUND_START] != NULL;
+    if (run->texts[BOUND_PREFIX] == NULL && !(has_start && run->texts[BOUND_END] != NULL) &&
         !run->unbounded) {
         return ctl_usage(ctl, "the range has no %s, or --unbounded if you intend that",
-                         has_from ? "end; add --to" : "start; add --from");
+                         has_start ? "end; add --end" : "start; add --start");
     }
     return CTL_DONE;
 }
@@ -221,9 +212,9 @@ static bool parse(struct range_delete *run, int argc, char **argv, char **words,
     struct flag rows[] = {
         {"prefix", FLAG_BOOL, &run->key_is_prefix, 0, 0, false, NULL, NULL,
          "Delete all keys that start with PREFIX."},
-        {"from", FLAG_STRING, &run->texts[BOUND_FROM], 0, 0, false, NULL, "KEY",
+        {"start", FLAG_STRING, &run->texts[BOUND_START], 0, 0, false, NULL, "KEY",
          "Start of the range, inclusive."},
-        {"to", FLAG_STRING, &run->texts[BOUND_TO], 0, 0, false, NULL, "KEY",
+        {"end", FLAG_STRING, &run->texts[BOUND_END], 0, 0, false, NULL, "KEY",
          "End of the range, exclusive."},
         {"dry-run", FLAG_BOOL, &run->dry_run, 0, 0, false, NULL, NULL,
          "Only count the keys of the prefix or range."},
@@ -235,7 +226,7 @@ static bool parse(struct range_delete *run, int argc, char **argv, char **words,
         {"base64", FLAG_BOOL, &run->base64, 0, 0, false, NULL, NULL, "Keys and PREFIX are base64."},
     };
     /* Accept both `KEY --prefix`, as for get, and `--prefix=TEXT`, as for export. */
-    if (count_flag(argc, argv, "--prefix", false) > 0) {
+    if (ctl_count_flag(argc, argv, "--prefix", false) > 0) {
         rows[0].kind = FLAG_STRING;
         rows[0].value = &run->texts[BOUND_PREFIX];
         rows[0].placeholder = "PREFIX";
@@ -243,10 +234,10 @@ static bool parse(struct range_delete *run, int argc, char **argv, char **words,
     const struct ctl_spec spec = {
         .name = "delete",
         .summary = "delete a key, a prefix or a range",
-        .usage = "KEY | --prefix PREFIX | --from KEY --to KEY",
+        .usage = "KEY | --prefix PREFIX | --start KEY --end KEY",
         .examples = "shardctl delete greeting\n"
                     "shardctl delete --prefix cache/\n"
-                    "shardctl delete --from=log/2024 --to=log/2025 --dry-run",
+                    "shardctl delete --start=log/2024 --end=log/2025 --dry-run",
         .details =
             "Deleting a key that does not exist succeeds.\n"
             "A prefix or range is deleted in batches, not atomically, and --timeout limits each\n"
@@ -260,13 +251,13 @@ static bool parse(struct range_delete *run, int argc, char **argv, char **words,
         return false;
     }
     run->is_range = run->key_is_prefix || run->texts[BOUND_PREFIX] != NULL ||
-                    run->texts[BOUND_FROM] != NULL || run->texts[BOUND_TO] != NULL;
+                    run->texts[BOUND_START] != NULL || run->texts[BOUND_END] != NULL;
     *code = CTL_DONE;
     if (count != (run->key_is_prefix || !run->is_range ? 1 : 0)) {
         *code = ctl_want(run->ctl, &spec);
     } else if (!run->is_range && (run->dry_run || run->unbounded || run->internal)) {
-        *code = ctl_usage(run->ctl,
-                          "--dry-run, --unbounded and --internal require --prefix, --from or --to");
+        *code = ctl_usage(
+            run->ctl, "--dry-run, --unbounded and --internal require --prefix, --start or --end");
     } else if (run->key_is_prefix) {
         run->texts[BOUND_PREFIX] = words[0];
     }

@@ -1,4 +1,4 @@
-/* shardctl delete with --prefix, --from or --to. Thread: main. */
+/* shardctl delete with --prefix, --start or --end. Thread: main. */
 #ifndef SHARDCTL_KEYS_DELETE_RANGE_H
 #define SHARDCTL_KEYS_DELETE_RANGE_H
 

@@ -555,7 +555,10 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
                                    count > 0 && ctl_is_behind_dashes(argc, argv, words[count - 1])};
     bool keys = kind == OP_GET && (flags.from_stdin ? count == 0 : count > 1) && !list.prefix &&
                 !list.from_key;
-    if (!keys && (count == 0 || count != want - (flags.from_stdin ? 1 : 0))) {
+    bool range = list_is_range(&list);
+    if (range && (count > 0 || flags.from_stdin)) {
+        code = ctl_usage(ctl, "with --start or --end, give no KEY, or add --prefix");
+    } else if (!range && !keys && (count == 0 || count != want - (flags.from_stdin ? 1 : 0))) {
         code = ctl_want(ctl, &spec);
     } else if (flags.hex && flags.base64) {
         code = ctl_usage(ctl, "--hex and --base64 are mutually exclusive");
@@ -575,7 +578,7 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
         free(words);
         return code;
     }
-    if (code == CTL_DONE && !(many && words[0][0] == '\0')) { /* no key begins all of them */
+    if (code == CTL_DONE && !range && !(many && words[0][0] == '\0')) { /* "" selects all */
         code = read_words(ctl, encoding, (const char *const *)words, count, &given, &key, &value);
     }
     if (code == CTL_DONE && many) {

@@ -141,13 +141,45 @@ static int run(struct list *list, const struct skv_scan_options *wanted)
     code = print_scan(list, client, &options, wanted->limit, &hidden);
     if (hidden.size > 0) {
         options.limit = 0;
-        *(options.backward ? &options.to : &options.from) = hidden.data;
-        *(options.backward ? &options.to_size : &options.from_size) = hidden.size;
+        *(options.reverse ? &options.end : &options.start) = hidden.data;
+        *(options.reverse ? &options.end_size : &options.start_size) = hidden.size;
         code = print_scan(list, client, &options, wanted->limit, &hidden);
     }
     skv_close(client);
     buf_deinit(&hidden);
     buf_deinit(&list->text);
+    return code;
+}
+
+static bool decode_bound(const struct list *list, const char *text, struct buf *out)
+{
+    return text == NULL || encoding_decode(list->encoding, bytes_of_string(text), out) == 0;
+}
+
+/* Adds --start and --end to the options. An empty one is no bound. */
+static int run_range(struct list *list, const struct list_flags *flags,
+                     struct skv_scan_options options)
+{
+    struct buf start = {0};
+    struct buf end = {0};
+    int code;
+    if (!decode_bound(list, flags->start, &start) || !decode_bound(list, flags->end, &end)) {
+        code = ctl_usage(list->ctl, "--start and --end must be %s",
+                         list->encoding == ENCODING_HEX ? "hexadecimal" : "base64");
+    } else if (end.size > 0 && bytes_compare(buf_view(&start), buf_view(&end)) > 0) {
+        code = ctl_usage(list->ctl,
+                         "--start sorts after --end; it is the lower bound, also with --reverse");
+    } else {
+        if (start.size > 0) {
+            options.start = start.data;
+            options.start_size = start.size;
+        }
+        options.end = end.size > 0 ? end.data : NULL;
+        options.end_size = end.size;
+        code = run(list, &options);
+    }
+    buf_deinit(&start);
+    buf_deinit(&end);
     return code;
 }
 
@@ -166,7 +198,7 @@ static void note_values(const struct list *list, const struct list_flags *flags,
     struct stat output;
     bool piped = fstat(STDOUT_FILENO, &output) == 0 && S_ISFIFO(output.st_mode);
     if (list->form == LIST_KEYS && prefix.size == 0 && flags->limit == 0 && !flags->keys_only &&
-        !list->ctl->json && list->count > 0 && !piped) {
+        !list_is_range(flags) && !list->ctl->json && list->count > 0 && !piped) {
         fprintf(stderr, "note: ls prints only keys; use shardctl export to include values\n");
     }
 }
@@ -175,6 +207,24 @@ static struct flag consistent_flag(struct list_flags *flags)
 {
     return (struct flag){"consistent", FLAG_BOOL, &flags->consistent, 0, 0, false, NULL, NULL,
                          "Read one snapshot of the cluster, in which no transaction is split."};
+}
+
+static struct flag start_flag(struct list_flags *flags)
+{
+    return (struct flag){.name = "start",
+                         .kind = FLAG_STRING,
+                         .value = &flags->start,
+                         .placeholder = "KEY",
+                         .help = "Start of the range, inclusive."};
+}
+
+static struct flag end_flag(struct list_flags *flags)
+{
+    return (struct flag){.name = "end",
+                         .kind = FLAG_STRING,
+                         .value = &flags->end,
+                         .placeholder = "KEY",
+                         .help = "End of the range, exclusive."};
 }
 
 static struct flag internal_flag(struct list_flags *flags)
@@ -195,27 +245,38 @@ void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUN
         {"from-key", FLAG_BOOL, &flags->from_key, 0, 0, false, NULL, NULL,
          "Print all rows whose key is KEY or sorts after it."},
         {"keys-only", FLAG_BOOL, &flags->keys_only, 0, 0, false, NULL, NULL,
-         "With --prefix or --from-key: omit the values."},
+         "With a prefix or range: omit the values."},
         {"limit", FLAG_UINT, &flags->limit, 0, 0, false, NULL, "N",
-         "With --prefix or --from-key: print at most N rows."},
+         "With a prefix or range: print at most N rows."},
         {"reverse", FLAG_BOOL, &flags->reverse, 0, 0, false, NULL, NULL,
-         "With --prefix or --from-key: use descending key order."},
+         "With a prefix or range: use descending key order."},
+        start_flag(flags),
+        end_flag(flags),
         consistent_flag(flags),
         internal_flag(flags),
     };
     memcpy(rows, all, sizeof(all));
 }
 
+bool list_is_range(const struct list_flags *flags)
+{
+    return !flags->prefix && !flags->from_key && (flags->start != NULL || flags->end != NULL);
+}
+
 bool list_is_wanted(const struct ctl *ctl, const struct list_flags *flags, int *code)
 {
+    bool is_wanted = flags->prefix || flags->from_key || list_is_range(flags);
     *code = CTL_DONE;
     if (flags->prefix && flags->from_key) {
         *code = ctl_usage(ctl, "--prefix and --from-key are mutually exclusive");
-    } else if (!flags->prefix && !flags->from_key &&
-               (flags->keys_only || flags->reverse || flags->limit != 0)) {
-        *code = ctl_usage(ctl, "--keys-only, --limit and --reverse require --prefix or --from-key");
+    } else if (flags->from_key && flags->start != NULL) {
+        *code = ctl_usage(ctl, "--start and --from-key are mutually exclusive");
+    } else if (!is_wanted && (flags->keys_only || flags->reverse || flags->limit != 0)) {
+        *code = ctl_usage(
+            ctl,
+            "--keys-only, --limit and --reverse require --prefix, --from-key, --start or --end");
     }
-    return flags->prefix || flags->from_key;
+    return is_wanted;
 }
 
 int list_get(struct ctl *ctl, const struct list_flags *flags, enum encoding encoding,
@@ -226,12 +287,12 @@ int list_get(struct ctl *ctl, const struct list_flags *flags, enum encoding enco
     struct skv_scan_options options = {.size = sizeof(options),
                                        .limit = flags->limit,
                                        .keys_only = flags->keys_only,
-                                       .backward = flags->reverse,
+                                       .reverse = flags->reverse,
                                        .consistent = flags->consistent};
-    *(flags->prefix ? &options.prefix : &options.from) = key.data;
-    *(flags->prefix ? &options.prefix_size : &options.from_size) = key.size;
+    *(flags->prefix ? &options.prefix : &options.start) = key.data;
+    *(flags->prefix ? &options.prefix_size : &options.start_size) = key.size;
     list.internal = flags->internal || (flags->prefix && internal_keys_are_named(key));
-    return run(&list, &options);
+    return run_range(&list, flags, options);
 }
 
 int list_get_keys(struct ctl *ctl, enum encoding encoding, const struct skv_key *keys,
@@ -298,10 +359,10 @@ static int run_words(struct list *list, const struct ctl_spec *spec, int argc, c
                                                  .prefix_size = prefix.size,
                                                  .limit = flags->limit,
                                                  .keys_only = 1,
-                                                 .backward = flags->reverse,
+                                                 .reverse = flags->reverse,
                                                  .consistent = flags->consistent};
         list->internal = flags->internal || internal_keys_are_named(buf_view(&prefix));
-        code = run(list, &options);
+        code = run_range(list, flags, options);
         note_pattern(list, buf_view(&prefix));
         if (code == CTL_DONE) {
             note_values(list, flags, buf_view(&prefix));
@@ -319,6 +380,8 @@ int ctl_ls(struct ctl *ctl, int argc, char **argv)
         {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Print at most N keys."},
         {"reverse", FLAG_BOOL, &flags.reverse, 0, 0, false, NULL, NULL,
          "Use descending key order."},
+        start_flag(&flags),
+        end_flag(&flags),
         consistent_flag(&flags),
         internal_flag(&flags),
         {"keys-only", FLAG_BOOL, &flags.keys_only, 0, 0, false, NULL, NULL,
@@ -330,6 +393,7 @@ int ctl_ls(struct ctl *ctl, int argc, char **argv)
     const struct ctl_spec spec = {
         .name = "ls",
         .examples = "shardctl ls\n"
+                    "shardctl ls --start=log/2024 --end=log/2025\n"
                     "shardctl ls --reverse --limit=10 orders/",
         .summary = "list keys in sorted order",
         .usage = "[PREFIX]",
@@ -349,6 +413,8 @@ int ctl_count(struct ctl *ctl, int argc, char **argv)
     struct list_flags flags = {0};
     const struct flag rows[] = {
         {"limit", FLAG_UINT, &flags.limit, 0, 0, false, NULL, "N", "Stop counting at N."},
+        start_flag(&flags),
+        end_flag(&flags),
         consistent_flag(&flags),
         internal_flag(&flags),
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},

@@ -11,15 +11,18 @@ struct list_flags {
     bool reverse;
     bool consistent;
     bool internal;
+    const char *start, *end; /* still encoded; NULL: no such bound */
     uint64_t limit;
     bool hex, base64; /* of ls and count; a get has its own */
 };
-enum { LIST_FLAG_COUNT = 7 };
+enum { LIST_FLAG_COUNT = 9 };
 /* The flags of a get that is about many rows. */
 void list_flags_of_get(struct list_flags *flags, struct flag rows[LIST_FLAG_COUNT]);
+/* Only --start or --end select the rows, so a get takes no KEY. */
+bool list_is_range(const struct list_flags *flags);
 /* True when any of them was given; *code: not CTL_DONE when they do not go together, said already. */
 bool list_is_wanted(const struct ctl *ctl, const struct list_flags *flags, int *code);
-/* get KEY --prefix, get KEY --from-key. */
+/* get KEY --prefix, get KEY --from-key, get --start=KEY --end=KEY. */
 int list_get(struct ctl *ctl, const struct list_flags *flags, enum encoding encoding,
              struct bytes key);
 

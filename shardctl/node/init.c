@@ -94,7 +94,7 @@ static int prepare(struct init *init)
         return ctl_usage(ctl, "%s", problem);
     }
     if (init->token != NULL &&
-        (!profile_dir(init->profile) || vfs_make_dirs(vfs_system(), init->profile) != 0 ||
+        (!client_profile_dir(init->profile) || vfs_make_dirs(vfs_system(), init->profile) != 0 ||
          access(init->profile, W_OK) != 0)) {
         return ctl_usage(ctl,
                          "cannot save credentials in '%s'; set SHARDKV_PROFILE to a writable "
@@ -230,9 +230,9 @@ static int use_credentials(struct init *init, const json_t *reply)
         ctl->tls_ca = ctl->tls_certificate = ctl->tls_key = NULL;
         return profile_save(ctl, init->profile, &contents);
     }
-    profile_apply(ctl);
-    return ctl->tls_ca != NULL
-               ? CTL_DONE
+    int code = profile_apply(ctl);
+    return code != CTL_DONE || ctl->tls_ca != NULL
+               ? code
                : ctl_fail(ctl, CTL_NOT_DONE,
                           "the cluster is already initialized, and this token does not grant the "
                           "administrator's certificate; copy an administrator's profile to %s, or "

@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "client/login_check.h"
+#include "client/settings/open.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/store.h"
 
@@ -37,7 +38,7 @@ static int open_client(const char *token, struct skv_client **out, char why[SKV_
         .token = token,
         .token_file = token == NULL ? gateway->token_file : NULL,
     };
-    return skv_open_login(&options, &login, out, why, SKV_ERROR_TEXT_BYTES);
+    return client_open_exact(&options, &login, out, why, SKV_ERROR_TEXT_BYTES);
 }
 
 static int check_authorization(struct credentials_check *check)

@@ -24,6 +24,7 @@ class Delete(ClusterTest):
             ("--prefix=true", "true"),
             ("--hex --prefix 6130", "a0"),
             ("--from a/1 --to b", "a/1 a/2 a0"),
+            ("--start a/1 --end b", "a/1 a/2 a0"),
             ("--from b --to b", ""),
             ("--prefix a/ --to a/2", "a/ a/1"),
             ("--from b --unbounded", "b true"),
@@ -34,6 +35,26 @@ class Delete(ClusterTest):
                 report = json.loads(self.ctl("delete", "--json", *arguments.split()))
                 self.assertEqual(report, {"outcome": "done", "deleted": len(deleted.split()), "unknown": 0, "skipped": 0})
                 self.assertEqual(self.missing(), deleted.split())
+
+    def test_scans_take_the_same_bounds(self) -> None:
+        for arguments, output in (
+            ("ls --start a/1 --end b", "a/1 a/2 a0"),
+            ("ls a/ --from a/1 --reverse", "a/2 a/1"),
+            ("count --hex --end 6130", "4"),
+            ("get --start a0 --end= --keys-only --reverse", "true b a0"),
+            ("get --from-key a/2 --end b --keys-only", "a/2 a0"),
+        ):
+            with self.subTest(arguments):
+                self.assertEqual(self.ctl(*arguments.split()).split(), output.split())
+        for word, arguments in (
+            ("sorts after", "ls --start b --end a --reverse"),
+            ("alias", "ls --end a --to b"),
+            ("hexadecimal", "count --hex --start zz"),
+            ("no KEY", "get a b --end c"),
+            ("mutually exclusive", "get --from-key a --start b"),
+        ):
+            with self.subTest(arguments):
+                self.finish(self.start(*arguments.split()), 2, word)
 
     def test_a_dry_run_only_counts(self) -> None:
         self.assertEqual(self.ctl("delete", "--prefix", "a", "--dry-run"), "would delete 5 keys\n")
@@ -46,8 +67,10 @@ class Delete(ClusterTest):
             ("--unbounded", "--prefix", ""),
             ("--unbounded", "--prefix="),
             ("--unbounded", "--prefix", "a", "--to="),
-            ("--to", "--from=a"),
-            ("--from", "--to=b"),
+            ("--end", "--from=a"),
+            ("--start", "--to=b"),
+            ("alias", "--start=a", "--from=a0", "--end=b"),
+            ("more than once", "--from=a", "--from=a0", "--end=b"),
             ("sorts after", "--from=b", "--to=a"),
             ("more than once", "--prefix=a", "--prefix=b"),
             ("hexadecimal", "--hex", "--prefix", "zz"),

@@ -31,7 +31,7 @@ for program in shardctl shardkv shardctrler; do
     expect 0 "Exit codes" "$bin/$program" --help
 done
 refuse 6 "Connection refused" "$ctl" get k --timeout 1s
-refuse 2 "SHARDKV_CONTROLLERS" env -u SHARDKV_CONTROLLERS "$ctl" get k
+refuse 2 "SHARDKV_CONTROLLERS" env -u SHARDKV_CONTROLLERS SHARDKV_PROFILE=/nonexistent "$ctl" get k
 refuse 2 "--timeout=5" "$ctl" get k --timeout 5
 refuse 2 "unknown flag --bogus" "$ctl" get k --bogus
 refuse 2 "unknown command 'frob'" "$ctl" frob
