@@ -10,6 +10,25 @@
 
 enum { TLS_FILE_COUNT = 3, TOKEN_FILE_BYTES_MAX = 4096 };
 
+static int check_paths(const char *paths[TLS_FILE_COUNT], char *why, size_t why_size)
+{
+    uint32_t given = 0;
+    for (uint32_t i = 0; i < TLS_FILE_COUNT; i++) {
+        given += paths[i] != NULL;
+        /* An error about the file would print a private key. */
+        if (paths[i] != NULL && strstr(paths[i], "-----BEGIN ") != NULL) {
+            (void)snprintf(why, why_size, "give the path of each TLS file, not its contents");
+            return ERR_INVALID;
+        }
+    }
+    if (given != 0 && given != TLS_FILE_COUNT) {
+        (void)snprintf(why, why_size,
+                       "TLS needs all three files: CA, certificate and key; %u given", given);
+        return ERR_INVALID;
+    }
+    return 0;
+}
+
 static int check_pem(const struct tls_texts *texts, const char *path, const char *pem, char *why,
                      size_t why_size)
 {
@@ -68,16 +87,11 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
     const char *paths[TLS_FILE_COUNT] = {files->ca, files->certificate, files->key};
     struct tls_texts texts = {0};
     const struct rpc_tls_files again = {files->ca, files->certificate, files->key};
-    uint32_t given = 0;
+    uint32_t given = files->ca != NULL ? TLS_FILE_COUNT : 0;
     struct buf token = {0};
-    int error = 0;
-    for (uint32_t i = 0; i < TLS_FILE_COUNT; i++) {
-        given += paths[i] != NULL;
-    }
-    if (given != 0 && given != TLS_FILE_COUNT) {
-        (void)snprintf(why, why_size,
-                       "TLS needs all three files: CA, certificate and key; %u given", given);
-        return ERR_INVALID;
+    int error = check_paths(paths, why, why_size);
+    if (error != 0) {
+        return error;
     }
     (void)tls_texts_read(&again, &texts);
     const struct rpc_tls tls = tls_texts_view(&texts);

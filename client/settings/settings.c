@@ -1,9 +1,11 @@
 /* See settings.h. */
 #include "client/settings/settings.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { ADDRESS_FILE_BYTES_MAX = 64 * 1024 };
 #define BLANKS " \t\r\n"
@@ -49,6 +51,10 @@ static int read_profile(struct client_profile *profile)
     int error = client_profile_dir(profile->dir) ? 0 : ERR_NOT_FOUND;
     for (size_t i = 0; i < PROFILE_FILES && error == 0; i++) {
         error = vfs_path(profile->paths[i], profile->dir, client_profile_names[i]);
+    }
+    /* The vfs would log these failures on the application's standard error. */
+    if (error == 0 && eaccess(profile->paths[PROFILE_ADDRESSES], R_OK) != 0) {
+        return errno == ENOENT || errno == ENOTDIR ? 0 : ERR_DENIED;
     }
     struct buf text = {0};
     if (error == 0) {

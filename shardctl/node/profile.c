@@ -4,6 +4,7 @@
 #include "cluster/control/ca_bundle.h"
 #include "cluster/placement/topology.h"
 
+#include <assert.h>
 #include <sys/stat.h>
 
 enum { FILE_BYTES_MAX = 64 * 1024 };

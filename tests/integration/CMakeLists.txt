@@ -184,6 +184,11 @@ endfunction()
 walk_test(Rpcs "^/")
 walk_test(Redis "^[A-Z]")
 
+# ---- Connection settings
+set(settings_test ${PYTHON3} ${here}/settings/test_settings.py)
+skv_test(settings.Library integration COMMAND ${settings_test} ${build} shardctl c)
+skv_test(settings.Languages full TIMEOUT 900 COMMAND ${settings_test} ${build} cpp python node go)
+
 # ---- The status page
 skv_test_program(web_host SOURCES web/web_host.c USES node-web)
 foreach(name Http Access Page)
