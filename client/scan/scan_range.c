@@ -153,7 +153,9 @@ bool scan_range_one_shard(const struct scan_range *range, uint32_t shard_count, 
     return true;
 }
 
-/* ---- cursors: format u8, checksum u32, the key ---- */
+/* ---- cursors: format u8, checksum u32, the key ----
+ *
+ * The format is fixed: applications store cursors, and clients of the KeyValue API compute them. */
 
 /* Of the key and the range, so that a cursor of another scan is refused. */
 static uint32_t cursor_sum(const struct scan_range *range, struct bytes last)

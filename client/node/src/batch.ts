@@ -4,7 +4,7 @@ import type { Connection } from './connection';
 import type { ShardkvError } from './errors';
 import type { OperationResult__Output } from './generated/shardkv/api/v1/OperationResult';
 import { batchRequest, entry, type KeyRequest } from './messages';
-import { type Failure, isTransient, Outcome, statusName } from './outcome';
+import { codeName, type Failure, isTransient, Outcome, statusName } from './outcome';
 import { Retry } from './retry';
 import { serialize, service } from './service';
 import type { CallOptions, Entry, Operation } from './types';
@@ -28,8 +28,8 @@ function settle(item: Item, reply: OperationResult__Output, hasValues: boolean):
     if (type === 'get' && status === 'OK') item.result.entry = entry(request.key, reply);
     return undefined;
   }
-  const { message, code, version } = reply;
-  const failure = { status, message, code, version, notExecuted: reply.outcome === 'OUTCOME_NOT_EXECUTED' };
+  const { message, version } = reply;
+  const failure = { status, message, code: codeName(reply.code), version, notExecuted: reply.outcome === 'OUTCOME_NOT_EXECUTED' };
   outcome.record(failure);
   const didNotFit = type === 'get' && status === 'RESOURCE_EXHAUSTED' && hasValues;
   if (didNotFit || isTransient(failure)) return failure;

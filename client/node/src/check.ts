@@ -64,9 +64,24 @@ export function array<T>(name: string, value: readonly T[]): T[] {
   return Array.from<T>(value); // Holes become undefined, so they are validated too.
 }
 
+export const keys = (value: readonly unknown[]): Buffer[] => array('keys', value).map((item, index) => key(`keys[${index}]`, item));
+
+export function callback(name: string, value: unknown): void {
+  if (typeof value !== 'function') throw wrongType(name, 'a function', value);
+}
+
+/** Returns the name and the value of an option that has two names. */
+export function aliased<T>(options: T, name: keyof T & string, alias: keyof T & string): [string, unknown] {
+  if (options[alias] === undefined) return [name, options[name]];
+  if (options[name] !== undefined) throw new TypeError(`${alias} is an alias of ${name}; set only one of them`);
+  return [alias, options[alias]];
+}
+
+export const isObject = (value: unknown): boolean => Object.prototype.toString.call(value) === '[object Object]';
+
 /** Rejects unknown properties: a misspelled `ttlMs` or `prefix` must not be ignored. */
 export function object(name: string, value: unknown, allowed?: readonly string[]): void {
-  if (Object.prototype.toString.call(value) !== '[object Object]') throw wrongType(name, 'a plain object', value);
+  if (!isObject(value)) throw wrongType(name, 'a plain object', value);
   if (!allowed) return;
   const unknown = Object.keys(value as object).find((property) => !allowed.includes(property));
   if (unknown !== undefined) {

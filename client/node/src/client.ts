@@ -1,21 +1,25 @@
 import { batch, type BatchResult } from './batch';
+import { getMany, putMany, snapshot } from './bulk';
 import * as check from './check';
 import { Connection } from './connection';
 import { Acquisition, leaderOf, lockKey, observe } from './election';
 import { NotExecutedError } from './errors';
+import { runTransaction } from './interactive';
 import { get, ignoreNotFound, transact } from './keys';
 import { type Lease, Lock } from './lock';
-import { entry, type KeyRequest, keyRequest, requestId } from './messages';
-import { deleteRange, scan } from './range';
+import { type KeyRequest, keyRequest, requestId } from './messages';
+import { count, deleteRange, scan } from './range';
 import { CALL_OPTIONS, unary } from './retry';
 import { type Method, service } from './service';
 import { onAbort } from './signals';
+import { Tx } from './tx';
 import type {
-  Bytes, CallOptions, ClientOptions, DeleteRangeOptions, Entry, Int64, Leader, LockOptions, Operation, ScanOptions, Transaction,
-  TtlOptions, WatchEvent, WatchOptions, Write, WriteOptions,
+  Bytes, CallOptions, ClientOptions, CountOptions, DeleteRangeOptions, Entry, GetOptions, Int64, Leader, LockOptions, Operation, Scan,
+  ScanOptions, Transaction, TtlOptions, WatchEvent, WatchOptions, Write, WriteOptions,
 } from './types';
 import { Watch } from './watch';
 
+const GET_OPTIONS = ['maxStalenessMs', ...CALL_OPTIONS];
 const WRITE_OPTIONS = ['requestId', ...CALL_OPTIONS];
 const TTL_OPTIONS = ['ttlMs', 'keepTtl', ...WRITE_OPTIONS];
 
@@ -27,15 +31,47 @@ export class Client {
   readonly #connection: Connection;
   readonly #calls = new Set<Promise<unknown>>();
 
+  /** Connects to SHARDKV_CONTROLLERS, or else to the profile's nodes, or else to a local node. */
+  constructor(options?: ClientOptions);
   /** @param addresses Any servers or load balancers as 'host:port', in an array or separated by commas. */
-  constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
-    this.#connection = new Connection(addresses, options);
+  constructor(addresses: string | readonly string[] | undefined, options?: ClientOptions);
+  constructor(first?: unknown, options?: ClientOptions) {
+    this.#connection = options === undefined && check.isObject(first)
+      ? new Connection(undefined, first as ClientOptions)
+      : new Connection(first, options ?? {});
   }
 
   /** Returns undefined if the key does not exist. */
-  async get(key: Bytes, options: CallOptions = {}): Promise<Entry | undefined> {
-    check.object('options', options, CALL_OPTIONS);
+  async get(key: Bytes, options: GetOptions = {}): Promise<Entry | undefined> {
+    check.object('options', options, GET_OPTIONS);
     return this.#run(() => get(this.#connection, check.key('key', key), options));
+  }
+
+  /** Reads any number of keys in batches. For an atomic read, use snapshot. The timeout applies to each batch. */
+  async getMany(keys: readonly Bytes[], options: GetOptions = {}): Promise<(Entry | undefined)[]> {
+    check.object('options', options, GET_OPTIONS);
+    return this.#run(() => getMany(this.#connection, check.keys(keys), options));
+  }
+
+  /** It does not transfer the value to the client. */
+  async exists(key: Bytes, options: CallOptions = {}): Promise<boolean> {
+    return (await this.ttl(key, options)) !== undefined;
+  }
+
+  /** Returns the milliseconds until the key expires, Infinity if it has no TTL, or undefined if it does not exist. */
+  async ttl(key: Bytes, options: CallOptions = {}): Promise<number | undefined> {
+    check.object('options', options, CALL_OPTIONS);
+    const found = await this.#run(() => get(this.#connection, check.key('key', key), options, true));
+    return found && (found.ttlMs ?? Infinity);
+  }
+
+  /**
+   * Writes any number of keys in batches, not atomically, and returns their versions. The last value of a repeated key wins.
+   * The timeout applies to each batch. If it fails after some keys were written, it throws UnknownOutcomeError.
+   */
+  async putMany(pairs: Iterable<readonly [Bytes, Bytes]>, options: TtlOptions & CallOptions = {}): Promise<bigint[]> {
+    check.object('options', options, ['ttlMs', 'keepTtl', ...CALL_OPTIONS]);
+    return this.#run(() => putMany(this.#connection, pairs, options));
   }
 
   /** Returns the new version. */
@@ -89,18 +125,44 @@ export class Client {
     return this.#run(() => transact(this.#connection, transaction, options));
   }
 
-  /** Reads keys at one point in time. Their values may total 16 MiB. */
+  /**
+   * Runs `body` as one strictly serializable transaction, and returns its value. After a conflict or the failure of a server,
+   * `body` runs again, so it should have no other effects. An error that it throws aborts the transaction.
+   */
+  async transact<T>(body: (tx: Tx) => T | PromiseLike<T>, options: CallOptions = {}): Promise<T> {
+    check.callback('body', body);
+    check.object('options', options, CALL_OPTIONS);
+    return this.#run(() => runTransaction(this.#connection, body, options));
+  }
+
+  /** Returns a function that runs `body` with transact. If its first argument is a Tx, it joins that transaction instead. */
+  transactional<Arguments extends unknown[], T>(
+    body: (tx: Tx, ...rest: Arguments) => T | PromiseLike<T>, options: CallOptions = {},
+  ): (...given: Arguments | [Tx, ...Arguments]) => Promise<T> {
+    check.callback('body', body);
+    check.object('options', options, CALL_OPTIONS);
+    return async (...given) => {
+      const [first, ...rest] = given;
+      if (!(first instanceof Tx)) return this.transact((tx) => body(tx, ...(given as Arguments)), options);
+      if (!first.belongsTo(this.#connection)) throw new TypeError('the transaction belongs to another client');
+      return body(first, ...(rest as Arguments));
+    };
+  }
+
+  /** Reads keys at one point in time. */
   async snapshot(keys: readonly Bytes[], options: CallOptions = {}): Promise<(Omit<Entry, 'ttlMs'> | undefined)[]> {
     check.object('options', options, CALL_OPTIONS);
-    const request = { keys: check.array('keys', keys).map((key, index) => check.key(`keys[${index}]`, key)) };
-    if (keys.length === 0) return [];
-    const { entries } = await this.#run(() => unary(this.#connection, service.SnapshotRead, request, options));
-    return entries.map((row) => (row.version === '0' ? undefined : entry(row.key, row)));
+    return this.#run(() => snapshot(this.#connection, check.keys(keys), options));
   }
 
   /** Yields each key once, in byte order. If its server fails, it resumes on another one. */
-  scan(options: ScanOptions = {}): AsyncGenerator<Entry, void> {
+  scan(options: ScanOptions = {}): Scan {
     return scan(this.#connection, options);
+  }
+
+  /** Counts the keys that scan would yield. It reads every such key, but no values. */
+  count(options: CountOptions = {}): Promise<number> {
+    return count(this.#connection, options);
   }
 
   /** Resolves when the watch is established, so that it delivers every later write. The result can also be iterated directly. */
@@ -154,7 +216,7 @@ export class Client {
   async close(): Promise<void> {
     this.#connection.closing.abort(new Error('the client is closed'));
     while (this.#calls.size > 0) await Promise.allSettled(this.#calls);
-    this.#connection.servers.forEach((server) => server.close());
+    this.#connection.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -1,142 +1,69 @@
-// The gRPC channels of a client. All calls use one server until it fails, and then the next one.
-import { isIP } from 'node:net';
-import { checkServerIdentity } from 'node:tls';
+// The servers of a client. All calls use one server until it fails, and then the next one.
 import * as grpc from '@grpc/grpc-js';
 import * as check from './check';
-import { MESSAGE_BYTES_MAX } from './service';
+import { Fallback } from './fallback';
+import { Server } from './server';
+import { resolveSettings } from './settings';
 import { Slots } from './slots';
-import type { ClientOptions, TlsOptions } from './types';
+import type { ClientOptions } from './types';
 
 /** Retries must stop while the servers still remember the request ID. */
 export const TIMEOUT_MS_MAX = 300_000;
-const PROBE_TIMEOUT_MS = 10_000;
-/** Servers allow 512 calls on a connection, and proxies often 100. Long-lived streams must not take all of them. */
-const STREAMS_PER_CHANNEL = 64;
-const CHANNEL_OPTIONS: grpc.ChannelOptions = {
-  'grpc.max_receive_message_length': MESSAGE_BYTES_MAX,
-  'grpc.enable_retries': 0, // Retry must see every attempt to know the outcome.
-  'grpc.service_config_disable_resolution': 1,
-  'grpc.use_local_subchannel_pool': 1,
-  'grpc.enable_channelz': 0,
-  'grpc.initial_reconnect_backoff_ms': 100,
-  'grpc.max_reconnect_backoff_ms': 1000,
-  'grpc.dns_min_time_between_resolutions_ms': 1000,
-  'grpc.keepalive_time_ms': 10_000,
-  'grpc.keepalive_timeout_ms': 10_000,
-};
-
-export const identity = (message: Buffer): Buffer => message;
-
-interface Channel {
-  stub: grpc.Client;
-  streams: number;
-}
-
-export class Server {
-  /** For unary calls. */
-  readonly stub: grpc.Client;
-  /** Why the last probe failed. */
-  problem = 'no response';
-  private probing?: Promise<void>;
-  private probeCall?: grpc.ClientUnaryCall;
-  private readonly channels: Channel[];
-
-  constructor(readonly address: string, private readonly createStub: () => grpc.Client) {
-    this.stub = createStub();
-    this.channels = [{ stub: this.stub, streams: 0 }];
-  }
-
-  /** Returns a channel that can take another stream. The caller updates its count. */
-  channelForStream(): Channel {
-    let channel = this.channels.find(({ streams }) => streams < STREAMS_PER_CHANNEL);
-    if (!channel) {
-      channel = { stub: this.createStub(), streams: 0 };
-      this.channels.push(channel);
-    }
-    return channel;
-  }
-
-  get connected(): boolean {
-    return this.stub.getChannel().getConnectivityState(false) === grpc.connectivityState.READY;
-  }
-
-  /** Tries to connect. It sends a health check, because grpc-js reports the cause of a failure only to a call. */
-  probe(): Promise<void> {
-    this.probing ??= new Promise<void>((resolve) => {
-      const options = { deadline: Date.now() + PROBE_TIMEOUT_MS };
-      this.probeCall = this.stub.makeUnaryRequest('/grpc.health.v1.Health/Check', identity, identity, Buffer.alloc(0), options,
-        (error) => {
-          this.problem = error?.code === grpc.status.UNAVAILABLE ? error.details : 'no response';
-          resolve();
-        });
-    }).finally(() => {
-      this.probing = undefined;
-    });
-    return this.probing;
-  }
-
-  close(): void {
-    this.probeCall?.cancel();
-    this.channels.forEach(({ stub }) => stub.close());
-  }
-}
-
-function parseAddresses(addresses: unknown): string[] {
-  const list: unknown = typeof addresses === 'string' ? addresses.split(',') : addresses;
-  if (!Array.isArray(list) || list.length === 0) {
-    throw check.wrongType('addresses', "'host:port' or a non-empty list of such addresses", addresses);
-  }
-  return Array.from(list, (item) => {
-    const address = check.string('an address', item, 1024).trim();
-    const port = Number(/^(?:[\w.-]+|\[[\w:.%]+\]):(\d+)$/.exec(address)?.[1]);
-    if (!(port >= 1 && port <= 65535)) {
-      throw new TypeError(`invalid address '${address}': expected host:port, as in db1:7001 or [::1]:7001`);
-    }
-    return address;
-  });
-}
-
-function pem(name: string, value: unknown): Buffer {
-  const contents = check.bytes(name, value);
-  if (!contents.includes('-----BEGIN ')) {
-    throw new TypeError(`${name} must contain PEM data; to use a file, pass fs.readFileSync(path)`);
-  }
-  return contents;
-}
-
-function createStub(address: string, tls: TlsOptions | undefined): grpc.Client {
-  const target = `dns:${address}`;
-  if (tls === undefined) return new grpc.Client(target, grpc.credentials.createInsecure(), CHANNEL_OPTIONS);
-  check.object('tls', tls, ['ca', 'cert', 'key', 'serverName']);
-  if ((tls.cert === undefined) !== (tls.key === undefined)) throw new TypeError('tls.cert and tls.key must be set together');
-  const name = check.optional(check.string, 'tls.serverName', tls.serverName, 255) ?? address.replace(/^\[|\]?:\d+$/g, '');
-  const credentials = grpc.credentials.createSsl(
-    check.optional(pem, 'tls.ca', tls.ca), check.optional(pem, 'tls.key', tls.key), check.optional(pem, 'tls.cert', tls.cert),
-    { checkServerIdentity: (_, certificate) => checkServerIdentity(name, certificate) });
-  // grpc-js always sends a server name (SNI), which must not be an IP address. The check above uses the real name.
-  return new grpc.Client(target, credentials, { ...CHANNEL_OPTIONS, 'grpc.ssl_target_name_override': isIP(name) ? 'shardkv' : name });
-}
+const FALLBACK_STEP_MS_MAX = 1000;
 
 export class Connection {
-  readonly servers: Server[];
+  servers: Server[];
+  /** Set until the client has chosen between TLS and plaintext. It sends no request before that. */
+  fallback?: Fallback;
   readonly timeoutMs: number;
   readonly slots = new Slots();
+  /** Separate, because a transaction's function may make other calls. */
+  readonly transactionSlots = new Slots();
   readonly metadata = new grpc.Metadata();
   /** Aborted when the client starts to close. It stops streams, but lets unary calls finish. */
   readonly closing = new AbortController();
+  private readonly warnsOfFallback: boolean;
+  private choosing?: Promise<void>;
   private index = 0;
 
   constructor(addresses: unknown, options: ClientOptions) {
-    check.object('options', options, ['timeoutMs', 'tls', 'token']);
+    check.object('options', options, ['timeoutMs', 'tls', 'token', 'tokenFile']);
     this.timeoutMs = check.optional(check.integer, 'timeoutMs', options.timeoutMs, 1, TIMEOUT_MS_MAX) ?? 10_000;
-    if (options.token !== undefined) {
-      const token = check.string('token', options.token, 4096).trim();
-      // The error of grpc-js would contain the token.
-      if (!/^[!-~]+$/.test(token)) throw new TypeError('token must be printable ASCII without spaces');
-      if (!options.tls) throw new TypeError('a token is never sent in plaintext; set the tls option');
-      this.metadata.set('authorization', `Bearer ${token}`);
+    const settings = resolveSettings(addresses, options);
+    const configured = () => {
+      const { tls, token } = settings.credentials?.() ?? {};
+      if (token) this.metadata.set('authorization', `Bearer ${token}`);
+      return settings.addresses.map((address) => new Server(address, tls));
+    };
+    this.warnsOfFallback = settings.fallback === 'warn';
+    this.servers = settings.fallback ? settings.addresses.map((address) => new Server(address)) : configured();
+    if (!settings.fallback) return;
+    let secure;
+    try {
+      secure = configured();
+    } catch (error) {
+      secure = error as Error;
     }
-    this.servers = parseAddresses(addresses).map((address) => new Server(address, () => createStub(address, options.tls)));
+    this.fallback = new Fallback(secure, this.servers, Math.min(this.timeoutMs / 4, FALLBACK_STEP_MS_MAX));
+  }
+
+  /** Tries once to choose between TLS and plaintext. Concurrent calls share the attempt. */
+  async chooseTransport(): Promise<void> {
+    await (this.choosing ??= this.fallback?.choose().then((chosen) => {
+      this.choosing = undefined;
+      if (!chosen) return;
+      if (chosen === this.servers) {
+        this.metadata.remove('authorization');
+        if (this.warnsOfFallback) this.fallback?.warn();
+      }
+      this.servers = chosen;
+      this.fallback = undefined;
+    }));
+  }
+
+  close(): void {
+    this.fallback?.close();
+    this.servers.forEach((server) => server.close());
   }
 
   get current(): Server {

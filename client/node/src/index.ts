@@ -2,8 +2,10 @@
 export type { BatchResult } from './batch';
 export { Client } from './client';
 export {
-  ConditionFailedError, LockLostError, NotExecutedError, ShardkvError, type Status, UnknownOutcomeError, VersionMismatchError,
+  type Code, ConditionFailedError, ConflictError, LockLostError, NotExecutedError, ShardkvError, type Status, UnknownOutcomeError,
+  VersionMismatchError,
 } from './errors';
 export type { Lock } from './lock';
+export type { Tx } from './tx';
 export type * from './types';
 export type { Watch } from './watch';

@@ -1,18 +1,20 @@
 // The unary calls that both the client and its locks make.
+import * as check from './check';
 import type { Connection } from './connection';
 import { NotExecutedError } from './errors';
 import { entry, transactionRequest } from './messages';
 import { unary, type UnaryOptions } from './retry';
 import { service } from './service';
-import type { Entry, Transaction, WriteOptions } from './types';
+import type { Entry, GetOptions, Transaction, WriteOptions } from './types';
 
 export function ignoreNotFound(error: unknown): undefined {
   if (error instanceof NotExecutedError && error.status === 'NOT_FOUND') return undefined;
   throw error;
 }
 
-export async function get(connection: Connection, key: Buffer, options: UnaryOptions): Promise<Entry | undefined> {
-  const response = await unary(connection, service.Get, { key }, options).catch(ignoreNotFound);
+export async function get(connection: Connection, key: Buffer, options: GetOptions & UnaryOptions, omitValue?: true): Promise<Entry | undefined> {
+  const maxStalenessMs = check.optional(check.integer, 'maxStalenessMs', options.maxStalenessMs, 0);
+  const response = await unary(connection, service.Get, { key, maxStalenessMs, omitValue }, options).catch(ignoreNotFound);
   return response && entry(key, response);
 }
 

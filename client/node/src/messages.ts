@@ -1,13 +1,18 @@
 // Converts between the public types and the protobuf messages.
 import { randomUUID } from 'node:crypto';
 import * as check from './check';
-import type { Condition, Entry, Operation, Range, Transaction } from './types';
+import type { Condition, Entry, Operation, Transaction, TxScanOptions } from './types';
 
+export const RANGE_OPTIONS = ['prefix', 'start', 'end', 'from', 'to'] as const;
+export const SCAN_OPTIONS = [...RANGE_OPTIONS, 'tag', 'limit', 'keysOnly', 'reverse', 'backward'];
+
+const CHUNK_ITEMS_MAX = 1024;
+const CHUNK_BYTES_MAX = 1 << 20;
 const REQUEST_ID_BYTES_MAX = 64;
 const MUTATIONS = ['put', 'append', 'delete', 'increment'];
 /** The arguments of each operation, besides its key. */
 const ARGUMENTS: Record<Operation['type'], readonly string[]> = {
-  get: [],
+  get: ['maxStalenessMs'],
   put: ['value', 'ttlMs', 'keepTtl'],
   append: ['value'],
   delete: [],
@@ -25,6 +30,7 @@ export interface KeyRequest {
   keepTtl?: boolean;
   expectedVersion?: string;
   delta?: string;
+  maxStalenessMs?: number;
   requestId?: string;
 }
 
@@ -40,6 +46,7 @@ export function keyRequest(operation: Operation, path = ''): KeyRequest {
     key: check.key(`${path}key`, given.key),
     keepTtl: check.optional(check.boolean, `${path}keepTtl`, given.keepTtl),
     delta: check.optional(check.int64, `${path}delta`, given.delta, 'signed'),
+    maxStalenessMs: check.optional(check.integer, `${path}maxStalenessMs`, given.maxStalenessMs, 0),
   };
   if (ARGUMENTS[type].includes('value')) request.value = check.bytes(`${path}value`, given.value);
   if (type === 'touch' || given.ttlMs !== undefined) request.ttlMs = check.integer(`${path}ttlMs`, given.ttlMs, 1, check.TTL_MS_MAX);
@@ -59,8 +66,7 @@ export function batchRequest(operation: Operation, index: number): KeyRequest {
   return operation.type === 'get' ? request : { ...request, requestId: requestId(operation.requestId) };
 }
 
-function condition(given: Condition, index: number) {
-  const name = `conditions[${index}]`;
+export function conditionRequest(name: string, given: Condition) {
   check.object(name, given, ['key', 'version', 'value', 'exists']);
   const key = check.key(`${name}.key`, given.key);
   if (Object.keys(given).length !== 2) throw new TypeError(`${name} needs exactly one of version, value and exists`);
@@ -73,7 +79,7 @@ export function transactionRequest(transaction: Transaction, givenId?: string) {
   check.object('transaction', transaction, ['conditions', 'mutations']);
   const { conditions = [], mutations = [] } = transaction;
   return {
-    conditions: check.array('conditions', conditions).map(condition),
+    conditions: check.array('conditions', conditions).map((condition, index) => conditionRequest(`conditions[${index}]`, condition)),
     mutations: check.array('mutations', mutations).map((mutation, index) => {
       const request = listedRequest(`mutations[${index}]`, mutation, MUTATIONS);
       return { [mutation.type]: request };
@@ -82,12 +88,33 @@ export function transactionRequest(transaction: Transaction, givenId?: string) {
   };
 }
 
-export function bounds({ prefix, start, end }: Range) {
+export function scanRequest(options: TxScanOptions) {
   return {
-    prefix: check.optional(check.bytes, 'prefix', prefix, 0, check.KEY_BYTES_MAX),
-    start: check.optional(check.bytes, 'start', start, 0, check.KEY_BYTES_MAX),
-    end: check.optional(check.key, 'end', end), // The server would read an empty end as no bound.
+    prefix: check.optional(check.bytes, 'prefix', options.prefix, 0, check.KEY_BYTES_MAX),
+    start: check.optional(check.bytes, ...check.aliased(options, 'start', 'from'), 0, check.KEY_BYTES_MAX),
+    end: check.optional(check.key, ...check.aliased(options, 'end', 'to')), // The server would read an empty end as no bound.
+    tag: check.optional(check.key, 'tag', options.tag),
+    limit: check.optional(check.integer, 'limit', options.limit, 1),
+    keysOnly: check.optional(check.boolean, 'keysOnly', options.keysOnly),
+    reverse: check.optional(check.boolean, ...check.aliased(options, 'reverse', 'backward')),
   };
+}
+
+export const payloadBytes = ({ key, value }: { key: Buffer; value?: Buffer }): number => key.length + (value?.length ?? 0);
+
+/** Splits items into lists that each fit into a message. A large item is alone in its list. */
+export function* chunks<T>(items: Iterable<T>, bytesOf: (item: T) => number): Generator<T[], void> {
+  const chunk: T[] = [];
+  let bytes = 0;
+  for (const item of items) {
+    if (chunk.length === CHUNK_ITEMS_MAX || (chunk.length > 0 && bytes + bytesOf(item) > CHUNK_BYTES_MAX)) {
+      yield chunk.splice(0);
+      bytes = 0;
+    }
+    chunk.push(item);
+    bytes += bytesOf(item);
+  }
+  if (chunk.length > 0) yield chunk;
 }
 
 export function entry(key: Buffer, { value, version, ttlMs }: { value: Buffer; version: string; ttlMs: string }): Entry {

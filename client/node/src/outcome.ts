@@ -1,11 +1,10 @@
 // Decides, from the failures of all attempts of a request, whether it may have been executed.
 import * as grpc from '@grpc/grpc-js';
 import {
-  ConditionFailedError, NotExecutedError, type ShardkvError, type Status, UnknownOutcomeError, VersionMismatchError,
+  type Code, CODES, ConditionFailedError, ConflictError, NotExecutedError, type ShardkvError, type Status, UnknownOutcomeError,
+  VersionMismatchError,
 } from './errors';
 
-/** enum skv_code: the server is overloaded. Other causes of RESOURCE_EXHAUSTED, such as a full disk, last. */
-const SKV_BUSY = 5;
 const TRANSIENT: readonly Status[] = ['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'UNKNOWN', 'INTERNAL', 'CANCELLED'];
 /** Results of evaluating a write. They are stored under its request ID, so they also settle the earlier attempts. */
 const VERDICTS: readonly Status[] = ['ABORTED', 'NOT_FOUND', 'FAILED_PRECONDITION', 'OUT_OF_RANGE'];
@@ -15,30 +14,33 @@ export interface Failure {
   status: Status;
   message: string;
   notExecuted: boolean;
-  code?: number;
+  code?: Code;
   version?: string;
   failedStep?: string;
   cause?: unknown;
 }
 
 export const statusName = (code: number): Status => (grpc.status[code] ?? 'UNKNOWN') as Status;
+export const codeName = (code: number): Code | undefined => (Object.keys(CODES) as Code[]).find((name) => CODES[name] === code);
 
+/** An overload passes. Other causes of RESOURCE_EXHAUSTED, such as a full disk, last. */
 export function isTransient({ status, code }: Pick<Failure, 'status' | 'code'>): boolean {
-  return TRANSIENT.includes(status) || (status === 'RESOURCE_EXHAUSTED' && code === SKV_BUSY);
+  return TRANSIENT.includes(status) || (status === 'RESOURCE_EXHAUSTED' && code === 'BUSY');
 }
 
-export function failureOf(error: grpc.ServiceError, address: string): Failure {
+/** `release` is the first one that has the method. */
+export function failureOf(error: grpc.ServiceError, address: string, release = '0.3.0'): Failure {
   const trailer = (name: string) => error.metadata.get(`shardkv-${name}`)[0]?.toString();
   const status = statusName(error.code);
   const outcome = trailer('outcome');
   if (status === 'UNIMPLEMENTED' && outcome === undefined) {
-    return { status, message: `${address} does not serve the KeyValue API of shardkv 0.3.0 or later`, notExecuted: true };
+    return { status, message: `${address} does not serve the KeyValue API of shardkv ${release} or later`, notExecuted: true };
   }
   return {
     status,
     message: `${error.details} (${status} from ${address})`,
     notExecuted: outcome === 'not-executed',
-    code: Number(trailer('code')),
+    code: codeName(Number(trailer('code'))),
     version: trailer('version'),
     failedStep: trailer('failed-step'),
   };
@@ -68,13 +70,14 @@ export class Outcome {
   }
 
   /** The error for a request that ends with this failure. */
-  error({ status, message, version, failedStep, cause }: Failure): ShardkvError {
-    const options = cause === undefined ? {} : { cause };
+  error({ status, message, code, version, failedStep, cause }: Failure): ShardkvError {
+    const options = cause === undefined ? { code } : { code, cause };
     if (this.uncertain) {
       const error = new UnknownOutcomeError(`the write may have been executed: ${message}`, status, options);
       error.requestId = this.requestId;
       return error;
     }
+    if (code === 'CONFLICT') return new ConflictError(message);
     if (status === 'ABORTED' && failedStep !== undefined) return new ConditionFailedError(message, Number(failedStep));
     if (status === 'ABORTED' && version !== undefined) return new VersionMismatchError(message, BigInt(version));
     return new NotExecutedError(message, status, options);

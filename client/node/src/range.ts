@@ -1,62 +1,80 @@
 // Scans and range deletions.
 import { batch } from './batch';
+import { partialFailure, successes } from './bulk';
 import * as check from './check';
 import type { Connection } from './connection';
-import { NotExecutedError, UnknownOutcomeError } from './errors';
-import { bounds, entry } from './messages';
+import { cursorAfter } from './cursor';
+import { entry, RANGE_OPTIONS, SCAN_OPTIONS, scanRequest } from './messages';
 import { CALL_OPTIONS, Retry } from './retry';
 import { service } from './service';
 import { stream, throwIfAborted } from './stream';
-import type { DeleteRangeOptions, Entry, ScanOptions } from './types';
+import type { CountOptions, DeleteRangeOptions, Entry, Scan, ScanOptions } from './types';
 
-const RANGE_OPTIONS = ['prefix', 'start', 'end', ...CALL_OPTIONS];
 const DELETE_BATCH_KEYS = 1024;
 
-export async function* scan(connection: Connection, options: ScanOptions): AsyncGenerator<Entry, void> {
-  check.object('options', options, [...RANGE_OPTIONS, 'tag', 'limit', 'keysOnly', 'reverse', 'consistent']);
-  const fixed = {
-    ...bounds(options),
-    tag: check.optional(check.key, 'tag', options.tag),
-    keysOnly: check.optional(check.boolean, 'keysOnly', options.keysOnly),
-    reverse: check.optional(check.boolean, 'reverse', options.reverse),
+function parseScan(options: ScanOptions) {
+  check.object('options', options, [...SCAN_OPTIONS, 'consistent', 'cursor', ...CALL_OPTIONS]);
+  if (typeof options.cursor === 'string') throw check.wrongType('cursor', "a Buffer, such as Buffer.from(text, 'base64url')", options.cursor);
+  return {
+    ...scanRequest(options),
     consistent: check.optional(check.boolean, 'consistent', options.consistent),
+    cursor: check.optional(check.bytes, 'cursor', options.cursor, 0, 2 * check.KEY_BYTES_MAX),
   };
-  let limit = check.optional(check.integer, 'limit', options.limit, 1);
-  let cursor: Buffer | undefined;
-  const retry = new Retry(connection, options, connection.closing.signal);
-  const request = () => ({ ...fixed, limit, cursor });
-  for await (const page of stream(retry, { method: service.Scan, request, pinned: fixed.consistent })) {
-    for (const row of page.entries) {
-      throwIfAborted(retry);
-      yield entry(row.key, row);
-      if (limit !== undefined && --limit === 0) return;
+}
+
+export function scan(connection: Connection, options: ScanOptions): Scan {
+  let parsed: ReturnType<typeof parseScan> | undefined; // Invalid options fail the iteration, not this call.
+  let lastKey: Buffer | undefined;
+  async function* entries(): AsyncGenerator<Entry, void> {
+    const request = (parsed ??= parseScan(options));
+    const retry = new Retry(connection, options, connection.closing.signal);
+    for await (const page of stream(retry, { method: service.Scan, request: () => request, pinned: request.consistent })) {
+      for (const row of page.entries) {
+        throwIfAborted(retry);
+        lastKey = row.key;
+        yield entry(Buffer.from(row.key), row);
+        if (request.limit !== undefined && --request.limit === 0) return;
+      }
+      if (page.cursor.length > 0) request.cursor = page.cursor;
     }
-    if (page.cursor.length > 0) cursor = page.cursor;
   }
+  const cursor = () => {
+    parsed ??= parseScan(options);
+    return !lastKey && parsed.cursor?.length ? Buffer.from(parsed.cursor) : cursorAfter(parsed, lastKey);
+  };
+  return Object.defineProperty(entries(), 'cursor', { get: cursor }) as Scan;
+}
+
+export async function count(connection: Connection, options: CountOptions): Promise<number> {
+  check.object('options', options, [...RANGE_OPTIONS, 'tag', 'consistent', ...CALL_OPTIONS]);
+  const keys = scan(connection, { ...options, keysOnly: true });
+  let total = 0;
+  while (!(await keys.next()).done) total++;
+  return total;
 }
 
 export async function deleteRange(connection: Connection, options: DeleteRangeOptions): Promise<number> {
-  check.object('options', options, [...RANGE_OPTIONS, 'all', 'onProgress']);
-  const { prefix, start, end, onProgress } = options;
-  if (onProgress !== undefined && typeof onProgress !== 'function') throw check.wrongType('onProgress', 'a function', onProgress);
+  check.object('options', options, [...RANGE_OPTIONS, 'all', 'unbounded', 'dryRun', 'onProgress', ...CALL_OPTIONS]);
+  const { onProgress } = options;
+  check.optional(check.callback, 'onProgress', onProgress);
   // A bound from an unset variable must not widen the range.
-  for (const name of ['prefix', 'start', 'end'] as const) {
+  for (const name of RANGE_OPTIONS) {
     if (name in options) check.key(name, options[name]);
   }
-  const range = { ...bounds(options), all: check.optional(check.boolean, 'all', options.all) };
-  if (!Object.values(range).some(Boolean)) {
+  const { prefix, start, end } = scanRequest(options);
+  if (!check.optional(check.boolean, ...check.aliased(options, 'all', 'unbounded')) && !prefix && !start && !end) {
     throw new TypeError('deleteRange needs a prefix, start or end; to delete every key, set all: true');
   }
-  // The servers' DeleteRange has no request ID. After a retry, its first attempt could go on and delete newer keys.
   const callOptions = { timeoutMs: options.timeoutMs, signal: options.signal };
+  if (check.optional(check.boolean, 'dryRun', options.dryRun)) return count(connection, { prefix, start, end, ...callOptions });
+  // The servers' DeleteRange has no request ID. After a retry, its first attempt could go on and delete newer keys.
   let deleted = 0;
   let keys: Buffer[] = [];
   const flush = async () => {
     const results = await batch(connection, keys.map((key) => ({ type: 'delete', key })), callOptions);
-    const errors = results.flatMap((result) => (result.ok ? [] : [result.error]));
-    deleted += results.length - errors.length;
+    deleted += results.filter((result) => result.ok).length;
     keys = [];
-    if (errors[0]) throw errors.find((error) => error instanceof UnknownOutcomeError) ?? errors[0];
+    successes(results);
     onProgress?.(deleted);
   };
   try {
@@ -65,8 +83,7 @@ export async function deleteRange(connection: Connection, options: DeleteRangeOp
     }
     await flush();
   } catch (error) {
-    if (deleted === 0 || !(error instanceof NotExecutedError)) throw error;
-    throw new UnknownOutcomeError(`${deleted} keys were deleted before a failure: ${error.message}`, error.status, { cause: error });
+    throw partialFailure(error, deleted, 'deleted');
   }
   return deleted;
 }

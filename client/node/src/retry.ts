@@ -1,8 +1,9 @@
 // Sends a request until it succeeds, fails permanently, times out or is aborted.
 import type * as grpc from '@grpc/grpc-js';
 import * as check from './check';
-import { type Connection, identity, type Server, TIMEOUT_MS_MAX } from './connection';
+import { type Connection, TIMEOUT_MS_MAX } from './connection';
 import { abortedBy, type Failure, failureOf, isTransient, Outcome } from './outcome';
+import { identity, type Server } from './server';
 import { type Method, serialize } from './service';
 import { firstAborted, onAbort, type Signals, wait } from './signals';
 import type { CallOptions } from './types';
@@ -20,10 +21,11 @@ export class Retry {
   readonly timeoutMs: number;
   /** The latest failure. Its status decides whether there is another attempt. */
   failure: Failure = { status: 'UNAVAILABLE', message: 'no server responded', notExecuted: true };
+  /** How long a server may be silent before the call tries another one. */
+  attemptLimitMs = 0;
   private failures = 0;
   private deadline = 0;
   private attemptStart = 0;
-  private attemptLimitMs = 0;
 
   constructor(readonly connection: Connection, options: CallOptions, ...signals: Signals) {
     this.timeoutMs = check.optional(check.integer, 'timeoutMs', options.timeoutMs, 1, TIMEOUT_MS_MAX) ?? connection.timeoutMs;
@@ -41,8 +43,12 @@ export class Retry {
     this.attemptLimitMs = this.connection.servers.length > 1 ? shareMs : Infinity;
   }
 
+  get leftMs(): number {
+    return Math.max(this.deadline - performance.now(), 0);
+  }
+
   get attemptMs(): number {
-    return Math.max(Math.min(this.attemptLimitMs, this.deadline - performance.now()), 1);
+    return Math.max(Math.min(this.attemptLimitMs, this.leftMs), 1);
   }
 
   /** If the call has been aborted, makes that its failure. */
@@ -59,12 +65,14 @@ export class Retry {
   async next(): Promise<Server | undefined> {
     while (!this.aborted()) {
       if (this.failures > 0 && !(await this.backOff())) break;
-      const server = this.connection.current;
+      if (this.connection.fallback) await wait(this.leftMs, this.signals, this.connection.chooseTransport());
+      const { current: server, fallback } = this.connection;
       this.attemptStart = performance.now();
-      if (!server.connected) await wait(this.attemptMs, this.signals, server.probe());
+      if (!fallback && !server.connected) await wait(this.attemptMs, this.signals, server.probe());
       if (this.aborted()) break;
-      if (server.connected) return server;
-      this.fail(server, { status: 'UNAVAILABLE', message: `cannot connect to ${server.address}: ${server.problem}`, notExecuted: true });
+      if (!fallback && server.connected) return server;
+      const message = fallback?.problem ?? `cannot connect to ${server.address}: ${server.problem}`;
+      this.fail(server, { status: 'UNAVAILABLE', message, notExecuted: true });
     }
     return undefined;
   }
@@ -91,8 +99,7 @@ export class Retry {
   }
 
   /** Runs the attempts when the client has a free slot. Returns undefined if the call fails before that. */
-  async inSlot<T>(attempts: () => Promise<T>): Promise<T | undefined> {
-    const { slots } = this.connection;
+  async inSlot<T>(attempts: () => Promise<T>, slots = this.connection.slots): Promise<T | undefined> {
     if (await slots.acquire(this.spareMs, this.signals)) return attempts().finally(() => slots.release());
     if (!this.aborted()) {
       this.failure = { status: 'DEADLINE_EXCEEDED', message: "timed out waiting for this client's earlier calls", notExecuted: true };

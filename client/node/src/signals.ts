@@ -24,15 +24,16 @@ export function onAbort(signals: Signals, callback: () => void): () => void {
   return () => sets.forEach((set) => set.delete(callback));
 }
 
-/** Resolves after `ms`, or earlier when a signal aborts or `event` settles. */
-export async function wait(ms: number, signals: Signals, event?: Promise<unknown>): Promise<void> {
+/** Resolves after `ms`, or earlier when a signal aborts or `event` settles. Returns true in the last case. */
+export async function wait(ms: number, signals: Signals, event?: Promise<unknown>): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined;
   let unsubscribe: (() => void) | undefined;
-  await new Promise<unknown>((resolve) => {
-    timer = setTimeout(resolve, Math.max(ms, 0));
-    unsubscribe = onAbort(signals, () => resolve(undefined));
-    event?.then(resolve, resolve);
+  const settled = await new Promise<boolean>((resolve) => {
+    timer = setTimeout(resolve, Math.max(ms, 0), false);
+    unsubscribe = onAbort(signals, () => resolve(false));
+    event?.then(() => resolve(true), () => resolve(true));
   });
   clearTimeout(timer);
   unsubscribe?.();
+  return settled;
 }

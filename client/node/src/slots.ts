@@ -1,5 +1,5 @@
-// Limits the unary calls in flight. The others wait here and not inside gRPC, where they would time out with an unknown
-// outcome, be retried, and delay the renewal of locks.
+// Limits the unary calls or the transactions in flight. The others wait here and not inside gRPC, where they would time out
+// with an unknown outcome, be retried, and delay the renewal of locks.
 import { type Signals, wait } from './signals';
 
 /** With a channel's streams and the lock renewals, this stays below the servers' 512 calls on a connection. */

@@ -1,8 +1,8 @@
 // Server streams that reopen after a failure.
 import type * as grpc from '@grpc/grpc-js';
-import type { Server } from './connection';
 import { failureOf, isTransient, Outcome } from './outcome';
 import type { Retry } from './retry';
+import type { Server } from './server';
 import type { Method } from './service';
 import { onAbort } from './signals';
 
@@ -52,7 +52,8 @@ async function* attempt<Request, Response>(
       ? { status: 'DEADLINE_EXCEEDED', message: `${server.address} did not respond in time`, notExecuted: false }
       : failureOf(error as grpc.ServiceError, server.address));
     if (started && plan.pinned && isTransient(retry.failure)) {
-      retry.failure = { status: 'ABORTED', message: `the snapshot was lost; start again: ${retry.failure.message}`, notExecuted: true };
+      const message = `the snapshot was lost; start again: ${retry.failure.message}`;
+      retry.failure = { status: 'ABORTED', code: 'SNAPSHOT_LOST', message, notExecuted: true };
     }
   } finally {
     clearTimeout(timer);

@@ -16,15 +16,23 @@ export interface TlsOptions {
 export interface ClientOptions {
   /** The default for CallOptions.timeoutMs: 10,000. */
   timeoutMs?: number;
+  /** Default: the files from SHARDKV_TLS_CA, _CERT and _KEY, or from the profile. */
   tls?: TlsOptions;
-  /** Identifies the user instead of the certificate. Needs `tls`. */
+  /** Identifies the user instead of the certificate. Needs TLS. Without `tls`, the default is SHARDKV_TOKEN. */
   token?: string;
+  /** The path of a file that contains the token. */
+  tokenFile?: string;
 }
 
 export interface CallOptions {
   /** Covers all retries of a call, or the wait for one response of a stream. At most 5 minutes. */
   timeoutMs?: number;
   signal?: AbortSignal;
+}
+
+export interface GetOptions extends CallOptions {
+  /** Lets any replica answer. It may miss the writes of this many milliseconds, and does not report the TTL. */
+  maxStalenessMs?: number;
 }
 
 export interface WriteOptions extends CallOptions {
@@ -67,28 +75,50 @@ export type Write =
   | { type: 'touch'; key: Bytes; ttlMs: number }
   | { type: 'persist'; key: Bytes };
 
-export type Operation = { type: 'get'; key: Bytes } | (Write & { requestId?: string });
+export type Operation = { type: 'get'; key: Bytes; maxStalenessMs?: number } | (Write & { requestId?: string });
 
 /** A key must satisfy every bound. `start` is inclusive, and `end` is exclusive. */
 export interface Range {
   prefix?: Bytes;
   start?: Bytes;
   end?: Bytes;
+  /** An alias of `start`. */
+  from?: Bytes;
+  /** An alias of `end`. */
+  to?: Bytes;
 }
 
-export interface ScanOptions extends Range, CallOptions {
+export interface TxScanOptions extends Range {
   /** Only keys that contain this {tag}, given without the braces. */
   tag?: Bytes;
   limit?: number;
   keysOnly?: boolean;
   reverse?: boolean;
+  /** An alias of `reverse`. */
+  backward?: boolean;
+}
+
+export interface ScanOptions extends TxScanOptions, CallOptions {
+  /** Scan.cursor of an earlier scan with the same bounds, tag and direction. */
+  cursor?: Uint8Array;
   /** Reads one snapshot. The scan fails if its server fails, because no other server has that snapshot. */
   consistent?: boolean;
 }
 
+export interface Scan extends AsyncGenerator<Entry, void> {
+  /** The position after the last entry that was yielded. It contains that key, and works in any process and language. */
+  readonly cursor: Buffer;
+}
+
+export type CountOptions = Range & CallOptions & Pick<ScanOptions, 'tag' | 'consistent'>;
+
 export interface DeleteRangeOptions extends Range, CallOptions {
   /** Confirms that a call without bounds is meant to delete every key. */
   all?: boolean;
+  /** An alias of `all`. */
+  unbounded?: boolean;
+  /** Only counts the keys. */
+  dryRun?: boolean;
   /** Receives the number of keys deleted so far. */
   onProgress?: (deleted: number) => void;
 }

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';
-import { collect, connect, next, numbered, proxy, putAll, servers } from './support.mjs';
+import { promisify } from 'node:util';
+import { collect, connect, next, numbered, proxy, putAll, servers, stubOf, until } from './support.mjs';
 
 const HOUR_MS = 3_600_000;
 
@@ -97,6 +98,7 @@ test('values of 8 MiB', async (t) => {
   const results = await db.batch(Array(3).fill({ type: 'get', key: 'large' })); // More than one reply holds.
   results.forEach((result) => assert.ifError(result.error));
   const entries = [await db.get('large'), await next(watch), await next(db.scan({ prefix: 'large' })), ...await db.snapshot(['large'])];
+  assert.equal(entries.push(...await db.snapshot(Array(3).fill('large'))), 7);
   [...entries, ...results.map((result) => result.entry)].forEach((entry) => assert.ok(entry.value.equals(value)));
 });
 
@@ -124,4 +126,65 @@ test('a watch resumes in another client', async (t) => {
   await db.put('w/1', 'v', { ttlMs: 1 });
   const second = await connect(t, servers[2]).watch({ prefix: 'w/', resumeToken: first.resumeToken });
   for (const type of ['delete', 'put', 'expired']) assert.equal((await next(second)).type, type);
+});
+
+test("a cursor follows the last entry that was consumed, and equals the server's", async (t) => {
+  const db = connect(t);
+  const stub = stubOf(t, servers[0]);
+  const bytes = (text) => Buffer.from(text, 'latin1');
+  const keys = ['p\xff{t}', `p\xff{t}${'x'.repeat(300)}`, 'p\xff\xff{t}'].map(bytes);
+  await putAll(db, keys, '');
+  const prefix = bytes('p\xff');
+  for (const range of [{ prefix }, { prefix, reverse: true, end: bytes('z') }, { start: bytes('p\0'), end: bytes('q') }, { tag: bytes('t') },
+    { prefix, start: keys[0], end: bytes('p\xff\xff\xff') }]) {
+    let { cursor } = db.scan(range);
+    for (const key of range.reverse ? [...keys].reverse() : keys) {
+      const [expected] = await stub.Scan({ ...range, cursor, limit: 1 }).toArray();
+      const page = db.scan({ ...range, cursor });
+      assert.deepEqual((await next(page)).key, key);
+      await page.return();
+      cursor = page.cursor;
+      assert.deepEqual(cursor, expected.cursor);
+    }
+    const rest = db.scan({ ...range, cursor });
+    assert.deepEqual([await collect(rest), rest.cursor], [[], cursor]);
+    await assert.rejects(collect(db.scan({ prefix: 'other', cursor })), { code: 'INVALID', message: /cursor/ });
+  }
+});
+
+test('bulk calls, aliases and dry runs', async (t) => {
+  const db = connect(t);
+  const keys = numbered('bulk/', 4100); // More than a batch holds.
+  const versions = await db.putMany([[keys[0], 'replaced'], ...keys.map((key) => [key, key])], { ttlMs: HOUR_MS });
+  const entries = await db.getMany([keys[0], ...keys, 'bulk/none']);
+  assert.deepEqual(entries.map((entry) => entry?.version), [...versions, undefined]);
+  assert.equal(String(entries[0].value), keys[0]);
+  assert.ok(await db.ttl(keys[0]) <= HOUR_MS);
+  assert.deepEqual(await collect(db.scan({ from: keys[1], to: keys[3], backward: true })), [keys[2], keys[1]]);
+  assert.equal(await db.deleteRange({ prefix: 'bulk/', dryRun: true }), 4100);
+  assert.equal(await db.deleteRange({ from: keys[1], to: keys[3] }), 2);
+  assert.equal(await db.count({ prefix: 'bulk/' }), 4098);
+});
+
+test('stale reads, and reads without the value', async (t) => {
+  const db = connect(t);
+  const key = Buffer.from('stale');
+  const version = await db.put(key, 'longer than a TTL', { ttlMs: HOUR_MS });
+  for (const read of [(options) => db.get(key, options), async (options) => (await db.getMany([key], options))[0]]) {
+    let entry;
+    await until(async () => (entry = await read({ maxStalenessMs: 100 })));
+    assert.deepEqual(entry, { key, value: Buffer.from('longer than a TTL'), version }); // Only a stale read has no TTL.
+  }
+  const stub = stubOf(t, servers[0]);
+  assert.deepEqual(Object.keys(await promisify(stub.Get).call(stub, { key, omitValue: true })), ['version', 'ttlMs']);
+  await db.persist(key);
+  assert.deepEqual([await db.ttl(key), await db.exists(key), await db.ttl('none'), await db.exists('none')], [Infinity, true, undefined, false]);
+});
+
+test('600 watches with unread changes do not block calls', async (t) => {
+  const db = connect(t);
+  const watches = await Promise.all(Array.from({ length: 600 }, () => db.watch({ key: 'popular' })));
+  const version = await db.put('popular', Buffer.alloc(4096));
+  assert.equal((await db.transact((tx) => tx.get('popular'))).version, version);
+  for (const watch of watches) assert.equal((await next(watch)).version, version);
 });

@@ -10,7 +10,8 @@ test('a certificate or a token identifies the user', async (t) => {
   await connect(t, servers, { tls: tls('root') }).put('k/row', 'v');
   for (const options of [{ tls: tls('reader') }, { tls: tls('nobody'), token: readFileSync('reader.token', 'utf8') }]) {
     const db = connect(t, servers, options);
-    for (const call of [() => db.put('k/row', 'x'), () => db.get('other'), () => db.watch({ key: 'other' }), () => db.lock('k/name')]) {
+    for (const call of [() => db.put('k/row', 'x'), () => db.get('other'), () => db.watch({ key: 'other' }), () => db.lock('k/name'),
+      () => db.transact((tx) => tx.get('other')), () => db.transact((tx) => tx.delete('k/row'))]) {
       await assert.rejects(call, { name: 'NotExecutedError', status: 'PERMISSION_DENIED' });
     }
     assert.deepEqual(await collect(db.scan({ prefix: 'k/' }), (entry) => String(entry.value)), ['v']);

@@ -1,6 +1,7 @@
 // Retries, outcomes and argument checks, against scripted servers.
 import assert from 'node:assert/strict';
 import { getEventListeners, once } from 'node:events';
+import * as http2 from 'node:http2';
 import { createRequire } from 'node:module';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
@@ -74,13 +75,21 @@ test('a write that was never sent is not executed, and a read is never unknown',
   await assert.rejects(db.put('k', 'v', { timeoutMs: 100 }), { name: 'UnknownOutcomeError' });
 });
 
-test('calls and scans leave a server that hangs', async (t) => {
+test('calls, scans and transactions leave a server that hangs', async (t) => {
   const addresses = [
     await mock(t, { Put: replies(), Scan: streams() }),
     await mock(t, { Put: replies({ version: 3 }), Scan: streams([{ entries: rows('a') }]) }),
   ];
-  const results = await Promise.all([connect(t, addresses).put('k', 'v'), collect(connect(t, addresses).scan({ limit: 1 }))]);
-  assert.deepEqual(results, [3n, ['a']]);
+  const frozen = http2.createServer().on('stream', (stream) => { // It answers only the first health check.
+    stream.on('error', () => undefined);
+    if (stream.id === 1) stream.respond({ 'grpc-status': 0 }, { endStream: true });
+  }).listen(0, '127.0.0.1');
+  await once(frozen, 'listening');
+  t.after(() => frozen.close());
+  const Interact = (call) => call.once('data', () => call.write({ state: 'COMMITTED' }, () => call.end()));
+  const transaction = connect(t, [`127.0.0.1:${frozen.address().port}`, await mock(t, { Interact })]).transact(() => 'done');
+  const results = await Promise.all([connect(t, addresses).put('k', 'v'), collect(connect(t, addresses).scan({ limit: 1 })), transaction]);
+  assert.deepEqual(results, [3n, ['a'], 'done']);
 });
 
 test('an aborted write is unknown only if it was sent', async (t) => {
@@ -139,7 +148,7 @@ test('a scan resumes with the rest of its limit, unless it is consistent', async
   assert.deepEqual(await interrupted({ limit: 3 }), ['b', 'c']);
   assert.deepEqual(Scan.calls[1].request, { limit: '1', cursor: Buffer.from('after b') });
   await until(() => Scan.calls[1].cancelled);
-  await assert.rejects(interrupted({ consistent: true }), { status: 'ABORTED', message: /snapshot/ });
+  await assert.rejects(interrupted({ consistent: true }), { status: 'ABORTED', code: 'SNAPSHOT_LOST', message: /snapshot/ });
 });
 
 test('a watch reports an outage, resumes, and stops when it is denied', async (t) => {
@@ -201,12 +210,18 @@ test('a range deletion retries its deletes under their IDs, and a partial one is
   await assert.rejects(db.deleteRange({ prefix: 'p' }), { name: 'NotExecutedError' });
 });
 
+test('a putMany is "not executed" only if it wrote nothing', async (t) => {
+  const denied = { status: 7, code: 15, outcome: 'OUTCOME_NOT_EXECUTED' };
+  const db = connect(t, await mock(t, { Batch: replies({ results: [denied, { version: 1 }] }, { results: [denied, denied] }) }));
+  for (const name of ['UnknownOutcomeError', 'NotExecutedError']) await assert.rejects(db.putMany([['a', ''], ['b', '']]), { name, code: 'DENIED' });
+});
+
 test('invalid arguments are named', async (t) => {
   const address = await mock(t, {});
   const db = connect(t, address);
   const large = { type: 'put', key: 'k', value: Buffer.alloc(8 << 20) };
   for (const [call, expected] of [
-    [() => new Client(), /TypeError: addresses/],
+    [() => new Client([]), /TypeError: addresses/],
     [() => new Client(`http://${address}`), /TypeError: .*host:port/],
     [() => new Client(address, { token: 'secret' }), /TypeError: .*tls/],
     [() => new Client(address, { tls: { ca: 'ca.pem' } }), /TypeError: tls.ca.*PEM/],
@@ -236,6 +251,13 @@ test('invalid arguments are named', async (t) => {
     [() => db.snapshot('k'), /TypeError: keys/],
     [() => collect(db.scan('prefix')), /TypeError: options/],
     [() => db.watch({ key: 'k', prefix: 'p' }), /TypeError: .*only one/],
+    [() => collect(db.scan({ start: 'a', from: 'a' })), /TypeError: from .*only one/],
+    [() => collect(db.scan({ cursor: 'text' })), /TypeError: cursor/],
+    [() => db.get('k', { maxStalenessMs: -1 }), /RangeError: maxStalenessMs/],
+    [() => db.putMany({ k: 'v' }), /TypeError: pairs/],
+    [() => db.putMany(['kv']), /TypeError: pairs\[0\]/],
+    [() => db.transact({ mutations: [] }), /TypeError: body/],
+    [() => db.deleteRange({ from: 'a', to: undefined }), /TypeError: to/],
     [() => db.deleteRange({}), /TypeError: .*all: true/],
     [() => db.deleteRange({ prefix: '' }), /RangeError: prefix/],
     [() => db.deleteRange({ start: 'a', end: undefined }), /TypeError: end/],

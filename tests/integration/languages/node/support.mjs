@@ -7,7 +7,7 @@ import { Client } from 'shardkv';
 
 export const HANG_MS = 60_000;
 export const servers = process.argv[2]?.split(',');
-const { KeyValue } = grpc.loadPackageDefinition(loadSync('shardkv_api.proto', { longs: String })).shardkv.api.v1;
+const { KeyValue } = grpc.loadPackageDefinition(loadSync('shardkv_api.proto', { longs: String, enums: String })).shardkv.api.v1;
 
 export function connect(t, addresses = servers, options = {}) {
   const db = new Client(addresses, { timeoutMs: HANG_MS, ...options });
@@ -24,10 +24,15 @@ export async function mock(t, handlers) {
   return `127.0.0.1:${port}`;
 }
 
-/** Forwards unary calls to a real server. A reply is lost if `dropsReply()` is true. */
-export function proxy(t, address, dropsReply) {
+export function stubOf(t, address) {
   const stub = new KeyValue(address, grpc.credentials.createInsecure());
   t.after(() => stub.close());
+  return stub;
+}
+
+/** Forwards unary calls to a real server. A reply is lost if `dropsReply()` is true. */
+export function proxy(t, address, dropsReply) {
+  const stub = stubOf(t, address);
   const methods = Object.keys(KeyValue.service).filter((name) => !KeyValue.service[name].responseStream);
   return mock(t, Object.fromEntries(methods.map((name) => [name, (call, reply) => {
     stub[name](call.request, (...result) => (dropsReply() ? reply(failure('UNAVAILABLE')) : reply(...result)));

@@ -1,5 +1,5 @@
 // Compiled against the installed package, as an ES module and as CommonJS. It is not run.
-import { Client, type Entry, VersionMismatchError } from 'shardkv';
+import { Client, type Entry, type Tx, VersionMismatchError } from 'shardkv';
 
 export async function use(db: Client): Promise<Entry | bigint | undefined> {
   // @ts-expect-error A value is not a number.
@@ -15,6 +15,10 @@ export async function use(db: Client): Promise<Entry | bigint | undefined> {
   for (const result of await db.batch([{ type: 'increment', key: 'key' }])) {
     if (!result.ok && result.error instanceof VersionMismatchError) return result.error.currentVersion;
   }
+  const read = db.transactional((tx: Tx, key: string) => tx.get(key));
+  // @ts-expect-error The key is a string.
+  await read(1);
+  (await new Client({ timeoutMs: 1 }).transact((tx) => read(tx, 'key')))?.value.equals(db.scan().cursor);
   const lock = await db.lock('name');
   return db.transaction({ conditions: [lock.guard], mutations: [{ type: 'increment', key: 'key', delta: lock.token }] });
 }
