@@ -722,6 +722,7 @@ static int identify(struct skv_client *client, uint64_t deadline_ns, char *why, 
 
 static void destroy(struct skv_client *client)
 {
+    client__locks_close(client);
     pthread_mutex_lock(&client->mutex);
     client->closing = true;
     pthread_cond_broadcast(&client->changed); /* whoever waits for room gives up */

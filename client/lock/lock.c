@@ -1,10 +1,9 @@
 /* The public functions of locks. See lock_internal.h. */
 #include "client/lock/lock_internal.h"
 
-#include "base/rng.h"
 #include "base/threads/condition.h"
-#include "base/threads/thread.h"
-#include "client/fork.h"
+#include "client/client_internal.h"
+#include "client/reason.h"
 #include "client/sized_options.h"
 
 #include <stdio.h>
@@ -18,7 +17,7 @@ static void explain(char *why, size_t why_size, const char *text)
     (void)snprintf(why, why != NULL ? why_size : 0, "%s", text);
 }
 
-/* A forked child lacks the lock's thread, and its copy of the mutex may be locked. */
+/* A forked child lacks the scheduler, and its copy of the mutex may be locked. */
 static bool is_inherited(const struct skv_lock *lock)
 {
     return lock->process != getpid();
@@ -29,6 +28,27 @@ static uint64_t deadline_after(uint32_t wait_ms)
     return wait_ms == SKV_WAIT_FOREVER ? UINT64_MAX : lock_clock_ms() + wait_ms;
 }
 
+void lock__announce(struct skv_lock *lock)
+{
+    pthread_cond_broadcast(&lock->changed);
+    if (lock->notifier != NULL) {
+        rpc_timer_set(lock->notifier, clock_now_ns(lock->client->clock));
+    }
+}
+
+void lock__note_problem(struct skv_lock *lock, int code)
+{
+    char reason[SKV_ERROR_TEXT_BYTES];
+    client__reason(lock->client, code, reason, sizeof(reason));
+    const char *text = code == SKV_BUSY      ? "the lock has another holder or an earlier waiter"
+                       : code == SKV_INVALID ? LOCK_OTHER_DATA
+                       : code == SKV_UNAVAILABLE ? "the cluster did not answer in time"
+                                                 : reason;
+    pthread_mutex_lock(lock->mutex);
+    (void)snprintf(lock->problem, sizeof(lock->problem), "%s", text);
+    pthread_mutex_unlock(lock->mutex);
+}
+
 uint32_t lock__remaining_ms(struct skv_lock *lock)
 {
     if (lock->state != LOCK_HELD) {
@@ -37,12 +57,13 @@ uint32_t lock__remaining_ms(struct skv_lock *lock)
     uint32_t remaining_ms = lock_clock_left_ms(lock->deadline_ms, UINT32_MAX);
     if (remaining_ms == 0) {
         lock->state = LOCK_LOST;
-        pthread_cond_broadcast(&lock->changed);
+        lock__announce(lock);
     }
     return remaining_ms;
 }
 
-bool lock__wait(struct skv_lock *lock, uint64_t until_ms)
+/* Mutex held. May return early. False if `until_ms` had already passed. */
+static bool wait_for_change(struct skv_lock *lock, uint64_t until_ms)
 {
     uint32_t wait_ms = lock_clock_left_ms(until_ms, UINT32_MAX);
     if (wait_ms == 0) {
@@ -53,7 +74,7 @@ bool lock__wait(struct skv_lock *lock, uint64_t until_ms)
         wait_ms = wait_ms < remaining_ms ? wait_ms : remaining_ms;
         wait_ms = wait_ms < LOCK_CLOCK_CHECK_MS ? wait_ms : LOCK_CLOCK_CHECK_MS;
     }
-    condition_wait_for(&lock->changed, &lock->mutex, wait_ms * NS_PER_MS);
+    condition_wait_for(&lock->changed, lock->mutex, wait_ms * NS_PER_MS);
     return true;
 }
 
@@ -88,14 +109,14 @@ static struct skv_lock *create(struct skv_client *client, const struct skv_lock_
     lock->process = getpid();
     lock->ttl_ms = options->ttl_ms != 0 ? options->ttl_ms : SKV_LOCK_TTL_MS_DEFAULT;
     lock->give_up_ms = deadline_after(options->wait_ms);
-    char owner[LOCK_OWNER_BYTES + 1];
-    (void)snprintf(owner, sizeof(owner), "%016llx%016llx",
-                   (unsigned long long)rng_seed_from_system(),
-                   (unsigned long long)rng_seed_from_system());
-    const struct lock_record claim = {.owner = bytes_of_string(owner),
+    lock->request.lock = lock;
+    lock->touch.lock = lock;
+    struct buf owner = {0};
+    lock_id_append_random(&owner);
+    const struct lock_record claim = {.owner = buf_view(&owner),
                                       .value = bytes_of(options->value, options->value_size)};
     lock_record_encode(&claim, &lock->claim);
-    pthread_mutex_init(&lock->mutex, NULL);
+    buf_deinit(&owner);
     condition_init(&lock->changed);
     return lock;
 }
@@ -103,7 +124,9 @@ static struct skv_lock *create(struct skv_client *client, const struct skv_lock_
 static void destroy(struct skv_lock *lock)
 {
     pthread_cond_destroy(&lock->changed);
-    pthread_mutex_destroy(&lock->mutex);
+    lock__queue_deinit(&lock->queue);
+    buf_deinit(&lock->request.value);
+    buf_deinit(&lock->touch.value);
     buf_deinit(&lock->record);
     buf_deinit(&lock->claim);
     buf_deinit(&lock->key);
@@ -124,8 +147,9 @@ int skv_lock_start(struct skv_client *client, const struct skv_lock_options *opt
     }
     struct skv_lock *lock = create(client, options);
     code = lock_key_encode(bytes_of(options->name, options->name_size), &lock->key, why, why_size);
-    if (code == SKV_OK && thread_start(&lock->thread, "skv-lock", lock__run, lock) != 0) {
-        explain(why, why_size, "cannot start the lock's thread; check the process's limits");
+    lock__queue_init(&lock->queue, buf_view(&lock->key));
+    if (code == SKV_OK && !lock__attach(lock)) {
+        explain(why, why_size, "cannot start the thread for locks; check the process's limits");
         code = SKV_IO;
     }
     if (code != SKV_OK) {
@@ -143,15 +167,15 @@ int skv_lock_wait(struct skv_lock *lock, uint32_t wait_ms, char *why, size_t why
         return SKV_INVALID;
     }
     uint64_t until_ms = deadline_after(wait_ms);
-    pthread_mutex_lock(&lock->mutex);
-    while (lock->state == LOCK_ACQUIRING && lock__wait(lock, until_ms)) {
+    pthread_mutex_lock(lock->mutex);
+    while (lock->state == LOCK_ACQUIRING && wait_for_change(lock, until_ms)) {
     }
     int code = lock->state == LOCK_ACQUIRING ? SKV_TIMEOUT : lock->acquire_code;
     explain(why, why_size,
             code == SKV_OK         ? ""
             : code == SKV_CANCELED ? skv_code_text(code)
                                    : lock->problem);
-    pthread_mutex_unlock(&lock->mutex);
+    pthread_mutex_unlock(lock->mutex);
     return code;
 }
 
@@ -171,6 +195,31 @@ int skv_lock_acquire(struct skv_client *client, const struct skv_lock_options *o
     return code;
 }
 
+static void call_application(void *context)
+{
+    struct skv_lock *lock = context;
+    if (client__callbacks_begin()) {
+        lock->notify(lock->notify_context);
+    }
+    client__callbacks_end();
+}
+
+int skv_lock_notify(struct skv_lock *lock, void (*changed)(void *context), void *context)
+{
+    if (is_inherited(lock) || changed == NULL) {
+        return SKV_INVALID;
+    }
+    pthread_mutex_lock(lock->mutex);
+    bool is_first = lock->notifier == NULL;
+    if (is_first) {
+        lock->notify = changed;
+        lock->notify_context = context;
+        lock->notifier = rpc_timer_create(lock->client->rpc, call_application, lock);
+    }
+    pthread_mutex_unlock(lock->mutex);
+    return is_first ? SKV_OK : SKV_INVALID;
+}
+
 /* ---- holding ---- */
 
 uint64_t skv_lock_token(struct skv_lock *lock)
@@ -178,9 +227,9 @@ uint64_t skv_lock_token(struct skv_lock *lock)
     if (is_inherited(lock)) {
         return lock->token;
     }
-    pthread_mutex_lock(&lock->mutex);
+    pthread_mutex_lock(lock->mutex);
     uint64_t token = lock->token;
-    pthread_mutex_unlock(&lock->mutex);
+    pthread_mutex_unlock(lock->mutex);
     return token;
 }
 
@@ -194,9 +243,9 @@ uint32_t skv_lock_remaining_ms(struct skv_lock *lock)
     if (is_inherited(lock)) {
         return 0;
     }
-    pthread_mutex_lock(&lock->mutex);
+    pthread_mutex_lock(lock->mutex);
     uint32_t remaining_ms = lock__remaining_ms(lock);
-    pthread_mutex_unlock(&lock->mutex);
+    pthread_mutex_unlock(lock->mutex);
     return remaining_ms;
 }
 
@@ -223,12 +272,12 @@ int skv_lock_wait_lost(struct skv_lock *lock, uint32_t wait_ms, char *why, size_
         return SKV_OK;
     }
     uint64_t until_ms = deadline_after(wait_ms);
-    pthread_mutex_lock(&lock->mutex);
-    while (lock__remaining_ms(lock) > 0 && lock__wait(lock, until_ms)) {
+    pthread_mutex_lock(lock->mutex);
+    while (lock__remaining_ms(lock) > 0 && wait_for_change(lock, until_ms)) {
     }
     int code = lock->state == LOCK_HELD ? SKV_TIMEOUT : SKV_OK;
     explain(why, why_size, why_not_held(lock));
-    pthread_mutex_unlock(&lock->mutex);
+    pthread_mutex_unlock(lock->mutex);
     return code;
 }
 
@@ -240,29 +289,34 @@ int skv_lock_release(struct skv_lock *lock, uint32_t wait_ms)
         return SKV_INVALID;
     }
     uint64_t until_ms = deadline_after(wait_ms);
-    pthread_mutex_lock(&lock->mutex);
+    pthread_mutex_lock(lock->mutex);
     if (lock->state == LOCK_ACQUIRING) {
         lock->state = LOCK_FAILED;
         lock->acquire_code = SKV_CANCELED;
     } else if (lock__remaining_ms(lock) > 0) {
         lock->state = LOCK_RELEASED;
     }
-    lock->stopping = true;
-    pthread_cond_broadcast(&lock->changed);
-    while (!lock->finished && lock__wait(lock, until_ms)) {
+    if (!atomic_exchange(&lock->stopping, true)) {
+        lock__schedule(lock, lock_clock_ms());
+        lock__announce(lock);
+    }
+    while (!lock->finished && wait_for_change(lock, until_ms)) {
     }
     int code = !lock->finished            ? SKV_TIMEOUT
                : lock->state == LOCK_LOST ? SKV_VERSION_MISMATCH
                                           : lock->release_code;
-    pthread_mutex_unlock(&lock->mutex);
+    pthread_mutex_unlock(lock->mutex);
     return code;
 }
 
 void skv_lock_close(struct skv_lock *lock)
 {
     if (lock != NULL && !is_inherited(lock)) {
-        (void)skv_lock_release(lock, 0);
-        pthread_join(lock->thread, NULL);
+        (void)skv_lock_release(lock, SKV_WAIT_FOREVER);
+        if (lock->notifier != NULL) {
+            rpc_timer_destroy(lock->notifier);
+        }
+        lock__detach(lock);
         destroy(lock);
     }
 }

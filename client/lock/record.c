@@ -1,5 +1,6 @@
 #include "client/lock/record.h"
 
+#include "base/rng.h"
 #include "client/shardkv.h"
 #include "proto/keys/lock_key.h"
 
@@ -38,13 +39,9 @@ static bool is_digit(uint8_t byte)
 bool lock_record_decode(struct bytes stored, struct lock_record *out)
 {
     const size_t token_at = LOCK_OWNER_BYTES + 1;
-    if (stored.size < token_at || stored.data[LOCK_OWNER_BYTES] != ' ') {
+    if (stored.size < token_at || stored.data[LOCK_OWNER_BYTES] != ' ' ||
+        !lock_ids_are_valid(bytes_of(stored.data, LOCK_OWNER_BYTES))) {
         return false;
-    }
-    for (size_t i = 0; i < LOCK_OWNER_BYTES; i++) {
-        if (!is_digit(stored.data[i]) && (stored.data[i] < 'a' || stored.data[i] > 'f')) {
-            return false;
-        }
     }
     uint64_t token = 0;
     size_t at = token_at;
@@ -62,4 +59,41 @@ bool lock_record_decode(struct bytes stored, struct lock_record *out)
                                 .token = token,
                                 .value = bytes_of(stored.data + at + 1, stored.size - at - 1)};
     return true;
+}
+
+void lock_queue_key_encode(struct bytes lock_key, struct buf *out)
+{
+    if (2 * lock_key.size + 2 + LOCK_OWNER_BYTES <= SKV_KEY_BYTES_MAX) {
+        buf_append_bytes(out, lock_key);
+        buf_append(out, "{", 1);
+        buf_append_bytes(out, lock_key);
+        buf_append(out, "}", 1);
+    }
+}
+
+void lock_id_append_random(struct buf *out)
+{
+    buf_printf(out, "%016llx%016llx", (unsigned long long)rng_seed_from_system(),
+               (unsigned long long)rng_seed_from_system());
+}
+
+bool lock_ids_are_valid(struct bytes ids)
+{
+    /* A queue is long and its digits are random, so a branch for each would be slow. */
+    size_t digit_count = 0;
+    for (size_t i = 0; i < ids.size; i++) {
+        digit_count += is_digit(ids.data[i]);
+        digit_count += (uint8_t)(ids.data[i] - 'a') <= 'f' - 'a';
+    }
+    return digit_count == ids.size && ids.size % LOCK_OWNER_BYTES == 0;
+}
+
+size_t lock_ids_find(struct bytes ids, struct bytes run)
+{
+    for (size_t at = 0; at + run.size <= ids.size; at += LOCK_OWNER_BYTES) {
+        if (bytes_equal(bytes_of(ids.data + at, run.size), run)) {
+            return at;
+        }
+    }
+    return ids.size;
 }

@@ -234,7 +234,7 @@ skv_test(cluster.Export full COMMAND ${here}/shardctl/export_test.sh ${bin} $<TA
 
 # ---- Locks and range deletion
 skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION RenewalAndLoss UnknownOutcomes FULL SurvivesMigrationAndFailover)
-target_link_options(lock_suite PRIVATE -Wl,--wrap=skv_txn)
+target_link_options(lock_suite PRIVATE -Wl,--wrap=client__start)
 skv_suite(deletion SOURCES locks/deletion_suite.c locks/two_groups.c TIMEOUT 600
     INTEGRATION EachKeyCountsOnce LateAttemptSparesNewerValue FULL ResumesAfterAnOutage MillionKeys)
 target_link_options(deletion_suite PRIVATE -Wl,--wrap=client__start_together)

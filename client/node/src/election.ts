@@ -1,20 +1,19 @@
-// Acquires locks and observes their holders. docs/guide/locks.md specifies the protocol.
-import { randomBytes } from 'node:crypto';
+// Acquires locks and observes their holders. docs/reference/lock-protocol.md specifies the protocol.
 import * as check from './check';
 import type { Connection } from './connection';
 import { ConditionFailedError, NotExecutedError, ShardkvError } from './errors';
 import { get, transact } from './keys';
 import { type Lease, remainingMs, stopwatch } from './lock';
+import { CLEANUP, LockQueue, randomId } from './lock-queue';
 import { abortedBy, isTransient, Outcome } from './outcome';
 import { CALL_OPTIONS } from './retry';
 import { firstAborted, onAbort } from './signals';
-import type { Bytes, CallOptions, Entry, Leader, LockOptions } from './types';
+import type { Bytes, CallOptions, Entry, Leader, LockOptions, Mutation } from './types';
 import { Watch } from './watch';
 
 const SUFFIX = Buffer.from('.lock');
 const VALUE_BYTES_MAX = 64 << 10;
 const TTL_MS_MIN = 500;
-const WITHDRAW_TIMEOUT_MS = 1000;
 
 export function lockKey(name: Bytes): Buffer {
   return Buffer.concat([check.bytes('name', name, 1, check.KEY_BYTES_MAX - SUFFIX.length), SUFFIX]);
@@ -35,14 +34,16 @@ export function leaderOf(entry: Entry | undefined): Leader | undefined {
 }
 
 export class Acquisition {
-  private readonly owner = randomBytes(16).toString('hex');
+  private readonly owner = randomId();
   private readonly stop = new AbortController();
   private readonly call = { signal: this.stop.signal };
   private readonly key: Buffer;
   private readonly value: Buffer;
   private readonly ttlMs: number;
   private readonly signal?: AbortSignal;
+  private readonly queue: LockQueue;
   private mayOwnKey = false;
+  private isWaiting = false;
 
   constructor(private readonly connection: Connection, name: Bytes, options: LockOptions) {
     check.object('options', options, ['ttlMs', 'value', 'signal']);
@@ -50,27 +51,29 @@ export class Acquisition {
     this.value = check.optional(check.bytes, 'value', options.value, 0, VALUE_BYTES_MAX) ?? Buffer.alloc(0);
     this.ttlMs = check.optional(check.integer, 'ttlMs', options.ttlMs, TTL_MS_MIN, check.TTL_MS_MAX) ?? 10_000;
     this.signal = check.optional(check.signal, 'signal', options.signal);
+    this.queue = new LockQueue(connection, this.key, this.ttlMs, this.stop.signal);
   }
 
-  /** Returns undefined if another client has the lock. */
+  /** Returns undefined if another client has the lock or waits for it. */
   tryOnce(): Promise<Lease | undefined> {
-    return this.run(() => this.attempt());
+    return this.run(async () => ((await this.queue.predecessor(false)) ? undefined : this.attempt()));
   }
 
   /** Fails if the cluster is unreachable at first. Once it is waiting, it outlasts outages. */
   wait(): Promise<Lease> {
-    return this.run(async () => (await this.attempt()) ?? this.waitForTurn());
+    return this.run(() => this.waitForTurn());
   }
 
   private async run<T>(acquire: () => Promise<T>): Promise<T> {
     const signals = [this.signal, this.connection.closing.signal];
     const unsubscribe = onAbort(signals, () => this.stop.abort(firstAborted(signals)?.reason));
     try {
-      const result = await acquire();
+      const result = await acquire().finally(() => this.queue.stopStaying());
       this.stop.signal.throwIfAborted();
       return result;
     } catch (error) {
       if (this.mayOwnKey) await this.withdraw().catch(() => undefined); // The TTL removes what this cannot.
+      await this.queue.leave({ confirmed: false });
       // The caller does not hold the lock, even if the outcome of a claim is unknown.
       if (this.stop.signal.aborted) throw new Outcome('read').error(abortedBy(this.stop.signal));
       if (!(error instanceof ShardkvError) || error instanceof NotExecutedError) throw error;
@@ -81,22 +84,32 @@ export class Acquisition {
   }
 
   private async waitForTurn(): Promise<Lease> {
-    const watch = await Watch.open(this.connection, { key: this.key, ...this.call });
+    for (;;) {
+      try {
+        const predecessor = this.mayOwnKey ? undefined : await this.queue.predecessor(true);
+        const lease = predecessor ? undefined : await this.attempt();
+        if (lease) return lease;
+        this.isWaiting = true;
+        await (this.queue.shouldJoin ? this.queue.join() : this.waitForRemoval(predecessor ?? this.key));
+      } catch (error) {
+        if (!this.isWaiting || this.stop.signal.aborted || !(error instanceof ShardkvError) || !isTransient(error)) throw error;
+      }
+    }
+  }
+
+  /** Also returns if changes were lost, this waiter has expired, or a delayed claim of its own has been executed. */
+  private async waitForRemoval(key: Buffer): Promise<void> {
+    const blocks = (entry?: Entry) => entry !== undefined && (key !== this.key || parseRecord(entry).owner !== this.owner);
+    const watch = await Watch.open(this.connection, { key, ...this.call });
+    const unsubscribe = onAbort([this.queue.expired], () => watch.close());
     try {
-      for (;;) {
-        try {
-          const lease = await this.attempt();
-          if (lease) return lease;
-        } catch (error) {
-          if (this.stop.signal.aborted || !(error instanceof ShardkvError) || !isTransient(error)) throw error;
-          continue;
-        }
-        let event;
-        do {
-          event = (await watch.next()).value;
-        } while (event?.type === 'outage' || (event?.type === 'put' && parseRecord(event).owner !== this.owner));
+      if (!blocks(await get(this.connection, key, this.call))) return;
+      for await (const event of watch) {
+        if (event.type !== 'outage' && !(event.type === 'put' && blocks(event))) return;
       }
     } finally {
+      this.queue.refused = false;
+      unsubscribe();
       watch.close();
     }
   }
@@ -104,6 +117,7 @@ export class Acquisition {
   /** Claims and confirms the key, or continues an earlier attempt whose outcome was unknown. */
   private async attempt(): Promise<Lease | undefined> {
     const { key, ttlMs } = this;
+    const leaveQueue = () => this.queue.leave({ confirmed: true });
     const elapsedMs = stopwatch();
     do {
       const entry = await get(this.connection, key, this.call);
@@ -113,8 +127,8 @@ export class Acquisition {
       try {
         const version = entry?.version ?? (await this.replace(0n, this.record(0n)));
         const token = found?.token || version;
-        const lease = { key, ttlMs, token, record: this.record(token), ageMs: stopwatch() };
-        await this.replace(version, lease.record);
+        const lease = { key, ttlMs, token, record: this.record(token), ageMs: stopwatch(), leaveQueue };
+        await this.replace(version, lease.record, this.queue.departure);
         if (remainingMs(lease) > ttlMs / 4) return lease; // Otherwise no renewal would arrive in time.
       } catch (error) {
         if (!(error instanceof ConditionFailedError)) throw error;
@@ -127,17 +141,16 @@ export class Acquisition {
     return Buffer.concat([Buffer.from(`${this.owner} ${token} `), this.value]);
   }
 
-  private replace(version: bigint, value: Buffer): Promise<bigint> {
+  private replace(version: bigint, value: Buffer, others: Mutation[] = []): Promise<bigint> {
     const { key, ttlMs } = this;
-    return transact(this.connection, { conditions: [{ key, version }], mutations: [{ type: 'put', key, value, ttlMs }] }, this.call);
+    return transact(this.connection, { conditions: [{ key, version }], mutations: [{ type: 'put', key, value, ttlMs }, ...others] }, this.call);
   }
 
   private async withdraw(): Promise<void> {
     const { key } = this;
-    const options = { timeoutMs: WITHDRAW_TIMEOUT_MS };
-    const entry = await get(this.connection, key, options);
+    const entry = await get(this.connection, key, CLEANUP);
     if (entry && parseRecord(entry).owner === this.owner) {
-      await transact(this.connection, { conditions: [{ key, value: entry.value }], mutations: [{ type: 'delete', key }] }, options);
+      await transact(this.connection, { conditions: [{ key, value: entry.value }], mutations: [{ type: 'delete', key }] }, CLEANUP);
     }
   }
 }

@@ -1,4 +1,4 @@
-// A held lock: renewal, loss and release. docs/guide/locks.md specifies the protocol.
+// A held lock: renewal, loss and release. docs/reference/lock-protocol.md specifies the protocol.
 import type { Connection } from './connection';
 import { ConditionFailedError, LockLostError, ShardkvError } from './errors';
 import { transact } from './keys';
@@ -7,10 +7,10 @@ import type { Condition } from './types';
 
 /** The holder gives up after this fraction of the TTL, which leaves a margin for clock drift. */
 const LEASE_FRACTION = 0.9;
-const RENEWAL_FRACTION = 0.25;
-const RENEWAL_RETRY_MS = 50;
+export const RENEWAL_FRACTION = 0.25;
+export const RENEWAL_RETRY_MS = 50;
 /** Timers stop while the system is suspended, so long waits check the clock at this interval. */
-const CLOCK_CHECK_MS = 1000;
+export const CLOCK_CHECK_MS = 1000;
 
 /** @internal Measures with two clocks: the monotonic one misses a system suspend, and the wall clock can be set back. */
 export function stopwatch(): () => number {
@@ -26,6 +26,8 @@ export interface Lease {
   ttlMs: number;
   /** The time since the last successful write of the record was sent. */
   ageMs: () => number;
+  /** Follows the release, and never fails. */
+  leaveQueue: () => Promise<void>;
 }
 
 /** @internal */
@@ -87,6 +89,7 @@ export class Lock {
       try {
         await transact(this.connection, { conditions: [this.guard], mutations: [{ type: 'delete', key: this.lease.key }] },
           { timeoutMs: Math.min(this.lease.ttlMs, this.connection.timeoutMs) });
+        await this.lease.leaveQueue();
       } catch (error) {
         if (wasHeld) throw error instanceof ConditionFailedError ? this.lose('its key expired or was changed', error) : error;
       }

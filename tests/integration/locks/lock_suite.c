@@ -104,7 +104,8 @@ static void test_renewal_and_loss(void)
     }
     struct skv_stats stats;
     skv_stats(other, &stats);
-    CHECK_CMP(stats.commands, <=, 2); /* one read before the watch, and one after */
+    /* The join, and reads of the queue and the key: at first, after the join and after the watch. */
+    CHECK_CMP(stats.commands, <=, 1 + 3 * 2);
 
     two_groups_pause();
     CHECK_CMP(skv_lock_remaining_ms(holder), <=, SHORT_TTL_MS * 9 / 10);
@@ -126,24 +127,34 @@ enum { CLAIM = 1, CONFIRMATION = 2, DELAY_MS = 200 };
 static _Atomic enum fault fault;
 static atomic_int fault_countdown;
 
-typedef int txn_fn(struct skv_client *, const struct skv_step *, size_t, size_t, uint32_t,
-                   struct skv_result *);
-txn_fn real_txn __asm__("__real_skv_txn");
-txn_fn faulty_txn __asm__("__wrap_skv_txn");
+typedef int start_fn(struct skv_client *, const struct skv_command *, uint32_t, skv_done_fn,
+                     void *);
+start_fn real_start __asm__("__real_client__start");
+start_fn faulty_start __asm__("__wrap_client__start");
+static _Atomic skv_done_fn intercepted;
 
-int faulty_txn(struct skv_client *owner, const struct skv_step *steps, size_t count,
-               size_t step_size, uint32_t timeout_ms, struct skv_result *result)
+static void reply_with_fault(void *context, const struct skv_result *result)
 {
-    bool hit = --fault_countdown == 0;
-    if (!hit || fault != LOSE_REQUEST) {
-        (void)real_txn(owner, steps, count, step_size, timeout_ms, result);
-    }
-    if (hit && fault == DELAY_REPLY) {
+    static const struct skv_result unknown = {.outcome = SKV_UNKNOWN, .code = SKV_TIMEOUT};
+    if (fault == DELAY_REPLY) {
         (void)usleep(DELAY_MS * 1000);
-    } else if (hit) {
-        *result = (struct skv_result){.outcome = SKV_UNKNOWN, .code = SKV_TIMEOUT};
     }
-    return result->code;
+    skv_done_fn done = intercepted;
+    done(context, fault == DELAY_REPLY ? result : &unknown);
+}
+
+int faulty_start(struct skv_client *owner, const struct skv_command *command, uint32_t manner,
+                 skv_done_fn done, void *context)
+{
+    if (command->op != SKV_TXN || --fault_countdown != 0) {
+        return real_start(owner, command, manner, done, context);
+    }
+    intercepted = done;
+    if (fault == LOSE_REQUEST) {
+        reply_with_fault(context, NULL);
+        return 0;
+    }
+    return real_start(owner, command, manner, reply_with_fault, context);
 }
 
 static void inject(enum fault kind, int transaction)
@@ -156,6 +167,16 @@ static bool fault_was_hit(void *context)
 {
     (void)context;
     return fault_countdown <= 0;
+}
+
+static bool has_queue(void *context)
+{
+    (void)context;
+    const char *key = "name.lock{name.lock}";
+    struct skv_result queue;
+    int code = skv_get(client, key, strlen(key), HANG_MS, &queue);
+    skv_result_free(&queue);
+    return code == SKV_OK;
 }
 
 static void test_unknown_outcomes(void)
@@ -181,6 +202,18 @@ static void test_unknown_outcomes(void)
         CHECK(wait_until(fault_was_hit, NULL, HANG_S));
         CHECK_EQ(skv_resign(canceled), SKV_OK);
         CHECK_EQ(skv_get(client, "name.lock", 9, HANG_MS, &leader), SKV_NOT_FOUND);
+    }
+
+    /* A waiter whose join has an unknown outcome is served, and leaves no queue. */
+    for (enum fault kind = LOSE_REQUEST; kind <= LOSE_REPLY; kind++) {
+        struct skv_lock *holder = acquire("", LONG_TTL_MS);
+        inject(kind, 1);
+        struct skv_lock *waiter = start(client, "", LONG_TTL_MS, SKV_WAIT_FOREVER);
+        CHECK(wait_until(has_queue, NULL, HANG_S));
+        CHECK_EQ(skv_resign(holder), SKV_OK);
+        CHECK_EQ(skv_lock_wait(waiter, HANG_MS, NULL, 0), SKV_OK);
+        CHECK_EQ(skv_resign(waiter), SKV_OK);
+        CHECK(!has_queue(NULL));
     }
 
     /* The deadline counts from before the send. */

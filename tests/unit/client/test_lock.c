@@ -70,9 +70,10 @@ static void run_txn(struct bytes packed, struct op_result *result)
 static void execute(const struct op *op, struct op_result *result)
 {
     if (op->kind == OP_GET) {
-        *result = leader.version == 0 ? (struct op_result){.error = ERR_NOT_FOUND}
-                                      : (struct op_result){.version = leader.version,
-                                                           .value = buf_view(&leader.value)};
+        bool exists = leader.version != 0 && bytes_equal(op->key, bytes_of_string("job.lock"));
+        *result = !exists ? (struct op_result){.error = ERR_NOT_FOUND}
+                          : (struct op_result){.version = leader.version,
+                                               .value = buf_view(&leader.value)};
         return;
     }
     bool fails = ++leader.writes == leader.script->write;
