@@ -102,6 +102,7 @@ struct tx_read {
     struct tx_scan scan; /* `range` is NULL for a get */
     bool keys_only;
     bool reserves;
+    uint64_t generation; /* of the reservation before the fetch */
     uint32_t try_count;
     uint64_t instant_id; /* what skv_tx.instant_id will be */
 };
@@ -109,6 +110,7 @@ struct tx_read {
 struct tx_scanner {
     struct skv_scan *scan; /* or NULL */
     size_t page_bytes;
+    uint64_t generation; /* of the reservation when it was opened */
     uint64_t checksum;
 };
 

@@ -2,6 +2,7 @@
 #include "client/interactive/internal.h"
 
 #include "proto/counter.h"
+#include "proto/keys/lock_key.h"
 
 enum { KEY_OVERHEAD_BYTES = sizeof(struct tx_key) + 96, STEP_OVERHEAD_BYTES = 80 };
 static_assert(SKV_TX_BYTES_MAX / STEP_OVERHEAD_BYTES + SHARD_COUNT_MAX < TXN_LARGE_STEPS_MAX,
@@ -98,7 +99,6 @@ static int add_step(struct skv_tx *tx, struct txn_step step)
     if (code != SKV_OK) {
         return code;
     }
-    /* A condition is not reserved: on a distributed lock's key, that would delay its renewal. */
     if (txn_step_writes(&step)) {
         note_ttl(key, &step);
         if (step.kind != TXN_APPEND && !txn_step_increments(&step)) {
@@ -107,6 +107,8 @@ static int add_step(struct skv_tx *tx, struct txn_step step)
         }
         ARRAY_PUSH(&key->writes, tx->steps.count);
         tx__want_key(tx, key, SPAN_EXCLUSIVE);
+    } else if (!is_lock_key(key->name)) { /* a reserved guard would delay the lock's renewal */
+        tx__want_key(tx, key, SPAN_READ);
     }
     step.key = key->name;
     step.value.data = step.value.size > 0 ? mem_dup(step.value.data, step.value.size) : NULL;

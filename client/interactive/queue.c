@@ -1,5 +1,5 @@
 /* One client's transactions take turns on a contended key, so that only one of them competes for it
- * in the cluster. A conflict creates the key's queue, which lasts until it is empty.
+ * in the cluster. A conflict creates the key's queue, which lasts until it is empty, or until several transactions in a row have not written the key.
  *
  * A transaction is in at most one queue, and never waits there with a reservation. */
 #include "client/interactive/internal.h"
@@ -8,10 +8,12 @@
 
 /* The first transaction then loses its place. It may be waiting for one of the others. */
 #define TURN_NS (500 * NS_PER_MS)
+enum { READERS_MAX = 4 };
 
 struct tx_queue {
     uint64_t hash;
     uint64_t turn_ends_ns;
+    uint32_t reader_count; /* at READERS_MAX, nobody joins or waits any more */
     TAILQ_HEAD(, skv_tx) members;
 };
 
@@ -20,16 +22,32 @@ uint64_t tx__hash(struct bytes key)
     return request_fingerprint(0, key);
 }
 
-static bool has_hash(const void *item, const void *hash)
+static bool is_queue_of(const void *item, const void *hash)
 {
-    return ((const struct tx_queue *)item)->hash == *(const uint64_t *)hash;
+    const struct tx_queue *queue = item;
+    return queue->hash == *(const uint64_t *)hash && queue->reader_count < READERS_MAX;
+}
+
+static bool is_key_of(const void *item, const void *hash)
+{
+    return tx__hash(((const struct tx_key *)item)->name) == *(const uint64_t *)hash;
+}
+
+/* In the queue of a range, any write counts, because the commit locks the range exclusively. */
+static void count_turn(const struct skv_tx *tx, struct tx_queue *queue)
+{
+    const struct tx_key *key = hash_table_find(&tx->keys, queue->hash, is_key_of, &queue->hash);
+    bool writes = key != NULL ? key->wanted == SPAN_EXCLUSIVE : tx->steps.count > 0;
+    if (queue->reader_count < READERS_MAX && tx == TAILQ_FIRST(&queue->members)) {
+        queue->reader_count = writes ? 0 : queue->reader_count + 1;
+    }
 }
 
 void tx__join_queue(struct skv_tx *tx, uint64_t hash, bool creates)
 {
     struct skv_client *client = tx->client;
     pthread_mutex_lock(&client->mutex);
-    struct tx_queue *queue = hash_table_find(&client->tx_queues, hash, has_hash, &hash);
+    struct tx_queue *queue = hash_table_find(&client->tx_queues, hash, is_queue_of, &hash);
     if (tx->queue == NULL && queue == NULL && creates) {
         queue = mem_alloc(sizeof(*queue));
         *queue = (struct tx_queue){.hash = hash, .turn_ends_ns = tx__now_ns(tx) + TURN_NS};
@@ -77,9 +95,13 @@ int tx__await_turn(struct skv_tx *tx)
     struct skv_tx *next = NULL;
     uint64_t now_ns = tx__now_ns(tx);
     pthread_mutex_lock(&tx->client->mutex);
+    if (tx->queue != NULL && tx->queue->reader_count == READERS_MAX) {
+        next = remove_member(tx);
+    }
     bool waits = tx->queue != NULL && tx != TAILQ_FIRST(&tx->queue->members);
     uint64_t turn_ends_ns = waits ? tx->queue->turn_ends_ns : UINT64_MAX;
     if (waits && now_ns >= turn_ends_ns) {
+        tx->queue->reader_count++; /* slow functions must not keep a queue alive */
         next = remove_member(TAILQ_FIRST(&tx->queue->members));
     }
     pthread_mutex_unlock(&tx->client->mutex);
@@ -93,7 +115,11 @@ int tx__await_turn(struct skv_tx *tx)
 void tx__leave_queue(struct skv_tx *tx)
 {
     pthread_mutex_lock(&tx->client->mutex);
-    struct skv_tx *next = tx->queue != NULL ? remove_member(tx) : NULL;
+    struct skv_tx *next = NULL;
+    if (tx->queue != NULL) {
+        count_turn(tx, tx->queue);
+        next = remove_member(tx);
+    }
     pthread_mutex_unlock(&tx->client->mutex);
     begin_turn(next);
 }

@@ -124,6 +124,7 @@ static int reserve(struct skv_tx *tx)
         return code;
     }
     tx->read.instant_id = next_batch_id(tx);
+    tx->read.generation = tx->reservation.generation;
     for (size_t i = 0; i < tx->read.keys.count; i++) {
         add_read(tx, tx->read.keys.items[i], SKV_GET);
     }
@@ -246,6 +247,9 @@ static int run_phase(struct skv_tx *tx)
         return check_keys(tx);
     case READ_RANGES:
         code = tx__check_scans(tx);
+        if (code == SKV_OK && tx->read.generation != tx->reservation.generation) {
+            return begin_try(tx);
+        }
         return code == SKV_OK ? enter(tx, READ_CONFIRM) : code;
     case READ_CONFIRM:
         code = tx__confirm(tx);

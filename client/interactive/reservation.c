@@ -285,7 +285,11 @@ static int take_cancels(struct skv_tx *tx)
     for (size_t i = 0; i < tx->round.calls.count; i++) {
         const struct tx_call *call = &tx->round.calls.items[i];
         (call->result.outcome == SKV_DONE ? forget : cancel)(tx, call->subject);
-        code = call->result.outcome == SKV_DONE && call->result.version == 1 ? code : SKV_RETRY;
+        if (call->result.outcome != SKV_DONE) {
+            code = call->result.code;
+        } else if (call->result.version != 1 && code == SKV_OK) {
+            code = SKV_RETRY;
+        }
     }
     tx->reservation.lease_ms += code != SKV_OK ? lease_ms(tx) : 0;
     tx__clear_round(tx);

@@ -12,6 +12,7 @@
 enum {
     PAGE_BYTES_MIN = 128 * 1024,
     PAGES_IN_FLIGHT = 4,
+    RENEWAL_CHECK_MS = 200,
     READ_AHEAD_BYTES = PAGES_IN_FLIGHT * PAGE_BYTES_MIN,
     RANGE_SHARD_BYTES = 256,   /* for its reservation in a shard, without the bounds */
     ROWS_PER_STEP = 16 * 1024, /* an event loop then gets a turn */
@@ -86,6 +87,7 @@ static int open_scanner(struct skv_tx *tx, const struct tx_scan *scan, bool keys
         return code;
     }
     tx->scanner.checksum = 0;
+    tx->scanner.generation = tx->reservation.generation;
     client__scan_notify(tx->scanner.scan, tx__wake, tx);
     return limit_pages(tx, PAGE_BYTES_MIN);
 }
@@ -99,15 +101,16 @@ static int await_page(struct skv_tx *tx, int code)
     bool may_pass =
         code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || code == SKV_BUSY || code == SKV_SLOW_DOWN;
     return may_pass && tx__left_ms(tx) > 0
-               ? tx__wait_until(tx, client__scan_wake_ns(tx->scanner.scan))
+               ? tx__wait_until(tx, min_of(client__scan_wake_ns(tx->scanner.scan),
+                                           tx__now_ns(tx) + RENEWAL_CHECK_MS * NS_PER_MS))
                : code;
 }
 
-/* A step. It leaves the checksum in the scanner. */
+/* A step. It renews the reservation meanwhile, and leaves the checksum in the scanner. */
 static int read_rows(struct skv_tx *tx, const struct tx_scan *scan, bool keeps_rows)
 {
     int code = tx->scanner.scan == NULL ? open_scanner(tx, scan, !keeps_rows || tx->read.keys_only)
-                                        : SKV_OK;
+                                        : tx__reserve(tx);
     for (size_t i = 0; code == SKV_OK && i < ROWS_PER_STEP; i++) {
         const struct skv_row *row = skv_scan_next(tx->scanner.scan, 0);
         if (row->code == SKV_OK) {
@@ -135,17 +138,26 @@ int tx__fetch_rows(struct skv_tx *tx)
     }
     int code = read_rows(tx, &tx->read.scan, true);
     tx->read.scan.checksum = tx->scanner.checksum;
-    tx->read.scan.generation = tx->reservation.generation;
+    tx->read.scan.generation = tx->scanner.generation;
     return code;
+}
+
+/* NULL: all were true under the current reservation. An open scanner keeps its scan. */
+static struct tx_scan *next_unchecked(const struct skv_tx *tx)
+{
+    uint64_t generation =
+        tx->scanner.scan != NULL ? tx->scanner.generation : tx->reservation.generation;
+    for (size_t i = 0; i < tx->scans.count && !MUTANT(tx_ignores_phantoms); i++) {
+        if (tx->scans.items[i].generation != generation) {
+            return &tx->scans.items[i];
+        }
+    }
+    return NULL;
 }
 
 int tx__check_scans(struct skv_tx *tx)
 {
-    for (size_t i = 0; i < tx->scans.count && !MUTANT(tx_ignores_phantoms); i++) {
-        struct tx_scan *scan = &tx->scans.items[i];
-        if (scan->generation == tx->reservation.generation) {
-            continue;
-        }
+    for (struct tx_scan *scan = next_unchecked(tx); scan != NULL; scan = next_unchecked(tx)) {
         int code = read_rows(tx, scan, false);
         if (code != SKV_OK) {
             return code;
@@ -153,7 +165,7 @@ int tx__check_scans(struct skv_tx *tx)
         if (tx->scanner.checksum != scan->checksum) {
             return tx__conflict(tx, buf_view(&scan->range->bounds.from));
         }
-        scan->generation = tx->reservation.generation;
+        scan->generation = tx->scanner.generation;
     }
     return SKV_OK;
 }

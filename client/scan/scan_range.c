@@ -96,6 +96,8 @@ static struct bytes find_tag(const struct skv_scan_options *options)
     while (size < from.size && size < to.size && from.data[size] == to.data[size]) {
         size++;
     }
+    /* As from "{t}" to "{t~": the end excludes every key with the next byte. */
+    size += size < from.size && to.size == size + 1 && to.data[size] == from.data[size] + 1;
     struct bytes tag = bytes_of(options->tag, options->tag_size);
     tag = tag.size > 0 ? tag : tag_of(bytes_of(options->prefix, options->prefix_size));
     return tag.size > 0 ? tag : tag_of(bytes_of(from.data, size));

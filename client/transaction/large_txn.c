@@ -567,7 +567,9 @@ static bool any_can_fail(const struct txn_step *steps, uint64_t count)
  * their keys. So this prepares and cancels the steps before the failed one, until they all pass. */
 static void find_first_failure(struct large_txn *txn)
 {
-    bool failed = txn->plan.shards.count == 1;
+    /* Without its last step, the transaction would wait for its own reservation. */
+    bool failed =
+        txn->plan.shards.count == 1 && txn_reservation_of(txn->steps, txn->step_count) == 0;
     while (failed && any_can_fail(txn->steps, txn->result.version) && cancel_from(txn, 0)) {
         const struct skv_result known = txn->result;
         txn_plan_deinit(&txn->plan);

@@ -4,6 +4,9 @@
 #include "proto/limits.h"
 
 #include <stdlib.h>
+#include <string.h>
+
+enum { MERGED_COUNT = 32 };
 
 static bool reaches(const struct lock_span *span, struct bytes key)
 {
@@ -85,24 +88,19 @@ static void absorb(struct lock_span *span, const struct lock_span *next)
 size_t spans_coarsen(struct lock_span *spans, size_t count)
 {
     qsort(spans, count, sizeof(*spans), compare_starts);
-    uint32_t gap_counts[KEY_BYTES_MAX + 1] = {0}; /* by the size of the common prefix */
-    for (size_t i = 1; i < count; i++) {
-        gap_counts[common_prefix_size(spans[i - 1].start, spans[i].start)]++;
-    }
-    size_t merged_size = 0; /* neighbors merge if they have this much in common */
-    for (size_t kept = 1; merged_size <= KEY_BYTES_MAX; merged_size++) {
-        kept += gap_counts[merged_size];
-        if (kept > RESERVATION_SPANS_MAX / 2) {
-            break;
+    size_t first = 0;
+    size_t longest = 0;
+    for (size_t i = 0; i + MERGED_COUNT <= count; i++) {
+        size_t size = common_prefix_size(spans[i].start, spans[i + MERGED_COUNT - 1].start);
+        if (size > longest) {
+            longest = size;
+            first = i;
         }
     }
-    size_t last = 0;
-    for (size_t i = 1; i < count; i++) {
-        if (common_prefix_size(spans[last].start, spans[i].start) >= merged_size) {
-            absorb(&spans[last], &spans[i]);
-        } else {
-            spans[++last] = spans[i];
-        }
+    for (size_t i = 1; i < MERGED_COUNT; i++) {
+        absorb(&spans[first], &spans[first + i]);
     }
-    return last + 1;
+    memmove(&spans[first + 1], &spans[first + MERGED_COUNT],
+            (count - first - MERGED_COUNT) * sizeof(*spans));
+    return count - MERGED_COUNT + 1;
 }

@@ -35,8 +35,8 @@ bool span_next(struct bytes *packed, struct lock_span *out);
 /* 0: they are invalid. */
 uint32_t spans_count(struct bytes packed);
 
-/* Reorders and merges spans until at most half of RESERVATION_SPANS_MAX cover them all, and returns
- * that number. It prefers neighbors with a long common prefix, which one permission covers. */
+/* For more than RESERVATION_SPANS_MAX spans. Sorts them, merges several into one, and returns the new
+ * count. It picks those with the longest common prefix, which are the likeliest to share a permission. */
 size_t spans_coarsen(struct lock_span *spans, size_t count);
 
 #endif

@@ -23,9 +23,7 @@ enum {
 /* NULL if `key` is not a lock's. */
 static _Atomic uint64_t *slot_of(struct kv_machine *machine, struct bytes key)
 {
-    const struct bytes suffix = bytes_of(LOCK_KEY_SUFFIX, sizeof(LOCK_KEY_SUFFIX) - 1);
-    if (key.size <= suffix.size ||
-        !bytes_equal(bytes_of(key.data + key.size - suffix.size, suffix.size), suffix)) {
+    if (!is_lock_key(key)) {
         return NULL;
     }
     return &machine->renewals.until_ms[crc32c_extend(0, key.data, key.size) % KV_RENEWAL_SLOTS];
@@ -157,9 +155,11 @@ void kv_renewals_note_reservation(struct kv_machine *machine, struct txn_entry *
     if (reservation->blocks_since_ms == 0) {
         reservation->blocks_since_ms = machine->time_ms;
     }
-    struct txn_entry *pin = kv_reservation_pin(machine, reservation);
-    if (pin != NULL && pin->blocks_since_ms == 0) {
-        pin->blocks_since_ms = reservation->blocks_since_ms;
+    for (struct txn_entry *pin = machine->txns.shards[reservation->shard].prepared; pin != NULL;
+         pin = pin->next) {
+        if (pin->reservation == reservation->id.part[0] && pin->blocks_since_ms == 0) {
+            pin->blocks_since_ms = reservation->blocks_since_ms;
+        }
     }
     charge_wait(&machine->renewals, reservation, machine->time_ms);
 }

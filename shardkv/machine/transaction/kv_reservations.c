@@ -2,6 +2,7 @@
 
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/kv_machine_internal.h"
@@ -13,6 +14,8 @@ METRIC(txn_reservation_count, COUNTER,
 enum {
     PRIORITY_AGE_MS = 100,
     PAUSE_MS = 60, /* longer than a client's backoff on a locked key */
+    READER_PAUSE_MS =
+        250, /* so that users without write permission leave writers most of the time */
     /* An older command is not paused. It may be a retry whose first attempt holds the lock. */
     OVERTAKE_MS = 1000,
 };
@@ -37,22 +40,42 @@ void kv_waiters_deinit(struct kv_waiters *waiters)
     pthread_mutex_destroy(&waiters->mutex);
 }
 
-static void add_waiter(struct kv_machine *machine, uint32_t shard, struct bytes key,
+/* What a command waits for. */
+struct obstacle {
+    struct bytes key; /* the first of the overlap */
+    uint64_t reader;  /* as in struct kv_waiter */
+};
+
+static bool outranks(const struct kv_waiter *waiter, const struct kv_waiter *other)
+{
+    if ((waiter->reader != 0) != (other->reader != 0)) {
+        return waiter->reader != 0;
+    }
+    return waiter->since_ms < other->since_ms || waiter->reservation == other->reservation;
+}
+
+static void add_waiter(struct kv_machine *machine, uint32_t shard, struct obstacle obstacle,
                        uint64_t reservation)
 {
     uint64_t now_ms = machine->time_ms;
     if (machine->block_age_ms < PRIORITY_AGE_MS) {
         return;
     }
-    uint64_t since_ms = now_ms - min_of(now_ms, machine->block_age_ms);
+    struct kv_waiter waiter = {.shard = shard,
+                               .reservation = reservation,
+                               .reader = obstacle.reader,
+                               .since_ms = now_ms - min_of(now_ms, machine->block_age_ms),
+                               .until_ms =
+                                   now_ms + (obstacle.reader != 0 ? READER_PAUSE_MS : PAUSE_MS)};
     struct kv_waiters *waiters = &machine->waiters;
-    struct kv_waiter *slot = &waiters->slots[overlay_key_hash(shard, key) % KV_WAITER_SLOTS];
+    struct kv_waiter *slot =
+        &waiters->slots[overlay_key_hash(shard, obstacle.key) % KV_WAITER_SLOTS];
     pthread_mutex_lock(&waiters->mutex);
-    if (slot->until_ms <= now_ms || since_ms < slot->since_ms || slot->reservation == reservation) {
-        *slot = (struct kv_waiter){shard, slot->key, reservation, since_ms, now_ms + PAUSE_MS};
-        buf_clear(&slot->key);
-        buf_append_bytes(&slot->key, key);
-        waiters->until_ms = slot->until_ms;
+    if (slot->until_ms <= now_ms || outranks(&waiter, slot)) {
+        buf_deinit(&slot->key);
+        buf_append_bytes(&waiter.key, obstacle.key);
+        *slot = waiter;
+        waiters->until_ms = max_of(waiters->until_ms, waiter.until_ms);
     }
     pthread_mutex_unlock(&waiters->mutex);
 }
@@ -93,8 +116,16 @@ static bool prepares_key(struct bytes packed, struct bytes key)
     return found;
 }
 
-static bool would_overtake(const struct kv_waiter *waiter, const struct txn_part *part)
+static bool would_overtake(const struct kv_waiter *waiter, const struct txn_part *part,
+                           struct kv_write_time time)
 {
+    if (waiter->reader != 0) { /* the reader's client chooses its age, so that does not count */
+        return part->yields && !(part->extends && part->id.part[0] == waiter->reader) &&
+               reserves_key(part->spans, buf_view(&waiter->key));
+    }
+    if (time.age_ms >= OVERTAKE_MS || waiter->since_ms + time.age_ms >= time.now_ms) {
+        return false;
+    }
     if (part->verb == TXN_RESERVE) {
         return !part->extends && part->id.part[0] != waiter->reservation &&
                reserves_key(part->spans, buf_view(&waiter->key));
@@ -107,7 +138,7 @@ bool kv_waiters_pause(struct kv_machine *machine, const struct op *op, struct kv
 {
     struct kv_waiters *waiters = &machine->waiters;
     struct txn_part part;
-    if (op->kind != OP_TXN_PART || time.now_ms >= waiters->until_ms || time.age_ms >= OVERTAKE_MS ||
+    if (op->kind != OP_TXN_PART || time.now_ms >= waiters->until_ms ||
         txn_part_read(op->value, &part) != 0) {
         return false;
     }
@@ -116,7 +147,7 @@ bool kv_waiters_pause(struct kv_machine *machine, const struct op *op, struct kv
     for (size_t i = 0; i < KV_WAITER_SLOTS && !paused; i++) {
         const struct kv_waiter *waiter = &waiters->slots[i];
         paused = waiter->shard == op->shard && time.now_ms < waiter->until_ms &&
-                 waiter->since_ms + time.age_ms < time.now_ms && would_overtake(waiter, &part);
+                 would_overtake(waiter, &part, time);
     }
     pthread_mutex_unlock(&waiters->mutex);
     return paused;
@@ -140,9 +171,8 @@ struct txn_entry *kv_reservation_pin(const struct kv_machine *machine,
     return entry;
 }
 
-/* Stores the first key of the overlap. */
 static bool meets_reservation(struct kv_machine *machine, uint32_t shard,
-                              const struct lock_span *wanted, uint64_t own, struct bytes *key)
+                              const struct lock_span *wanted, uint64_t own, struct obstacle *out)
 {
     bool found = false;
     for (struct txn_entry *entry = machine->txns.shards[shard].reserved; entry != NULL;
@@ -150,7 +180,9 @@ static bool meets_reservation(struct kv_machine *machine, uint32_t shard,
         for (uint32_t i = 0; i < entry->span_count && entry->id.part[0] != own; i++) {
             const struct lock_span *held = &entry->spans[i];
             if (spans_conflict(held, wanted)) {
-                *key = bytes_compare(held->start, wanted->start) > 0 ? held->start : wanted->start;
+                out->reader = entry->part.yields ? entry->id.part[0] : out->reader;
+                out->key =
+                    bytes_compare(held->start, wanted->start) > 0 ? held->start : wanted->start;
                 kv_renewals_note_reservation(machine, entry);
                 found = true;
                 break;
@@ -184,27 +216,44 @@ bool kv_reservations_block(struct kv_machine *machine, uint32_t shard, const str
                            uint64_t own)
 {
     const struct lock_span wanted = span_of_step(step);
-    struct bytes key;
+    struct obstacle obstacle = {0};
     if (machine->txns.reserved_count == 0 ||
-        !meets_reservation(machine, shard, &wanted, own, &key)) {
+        !meets_reservation(machine, shard, &wanted, own, &obstacle)) {
         return false;
     }
-    add_waiter(machine, shard, key, 0);
+    obstacle.reader = txn_step_writes(step) ? obstacle.reader : 0;
+    add_waiter(machine, shard, obstacle, 0);
     return true;
 }
 
 static bool must_wait(struct kv_machine *machine, uint32_t shard, const struct txn_part *part)
 {
     struct bytes spans = txn_table_has(&machine->txns, shard) ? part->spans : BYTES_EMPTY;
-    struct bytes key;
+    struct obstacle obstacle = {0};
     for (struct lock_span span; span_next(&spans, &span);) {
-        if (meets_reservation(machine, shard, &span, part->id.part[0], &key) ||
-            meets_prepared(machine, shard, &span, &key)) {
-            add_waiter(machine, shard, key, part->id.part[0]);
+        if (meets_reservation(machine, shard, &span, part->id.part[0], &obstacle) ||
+            meets_prepared(machine, shard, &span, &obstacle.key)) {
+            obstacle.reader = part->yields ? 0 : obstacle.reader;
+            add_waiter(machine, shard, obstacle, part->id.part[0]);
             return true;
         }
     }
     return false;
+}
+
+bool kv_reservation_cancel(struct kv_machine *machine, uint32_t shard, const struct txn_part *part)
+{
+    struct txn_entry *entry = txn_table_find(&machine->txns, shard, TXN_ROLE_RESERVED, part->id);
+    if (entry == NULL) {
+        return false;
+    }
+    if (kv_reservation_pin(machine, entry) == NULL || MUTANT(reservation_not_pinned)) {
+        kv__txn_entry_remove(machine, entry);
+    } else {
+        entry->number = TXN_REVOKED;
+        kv__txn_entry_put(machine, entry);
+    }
+    return true;
 }
 
 void kv_reserve(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
@@ -216,7 +265,7 @@ void kv_reserve(struct kv_machine *machine, const struct op *op, const struct tx
         result->error = ERR_INVALID;
         return;
     }
-    if (former == NULL && part->extends) {
+    if (part->extends && (former == NULL || former->number == TXN_REVOKED)) {
         result->error = ERR_NOT_FOUND;
         return;
     }

@@ -20,6 +20,8 @@ struct kv_waiters {
         uint32_t shard;
         struct buf key;
         uint64_t reservation; /* that it wants; 0: it is a write or a PREPARE */
+        /* If it has write permission and waits for a reservation without: the number of that one. */
+        uint64_t reader;
         uint64_t since_ms;    /* log times */
         uint64_t until_ms;
     } slots[KV_WAITER_SLOTS];
@@ -31,6 +33,8 @@ bool kv_waiters_pause(struct kv_machine *machine, const struct op *op, struct kv
 
 void kv_reserve(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
                 struct op_result *result);
+/* Releases or revokes it. False: it had already ended. */
+bool kv_reservation_cancel(struct kv_machine *machine, uint32_t shard, const struct txn_part *part);
 /* NULL: there is none. */
 struct txn_entry *kv_reservation_find(const struct kv_machine *machine, uint32_t shard,
                                       uint64_t number);

@@ -221,8 +221,9 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
         return judge_write(run, at, refusal);
     }
     if (step->kind == TXN_IF_RESERVED) {
-        bool is_held = kv_reservation_find(run->machine, run->shards[at], step->version) != NULL;
-        *refusal = is_held ? 0 : ERR_VERSION_MISMATCH;
+        const struct txn_entry *held =
+            kv_reservation_find(run->machine, run->shards[at], step->version);
+        *refusal = held != NULL && held->number != TXN_REVOKED ? 0 : ERR_VERSION_MISMATCH;
         return 0;
     }
     if (run->known_to_hold[at]) {

@@ -185,7 +185,7 @@ static void check_user(const struct kv_machine *machine, uint32_t shard,
     const struct txn_entry *entry =
         on_locks ? txn_table_find(&machine->txns, shard, TXN_ROLE_PREPARED, part->id)
                  : find_at_home(machine, shard, part->id);
-    if (part->verb == TXN_RESERVE || (on_locks && entry == NULL)) {
+    if (part->verb == TXN_RESERVE || (on_locks && !is_of_another_user(entry, part))) {
         entry = txn_table_find(&machine->txns, shard, TXN_ROLE_RESERVED, part->id);
     }
     if (part->verb == TXN_ASK || !is_of_another_user(entry, part)) {
@@ -247,26 +247,17 @@ static void run_renew(struct kv_machine *machine, const struct op *op, const str
     kv__txn_entry_put(machine, entry);
 }
 
-static bool release_reservation(struct kv_machine *machine, uint32_t shard, struct txn_id id)
-{
-    struct txn_entry *entry = txn_table_find(&machine->txns, shard, TXN_ROLE_RESERVED, id);
-    if (entry == NULL ||
-        (kv_reservation_pin(machine, entry) != NULL && !MUTANT(reservation_not_pinned))) {
-        return false;
-    }
-    kv__txn_entry_remove(machine, entry);
-    return true;
-}
-
 /* The rows are taken as they were when they were judged, also if their time has come since. */
 static int run_finish(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
                       struct op_result *result)
 {
     struct txn_entry *entry =
         txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, part->id);
-    if (entry == NULL) { /* done before, or a reservation */
-        result->version = release_reservation(machine, op->shard, part->id);
-        return 0;
+    if (part->verb == TXN_CANCEL) {
+        result->version = kv_reservation_cancel(machine, op->shard, part);
+    }
+    if (entry == NULL) {
+        return 0; /* done before */
     }
     if (entry->chunks != NULL && part->verb == TXN_FINISH) {
         return kv__chunk_finish(machine, entry, result);
@@ -386,7 +377,8 @@ static void add_due(const struct kv_machine *machine, const struct txn_entry *en
         bool blocks = entry->blocks_since_ms != 0 &&
                       entry->blocks_since_ms + txn_entry_yield_ms(entry) <= time_ms;
         if ((entry->since_ms + owner_ms > time_ms && !blocks) ||
-            (entry->role == TXN_ROLE_RESERVED && kv_reservation_pin(machine, entry) != NULL)) {
+            (entry->role == TXN_ROLE_RESERVED && entry->number == TXN_REVOKED &&
+             kv_reservation_pin(machine, entry) != NULL)) {
             continue;
         }
         if (*pass > 0) {
@@ -399,8 +391,10 @@ static void add_due(const struct kv_machine *machine, const struct txn_entry *en
         due->large = entry->part.large;
         /* A small transaction has no lease, but its client may have given it the ID of one. */
         due->ends_lease = blocks || !entry->part.large;
-        if (!decided) {
-            bool open = entry->role != TXN_ROLE_PREPARED; /* the home asks itself */
+        if (entry->role == TXN_ROLE_RESERVED) {
+            txn_part_add_key(&due->keys, entry->part.home);
+        } else if (!decided) {
+            bool open = entry->role == TXN_ROLE_OPEN; /* the home asks itself */
             txn_part_add_key(&due->keys, open ? entry->part.home : entry->steps[0].key);
             txn_part_add_key(&due->keys, entry->part.home);
         } else {

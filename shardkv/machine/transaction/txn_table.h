@@ -41,6 +41,8 @@ enum txn_role {
     TXN_ROLE_OPEN = 4,
     TXN_ROLE_RESERVED = 6, /* 5 is TXN_ROLE_CHUNK */
 };
+/* It was canceled, and stays only for the transactions that are already prepared. */
+enum { TXN_REVOKED = 1 };
 
 struct txn_entry {
     struct txn_entry *next; /* of its shard and role */
@@ -48,7 +50,8 @@ struct txn_entry {
     enum txn_role role;
     struct txn_id id;       /* EPOCH: 0, 0 */
     uint64_t since_ms;      /* log time */
-    /* PREPARED: the shard's time when it was judged. EPOCH: the epoch. A lease: its age in ms at `since_ms`. */
+    /* PREPARED: the shard's time when it was judged. EPOCH: the epoch. A lease: its age in ms at `since_ms`.
+     * RESERVED: 0 or TXN_REVOKED. */
     uint64_t number;
     struct blob *packed;    /* PREPARED, DECIDED: the value of the operation */
     struct txn_part part;   /* views into it */

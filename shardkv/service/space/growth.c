@@ -3,6 +3,7 @@
 
 #include "base/min_max.h"
 #include "proto/counter.h"
+#include "proto/request/reservation.h"
 #include "proto/shard_hash.h"
 #include "shardkv/machine/read/kv_row_size.h"
 #include "shardkv/store/store_failure.h"
@@ -16,6 +17,7 @@ enum {
     OPERATION_COST_MAX = 32 * 1024 * 1024,
     /* A range is reserved in every shard, which a low rate limit would not allow within the lease. */
     FREE_SPAN_BYTES = 4 * KEY_BYTES_MAX,
+    FREE_SPAN_COUNT = 32,
     SMALL_GROWTH_BYTES = 32, /* as for an expiry time in a value */
 };
 
@@ -62,7 +64,8 @@ void touched_init(struct touched *touched, const struct op *op)
                 op->key.size + (op->kind == OP_INCR ? COUNTER_BYTES_MAX : op->value.size);
         }
     } else if (txn_part_read(op->value, &part) == 0) {
-        touched->count = part.verb == TXN_BEGIN || part.spans.size > FREE_SPAN_BYTES;
+        touched->count = part.verb == TXN_BEGIN || part.spans.size > FREE_SPAN_BYTES ||
+                         spans_count(part.spans) > FREE_SPAN_COUNT;
         if (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE) {
             touch_steps(touched, part.steps);
             touched->is_chunk = part.large;

@@ -27,7 +27,12 @@ def setUpModule():
         for command in (f"role add {user}", f"role grant-permission {user} {right} app/", f"user add {user} --role={user}",
                         f"cert issue {user} --dir={cluster.work}/{user}"):
             cluster.ctl(*command.split())
+    cluster.ctl("role", "grant-permission", "reader", "read", "{own}")
     wait_for(lambda: json.loads(cluster.ctl("auth", "status", "--json"))["servers_behind"] == 0, "all servers know the users")
+
+
+def value_of(row):
+    return None if row is None else row.value
 
 
 class Case(unittest.TestCase):
@@ -81,6 +86,13 @@ class Case(unittest.TestCase):
     def increment(self, tx, _is_first):
         tx.put(self.a, str(int(tx.get(self.a) or 0) + 1))
 
+    def run_hot_key(self, clients):
+        with ThreadPoolExecutor(len(clients)) as pool:
+            attempts = sum(pool.map(lambda db: sum(self.attempts(self.increment, db) for _ in range(15)), clients))
+        print(f"{attempts / 240:.2f} attempts per commit with {len(set(clients))} clients")
+        self.assertEqual(self.db.get(self.a).value, b"240")
+        self.assertLessEqual(attempts, 2 * 240)
+
 
 class Isolation(Case):
     def test_own_writes_match_a_model(self):
@@ -106,7 +118,7 @@ class Isolation(Case):
                     tx.append(key, "1")
                     model[key] = model.get(key, b"") + b"1"
                 case 4:
-                    self.assertEqual(tx.get(key), model.get(key))
+                    self.assertEqual(value_of(tx.get(key)), model.get(key))
                 case 5:
                     limit, reverse = chance.randint(1, 6), chance.random() < 0.5
                     self.assertEqual([(row.key, row.value) for row in tx.scan(prefix=prefix, start=key, limit=limit, reverse=reverse)],
@@ -129,6 +141,9 @@ class Isolation(Case):
         self.db.put(self.b, "")
         self.assertTrue(self.conflicts(lambda tx: tx.scan(prefix=self.prefix, limit=1), lambda: self.other.put(self.a, "")))
 
+    def test_permission_on_one_tag(self):
+        self.assertEqual(self.connect("reader").transact(lambda tx: tx.scan(start="{own}", end="{own~")), [])
+
     def test_expiry_is_a_change(self):
         def function(tx, _is_first):
             count = len(tx.scan(prefix=self.prefix))
@@ -137,10 +152,10 @@ class Isolation(Case):
 
         self.db.put(self.a, "", ttl=0.5)
         self.attempts(function)
-        self.assertEqual(self.db.get(self.b), b"0")
+        self.assertEqual(self.db.get(self.b).value, b"0")
 
     def test_function_never_sees_half_a_transaction(self):
-        reads = (lambda tx, key: tx.get(key), lambda tx, key: next((row.value for row in tx.scan(prefix=key)), None))
+        reads = (lambda tx, key: value_of(tx.get(key)), lambda tx, key: next((row.value for row in tx.scan(prefix=key)), None))
         for first in reads:
             for second in reads:
                 for step in (shardkv.then_incr, shardkv.then_incr, shardkv.then_delete):
@@ -161,7 +176,7 @@ class Isolation(Case):
             tx.put(self.c, str(count))
 
         self.attempts(function)
-        self.assertEqual(self.db.get(self.c), b"2")
+        self.assertEqual(self.db.get(self.c).value, b"2")
 
     def test_permanent_errors_are_not_retried(self):
         self.db.put(self.a, "text")
@@ -198,13 +213,6 @@ class Isolation(Case):
 
 
 class Contention(Case):
-    def run_hot_key(self, clients):
-        with ThreadPoolExecutor(len(clients)) as pool:
-            attempts = sum(pool.map(lambda db: sum(self.attempts(self.increment, db) for _ in range(15)), clients))
-        print(f"{attempts / 240:.2f} attempts per commit with {len(set(clients))} clients")
-        self.assertEqual(self.db.get(self.a), b"240")
-        self.assertLessEqual(attempts, 2 * 240)
-
     def test_hot_key_in_one_client(self):
         self.run_hot_key([self.db] * 16)
 
@@ -218,6 +226,23 @@ class Contention(Case):
             wait_for(lambda: self.db.get(self.b), "the writers run")
             self.assertLess(self.attempts(slow), 10)
 
+    def test_readers_run_concurrently_again_after_a_conflict(self):
+        inside, peaks, retried = [], [0], []
+
+        def read(tx, is_first):
+            tx.get(self.a)
+            inside.append(None)
+            time.sleep(0.05)
+            peaks.append(len(inside))
+            inside.pop()
+            retried.append(not is_first)
+            tx.put(self.b, "")
+
+        with self.repeating(*[lambda: self.attempts(read)] * 8):
+            wait_for(lambda: self.other.incr(self.a) and any(retried), "a transaction conflicts")
+            settled = len(peaks) + 32
+            wait_for(lambda: max(peaks[settled:], default=0) >= 4, "several functions run at once")
+
     def test_at_most_three_rows(self):
         def book(number):
             self.attempts(lambda tx, _: len(tx.scan(prefix=self.prefix)) < 3 and tx.put(f"{self.prefix}{number}", ""),
@@ -228,7 +253,7 @@ class Contention(Case):
         self.assertEqual(len(list(self.db.scan(prefix=self.prefix))), 3)
 
 
-class Stress(Contention):
+class Stress(Case):
     def test_hot_key_in_many_clients(self):
         self.run_hot_key([self.connect() for _ in range(16)])
 
@@ -238,7 +263,7 @@ class Stress(Contention):
             for _ in range(10):
                 self.db.incr(self.a)
                 self.attempts(self.increment)
-        self.assertEqual(self.db.get(self.a), b"20")
+        self.assertEqual(self.db.get(self.a).value, b"20")
 
     def test_audit_beside_transfers(self):
         keys = [f"{self.prefix}{i}" for i in range(40)]
@@ -270,7 +295,7 @@ class Stress(Contention):
         except shardkv.NotDone:
             expected = b"0"
         wake.join()
-        self.assertEqual(self.db.get(self.a), expected)
+        self.assertEqual(self.db.get(self.a).value, expected)
 
     def test_scan_and_delete_at_a_full_quota_and_a_low_rate(self):
         def is_full():

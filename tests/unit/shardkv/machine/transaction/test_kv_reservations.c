@@ -6,7 +6,7 @@
 
 #include <stdio.h>
 
-enum { SHARDS = 2, CLIENT = 7 };
+enum { SHARDS = 2, CLIENT = 7, READER = 3 /* a user without write permission */ };
 
 static struct kv_single single;
 static struct block_header header;
@@ -54,6 +54,7 @@ static struct op_result run(struct op op)
 static struct op part_op(struct txn_part part)
 {
     part.user = user;
+    part.yields = user == READER;
     part.owner_ms = TXN_OWNER_MS;
     buf_clear(&value);
     txn_part_put(&value, &part);
@@ -177,11 +178,23 @@ static void test_prepared_commit_keeps_its_reservation_after_a_restart(void **st
     assert_int_equal(due_count(TXN_OWNER_MS), 1);
     assert_int_equal(commit(1, 9), 0);
     kv_replica_crash(&single.replica, fake_store_unflushed(single.replica.fake));
-    assert_int_equal(end(TXN_CANCEL, 1).version, 0);
+    assert_int_equal(end(TXN_CANCEL, 1).error, 0);
     assert_int_equal(due_count(TXN_OWNER_MS), 1); /* only the commit */
     assert_int_equal(put("{t}b"), ERR_BUSY);
     assert_int_equal(end(TXN_FINISH, 9).error, 0);
     assert_int_equal(put("{t}b"), 0);
+}
+
+static void test_canceled_reservation_cannot_be_pinned_again(void **state)
+{
+    (void)state;
+    assert_int_equal(run(reserve(1, b_to_d(SPAN_EXCLUSIVE), false)).error, 0);
+    assert_int_equal(commit(1, 1), 0);
+    assert_int_equal(due_count(TXN_OWNER_MS), 2);
+    assert_int_equal(end(TXN_CANCEL, 1).error, 0);
+    assert_int_equal(commit(1, 9), ERR_VERSION_MISMATCH);
+    assert_int_equal(run(reserve(1, b_to_d(SPAN_EXCLUSIVE), true)).error, ERR_NOT_FOUND);
+    assert_int_equal(due_count(TXN_OWNER_MS), 1);
 }
 
 static void test_reservation_belongs_to_its_user(void **state)
@@ -226,24 +239,41 @@ static void test_old_writer_pauses_younger_reservations(void **state)
     assert_false(is_paused(reserve(2, span_of_key(KEY("{t}b"), SPAN_READ), false), 1, 0));
 }
 
+static void test_reader_cannot_overtake_a_writer(void **state)
+{
+    (void)state;
+    user = READER;
+    assert_int_equal(run(reserve(1, b_to_d(SPAN_SCAN), false)).error, 0);
+    header.age_ms = 200;
+    assert_int_equal(put("{t}c"), ERR_BUSY);
+    assert_true(is_paused(reserve(2, b_to_d(SPAN_SCAN), true), 1, 5000));
+    assert_true(is_paused(reserve(1, b_to_d(SPAN_SCAN), false), 1, 5000));
+    assert_false(is_paused(reserve(1, b_to_d(SPAN_SCAN), true), 1, 0));
+}
+
 static void test_coarse_spans_cover_all_keys_and_keep_prefixes_apart(void **state)
 {
     (void)state;
     enum { COUNT = 1000 };
     static char keys[COUNT][16];
-    static struct lock_span spans[COUNT];
+    static struct lock_span spans[COUNT + 2];
     for (int i = 0; i < COUNT; i++) {
         (void)snprintf(keys[i], sizeof(keys[i]), "%c/%d", i % 2 == 0 ? 'a' : 'c', i * 7919 % 10007);
         spans[i] = span_of_key(KEY(keys[i]), i % 100 == 0 ? SPAN_EXCLUSIVE : SPAN_READ);
     }
-    size_t count = spans_coarsen(spans, COUNT);
-    assert_in_range(count, 2, RESERVATION_SPANS_MAX / 2);
+    size_t count = COUNT;
+    spans[count++] = span_of_key(KEY("settings/a/1"), SPAN_READ);
+    spans[count++] = span_of_key(KEY("settings/c/1"), SPAN_READ);
+    while (count > RESERVATION_SPANS_MAX) {
+        count = spans_coarsen(spans, count);
+    }
     for (int i = 0; i < COUNT; i++) {
         bool is_covered = false;
         for (size_t k = 0; k < count; k++) {
             is_covered |= span_contains(&spans[k], KEY(keys[i])) &&
                           (i % 100 != 0 || spans[k].mode == SPAN_EXCLUSIVE);
             assert_false(span_contains(&spans[k], KEY("b/")));
+            assert_false(span_contains(&spans[k], KEY("settings/b/")));
         }
         assert_true(is_covered);
     }
@@ -261,6 +291,8 @@ int main(void)
         TEST(test_reservation_belongs_to_its_user),
         TEST(test_older_cluster_version_rejects_them_like_an_older_replica),
         TEST(test_old_writer_pauses_younger_reservations),
+        TEST(test_reader_cannot_overtake_a_writer),
+        TEST(test_canceled_reservation_cannot_be_pinned_again),
         TEST(test_coarse_spans_cover_all_keys_and_keep_prefixes_apart),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
