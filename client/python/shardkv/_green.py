@@ -6,16 +6,23 @@ each wait, because a program may patch at any time.
 """
 from __future__ import annotations
 
-import _queue
 import _thread
 import contextlib
+import io
 import os
 import sys
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    import queue as _queue
+else:
+    import _queue
+
+PIPE_BYTES = 65536
 
 
 def _patched_by_gevent() -> bool:
@@ -70,11 +77,13 @@ class _Relay:
         self._woken: deque[Any] = deque()
         self._sleeping: set[Any] = set()
         self._running = False
-        self._descriptor = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        self._pipe = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        self._reader = io.FileIO(self._pipe[0], "r", closefd=False)  # os.read and os.write may be patched
+        self._writer = io.FileIO(self._pipe[1], "w", closefd=False)
 
     def wake(self, semaphore: Any) -> None:
         self._woken.append(semaphore)
-        os.eventfd_write(self._descriptor, 1)
+        self._writer.write(b".")
 
     def sleep(self, semaphore: Any, timeout_s: float | None) -> None:
         try:
@@ -86,16 +95,15 @@ class _Relay:
         finally:
             self._sleeping.discard(semaphore)
             if self._running and not self._sleeping:
-                os.eventfd_write(self._descriptor, 1)
+                self._writer.write(b".")
 
     def _run(self) -> None:
         try:
             while self._release_woken():
-                self._wait_readable(self._descriptor)
+                self._wait_readable(self._pipe[0])
                 if self.owner[1] != os.getpid():  # a child must not consume its parent's wake-ups
                     return
-                with contextlib.suppress(BlockingIOError):
-                    os.eventfd_read(self._descriptor)
+                self._reader.read(PIPE_BYTES)
         finally:
             self._running = False
             if self.owner[1] == os.getpid():
@@ -110,8 +118,9 @@ class _Relay:
         return bool(self._sleeping)
 
     def __del__(self, close: Callable[[int], None] = os.close, getpid: Callable[[], int] = os.getpid) -> None:
-        if hasattr(self, "_descriptor") and self.owner[1] == getpid():  # a daemonized child may have reused the number
-            close(self._descriptor)
+        if hasattr(self, "_pipe") and self.owner[1] == getpid():  # a daemonized child may have reused the numbers
+            for descriptor in self._pipe:
+                close(descriptor)
 
 
 class _GreenSleeper(Sleeper):

@@ -4,9 +4,8 @@ from __future__ import annotations
 import ctypes
 import math
 import weakref
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TypedDict, Unpack
 
 from . import _library
 from ._connection import Connection, Handle
@@ -21,27 +20,6 @@ from ._words import Row, Text, not_done, set_texts, spelling, to_count
 FINAL = {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.WRONG_CLUSTER, Code.SNAPSHOT_LOST, Code.DENIED}
 
 
-class RowOptions(TypedDict, total=False):
-    """The options of a scan in a transaction."""
-
-    prefix: Text | None
-    start: Text | None
-    end: Text | None
-    tag: Text | None
-    reverse: bool | None
-    keys_only: bool
-    limit: int
-    from_: Text | None
-    to: Text | None
-    backward: bool | None
-
-
-def check_names(method: str, given: Iterable[str], known: Container[str]) -> None:
-    for name in given:
-        if name not in known:
-            raise TypeError(f"{method}() in a transaction has no option {name!r}")
-
-
 def copy_row(given: ScanRow) -> Row:
     value = ctypes.string_at(given.value, given.value_size) if given.value_size else b""
     row = Row(ctypes.string_at(given.key, given.key_size), value, given.version)
@@ -50,13 +28,14 @@ def copy_row(given: ScanRow) -> Row:
 
 
 def to_scan_options(
-    *, cursor: Text | None = None, bytes_max: int = 0, consistent: bool = False, **given: Unpack[RowOptions]
+    *, limit: int, keys_only: bool, cursor: Text | None = None, bytes_max: int = 0, consistent: bool = False, **given: object
 ) -> ScanOptions:
+    """`given` has the bounds, the tag and the direction, under their names and aliases."""
     options = ScanOptions(
         size=ctypes.sizeof(ScanOptions),
-        limit=to_count("limit", given.get("limit", 0)),
+        limit=to_count("limit", limit),
         bytes_max=to_count("bytes_max", bytes_max),
-        keys_only=bool(given.get("keys_only")),
+        keys_only=bool(keys_only),
         backward=bool(given.get(spelling("backward", given))),
         consistent=bool(consistent),
     )
@@ -191,7 +170,7 @@ class Scan(Iterator[Row]):
 
     def _free(self) -> Event | None:
         pointer, self._pointer = self._pointer, ctypes.c_void_p()
-        close = self._connection.library.skv_scan_close
+        close: Callable[..., None] = self._connection.library.skv_scan_close
         try:
             if pointer and self._consistent:  # releasing the snapshot waits for the servers
                 return in_background(lambda _client: close(pointer), self._handle)

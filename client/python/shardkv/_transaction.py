@@ -3,19 +3,21 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Awaitable, Callable, Generator, Iterable
-from typing import Any, Generic, TypeVar, Unpack
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
+from typing import Any, Generic, TypeVar
 
 from ._connection import Connection
 from ._errors import Code
 from ._events import Promise
-from ._scan import RowOptions, check_names, to_scan_options
+from ._library import ScanOptions
+from ._scan import to_scan_options
 from ._tx_runner import TxRunner, Work, attempt_ended
 from ._txn import PUT, Step, then_append, then_delete, then_incr, then_put
 from ._words import Duration, Row, Text, to_keys
 
 T = TypeVar("T")
 Written = TypeVar("Written")
+Rows = TypeVar("Rows")
 
 
 class Buffered:
@@ -25,7 +27,7 @@ class Buffered:
         yield from ()
 
 
-class _Attempt(Generic[Written]):
+class _Attempt(Generic[Written, Rows]):
     _written: Written
 
     def __init__(self, runner: TxRunner) -> None:
@@ -33,6 +35,27 @@ class _Attempt(Generic[Written]):
         self._runner = runner
         self._number = runner.attempt
         self._ended = False
+
+    def scan(
+        self,
+        *,
+        prefix: Text | None = None,
+        start: Text | None = None,
+        end: Text | None = None,
+        tag: Text | None = None,
+        reverse: bool | None = None,
+        keys_only: bool = False,
+        limit: int = 0,
+        from_: Text | None = None,
+        to: Text | None = None,
+        backward: bool | None = None,
+    ) -> Rows:
+        """Returns the rows of a range as a list. The options are those of Client.scan."""
+        options = to_scan_options(
+            prefix=prefix, start=start, end=end, tag=tag, reverse=reverse, keys_only=keys_only, limit=limit,
+            from_=from_, to=to, backward=backward,
+        )
+        return self._scan(options)
 
     def put(self, key: Text, value: Text, *, ttl: Duration | None = None, keep_ttl: bool = False) -> Written:
         """Sets the value at the commit. The TTL options are those of Client.put."""
@@ -70,9 +93,8 @@ class _Attempt(Generic[Written]):
         self._submit(work, promise)
         return promise
 
-    def _scan(self, options: RowOptions) -> Promise[list[Row]]:
-        check_names("scan", options, RowOptions.__annotations__)
-        return self._request(self._runner.scan(to_scan_options(**options)))
+    def _scan(self, options: ScanOptions) -> Rows:
+        raise NotImplementedError
 
     def _finish(self, *, commit: bool) -> Promise[bool]:
         """Promises whether to run the function again."""
@@ -85,7 +107,7 @@ class _Attempt(Generic[Written]):
         return retry
 
 
-class Transaction(_Attempt[None]):
+class Transaction(_Attempt[None, list[Row]]):
     """One attempt of a transaction; see Client.transact. Reads see one consistent state and the attempt's own writes."""
 
     _written = None
@@ -98,12 +120,11 @@ class Transaction(_Attempt[None]):
         """Reads several keys concurrently, and returns a row or None for each."""
         return self._request(self._runner.get_many(to_keys(keys))).result()
 
-    def scan(self, **options: Unpack[RowOptions]) -> list[Row]:
-        """Returns the rows of a range. Takes prefix, start, end, tag, reverse, keys_only and limit; see Client.scan."""
-        return self._scan(options).result()
+    def _scan(self, options: ScanOptions) -> list[Row]:
+        return self._request(self._runner.scan(options)).result()
 
 
-class AsyncTransaction(_Attempt[Buffered]):
+class AsyncTransaction(_Attempt[Buffered, Coroutine[Any, Any, list[Row]]]):
     """The Transaction of an AsyncClient. Await its reads. Its writes are buffered, and need no await."""
 
     _written = Buffered()
@@ -116,9 +137,8 @@ class AsyncTransaction(_Attempt[Buffered]):
         """See Transaction.get_many."""
         return await self._request(self._runner.get_many(to_keys(keys)))
 
-    async def scan(self, **options: Unpack[RowOptions]) -> list[Row]:
-        """See Transaction.scan."""
-        return await self._scan(options)
+    async def _scan(self, options: ScanOptions) -> list[Row]:
+        return await self._request(self._runner.scan(options))
 
 
 def _check_ran(value: object) -> None:

@@ -113,9 +113,10 @@ def check_commit(steps: Sequence[Step], answer: Answer, incurable: type[ChangeFa
     if answer.outcome == _library.UNKNOWN:
         raise Unknown("the transaction may have been executed, or may be executed later; read a key to check", answer.code)
     if answer.code in STEP_FAILURES and answer.version < len(steps):
-        why = STEP_FAILURES[answer.code]
-        failed = ConditionFailed if answer.code == Code.VERSION_MISMATCH else incurable
-        raise failed(f"nothing was changed: {steps[answer.version].text} {why}", answer.version, answer.code)
+        text = f"nothing was changed: {steps[answer.version].text} {STEP_FAILURES[answer.code]}"
+        if answer.code == Code.VERSION_MISMATCH:
+            raise ConditionFailed(text, answer.version)
+        raise incurable(text, answer.version, answer.code)
 
 
 def to_outcome(steps: tuple[Step, ...], answer: Answer) -> int:

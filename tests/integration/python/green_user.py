@@ -5,6 +5,7 @@
 import os
 import signal
 import sys
+import threading
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any
@@ -30,6 +31,17 @@ def join(greenlet: Any) -> Any:
 def signal_replicas(number: int) -> None:
     for replica in REPLICAS:
         os.kill(int(replica), number)
+
+
+def forbid_waiting(name: str) -> None:
+    """Even a short wait in this C function would stall all greenlets."""
+    function = getattr(db._connection.library, name)
+
+    def checked(pointer: object, wait_ms: int, *arguments: object) -> object:
+        assert wait_ms == 0 or threading.get_native_id() != os.getpid(), name
+        return function(pointer, wait_ms, *arguments)
+
+    setattr(db._connection.library, name, checked)
 
 
 def double(tx: Any) -> None:
@@ -84,7 +96,7 @@ def check_timeout_aborts() -> None:
     assert db.get("aborted") is None
 
 
-def check_many_waiters_share_one_descriptor() -> None:
+def check_many_waiters_share_one_pipe() -> None:
     before = len(os.listdir("/proc/self/fd"))
     greenlets = [green.spawn(list, early_watch) for _ in range(200)]
     green.sleep(0.01)
@@ -93,7 +105,9 @@ def check_many_waiters_share_one_descriptor() -> None:
     assert not any(map(join, greenlets))
 
 
+for call in ("scan_next", "watch_next", "deletion_step", "observer_next", "lock_wait", "lock_wait_lost", "lock_release"):
+    forbid_waiting("skv_" + call)
 check_calls_yield()
 check_timeout_aborts()
-check_many_waiters_share_one_descriptor()
+check_many_waiters_share_one_pipe()
 print("passed")

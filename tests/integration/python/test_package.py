@@ -550,8 +550,9 @@ class Failures(WithClient):
         async def main() -> None:
             async with shardkv.connect_async(outstanding_max=2, timeout=30) as db:
                 await db.put("stop", "x")
+                await db.put("held", "x")  # another key, because an append may overtake the second get
                 with cluster.stopped_group():
-                    held = [asyncio.create_task(db.get("stop")) for _ in range(2)]
+                    held = [asyncio.create_task(db.get("held")) for _ in range(2)]
                     late = [asyncio.create_task(db.put("stop", "never", timeout=0.1)) for _ in range(5)]
                     given_up = asyncio.create_task(db.put("stop", "never"))
                     waiting = [asyncio.create_task(db.append("stop", "y")) for _ in range(3)]
