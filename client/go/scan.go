@@ -135,11 +135,12 @@ func (c *Client) Count(ctx context.Context, options ScanOptions) (int64, error) 
 	return count, s.Err()
 }
 
-// DeleteRangeOptions selects the keys to delete, as ScanOptions does. It needs a bound, or All.
+// DeleteRangeOptions selects the keys to delete, as ScanOptions does.
 type DeleteRangeOptions struct {
 	Prefix, Start, End string
-	// All confirms that a call without bounds is meant to delete every key.
-	All bool
+	// Unbounded confirms a range that has no Prefix, and lacks Start or End. Without it, an unset
+	// variable cannot extend the deletion to the first or last key.
+	Unbounded bool
 	// DryRun only counts the keys.
 	DryRun bool
 	// Progress receives the number of keys deleted so far.
@@ -149,8 +150,8 @@ type DeleteRangeOptions struct {
 // DeleteRange deletes the keys that a scan finds, and returns their number. It is not atomic, and can
 // be repeated after an error. Once it has succeeded, none of its requests can delete a newer value.
 func (c *Client) DeleteRange(ctx context.Context, options DeleteRangeOptions) (int64, error) {
-	if options.Prefix+options.Start+options.End == "" && !options.All {
-		return 0, newError(ErrInvalid, "DeleteRange needs a Prefix, Start or End; to delete every key, set All")
+	if options.Prefix == "" && (options.Start == "" || options.End == "") && !options.Unbounded {
+		return 0, newError(ErrInvalid, "DeleteRange needs a Prefix, or both Start and End; to delete an open range, set Unbounded")
 	}
 	keys := ScanOptions{Prefix: options.Prefix, Start: options.Start, End: options.End, KeysOnly: true}
 	if options.DryRun {

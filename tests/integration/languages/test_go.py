@@ -46,7 +46,7 @@ class Go(unittest.TestCase):
         cluster.ctl("cert", "issue", "app", f"--dir={certificates}")
         files = {"ca": certificates / "ca.pem", "cert": certificates / "app.pem", "key": certificates / "app.key"}
         flags = [f"--tls-{name}={path}" for name, path in files.items()]
-        wait_for(lambda: cluster.run(*flags, "scan", f"--prefix={prefix}").returncode == 0, "all groups know the user")
+        wait_for(lambda: cluster.run(*flags, "ls", prefix).returncode == 0, "all groups know the user")
         self.environment |= {f"SHARDKV_TLS_{name.upper()}": str(path) for name, path in files.items()}
         self.environment |= {"SHARDKV_CONTROLLERS": cluster.addresses, "READER_TOKEN": token}
 

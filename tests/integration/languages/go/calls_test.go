@@ -53,6 +53,7 @@ func TestInvalidArguments(t *testing.T) {
 		errOf(db.Count(ctx, kv.ScanOptions{Limit: -1})),
 		errOf(db.Count(ctx, kv.ScanOptions{Prefix: key, Cursor: one})),
 		errOf(db.DeleteRange(ctx, kv.DeleteRangeOptions{})),
+		errOf(db.DeleteRange(ctx, kv.DeleteRangeOptions{Start: key})),
 		errOf(db.Watch(ctx, kv.WatchOptions{Key: key, Prefix: key})),
 		errOf(db.Lock(ctx, key, kv.LockOptions{TTL: 10})),
 		errOf(db.Leader(ctx, "")),
@@ -103,12 +104,12 @@ func TestLostReplyIsExecutedOnce(t *testing.T) {
 	must(lossy().Txn(ctx, kv.Txn{If: []kv.Condition{kv.IfAbsent(key)}, Then: []kv.Op{add}}))
 	must(lossy().Batch(ctx, add, add))
 	equal(t, must(lossy().Increment(ctx, key, 1)), 4)
-	fails(t, errOf(lossy().CompareAndSet(ctx, key, one, 0)), kv.ErrVersionMismatch)
 }
 
-func TestRefusalDoesNotSettleEarlierAttempt(t *testing.T) {
-	db := proxied(t, cutNth(t, 1, func(message) bool { return true }))
-	fails(t, db.Delete(ctx, "other"), kv.ErrDenied, kv.ErrUnknownOutcome)
+func TestOnlyStoredResultSettlesEarlierAttempt(t *testing.T) {
+	lossy := func() *kv.Client { return proxied(t, cutNth(t, 1, func(message) bool { return true })) }
+	fails(t, errOf(lossy().CompareAndSet(ctx, "go/absent", one, 1)), kv.ErrVersionMismatch)
+	fails(t, lossy().Delete(ctx, "other"), kv.ErrDenied, kv.ErrUnknownOutcome)
 }
 
 func TestUnknownWriteCanBeRepeated(t *testing.T) {
