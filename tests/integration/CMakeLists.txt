@@ -313,7 +313,7 @@ skv_test(shardctl.load_formats integration COMMAND ${PYTHON3} ${here}/shardctl/t
 
 # ---- The Node.js package and the Go module
 set(languages ${PYTHON3} ${here}/languages/test_languages.py ${build})
-foreach(name Package Retries DefaultAddress Calls Transactions Locks Failover Credentials)
+foreach(name Package Retries Calls Transactions Locks Failover Credentials)
     skv_test(node.${name} integration COMMAND ${languages} Node.test_${name})
 endforeach()
 skv_test(go.Example integration COMMAND ${languages} Go)

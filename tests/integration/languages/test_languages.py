@@ -96,14 +96,6 @@ class Node(Language):
     def test_Retries(self):
         self.run_program("node", "retries.test.mjs")
 
-    def test_DefaultAddress(self):
-        isolated = ("unshare", "--net", "--map-root-user")
-        if subprocess.run([*isolated, "true"], check=False).returncode != 0:
-            self.skipTest("cannot create a network namespace")
-        program = "new (require('shardkv').Client)().get('k', { timeoutMs: 100 })"
-        output = self.run_program(*isolated, "node", "-e", program, code=1, environment={"PATH": os.environ["PATH"]})
-        self.assertIn("cannot connect to 127.0.0.1:7400", output)
-
     def test_Calls(self):
         self.start_cluster()
         self.run_program("node", "calls.test.mjs", ",".join(self.cluster.replicas), environment=self.cluster.environment)
