@@ -69,6 +69,11 @@ export class Lock {
     return !this.signal.aborted;
   }
 
+  /** How long the lock is certain to stay held without another renewal. 0 after its release or loss. */
+  get remainingMs(): number {
+    return this.held ? Math.floor(remainingMs(this.lease)) : 0;
+  }
+
   /** Throws LockLostError if the lock had been lost. After any other error, the lock expires by its TTL. */
   release(): Promise<void> {
     if (!this.releasing) {

@@ -11,6 +11,7 @@ import { stream, throwIfAborted } from './stream';
 import type { CountOptions, DeleteRangeOptions, Entry, Scan, ScanOptions } from './types';
 
 const DELETE_BATCH_KEYS = 1024;
+const DELETE_BATCH_KEYS_MAX = 4096;
 
 function parseScan(options: ScanOptions) {
   check.object('options', options, [...SCAN_OPTIONS, 'consistent', 'cursor', ...CALL_OPTIONS]);
@@ -54,9 +55,10 @@ export async function count(connection: Connection, options: CountOptions): Prom
 }
 
 export async function deleteRange(connection: Connection, options: DeleteRangeOptions): Promise<number> {
-  check.object('options', options, [...RANGE_OPTIONS, 'all', 'unbounded', 'dryRun', 'onProgress', ...CALL_OPTIONS]);
+  check.object('options', options, [...RANGE_OPTIONS, 'all', 'unbounded', 'dryRun', 'batchKeys', 'onProgress', ...CALL_OPTIONS]);
   const { onProgress } = options;
   check.optional(check.callback, 'onProgress', onProgress);
+  const batchKeys = check.optional(check.integer, 'batchKeys', options.batchKeys, 1, DELETE_BATCH_KEYS_MAX) ?? DELETE_BATCH_KEYS;
   // A bound from an unset variable must not widen the range.
   for (const name of RANGE_OPTIONS) {
     if (name in options) check.key(name, options[name]);
@@ -79,7 +81,7 @@ export async function deleteRange(connection: Connection, options: DeleteRangeOp
   };
   try {
     for await (const { key } of scan(connection, { prefix, start, end, ...callOptions, keysOnly: true })) {
-      if (keys.push(key) === DELETE_BATCH_KEYS) await flush();
+      if (keys.push(key) === batchKeys) await flush();
     }
     await flush();
   } catch (error) {

@@ -119,6 +119,8 @@ export interface DeleteRangeOptions extends Range, CallOptions {
   unbounded?: boolean;
   /** Only counts the keys. */
   dryRun?: boolean;
+  /** The keys in one request, up to 4,096. Default: 1,024. */
+  batchKeys?: number;
   /** Receives the number of keys deleted so far. */
   onProgress?: (deleted: number) => void;
 }

@@ -111,8 +111,8 @@ test('scans and range deletions', async (t) => {
   assert.deepEqual(await collect(db.scan({ tag: 'tag', keysOnly: true }), (entry) => entry.value.length), [0]);
   assert.equal(await db.deleteRange({ start: keys[0], end: keys[10] }), 10);
   const progress = [];
-  assert.equal(await db.deleteRange({ prefix: 'row/', onProgress: (deleted) => progress.push(deleted) }), 1990);
-  assert.equal(progress.at(-1), 1990);
+  assert.equal(await db.deleteRange({ prefix: 'row/', batchKeys: 900, onProgress: (deleted) => progress.push(deleted) }), 1990);
+  assert.deepEqual(progress, [900, 1800, 1990]);
   assert.deepEqual(await collect(db.scan({ prefix: 'row' })), ['row0{tag}']);
 });
 

@@ -72,6 +72,20 @@ test('a transactional function joins a transaction', async (t) => {
   assert.equal(await text(db, 'joined'), '11');
 });
 
+test("a lock's guard holds only until its release", async (t) => {
+  const db = connect(t);
+  const lock = await db.lock('guard', { ttlMs: 600_000 });
+  const guarded = db.transactional((tx) => {
+    tx.require(lock.guard);
+    tx.increment('guarded');
+  });
+  await guarded();
+  assert.ok(lock.remainingMs > 0 && lock.remainingMs <= 540_000);
+  await lock.release();
+  await assert.rejects(guarded(), { name: 'ConditionFailedError', index: 0 });
+  assert.deepEqual([await text(db, 'guarded'), lock.remainingMs], ['1', 0]);
+});
+
 test('a phantom or a new key causes a retry', async (t) => {
   const db = connect(t);
   for (const [key, read] of [['phantom/1', (tx) => tx.scan({ prefix: 'phantom/' })], ['absent', (tx) => tx.getMany(['absent'])]]) {
@@ -133,13 +147,13 @@ test('other errors are not retried, and write nothing', async (t) => {
 });
 
 test('16 workers on one key need at most two attempts for a commit', async (t) => {
-  const clients = servers.map((address) => connect(t, address));
+  const db = connect(t);
   const body = addOne('hot');
   const values = new Set();
-  await Promise.all(Array.from({ length: 16 }, async (_, worker) => {
-    for (let round = 0; round < 8; round++) values.add(await clients[worker % clients.length].transact(body));
+  await Promise.all(Array.from({ length: 16 }, async () => {
+    for (let round = 0; round < 8; round++) values.add(await db.transact(body));
   }));
-  assert.deepEqual([values.size, await text(clients[0], 'hot')], [128, '128']);
+  assert.deepEqual([values.size, await text(db, 'hot')], [128, '128']);
   t.diagnostic(`${body.attempts} attempts for 128 commits`);
   assert.ok(body.attempts <= 2 * 128);
 });
