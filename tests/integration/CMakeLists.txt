@@ -7,6 +7,7 @@ if(SHARDKV_OTHER_BIN_DIR)  # Python's grpc module loads the system's libstdc++, 
 endif()
 set(routine_faults scheduled-backups,swap-addresses,rotate-ca)
 set(copy_faults revert-to-alone,clone,revert,journal-faults)
+skv_test(mixed.CycleChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/test_dependency_cycles.py)
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick ${mixed_library})
 if(SHARDKV_SANITIZE STREQUAL "address")
@@ -19,11 +20,11 @@ if(SHARDKV_SANITIZE STREQUAL "address")
             COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${faults} --workloads ${workloads}
                 --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
     endfunction()
-    sanitized_mixed_test(Recovery revert-to-alone,revert,journal-faults registers,transactions,chains,ttls,redis-large)
-    sanitized_mixed_test(Operations drain,${routine_faults} registers,transactions)
-    sanitized_mixed_test(Greedy greedy-client registers,transactions,api-streams,redis-counters)
-    sanitized_mixed_test(Fencing lost-machines registers,transactions)
-    sanitized_mixed_test(Fitness full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock registers,transactions)
+    sanitized_mixed_test(Recovery revert-to-alone,revert,journal-faults registers,transactions,interactive,chains,ttls,redis-large)
+    sanitized_mixed_test(Operations drain,${routine_faults} registers,transactions,interactive)
+    sanitized_mixed_test(Greedy greedy-client registers,transactions,interactive,api-streams,redis-counters)
+    sanitized_mixed_test(Fencing lost-machines registers,transactions,interactive)
+    sanitized_mixed_test(Fitness full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock registers,transactions,interactive)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
@@ -36,7 +37,7 @@ skv_test(mixed.Routine full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${routine_faults})
 skv_test(mixed.LostMajority full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults lost-controllers,lost-majority
-        --workloads registers,transactions)
+        --workloads registers,transactions,interactive)
 skv_test(mixed.CaRotation full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --faults ca-rotation)
 

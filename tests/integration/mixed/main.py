@@ -37,6 +37,7 @@ from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
 from follower_reads import FollowerReads, StaleReads  # noqa: E402
 from gateways import KILL, Gateways  # noqa: E402
+from interactive import Interactive  # noqa: E402
 from large_snapshots import LargeSnapshots  # noqa: E402
 from large_txns import LargeTransactions  # noqa: E402
 from loads import Loads  # noqa: E402
@@ -74,7 +75,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
     LargeSnapshots,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
-    LargeTransactions,
+    LargeTransactions, Interactive,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
     RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}

@@ -15,6 +15,7 @@ from bank import Bank
 from bulk import Bulk
 from cluster import CONTROLLERS, Group, Server, Violation, expect
 from faults import Faults
+from interactive import Interactive
 from keys import SHARD_COUNT
 from readers import Exports, Jobs
 from registers import Appends, Registers
@@ -28,7 +29,7 @@ SEED_ROWS = 2000
 FAULTS = ["kill", "migration", "pause", "gateway-kill"]
 HANG_S = 300
 SINGLE_STEP = (Backups, PointInTime, Exports, Jobs, TenantJobs)
-WRITERS = (Registers, Appends, Bank, Ttls, Watches)
+WRITERS = (Registers, Appends, Bank, Interactive, Ttls, Watches)
 STEPS_PER_PHASE = 10  # of each of the WRITERS
 REST = 10  # the pause of a resting workload, in lengths of its last step
 

@@ -1,0 +1,134 @@
+"""Transactions through KeyValue/Interact, from a plain gRPC client."""
+from __future__ import annotations
+
+import contextlib
+import queue
+import random
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import grpc
+from api_calls import TRANSIENT
+from cluster import expect
+from key_value_api import SERVICE, KeyValue, message_classes, trailers
+from workload import Round, now
+
+import shardkv
+
+ACTIVE, CONFLICT, PREPARED, RETRY, COMMITTED = range(1, 6)  # InteractResponse.State
+RESOLVE_S = 6
+
+
+class Conflicted(Exception):
+    """The attempt cannot continue."""
+
+
+class Stream:
+    """One call, with the methods of the Python package's transaction."""
+
+    def __init__(self, kv: KeyValue, timeout_s: float) -> None:
+        self.request, response = message_classes()["Interact"]
+        self.requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        self.unsent = self.request(timeout_ms=int(1000 * timeout_s))
+        stub = kv.channel.stream_stream(f"/{SERVICE}/Interact", self.request.SerializeToString, response.FromString)
+        self.call = stub(iter(self.requests.get, None), timeout=timeout_s + RESOLVE_S)
+
+    def close(self) -> None:
+        self.call.cancel()
+        self.requests.put(None)
+
+    def send(self, **action: Any) -> None:
+        request, self.unsent = self.unsent, self.request()
+        request.MergeFrom(self.request(**action))
+        self.requests.put(request)
+
+    def ask(self, *states: int, **action: Any) -> Any:
+        self.send(**action)
+        response = next(self.call)
+        while response.more:
+            response.more = False
+            response.MergeFrom(next(self.call))
+        expect(response.state in states, f"Interact answered {action} with {response}")
+        if response.state == CONFLICT:
+            raise Conflicted
+        return response
+
+    def get(self, key: str) -> Any:
+        return self.get_many([key])[0]
+
+    def get_many(self, keys: list[str]) -> list[Any]:
+        entries = self.ask(ACTIVE, CONFLICT, get={"keys": [key.encode() for key in keys]}).entries
+        return [entry if entry.version else None for entry in entries]
+
+    def scan(self, *, start: str, end: str, **options: Any) -> Any:
+        return self.ask(ACTIVE, CONFLICT, scan={"start": start.encode(), "end": end.encode(), **options}).entries
+
+    def put(self, key: str, value: str) -> None:
+        self.unsent.mutations.add(put={"key": key.encode(), "value": value.encode()})
+
+    def append(self, key: str, value: str) -> None:
+        self.unsent.mutations.add(append={"key": key.encode(), "value": value.encode()})
+
+    def delete(self, key: str) -> None:
+        self.unsent.mutations.add(delete={"key": key.encode()})
+
+
+class StreamClient:
+    """Each call goes to a random server. The methods return whether the transaction has committed, or None if that is unknown."""
+
+    def __init__(self, round_: Round, rng: random.Random) -> None:
+        self.round = round_
+        self.cluster = round_.cluster
+        self.rng = rng
+
+    @contextlib.contextmanager
+    def open(self, timeout_s: float) -> Iterator[Stream]:
+        server = self.rng.choice(self.cluster.servers())
+        ca, certificate, key = (Path(path).read_bytes() for path in self.cluster._tls_files("root"))
+        with (contextlib.closing(KeyValue(server.address, grpc.ssl_channel_credentials(ca, key, certificate))) as kv,
+              contextlib.closing(Stream(kv, timeout_s)) as stream):
+            yield stream
+
+    def check_transient(self, error: grpc.RpcError) -> None:
+        code = trailers(error).get("shardkv-code")
+        expect(code is None or int(code) == shardkv.Code.CONFLICT or error.code().name in TRANSIENT,
+               f"Interact failed: {error.code()}, {error.details()}")
+
+    def transact(self, function: Callable[[Stream], None], timeout_s: float, hangs_up: bool) -> bool | None:
+        """With `hangs_up`, it cancels the call during the commit."""
+        began, ticket = now(), b""
+        try:
+            with self.open(timeout_s) as stream:
+                while True:
+                    try:
+                        function(stream)
+                    except Conflicted:
+                        stream.ask(RETRY, finish=True)
+                        continue
+                    response = stream.ask(PREPARED, RETRY, COMMITTED, finish=True)
+                    if response.state == PREPARED:
+                        ticket = response.ticket
+                        if hangs_up:
+                            stream.send(commit=True)
+                            time.sleep(self.rng.uniform(0, 0.005))
+                            break
+                        response, ticket = stream.ask(RETRY, COMMITTED, commit=True), b""
+                    if response.state == COMMITTED:
+                        return True
+        except grpc.RpcError as error:
+            self.check_transient(error)
+            if not ticket or trailers(error).get("shardkv-outcome") == "not-executed":
+                return False
+        return self.resolve(ticket) if began > self.round.upgraded_since else None
+
+    def resolve(self, ticket: bytes) -> bool | None:
+        try:
+            with self.open(self.cluster.timeout_s) as stream:
+                committed = bool(stream.ask(RETRY, COMMITTED, resolve=ticket).state == COMMITTED)
+        except grpc.RpcError as error:
+            self.check_transient(error)
+            return None
+        self.round.count(f"tickets resolved as {'committed' if committed else 'not executed'}")
+        return committed
