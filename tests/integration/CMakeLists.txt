@@ -278,6 +278,8 @@ skv_test(snapshot.Keys integration ENV ${snapshot_environment} COMMAND ${PYTHON3
 set(interactive_txns ${PYTHON3} ${here}/transactions/test_interactive.py ${build})
 skv_test(transactions.Interactive integration ENV ${python_environment} COMMAND ${interactive_txns} Isolation Contention)
 skv_test(transactions.InteractiveStress full TIMEOUT 600 ENV ${python_environment} COMMAND ${interactive_txns} Stress)
+skv_test(transactions.Languages integration TIMEOUT 900 LABELS normal-priority
+    COMMAND ${PYTHON3} ${here}/transactions/test_languages.py ${build} ${CMAKE_C_COMPILER})
 set(large_txns ${PYTHON3} ${here}/transactions/test_large.py ${bin})
 skv_test(transactions.Large integration ENV ${python_environment} COMMAND ${large_txns} Semantics Quota Contention)
 skv_test(transactions.LargeJournal full TIMEOUT 600 ENV ${python_environment}
