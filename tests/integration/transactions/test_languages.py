@@ -72,7 +72,7 @@ def add_limited_user(cluster: Nodes) -> dict[str, str]:
         done = subprocess.run([cluster.bin / "shardctl", *arguments], env=environment, capture_output=True, text=True, check=False)
         return done.stderr if done.returncode else ""
 
-    wait_for(lambda: not errors_of("scan", f"--prefix={PREFIX}"), "every group knows the user")
+    wait_for(lambda: not errors_of("scan", PREFIX), "every group knows the user")
     wait_for(lambda: "permission" in errors_of("get", "other"), "the user may not read other keys")
     return environment
 

@@ -11,14 +11,14 @@ from typing import Any
 
 import grpc
 from api_calls import TRANSIENT
-from cluster import expect
-from key_value_api import SERVICE, KeyValue, message_classes, trailers
+from cluster import PATIENCE_S, expect
+from key_value_api import KeyValue, trailers
 from workload import Round, now
 
 import shardkv
 
 ACTIVE, CONFLICT, PREPARED, RETRY, COMMITTED = range(1, 6)  # InteractResponse.State
-RESOLVE_S = 6
+PATIENCE_MIN_S = 2
 
 
 class Conflicted(Exception):
@@ -28,21 +28,18 @@ class Conflicted(Exception):
 class Stream:
     """One call, with the methods of the Python package's transaction."""
 
-    def __init__(self, kv: KeyValue, timeout_s: float) -> None:
-        self.request, response = message_classes()["Interact"]
+    def __init__(self, kv: KeyValue, timeout_s: float, patience_s: float) -> None:
         self.requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
-        self.unsent = self.request(timeout_ms=int(1000 * timeout_s))
-        stub = kv.channel.stream_stream(f"/{SERVICE}/Interact", self.request.SerializeToString, response.FromString)
-        self.call = stub(iter(self.requests.get, None), timeout=timeout_s + RESOLVE_S)
+        self.unsent: dict[str, Any] = {"timeout_ms": int(1000 * timeout_s), "mutations": []}
+        self.call = kv.interact(iter(self.requests.get, None), patience_s)
 
     def close(self) -> None:
         self.call.cancel()
         self.requests.put(None)
 
     def send(self, **action: Any) -> None:
-        request, self.unsent = self.unsent, self.request()
-        request.MergeFrom(self.request(**action))
-        self.requests.put(request)
+        self.requests.put(self.unsent | action)
+        self.unsent = {"mutations": []}
 
     def ask(self, *states: int, **action: Any) -> Any:
         self.send(**action)
@@ -66,32 +63,45 @@ class Stream:
         return self.ask(ACTIVE, CONFLICT, scan={"start": start.encode(), "end": end.encode(), **options}).entries
 
     def put(self, key: str, value: str) -> None:
-        self.unsent.mutations.add(put={"key": key.encode(), "value": value.encode()})
+        self.unsent["mutations"].append({"put": {"key": key.encode(), "value": value.encode()}})
 
     def append(self, key: str, value: str) -> None:
-        self.unsent.mutations.add(append={"key": key.encode(), "value": value.encode()})
+        self.unsent["mutations"].append({"append": {"key": key.encode(), "value": value.encode()}})
 
     def delete(self, key: str) -> None:
-        self.unsent.mutations.add(delete={"key": key.encode()})
+        self.unsent["mutations"].append({"delete": {"key": key.encode()}})
 
 
 class StreamClient:
-    """Each call goes to a random server. The methods return whether the transaction has committed, or None if that is unknown."""
+    """For one thread. transact and resolve return whether the transaction has committed, or None if that is unknown."""
 
-    def __init__(self, round_: Round, rng: random.Random) -> None:
+    def __init__(self, round_: Round) -> None:
         self.round = round_
         self.cluster = round_.cluster
-        self.rng = rng
+        self.rng = round_.random("interact")
+        self.kv: KeyValue | None = None
+        self.patience_s: float = PATIENCE_MIN_S  # short, to leave a paused server; it grows on a slow machine
+
+    def disconnect(self) -> None:
+        """The next call goes to a random server."""
+        if self.kv is not None:
+            self.kv.close()
+            self.kv = None
 
     @contextlib.contextmanager
     def open(self, timeout_s: float) -> Iterator[Stream]:
-        server = self.rng.choice(self.cluster.servers())
-        ca, certificate, key = (Path(path).read_bytes() for path in self.cluster._tls_files("root"))
-        with (contextlib.closing(KeyValue(server.address, grpc.ssl_channel_credentials(ca, key, certificate))) as kv,
-              contextlib.closing(Stream(kv, timeout_s)) as stream):
-            yield stream
+        if self.kv is None:
+            ca, certificate, key = (Path(path).read_bytes() for path in self.cluster._tls_files("root"))
+            self.kv = KeyValue(self.rng.choice(self.cluster.servers()).address, grpc.ssl_channel_credentials(ca, key, certificate))
+        began = now()
+        try:
+            with contextlib.closing(Stream(self.kv, timeout_s, self.patience_s)) as stream:
+                yield stream
+        finally:
+            self.patience_s = min(max(PATIENCE_MIN_S, 0.8 * self.patience_s, 2 * (now() - began)), PATIENCE_S / 2)
 
-    def check_transient(self, error: grpc.RpcError) -> None:
+    def handle_failure(self, error: grpc.RpcError) -> None:
+        self.disconnect()
         code = trailers(error).get("shardkv-code")
         expect(code is None or int(code) == shardkv.Code.CONFLICT or error.code().name in TRANSIENT,
                f"Interact failed: {error.code()}, {error.details()}")
@@ -118,9 +128,10 @@ class StreamClient:
                     if response.state == COMMITTED:
                         return True
         except grpc.RpcError as error:
-            self.check_transient(error)
+            self.handle_failure(error)
             if not ticket or trailers(error).get("shardkv-outcome") == "not-executed":
                 return False
+        self.disconnect()
         return self.resolve(ticket) if began > self.round.upgraded_since else None
 
     def resolve(self, ticket: bytes) -> bool | None:
@@ -128,7 +139,7 @@ class StreamClient:
             with self.open(self.cluster.timeout_s) as stream:
                 committed = bool(stream.ask(RETRY, COMMITTED, resolve=ticket).state == COMMITTED)
         except grpc.RpcError as error:
-            self.check_transient(error)
+            self.handle_failure(error)
             return None
         self.round.count(f"tickets resolved as {'committed' if committed else 'not executed'}")
         return committed

@@ -188,9 +188,13 @@ class Interactive(Workload):
     pause_s = 0.2
 
     def set_up(self) -> None:
+        self.streams = StreamClient(self.round)
         self.bursts: list[Burst] = []
         self.missing = {client: set(plans) for client, plans in REQUIRED.items()}
         self.unchecked_commits = 0
+
+    def close(self) -> None:
+        self.streams.disconnect()
 
     def choose(self, rng: random.Random, client: str) -> Plan:
         upgraded = now() > self.round.upgraded_since
@@ -200,10 +204,10 @@ class Interactive(Workload):
         calls = rng.choices(list(weights), list(weights.values()), k=rng.randint(2, 4)) + ["abort"] * (rng.random() < 0.05)
         return Plan(tuple(calls), upgraded and rng.random() < 0.2, rng.uniform(0.005, 0.1) if rng.random() < 0.05 else None)
 
-    def transact(self, rng: random.Random, function: Function) -> bool | None:
+    def transact(self, function: Function) -> bool | None:
         timeout_s = function.plan.timeout_s or max(self.cluster.timeout_s, 10)
         if function.client == "grpc":
-            return StreamClient(self.round, rng).transact(function, timeout_s, function.plan.hangs_up)
+            return self.streams.transact(function, timeout_s, function.plan.hangs_up)
         try:
             self.db.transact(function, timeout=timeout_s)
         except shardkv.Unknown:
@@ -222,7 +226,7 @@ class Interactive(Workload):
             plan = self.choose(rng, client)
             function = Function(self.bursts[-1], self.db, client, plan, rng.random())
             try:
-                committed = self.transact(rng, function)
+                committed = self.transact(function)
                 is_complete = committed and ("intrude" not in plan.calls or len(function.attempts) > 1)
                 self.round.count(f"interactive {'commits' if committed else 'unknown' if committed is None else 'failures'}")
             except Abort:
