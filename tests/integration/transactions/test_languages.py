@@ -28,7 +28,7 @@ ACCOUNTS = [f"{PREFIX}account:{number}" for number in range(4)]
 COUNT = f"{PREFIX}count"
 TOTAL = 1000
 WORKERS = 2
-COMMITS_PER_PHASE = 10 * WORKERS  # a worker scans in every tenth transaction
+COMMITS_PER_PHASE = 10  # of each driver; in three phases, one of its workers reaches the tenth transaction, which scans
 HANG_S = 240
 
 
