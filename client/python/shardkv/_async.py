@@ -98,6 +98,10 @@ class AsyncClient:
     def _seconds(self, timeout: Duration | None) -> float:
         return self._timeout_s if timeout is None else to_seconds("timeout", timeout)
 
+    def stats(self) -> dict[str, int]:
+        """Returns this client's counts of commands, batches, retries and reroutes, and its config_number. Sends nothing."""
+        return self._opened().stats()
+
     # ---- commands
 
     async def get(
@@ -407,6 +411,7 @@ class AsyncClient:
         prefix: Text | None = None,
         unbounded: bool = False,
         dry_run: bool = False,
+        batch_keys: int = 0,
         progress: Progress | None = None,
         timeout: Duration | None = None,
         from_: Text | None = None,
@@ -414,7 +419,9 @@ class AsyncClient:
     ) -> int:
         """Deletes the keys from `start` up to but excluding `end`, and returns their number. See Client.delete_range."""
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(unbounded, dry_run, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
+        options = to_deletion_options(
+            unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to
+        )
         with contextlib.closing(Deletion(await self._connected(), options)) as deletion:
             while not deletion.totals.finished:
                 if await self._threads.submit(deletion.step) and progress is not None:

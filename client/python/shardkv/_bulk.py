@@ -21,6 +21,7 @@ from ._words import (
     not_done,
     set_texts,
     spelling,
+    to_count,
     to_key,
     to_ms,
     to_value,
@@ -104,10 +105,13 @@ class Puts:
         raise Incomplete(text, first.code, done, unknown, errors)
 
 
-def to_deletion_options(unbounded: bool, dry_run: bool, timeout_s: float, **bounds: Text | None) -> DeletionOptions:
+def to_deletion_options(
+    unbounded: bool, dry_run: bool, batch_keys: int, timeout_s: float, **bounds: Text | None
+) -> DeletionOptions:
     options = DeletionOptions(
         size=ctypes.sizeof(DeletionOptions), timeout_ms=to_ms(timeout_s), unbounded=bool(unbounded), dry_run=bool(dry_run)
     )
+    options.batch_keys = to_count("batch_keys", batch_keys, 32)
     set_texts(options, ("prefix", "from_", "to"), bounds)
     if options.to is not None and options.to_size == 0:  # the C library would read it as "no upper bound"
         raise ValueError(f"{spelling('to', bounds)} is empty; give a key, or None for no upper bound")

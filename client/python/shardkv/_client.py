@@ -100,6 +100,10 @@ class Client:
     def _seconds(self, timeout: Duration | None) -> float:
         return self._timeout_s if timeout is None else to_seconds("timeout", timeout)
 
+    def stats(self) -> dict[str, int]:
+        """Returns this client's counts of commands, batches, retries and reroutes, and its config_number. Sends nothing."""
+        return self._connection.stats()
+
     # ---- commands
 
     def get(
@@ -414,6 +418,7 @@ class Client:
         prefix: Text | None = None,
         unbounded: bool = False,
         dry_run: bool = False,
+        batch_keys: int = 0,
         progress: Progress | None = None,
         timeout: Duration | None = None,
         from_: Text | None = None,
@@ -423,10 +428,12 @@ class Client:
 
         It needs a prefix, both ends, or `unbounded`. It works in batches, is not atomic, and calls progress(total)
         after each batch. `timeout` applies to each request. After Incomplete, call it again to delete the rest.
-        With `dry_run`, it only counts the keys.
+        With `dry_run`, it only counts the keys. `batch_keys` is the size of a batch, up to 4096 (0: 512).
         """
         timeout_s = self._seconds(timeout)
-        options = to_deletion_options(unbounded, dry_run, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to)
+        options = to_deletion_options(
+            unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to
+        )
         with contextlib.closing(Deletion(self._connection, options)) as deletion:
             while not deletion.totals.finished:
                 if deletion.connection.wait(partial(run_slice, deletion.step), timeout_s) and progress is not None:

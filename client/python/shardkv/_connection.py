@@ -37,6 +37,7 @@ from ._words import Answer, not_done, to_ms
 Done = Callable[[Answer], object]
 T = TypeVar("T")
 
+STATS = ("commands", "batches", "retries", "reroutes", "config_number")  # struct skv_stats
 EXIT_WAIT_S = 2  # for commands in flight
 ROOM_RETRY_S = 0.05  # the library's own commands, such as those of a deletion, free their slots without a callback
 
@@ -248,6 +249,11 @@ class Connection:
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
         self.library.skv_denied(self._pointer, why, len(why))
         return why.value
+
+    def stats(self) -> dict[str, int]:
+        numbers = (ctypes.c_uint64 * len(STATS))()
+        self.library.skv_stats(self.handle(), numbers)
+        return dict(zip(STATS, numbers))
 
     def _keep_thread(self) -> None:
         """First in each callback."""

@@ -247,6 +247,7 @@ FUNCTIONS = {
     "skv_tx_finish": (c_int, [c_void_p, c_int, POINTER(Result)]),
     "skv_tx_error": (c_char_p, [c_void_p]),
     "skv_tx_close": (None, [c_void_p]),
+    "skv_stats": (None, [c_void_p, POINTER(c_uint64)]),
     "skv_code_text": (c_char_p, [c_int]),
     "skv_stop_callbacks": (None, []),
     "skv_version": (c_char_p, []),

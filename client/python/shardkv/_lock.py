@@ -47,10 +47,15 @@ class _LockState:
     @property
     def held(self) -> bool:
         """Whether this process certainly holds the lock now. Sends nothing."""
+        return self.remaining > 0
+
+    @property
+    def remaining(self) -> float:
+        """For how many seconds the lock is certain to stay held without another renewal, or 0. Sends nothing."""
         resource = self._resource
         with contextlib.suppress(NotDone):
-            return resource is not None and bool(resource.call("remaining_ms"))
-        return False
+            return 0 if resource is None else int(resource.call("remaining_ms")) / 1000
+        return 0
 
     @contextlib.contextmanager
     def _acquiring(self, connection: Connection, wait: Duration | None) -> Iterator[Callable[[int], bool | None]]:

@@ -79,6 +79,16 @@ class Blocking(unittest.IsolatedAsyncioTestCase):
                     await result(call(**both))
         self.assertRaisesRegex(TypeError, "alias", db.scan, reverse=False, backward=True)
 
+    async def test_statistics_batch_size_and_remaining_lock_time(self):
+        before, totals = self.db.stats()["commands"], []
+        await result(self.db.put_many(zip("abc", "abc")))
+        self.assertEqual(self.db.stats()["commands"], before + 3)
+        await result(self.db.delete_range("a", "d", batch_keys=1, progress=totals.append))
+        self.assertEqual(totals, [1, 2, 3])
+        async with entered(self.db.lock("timed", ttl=HOUR)) as lock:
+            self.assertTrue(1800 < lock.remaining <= 3600)
+        self.assertEqual(lock.remaining, 0)
+
     async def test_counters(self):
         db = self.db
         self.assertEqual(await result(db.incr("n", -5, ttl=HOUR, keep_ttl=True)), -5)
