@@ -234,7 +234,8 @@ skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bi
 skv_test(cluster.Export full COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)
 
 # ---- Locks and range deletion
-skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c INTEGRATION RenewalAndLoss UnknownOutcomes FULL SurvivesMigrationAndFailover)
+skv_suite(lock SOURCES locks/lock_suite.c locks/two_groups.c
+    INTEGRATION RenewalAndLoss UnknownOutcomes NoThunderingHerd FULL SurvivesMigrationAndFailover)
 target_link_options(lock_suite PRIVATE -Wl,--wrap=client__start)
 skv_suite(deletion SOURCES locks/deletion_suite.c locks/two_groups.c TIMEOUT 600
     INTEGRATION EachKeyCountsOnce LateAttemptSparesNewerValue FULL ResumesAfterAnOutage MillionKeys)
@@ -289,6 +290,11 @@ foreach(case Faults Scale FullDisk)
 endforeach()
 skv_test_program(fork_user TOOL SOURCES python/fork_user.c USES shardkv::shardkv)
 add_dependencies(dependency_tests fork_user)
+set(lock_queue ENV ${python_environment} COMMAND ${PYTHON3} -B ${here}/locks/test_queue.py ${bin})
+skv_test(lock.Queue integration ${lock_queue} Queue)
+foreach(name Languages Limits)
+    skv_test(lock.${name} full TIMEOUT 600 ${lock_queue} ${name})
+endforeach()
 skv_test(python.FollowerReads integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_follower_reads.py ${bin})
 skv_test(python.Calls integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/python/test_calls.py ${bin})
 skv_test(python.Transactions integration ENV ${python_environment}

@@ -229,6 +229,7 @@ FUNCTIONS = {
     "skv_deletion_close": (None, [c_void_p]),
     "skv_lock_start": (c_int, [c_void_p, POINTER(LockOptions), POINTER(c_void_p), c_char_p, c_size_t]),
     "skv_lock_wait": (c_int, [c_void_p, c_uint32, c_char_p, c_size_t]),
+    "skv_lock_notify": (c_int, [c_void_p, c_void_p, c_void_p]),
     "skv_lock_token": (c_uint64, [c_void_p]),
     "skv_lock_guard": (POINTER(TxnStep), [c_void_p]),
     "skv_lock_remaining_ms": (c_uint32, [c_void_p]),

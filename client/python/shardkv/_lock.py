@@ -1,18 +1,20 @@
-"""Distributed locks. A thread of the C library acquires, renews and releases each lock, without the GIL."""
+"""Distributed locks. One thread of the C library acquires, renews and releases a client's locks, without the GIL."""
 from __future__ import annotations
 
 import contextlib
 import ctypes
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import Any, Self
 
 from . import _library
 from ._connection import Connection
 from ._errors import Code, LockBusy, LockLost, NotDone, Unknown
 from ._library import LockOptions
-from ._resource import Resource, check
+from ._lock_resource import Check, LockResource
+from ._resource import check
 from ._txn import Step, if_value
-from ._waiting import cleanup_timeout, poll, poll_async
+from ._waiting import cleanup_timeout
 from ._words import Duration, Text, to_bytes, to_key, to_ms, to_seconds, to_wait
 
 WAIT_FOREVER = 2**32 - 1
@@ -28,7 +30,7 @@ class _LockState:
         self._ttl_ms = to_ms(to_seconds("ttl", ttl))
         self._wait_s = to_wait("wait", wait)
         self._label = f"lock {self._name.decode(errors='backslashreplace')!r}"
-        self._resource: Resource | None = None
+        self._resource: LockResource | None = None
         self._token = 0
         self._guard: Step | None = None
 
@@ -58,8 +60,8 @@ class _LockState:
         return 0
 
     @contextlib.contextmanager
-    def _acquiring(self, connection: Connection, wait: Duration | None) -> Iterator[Callable[[int], bool | None]]:
-        """Yields the step to poll. Withdraws the attempt unless it succeeds."""
+    def _acquiring(self, connection: Connection, wait: Duration | None) -> Iterator[LockResource]:
+        """Starts an attempt, and withdraws it unless it succeeds."""
         wait_s = self._wait_s if wait is None else to_wait("wait", wait)
         wait_ms = WAIT_FOREVER if wait_s is None else to_ms(wait_s)
         options = LockOptions(
@@ -70,14 +72,14 @@ class _LockState:
         self._resource, self._guard, self._token = None, None, 0
         acquired = False
         try:
-            self._resource = resource = Resource(connection, "lock", connection.library.skv_lock_start, ctypes.byref(options))
-            yield lambda wait_ms: self._acquire_step(resource, wait_ms)
+            self._resource = resource = LockResource(connection, options)
+            yield resource
             acquired = self._token != 0
         finally:
             if not acquired:
                 self._forget(connection)
 
-    def _acquire_step(self, resource: Resource, wait_ms: int) -> bool | None:
+    def _acquire_step(self, resource: LockResource, wait_ms: int) -> bool | None:
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
         code = resource.call("wait", wait_ms, why, len(why))
         if code in (Code.TIMEOUT, Code.BUSY):
@@ -103,16 +105,14 @@ class _LockState:
         return True
 
     @contextlib.contextmanager
-    def _releasing(self) -> Iterator[Callable[[int], bool | None]]:
-        resource = self._resource
+    def _releasing(self, resource: LockResource) -> Iterator[Check]:
         try:
-            yield lambda wait_ms: self._release_step(resource, wait_ms)
+            yield partial(self._release_step, resource)
         finally:
-            if resource is not None:
-                self._forget(resource.connection)
+            self._forget(resource.connection)
 
-    def _release_step(self, resource: Resource | None, wait_ms: int) -> bool | None:
-        if resource is None or resource.connection.detached:
+    def _release_step(self, resource: LockResource, wait_ms: int) -> bool | None:
+        if resource.connection.detached:
             return True
         try:
             code = resource.call("release", wait_ms)
@@ -125,7 +125,7 @@ class _LockState:
         return True if code == Code.OK else None
 
     def _busy(self) -> LockBusy:
-        return LockBusy(f"{self._label} has another holder; try again, or wait longer", Code.BUSY)
+        return LockBusy(f"{self._label} has another holder or an earlier waiter; try again, or wait longer", Code.BUSY)
 
 
 def _copy_guard(pointer: Any) -> Step:
@@ -149,18 +149,20 @@ class Lock(_LockState):
         self._connect = connect
 
     def acquire(self, *, wait: Duration | None = None) -> bool:
-        """Returns False if the lock had another holder throughout `wait`. The default is that of db.lock()."""
-        with self._acquiring(self._connect(), wait) as step:
-            return bool(poll(step))
+        """Returns False if the lock had a holder or an earlier waiter throughout `wait`. The default is that of db.lock()."""
+        with self._acquiring(self._connect(), wait) as resource:
+            return resource.wait(partial(self._acquire_step, resource))
 
     def release(self) -> None:
         """Releases the lock if this process acquired it. Raises LockLost, or Unknown if the cluster does not answer."""
-        with self._releasing() as step:
-            poll(step, cleanup_timeout())
+        if resource := self._resource:
+            with self._releasing(resource) as step:
+                resource.wait(step, cleanup_timeout())
 
     def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Returns True as soon as the lock is not held, or False after `timeout`."""
-        return bool(poll(self._lost_step, to_wait("timeout", timeout)))
+        resource, timeout_s = self._resource, to_wait("timeout", timeout)
+        return resource is None or resource.wait(self._lost_step, timeout_s)
 
     def __enter__(self) -> Self:
         if not self.acquire():
@@ -183,17 +185,19 @@ class AsyncLock(_LockState):
 
     async def acquire(self, *, wait: Duration | None = None) -> bool:
         """See Lock.acquire. Cancelling the task withdraws the attempt."""
-        with self._acquiring(await self._connect(), wait) as step:
-            return bool(await poll_async(step))
+        with self._acquiring(await self._connect(), wait) as resource:
+            return await resource.wait_async(partial(self._acquire_step, resource))
 
     async def release(self) -> None:
         """See Lock.release."""
-        with self._releasing() as step:
-            await poll_async(step, cleanup_timeout())
+        if resource := self._resource:
+            with self._releasing(resource) as step:
+                await resource.wait_async(step, cleanup_timeout())
 
     async def wait_lost(self, timeout: Duration | None = None) -> bool:
         """See Lock.wait_lost."""
-        return bool(await poll_async(self._lost_step, to_wait("timeout", timeout)))
+        resource, timeout_s = self._resource, to_wait("timeout", timeout)
+        return resource is None or await resource.wait_async(self._lost_step, timeout_s)
 
     async def __aenter__(self) -> Self:
         if not await self.acquire():

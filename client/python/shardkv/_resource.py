@@ -4,13 +4,16 @@ from __future__ import annotations
 import ctypes
 import weakref
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from . import _library
-from ._connection import Connection
+from ._connection import Connection, Handle
 from ._errors import Code
 from ._waiting import in_background
 from ._words import not_done
+
+Dispose = Callable[[ctypes.c_void_p, Handle], None]  # frees the C object without blocking, and then drops the handle
 
 
 def check(what: str, code: int, why: bytes) -> None:
@@ -20,29 +23,35 @@ def check(what: str, code: int, why: bytes) -> None:
         raise not_done(what, code, why)
 
 
+def _close_in_background(close: Callable[..., object], pointer: ctypes.c_void_p, client: Handle) -> None:
+    in_background(lambda _client: close(pointer), client)
+
+
 class _Pointer:
     """Closes the C object when the last call that uses it has returned. Keeps the C client open until then."""
 
-    def __init__(self, connection: Connection, close: Callable[..., object]) -> None:
+    def __init__(self, connection: Connection, dispose: Dispose) -> None:
         self._as_parameter_ = ctypes.c_void_p()
         self._connection = connection
-        self._close = close
+        self._dispose = dispose
         self._client = connection.handle()
 
     def __del__(self) -> None:
         if self._as_parameter_ and not self._connection.detached:
-            close = self._close
-            in_background(lambda pointer, _client: close(pointer), self._as_parameter_, self._client)
+            self._dispose(self._as_parameter_, self._client)
 
 
 class Resource:
     """Any thread may close it, even during a call. Closing its connection closes it too."""
 
-    def __init__(self, connection: Connection, kind: str, open_: Callable[..., int], *args: object) -> None:
-        """Calls open_(client, *args, &out, why, why_size). skv_KIND_close frees the result."""
+    def __init__(
+        self, connection: Connection, kind: str, open_: Callable[..., int], *args: object, dispose: Dispose | None = None
+    ) -> None:
+        """Calls open_(client, *args, &out, why, why_size). `dispose` or skv_KIND_close frees the result."""
         self.connection = connection
         self._kind = kind
-        self._pointers = [_Pointer(connection, getattr(connection.library, f"skv_{kind}_close"))]
+        dispose = dispose or partial(_close_in_background, getattr(connection.library, f"skv_{kind}_close"))
+        self._pointers = [_Pointer(connection, dispose)]
         why = ctypes.create_string_buffer(_library.ERROR_TEXT_BYTES)
         try:
             code = open_(connection.handle(), *args, ctypes.byref(self._pointers[0]._as_parameter_), why, len(why))

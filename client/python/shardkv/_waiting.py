@@ -5,7 +5,6 @@ that the interpreter does not join at exit. A greenlet never waits inside the C 
 """
 from __future__ import annotations
 
-import asyncio
 import math
 import sys
 import time
@@ -99,13 +98,3 @@ def poll(step: Callable[[int], T | None], timeout_s: float | None = None) -> T |
         if slice_s == 0:
             new_sleeper().sleep(min(pause_s, left_s))
             pause_s = min(1.5 * pause_s, POLL_MAX_S)
-
-
-async def poll_async(step: Callable[[int], T | None], timeout_s: float | None = None) -> T | None:
-    """Like poll, but sleeps between the calls. It needs no thread, and cancellation loses no result."""
-    end = math.inf if timeout_s is None else time.monotonic() + timeout_s
-    pause_s = 0.001
-    while (result := step(0)) is None and time.monotonic() < end:
-        await asyncio.sleep(min(pause_s, end - time.monotonic()))
-        pause_s = min(1.5 * pause_s, POLL_MAX_S)
-    return result

@@ -121,6 +121,59 @@ static void test_renewal_and_loss(void)
     two_groups_stop();
 }
 
+static bool has_waiters(void *count)
+{
+    const char *key = "name.lock{name.lock}";
+    struct skv_result queue;
+    (void)skv_get(client, key, strlen(key), HANG_MS, &queue);
+    bool equal = queue.outcome == SKV_DONE && queue.value_size == 32 * *(size_t *)count;
+    skv_result_free(&queue);
+    return equal;
+}
+
+static void set_flag(void *flag)
+{
+    *(atomic_bool *)flag = true;
+}
+
+static bool is_set(void *flag)
+{
+    return *(atomic_bool *)flag;
+}
+
+static void test_no_thundering_herd(void)
+{
+    enum { WAITERS = 20 };
+    static atomic_bool notified[WAITERS];
+    two_groups_start();
+    struct skv_client *last_client = two_groups_connect(0);
+    struct skv_lock *holder = acquire("", LONG_TTL_MS);
+    struct skv_lock *waiters[WAITERS];
+    for (size_t i = 0; i < WAITERS; i++) {
+        waiters[i] =
+            start(i + 1 < WAITERS ? client : last_client, "", LONG_TTL_MS, SKV_WAIT_FOREVER);
+        CHECK_EQ(skv_lock_notify(waiters[i], NULL, NULL), SKV_INVALID);
+        CHECK_EQ(skv_lock_notify(waiters[i], set_flag, &notified[i]), SKV_OK);
+        CHECK_EQ(skv_lock_notify(waiters[i], set_flag, NULL), SKV_INVALID);
+        CHECK(wait_until(has_waiters, &(size_t){i + 1}, HANG_S));
+    }
+    for (size_t i = 0; i < WAITERS; i++) {
+        if (i + 2 == WAITERS) { /* the last waiter has not reacted to each release */
+            struct skv_stats stats;
+            skv_stats(last_client, &stats);
+            CHECK_CMP(stats.commands, <, i);
+        }
+        CHECK(!notified[i]);
+        CHECK_EQ(skv_resign(holder), SKV_OK);
+        CHECK(wait_until(is_set, &notified[i], HANG_S));
+        holder = waiters[i];
+        CHECK_EQ(skv_lock_wait(holder, 0, NULL, 0), SKV_OK);
+    }
+    CHECK_EQ(skv_resign(holder), SKV_OK);
+    skv_close(last_client);
+    two_groups_stop();
+}
+
 /* The linker routes the lock's transactions through here, to inject a fault into one of them. */
 enum fault { LOSE_REQUEST, LOSE_REPLY, DELAY_REPLY };
 enum { CLAIM = 1, CONFIRMATION = 2, DELAY_MS = 200 };
@@ -169,16 +222,6 @@ static bool fault_was_hit(void *context)
     return fault_countdown <= 0;
 }
 
-static bool has_queue(void *context)
-{
-    (void)context;
-    const char *key = "name.lock{name.lock}";
-    struct skv_result queue;
-    int code = skv_get(client, key, strlen(key), HANG_MS, &queue);
-    skv_result_free(&queue);
-    return code == SKV_OK;
-}
-
 static void test_unknown_outcomes(void)
 {
     two_groups_start();
@@ -209,11 +252,11 @@ static void test_unknown_outcomes(void)
         struct skv_lock *holder = acquire("", LONG_TTL_MS);
         inject(kind, 1);
         struct skv_lock *waiter = start(client, "", LONG_TTL_MS, SKV_WAIT_FOREVER);
-        CHECK(wait_until(has_queue, NULL, HANG_S));
+        CHECK(wait_until(has_waiters, &(size_t){1}, HANG_S));
         CHECK_EQ(skv_resign(holder), SKV_OK);
         CHECK_EQ(skv_lock_wait(waiter, HANG_MS, NULL, 0), SKV_OK);
         CHECK_EQ(skv_resign(waiter), SKV_OK);
-        CHECK(!has_queue(NULL));
+        CHECK(has_waiters(&(size_t){0}));
     }
 
     /* The deadline counts from before the send. */
@@ -230,6 +273,7 @@ int main(int argc, char **argv)
     static const struct suite_test tests[] = {
         {"SurvivesMigrationAndFailover", test_survives_migration_and_failover},
         {"RenewalAndLoss", test_renewal_and_loss},
+        {"NoThunderingHerd", test_no_thundering_herd},
         {"UnknownOutcomes", test_unknown_outcomes},
     };
     return suite_main(argc, argv, tests, sizeof(tests) / sizeof(tests[0]));
