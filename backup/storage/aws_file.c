@@ -38,6 +38,13 @@ static struct bytes without_comment(struct bytes text)
     return text;
 }
 
+static struct bytes unquote(struct bytes text)
+{
+    bool is_quoted = text.size >= 2 && (text.data[0] == '"' || text.data[0] == '\'') &&
+                     text.data[text.size - 1] == text.data[0];
+    return is_quoted ? bytes_of(text.data + 1, text.size - 2) : text;
+}
+
 static bool is_section(struct bytes line, struct aws_section section)
 {
     const uint8_t *end = memchr(line.data, ']', line.size);
@@ -53,11 +60,7 @@ static bool is_section(struct bytes line, struct aws_section section)
         }
         name = trim(skip(name, size));
     }
-    if (name.size >= 2 && (name.data[0] == '"' || name.data[0] == '\'') &&
-        name.data[name.size - 1] == name.data[0]) {
-        name = bytes_of(name.data + 1, name.size - 2);
-    }
-    return bytes_equal(name, bytes_of_string(section.name));
+    return bytes_equal(unquote(name), bytes_of_string(section.name));
 }
 
 char *aws_file_value(const char *text, struct aws_section section, const char *name)
@@ -82,7 +85,8 @@ char *aws_file_value(const char *text, struct aws_section section, const char *n
             struct bytes value = trim(skip(whole, key_size + 1));
             if (is_name(key, name)) {
                 /* The shell parses a command, in which ';' is no comment. */
-                value = is_name(key, "credential_process") ? value : without_comment(value);
+                value =
+                    is_name(key, "credential_process") ? value : unquote(without_comment(value));
                 return memcpy(mem_calloc(value.size + 1, 1), value.data, value.size);
             }
             bool is_service = trim(without_comment(skip(whole, key_size + 1))).size == 0;

@@ -116,6 +116,7 @@ static void test_access_reads_each_spelling_of_a_profile(void **state)
         {"", "[default]\r  aws_access_key_id: id\r  aws_secret_access_key : #a;b:c\r", ""},
         {"", "[default]\naws_access_key_id = id # new\naws_secret_access_key = #a;b:c\t; x", ""},
         {"", "[default]\n[other] # not ours\naws_access_key_id = x\n", "[default]\n" KEY},
+        {"", "[default]\naws_access_key_id = \"id\"\naws_secret_access_key = '#a;b:c' # x", ""},
         {"", "", "[profile default]\n" KEY},
         {"", "", "[default]\nsts =\n  aws_access_key_id = x\n" KEY},
         {"a", "", "[profilea]\naws_access_key_id = x\n[profile \t a]\n" KEY},
