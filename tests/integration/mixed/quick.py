@@ -57,6 +57,11 @@ def loop(workload: Workload, thread: int) -> None:
         round_.ending.wait(rng.uniform(0, 2 * min(2 * workload.pause_s, 1)))
 
 
+def steps_of(workload: Workload) -> int:
+    """A contended interactive transaction takes about as many round trips as five steps of another writer."""
+    return 5 * workload.commits if isinstance(workload, Interactive) else workload.progress
+
+
 class QuickSchedule:
     def __init__(self, round_: Round, workloads: list[Workload]) -> None:
         self.round = round_
@@ -90,8 +95,8 @@ class QuickSchedule:
                                            if isinstance(workload, kinds) and not done(workload)), None))
 
     def await_steps(self, count: int = STEPS_PER_PHASE) -> None:
-        goals = {workload.name: workload.progress + count for workload in self.workloads}
-        self.await_workloads("makes no progress", WRITERS, lambda workload: workload.progress >= goals[workload.name])
+        goals = {workload.name: steps_of(workload) + count for workload in self.workloads}
+        self.await_workloads("makes no progress", WRITERS, lambda workload: steps_of(workload) >= goals[workload.name])
 
     def migrate(self, shard: int, *groups: int) -> None:
         """Moves the shard to the first of the groups that does not own it."""

@@ -181,8 +181,6 @@ class Function:
 
 
 class Interactive(Workload):
-    """Its progress is the number of commits in checked bursts."""
-
     name = "interactive"
     prefix = PREFIX
     pause_s = 0.2
@@ -191,7 +189,7 @@ class Interactive(Workload):
         self.streams = StreamClient(self.round)
         self.bursts: list[Burst] = []
         self.missing = {client: set(plans) for client, plans in REQUIRED.items()}
-        self.unchecked_commits = 0
+        self.commits = 0
 
     def close(self) -> None:
         self.streams.disconnect()
@@ -219,9 +217,8 @@ class Interactive(Workload):
             return False
         return True
 
-    def contend(self, client: str, seed: float) -> int:
-        """Returns the number of commits."""
-        rng, commits = random.Random(seed), 0
+    def contend(self, client: str, seed: float) -> None:
+        rng = random.Random(seed)
         for _ in range(TRANSACTIONS_PER_THREAD):
             plan = self.choose(rng, client)
             function = Function(self.bursts[-1], self.db, client, plan, rng.random())
@@ -232,22 +229,24 @@ class Interactive(Workload):
             except Abort:
                 committed, is_complete = False, True
             function.end(committed)
-            commits += bool(committed)
+            if committed:
+                self.commits += 1
             if is_complete or (plan.hangs_up and function.attempts and committed is not None):
                 self.missing[client].discard(plan)
-        return commits
+            if self.round.ending.is_set() and committed:
+                break
 
     def step(self, rng: random.Random, thread: int) -> bool:
+        commits = self.commits
         if not self.bursts or self.bursts[-1].is_checked:
             self.bursts.append(Burst(len(self.bursts), rng))
             clients = CLIENTS if now() > self.round.new_binaries_since else ("python",) * len(CLIENTS)
             with ThreadPoolExecutor(len(clients)) as pool:
-                self.unchecked_commits = sum(pool.map(self.contend, clients, [rng.random() for _ in clients]))
+                list(pool.map(self.contend, clients, [rng.random() for _ in clients]))
         self.bursts[-1].check(self.db)
         if len(self.bursts) > 1:
             self.bursts[-2].delete(self.db)
-        self.progress += max(0, self.unchecked_commits - 1)  # the caller adds one
-        return self.unchecked_commits > 0
+        return self.commits > commits
 
     def check_image(self, image: Image) -> None:
         if image.consistent and image.causal:
@@ -255,11 +254,11 @@ class Interactive(Workload):
                 burst.check_image(image)
 
     def is_covered(self) -> bool:
-        return self.progress >= COMMITS_MIN and not any(self.missing.values())
+        return self.progress > 0 and self.commits >= COMMITS_MIN and not any(self.missing.values())
 
     def finish(self) -> None:
         """A short round on a slow machine may need further bursts."""
         rng, deadline = self.round.random(self.name), now() + PATIENCE_S
         while not self.is_covered() or not self.bursts[-1].is_checked:
-            expect(now() < deadline, f"too little was checked: {self.progress} commits, and none of {self.missing}")
+            expect(now() < deadline, f"too little was checked: {self.commits} commits, and none of {self.missing}")
             self.attempt(rng, 0)
