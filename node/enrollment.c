@@ -266,6 +266,7 @@ bool agent__open_enrollment(struct agent *agent)
     struct rpc_server_options options = rpc_server_options_default(address);
     options.calls_max = ENROLLMENT_CALLS_MAX;
     options.connection_calls_max = CONNECTION_CALLS_MAX;
+    options.connection_streams_max = 0;
     options.core_bytes_max = ENROLLMENT_BYTES_MAX;
     int error = rpc_create(&rpc_options, &agent->plaintext_rpc);
     error = error != 0

@@ -129,9 +129,9 @@ struct rpc_server_options {
     /* Unary calls accepted and unanswered; over it RESOURCE_EXHAUSTED; default 4096. */
     uint32_t calls_max;
     uint32_t streams_max; /* of each method, over it ERR_BUSY; default 20,000 */
-    /* Calls and streams of one connection at a time; default 512. Further ones wait at the client
-     * and are sent together as answers come in, with fewer writes and wake-ups on both sides. */
+    /* Unary calls in progress on one connection; default 512. Further ones wait. */
     uint32_t connection_calls_max;
+    uint32_t connection_streams_max; /* over it ERR_BUSY; default 8,192 */
     uint64_t stream_send_bytes_max; /* queued to send per stream; default 32 MiB */
     /* Replies that clients have not read; default 256 MiB, or two thirds of the client budget if
      * that is less. At this limit, the large replies of heavy accounts wait (rpc_call_room), and

@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "base/limits/budget.h"
 #include "base/outcomes.h"
+#include "base/rpc/limits/seats.h"
 #include "base/rpc/plaintext.h"
 #include "base/rpc/rpc.h"
 #include "base/rpc/service.h"
@@ -358,6 +359,8 @@ struct rpc_server {
     _Atomic bool stopping;
     _Atomic uint32_t calls_unanswered;
     struct rpc__intake *intake;
+    struct rpc__seats call_seats;
+    struct rpc__seats stream_seats;
     struct budget calls;    /* unary calls in their handlers */
     struct budget deferred; /* the number of `waits` */
     struct budget unread;   /* bytes of replies, given or reserved; answers.c applies the limit */
@@ -532,6 +535,7 @@ struct rpc_stream {
     bool counted;               /* in the server's list */
     bool released;
     struct charge slot; /* in the method's `streams` */
+    struct rpc__seat seat;
     struct charge fixed_memory;
 
     pthread_mutex_t lock;

@@ -37,6 +37,7 @@ struct rpc_server_options rpc_server_options_default(const char *address)
         .calls_max = 4096,
         .streams_max = 20000,
         .connection_calls_max = 512,
+        .connection_streams_max = 8192,
         .stream_send_bytes_max = 32 * MIB,
         .answer_bytes_max = 256 * MIB,
         .core_bytes_max = 512 * MIB,
@@ -53,8 +54,8 @@ static bool options_valid(const struct rpc_server_options *options)
            options->calls_max >= 1 && options->calls_max <= CALLS_MAX &&
            options->streams_max >= 1 && options->streams_max <= CALLS_MAX &&
            options->connection_calls_max >= 1 && options->connection_calls_max <= CALLS_MAX &&
-           options->stream_send_bytes_max >= 1 && options->answer_bytes_max >= 1 &&
-           options->unread_ns_max >= NS_PER_MS &&
+           options->connection_streams_max <= CALLS_MAX && options->stream_send_bytes_max >= 1 &&
+           options->answer_bytes_max >= 1 && options->unread_ns_max >= NS_PER_MS &&
            options->core_bytes_max >= 2ull * RPC_MESSAGE_BYTES_MAX;
 }
 
@@ -70,7 +71,8 @@ static grpc_server *core_server_create(struct rpc *rpc, const struct rpc_server_
         {GRPC_ARG_MAX_SEND_MESSAGE_LENGTH, RPC_MESSAGE_BYTES_MAX},
         {GRPC_ARG_MAX_METADATA_SIZE, RPC_METADATA_BYTES_MAX},
         {RPC__ARG_METADATA_HARD_LIMIT, RPC_METADATA_BYTES_MAX},
-        {GRPC_ARG_MAX_CONCURRENT_STREAMS, (int)options->connection_calls_max},
+        {GRPC_ARG_MAX_CONCURRENT_STREAMS,
+         (int)(options->connection_calls_max + options->connection_streams_max)},
         {RPC__ARG_PENDING_SOFT_LIMIT, (int)(options->calls_max + options->streams_max)},
         {RPC__ARG_PENDING_HARD_LIMIT, (int)(options->calls_max + options->streams_max)},
         {GRPC_ARG_ENABLE_CHANNELZ, 0},
@@ -129,6 +131,9 @@ int rpc_server_create(struct rpc *rpc, const struct rpc_server_options *options,
     server->look_timer = rpc_timer_create(rpc, rpc__look, server);
     server->wake_timer = rpc_timer_create(rpc, rpc__room_wake, server);
     server->calls = (struct budget)BUDGET_INITIALIZER(options->calls_max);
+    server->call_seats = (struct rpc__seats)RPC__SEATS_INITIALIZER(options->connection_calls_max);
+    server->stream_seats =
+        (struct rpc__seats)RPC__SEATS_INITIALIZER(options->connection_streams_max);
     server->deferred = (struct budget)BUDGET_INITIALIZER(options->calls_max);
     server->unread = (struct budget)BUDGET_INITIALIZER(BUDGET_UNLIMITED);
     server->spare = (struct budget)BUDGET_INITIALIZER(SPARE_BYTES);

@@ -37,6 +37,7 @@ struct rpc_call {
     atomic_bool is_cancelled;
     bool is_answer_sent;
     struct rpc__receiver receiver;
+    struct rpc__seat seat;
     struct charge slot;   /* in the server's `calls` */
     struct charge memory; /* `fixed_bytes`, and the request or the reply */
     uint64_t fixed_bytes;
@@ -97,10 +98,31 @@ static void call_unref(struct rpc_call *call)
     }
 }
 
+static void receive_run(struct rpc__tag *tag, bool ok);
+
+static void receive_start(struct rpc_call *call)
+{
+    grpc_op op = {.op = GRPC_OP_RECV_MESSAGE};
+    op.data.recv_message.recv_message = &call->request;
+    rpc__batch(call->call, &op, 1, &call->receive, receive_run);
+}
+
+/* Queue thread. A waiting call already has the reference for its `receive`. */
+static void leave_seat(struct rpc_call *call)
+{
+    struct rpc__seat *woken = rpc__seat_leave(&call->server->call_seats, &call->seat);
+    if (woken == &call->seat) {
+        atomic_fetch_sub(&call->refs, 1); /* the intake has dropped it */
+    } else if (woken != NULL) {
+        receive_start(RPC_CONTAINER_OF(woken, struct rpc_call, seat));
+    }
+}
+
 static void answer_run(struct rpc__tag *tag, bool ok)
 {
     struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, answer);
     call->is_answer_sent = ok;
+    leave_seat(call);
     call_unref(call);
 }
 
@@ -115,6 +137,7 @@ static void close_run(struct rpc__tag *tag, bool ok)
     (void)ok;
     struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, close);
     atomic_store(&call->is_cancelled, call->close_cancelled != 0);
+    leave_seat(call);
     call_unref(call);
 }
 
@@ -460,10 +483,10 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     }
     call->account =
         rpc__account(server, call->method->name, peer, rules != 0 ? rpc_call_caller(call) : NULL);
-    grpc_op op = {.op = GRPC_OP_RECV_MESSAGE};
-    op.data.recv_message.recv_message = &call->request;
     atomic_fetch_add(&call->refs, 1);
-    rpc__batch(call->call, &op, 1, &call->receive, receive_run);
+    if (rpc__seat_take(&server->call_seats, &call->seat, peer, true)) {
+        receive_start(call);
+    }
     call->receiver.call = call;
     call->receiver.is_service = call->method->service != NULL;
     rpc__intake_join(server->intake, &call->receiver, peer, call->account);

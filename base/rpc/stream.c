@@ -196,6 +196,7 @@ static void close_if_over(struct rpc_stream *stream)
     messages_free(unsent);
     if (stream->server != NULL) {
         (void)rpc__intake_leave(&stream->receiver, 0);
+        (void)rpc__seat_leave(&stream->server->stream_seats, &stream->seat);
         charge_release(&stream->slot);
         charge_release(&stream->fixed_memory);
         atomic_store(&stream->over, true);

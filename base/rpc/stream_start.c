@@ -122,6 +122,12 @@ static int accept_count(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTE
     pthread_mutex_lock(&server->lock);
     if (atomic_load(&server->stopping)) {
         error = ERR_SHUTDOWN;
+    } else if (!rpc__seat_take(&server->stream_seats, &stream->seat, stream->peer, false)) {
+        snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
+                 "this connection has reached its limit of %u open streams, such as watches: close "
+                 "some, or use another connection",
+                 server->options.connection_streams_max);
+        error = ERR_BUSY;
     } else if (!charge_set(&stream->slot, 1)) {
         snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
                  "too many streams at once: close some, or try again");

@@ -201,6 +201,9 @@ skv_test(api.Calls integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bi
 skv_test(api.Faults integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Faults)
 skv_test(api.Interact integration COMMAND ${PYTHON3} ${here}/api/test_interact.py ${build} Protocol)
 skv_test(api.InteractFaults full COMMAND ${PYTHON3} ${here}/api/test_interact.py ${build} Faults)
+skv_test(api.CrowdedWatches integration COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} Watches)
+skv_test(api.CrowdedStreamLimit full COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} StreamLimit)
+skv_test(api.CrowdedSmallMemory full COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} SmallMemory)
 skv_test(api.EmptyCluster full COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} EmptyCluster)
 
 # ---- Blocked logs, stuck apply loops and slow links

@@ -7,7 +7,7 @@
  * a budget of its own, where an error cannot keep complete requests out.
  *
  * Before it ends calls, it pauses the account's *uploads*: connections with a large, incomplete
- * unary request. TCP flow control then holds their data at the client.
+ * unary request, or with many that wait. TCP flow control then holds their data at the client.
  *
  * A *receiver* is a call or stream that may still get a message. One mutex guards all intakes. It
  * is taken inside gRPC's locks, so nothing calls gRPC while holding it. */
@@ -117,9 +117,15 @@ static bool is_full(struct rpc__intake *intake)
     return budget_total(&intake->budget) > current_limit(intake);
 }
 
+/* Most of these calls wait for a seat (seats.h). */
+static bool has_backlog(const struct rpc__sender *sender)
+{
+    return sender->call_count > sender->intake->server->options.connection_calls_max;
+}
+
 static void track_upload_locked(struct rpc__sender *sender)
 {
-    bool is_upload = sender->call_count > 0 && sender->bytes > STEP_BYTES;
+    bool is_upload = (sender->call_count > 0 && sender->bytes > STEP_BYTES) || has_backlog(sender);
     if (is_upload == (sender->upload.next != NULL)) {
         return;
     }
@@ -153,6 +159,11 @@ static bool must_pause_locked(const struct rpc__sender *sender)
         return false;
     }
     uint64_t account = sender->charge.account;
+    /* Once its calls are answered, their replies may need the window updates behind the backlog. */
+    if (has_backlog(sender)) {
+        return 4 * budget_total(&intake->budget) > current_limit(intake) &&
+               budget_held(&intake->server->calls, account) > 0;
+    }
     uint64_t fitting = budget_available(budget_client_memory(), account) / REQUEST_COPIES;
     struct rpc__link *oldest = intake->uploads.next;
     while (RPC_CONTAINER_OF(oldest, struct rpc__sender, upload)->charge.account != account) {
@@ -307,6 +318,10 @@ static void leave_locked(struct rpc__receiver *receiver, uint64_t delivered_byte
         *(receiver->call != NULL ? &sender->call_count : &sender->stream_count) -= 1;
     }
     add_locked(sender, -wire_bytes(delivered_bytes));
+    if (delivered_bytes > 0 && has_backlog(sender)) { /* it is making progress */
+        sender->wait_until_ns =
+            max_of(sender->wait_until_ns, clock_now_ns(clock_system()) + WAIT_MAX_NS);
+    }
     if (--sender->refs == 0) {
         ASSERT_CMP(sender->charge.amount, ==, 0);
         hash_table_remove(&sender->intake->senders, sender->hash, sender);

@@ -255,7 +255,7 @@ static void test_shutdown_ends_calls_that_race_with_it(void **state)
     outcome_deinit(&held);
 }
 
-static void test_calls_over_the_connection_s_bound_wait_at_the_client(void **state)
+static void test_calls_over_the_connection_s_bound_wait(void **state)
 {
     struct fixture *fixture = *state;
     struct outcome held;
@@ -419,7 +419,7 @@ int main(void)
         TEST(test_options_out_of_bounds_are_invalid),
         TEST(test_methods_bad_or_twice_are_refused),
         TEST(test_server_never_started_is_destroyed),
-        TEST(test_calls_over_the_connection_s_bound_wait_at_the_client),
+        TEST(test_calls_over_the_connection_s_bound_wait),
         TEST(test_shutdown_with_grace_lets_the_call_finish),
         TEST(test_shutdown_ends_calls_that_race_with_it),
         TEST(test_shutdown_refuses_what_has_not_begun_as_not_executed),
