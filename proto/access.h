@@ -28,6 +28,8 @@ enum roles_format {
     ROLES_FORMAT_QUOTAS = 2,
     ROLES_FORMAT_FOUNDATION = 3,
     ROLES_FORMAT_CREDENTIALS = 4,
+    ROLES_FORMAT_ROTATIONS = 5,
+    ROLES_FORMAT_NEWEST = ROLES_FORMAT_ROTATIONS,
 };
 
 /* Returns the version of encoded roles without decoding the rest; 0 if they are unreadable. */
@@ -56,6 +58,14 @@ enum roles_change_kind {
     ROLES_SET_HOSTS = 23,            /* hosts; only the leading controller proposes it */
     /* Needs NODE_LEVEL_V0_4. The leader proposes it for a ROLES_USER_ADD with a role or ttl_ms. */
     ROLES_USER_CREATE = 24,
+    ROLES_USER_ROTATE = 25, /* user, rotation; needs NODE_LEVEL_V0_4 */
+};
+enum roles_rotation {
+    /* An older leader drops the field. All controllers then refuse the change as unsupported. */
+    ROLES_ROTATION_NONE = 0,
+    ROLES_ROTATION_BEGIN = 1,  /* token, keep_old_ms, perhaps ttl_ms */
+    ROLES_ROTATION_FINISH = 2, /* revokes the old token */
+    ROLES_ROTATION_CANCEL = 3, /* revokes the new token */
 };
 struct roles_change {
     enum roles_change_kind kind;
@@ -68,6 +78,8 @@ struct roles_change {
     uint64_t bytes;
     struct bytes state; /* roles_encode's */
     uint64_t ttl_ms;
+    enum roles_rotation rotation;
+    uint64_t keep_old_ms;
     struct bytes certificate; /* certificate_id_encode's */
     struct bytes hosts;       /* hosts_encode's, set by the controller; empty: unchanged */
     uint64_t secret;          /* random, set with `hosts`: see roles_follow */

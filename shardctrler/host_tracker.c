@@ -49,7 +49,7 @@ static bool cluster_read(struct node *node, struct config_machine *machine, stru
     struct buf bytes = {0};
     *out = (struct cluster){0};
     node_status(node, &out->controllers);
-    config_machine_roles(machine, ROLES_FORMAT_CREDENTIALS, &bytes);
+    config_machine_roles(machine, ROLES_FORMAT_NEWEST, &bytes);
     int error = roles_decode(buf_view(&bytes), &out->roles);
     ASSERT(error == 0);
     buf_clear(&bytes);

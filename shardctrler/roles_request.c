@@ -26,6 +26,12 @@ static bool needs_v0_3(const struct roles_change *change)
            (change->state.size > 0 && change->state.data[0] >= ROLES_FORMAT_CREDENTIALS);
 }
 
+static bool needs_v0_4(const struct roles_change *change)
+{
+    return change->kind == ROLES_USER_ROTATE ||
+           (change->state.size > 0 && change->state.data[0] >= ROLES_FORMAT_ROTATIONS);
+}
+
 static int check_lockout(const struct roles_request *request, const struct roles *effect,
                          const char **why)
 {
@@ -73,6 +79,11 @@ int roles_request_prepare(const struct roles_request *request, struct roles_chan
     if (change->kind == ROLES_USER_ADD && (change->role[0] != '\0' || change->ttl_ms != 0) &&
         node_members_level(request->node) >= NODE_LEVEL_V0_4) {
         change->kind = ROLES_USER_CREATE;
+    }
+    if (node_members_level(request->node) < NODE_LEVEL_V0_4 && needs_v0_4(change)) {
+        *why = "token rotation needs version 0.4.0: upgrade all servers, then run 'shardctl "
+               "upgrade finish'";
+        return ERR_UNSUPPORTED;
     }
     if (!upgraded && needs_v0_3(change)) {
         *why = "token expiry and certificate revocation need version 0.3.0: upgrade all servers, "

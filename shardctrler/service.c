@@ -168,7 +168,7 @@ static void tell_auth(struct service *service)
     }
     if (config_machine_roles_version(service->machine) >
         auth_roles_version(service->options.auth)) {
-        config_machine_roles(service->machine, ROLES_FORMAT_CREDENTIALS, &roles);
+        config_machine_roles(service->machine, ROLES_FORMAT_NEWEST, &roles);
         auth_take_roles(service->options.auth, buf_view(&roles));
         buf_deinit(&roles);
     }

@@ -308,7 +308,8 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         watcher->asked = true;
         watcher->latest_only = request.latest_only;
         watcher->with_roles = request.with_roles;
-        watcher->format = roles_format_wanted(request.with_quotas, request.with_credentials);
+        watcher->format = roles_format_wanted(request.with_quotas, request.with_credentials,
+                                              request.with_rotations);
         watcher->caller = hub->auth != NULL ? rpc_stream_caller(stream) : NULL;
         watcher->next_number = request.from_number;
         advance(hub, watcher);

@@ -199,6 +199,7 @@ static void open_stream(struct controller_client *client)
                                         .latest_only = watch->latest_only,
                                         .with_roles = watch->roles_changed != NULL,
                                         .with_credentials = watch->roles_changed != NULL,
+                                        .with_rotations = watch->roles_changed != NULL,
                                         .with_quotas = watch->roles_changed != NULL};
     struct buf message;
     buf_init(&message);

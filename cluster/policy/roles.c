@@ -294,6 +294,7 @@ static void user_set_token(struct roles_user *user, struct bytes token)
 {
     user->has_token = token.size > 0;
     user->token_expires_ms = 0;
+    user->rotation = (struct token_rotation){0};
     memset(user->token, 0, sizeof(user->token));
     if (user->has_token) {
         memcpy(user->token, token.data, sizeof(user->token));
@@ -320,6 +321,11 @@ static int change_user(struct roles *roles, const struct roles_change *change, c
     }
     if (user == NULL) {
         return FAIL(ERR_NOT_FOUND, "there is no user '%s'", change->user);
+    }
+    if (change->kind == ROLES_USER_ROTATE) {
+        const char *reason = NULL;
+        int error = token_rotation_change(user, change, &reason);
+        return error == 0 ? 0 : FAIL(error, "user '%.64s': %s", change->user, reason);
     }
     if (change->kind == ROLES_USER_DELETE) {
         user_deinit(user);
@@ -571,6 +577,11 @@ static int make(struct roles *roles, const struct roles_change *change, char *wh
     case ROLES_USER_GRANT:
     case ROLES_USER_REVOKE:
         return change_user(roles, change, why, why_size);
+    case ROLES_USER_ROTATE:
+        if (change->rotation == ROLES_ROTATION_NONE) {
+            break;
+        }
+        return change_user(roles, change, why, why_size);
     case ROLES_USER_CREATE:
         return create_user(roles, change, why, why_size);
     case ROLES_ROLE_ADD:
@@ -669,6 +680,9 @@ static enum roles_format format_needed(const struct roles *roles, enum roles_for
 {
     bool credentials = roles->revoked.count > 0 || roles->hosts.count > 0;
     for (uint32_t i = 0; i < roles->user_count; i++) {
+        if (roles->users[i].rotation.ends_ms != 0 && newest >= ROLES_FORMAT_ROTATIONS) {
+            return ROLES_FORMAT_ROTATIONS;
+        }
         credentials = credentials || roles->users[i].token_expires_ms != 0;
     }
     if (credentials && newest >= ROLES_FORMAT_CREDENTIALS) {
@@ -681,16 +695,17 @@ static enum roles_format format_needed(const struct roles *roles, enum roles_for
                                                                     : ROLES_FORMAT_FIRST;
 }
 
-enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials)
+enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials, bool with_rotations)
 {
-    return with_credentials ? ROLES_FORMAT_CREDENTIALS
-           : with_quotas    ? ROLES_FORMAT_FOUNDATION
-                            : ROLES_FORMAT_FIRST;
+    return with_rotations     ? ROLES_FORMAT_ROTATIONS
+           : with_credentials ? ROLES_FORMAT_CREDENTIALS
+           : with_quotas      ? ROLES_FORMAT_FOUNDATION
+                              : ROLES_FORMAT_FIRST;
 }
 
 void roles_encode(const struct roles *roles, struct buf *out)
 {
-    roles_encode_for(roles, ROLES_FORMAT_CREDENTIALS, out);
+    roles_encode_for(roles, ROLES_FORMAT_NEWEST, out);
 }
 
 void roles_encode_for(const struct roles *roles, enum roles_format newest, struct buf *out)
@@ -734,6 +749,9 @@ void roles_encode_for(const struct roles *roles, enum roles_format newest, struc
         revocations_encode(&roles->revoked, out);
         hosts_encode(&roles->hosts, out);
         put_u64(out, roles->secret);
+    }
+    for (uint32_t i = 0; format >= ROLES_FORMAT_ROTATIONS && i < roles->user_count; i++) {
+        token_rotation_encode(&roles->users[i].rotation, out);
     }
 }
 
@@ -796,7 +814,7 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     struct roles read;
     roles_init(&read);
     uint8_t format = get_u8(&reader);
-    bool right = format >= ROLES_FORMAT_FIRST && format <= ROLES_FORMAT_CREDENTIALS;
+    bool right = format >= ROLES_FORMAT_FIRST && format <= ROLES_FORMAT_NEWEST;
     read.version = get_varint(&reader);
     uint8_t enabled = get_u8(&reader);
     read.enabled = enabled == 1;
@@ -825,7 +843,10 @@ int roles_decode(struct bytes bytes, struct roles *roles)
         right = revocations_decode(&reader, &read.revoked) && hosts_decode(&reader, &read.hosts);
         read.secret = get_u64(&reader);
     }
-    right = right && format == format_needed(&read, ROLES_FORMAT_CREDENTIALS);
+    for (uint32_t i = 0; right && format >= ROLES_FORMAT_ROTATIONS && i < read.user_count; i++) {
+        right = token_rotation_decode(&reader, &read.users[i].rotation);
+    }
+    right = right && format == format_needed(&read, ROLES_FORMAT_NEWEST);
     if (!right || !reader_done(&reader)) {
         roles_deinit(&read);
         return ERR_CORRUPT;

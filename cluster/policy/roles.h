@@ -17,6 +17,7 @@
 #include "cluster/policy/hosts.h"
 #include "cluster/policy/quota.h"
 #include "cluster/policy/revocations.h"
+#include "cluster/policy/token_rotation.h"
 
 /* A set of these is a uint32_t. Their numbers travel and are stored. */
 enum right {
@@ -53,6 +54,7 @@ struct roles_user {
     bool has_token;
     uint8_t token[ROLES_TOKEN_BYTES]; /* salt, hash */
     uint64_t token_expires_ms;        /* Unix time; 0: never */
+    struct token_rotation rotation;
     /* The version before the role `node` was granted; 0 if no hosts were listed then. The role does
      * not apply to a host that left later. */
     uint64_t node_version;
@@ -121,12 +123,13 @@ const char *roles_rights_text(uint32_t rights);
  * and where there are quotas, format is 2, and they come last (quotas_encode). With a foundation it
  * is 3: the quotas, also if there are none, then u64 foundation, varint inherited_version. With a
  * token expiry, a revocation or hosts it is 4: as 3, then for each user { varint token_expires_ms,
- * varint node_version }, then revocations_encode, hosts_encode and u64 secret. */
+ * varint node_version }, then revocations_encode, hosts_encode and u64 secret. With a token rotation
+ * it is 5: as 4, then token_rotation_encode for each user. */
 void roles_encode(const struct roles *roles, struct buf *out);
 /* The same for an older reader: omits what formats after `newest` add. */
 void roles_encode_for(const struct roles *roles, enum roles_format newest, struct buf *out);
 /* The newest format that the sender of a request with these fields reads. */
-enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials);
+enum roles_format roles_format_wanted(bool with_quotas, bool with_credentials, bool with_rotations);
 /* Into an inited state, in the place of what it holds. ERR_CORRUPT leaves it as it was. */
 int roles_decode(struct bytes bytes, struct roles *roles) MUST_USE;
 

@@ -432,6 +432,7 @@ struct msg_watch_request {
     bool with_roles;
     bool with_quotas;
     bool with_credentials;
+    bool with_rotations;
 };
 struct msg_watch_response {
     struct msg_response_header header;
@@ -447,6 +448,7 @@ struct msg_query_roles_request {
     struct msg_request_header header;
     bool with_quotas;
     bool with_credentials;
+    bool with_rotations;
 };
 struct msg_query_roles_response {
     struct msg_response_header header;

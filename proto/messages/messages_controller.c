@@ -498,6 +498,7 @@ void msg_watch_request_encode(const struct msg_watch_request *message, struct bu
     pb.with_roles = message->with_roles;
     pb.with_quotas = message->with_quotas;
     pb.with_credentials = message->with_credentials;
+    pb.with_rotations = message->with_rotations;
     wire_encode(shardkv_v1_WatchRequest_fields, &pb, out);
 }
 
@@ -516,6 +517,7 @@ int msg_watch_request_decode(struct bytes bytes, struct msg_watch_request *out)
     out->with_roles = pb.with_roles;
     out->with_quotas = pb.with_quotas;
     out->with_credentials = pb.with_credentials;
+    out->with_rotations = pb.with_rotations;
     return 0;
 }
 

@@ -33,6 +33,8 @@ void msg_change_roles_request_encode(const struct msg_change_roles_request *mess
     wire_put_bytes(&pb.certificate, &change->certificate);
     wire_put_bytes(&pb.hosts, &change->hosts);
     pb.secret = change->secret;
+    pb.rotation = (shardkv_v1_ChangeRolesRequest_Rotation)change->rotation;
+    pb.keep_old_ms = change->keep_old_ms;
     pb.ttl_ms = change->ttl_ms;
     wire_encode(shardkv_v1_ChangeRolesRequest_fields, &pb, out);
 }
@@ -75,6 +77,8 @@ int msg_change_roles_request_decode(struct bytes bytes, struct msg_change_roles_
     change->certificate = certificate.view;
     change->hosts = hosts.view;
     change->secret = pb.secret;
+    change->rotation = (enum roles_rotation)pb.rotation;
+    change->keep_old_ms = pb.keep_old_ms;
     change->ttl_ms = pb.ttl_ms;
     change->foundation = pb.foundation;
     return 0;
@@ -86,6 +90,7 @@ void msg_query_roles_request_encode(const struct msg_query_roles_request *messag
     msg__put_request_header(&pb.has_header, &pb.header, &message->header);
     pb.with_quotas = message->with_quotas;
     pb.with_credentials = message->with_credentials;
+    pb.with_rotations = message->with_rotations;
     wire_encode(shardkv_v1_QueryRolesRequest_fields, &pb, out);
 }
 
@@ -98,6 +103,7 @@ int msg_query_roles_request_decode(struct bytes bytes, struct msg_query_roles_re
         msg__load_request_header(&pb.header, &out->header);
         out->with_quotas = pb.with_quotas;
         out->with_credentials = pb.with_credentials;
+        out->with_rotations = pb.with_rotations;
     }
     return error;
 }

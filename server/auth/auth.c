@@ -62,9 +62,9 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
     }
     out->is_excluded = rules->awaits_leader && servers_exclude(caller);
     if (caller->token[0] != '\0') {
-        out->user = token_user(&rules->roles, caller->token, out->name);
-        out->expired_token =
-            out->user != NULL && auth__has_expired(rules->auth, out->user->token_expires_ms);
+        uint64_t expires_ms = 0;
+        out->user = token_user(&rules->roles, caller->token, out->name, &expires_ms);
+        out->expired_token = out->user != NULL && auth__has_expired(rules->auth, expires_ms);
         out->user = out->expired_token ? NULL : out->user;
         out->bad_token = out->user == NULL;
         return;

@@ -273,6 +273,7 @@ static void describe_roles(struct bytes request, struct words *words)
         [ROLES_USER_TOKEN_TTL] = "user token",
         [ROLES_CERTIFICATE_REVOKE] = "cert revoke",
         [ROLES_CERTIFICATE_UNREVOKE] = "cert unrevoke",
+        [ROLES_USER_ROTATE] = "user",
     };
     struct msg_change_roles_request *message = mem_calloc(1, sizeof(*message));
     if (msg_change_roles_request_decode(request, message) == 0) {
@@ -282,6 +283,12 @@ static void describe_roles(struct bytes request, struct words *words)
         struct reader certificate = reader_of(change->certificate);
         struct certificate_id id;
         add(words, "%s", known ? kinds[kind] : "?");
+        if (change->kind == ROLES_USER_ROTATE) {
+            add(words, " %s",
+                change->rotation == ROLES_ROTATION_FINISH   ? "finish-rotation"
+                : change->rotation == ROLES_ROTATION_CANCEL ? "cancel-rotation"
+                                                            : "token --keep-old");
+        }
         if (certificate_id_decode(&certificate, &id)) {
             add(words, " %s", id.serial);
         }

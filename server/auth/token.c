@@ -37,8 +37,19 @@ void token_make(const char *user, char out[TOKEN_TEXT_BYTES_MAX], uint8_t stored
     OPENSSL_cleanse(secret, sizeof(secret));
 }
 
+/* Takes as long if `token` is NULL. */
+static bool matches(const uint8_t *token, const char *secret)
+{
+    const uint8_t none[ROLES_TOKEN_BYTES] = {0};
+    const uint8_t *stored = token != NULL ? token : none;
+    uint8_t found[ROLES_HASH_BYTES];
+    hash(stored, secret, found);
+    bool equal = CRYPTO_memcmp(found, stored + ROLES_SALT_BYTES, sizeof(found)) == 0;
+    return (equal || MUTANT(token_not_verified)) && token != NULL;
+}
+
 const struct roles_user *token_user(const struct roles *roles, const char *text,
-                                    char name[ROLES_NAME_BYTES_MAX])
+                                    char name[ROLES_NAME_BYTES_MAX], uint64_t *expires_ms)
 {
     const char *dot = strrchr(text, '.');
     name[0] = '\0';
@@ -49,10 +60,12 @@ const struct roles_user *token_user(const struct roles *roles, const char *text,
     memcpy(name, text, (size_t)(dot - text));
     name[dot - text] = '\0';
     const struct roles_user *user = roles_find_user(roles, name);
-    const uint8_t nobody[ROLES_TOKEN_BYTES] = {0};
-    const uint8_t *stored = user != NULL && user->has_token ? user->token : nobody;
-    uint8_t found[ROLES_HASH_BYTES];
-    hash(stored, dot + 1, found);
-    bool equal = CRYPTO_memcmp(found, stored + ROLES_SALT_BYTES, sizeof(found)) == 0;
-    return (equal || MUTANT(token_not_verified)) && stored != nobody ? user : NULL;
+    bool is_current = matches(user != NULL && user->has_token ? user->token : NULL, dot + 1);
+    bool is_old = matches(
+        user != NULL && user->rotation.ends_ms != 0 ? user->rotation.old_token : NULL, dot + 1);
+    if (user == NULL || (!is_current && !is_old)) {
+        return NULL;
+    }
+    *expires_ms = is_current ? user->token_expires_ms : user->rotation.ends_ms;
+    return user;
 }

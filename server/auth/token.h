@@ -15,8 +15,9 @@ enum {
 void token_make(const char *user, char out[TOKEN_TEXT_BYTES_MAX],
                 uint8_t stored[ROLES_TOKEN_BYTES]);
 /* The user whose token it is; NULL: nobody's. Takes as long for a wrong one as for a right one,
- * whether there is such a user or not. `name`: the user that it names, "" when it is no token. */
+ * whether there is such a user or not. `name`: the user that it names, "" when it is no token.
+ * With a user, *expires_ms is the Unix time from which the caller must refuse the token; 0: never. */
 const struct roles_user *token_user(const struct roles *roles, const char *text,
-                                    char name[ROLES_NAME_BYTES_MAX]);
+                                    char name[ROLES_NAME_BYTES_MAX], uint64_t *expires_ms);
 
 #endif

@@ -33,8 +33,10 @@ int ctl_change_roles(struct ctl *ctl, const struct roles_change *change)
 
 int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses, uint32_t *silent)
 {
-    struct msg_query_roles_request request = {
-        .header = {.cluster_id = ctl->cluster_id}, .with_quotas = true, .with_credentials = true};
+    struct msg_query_roles_request request = {.header = {.cluster_id = ctl->cluster_id},
+                                              .with_quotas = true,
+                                              .with_credentials = true,
+                                              .with_rotations = true};
     struct msg_query_roles_response response = {0};
     struct buf bytes = {0};
     struct buf reply = {0};
@@ -238,29 +240,39 @@ static int run_auth(struct ctl *ctl, char **words, int count)
 
 /* ---- users ---- */
 
+static json_t *expiry_json(uint64_t expires_ms)
+{
+    return expires_ms != 0 ? json_integer((json_int_t)expires_ms) : json_null();
+}
+
 static json_t *user_json(const struct roles_user *user)
 {
     json_t *names = json_array();
     for (uint32_t i = 0; i < user->role_count; i++) {
         (void)json_array_append_new(names, json_string(user->roles[i]));
     }
-    return json_pack("{s:s, s:o, s:b, s:o}", "user", user->name, "roles", names, "token",
-                     user->has_token, "token_expires_ms",
-                     user->token_expires_ms != 0 ? json_integer((json_int_t)user->token_expires_ms)
-                                                 : json_null());
+    return json_pack("{s:s, s:o, s:b, s:o, s:o}", "user", user->name, "roles", names, "token",
+                     user->has_token, "token_expires_ms", expiry_json(user->token_expires_ms),
+                     "old_token_expires_ms", expiry_json(user->rotation.ends_ms));
+}
+
+static void print_expiry(const struct ctl *ctl, const char *subject, uint64_t expires_ms)
+{
+    time_t seconds = (time_t)(expires_ms / 1000);
+    struct tm utc;
+    char text[64];
+    if (seconds != 0 && gmtime_r(&seconds, &utc) != NULL &&
+        strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc) > 0) {
+        bool expired = expires_ms <= clock_wall_ns(ctl->clock) / NS_PER_MS;
+        printf(" (%s%s %s)", subject, expired ? "expired" : "expires", text);
+    }
 }
 
 static void print_token(const struct ctl *ctl, const struct roles_user *user)
 {
-    time_t seconds = (time_t)(user->token_expires_ms / 1000);
-    struct tm utc;
-    char text[64];
     printf("%s", user->has_token ? " (has a token)" : "");
-    if (seconds != 0 && gmtime_r(&seconds, &utc) != NULL &&
-        strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc) > 0) {
-        bool expired = user->token_expires_ms <= clock_wall_ns(ctl->clock) / NS_PER_MS;
-        printf(" (%s %s)", expired ? "expired" : "expires", text);
-    }
+    print_expiry(ctl, "", user->token_expires_ms);
+    print_expiry(ctl, "old token ", user->rotation.ends_ms);
     printf("\n");
 }
 
@@ -294,6 +306,7 @@ struct user_flags {
     const char *role;
     bool token;
     uint64_t ttl_ns; /* 0: the token does not expire */
+    uint64_t keep_old_ns; /* 0: no rotation */
 };
 
 static const struct {
@@ -307,6 +320,8 @@ static const struct {
     {"grant-role", ROLES_USER_GRANT, 2},
     {"revoke-role", ROLES_USER_REVOKE, 2},
     {"token", ROLES_USER_TOKEN, 1},
+    {"finish-rotation", ROLES_USER_ROTATE, 1},
+    {"cancel-rotation", ROLES_USER_ROTATE, 1},
 };
 
 static int check_role_exists(struct ctl *ctl, const char *name)
@@ -345,6 +360,17 @@ static int set_token(struct ctl *ctl, const char *user, struct bytes hash, uint6
         user_change(ttl_ns != 0 ? ROLES_USER_TOKEN_TTL : ROLES_USER_TOKEN, user);
     change.token = hash;
     change.ttl_ms = ttl_ns / NS_PER_MS;
+    return ctl_change_roles(ctl, &change);
+}
+
+static int begin_rotation(struct ctl *ctl, const char *user, struct bytes hash,
+                          const struct user_flags *flags)
+{
+    struct roles_change change = user_change(ROLES_USER_ROTATE, user);
+    change.rotation = ROLES_ROTATION_BEGIN;
+    change.token = hash;
+    change.ttl_ms = flags->ttl_ns / NS_PER_MS;
+    change.keep_old_ms = flags->keep_old_ns / NS_PER_MS;
     return ctl_change_roles(ctl, &change);
 }
 
@@ -407,6 +433,7 @@ static int change_user(struct ctl *ctl, const struct roles_change *change,
         hash = bytes_of(stored, sizeof(stored));
     }
     int code = change->kind == ROLES_USER_ADD ? add_user(ctl, change->user, hash, flags)
+               : flags->keep_old_ns != 0      ? begin_rotation(ctl, change->user, hash, flags)
                : hash.size > 0                ? set_token(ctl, change->user, hash, flags->ttl_ns)
                                               : ctl_change_roles(ctl, change);
     code = code == CTL_DONE ? say_done(ctl, hash.size > 0 ? token : NULL) : code;
@@ -436,9 +463,10 @@ static int run_user(struct ctl *ctl, char **words, int count, const struct user_
         }
     }
     if (!list && wanted == 0) {
-        return ctl_usage(
-            ctl, "unknown action '%s': use add, delete, list, grant-role, revoke-role or token",
-            words[0]);
+        return ctl_usage(ctl,
+                         "unknown action '%s': use add, delete, list, grant-role, revoke-role, "
+                         "token, finish-rotation or cancel-rotation",
+                         words[0]);
     }
     if (count - 1 != wanted) {
         return ctl_usage(ctl, "usage: shardctl user %s%s", words[0],
@@ -451,6 +479,13 @@ static int run_user(struct ctl *ctl, char **words, int count, const struct user_
     }
     if (flags->ttl_ns != 0 && change.kind != ROLES_USER_TOKEN && !flags->token) {
         return ctl_usage(ctl, "--ttl applies to 'user token' and 'user add --token'");
+    }
+    if (flags->keep_old_ns != 0 && change.kind != ROLES_USER_TOKEN) {
+        return ctl_usage(ctl, "--keep-old applies only to 'user token'");
+    }
+    if (change.kind == ROLES_USER_ROTATE) {
+        change.rotation = strcmp(words[0], "finish-rotation") == 0 ? ROLES_ROTATION_FINISH
+                                                                   : ROLES_ROTATION_CANCEL;
     }
     int code = wanted > 0 ? name_into(ctl, words[1], change.user) : CTL_DONE;
     code = code == CTL_DONE && wanted > 1 ? name_into(ctl, words[2], change.role) : code;
@@ -600,23 +635,32 @@ int ctl_user(struct ctl *ctl, int argc, char **argv)
          "With add: also create a token and print it."},
         {"ttl", FLAG_DURATION, &given.ttl_ns, NS_PER_S, 36500 * 86400ull * NS_PER_S, false, NULL,
          "TIME", "The lifetime of the new token, such as 12h or 90d. By default it never expires."},
+        {"keep-old", FLAG_DURATION, &given.keep_old_ns, NS_PER_S, 36500 * 86400ull * NS_PER_S,
+         false, NULL, "TIME",
+         "With token: the previous token stays valid this long, unless it expires earlier."},
     };
     const struct ctl_spec spec = {
         .name = "user",
-        .subcommands =
-            CTL_NAMES("add", "delete", "rm", "list", "ls", "grant-role", "revoke-role", "token"),
+        .subcommands = CTL_NAMES("add", "delete", "rm", "list", "ls", "grant-role", "revoke-role",
+                                 "token", "finish-rotation", "cancel-rotation"),
         .summary = "manage users, their roles and their tokens",
-        .usage = "add|delete|list|grant-role|revoke-role|token [USER [ROLE]]",
+        .usage = "add|delete|list|grant-role|revoke-role|token|finish-rotation|cancel-rotation "
+                 "[USER [ROLE]]",
         .examples = "shardctl user add alice --role=admin\n"
                     "shardctl user grant-role alice orders\n"
                     "shardctl user token alice --ttl=90d\n"
+                    "shardctl user token alice --keep-old=1d\n"
                     "shardctl user delete alice",
-        .details = "A client authenticates as a user with the user's token, or with a certificate "
-                   "whose common name\n"
-                   "or subject alternative name is the user name. The roles admin and node are "
-                   "built in.\n\n"
-                   "'user token' creates a token, prints it once, and invalidates the user's "
-                   "previous token.",
+        .details =
+            "A client authenticates as a user with the user's token, or with a certificate "
+            "whose common name\n"
+            "or subject alternative name is the user name. The roles admin and node are "
+            "built in.\n\n"
+            "'user token' creates a token, prints it once, and invalidates the user's "
+            "previous tokens.\n"
+            "With --keep-old, it starts a rotation, during which both tokens are valid. To end it "
+            "early,\n"
+            "'finish-rotation' revokes the old token, and 'cancel-rotation' revokes the new one.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

@@ -22,8 +22,10 @@ static const struct view_replica *next_after(const struct view *view, uint64_t v
 
 static int ask(struct ctl *ctl, const char *address, struct roles *out)
 {
-    const struct msg_query_roles_request request = {
-        .header = {.cluster_id = ctl->cluster_id}, .with_quotas = true, .with_credentials = true};
+    const struct msg_query_roles_request request = {.header = {.cluster_id = ctl->cluster_id},
+                                                    .with_quotas = true,
+                                                    .with_credentials = true,
+                                                    .with_rotations = true};
     struct msg_query_roles_response response = {0};
     struct rpc_channel *channel = NULL;
     struct buf bytes = {0};

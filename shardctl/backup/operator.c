@@ -61,10 +61,10 @@ static const struct roles_user *find_user(const struct ctl *ctl, const struct ro
         char name[ROLES_NAME_BYTES_MAX];
         char *rest = NULL;
         const char *token = strtok_r((char *)text.data, " \t\r\n", &rest);
-        user = token != NULL ? token_user(roles, token, name)
+        uint64_t expires_ms = 0;
+        user = token != NULL ? token_user(roles, token, name, &expires_ms)
                              : find_by_certificate(roles, certificate);
-        if (token != NULL && user != NULL && user->token_expires_ms != 0 &&
-            user->token_expires_ms <= clock_wall_ns(ctl->clock) / NS_PER_MS) {
+        if (expires_ms != 0 && expires_ms <= clock_wall_ns(ctl->clock) / NS_PER_MS) {
             user = NULL;
         }
     }

@@ -12,8 +12,10 @@
 /* Appends the encoded policy to `out`. */
 static int query_roles(struct ctl *ctl, struct buf *out, char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
-    const struct msg_query_roles_request message = {
-        .header = {.cluster_id = ctl->cluster_id}, .with_quotas = true, .with_credentials = true};
+    const struct msg_query_roles_request message = {.header = {.cluster_id = ctl->cluster_id},
+                                                    .with_quotas = true,
+                                                    .with_credentials = true,
+                                                    .with_rotations = true};
     struct msg_query_roles_response response = {0};
     struct buf request = {0};
     struct buf reply = {0};

@@ -134,6 +134,7 @@ static bool keep_init_admin(struct roles *wanted, const struct roles *present)
     if (user != NULL && (admin->has_token || !was_admin)) {
         user->has_token = admin->has_token;
         user->token_expires_ms = admin->token_expires_ms;
+        user->rotation = admin->rotation;
         memcpy(user->token, admin->token, sizeof(user->token));
     }
     return user != NULL;

@@ -187,10 +187,11 @@ void handlers__handle_query_roles(void *context, struct rpc_call *call, struct b
     }
     if (error == 0) {
         struct query_call *query = mem_calloc(1, sizeof(*query));
-        *query = (struct query_call){
-            .service = service,
-            .call = call,
-            .format = roles_format_wanted(message.with_quotas, message.with_credentials)};
+        *query = (struct query_call){.service = service,
+                                     .call = call,
+                                     .format = roles_format_wanted(message.with_quotas,
+                                                                   message.with_credentials,
+                                                                   message.with_rotations)};
         error = node_read(service->node, roles_serve, query);
         if (error == 0) {
             return;

@@ -25,7 +25,7 @@ void placement__read_roles(const struct placement *placement, struct roles *out)
 {
     struct buf bytes = {0};
     roles_init(out);
-    config_machine_roles(placement->options.machine, ROLES_FORMAT_CREDENTIALS, &bytes);
+    config_machine_roles(placement->options.machine, ROLES_FORMAT_NEWEST, &bytes);
     (void)!roles_decode(buf_view(&bytes), out); /* the state machine has just encoded them */
     buf_deinit(&bytes);
 }

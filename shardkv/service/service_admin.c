@@ -320,14 +320,15 @@ int service__add_status(struct kv_service *service, struct rpc_server *server)
 
 /* ---- users and roles ---- */
 
+struct roles_output {
+    enum roles_format format;
+    struct buf *bytes;
+};
+
 static void encode_roles(void *context, const struct roles *roles)
 {
-    roles_encode(roles, context);
-}
-
-static void encode_roles_for_v0_2(void *context, const struct roles *roles)
-{
-    roles_encode_for(roles, ROLES_FORMAT_FOUNDATION, context);
+    const struct roles_output *output = context;
+    roles_encode_for(roles, output->format, output->bytes);
 }
 
 static void handle_known_roles(void *context, struct rpc_call *call, struct bytes request,
@@ -341,8 +342,9 @@ static void handle_known_roles(void *context, struct rpc_call *call, struct byte
     int error = msg_query_roles_request_decode(request, &message);
     error = error != 0 ? error : service__check_cluster(service, message.header.cluster_id);
     if (error == 0 && service->options.auth != NULL) {
-        auth_read_roles(service->options.auth,
-                        message.with_credentials ? encode_roles : encode_roles_for_v0_2, &roles);
+        struct roles_output output = {
+            roles_format_wanted(true, message.with_credentials, message.with_rotations), &roles};
+        auth_read_roles(service->options.auth, encode_roles, &output);
     }
     struct msg_query_roles_response response = {.roles = buf_view(&roles)};
     msg_response_header_set(&response.header, error, NULL);

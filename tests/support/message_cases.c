@@ -506,6 +506,7 @@ static void fill_watch_request(void *message, struct rng *rng)
     request->with_roles = flag(rng);
     request->with_quotas = flag(rng);
     request->with_credentials = flag(rng);
+    request->with_rotations = flag(rng);
 }
 
 static void fill_watch_response(void *message, struct rng *rng)
@@ -551,6 +552,7 @@ static void fill_query_roles_request(void *message, struct rng *rng)
     fill_request_header(&request->header, rng);
     request->with_quotas = flag(rng);
     request->with_credentials = flag(rng);
+    request->with_rotations = flag(rng);
 }
 
 static void fill_query_roles_response(void *message, struct rng *rng)

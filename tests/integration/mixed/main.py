@@ -66,6 +66,7 @@ from tenants import (  # noqa: E402
     await_policies,
     enable_authorization,
 )
+from token_rotations import TokenRotations  # noqa: E402
 from ttl import Ttls  # noqa: E402
 from watches import Watches  # noqa: E402
 from workload import Round, Workload, now  # noqa: E402
@@ -73,7 +74,7 @@ from workload import Round, Workload, now  # noqa: E402
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Loads, Locks, RangeDeletes, Registers, Appends, Counters, Bank, Snapshots, Bulk, Scans, ConsistentScans, Ttls,
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
-    LargeSnapshots,
+    LargeSnapshots, TokenRotations,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     LargeTransactions, Interactive,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,

@@ -128,6 +128,27 @@ class Authentication(SecurityTest):
         expiring = cluster.ctl("user token temporary --ttl=1s")
         eventually(lambda: client("AUTH", expiring) == WRONGPASS)
 
+    def test_both_tokens_work_during_a_rotation(self):
+        def change(command):
+            output = cluster.ctl(f"user {command}")
+            cluster.await_rules()
+            return output
+
+        old = add_user("rotating")
+        first, lost = self.connect(old), self.connect(change("token rotating --keep-old=1h"))
+        self.assertEqual([client("SET", "shop:r", 1) for client in (first, lost, self.connect(old))], ["OK"] * 3)
+        self.assertIn("old token expires", cluster.ctl("user list"))
+        change("cancel-rotation rotating")
+        self.assert_error(lost("GET", "shop:r"), "^NOPERM")
+        second = self.connect(change("token rotating --keep-old=1h"))
+        self.assertEqual(first("SET", "shop:r", 1), "OK")
+        change("finish-rotation rotating")
+        self.assert_error(first("GET", "shop:r"), "^NOPERM")
+        self.assertEqual((self.connect()("AUTH", old), second("SET", "shop:r", 1)), (WRONGPASS, "OK"))
+        third = self.connect(change("token rotating --keep-old=1s"))
+        eventually(lambda: self.assert_error(second("SET", "shop:r", 1), "^NOPERM"))
+        self.assertEqual(third("SET", "shop:r", 1), "OK")
+
     def test_the_clients_of_a_revoked_token_are_disconnected(self):
         server = self.enterContext(gateway_as("root", "--timeout=1s"))
         token = add_user("leaver")
