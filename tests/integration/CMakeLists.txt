@@ -204,6 +204,7 @@ skv_test(api.InteractFaults full COMMAND ${PYTHON3} ${here}/api/test_interact.py
 skv_test(api.CrowdedWatches integration COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} Watches)
 skv_test(api.CrowdedStreamLimit full COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} StreamLimit)
 skv_test(api.CrowdedSmallMemory full COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} SmallMemory)
+skv_test(api.CrowdedBursts full COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} Bursts)
 skv_test(api.EmptyCluster full COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} EmptyCluster)
 
 # ---- Blocked logs, stuck apply loops and slow links

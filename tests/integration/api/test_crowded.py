@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import collections
+import signal
 import unittest
 
 import grpc
@@ -59,6 +60,18 @@ class SmallMemory(CrowdedCase):
             eventually(lambda: status_of(self.kv, "Interact", mutations=puts(b"k", value=bytes(8 * MIB))) == "OK")
             self.fails("RESOURCE_EXHAUSTED", "memory", list, (tx(mutations=puts(b"k", value=bytes(MIB))) for _ in range(100)))
 
+    def test_a_backlog_beyond_the_memory_is_refused(self) -> None:
+        self.group[0].process.send_signal(signal.SIGSTOP)
+        calls = [self.kv.start("Increment", key=b"n", timeout=3 * HANG_S) for _ in range(4000)]
+        eventually(lambda: any(call.done() for call in calls))
+        self.group[0].process.send_signal(signal.SIGCONT)
+        counts = collections.Counter(call.code().name for call in calls)
+        self.assertEqual((set(counts), int(self.kv("Get", key=b"n").value)), ({"OK", "RESOURCE_EXHAUSTED"}, counts["OK"]))
+        self.controller.process.terminate()  # it would wait for a call that has leaked
+        self.assertEqual(self.controller.process.wait(HANG_S), 0)
+
+
+class Bursts(CrowdedCase):
     def test_a_burst_of_calls_waits(self) -> None:
         for count, method, fields in ((10_000, "Put", {}), (5000, "Put", {"value": bytes(20_000)}), (5000, "Get", {})):
             calls = [self.kv.start(method, key=b"k", timeout=3 * HANG_S, **fields) for _ in range(count)]
