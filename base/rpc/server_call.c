@@ -99,6 +99,7 @@ static void call_unref(struct rpc_call *call)
 }
 
 static void receive_run(struct rpc__tag *tag, bool ok);
+static void watch_close(struct rpc_call *call);
 
 static void receive_start(struct rpc_call *call)
 {
@@ -114,7 +115,9 @@ static void leave_seat(struct rpc_call *call)
     if (woken == &call->seat) {
         atomic_fetch_sub(&call->refs, 1); /* the intake has dropped it */
     } else if (woken != NULL) {
-        receive_start(RPC_CONTAINER_OF(woken, struct rpc_call, seat));
+        struct rpc_call *next = RPC_CONTAINER_OF(woken, struct rpc_call, seat);
+        watch_close(next); /* gRPC also delivers the request of a call that was canceled */
+        receive_start(next);
     }
 }
 
@@ -449,7 +452,7 @@ static void receive_run(struct rpc__tag *tag, bool ok)
     struct rpc_call *call = RPC_CONTAINER_OF(tag, struct rpc_call, receive);
     size_t bytes = call->request != NULL ? grpc_byte_buffer_length(call->request) : 0;
     if (rpc__intake_leave(&call->receiver, bytes + rpc__metadata_bytes(&call->initial))) {
-        if (ok) {
+        if (ok && !atomic_load(&call->is_cancelled)) {
             dispatch(call);
         } else {
             rpc_call_fail(call, ERR_CANCELED, NULL); /* gRPC has ended it already */

@@ -6,7 +6,17 @@ import signal
 import unittest
 
 import grpc
-from test_interact import COMMITTED, HANG_S, MIB, InteractCase, Tx, eventually, puts, status_of
+from test_interact import (
+    COMMITTED,
+    HANG_S,
+    InteractCase,
+    Tx,
+    eventually,
+    puts,
+    status_of,
+)
+
+MIB = 1 << 20
 
 
 class CrowdedCase(InteractCase):
@@ -72,6 +82,19 @@ class SmallMemory(CrowdedCase):
 
 
 class Bursts(CrowdedCase):
+    def test_a_call_canceled_while_it_waits_is_not_executed(self) -> None:
+        self.group[0].process.send_signal(signal.SIGSTOP)
+        calls = [self.kv.start("Put", key=b"k") for _ in range(600)]
+        Tx(self.kv)()  # the server has read what was sent before
+        canceled = self.kv.start("Put", key=b"never")
+        Tx(self.kv)()
+        canceled.cancel()
+        Tx(self.kv)()
+        self.group[0].process.send_signal(signal.SIGCONT)
+        self.assertEqual({call.code().name for call in calls}, {"OK"})
+        self.kv("Put", key=b"k")
+        self.assertEqual(status_of(self.kv, "Get", key=b"never"), "NOT_FOUND")
+
     def test_a_burst_of_calls_waits(self) -> None:
         for count, method, fields in ((10_000, "Put", {}), (5000, "Put", {"value": bytes(20_000)}), (5000, "Get", {})):
             calls = [self.kv.start(method, key=b"k", timeout=3 * HANG_S, **fields) for _ in range(count)]

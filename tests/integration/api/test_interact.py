@@ -12,9 +12,9 @@ import grpc
 
 sys.path += [str(Path(__file__).resolve().parents[2] / path) for path in ("support", "support/python", "integration/access")]
 
-from key_value_api import SERVICE, KeyValue, trailers  # noqa: E402
-from secured_cluster import HANG_S, eventually  # noqa: E402
-from test_forwarding import MIB, Case, keys_of, put_all, status_of  # noqa: E402
+from key_value_api import SERVICE, KeyValue, trailers
+from secured_cluster import HANG_S, eventually
+from test_forwarding import Case, keys_of, put_all, status_of
 
 ACTIVE, CONFLICT, PREPARED, RETRY, COMMITTED = range(1, 6)
 OWN_WRITE = 2**64 - 1

@@ -265,7 +265,7 @@ static void test_calls_over_the_connection_s_bound_wait(void **state)
     fixture->world.options.connection_calls_max = 1;
     serve(fixture);
     hold_start(fixture, &held);
-    call_start(fixture->world.channel, "/t.T/Hold", now_ns() + 200 * NS_PER_MS, &waiting);
+    call_start(fixture->world.channel, "/t.T/Echo", now_ns() + 200 * NS_PER_MS, &waiting);
     gate_wait(&waiting.done, 1);
     assert_int_equal(waiting.error, ERR_TIMEOUT);
     assert_int_equal(gate_count(&fixture->arrived), 1);
