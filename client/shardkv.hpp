@@ -218,23 +218,15 @@ inline void set_bytes(const void *&data, std::size_t &size, const std::optional<
     size = from ? from->size() : 0;
 }
 
-/* The one of a bound's two names that is set. */
-template <typename Bound> const Bound &either(const Bound &bound, const Bound &alias)
-{
-    if (bound != Bound{} && alias != Bound{}) {
-        throw error(SKV_NOT_DONE, SKV_INVALID,
-                    "`from` is an alias of `start`, and `to` of `end`; set only one of each");
-    }
-    return bound != Bound{} ? bound : alias;
-}
-
 inline skv_scan_options to_raw_scan(const scan_options &given)
 {
     skv_scan_options raw{};
     raw.size = sizeof(raw);
     set_bytes(raw.prefix, raw.prefix_size, given.prefix);
-    set_bytes(raw.from, raw.from_size, either(given.start, given.from));
-    set_bytes(raw.to, raw.to_size, either(given.end, given.to));
+    set_bytes(raw.from, raw.from_size, given.from);
+    set_bytes(raw.start, raw.start_size, given.start);
+    set_bytes(raw.to, raw.to_size, given.to);
+    set_bytes(raw.end, raw.end_size, given.end);
     set_bytes(raw.tag, raw.tag_size, given.tag);
     set_bytes(raw.cursor, raw.cursor_size, given.cursor);
     raw.limit = given.limit;
@@ -445,6 +437,11 @@ class changes
         }
         return std::nullopt;
     }
+    /* As skv_watch_outage_ms. */
+    milliseconds outage()
+    {
+        return milliseconds(static_cast<milliseconds::rep>(skv_watch_outage_ms(watch_.get())));
+    }
     /* The position after the last change given, for watch_options::token, perhaps in another process. */
     std::string token()
     {
@@ -467,7 +464,7 @@ class client
 {
   public:
     /* Reaches a controller, or throws error with the reason. */
-    explicit client(const options &given)
+    explicit client(const options &given = {})
     {
         const auto text = [](const std::optional<std::string> &from) {
             return from ? from->c_str() : nullptr;
@@ -511,6 +508,13 @@ class client
         return why;
     }
 
+    struct skv_stats stats()
+    {
+        struct skv_stats numbers = {};
+        skv_stats(client_.get(), &numbers);
+        return numbers;
+    }
+
     void set_read_policy(skv_read_policy policy)
     {
         if (int code = skv_set_read_policy(client_.get(), policy); code != SKV_OK) {
@@ -537,17 +541,17 @@ class client
         }
         return row{std::string(key), std::move(got.value), got.version};
     }
+    /* Independent gets, which run concurrently. */
+    std::vector<std::optional<row>> get_many(const std::vector<std::string> &keys,
+                                             milliseconds timeout = default_timeout)
+    {
+        return read_many(skv_get_many, keys, timeout);
+    }
     /* The same of several keys, with all rows as of one moment: see skv_snapshot. */
     std::vector<std::optional<row>> snapshot(const std::vector<std::string> &keys,
                                              milliseconds timeout = default_timeout)
     {
-        return detail::read_rows(keys, [&](const skv_key *given, std::size_t count,
-                                           skv_result *results) {
-            int code = skv_snapshot(client_.get(), given, count, detail::to_ms(timeout), results);
-            if (code != SKV_OK) {
-                throw error(SKV_NOT_DONE, code, skv_code_text(code));
-            }
-        });
+        return read_many(skv_snapshot, keys, timeout);
     }
     result put(std::string_view key, std::string_view value, milliseconds timeout = default_timeout)
     {
@@ -708,6 +712,18 @@ class client
   private:
     std::shared_ptr<skv_client> client_;
 
+    std::vector<std::optional<row>> read_many(decltype(&skv_snapshot) read,
+                                              const std::vector<std::string> &keys,
+                                              milliseconds timeout)
+    {
+        return detail::read_rows(
+            keys, [&](const skv_key *given, std::size_t count, skv_result *results) {
+                int code = read(client_.get(), given, count, detail::to_ms(timeout), results);
+                if (code != SKV_OK) {
+                    throw error(SKV_NOT_DONE, code, skv_code_text(code));
+                }
+            });
+    }
     std::vector<result> run_raw(const skv_command *commands, std::size_t count)
     {
         std::vector<result> results;

@@ -37,16 +37,18 @@ class deletion
     /* Deletes nothing yet. Throws error if the options are invalid. */
     deletion(client &db, const deletion_options &options) : deletion_(nullptr, {db.handle()})
     {
-        const std::string &start = detail::either(options.start, options.from);
-        const std::string &end = detail::either(options.end, options.to);
         skv_deletion_options raw{};
         raw.size = sizeof(raw);
         raw.prefix = options.prefix.data();
         raw.prefix_size = options.prefix.size();
-        raw.from = start.data();
-        raw.from_size = start.size();
-        raw.to = end.data();
-        raw.to_size = end.size();
+        raw.from = options.from.data();
+        raw.from_size = options.from.size();
+        raw.to = options.to.data();
+        raw.to_size = options.to.size();
+        raw.start = options.start.data();
+        raw.start_size = options.start.size();
+        raw.end = options.end.data();
+        raw.end_size = options.end.size();
         raw.timeout_ms = detail::to_ms(options.timeout);
         raw.batch_keys = options.batch_keys;
         raw.unbounded = options.unbounded;

@@ -1,7 +1,9 @@
 #include "client/sized_options.h"
 
-#include <stdint.h>
+#include "base/min_max.h"
+
 #include <stdio.h>
+#include <string.h>
 
 bool sized_options_check(const void *options, size_t size, const char *name, char *why,
                          size_t why_size)
@@ -20,5 +22,19 @@ bool sized_options_check(const void *options, size_t size, const char *name, cha
             return false;
         }
     }
+    return true;
+}
+
+bool sized_options_take(const void *options, size_t first_size, void *out, size_t size,
+                        const char *name, char *why, size_t why_size)
+{
+    size_t given = options != NULL ? *(const size_t *)options : 0;
+    size_t known = min_of(max_of(given, first_size), size);
+    memset(out, 0, size);
+    if (!sized_options_check(options, known, name, why, why_size) || options == NULL) {
+        return false;
+    }
+    memcpy(out, options, known);
+    memcpy(out, &size, sizeof(size));
     return true;
 }

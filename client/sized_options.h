@@ -9,5 +9,9 @@
  * Otherwise `why` has the reason. */
 bool sized_options_check(const void *options, size_t size, const char *name, char *why,
                          size_t why_size);
+/* The same for a struct that had only `first_size` bytes when it was released. Copies it to the `size`
+ * bytes at `out`, with zeros for the fields that the program lacks. */
+bool sized_options_take(const void *options, size_t first_size, void *out, size_t size,
+                        const char *name, char *why, size_t why_size);
 
 #endif

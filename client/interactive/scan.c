@@ -4,7 +4,6 @@
 #include "base/min_max.h"
 #include "base/mutant.h"
 #include "client/scan/scan_pages.h"
-#include "client/sized_options.h"
 #include "proto/row_sum.h"
 
 #include <stdio.h>
@@ -283,10 +282,6 @@ static int request_scan(struct skv_tx *tx, const struct skv_scan_options *option
 {
     tx__clear_read(tx);
     tx__clear_rows(tx);
-    if (!sized_options_check(options, sizeof(*options), "skv_scan_options", tx->why,
-                             sizeof(tx->why))) {
-        return SKV_INVALID;
-    }
     if (options->cursor != NULL) {
         (void)snprintf(
             tx->why, sizeof(tx->why),
@@ -333,18 +328,18 @@ static int record_scan(struct skv_tx *tx)
 
 int skv_tx_scan(struct skv_tx *tx, const struct skv_scan_options *options, size_t *count)
 {
-    const struct skv_scan_options all = {.size = sizeof(all)};
-    options = options != NULL ? options : &all;
     *count = 0;
     int code = tx__check(tx);
     if (code != SKV_OK) {
         return code;
     }
-    code = tx->read.phase == READ_IDLE ? request_scan(tx, options) : SKV_OK;
+    struct skv_scan_options taken;
+    code = client__code(scan_options_take(options, &taken, tx->why, sizeof(tx->why)));
+    code = code == SKV_OK && tx->read.phase == READ_IDLE ? request_scan(tx, &taken) : code;
     code = code != SKV_OK ? code : tx__run(tx, tx__read);
     if (code == SKV_OK && tx->read.scan.range != NULL) {
         code = record_scan(tx);
-        truncate_rows(tx, options->limit != 0 ? options->limit : SIZE_MAX);
+        truncate_rows(tx, taken.limit != 0 ? taken.limit : SIZE_MAX);
         *count = code == SKV_OK ? tx->rows.count : 0;
     }
     return tx__note(tx, code);

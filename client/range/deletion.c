@@ -312,8 +312,10 @@ int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
 /* NULL if the options are valid. skv_scan_open has checked the pointers and sizes. */
 static const char *find_mistake(const struct skv_deletion_options *options)
 {
-    struct bytes from = bytes_of(options->from, options->from_size);
-    struct bytes to = bytes_of(options->to, options->to_size);
+    struct bytes from = options->start_size > 0 ? bytes_of(options->start, options->start_size)
+                                                : bytes_of(options->from, options->from_size);
+    struct bytes to = options->end_size > 0 ? bytes_of(options->end, options->end_size)
+                                            : bytes_of(options->to, options->to_size);
     if (options->prefix_size == 0 && (from.size == 0 || to.size == 0) && !options->unbounded) {
         return "the range is unbounded; give a non-empty prefix or both of its ends, or set the "
                "option 'unbounded'";
@@ -328,9 +330,12 @@ int skv_deletion_open(struct skv_client *client, const struct skv_deletion_optio
                       struct skv_deletion **out, char *why, size_t why_size)
 {
     why_size = why != NULL ? why_size : 0;
-    if (!sized_options_check(options, sizeof(*options), "skv_deletion_options", why, why_size)) {
+    struct skv_deletion_options taken;
+    if (!sized_options_take(options, offsetof(struct skv_deletion_options, start), &taken,
+                            sizeof(taken), "skv_deletion_options", why, why_size)) {
         return SKV_INVALID;
     }
+    options = &taken;
     const struct skv_scan_options keys = {.size = sizeof(keys),
                                           .prefix = options->prefix,
                                           .prefix_size = options->prefix_size,
@@ -339,7 +344,11 @@ int skv_deletion_open(struct skv_client *client, const struct skv_deletion_optio
                                           .to = options->to,
                                           .to_size = options->to_size,
                                           .bytes_max = READ_AHEAD_BYTES,
-                                          .keys_only = 1};
+                                          .keys_only = 1,
+                                          .start = options->start,
+                                          .start_size = options->start_size,
+                                          .end = options->end,
+                                          .end_size = options->end_size};
     struct skv_scan *scan;
     int code = skv_scan_open(client, &keys, &scan, why, why_size);
     if (code != SKV_OK) {

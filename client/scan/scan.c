@@ -461,33 +461,6 @@ uint32_t skv_scan_changed(struct skv_scan *scan)
 
 /* ---- open and close ---- */
 
-/* What the program's version of the header has of the options; the rest is 0. */
-static int take_options(const struct skv_scan_options *given, struct skv_scan_options *out,
-                        char *why, size_t why_size)
-{
-    *out = (struct skv_scan_options){.size = sizeof(*out)};
-    if (given == NULL) {
-        return 0;
-    }
-    if (given->size < offsetof(struct skv_scan_options, consistent)) { /* the first with scans */
-        (void)snprintf(why, why_size,
-                       "options.size is %zu; set it to sizeof(struct skv_scan_options)",
-                       given->size);
-        return ERR_INVALID;
-    }
-    const uint8_t *bytes = (const uint8_t *)given;
-    for (size_t i = sizeof(*out); i < given->size; i++) {
-        if (bytes[i] != 0) {
-            (void)snprintf(why, why_size,
-                           "libshardkv %s does not support all of the options; upgrade it",
-                           SHARDKV_VERSION);
-            return ERR_INVALID;
-        }
-    }
-    memcpy(out, given, given->size < sizeof(*out) ? given->size : sizeof(*out));
-    return 0;
-}
-
 enum { ALL_SHARDS = -1 };
 
 static void create_merge(struct skv_scan *scan, const struct skv_scan_options *options,
@@ -543,7 +516,7 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
     why[0] = '\0';
     struct skv_scan *scan = mem_calloc(1, sizeof(*scan));
     scan->client = client;
-    int error = take_options(given, &options, why, why_size);
+    int error = scan_options_take(given, &options, why, why_size);
     if (error == 0) {
         error = scan_range_init(&scan->range, &options, why, why_size);
     }

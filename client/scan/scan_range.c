@@ -6,6 +6,7 @@
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "base/mutant.h"
+#include "client/sized_options.h"
 #include "proto/limits.h"
 #include "proto/shard_hash.h"
 
@@ -78,6 +79,31 @@ static int check_options(const struct skv_scan_options *options, char *why, size
         error = ERR_INVALID;
     }
     return error;
+}
+
+int scan_options_take(const struct skv_scan_options *given, struct skv_scan_options *out, char *why,
+                      size_t why_size)
+{
+    *out = (struct skv_scan_options){.size = sizeof(*out)};
+    if (given != NULL &&
+        !sized_options_take(given, offsetof(struct skv_scan_options, consistent), out, sizeof(*out),
+                            "skv_scan_options", why, why_size)) {
+        return ERR_INVALID;
+    }
+    if ((out->start_size > 0 && out->from_size > 0) || (out->end_size > 0 && out->to_size > 0)) {
+        (void)snprintf(why, why_size,
+                       "`from` is an alias of `start`, and `to` of `end`; set only one of each");
+        return ERR_INVALID;
+    }
+    out->from = out->start_size > 0 ? out->start : out->from;
+    out->from_size += out->start_size;
+    out->to = out->end_size > 0 ? out->end : out->to;
+    out->to_size += out->end_size;
+    out->backward |= out->reverse != 0;
+    out->start_size = 0;
+    out->end_size = 0;
+    out->reverse = 0;
+    return 0;
 }
 
 /* Empty: it has none, and all of the key is hashed. */

@@ -18,7 +18,12 @@ struct scan_range {
     bool empty; /* no key can be in it */
 };
 
-/* The range that the options name, without their cursor. ERR_INVALID, ERR_TOO_LARGE: `why` says what is wrong.
+/* Copies a program's options, which may be NULL or of another version. In *out, only `from`, `to` and
+ * `backward` are set, and not their other names. ERR_INVALID: `why` has the reason. */
+int scan_options_take(const struct skv_scan_options *given, struct skv_scan_options *out, char *why,
+                      size_t why_size) MUST_USE;
+
+/* The range that such options name, without their cursor. ERR_INVALID, ERR_TOO_LARGE: `why` says what is wrong.
  * In either case scan_range_deinit it. */
 int scan_range_init(struct scan_range *range, const struct skv_scan_options *options, char *why,
                     size_t why_size) MUST_USE;

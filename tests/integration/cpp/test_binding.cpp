@@ -450,6 +450,12 @@ static void test_option_names(client &db)
     range.start = "tx/b";
     range.end = "tx/c";
     EQUAL(shardkv::remove_range(db, range).deleted, 1u);
+    client other;
+    const auto rows = other.get_many({"tx/b", "tx/c"});
+    EQUAL(rows.at(0).has_value(), false);
+    EQUAL(rows.at(1).value().value, "xy");
+    EQUAL(other.stats().commands, 2u);
+    EQUAL(other.watch().outage().count(), 0);
 }
 
 static void test_unknown(client &db)
