@@ -8,12 +8,16 @@
 
 #include "base/backoff.h"
 #include "base/min_max.h"
-#include "client/interactive/remote.h"
 #include "proto/shard_hash.h"
 
 #include <stdio.h>
 
-enum { NONCE_BYTES = 16, BACKOFF_MS_MAX = 100 };
+enum {
+    NONCE_BYTES = 16,
+    BACKOFF_MS_MAX = 100,
+    /* A command that times out after less shows only that the earlier attempts have used the time. */
+    OUTAGE_MS = 1000,
+};
 /* Later, a missing record no longer shows that the commit was not executed. */
 #define FENCE_WINDOW_NS (REQUEST_WINDOW_MS * 4 / 5 * NS_PER_MS)
 
@@ -58,7 +62,7 @@ static int fail(struct skv_tx *tx, int code)
     if (code == SKV_PENDING || code == SKV_CONFLICT) {
         return code == SKV_CONFLICT ? retry(tx, code) : code;
     }
-    if (code == SKV_TIMEOUT && tx->retry_count > 0) { /* the earlier attempts have used the time */
+    if (code == SKV_TIMEOUT && tx->retry_count > 0 && tx->last_timeout_ms < OUTAGE_MS) {
         tx__clear_attempt(tx);
         code = tx->result.code;
     }
@@ -305,6 +309,13 @@ int skv_tx_finish(struct skv_tx *tx, int commit, struct skv_result *result)
     *result =
         code == SKV_OK ? tx->result : (struct skv_result){.outcome = SKV_NOT_DONE, .code = code};
     return result->code;
+}
+
+int client_tx_timeout_code(const struct skv_tx *tx)
+{
+    return tx->failure != SKV_OK ? tx->failure
+           : tx->retry_count > 0 ? tx->result.code
+                                 : SKV_TIMEOUT;
 }
 
 int client_tx_prepare(struct skv_tx *tx, struct bytes *ticket)

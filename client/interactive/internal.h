@@ -7,6 +7,7 @@
 
 #include "base/limits/budget.h"
 #include "client/client_internal.h"
+#include "client/interactive/remote.h"
 #include "client/scan/scan_range.h"
 #include "client/shardkv_tx.h"
 #include "proto/request/reservation.h"
@@ -28,6 +29,7 @@ struct tx_key {
     /* Of the current get: */
     bool is_requested;
     struct skv_result stored;
+    const struct skv_result *given; /* the first result, for a key that the request repeats */
 };
 
 struct tx_range {
@@ -144,6 +146,7 @@ struct skv_tx {
     uint32_t shard_count;
     uint64_t deadline_ns;
     uint64_t wake_ns;
+    uint32_t last_timeout_ms; /* of its latest commands */
     struct hash_table keys;
     ARRAY(struct tx_range *) ranges;
     struct tx_reservation reservation;
@@ -182,6 +185,7 @@ struct skv_tx {
     bool was_woken;
     size_t bytes[TX_MEMORY_KINDS];
     struct charge charge;
+    client_tx_charge_fn set_charge;
 };
 
 /* ---- tx.c ---- */

@@ -280,6 +280,7 @@ static int request_keys(struct skv_tx *tx, const struct skv_key *keys, size_t co
         if (code != SKV_OK) {
             return code;
         }
+        key->given = NULL;
         if (key->is_replaced || key->is_requested) {
             continue;
         }
@@ -306,7 +307,13 @@ static int give_result(struct skv_tx *tx, struct skv_key name, struct skv_result
     }
     const struct bytes stored = bytes_of(key->stored.value, key->stored.value_size);
     struct buf value = {0};
-    code = tx__apply_writes(tx, key, key->version != 0 ? &stored : NULL, &value);
+    if (key->given != NULL) { /* the key may have millions of writes */
+        buf_append(&value, key->given->value, key->given->value_size);
+        code = key->given->code;
+    } else {
+        code = tx__apply_writes(tx, key, key->version != 0 ? &stored : NULL, &value);
+        key->given = result;
+    }
     *result = (struct skv_result){.code = code,
                                   .version = key->writes.count == 0 ? key->version : 0,
                                   .value = value.data,

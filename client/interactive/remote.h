@@ -5,12 +5,16 @@
 #ifndef CLIENT_INTERACTIVE_REMOTE_H
 #define CLIENT_INTERACTIVE_REMOTE_H
 
-#include "base/bytes.h"
+#include "base/limits/budget.h"
 #include "client/shardkv_tx.h"
 
-/* Charges the transaction's memory to budget_client_memory. A refusal fails it with SKV_BUSY. Call
- * this directly after skv_tx_open. */
-void client_tx_set_account(struct skv_tx *tx, uint64_t account);
+/* Charges the transaction's memory to budget_client_memory, with a function like charge_set. A refusal
+ * fails it with SKV_BUSY, or with SKV_TOO_LARGE above half of the budget. Call this directly after skv_tx_open. */
+typedef bool (*client_tx_charge_fn)(struct charge *charge, uint64_t bytes);
+void client_tx_set_account(struct skv_tx *tx, uint64_t account, client_tx_charge_fn set_charge);
+
+/* What to report if the timeout ends while the function runs: SKV_TIMEOUT, or why an attempt failed. */
+int client_tx_timeout_code(const struct skv_tx *tx);
 
 /* Does everything before the commit is sent, and returns SKV_OK. Only skv_tx_finish may follow, which
  * also reports any failure. *ticket is valid until then. If it is empty, nothing will be written. */

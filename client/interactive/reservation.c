@@ -256,7 +256,7 @@ static int acquire(struct skv_tx *tx, uint64_t age_max_ns)
         struct reserved_shard *refused = NULL;
         int code = take_results(tx, &refused);
         if (code != SKV_OK) {
-            return code;
+            return code == SKV_TIMEOUT && has_waited ? SKV_CONFLICT : code;
         }
         if (refused != NULL) {
             wait_for_shard(tx, refused);

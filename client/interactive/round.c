@@ -91,6 +91,7 @@ bool tx__round_is_done(struct skv_tx *tx)
             return true;
         }
         uint32_t timeout_ms = tx__left_ms(tx);
+        tx->last_timeout_ms = timeout_ms;
         int code = timeout_ms > 0 ? start_calls(tx, timeout_ms) : SKV_TIMEOUT;
         if (code == SKV_BUSY) {
             (void)tx__wait_until(tx, tx__now_ns(tx) + FULL_CLIENT_WAIT_MS * NS_PER_MS);

@@ -4,7 +4,6 @@
 #include "base/min_max.h"
 #include "base/threads/condition.h"
 #include "client/batching.h"
-#include "client/interactive/remote.h"
 #include "client/reason.h"
 #include "client/sized_options.h"
 
@@ -78,8 +77,9 @@ int tx__note(struct skv_tx *tx, int code)
     if (tx->why[0] == '\0' && code == SKV_TOO_LARGE) {
         (void)snprintf(
             tx->why, sizeof(tx->why),
-            "a key exceeds %d bytes, a value %u MiB, or the transaction %d MiB; use smaller ones",
-            SKV_KEY_BYTES_MAX, SKV_VALUE_BYTES_MAX >> 20, SKV_TX_BYTES_MAX >> 20);
+            "a key exceeds %d bytes, a value %u MiB, or the transaction %d MiB%s; use smaller ones",
+            SKV_KEY_BYTES_MAX, SKV_VALUE_BYTES_MAX >> 20, SKV_TX_BYTES_MAX >> 20,
+            tx->set_charge != NULL ? " or what the server's --memory allows" : "");
     } else if (tx->why[0] == '\0') {
         client__reason(tx->client, code, tx->why, sizeof(tx->why));
     }
@@ -119,8 +119,9 @@ int tx__charge(struct skv_tx *tx, enum tx_memory kind, size_t bytes)
     pthread_mutex_lock(&tx->mutex);
     tx->bytes[kind] += bytes;
     int code = total_bytes(tx) > SKV_TX_BYTES_MAX ? SKV_TOO_LARGE : SKV_OK;
-    if (code == SKV_OK && tx->charge.budget != NULL && !charge_set(&tx->charge, peak_bytes(tx))) {
-        code = SKV_BUSY;
+    if (code == SKV_OK && tx->charge.budget != NULL &&
+        !tx->set_charge(&tx->charge, peak_bytes(tx))) {
+        code = peak_bytes(tx) > budget_limit(tx->charge.budget) / 2 ? SKV_TOO_LARGE : SKV_BUSY;
     }
     tx->bytes[kind] -= code != SKV_OK ? bytes : 0;
     pthread_mutex_unlock(&tx->mutex);
@@ -137,8 +138,9 @@ void tx__uncharge(struct skv_tx *tx, enum tx_memory kind)
     pthread_mutex_unlock(&tx->mutex);
 }
 
-void client_tx_set_account(struct skv_tx *tx, uint64_t account)
+void client_tx_set_account(struct skv_tx *tx, uint64_t account, client_tx_charge_fn set_charge)
 {
+    tx->set_charge = set_charge;
     tx->charge = (struct charge){.budget = budget_client_memory(), .account = account};
 }
 

@@ -6,7 +6,9 @@
  * failed, and throughout a resolve. */
 #include "base/assert.h"
 #include "base/containers/array.h"
+#include "base/min_max.h"
 #include "client/interactive/remote.h"
+#include "client/request_id.h"
 #include "proto/messages/messages_api_streams.h"
 #include "proto/transaction.h"
 #include "server/api/streams/task.h"
@@ -28,7 +30,6 @@ struct interact_task {
     struct skv_tx *tx; /* NULL before the first request */
     enum phase phase;
     enum msg_api_tx_state state; /* of the last response */
-    bool has_conflicted;
     /* Of the current request: */
     struct msg_api_interact request;
     struct skv_scan_options scan;
@@ -59,7 +60,6 @@ static uint64_t respond(struct interact_task *self, enum msg_api_tx_state state)
     (void)task_reserve(task, TRANSACTION_BYTES);
     self->phase = AWAITING;
     self->state = state;
-    self->has_conflicted |= state == MSG_API_TX_CONFLICT || state == MSG_API_TX_RETRY;
     task->complete = state == MSG_API_TX_COMMITTED || self->request.action == MSG_API_TX_RESOLVE;
     if (!task->complete) {
         task_release_request(task);
@@ -225,6 +225,11 @@ static int check_order(const struct interact_task *self, const char **why)
     return SKV_INVALID;
 }
 
+static bool charge_transaction(struct charge *charge, uint64_t bytes)
+{
+    return api_charge_stream(charge, bytes, API_HEADROOM_FOR_CALLS);
+}
+
 static int open_transaction(struct interact_task *self, uint64_t now_ns, const char **why)
 {
     struct task *task = &self->task;
@@ -232,7 +237,7 @@ static int open_transaction(struct interact_task *self, uint64_t now_ns, const c
         *why = API_MEMORY_TEXT;
         return SKV_BUSY;
     }
-    uint32_t timeout_ms = self->request.timeout_ms;
+    uint64_t timeout_ms = min_of(self->request.timeout_ms, REQUEST_ATTEMPT_MS_MAX);
     const struct skv_tx_options options = {
         .size = sizeof(options),
         .timeout_ms = timeout_ms != 0 ? timeout_ms : SKV_TX_TIMEOUT_MS_DEFAULT,
@@ -240,7 +245,7 @@ static int open_transaction(struct interact_task *self, uint64_t now_ns, const c
         .ready_context = task};
     int code = skv_tx_open(api_client_library(task->client), &options, &self->tx);
     if (code == SKV_OK) {
-        client_tx_set_account(self->tx, task->account);
+        client_tx_set_account(self->tx, task->account, charge_transaction);
         task->expires_ns = now_ns + options.timeout_ms * NS_PER_MS;
     }
     return code;
@@ -348,10 +353,10 @@ static uint64_t await_request(struct interact_task *self, uint64_t now_ns)
 {
     struct task *task = &self->task;
     if (now_ns >= task->expires_ns) {
-        return self->has_conflicted
-                   ? task_fail(task, SKV_CONFLICT, NULL)
-                   : task_fail(task, SKV_TIMEOUT,
-                               "the transaction was not committed within its timeout");
+        int cause = self->tx != NULL ? client_tx_timeout_code(self->tx) : SKV_TIMEOUT;
+        return task_fail(
+            task, cause,
+            cause == SKV_TIMEOUT ? "the transaction was not committed within its timeout" : NULL);
     }
     struct bytes message;
     int code = task_receive(task, &message);

@@ -125,6 +125,15 @@ class Isolation(Case):
                                      sorted((item for item in model.items() if item[0] >= key), reverse=reverse)[:limit])
         return model
 
+    def test_repeated_key_applies_its_writes_once(self):
+        def function(tx):
+            for _ in range(50_000):
+                tx.incr(self.a)
+            raise LookupError({row.value for row in tx.get_many([self.a] * 50_000)})
+
+        with self.assertRaisesRegex(LookupError, "^{b'50000'}$"):
+            self.db.transact(function, timeout=HANG_S)
+
     def test_absent_key_is_a_read(self):
         self.assertTrue(self.conflicts(lambda tx: tx.get(self.a), lambda: self.other.put(self.a, "1")))
         self.assertFalse(self.conflicts(lambda tx: tx.get(self.a), lambda: self.other.put(self.b, "1")))
