@@ -68,6 +68,7 @@ struct skv_client {
     struct waiting_forget *forgets; /* homes.c */
     uint64_t forgets_due_ns;        /* of the oldest */
     struct hash_table tx_queues;    /* interactive/queue.c */
+    uint64_t tx_hot_hashes[64];     /* the same */
     uint64_t timer_ns;              /* when the timer is set to fire */
     uint64_t idle_check_ns;
     uint64_t caller_check_ns; /* 0: no command has a caller (caller.h) */

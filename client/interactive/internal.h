@@ -84,6 +84,7 @@ struct tx_reservation {
     uint64_t generation; /* grows whenever a shard's reservation ends */
     uint64_t lease_ms;   /* beyond the minimum */
     bool is_unsupported;
+    bool has_waited;
 };
 
 enum read_phase {
@@ -217,6 +218,8 @@ void tx__clear_round(struct skv_tx *tx);
 uint64_t tx__hash(struct bytes key);
 /* Does nothing if the transaction is in a queue, or if there is none and `creates` is false. */
 void tx__join_queue(struct skv_tx *tx, uint64_t hash, bool creates);
+/* Before a read: joins the key's queue, and becomes pessimistic if other clients compete for it. */
+void tx__approach_key(struct skv_tx *tx, struct tx_key *key);
 int tx__await_turn(struct skv_tx *tx); /* a step */
 void tx__leave_queue(struct skv_tx *tx);
 

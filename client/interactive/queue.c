@@ -1,6 +1,9 @@
 /* One client's transactions take turns on a contended key, so that only one of them competes for it
  * in the cluster. A conflict creates the key's queue, which lasts until it is empty, or until several transactions in a row have not written the key.
  *
+ * If a writer then had to wait for its reservation, other clients compete too. The key is *hot*, and
+ * the next transaction skips its optimistic attempt.
+ *
  * A transaction is in at most one queue, and never waits there with a reservation. */
 #include "client/interactive/internal.h"
 
@@ -33,11 +36,17 @@ static bool is_key_of(const void *item, const void *hash)
     return tx__hash(((const struct tx_key *)item)->name) == *(const uint64_t *)hash;
 }
 
+static uint64_t *hot_slot(struct skv_client *client, uint64_t hash)
+{
+    return &client->tx_hot_hashes[hash % (sizeof(client->tx_hot_hashes) / sizeof(hash))];
+}
+
 /* In the queue of a range, any write counts, because the commit locks the range exclusively. */
 static void count_turn(const struct skv_tx *tx, struct tx_queue *queue)
 {
     const struct tx_key *key = hash_table_find(&tx->keys, queue->hash, is_key_of, &queue->hash);
-    bool writes = key != NULL ? key->wanted == SPAN_EXCLUSIVE : tx->steps.count > 0;
+    bool writes = key != NULL ? key->writes.count > 0 : tx->steps.count > 0;
+    *hot_slot(tx->client, queue->hash) = writes && tx->reservation.has_waited ? queue->hash : 0;
     if (queue->reader_count < READERS_MAX && tx == TAILQ_FIRST(&queue->members)) {
         queue->reader_count = writes ? 0 : queue->reader_count + 1;
     }
@@ -59,6 +68,19 @@ void tx__join_queue(struct skv_tx *tx, uint64_t hash, bool creates)
         TAILQ_INSERT_TAIL(&queue->members, tx, queue_link);
     }
     pthread_mutex_unlock(&client->mutex);
+}
+
+void tx__approach_key(struct skv_tx *tx, struct tx_key *key)
+{
+    uint64_t hash = tx__hash(key->name);
+    pthread_mutex_lock(&tx->client->mutex);
+    bool is_hot = tx->queue == NULL && *hot_slot(tx->client, hash) == hash;
+    pthread_mutex_unlock(&tx->client->mutex);
+    tx__join_queue(tx, hash, is_hot);
+    if (is_hot) {
+        tx->is_pessimistic = true;
+        tx__want_key(tx, key, SPAN_EXCLUSIVE);
+    }
 }
 
 /* Mutex held. Gives a reference to the transaction whose turn begins, or NULL. */
@@ -102,6 +124,7 @@ int tx__await_turn(struct skv_tx *tx)
     uint64_t turn_ends_ns = waits ? tx->queue->turn_ends_ns : UINT64_MAX;
     if (waits && now_ns >= turn_ends_ns) {
         tx->queue->reader_count++; /* slow functions must not keep a queue alive */
+        *hot_slot(tx->client, tx->queue->hash) = 0;
         next = remove_member(TAILQ_FIRST(&tx->queue->members));
     }
     pthread_mutex_unlock(&tx->client->mutex);

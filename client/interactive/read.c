@@ -288,7 +288,7 @@ static int request_keys(struct skv_tx *tx, const struct skv_key *keys, size_t co
         ARRAY_PUSH(&tx->read.keys, key);
         tx__want_key(tx, key, tx->retry_count < EXCLUSIVE_RETRY_COUNT ? SPAN_READ : SPAN_EXCLUSIVE);
         if (!tx->is_pessimistic) {
-            tx__join_queue(tx, tx__hash(key->name), false);
+            tx__approach_key(tx, key);
         }
         tx->read.phase = READ_QUEUE;
     }

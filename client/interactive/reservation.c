@@ -227,6 +227,7 @@ static void wait_for_shard(struct skv_tx *tx, struct reserved_shard *refused)
         }
     }
     add_reserve(tx, refused);
+    tx->reservation.has_waited = true;
 }
 
 static void ask_all(struct skv_tx *tx, uint64_t age_max_ns)
