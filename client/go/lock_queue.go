@@ -8,6 +8,7 @@ import (
 
 const (
 	waiterIDBytes = 32
+	waiterTTLMax  = 30 * time.Second
 	queueTTL      = time.Hour
 	queueRenewal  = 10 * time.Minute
 	pruneAttempts = 3
@@ -30,8 +31,15 @@ type lockQueue struct {
 }
 
 func newLockQueue(lockKey string, ttl time.Duration) *lockQueue {
-	key := lockKey + "{" + lockKey + "}"
-	return &lockQueue{key: key, ttl: ttl, id: randomID(), usable: len(key)+waiterIDBytes <= keyBytesMax}
+	key := lockKey + "{" + lockKey + "}" + lockSuffix
+	if ttl > waiterTTLMax {
+		ttl = waiterTTLMax
+	}
+	return &lockQueue{key: key, ttl: ttl, id: randomID(), usable: len(key)+waiterIDBytes+len(lockSuffix) <= keyBytesMax}
+}
+
+func (q *lockQueue) waiterKey(id string) string {
+	return q.key + id + lockSuffix
 }
 
 func (q *lockQueue) read(store lockStore) *Error {
@@ -65,7 +73,7 @@ func (q *lockQueue) refresh(store lockStore) *Error {
 }
 
 func (q *lockQueue) stay(store lockStore, expired func()) {
-	touchWaiter, touchQueue := OpTouch(q.key+q.id, q.ttl), OpTouch(q.key, queueTTL)
+	touchWaiter, touchQueue := OpTouch(q.waiterKey(q.id), q.ttl), OpTouch(q.key, queueTTL)
 	go keepRenewing(store.ctx, q.joined, q.ttl/renewalsPerTTL, func(time.Time) bool {
 		failure := store.write(touchWaiter)
 		if failure.has(ErrNotFound) {
@@ -91,7 +99,7 @@ func (q *lockQueue) join(store lockStore) *Error {
 	if q.joined.IsZero() {
 		q.joined = time.Now()
 	}
-	_, failure := store.writeIf(condition, add, OpPut(q.key+q.id, nil, TTL(q.ttl)))
+	_, failure := store.writeIf(condition, add, OpPut(q.waiterKey(q.id), nil, TTL(q.ttl)))
 	if failure == nil || failure.isTransient() {
 		return failure
 	}
@@ -104,7 +112,7 @@ func (q *lockQueue) departure() []Op {
 	if q.joined.IsZero() {
 		return nil
 	}
-	return []Op{OpDelete(q.key + q.id)}
+	return []Op{OpDelete(q.waiterKey(q.id))}
 }
 
 // predecessor returns the key of the last live waiter before this one, or "".
@@ -117,7 +125,7 @@ func (q *lockQueue) predecessor(store lockStore) (string, *Error) {
 func (q *lockQueue) lastLive(store lockStore, ids string) (key string, _ *Error) {
 	end := len(ids)
 	for ; end >= waiterIDBytes; end -= waiterIDBytes {
-		waiter, failure := store.get(q.key + ids[end-waiterIDBytes:end])
+		waiter, failure := store.get(q.waiterKey(ids[end-waiterIDBytes : end]))
 		if failure != nil {
 			return "", failure
 		}

@@ -3,22 +3,34 @@
 #include "client/lock/lock_internal.h"
 
 #include "base/min_max.h"
+#include "proto/keys/lock_key.h"
 
-enum { QUEUE_TTL_MS = 3600 * 1000, QUEUE_TOUCH_MS = 600 * 1000, PRUNE_ATTEMPTS = 3 };
+enum {
+    QUEUE_TTL_MS = 3600 * 1000,
+    QUEUE_TOUCH_MS = 600 * 1000,
+    WAITER_TTL_MS_MAX = 30 * 1000,
+    PRUNE_ATTEMPTS = 3,
+};
+
+static uint32_t waiter_ttl_ms(const struct skv_lock *lock)
+{
+    return (uint32_t)min_of(lock->ttl_ms, WAITER_TTL_MS_MAX);
+}
 
 static void choose_id(struct lock_queue *queue)
 {
     buf_clear(&queue->waiter_key);
     buf_append_bytes(&queue->waiter_key, buf_view(&queue->key));
     lock_id_append_random(&queue->waiter_key);
+    buf_printf(&queue->waiter_key, LOCK_KEY_SUFFIX);
     queue->listed = false;
     queue->expired = false;
 }
 
 static struct bytes own_id(const struct lock_queue *queue)
 {
-    return bytes_of(queue->waiter_key.data + queue->waiter_key.size - LOCK_OWNER_BYTES,
-                    LOCK_OWNER_BYTES);
+    size_t end = queue->waiter_key.size - (sizeof(LOCK_KEY_SUFFIX) - 1);
+    return bytes_of(queue->waiter_key.data + end - LOCK_OWNER_BYTES, LOCK_OWNER_BYTES);
 }
 
 void lock__queue_init(struct lock_queue *queue, struct bytes lock_key)
@@ -104,6 +116,7 @@ static void read_previous_waiter(struct skv_lock *lock)
         buf_append_bytes(&queue->predecessor_key, buf_view(&queue->key));
         buf_append(&queue->predecessor_key, queue->ids.data + queue->dead_start - LOCK_OWNER_BYTES,
                    LOCK_OWNER_BYTES);
+        buf_printf(&queue->predecessor_key, LOCK_KEY_SUFFIX);
         lock__get(lock, &queue->predecessor_key, on_waiter_read);
     }
 }
@@ -208,9 +221,9 @@ void lock__queue_join(struct skv_lock *lock)
          .key = buf_view(&queue->key),
          .value = own_id(queue),
          .version = exists ? 0 : QUEUE_TTL_MS},
-        lock__txn_step(TXN_PUT_TTL, &queue->waiter_key, NULL, lock->ttl_ms)};
+        lock__txn_step(TXN_PUT_TTL, &queue->waiter_key, NULL, waiter_ttl_ms(lock))};
     queue->joined_ms = lock_clock_ms();
-    queue->touch_waiter_ms = queue->joined_ms + lock->ttl_ms / LOCK_RENEWALS_PER_TTL;
+    queue->touch_waiter_ms = queue->joined_ms + waiter_ttl_ms(lock) / LOCK_RENEWALS_PER_TTL;
     lock__txn(lock, steps, 3, on_joined);
 }
 
@@ -220,8 +233,9 @@ static void on_waiter_touched(struct skv_lock *lock, int code)
     uint64_t sent_ms = lock->touch.sent_ms;
     if (sent_ms > queue->joined_ms) { /* otherwise a join has written the key since */
         queue->expired = code == SKV_NOT_FOUND;
-        queue->touch_waiter_ms = code == SKV_OK ? sent_ms + lock->ttl_ms / LOCK_RENEWALS_PER_TTL
-                                                : lock_clock_ms() + LOCK_RETRY_MS;
+        queue->touch_waiter_ms = code == SKV_OK
+                                     ? sent_ms + waiter_ttl_ms(lock) / LOCK_RENEWALS_PER_TTL
+                                     : lock_clock_ms() + LOCK_RETRY_MS;
     }
 }
 
@@ -242,7 +256,7 @@ void lock__queue_stay(struct skv_lock *lock)
     if (now_ms >= queue->touch_queue_ms) {
         lock__touch(lock, &queue->key, QUEUE_TTL_MS, on_queue_touched);
     } else if (now_ms >= queue->touch_waiter_ms) {
-        lock__touch(lock, &queue->waiter_key, lock->ttl_ms, on_waiter_touched);
+        lock__touch(lock, &queue->waiter_key, waiter_ttl_ms(lock), on_waiter_touched);
     } else {
         lock__wake_at(lock, min_of(queue->touch_waiter_ms, queue->touch_queue_ms));
     }

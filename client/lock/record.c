@@ -63,11 +63,12 @@ bool lock_record_decode(struct bytes stored, struct lock_record *out)
 
 void lock_queue_key_encode(struct bytes lock_key, struct buf *out)
 {
-    if (2 * lock_key.size + 2 + LOCK_OWNER_BYTES <= SKV_KEY_BYTES_MAX) {
+    if (2 * (lock_key.size + sizeof("{" LOCK_KEY_SUFFIX) - 1) + LOCK_OWNER_BYTES <=
+        SKV_KEY_BYTES_MAX) {
         buf_append_bytes(out, lock_key);
         buf_append(out, "{", 1);
         buf_append_bytes(out, lock_key);
-        buf_append(out, "}", 1);
+        buf_printf(out, "}" LOCK_KEY_SUFFIX);
     }
 }
 

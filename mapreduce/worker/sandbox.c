@@ -3,6 +3,7 @@
 
 #include "base/bytes.h"
 #include "base/containers/array.h"
+#include "client/settings/settings.h"
 #include "mapreduce/folder.h"
 
 #include <dirent.h>
@@ -225,6 +226,12 @@ static void hide_credentials(struct builder *builder, const struct sandbox_optio
         if (options->credentials[i] != NULL) {
             hide_credential(builder, options->credentials[i]);
         }
+    }
+    /* The libraries would log in with it as the administrator. */
+    char profile[VFS_PATH_BYTES_MAX], key[VFS_PATH_BYTES_MAX];
+    if (client_profile_dir(profile) &&
+        vfs_path(key, profile, client_profile_names[PROFILE_KEY]) == 0 && access(key, F_OK) == 0) {
+        hide_credential(builder, key);
     }
 }
 

@@ -14,6 +14,7 @@ import type { Mutation } from './types';
 const ID_BYTES = 32;
 const QUEUE_TTL_MS = 3_600_000;
 const QUEUE_TOUCH_MS = 600_000;
+const WAITER_TTL_MS_MAX = 30_000;
 const PRUNE_ATTEMPTS = 3;
 export const CLEANUP = { timeoutMs: 1000 };
 
@@ -29,6 +30,7 @@ const EMPTY: Content = { ids: '', version: 0n };
 /** One acquisition's use of the queue. */
 export class LockQueue {
   private readonly key: Buffer;
+  private readonly ttlMs: number;
   private usable: boolean;
   private id = randomId();
   private exists = false;
@@ -39,9 +41,10 @@ export class LockQueue {
   /** The servers have refused to add this waiter. Reset it to try again. */
   refused = false;
 
-  constructor(private readonly connection: Connection, lockKey: Buffer, private readonly ttlMs: number, private readonly signal: AbortSignal) {
-    this.key = Buffer.concat([lockKey, Buffer.from('{'), lockKey, Buffer.from('}')]);
-    this.usable = this.key.length + ID_BYTES <= check.KEY_BYTES_MAX;
+  constructor(private readonly connection: Connection, lockKey: Buffer, ttlMs: number, private readonly signal: AbortSignal) {
+    this.key = Buffer.concat([lockKey, Buffer.from('{'), lockKey, Buffer.from('}.lock')]);
+    this.ttlMs = Math.min(ttlMs, WAITER_TTL_MS_MAX);
+    this.usable = this.waiterKey(this.id).length <= check.KEY_BYTES_MAX;
   }
 
   /** Aborts when this waiter has lost its position. */
@@ -119,7 +122,7 @@ export class LockQueue {
   }
 
   private waiterKey(id: string): Buffer {
-    return Buffer.concat([this.key, Buffer.from(id)]);
+    return Buffer.concat([this.key, Buffer.from(`${id}.lock`)]);
   }
 
   private async read(call: UnaryOptions): Promise<Content> {

@@ -19,6 +19,7 @@ from ._connector import Connector
 from ._election import Leader, Observer, read_leader
 from ._errors import Code
 from ._events import Event, Promise
+from ._green import current_hub
 from ._library import Login, Options
 from ._lock import Lock
 from ._requests import Request, T, to_command
@@ -385,7 +386,8 @@ class Client:
         options = to_watch_options(key, prefix, tag, token, bytes_max)
         timeout_s = self._seconds(timeout)
         reporter, connection = OutageReporter(outage_timeout), self._connection
-        return connection.wait(in_background(Watch, connection, self, options, timeout_s, reporter, Event()).result, timeout_s)
+        news = None if current_hub() is None else Event()
+        return connection.wait(in_background(Watch, connection, self, options, timeout_s, reporter, news).result, timeout_s)
 
     def count(
         self,

@@ -14,7 +14,7 @@ from . import _library
 from ._connection import Connection, Handle
 from ._errors import Code, NotDone, OutageWarning
 from ._events import Event
-from ._green import native_lock
+from ._green import current_hub, native_lock
 from ._library import WatchOptions
 from ._waiting import SLICE_S, share_thread
 from ._words import Duration, Text, not_done, to_bytes, to_count, to_ms, to_seconds
@@ -95,15 +95,20 @@ class Watch(Iterator[Change]):
         options: WatchOptions,
         timeout_s: float,
         reporter: OutageReporter,
-        news: Event,
+        news: Event | None,
     ) -> None:
-        """Blocks in the C library. After _take finds nothing, a change, an outage or close() sets `news`."""
+        """Blocks in the C library. After _take finds nothing, a change, an outage or close() sets `news`.
+
+        Without `news`, calls wait in the C library. Its thread, which also renews locks, then never needs the GIL.
+        """
         self._connection = connection
         self._reporter = reporter
         self._news = news
         self._calls = 0
-        self._handler = connection.dispatcher.add(news.set)
-        options.ready, options.ready_context = connection.dispatcher.ready, self._handler
+        self._handler = 0
+        if news is not None:
+            self._handler = connection.dispatcher.add(news.set)
+            options.ready, options.ready_context = connection.dispatcher.ready, self._handler
         self._owner = owner  # the client stays open as long as somebody watches
         self._lock = native_lock()  # one thread at a time may use a watch
         self._pointer = ctypes.c_void_p()
@@ -141,23 +146,30 @@ class Watch(Iterator[Change]):
     def _next_before(self, end: float) -> Change | None:
         self._calls += 1
         share_thread(self._calls)
-        while isinstance(change := self._take(), int):
+        wait_s = 0.0
+        while isinstance(change := self._take(wait_s), int):
             left_s = end - time.monotonic()
             if left_s <= 0:
                 return None
-            self._news.wait(min(left_s, SLICE_S if self.outage else RECHECK_S))
+            if self._news is None and current_hub() is None:
+                wait_s = min(left_s, SLICE_S)
+            elif self._news is None:  # it was opened before monkey-patching
+                Event().wait(min(left_s, SLICE_S))
+            else:
+                self._news.wait(min(left_s, SLICE_S if self.outage else RECHECK_S))
         return change
 
-    def _take(self) -> Change | int | None:
+    def _take(self, wait_s: float = 0) -> Change | int | None:
         """Returns the next change, None if the watch is closed, or a Code that explains why no change arrived."""
         if self._connection.detached:
             self._connection.handle()  # says what is wrong
-        self._news.clear()  # before the call, so that no change goes unnoticed
+        if self._news is not None:
+            self._news.clear()  # before the call, so that no change goes unnoticed
         self._reporter.report(self.outage)  # first, so that an exception loses no change
         with self._lock:
             if not self._pointer:
                 return None
-            given = self._connection.library.skv_watch_next(self._pointer, 0).contents
+            given = self._connection.library.skv_watch_next(self._pointer, to_ms(wait_s)).contents
             if given.outcome != _library.DONE:
                 if given.code == Code.DENIED:
                     raise not_done("watch", given.code, self._connection.reason(given.code))
@@ -201,7 +213,8 @@ class Watch(Iterator[Change]):
             with self._lock:
                 self._look_locked()
                 self._free()
-            self._news.set()
+            if self._news is not None:
+                self._news.set()
 
     def _free(self) -> None:
         pointer, self._pointer = self._pointer, ctypes.c_void_p()

@@ -123,7 +123,7 @@ static void test_renewal_and_loss(void)
 
 static bool has_waiters(void *count)
 {
-    const char *key = "name.lock{name.lock}";
+    const char *key = "name.lock{name.lock}.lock";
     struct skv_result queue;
     (void)skv_get(client, key, strlen(key), HANG_MS, &queue);
     bool equal = queue.outcome == SKV_DONE && queue.value_size == 32 * *(size_t *)count;

@@ -24,7 +24,7 @@ HERE = Path(__file__).resolve().parent
 HOUR = 3600
 SHORT_TTL_S = 3
 ID_BYTES = 32
-QUEUED_NAME_BYTES_MAX = 2026
+QUEUED_NAME_BYTES_MAX = 2021
 PYTHON_WAITER = """
 import signal, sys, shardkv
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
@@ -41,7 +41,7 @@ def shardctl_waiter(bin_dir: str) -> Program:
 
 
 def queue_key(name: str) -> bytes:
-    return f"{name}.lock{{{name}.lock}}".encode()
+    return f"{name}.lock{{{name}.lock}}.lock".encode()
 
 
 def thread_count() -> int:
@@ -111,6 +111,8 @@ class Base(unittest.IsolatedAsyncioTestCase):
         """The first waiter is suspended, so that any other could overtake it."""
         with self.db.lock(name, ttl=HOUR):
             waiters = [await self.join(program, name) for program in programs]
+            rows = list(self.db.scan(prefix=queue_key(name)))[1:]
+            self.assertEqual([row.key.endswith(b".lock") and row.ttl <= 30 for row in rows], [True] * len(waiters))
             waiters[0].send_signal(signal.SIGSTOP)
             await asyncio.to_thread(os.waitid, os.P_PID, waiters[0].pid, os.WSTOPPED)
         self.assertFalse(self.db.lock(name).acquire(wait=0))

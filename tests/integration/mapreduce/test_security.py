@@ -194,15 +194,18 @@ class Security(Jobs):
         os.link(key, self.certs / "hard-link")
         Path(self.dir, "link").symlink_to(key)
         pem = key.read_text()
+        profile = self.enterContext(tempfile.TemporaryDirectory())
+        Path(profile, "root.key").write_text(pem)
         with key.open() as inherited:
             fd = inherited.fileno()
             worker = self.start_worker(f"--token-file={token_file}", f"--hide={hidden}", pass_fds=[fd], stdin=inherited,
-                                       variables={"SHARDKV_TOKEN": token, "COPY": token, "OTHER": "inherited-setting"})
+                                       variables={"SHARDKV_TOKEN": token, "COPY": token, "OTHER": "inherited-setting",
+                                                  "SHARDKV_PROFILE": profile})
         # The descriptor number may now be that of the script, so quotes keep the markers out of its text.
         program = self.script(f"""[ "$1" = map ] || {{
             env; cat <&{fd}; ln {key} "$TMPDIR/a"; mv {key} "$TMPDIR/b"; echo changed | tee {key}
             cat {self.certs}/root.key {key} {token_file} {hidden} {public} {self.certs}/hard-link {self.dir}/link "$TMPDIR"/?
-            cat /proc/$PPID/environ /proc/{worker.pid}/environ /proc/{worker.pid}/fd/0 /proc/{worker.pid}/root{key}
+            cat {profile}/root.key /proc/$PPID/environ /proc/{worker.pid}/environ /proc/{worker.pid}/fd/0 /proc/{worker.pid}/root{key}
             ls "$TMPDIR/../.." && echo other-jobs-"visible"
             echo scratch-"works" >"$TMPDIR/c"; cat "$TMPDIR/c"
         }} 2>/dev/null | tr '\\0' '\\n'""")

@@ -13,7 +13,7 @@ import (
 
 var long = kv.LockOptions{TTL: time.Hour}
 
-func queueOf(name string) string { return name + ".lock{" + name + ".lock}" }
+func queueOf(name string) string { return name + ".lock{" + name + ".lock}.lock" }
 
 func awaitWaiters(db *kv.Client, name string, count int) {
 	eventually(func() bool { return len(text(db, queueOf(name))) == 32*count })
@@ -72,9 +72,9 @@ func TestLockWaitersOfGoAndCAreServedInOrder(t *testing.T) {
 func TestLockRespectsOnlyLiveWaiters(t *testing.T) {
 	db, name := start(t)
 	id := strings.Repeat("a", 32)
-	check(db.PutMany(ctx, map[string][]byte{queueOf(name): []byte(id), queueOf(name) + id: nil}))
+	check(db.PutMany(ctx, map[string][]byte{queueOf(name): []byte(id), queueOf(name) + id + ".lock": nil}))
 	fails(t, errOf(db.TryLock(ctx, name, long)), kv.ErrLocked)
-	check(db.Touch(ctx, queueOf(name)+id, 100*time.Millisecond))
+	check(db.Touch(ctx, queueOf(name)+id+".lock", 100*time.Millisecond))
 	must(db.Lock(ctx, name, long))
 }
 
@@ -105,7 +105,7 @@ func TestLockIsRenewedUntilCutOff(t *testing.T) {
 	go func() { second <- must(db.Lock(ctx, name, short)) }()
 	awaitWaiters(db, name, 1)
 	id := text(db, queueOf(name))
-	check(db.Delete(ctx, queueOf(name)+id))
+	check(db.Delete(ctx, queueOf(name)+id+".lock"))
 	eventually(func() bool { return !strings.Contains(text(db, queueOf(name)), id) }) // The waiter joins again.
 	eventually(func() bool { return must(db.Get(ctx, name+".lock")).Version > version })
 	check(first.Err())

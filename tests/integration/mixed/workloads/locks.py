@@ -66,7 +66,7 @@ class Locks(Workload):
 
     def await_joined(self, name: str, waiters: list[Future[int]]) -> bool:
         while not any(waiter.done() for waiter in waiters):
-            queue = self.db.get(f"{name}.lock{{{name}.lock}}")
+            queue = self.db.get(f"{name}.lock{{{name}.lock}}.lock")
             ids = queue.value if queue else b""
             if len({ids[at:at + ID_BYTES] for at in range(0, len(ids), ID_BYTES)}) == len(waiters):
                 return True
