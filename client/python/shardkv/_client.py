@@ -280,7 +280,7 @@ class Client:
         )
 
         Raises ConditionFailed if a condition does not hold. Conditions see the rows as they were before the
-        transaction. A retry loop must first let ChangeFailed pass, which here is also a ConditionFailed.
+        transaction. Raises ChangeFailed if a change is impossible, which a retry does not cure.
         """
         return self._run(_requests.txn(steps), timeout)
 

@@ -111,10 +111,6 @@ class ChangeFailed(StepFailed):
     """A change of the transaction is impossible: `code` is NOT_INTEGER, OVERFLOW or TOO_LARGE. A retry does not help."""
 
 
-class TxnChangeFailed(ChangeFailed, ConditionFailed):
-    """The ChangeFailed of Client.txn, which programs for versions before 0.4 catch as ConditionFailed."""
-
-
 class Conflict(NotDone):
     """An interactive transaction conflicted with other writes until its timeout. It changed nothing."""
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from . import _library
-from ._errors import ChangeFailed, Code, ConditionFailed, TxnChangeFailed, Unknown
+from ._errors import ChangeFailed, Code, ConditionFailed, Unknown
 from ._words import Answer, Duration, Text, not_done, to_count, to_delta, to_key, to_ttl_ms, to_value
 
 STEPS_MAX = 4 * 1024 * 1024
@@ -108,7 +108,7 @@ def pack(steps: tuple[Step, ...]) -> tuple[bytes, bytes]:
     return steps[0].key, b"".join([_varint(len(steps)), *(step.packed for step in steps)])
 
 
-def check_commit(steps: Sequence[Step], answer: Answer, incurable: type[ChangeFailed] = ChangeFailed) -> None:
+def check_commit(steps: Sequence[Step], answer: Answer) -> None:
     """Raises an error if the outcome is unknown or a step has failed."""
     if answer.outcome == _library.UNKNOWN:
         raise Unknown("the transaction may have been executed, or may be executed later; read a key to check", answer.code)
@@ -116,11 +116,11 @@ def check_commit(steps: Sequence[Step], answer: Answer, incurable: type[ChangeFa
         text = f"nothing was changed: {steps[answer.version].text} {STEP_FAILURES[answer.code]}"
         if answer.code == Code.VERSION_MISMATCH:
             raise ConditionFailed(text, answer.version)
-        raise incurable(text, answer.version, answer.code)
+        raise ChangeFailed(text, answer.version, answer.code)
 
 
 def to_outcome(steps: tuple[Step, ...], answer: Answer) -> int:
-    check_commit(steps, answer, TxnChangeFailed)
+    check_commit(steps, answer)
     if answer.outcome != _library.DONE:
         raise not_done("the transaction", answer.code, answer.value)
     return answer.version

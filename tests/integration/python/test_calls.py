@@ -98,10 +98,10 @@ class Blocking(unittest.IsolatedAsyncioTestCase):
         for key, code in (("n", Code.OVERFLOW), ("t", Code.NOT_INTEGER)):
             with self.assertRaises(NotDone) as single:
                 await result(db.incr(key, -(2**63)))
-            with self.assertRaises(shardkv.ConditionFailed) as step:
+            with self.assertRaises(shardkv.ChangeFailed) as step:
                 await result(db.txn(shardkv.then_delete("m"), shardkv.then_incr(key, -(2**63))))
             self.assertEqual((single.exception.code, step.exception.code, step.exception.step), (code, code, 1))
-            self.assertIsInstance(step.exception, shardkv.ChangeFailed)
+            self.assertNotIsInstance(step.exception, shardkv.ConditionFailed)
         for delta, error in ((2**63, ValueError), (1.5, TypeError)):
             with self.assertRaises(error):
                 await result(db.incr("n", delta))

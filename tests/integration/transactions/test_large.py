@@ -111,7 +111,7 @@ class Base(unittest.TestCase):
         return [row.value for row in self.db.scan(prefix=prefix)]
 
     def failed_step(self, steps):
-        with self.assertRaises(shardkv.ConditionFailed) as caught:
+        with self.assertRaises((shardkv.ConditionFailed, shardkv.ChangeFailed)) as caught:
             self.db.txn(*steps)
         return caught.exception.step, caught.exception.code
 

@@ -19,7 +19,7 @@ import shardkv
 SHARDS = (0, 3)
 COMMAND = 'echo begin $SHARDKV_LOCK_TOKEN >>"$0"; sleep "$1"; echo end $SHARDKV_LOCK_TOKEN >>"$0"'
 HOLD_S = (0.1, 0.5, 1.5)  # the longest spans a renewal
-ORDER_TTL_S = 120  # no waiter can lose its position in a shorter step
+ORDER_TTL_S = 30  # no waiter can lose its position in a shorter step
 ORDER_WAIT_S = 40
 ID_BYTES = 32
 
