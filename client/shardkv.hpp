@@ -104,10 +104,14 @@ struct scan_options {
     bool reverse = false;                      /* and `backward` */
 };
 
+using ready_function = void (*)(void *context);
+
 /* As struct skv_watch_options: a key, a prefix or a tag, or none of them for all keys. */
 struct watch_options {
     std::optional<std::string> key{}, prefix{}, tag{}, token{};
     std::uint64_t bytes_max = 0;
+    ready_function ready = nullptr;
+    void *ready_context = nullptr;
 };
 
 /* What became of a key. With SKV_CHANGE_LOST changes are missing: see shardkv.h. */
@@ -699,6 +703,8 @@ class client
         detail::set_bytes(raw.tag, raw.tag_size, given.tag);
         detail::set_bytes(raw.token, raw.token_size, given.token);
         raw.bytes_max = given.bytes_max;
+        raw.ready = given.ready;
+        raw.ready_context = given.ready_context;
         char why[SKV_ERROR_TEXT_BYTES] = "";
         skv_watch *opened = nullptr;
         int code =

@@ -64,6 +64,11 @@ class lock
         return transaction().if_value(detail::to_string(step->key, step->key_size),
                                       detail::to_string(step->value, step->value_size));
     }
+    /* As skv_lock_remaining_ms. */
+    milliseconds remaining() const
+    {
+        return milliseconds(skv_lock_remaining_ms(lock_.get()));
+    }
     bool held() const
     {
         return skv_lock_remaining_ms(lock_.get()) > 0;

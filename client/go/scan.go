@@ -135,6 +135,8 @@ func (c *Client) Count(ctx context.Context, options ScanOptions) (int64, error) 
 	return count, s.Err()
 }
 
+const batchKeysMax = 4096
+
 // DeleteRangeOptions selects the keys to delete, as ScanOptions does.
 type DeleteRangeOptions struct {
 	Prefix, Start, End string
@@ -143,6 +145,8 @@ type DeleteRangeOptions struct {
 	Unbounded bool
 	// DryRun only counts the keys.
 	DryRun bool
+	// BatchKeys is the number of keys to delete at a time, up to 4,096. Zero selects the default.
+	BatchKeys int
 	// Progress receives the number of keys deleted so far.
 	Progress func(deleted int64)
 }
@@ -153,12 +157,18 @@ func (c *Client) DeleteRange(ctx context.Context, options DeleteRangeOptions) (i
 	if options.Prefix == "" && (options.Start == "" || options.End == "") && !options.Unbounded {
 		return 0, newError(ErrInvalid, "DeleteRange needs a Prefix, or both Start and End; to delete an open range, set Unbounded")
 	}
+	if options.BatchKeys < 0 || options.BatchKeys > batchKeysMax {
+		return 0, newError(ErrInvalid, "BatchKeys must be from 0 to 4096")
+	}
+	if options.BatchKeys == 0 {
+		options.BatchKeys = chunkItems
+	}
 	keys := ScanOptions{Prefix: options.Prefix, Start: options.Start, End: options.End, KeysOnly: true}
 	if options.DryRun {
 		return c.Count(ctx, keys)
 	}
 	// The servers' DeleteRange has no request ID, so an abandoned attempt could delete newer keys.
-	deleted, err := c.deleteScanned(ctx, c.Scan(ctx, keys), options.Progress)
+	deleted, err := c.deleteScanned(ctx, c.Scan(ctx, keys), options.BatchKeys, options.Progress)
 	if err != nil && deleted > 0 {
 		partial := err.(*Error).withUnknown(true)
 		partial.message = fmt.Sprintf("%d keys were deleted before a failure: %s", deleted, partial.message)
@@ -167,11 +177,11 @@ func (c *Client) DeleteRange(ctx context.Context, options DeleteRangeOptions) (i
 	return deleted, err
 }
 
-func (c *Client) deleteScanned(ctx context.Context, s *Scanner, progress func(int64)) (int64, error) {
+func (c *Client) deleteScanned(ctx context.Context, s *Scanner, batchKeys int, progress func(int64)) (int64, error) {
 	defer s.Close()
 	for deleted := int64(0); ; {
 		var ops []Op
-		for len(ops) < chunkItems && s.Next() {
+		for len(ops) < batchKeys && s.Next() {
 			ops = append(ops, OpDelete(s.entry.Key))
 		}
 		if len(ops) == 0 || s.Err() != nil {

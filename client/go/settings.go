@@ -150,9 +150,9 @@ func defaultTLS(s *settings) error {
 	if s.tls != nil {
 		return nil
 	}
-	mode := os.Getenv("SHARDKV_TLS_MODE")
+	mode := os.Getenv("SHARDKV_TLS_CLIENT_MODE")
 	if mode != "" && mode != "required" && mode != "optional" {
-		return fmt.Errorf("invalid SHARDKV_TLS_MODE %q: use required or optional", mode)
+		return fmt.Errorf("invalid SHARDKV_TLS_CLIENT_MODE %q: use required or optional", mode)
 	}
 	const variables = "SHARDKV_TLS_CA, SHARDKV_TLS_CERT and SHARDKV_TLS_KEY"
 	ca, certificate, key := os.Getenv("SHARDKV_TLS_CA"), os.Getenv("SHARDKV_TLS_CERT"), os.Getenv("SHARDKV_TLS_KEY")
@@ -163,7 +163,7 @@ func defaultTLS(s *settings) error {
 		return s.applyFrom("the profile", WithTLSFiles(p.file("ca.pem"), p.file("root.pem"), p.file("root.key")))
 	}
 	if mode == "required" {
-		return errors.New("SHARDKV_TLS_MODE is required, but there are no TLS files; set " + variables)
+		return errors.New("SHARDKV_TLS_CLIENT_MODE is required, but there are no TLS files; set " + variables)
 	}
 	return nil
 }

@@ -177,16 +177,18 @@ static enum setting_source find_tls(struct client_settings *s)
 
 static int apply_tls_mode(struct client_settings *s, char *why, size_t why_size)
 {
-    const char *mode = variable("SHARDKV_TLS_MODE");
+    const char *mode = variable("SHARDKV_TLS_CLIENT_MODE");
     bool is_required = mode != NULL && strcmp(mode, "required") == 0;
     if (mode != NULL && !is_required && strcmp(mode, "optional") != 0) {
-        (void)snprintf(why, why_size, "SHARDKV_TLS_MODE=%.50s: use optional or required", mode);
+        (void)snprintf(why, why_size, "SHARDKV_TLS_CLIENT_MODE=%.50s: use optional or required",
+                       mode);
         return ERR_INVALID;
     }
     if (is_required && !has_tls(&s->files)) {
-        (void)snprintf(why, why_size,
-                       "SHARDKV_TLS_MODE=required needs SHARDKV_TLS_CA, SHARDKV_TLS_CERT and "
-                       "SHARDKV_TLS_KEY");
+        (void)snprintf(
+            why, why_size,
+            "SHARDKV_TLS_CLIENT_MODE=required needs SHARDKV_TLS_CA, SHARDKV_TLS_CERT and "
+            "SHARDKV_TLS_KEY");
         return ERR_INVALID;
     }
     s->files.needs_token = s->files.token != NULL || s->files.token_file != NULL;

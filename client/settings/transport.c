@@ -120,11 +120,12 @@ int client__transport_open(const struct client_settings *settings, const char *c
     if (settings->may_fall_back && falls_back(settings, cluster, deadline_ns, &preferred, &plain)) {
         chosen = &plain;
         if (!settings->falls_back_quietly && !atomic_exchange(&has_warned, true)) {
-            fprintf(stderr,
-                    "shardkv: warning: connecting to %s without TLS, because the files in %s do "
-                    "not work there; set SHARDKV_TLS_MODE to 'required' to forbid this, or to "
-                    "'optional' to allow it\n",
-                    settings->controllers, tls_origin(settings));
+            fprintf(
+                stderr,
+                "shardkv: warning: connecting to %s without TLS, because the files in %s do "
+                "not work there; set SHARDKV_TLS_CLIENT_MODE to 'required' to forbid this, or to "
+                "'optional' to allow it\n",
+                settings->controllers, tls_origin(settings));
         }
     }
     int error = chosen->error == ERR_TIMEOUT ? ERR_UNAVAILABLE : chosen->error;

@@ -42,7 +42,7 @@ export class Fallback {
     if (hasWarned) return;
     hasWarned = true;
     process.emitWarning(`connected to ${this.plain.map((server) => server.address).join()} without TLS, although SHARDKV_TLS_* or the `
-      + 'profile configures TLS; set SHARDKV_TLS_MODE to required to forbid this, or to optional to hide this warning', 'ShardkvWarning');
+      + 'profile configures TLS; set SHARDKV_TLS_CLIENT_MODE to required to forbid this, or to optional to hide this warning', 'ShardkvWarning');
   }
 
   close(): void {

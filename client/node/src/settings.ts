@@ -113,13 +113,13 @@ export function resolveSettings(given: unknown, options: ClientOptions): Setting
   const token = tokenOption(options);
   const { tls } = options;
   if (tls !== undefined) return { addresses, credentials: () => ({ tls, token }) };
-  const mode = variable('SHARDKV_TLS_MODE');
-  if (mode && mode !== 'required' && mode !== 'optional') throw new TypeError(`invalid SHARDKV_TLS_MODE '${mode}': use required or optional`);
+  const mode = variable('SHARDKV_TLS_CLIENT_MODE');
+  if (mode && mode !== 'required' && mode !== 'optional') throw new TypeError(`invalid SHARDKV_TLS_CLIENT_MODE '${mode}': use required or optional`);
   const needsTls = token !== undefined || mode === 'required';
   const files = implicitTlsFiles(addresses);
   if (!files) {
     if (!needsTls) return { addresses };
-    const reason = token === undefined ? 'SHARDKV_TLS_MODE is required' : 'a token is never sent in plaintext';
+    const reason = token === undefined ? 'SHARDKV_TLS_CLIENT_MODE is required' : 'a token is never sent in plaintext';
     throw new TypeError(`${reason}; set the tls option, or ${TLS_VARIABLES.join(', ')}`);
   }
   const credentials = () => {

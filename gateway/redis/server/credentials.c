@@ -2,7 +2,7 @@
 #include "gateway/redis/server/credentials.h"
 
 #include "base/clock.h"
-#include "client/login_check.h"
+#include "client/settings/login_check.h"
 #include "client/settings/open.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/store.h"

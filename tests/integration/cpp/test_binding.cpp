@@ -7,6 +7,7 @@
 
 #include <cstdlib>
 #include <iostream>
+#include <semaphore.h>
 #include <type_traits>
 
 using namespace std::chrono_literals;
@@ -455,7 +456,17 @@ static void test_option_names(client &db)
     EQUAL(rows.at(0).has_value(), false);
     EQUAL(rows.at(1).value().value, "xy");
     EQUAL(other.stats().commands, 2u);
-    EQUAL(other.watch().outage().count(), 0);
+    EQUAL(shardkv::lock(other, "timed").remaining() > 0ms, true);
+    sem_t ready;
+    sem_init(&ready, 0, 0);
+    shardkv::watch_options watched{"tx/a"};
+    watched.ready = [](void *context) { sem_post(static_cast<sem_t *>(context)); };
+    watched.ready_context = &ready;
+    shardkv::changes changes = other.watch(watched);
+    (void)changes.next(0ms);
+    must(db.put("tx/a", ""));
+    EQUAL(sem_wait(&ready), 0);
+    EQUAL(changes.outage().count(), 0);
 }
 
 static void test_unknown(client &db)

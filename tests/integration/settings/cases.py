@@ -30,10 +30,10 @@ class Case:
 
 CASES = [
     Case("no settings", "local"),
-    Case("empty variables", "local", "CONTROLLERS= TLS_CA= TLS_MODE= PROFILE= CLUSTER= TOKEN="),
+    Case("empty variables", "local", "CONTROLLERS= TLS_CA= TLS_CLIENT_MODE= PROFILE= CLUSTER= TOKEN="),
     Case("a home that is no directory", "local", home="/dev/null"),
     Case("the install guide", "shop", f"CLUSTER=prod CONTROLLERS={SECURE} {TLS}"),
-    Case("required TLS", "shop", f"CONTROLLERS={SECURE} {TLS} TLS_MODE=required"),
+    Case("required TLS", "shop", f"CONTROLLERS={SECURE} {TLS} TLS_CLIENT_MODE=required"),
     Case("the option beats the variable", "shop", f"CONTROLLERS={LOCAL} {TLS}", addresses=SECURE),
     Case("TLS beats a plaintext server in the list", "shop", TLS, addresses=f"{LOCAL},{SECURE}"),
 
@@ -71,12 +71,12 @@ CASES = [
     Case("incomplete files", "fallback", f"TLS_CA={SHOP[0]}", addresses=LOCAL, differences=STRICT),
     Case("a stale profile", "fallback", home="stale", addresses=LOCAL, differences=STRICT),
     Case("a named profile of another cluster", "fallback", f"PROFILE={PROFILE}", addresses=LOCAL, differences=STRICT),
-    Case("optional TLS", "local", f"{TLS} TLS_MODE=optional", addresses=LOCAL, differences=STRICT),
-    Case("no fallback if TLS is required", "error", f"{TLS} TLS_MODE=required", addresses=LOCAL),
-    Case("no fallback with a mistyped mode", "error", f"{TLS} TLS_MODE=require", addresses=LOCAL),
+    Case("optional TLS", "local", f"{TLS} TLS_CLIENT_MODE=optional", addresses=LOCAL, differences=STRICT),
+    Case("no fallback if TLS is required", "error", f"{TLS} TLS_CLIENT_MODE=required", addresses=LOCAL),
+    Case("no fallback with a mistyped mode", "error", f"{TLS} TLS_CLIENT_MODE=require", addresses=LOCAL),
     Case("no fallback with a token option", "error", TLS, addresses=LOCAL, token_file="token"),
     Case("no fallback with TLS options", "error", addresses=LOCAL, tls=SHOP),
     Case("no fallback at the default address", "error", TLS),
     Case("no fallback at the profile's address", "error", home="stale"),
-    Case("required TLS without files", "error", "TLS_MODE=required"),
+    Case("required TLS without files", "error", "TLS_CLIENT_MODE=required"),
 ]

@@ -135,7 +135,7 @@ class Settings(unittest.TestCase):
     def test_a_worker_ignores_the_profile(self) -> None:
         log = self.nodes.work / "worker.log"
         command = [f"{BUILD}/bin/shardkv-worker", f"--controllers={LOCAL}", "--address=127.0.0.1:7600"]
-        environment = self.environment(Case("", "", f"PROFILE={PROFILE} TLS_MODE=required"))
+        environment = self.environment(Case("", "", f"PROFILE={PROFILE} TLS_CLIENT_MODE=required"))
         with log.open("w") as file, subprocess.Popen(command, env=environment, cwd=self.nodes.work, stderr=file) as worker:
             try:
                 wait_for(lambda: "worker.ready" in log.read_text() or worker.poll() is not None, "the worker")

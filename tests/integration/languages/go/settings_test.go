@@ -57,7 +57,7 @@ func TestInvalidSettings(t *testing.T) {
 		equal(t, strings.Contains(fails(t, errOf(kv.New(option)), kv.ErrInvalid).Error(), "secret"), false)
 	}
 	fails(t, errOf(kv.New(kv.WithTLS(tlsConfig()), kv.WithToken(""))), kv.ErrInvalid)
-	for _, setting := range []string{"CONTROLLERS=db", "TLS_MODE=required", "TLS_MODE=yes", "TLS_CA=" + caFile, "PROFILE=" + t.TempDir()} {
+	for _, setting := range []string{"CONTROLLERS=db", "TLS_CLIENT_MODE=required", "TLS_CLIENT_MODE=yes", "TLS_CA=" + caFile, "PROFILE=" + t.TempDir()} {
 		name, value, _ := strings.Cut("SHARDKV_"+setting, "=")
 		t.Setenv(name, value)
 		equal(t, strings.Contains(fails(t, errOf(kv.New()), kv.ErrInvalid).Error(), name), true)

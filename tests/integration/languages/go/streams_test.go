@@ -56,9 +56,10 @@ func TestScanResumesAndRangeIsDeleted(t *testing.T) {
 	equal(t, must(db.DeleteRange(ctx, kv.DeleteRangeOptions{Prefix: p, DryRun: true})), 1500)
 	canceled, cancel := context.WithCancel(ctx)
 	defer cancel()
-	options := kv.DeleteRangeOptions{Prefix: p, Start: keys[1], Progress: func(int64) { cancel() }}
+	options := kv.DeleteRangeOptions{Prefix: p, Start: keys[1], BatchKeys: 300, Progress: func(int64) { cancel() }}
 	first, err := db.DeleteRange(canceled, options)
 	fails(t, err, kv.ErrUnknownOutcome, context.Canceled)
+	equal(t, first, 300)
 	equal(t, first+must(db.DeleteRange(ctx, options)), 1499)
 	equal(t, keysOf(db.Scan(ctx, kv.ScanOptions{Prefix: p})), keys[:1])
 }

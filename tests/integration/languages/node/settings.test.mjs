@@ -41,7 +41,7 @@ test('options precede variables, which precede the profile', async () => {
     ['OK', { SHARDKV_PROFILE, SHARDKV_CONTROLLERS: '', SHARDKV_TLS_CA: '' }],
     ['OK', { HOME: 'home' }, secure],
     ['OK', { XDG_CONFIG_HOME: 'near', SHARDKV_CONTROLLERS: secure }],
-    ['OK', { ...READER, SHARDKV_TOKEN, SHARDKV_TLS_MODE: 'invalid' }, secure, { tls: { ca, cert, key } }],
+    ['OK', { ...READER, SHARDKV_TOKEN, SHARDKV_TLS_CLIENT_MODE: 'invalid' }, secure, { tls: { ca, cert, key } }],
     ['PERMISSION_DENIED', { ...READER, SHARDKV_PROFILE }],
     ['PERMISSION_DENIED', { ...ROOT, SHARDKV_TOKEN }, secure],
     ['PERMISSION_DENIED', { SHARDKV_PROFILE, SHARDKV_TOKEN: 'wrong' }, { tokenFile: 'reader.token' }],
@@ -54,12 +54,12 @@ test('only a program that could work before 0.4 falls back to plaintext, and it 
   const tokens = [];
   const plain = await mock(t, { Put: (call, reply) => reply(null, { version: tokens.push(call.metadata.get('authorization')) }) });
   const warnings = t.mock.method(process, 'emitWarning', () => undefined).mock;
-  for (const [count, variables] of [[0, {}], [0, { ...ROOT, SHARDKV_TLS_MODE: 'optional' }], [1, ROOT], [1, { SHARDKV_TLS_CA: 'missing' }]]) {
+  for (const [count, variables] of [[0, {}], [0, { ...ROOT, SHARDKV_TLS_CLIENT_MODE: 'optional' }], [1, ROOT], [1, { SHARDKV_TLS_CA: 'missing' }]]) {
     assert.equal(await put(create({ ...variables, SHARDKV_TOKEN }, plain)), 'OK');
     assert.equal(warnings.callCount(), count);
   }
   assert.match(warnings.calls[0].arguments[0], /without TLS/);
-  const strict = [create({ ...ROOT, SHARDKV_TLS_MODE: 'required' }, plain), create({ ...ROOT, SHARDKV_CONTROLLERS: plain }), create(ROOT, plain, { token: 't' })];
+  const strict = [create({ ...ROOT, SHARDKV_TLS_CLIENT_MODE: 'required' }, plain), create({ ...ROOT, SHARDKV_CONTROLLERS: plain }), create(ROOT, plain, { token: 't' })];
   assert.deepEqual(await Promise.all(strict.map((db) => put(db, 300))), Array(3).fill('UNAVAILABLE'));
   assert.deepEqual(tokens, [[], [], [], []]);
 });
@@ -72,8 +72,8 @@ test('unusable settings are named', async (t) => {
     [{ SHARDKV_TLS_CA: 'ca.pem' }, /SHARDKV_TLS_CERT is not set/],
     [{ ...ROOT, SHARDKV_TLS_KEY: 'missing' }, /'missing' from SHARDKV_TLS_KEY/],
     [{ ...ROOT, SHARDKV_TLS_KEY: readFileSync('root.key', 'utf8') }, /not its contents$/],
-    [{ SHARDKV_TLS_MODE: 'on' }, /SHARDKV_TLS_MODE 'on'/],
-    [{ SHARDKV_TLS_MODE: 'required', XDG_CONFIG_HOME: 'far' }, /is required/],
+    [{ SHARDKV_TLS_CLIENT_MODE: 'on' }, /SHARDKV_TLS_CLIENT_MODE 'on'/],
+    [{ SHARDKV_TLS_CLIENT_MODE: 'required', XDG_CONFIG_HOME: 'far' }, /is required/],
   ]) {
     assert.throws(() => create({ SHARDKV_CONTROLLERS: secure, ...variables }), expected);
   }

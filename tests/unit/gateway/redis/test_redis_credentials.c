@@ -1,7 +1,7 @@
 /* The verification of a token against a cluster that fails between two of its requests. */
 #include "support/base_test.h"
 
-#include "client/login_check.h"
+#include "client/settings/login_check.h"
 #include "gateway/redis/server/credentials.h"
 #include "gateway/redis/server/options.h"
 
