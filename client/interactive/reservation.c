@@ -1,6 +1,6 @@
 /* Takes, renews and releases a transaction's reservation in each shard that it uses.
  *
- * It keeps to the lock order of two-phase commit (txn_across.c). Parallel commands do not wait. If
+ * It keeps to the lock order of two-phase commit (txn_across.c). Parallel commands hardly wait. If
  * some are refused, the client gives up the highest such shard and all lower ones, and waits for that
  * shard alone. Each acquisition has a new number, so a delayed command cannot affect a later one. */
 #include "client/interactive/internal.h"
@@ -232,12 +232,20 @@ static void wait_for_shard(struct skv_tx *tx, struct reserved_shard *refused)
 
 static void ask_all(struct skv_tx *tx, uint64_t age_max_ns)
 {
+    /* Competitors for a range meet in the highest shard, instead of each getting some of the shards. */
+    size_t count = hash_table_count(&tx->reservation.shards);
+    const struct reserved_shard *top = tx__reserved_shard(tx, tx->shard_count - 1);
+    bool asks_only_top = count == tx->shard_count && top != NULL && !top->is_current;
+    /* Among so many shards, one usually has a lock that is about to end. */
+    uint32_t manner =
+        count == tx->shard_count && !asks_only_top ? CLIENT_OUT_OF_ORDER : CLIENT_GIVES_WAY;
     uint64_t now_ns = tx__now_ns(tx);
-    for (size_t i = 0; i < hash_table_count(&tx->reservation.shards); i++) {
+    for (size_t i = 0; i < count; i++) {
         struct reserved_shard *shard = hash_table_at(&tx->reservation.shards, i);
-        if (!shard->is_current || now_ns - shard->renewed_ns >= age_max_ns) {
+        shard->is_current &= now_ns - shard->renewed_ns < age_max_ns;
+        if (!shard->is_current && (!asks_only_top || shard == top)) {
             add_reserve(tx, shard);
-            tx->round.manner = CLIENT_GIVES_WAY;
+            tx->round.manner = manner;
         }
     }
 }
