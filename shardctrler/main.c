@@ -197,6 +197,8 @@ int main(int argc, char **argv)
     if (!server_main_parse(&program, argc, argv, &server, &exit_code)) {
         return (int)exit_code;
     }
+    /* The RPC server's limits follow the budget, but nothing may be logged yet. */
+    budget_set_limit(budget_client_memory(), api_client_memory(memory_bytes));
     exit_code = server_main_open(&server, CONTROLLER_GROUP_ID);
     if (exit_code != SERVER_EXIT_OK) {
         return (int)exit_code;

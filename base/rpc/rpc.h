@@ -131,7 +131,7 @@ struct rpc_server_options {
     uint32_t streams_max; /* of each method, over it ERR_BUSY; default 20,000 */
     /* Unary calls in progress on one connection; default 512. Further ones wait. */
     uint32_t connection_calls_max;
-    uint32_t connection_streams_max; /* over it ERR_BUSY; default 8,192 */
+    uint32_t connection_streams_max; /* over it ERR_BUSY; default 1,024 to 8,192 */
     uint64_t stream_send_bytes_max; /* queued to send per stream; default 32 MiB */
     /* Replies that clients have not read; default 256 MiB, or two thirds of the client budget if
      * that is less. At this limit, the large replies of heavy accounts wait (rpc_call_room), and

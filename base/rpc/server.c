@@ -10,6 +10,7 @@
  * Going down: stopping (what is accepted from now on is refused as surely not executed) -> the core
  * is told -> streams are ended after what they have queued -> grace -> the rest is cancelled ->
  * live == 0. */
+#include "base/min_max.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/threads/condition.h"
 #include <errno.h>
@@ -29,6 +30,14 @@ enum {
 
 #define MIB (1024ull * 1024)
 
+/* HTTP/2 lets a burst of unary calls use the streams' share too, and those must fit into memory. */
+static uint32_t default_connection_streams(void)
+{
+    enum { STREAMS_MIN = 1024, STREAMS_MAX = 8192, BYTES_PER_STREAM = 64 * 1024 };
+    uint64_t affordable = budget_limit(budget_client_memory()) / BYTES_PER_STREAM;
+    return (uint32_t)min_of(max_of(affordable, STREAMS_MIN), STREAMS_MAX);
+}
+
 struct rpc_server_options rpc_server_options_default(const char *address)
 {
     return (struct rpc_server_options){
@@ -37,7 +46,7 @@ struct rpc_server_options rpc_server_options_default(const char *address)
         .calls_max = 4096,
         .streams_max = 20000,
         .connection_calls_max = 512,
-        .connection_streams_max = 8192,
+        .connection_streams_max = default_connection_streams(),
         .stream_send_bytes_max = 32 * MIB,
         .answer_bytes_max = 256 * MIB,
         .core_bytes_max = 512 * MIB,

@@ -125,7 +125,7 @@ static int accept_count(struct rpc_stream *stream, char text[RPC_ERROR_TEXT_BYTE
     } else if (!rpc__seat_take(&server->stream_seats, &stream->seat, stream->peer, false)) {
         snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
                  "this connection has reached its limit of %u open streams, such as watches: close "
-                 "some, or use another connection",
+                 "some, or use another connection; with more --memory, the limit is up to 8192",
                  server->options.connection_streams_max);
         error = ERR_BUSY;
     } else if (!charge_set(&stream->slot, 1)) {

@@ -67,13 +67,18 @@ uint64_t api_process_memory(void)
     return atomic_load(&process_bytes);
 }
 
+uint64_t api_client_memory(uint64_t bytes)
+{
+    /* The last quarter is for the budget's reserve, short-lived copies and fragmentation. */
+    return max_of((bytes - min_of(bytes, IDLE_PROCESS_BYTES)) / 4 * 3, CLIENT_BYTES_MIN);
+}
+
 void api_set_process_memory(uint64_t bytes)
 {
     if (atomic_exchange(&process_bytes, bytes) == bytes) {
         return;
     }
-    /* The last quarter is for the budget's reserve, short-lived copies and fragmentation. */
-    uint64_t limit = max_of((bytes - min_of(bytes, IDLE_PROCESS_BYTES)) / 4 * 3, CLIENT_BYTES_MIN);
+    uint64_t limit = api_client_memory(bytes);
     budget_set_limit(budget_client_memory(), limit);
     log_event(LOG_INFO, "memory.budget", "bytes=%" PRIu64 " client_bytes=%" PRIu64, bytes, limit);
 }

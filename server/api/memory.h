@@ -23,6 +23,7 @@ bool api_charge_stream(struct charge *charge, uint64_t bytes, enum api_headroom 
 
 /* For a process without a store: derives the clients' limit from the process's budget, and logs it. */
 void api_set_process_memory(uint64_t bytes);
+uint64_t api_client_memory(uint64_t bytes); /* that limit */
 uint64_t api_process_memory(void);
 
 #endif

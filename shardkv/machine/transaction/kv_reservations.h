@@ -22,7 +22,7 @@ struct kv_waiters {
         uint64_t reservation; /* that it wants; 0: it is a write or a PREPARE */
         /* If it has write permission and waits for a reservation without: the number of that one. */
         uint64_t reader;
-        uint64_t since_ms;    /* log times */
+        uint64_t since_ms; /* log times */
         uint64_t until_ms;
     } slots[KV_WAITER_SLOTS];
 };

@@ -42,7 +42,7 @@ struct txn_chunk {
     uint32_t lock_count;
     size_t step_bytes;
     uint64_t reservation; /* txn_reservation_of its steps */
-    struct buf keys; /* the locks point into it */
+    struct buf keys;      /* the locks point into it */
     /* The row, while the store may not have it: until txn_table.sweep_count exceeds `sweep`. */
     struct bytes unwritten;
     uint64_t sweep;

@@ -60,7 +60,12 @@ class SmallMemory(CrowdedCase):
     memory = "128MiB"
 
     def test_watches_leave_memory_for_calls(self) -> None:
-        watches, refusals = self.open_watches(4000)
+        watches, refusals = [], []
+        for _ in range(4):  # so that no connection reaches its own limit
+            self.kv = self.connect(self.controller)
+            established, refused = self.open_watches(1000)
+            watches += established
+            refusals += refused
         self.assertEqual((len(watches) > 1000, {"memory" in text for text in refusals}), (True, {True}))
         self.assertEqual((status_of(self.kv, "Put", key=b"k"), Tx(self.kv).commit(mutations=puts(b"k"))), ("OK", COMMITTED))
 
@@ -68,20 +73,22 @@ class SmallMemory(CrowdedCase):
         for _ in range(3):
             tx = Tx(self.kv)
             eventually(lambda: status_of(self.kv, "Interact", mutations=puts(b"k", value=bytes(8 * MIB))) == "OK")
-            self.fails("RESOURCE_EXHAUSTED", "memory", list, (tx(mutations=puts(b"k", value=bytes(MIB))) for _ in range(100)))
+            self.fails("INVALID_ARGUMENT", "memory", list, (tx(mutations=puts(b"k", value=bytes(MIB))) for _ in range(100)))
 
-    def test_a_backlog_beyond_the_memory_is_refused(self) -> None:
+    def test_a_backlog_during_an_outage_waits(self) -> None:
         self.group[0].process.send_signal(signal.SIGSTOP)
         calls = [self.kv.start("Increment", key=b"n", timeout=3 * HANG_S) for _ in range(4000)]
-        eventually(lambda: any(call.done() for call in calls))
+        self.assertRaises(grpc.FutureTimeoutError, calls[-1].result, timeout=2)
         self.group[0].process.send_signal(signal.SIGCONT)
         counts = collections.Counter(call.code().name for call in calls)
-        self.assertEqual((set(counts), int(self.kv("Get", key=b"n").value)), ({"OK", "RESOURCE_EXHAUSTED"}, counts["OK"]))
+        self.assertEqual((set(counts), int(self.kv("Get", key=b"n").value)), ({"OK"}, len(calls)))
         self.controller.process.terminate()  # it would wait for a call that has leaked
         self.assertEqual(self.controller.process.wait(HANG_S), 0)
 
 
 class Bursts(CrowdedCase):
+    memory = "128MiB"
+
     def test_a_call_canceled_while_it_waits_is_not_executed(self) -> None:
         self.group[0].process.send_signal(signal.SIGSTOP)
         calls = [self.kv.start("Put", key=b"k") for _ in range(600)]

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import shutil
 import signal
@@ -229,6 +230,13 @@ class Limits(Base):
             waiters = [asyncio.create_task(take_once(self.async_db, "hot")) for _ in range(1000)]
             await until(lambda: len(set(self.ids("hot"))) == len(waiters))
         self.assertEqual(len(set(await asyncio.gather(*waiters))), len(waiters))
+
+    async def test_renewals_need_no_gil_beside_a_watch(self) -> None:
+        with self.db.watch("gil.lock") as watch, self.db.lock("gil", ttl=SHORT_TTL_S) as lock:
+            while watch.next(0.1):
+                pass
+            ctypes.PyDLL(None).sleep(2 * SHORT_TTL_S)  # keeps the GIL
+            self.assertTrue(lock.held)
 
     async def test_stalled_group_does_not_delay_other_renewals(self) -> None:
         address = f"127.0.0.1:{free_ports(1)[0]}"
