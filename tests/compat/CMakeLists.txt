@@ -74,3 +74,6 @@ skv_test(rolling.ForwardAndBack integration TIMEOUT 600 ${with_0_3} COMMAND roll
 skv_test(rolling.ForwardAndBack0.1 full TIMEOUT 600 ${with_0_1} COMMAND rolling_suite ForwardAndBack)
 # They count elections and bound the latency of calls.
 set_tests_properties(rolling.StopsAtTheFirstTrouble rolling.ForwardAndBack rolling.ForwardAndBack0.1 PROPERTIES RUN_SERIAL ON)
+skv_test(mixed.ClientsDuringUpgrade full TIMEOUT 600 PROPERTIES FIXTURES_REQUIRED v0_3
+    COMMAND ${PYTHON3} ${here}/../integration/mixed/main.py --build ${build} --old ${v0_3} --seed 1
+        --faults kill,migration --workloads interactive,locks,token-rotations)
