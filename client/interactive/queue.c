@@ -1,5 +1,6 @@
 /* One client's transactions take turns on a contended key, so that only one of them competes for it
- * in the cluster. A conflict creates the key's queue, which lasts until it is empty, or until several transactions in a row have not written the key.
+ * in the cluster. A conflict creates the key's queue, which lasts until it is empty, or until
+ * several transactions in a row have not written the key.
  *
  * If a writer then had to wait for its reservation, other clients compete too. The key is *hot*, and
  * the next transaction skips its optimistic attempt.
