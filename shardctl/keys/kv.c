@@ -486,6 +486,31 @@ static int get_keys_of_stdin(struct ctl *ctl, enum encoding encoding)
     return code;
 }
 
+static void describe_flags(enum op_kind kind, struct kv_flags *flags, struct list_flags *list,
+                           struct flag rows[4 + LIST_FLAG_COUNT])
+{
+    const struct flag common[] = {
+        {"hex", FLAG_BOOL, &flags->hex, 0, 0, false, NULL, NULL, "Key and value are hexadecimal."},
+        {"base64", FLAG_BOOL, &flags->base64, 0, 0, false, NULL, NULL, "Key and value are base64."},
+        {"stdin", FLAG_BOOL, &flags->from_stdin, 0, 0, false, NULL, NULL,
+         "Read the value from standard input."},
+        {"ttl", FLAG_DURATION, &flags->ttl_ns, TTL_NS_MIN, TTL_NS_MAX, false, NULL, "TIME",
+         "Time to live (TTL): the key expires after this time."},
+        {"keep-ttl", FLAG_BOOL, &flags->keep_ttl, 0, 0, false, NULL, NULL,
+         "Keep the key's TTL. With --ttl, set that TTL only if the key has none."},
+    };
+    memcpy(rows, common, sizeof(common));
+    if (kind == OP_GET) {
+        list_flags_of_get(list, rows + 2);
+        rows[2 + LIST_FLAG_COUNT] = (struct flag){
+            "max-staleness", FLAG_DURATION, &flags->staleness_ns, 0, TTL_NS_MAX, false, NULL, "TIME",
+            "Read one key, without its TTL, from any replica that lags by at most this time."};
+        rows[3 + LIST_FLAG_COUNT] = (struct flag){
+            "stdin", FLAG_BOOL, &flags->from_stdin, 0, 0, false, NULL, NULL,
+            "Read the keys from standard input, one per line."};
+    }
+}
+
 int ctl_operate(struct ctl *ctl, int argc, char **argv)
 {
     int range_code = CTL_DONE;
@@ -498,25 +523,8 @@ int ctl_operate(struct ctl *ctl, int argc, char **argv)
     bool has_value = op_is(kind, OP_TAKES_VALUE);
     bool has_number = op_is(kind, OP_TAKES_NUMBER);
     struct list_flags list = {0};
-    struct flag rows[4 + LIST_FLAG_COUNT] = {
-        {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Key and value are hexadecimal."},
-        {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL, "Key and value are base64."},
-        {"stdin", FLAG_BOOL, &flags.from_stdin, 0, 0, false, NULL, NULL,
-         "Read the value from standard input."},
-        {"ttl", FLAG_DURATION, &flags.ttl_ns, TTL_NS_MIN, TTL_NS_MAX, false, NULL, "TIME",
-         "Time to live (TTL): the key expires after this time."},
-        {"keep-ttl", FLAG_BOOL, &flags.keep_ttl, 0, 0, false, NULL, NULL,
-         "Keep the key's TTL. With --ttl, set that TTL only if the key has none."},
-    };
-    if (kind == OP_GET) {
-        list_flags_of_get(&list, rows + 2);
-        rows[2 + LIST_FLAG_COUNT] = (struct flag){
-            "max-staleness", FLAG_DURATION, &flags.staleness_ns, 0, TTL_NS_MAX, false, NULL, "TIME",
-            "Read one key, without its TTL, from any replica that lags by at most this time."};
-        rows[3 + LIST_FLAG_COUNT] = (struct flag){
-            "stdin", FLAG_BOOL, &flags.from_stdin, 0, 0, false, NULL, NULL,
-            "Read the keys from standard input, one per line."};
-    }
+    struct flag rows[4 + LIST_FLAG_COUNT] = {0};
+    describe_flags(kind, &flags, &list, rows);
     char **words = mem_calloc((size_t)argc + 1, sizeof(char *));
     struct buf key = {0};
     struct buf value = {0};
