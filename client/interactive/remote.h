@@ -9,7 +9,8 @@
 #include "client/shardkv_tx.h"
 
 /* Charges the transaction's memory to budget_client_memory, with a function like charge_set. A refusal
- * fails it with SKV_BUSY, or with SKV_TOO_LARGE above half of the budget. Call this directly after skv_tx_open. */
+ * fails it with SKV_BUSY, or with SKV_TOO_LARGE above three quarters of the budget.
+ * Call this directly after skv_tx_open. */
 typedef bool (*client_tx_charge_fn)(struct charge *charge, uint64_t bytes);
 void client_tx_set_account(struct skv_tx *tx, uint64_t account, client_tx_charge_fn set_charge);
 

@@ -121,7 +121,7 @@ int tx__charge(struct skv_tx *tx, enum tx_memory kind, size_t bytes)
     int code = total_bytes(tx) > SKV_TX_BYTES_MAX ? SKV_TOO_LARGE : SKV_OK;
     if (code == SKV_OK && tx->charge.budget != NULL &&
         !tx->set_charge(&tx->charge, peak_bytes(tx))) {
-        code = peak_bytes(tx) > budget_limit(tx->charge.budget) / 2 ? SKV_TOO_LARGE : SKV_BUSY;
+        code = peak_bytes(tx) > budget_limit(tx->charge.budget) / 4 * 3 ? SKV_TOO_LARGE : SKV_BUSY;
     }
     tx->bytes[kind] -= code != SKV_OK ? bytes : 0;
     pthread_mutex_unlock(&tx->mutex);

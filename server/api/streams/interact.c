@@ -293,6 +293,10 @@ static int take_keys(struct interact_task *self, const char **why)
         *why = "'get' needs keys of 1 to 4,096 bytes";
         return error == ERR_TOO_LARGE ? SKV_TOO_LARGE : SKV_INVALID;
     }
+    if (self->entry_count * KEY_BYTES > budget_limit(budget_client_memory()) / 4) {
+        *why = "'get' has more keys than the server's --memory allows; read fewer at a time";
+        return SKV_TOO_LARGE;
+    }
     if (!task_reserve(&self->task, TRANSACTION_BYTES + self->entry_count * KEY_BYTES)) {
         *why = API_MEMORY_TEXT;
         return SKV_BUSY;

@@ -107,7 +107,7 @@ class Walk:
             try:
                 response = rpc_inputs.class_of(rpc_inputs.methods()[path].output_type).FromString(next(call, b""))
             except grpc.RpcError as error:
-                return error.code().name
+                return "exceeds the memory" if "--memory allows" in error.details() else error.code().name
         return getattr(getattr(response, "header", response), "message", "") or "OK"
 
     def run_rpc(self, path):

@@ -123,7 +123,7 @@ class Cluster:
 
     def environment(self, name: str) -> dict[str, str]:
         """An empty `name` means no TLS."""
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("SHARDKV_")} | {
+        environment = {key: value for key, value in os.environ.items() if not key.startswith("SHARDKV_") or key == "SHARDKV_MUTANT"} | {
             "SHARDKV_CLUSTER": "access", "SHARDKV_CONTROLLERS": addresses(self.controllers)}
         if name:
             environment |= {"SHARDKV_TLS_CA": f"{self.dir}/ca.pem", "SHARDKV_TLS_CERT": f"{self.dir}/{name}.pem",
