@@ -38,6 +38,10 @@ static int open_resolved(const struct skv_options *options, const struct skv_log
 int client_open_exact(const struct skv_options *options, const struct skv_login *login,
                       struct skv_client **out, char *why, size_t why_size)
 {
+    if (client__fork_depth() == 0 && options->tls_ca_file == NULL) { /* no lock can block it */
+        why[0] = '\0';
+        return open_exact(options, login, out, why, why_size);
+    }
     return client__open_guarded(open_exact, options, login, out, why, why_size);
 }
 

@@ -6,7 +6,7 @@
 
 /* For programs of this project, whose flags already contain all their settings.
  * As skv_open_login, but without the profile, the default address, the plaintext fallback and all
- * variables except SHARDKV_TOKEN. Neither `options` nor `login` may be NULL. */
+ * variables except SHARDKV_TOKEN. No argument may be NULL. */
 int client_open_exact(const struct skv_options *options, const struct skv_login *login,
                       struct skv_client **out, char *why, size_t why_size);
 

@@ -1,5 +1,6 @@
 /* See cluster.h. Thread: one. */
 #include "sim/cluster/cluster.h"
+#include "client/settings/open.h"
 
 #include "base/assert.h"
 #include "support/fake_store.h"
@@ -409,7 +410,7 @@ struct skv_client *cluster_client_open(struct cluster *cluster, struct sim_host 
                                   .cluster = CLUSTER_NAME,
                                   .open_timeout_ms = 30000};
     struct sim_host *former = sim_enter(host);
-    int code = skv_open(&options, &client, why, sizeof(why));
+    int code = client_open_exact(&options, &(struct skv_login){0}, &client, why, sizeof(why));
     sim_leave(former);
     if (code != SKV_OK) {
         SIM_FAIL("a client cannot open: %s: %s", skv_code_text(code), why);
