@@ -144,9 +144,9 @@ struct skv_tx {
     struct skv_client *client;
     struct skv_tx_options options;
     struct rpc_timer *timer; /* NULL: calls block */
-    uint32_t shard_count;
     uint64_t deadline_ns;
     uint64_t wake_ns;
+    uint32_t shard_count;
     uint32_t last_timeout_ms; /* of its latest commands */
     struct hash_table keys;
     ARRAY(struct tx_range *) ranges;
