@@ -57,7 +57,7 @@ class Go(unittest.TestCase):
         print(self.run_program("./suite", "-test.v", "-test.timeout=240s", *test_flags))
 
     def test_Client(self) -> None:
-        self.run_suite([], ["-test.short"])
+        self.run_suite([], ["-test.run=^Test[A-Z]"])  # test_Race also runs the cases named Test_Full...
 
     def test_Race(self) -> None:
         self.run_suite(["-race"], [])

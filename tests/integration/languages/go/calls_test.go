@@ -83,10 +83,7 @@ func TestBatchTxnAndSnapshot(t *testing.T) {
 	equal(t, must(db.Snapshot(ctx, p+"none", p+"a")), []kv.Entry{{Key: p + "none"}, {Key: p + "a", Value: []byte("text"), Version: version}})
 }
 
-func TestValuesBeyondOneMessage(t *testing.T) {
-	if testing.Short() {
-		t.Skip()
-	}
+func Test_FullValuesBeyondOneMessage(t *testing.T) {
 	db, p := start(t)
 	keys, value := []string{p + "a", p + "b", p + "c"}, bytes.Repeat(one, 7<<20)
 	check(db.PutMany(ctx, map[string][]byte{keys[0]: value, keys[1]: value, keys[2]: value}))
@@ -127,10 +124,7 @@ func TestUnknownWriteCanBeRepeated(t *testing.T) {
 	equal(t, must(db.Increment(ctx, key, 1, kv.RequestID(id))), 1)
 }
 
-func TestHungServerLeavesTimeForTheNext(t *testing.T) {
-	if testing.Short() {
-		t.Skip()
-	}
+func Test_FullHungServerLeavesTimeForTheNext(t *testing.T) {
 	db, key := start(t)
 	hung := func(m message) action { return []action{ignore, pass}[m.proxy] }
 	a, b, c := proxied(t, hung), proxied(t, hung), proxied(t, hung)

@@ -92,10 +92,7 @@ func TestLockExcludesWithAndWithoutQueue(t *testing.T) {
 	equal(t, text(db, queueOf(p+"foreign")), "1")
 }
 
-func TestLockIsRenewedUntilCutOff(t *testing.T) {
-	if testing.Short() {
-		t.Skip()
-	}
+func Test_FullLockIsRenewedUntilCutOff(t *testing.T) {
 	db, name := start(t)
 	var isDown atomic.Bool
 	short := kv.LockOptions{TTL: 8 * time.Second}

@@ -95,10 +95,7 @@ func TestWatchResumes(t *testing.T) {
 	fails(t, w.Err(), context.Canceled)
 }
 
-func TestWatchOutlastsOutage(t *testing.T) {
-	if testing.Short() {
-		t.Skip()
-	}
+func Test_FullWatchOutlastsOutage(t *testing.T) {
 	db, key := start(t)
 	var isDown atomic.Bool
 	flaky := proxied(t, func(message) action { return cutIf(isDown.Load()) }, kv.WithTimeout(2*time.Second))
@@ -112,10 +109,7 @@ func TestWatchOutlastsOutage(t *testing.T) {
 	equal(t, nextChange(w), "put1")
 }
 
-func TestManyWatchesDoNotBlockCalls(t *testing.T) {
-	if testing.Short() {
-		t.Skip()
-	}
+func Test_FullManyWatchesDoNotBlockCalls(t *testing.T) {
 	_, key := start(t)
 	db := connect(t, kv.WithAddresses(nodes[0]))
 	watchers := make([]*kv.Watcher, 600)

@@ -115,10 +115,7 @@ func TestTxPhantomIsRetried(t *testing.T) {
 	equal(t, text(db, p+"count"), "1")
 }
 
-func TestTxConflictUntilDeadline(t *testing.T) {
-	if testing.Short() {
-		t.Skip()
-	}
+func Test_FullTxConflictUntilDeadline(t *testing.T) {
 	db, p := start(t)
 	const timeout = 3 * time.Second
 	hasty := connect(t, kv.WithAddresses(nodes[0]), kv.WithTimeout(timeout))
