@@ -49,7 +49,8 @@ static int read_token(const struct client_tls_files *files, struct buf *out, cha
 {
     const char *from = files->token != NULL ? files->token : getenv("SHARDKV_TOKEN");
     int error = 0;
-    if (files->token_file != NULL && files->token == NULL) {
+    bool is_from_file = files->token_file != NULL && files->token == NULL;
+    if (is_from_file) {
         error = vfs_read_all(vfs_system(), files->token_file, TOKEN_FILE_BYTES_MAX, out);
         if (error != 0) {
             (void)snprintf(why, why_size, "cannot read %.150s: %s", files->token_file,
@@ -72,7 +73,7 @@ static int read_token(const struct client_tls_files *files, struct buf *out, cha
     put_u8(out, 0);
     memmove(out->data, out->data + begin, out->size - begin);
     if (error != 0 || out->size - begin > TOKEN_FILE_BYTES_MAX ||
-        (files->needs_token && out->data[0] == '\0')) {
+        ((files->needs_token || is_from_file) && out->data[0] == '\0')) {
         (void)snprintf(why, why_size,
                        "invalid token: expected one word, as printed by `shardctl user token`");
         return ERR_INVALID;

@@ -53,7 +53,8 @@ CASES = [
     Case("the token variable with TLS options", "report", "TOKEN={token}", addresses=SECURE, tls=SHOP,
          differences={"node": "shop"}),
     Case("a wrong token", "error", "TOKEN=wrong", home="admin"),
-    Case("a blank token", "error", home="admin", token_file="/dev/null", differences={"shardctl": "root"}),
+    Case("a blank token", "error", home="admin", token_file="/dev/null"),
+    Case("a blank token with TLS options", "error", addresses=SECURE, tls=SHOP, token_file="/dev/null"),
     Case("the token variable in plaintext", "local", "TOKEN={token}"),
     Case("a token option in plaintext", "error", token_file="token"),
 
