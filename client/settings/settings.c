@@ -1,6 +1,7 @@
 /* See settings.h. */
 #include "client/settings/settings.h"
 
+#include <arpa/inet.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -175,6 +176,32 @@ static enum setting_source find_tls(struct client_settings *s)
     return SETTING_PROFILE;
 }
 
+/* Resolves no name, because an attacker could answer the query. */
+static bool is_loopback(const char *list)
+{
+    for (const char *at = list; *at != '\0'; at += *at == ',') {
+        char host[INET6_ADDRSTRLEN];
+        struct in_addr ip;
+        at += strspn(at, BLANKS);
+        (void)snprintf(host, sizeof(host), "%.*s", (int)strcspn(at, *at == '[' ? "]" : ":"), at);
+        if (strcasecmp(host, "localhost") != 0 && strcmp(host, "[::1") != 0 &&
+            (inet_pton(AF_INET, host, &ip) != 1 ||
+             ntohl(ip.s_addr) >> IN_CLASSA_NSHIFT != IN_LOOPBACKNET)) {
+            return false;
+        }
+        at += strcspn(at, ",");
+    }
+    return true;
+}
+
+static bool environment_lists_addresses(struct client_settings *s)
+{
+    const char *listed = variable("SHARDKV_CONTROLLERS");
+    return s->address_source != SETTING_OPTION ||
+           (listed != NULL && shares_node(s->controllers, listed)) ||
+           (read_profile(&s->profile) == 0 && shares_node(s->controllers, s->profile.addresses));
+}
+
 static int apply_tls_mode(struct client_settings *s, char *why, size_t why_size)
 {
     const char *mode = variable("SHARDKV_TLS_CLIENT_MODE");
@@ -192,9 +219,18 @@ static int apply_tls_mode(struct client_settings *s, char *why, size_t why_size)
         return ERR_INVALID;
     }
     s->files.needs_token = s->files.token != NULL || s->files.token_file != NULL;
-    s->may_fall_back =
-        has_tls(&s->files) && has_own_addresses(s) && !s->files.needs_token && !is_required;
+    if (s->is_from_flags || is_required || s->files.needs_token || !has_tls(&s->files) ||
+        !has_own_addresses(s)) {
+        return 0;
+    }
+    /* The application may be older than these settings. Across a network, a probe would let an
+     * attacker choose plaintext, so the settings alone decide. */
     s->falls_back_quietly = mode != NULL;
+    s->may_fall_back = mode != NULL || is_loopback(s->controllers);
+    s->ignores_tls = !s->may_fall_back && !environment_lists_addresses(s);
+    if (s->ignores_tls) {
+        s->files = (struct client_tls_files){0};
+    }
     return 0;
 }
 

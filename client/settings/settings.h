@@ -44,6 +44,7 @@ struct client_settings {
     const char *cluster_variable; /* SHARDKV_CLUSTER, unless the addresses are an option */
     bool may_fall_back;           /* to plaintext */
     bool falls_back_quietly;
+    bool ignores_tls; /* the environment has TLS files, but not for these addresses */
     struct client_profile profile;
 };
 /* ERR_INVALID or ERR_IO, with the reason in `why`. Does not check the TLS files. */

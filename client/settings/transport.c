@@ -108,25 +108,33 @@ static const char *tls_origin(const struct client_settings *settings)
     return settings->tls_source == SETTING_PROFILE ? settings->profile.dir : "SHARDKV_TLS_*";
 }
 
+static void warn_of_plaintext(const struct client_settings *settings)
+{
+    static atomic_bool has_warned;
+    if (!settings->falls_back_quietly && !atomic_exchange(&has_warned, true)) {
+        fprintf(stderr,
+                "shardkv: warning: connecting to %s without TLS, because the files in %s %s; set "
+                "SHARDKV_TLS_CLIENT_MODE to 'required' to use them, or to 'optional' to allow "
+                "plaintext\n",
+                settings->controllers, tls_origin(settings),
+                settings->ignores_tls ? "apply only to SHARDKV_CONTROLLERS and the profile's nodes"
+                                      : "do not work there");
+    }
+}
+
 int client__transport_open(const struct client_settings *settings, const char *cluster,
                            uint64_t deadline_ns, struct client_transport *out, char *why,
                            size_t why_size)
 {
-    static atomic_bool has_warned;
     struct candidate preferred;
     struct candidate plain = {0};
     struct candidate *chosen = &preferred;
     candidate_init(&preferred, settings, &settings->files, cluster);
     if (settings->may_fall_back && falls_back(settings, cluster, deadline_ns, &preferred, &plain)) {
         chosen = &plain;
-        if (!settings->falls_back_quietly && !atomic_exchange(&has_warned, true)) {
-            fprintf(
-                stderr,
-                "shardkv: warning: connecting to %s without TLS, because the files in %s do "
-                "not work there; set SHARDKV_TLS_CLIENT_MODE to 'required' to forbid this, or to "
-                "'optional' to allow it\n",
-                settings->controllers, tls_origin(settings));
-        }
+    }
+    if (chosen == &plain || settings->ignores_tls) {
+        warn_of_plaintext(settings);
     }
     int error = chosen->error == ERR_TIMEOUT ? ERR_UNAVAILABLE : chosen->error;
     if (error == 0) {
@@ -162,6 +170,8 @@ void client__explain_settings(const struct client_settings *settings, int error,
         (void)snprintf(end, size, "; SHARDKV_CLUSTER is '%s'", settings->cluster_variable);
     } else if (error == ERR_UNAVAILABLE && settings->address_source == SETTING_DEFAULT) {
         (void)snprintf(end, size, "; " CLIENT_ADDRESS_DEFAULT_HINT);
+    } else if (settings->ignores_tls) {
+        (void)snprintf(end, size, "; to use TLS there, set SHARDKV_TLS_CLIENT_MODE=required");
     } else if (settings->tls_source == SETTING_VARIABLE ||
                settings->tls_source == SETTING_PROFILE) {
         (void)snprintf(end, size, "; the TLS files are from %.150s", tls_origin(settings));

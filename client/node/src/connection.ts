@@ -1,7 +1,7 @@
 // The servers of a client. All calls use one server until it fails, and then the next one.
 import * as grpc from '@grpc/grpc-js';
 import * as check from './check';
-import { Fallback } from './fallback';
+import { Fallback, warnOfPlaintext } from './fallback';
 import { Server } from './server';
 import { resolveSettings } from './settings';
 import { Slots } from './slots';
@@ -54,7 +54,7 @@ export class Connection {
       if (!chosen) return;
       if (chosen === this.servers) {
         this.metadata.remove('authorization');
-        if (this.warnsOfFallback) this.fallback?.warn();
+        if (this.warnsOfFallback) warnOfPlaintext(this.servers.map((server) => server.address));
       }
       this.servers = chosen;
       this.fallback = undefined;

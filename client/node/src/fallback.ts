@@ -5,6 +5,13 @@ import { wait } from './signals';
 
 let hasWarned = false;
 
+export function warnOfPlaintext(addresses: string[]): void {
+  if (hasWarned) return;
+  hasWarned = true;
+  process.emitWarning(`connecting to ${addresses.join()} without TLS, although SHARDKV_TLS_* or the profile configures TLS; `
+    + 'set SHARDKV_TLS_CLIENT_MODE to required to use TLS, or to optional to allow plaintext', 'ShardkvWarning');
+}
+
 export class Fallback {
   private readonly closed = new AbortController();
 
@@ -36,13 +43,6 @@ export class Fallback {
     if (!usesTls && !refusers.some((server) => server.connected)) return undefined;
     (usesTls ? this.plain : secure).forEach((server) => server.close());
     return usesTls ? secure : this.plain;
-  }
-
-  warn(): void {
-    if (hasWarned) return;
-    hasWarned = true;
-    process.emitWarning(`connected to ${this.plain.map((server) => server.address).join()} without TLS, although SHARDKV_TLS_* or the `
-      + 'profile configures TLS; set SHARDKV_TLS_CLIENT_MODE to required to forbid this, or to optional to hide this warning', 'ShardkvWarning');
   }
 
   close(): void {

@@ -1,7 +1,9 @@
 // Combines options, environment variables and the profile, as docs/reference/connection-settings.md specifies.
 import { readFileSync } from 'node:fs';
+import { isIPv4 } from 'node:net';
 import { join } from 'node:path';
 import * as check from './check';
+import { warnOfPlaintext } from './fallback';
 import type { ClientOptions, TlsOptions } from './types';
 
 const DEFAULT_ADDRESS = '127.0.0.1:7400';
@@ -77,12 +79,21 @@ function belongsTo(address: string, node: string): boolean {
   return own.host === first.host && own.port >= first.port && own.port < first.port + NODE_PORT_COUNT;
 }
 
+function sharesNode(addresses: string[], nodes = ''): boolean {
+  return nodes.split(',').some((node) => addresses.some((address) => belongsTo(address, node.trim())));
+}
+
+function isLoopback(address: string): boolean {
+  const { host = '' } = splitAddress(address);
+  return host === 'localhost' || host === '[::1]' || (isIPv4(host) && host.startsWith('127.'));
+}
+
 /** Returns the CA, the certificate and the key, or undefined for plaintext. */
 function implicitTlsFiles(addresses: string[]): { source: string; path?: string }[] | undefined {
   if (TLS_VARIABLES.some(variable)) return TLS_VARIABLES.map((source) => ({ source, path: variable(source) }));
   const profile = findProfile(false);
   if (!profile) return undefined;
-  const applies = variable('SHARDKV_PROFILE') ?? profile.nodes.split(',').some((node) => addresses.some((address) => belongsTo(address, node)));
+  const applies = variable('SHARDKV_PROFILE') ?? sharesNode(addresses, profile.nodes);
   return applies ? PROFILE_TLS_FILES.map((name) => ({ source: 'the profile', path: join(profile.directory, name) })) : undefined;
 }
 
@@ -126,5 +137,10 @@ export function resolveSettings(given: unknown, options: ClientOptions): Setting
     const [ca, cert, key] = files.map(readPem);
     return { tls: { ca, cert, key }, token: token ?? check.optional(parseToken, 'SHARDKV_TOKEN', variable('SHARDKV_TOKEN')?.trim() || undefined) };
   };
-  return given === undefined || needsTls ? { addresses, credentials } : { addresses, credentials, fallback: mode ? 'silent' : 'warn' };
+  if (given === undefined || needsTls) return { addresses, credentials };
+  if (mode || addresses.every(isLoopback)) return { addresses, credentials, fallback: mode ? 'silent' : 'warn' };
+  // Across a network, a probe would let an attacker choose plaintext, so the settings alone decide.
+  if ([variable('SHARDKV_CONTROLLERS'), findProfile(false)?.nodes].some((nodes) => sharesNode(addresses, nodes))) return { addresses, credentials };
+  warnOfPlaintext(addresses);
+  return { addresses };
 }

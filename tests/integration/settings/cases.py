@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 LOCAL, SECURE, RECORDER = "127.0.0.1:7400", "127.0.0.2:7400", "127.0.0.3:7400"
+REMOTE = "192.0.2.1:7400"  # in the test's namespace, but not a loopback address
 PROFILE = "admin/.config/shardkv"
 SHOP = ("certs/ca.pem", "certs/shop.pem", "certs/shop.key")
 TLS = "TLS_CA={} TLS_CERT={} TLS_KEY={}".format(*SHOP)

@@ -23,7 +23,7 @@ sys.path.append(str(ROOT / "tests/support/python"))
 
 import grpc  # noqa: E402
 import node_package  # noqa: E402
-from cases import CASES, LOCAL, PROFILE, RECORDER, SECURE, TLS, Case  # noqa: E402
+from cases import CASES, LOCAL, PROFILE, RECORDER, REMOTE, SECURE, TLS, Case  # noqa: E402
 from nodes import Nodes, wait_for  # noqa: E402
 
 PATIENT_MS, BRIEF_MS = 60_000, 500
@@ -118,12 +118,36 @@ class Settings(unittest.TestCase):
                 with self.subTest(name):
                     run.result()
 
-    def test_no_token_reaches_a_plaintext_server(self) -> None:
+    def record(self, address: str) -> Recorder:
         recorder = Recorder()
         server = grpc.server(self.enterContext(ThreadPoolExecutor(1)), [recorder])
-        server.add_insecure_port(RECORDER)
+        server.add_insecure_port(address)
         server.start()
         self.addCleanup(lambda: server.stop(0).wait())
+        return recorder
+
+    def test_a_remote_server_cannot_choose_plaintext(self) -> None:
+        subprocess.run(["ip", "address", "add", REMOTE.partition(":")[0], "dev", "lo"], check=True)
+        recorder = self.record(REMOTE)
+        profile = shutil.copytree(self.nodes.profile, self.nodes.work / "remote/.config/shardkv")
+        (profile / "controllers").write_text(REMOTE)
+        listed = f"CONTROLLERS={REMOTE} {TLS}"
+        cases = [Case("the install guide", "tls", listed),
+                 Case("a listed address", "tls", listed, addresses=REMOTE),
+                 Case("a node of the profile", "tls", home="remote", addresses=REMOTE),
+                 Case("a node of the profile, with variables", "tls", TLS, home="remote", addresses=REMOTE),
+                 Case("an old application", "plain", f"CONTROLLERS={SECURE} {TLS}", addresses=REMOTE),
+                 Case("optional TLS", "plain", f"{listed} TLS_CLIENT_MODE=optional", addresses=REMOTE)]
+        for client in PROBES:
+            for case in cases:
+                with self.subTest((client, case.name)):
+                    is_plain = case.expected == "plain" and client not in ("shardctl", "go")
+                    recorder.metadata.clear()
+                    self.get(client, case, "shop", PATIENT_MS if is_plain else BRIEF_MS)
+                    self.assertEqual(bool(recorder.metadata), is_plain)
+
+    def test_no_token_reaches_a_plaintext_server(self) -> None:
+        recorder = self.record(RECORDER)
         for client in PROBES:
             for variables in [""] if client in ("shardctl", "go") else ["", TLS]:
                 with self.subTest((client, variables)):
