@@ -48,6 +48,7 @@ type Scanner struct {
 	rows    []*api.Entry
 	entry   Entry
 	closed  bool
+	changed bool
 	failure *Error
 }
 
@@ -58,7 +59,10 @@ func (c *Client) Scan(ctx context.Context, options ScanOptions) *Scanner {
 	s := &Scanner{options: options, failure: options.check()}
 	s.closed = s.failure != nil
 	s.stream = stream{retry: c.newRetry(ctx, c.timeout), method: "Scan", isPinned: options.Consistent}
-	s.stream.request = func() proto.Message { return s.options.encode() }
+	s.stream.request = func() proto.Message {
+		s.changed = s.entry.Key != "" // A resumed scan reads a later state.
+		return s.options.encode()
+	}
 	return s
 }
 
@@ -84,6 +88,7 @@ func (s *Scanner) fill() bool {
 		var page api.ScanResponse
 		if more, s.failure = s.stream.next(&page); more && len(page.Entries) > 0 {
 			s.rows, s.options.Cursor = page.Entries, page.Cursor
+			s.changed = s.changed || !page.Unchanged
 		}
 	}
 	return more
@@ -102,6 +107,9 @@ func (s *Scanner) Cursor() []byte {
 	}
 	return s.options.cursorAfter(s.entry.Key)
 }
+
+// Changed reports whether a shard may have changed while the entries so far were read from it.
+func (s *Scanner) Changed() bool { return s.changed && !s.options.Consistent }
 
 // Close ends the scan early.
 func (s *Scanner) Close() {

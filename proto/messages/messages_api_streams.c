@@ -89,9 +89,9 @@ void msg_api_add_entry(const struct msg_api_entry *entry, struct buf *out)
     wire_encode(shardkv_api_v1_ScanResponse_fields, &pb, out);
 }
 
-void msg_api_scan_finish(struct bytes cursor, struct buf *out)
+void msg_api_scan_finish(struct bytes cursor, bool unchanged, struct buf *out)
 {
-    shardkv_api_v1_ScanResponse pb = shardkv_api_v1_ScanResponse_init_zero;
+    shardkv_api_v1_ScanResponse pb = {.unchanged = unchanged};
     wire_put_bytes(&pb.cursor, &cursor);
     wire_encode(shardkv_api_v1_ScanResponse_fields, &pb, out);
 }

@@ -35,7 +35,7 @@ struct msg_api_entry {
 };
 /* For a ScanResponse, a SnapshotReadResponse or an InteractResponse. */
 void msg_api_add_entry(const struct msg_api_entry *entry, struct buf *out);
-void msg_api_scan_finish(struct bytes cursor, struct buf *out);
+void msg_api_scan_finish(struct bytes cursor, bool unchanged, struct buf *out);
 
 enum msg_api_tx_state {
     MSG_API_TX_ACTIVE = 1,

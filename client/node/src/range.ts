@@ -26,10 +26,16 @@ function parseScan(options: ScanOptions) {
 export function scan(connection: Connection, options: ScanOptions): Scan {
   let parsed: ReturnType<typeof parseScan> | undefined; // Invalid options fail the iteration, not this call.
   let lastKey: Buffer | undefined;
+  let changed = false;
   async function* entries(): AsyncGenerator<Entry, void> {
     const request = (parsed ??= parseScan(options));
     const retry = new Retry(connection, options, connection.closing.signal);
-    for await (const page of stream(retry, { method: service.Scan, request: () => request, pinned: request.consistent })) {
+    const open = () => {
+      changed = lastKey !== undefined; // A resumed scan reads a later state.
+      return request;
+    };
+    for await (const page of stream(retry, { method: service.Scan, request: open, pinned: request.consistent })) {
+      changed ||= !page.unchanged && !request.consistent;
       for (const row of page.entries) {
         throwIfAborted(retry);
         lastKey = row.key;
@@ -43,7 +49,7 @@ export function scan(connection: Connection, options: ScanOptions): Scan {
     parsed ??= parseScan(options);
     return !lastKey && parsed.cursor?.length ? Buffer.from(parsed.cursor) : cursorAfter(parsed, lastKey);
   };
-  return Object.defineProperty(entries(), 'cursor', { get: cursor }) as Scan;
+  return Object.defineProperties(entries(), { cursor: { get: cursor }, changed: { get: () => changed } }) as Scan;
 }
 
 export async function count(connection: Connection, options: CountOptions): Promise<number> {

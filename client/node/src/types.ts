@@ -108,6 +108,8 @@ export interface ScanOptions extends TxScanOptions, CallOptions {
 export interface Scan extends AsyncGenerator<Entry, void> {
   /** The position after the last entry that was yielded. It contains that key, and works in any process and language. */
   readonly cursor: Buffer;
+  /** Whether a shard may have changed while the entries so far were read from it. */
+  readonly changed: boolean;
 }
 
 export type CountOptions = Range & CallOptions & Pick<ScanOptions, 'tag' | 'consistent'>;

@@ -23,6 +23,7 @@ struct scan_task {
     uint64_t limit;
     size_t read_ahead_bytes;
     size_t page_bytes; /* the largest page for which memory is reserved */
+    bool is_resumed;
 };
 
 static bool reserve(struct scan_task *self, size_t page_bytes)
@@ -105,7 +106,8 @@ static uint64_t open_scan(struct scan_task *self, uint64_t now_ns)
         task_release_slot(task);
         return task_await_capacity(task, API_MEMORY_TEXT, now_ns);
     }
-    request.cursor = self->row_count > 0 ? buf_view(&self->cursor) : request.cursor;
+    self->is_resumed = self->row_count > 0;
+    request.cursor = self->is_resumed ? buf_view(&self->cursor) : request.cursor;
     struct skv_scan_options options = api_scan_options(&request);
     options.limit = request.limit != 0 ? request.limit - self->row_count : 0;
     options.bytes_max = self->read_ahead_bytes;
@@ -156,7 +158,8 @@ static uint64_t step(struct task *task, uint64_t now_ns)
     task->complete =
         row->code == SKV_NOT_FOUND || (self->limit != 0 && self->row_count == self->limit);
     if (response->size > 0) {
-        msg_api_scan_finish(buf_view(&self->cursor), response);
+        bool unchanged = !self->is_resumed && skv_scan_changed(self->scan) == 0;
+        msg_api_scan_finish(buf_view(&self->cursor), unchanged, response);
         self->held = row->code == SKV_OK ? row : NULL;
         task->give_up_ns = 0;
     }

@@ -47,7 +47,9 @@ func TestCursorInsideResponse(t *testing.T) {
 func TestScanResumesAndRangeIsDeleted(t *testing.T) {
 	db, p := start(t)
 	keys := fill(db, p, 1500)
-	equal(t, keysOf(proxied(t, cutNth(t, 2, isReply)).Scan(ctx, kv.ScanOptions{Prefix: p, Limit: 1400})), keys[:1400])
+	resumed := proxied(t, cutNth(t, 2, isReply)).Scan(ctx, kv.ScanOptions{Prefix: p, Limit: 1400})
+	equal(t, keysOf(resumed), keys[:1400])
+	equal(t, resumed.Changed(), true)
 	s := proxied(t, cutNth(t, 2, isReply)).Scan(ctx, kv.ScanOptions{Prefix: p, Consistent: true})
 	for s.Next() {
 	}
@@ -61,7 +63,9 @@ func TestScanResumesAndRangeIsDeleted(t *testing.T) {
 	fails(t, err, kv.ErrUnknownOutcome, context.Canceled)
 	equal(t, first, 300)
 	equal(t, first+must(db.DeleteRange(ctx, options)), 1499)
-	equal(t, keysOf(db.Scan(ctx, kv.ScanOptions{Prefix: p})), keys[:1])
+	s = db.Scan(ctx, kv.ScanOptions{Prefix: p})
+	equal(t, keysOf(s), keys[:1])
+	equal(t, s.Changed(), false)
 }
 
 // nextChange skips the outages of a loaded machine.

@@ -128,6 +128,22 @@ test('a watch resumes in another client', async (t) => {
   for (const type of ['delete', 'put', 'expired']) assert.equal((await next(second)).type, type);
 });
 
+test('a scan reports whether a shard changed under it', async (t) => {
+  const db = connect(t);
+  const keys = Array.from({ length: 64 }, (_, index) => `{changing}${100 + index}`);
+  await putAll(db, keys, Buffer.alloc(1 << 20)); // more than the server and gRPC read ahead
+  const scan = db.scan({ tag: 'changing' });
+  await next(scan);
+  await db.put(keys.at(-1), 'new');
+  for await (const { key } of scan) await db.delete(key);
+  assert.equal(scan.changed, true);
+  await db.put(keys[0], 'only');
+  const quiet = db.scan({ tag: 'changing' });
+  await next(quiet);
+  await quiet.return();
+  assert.equal(quiet.changed, false);
+});
+
 test("a cursor follows the last entry that was consumed, and equals the server's", async (t) => {
   const db = connect(t);
   const stub = stubOf(t, servers[0]);
