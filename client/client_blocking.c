@@ -3,6 +3,7 @@
 #include "client/client_internal.h"
 
 #include "base/assert.h"
+#include "client/request_id.h"
 #include "proto/operations.h"
 #include <semaphore.h>
 #include <stdlib.h>
@@ -27,10 +28,16 @@ static void wake(void *context, const struct skv_result *result)
 int client__run(struct skv_client *client, const struct skv_command *command,
                 struct skv_result *result)
 {
+    return client__run_once(client, command, (struct request_id){{0, 0}}, result);
+}
+
+int client__run_once(struct skv_client *client, const struct skv_command *command,
+                     struct request_id id, struct skv_result *result)
+{
     struct waiter waiter = {.result = result};
     *result = (struct skv_result){0};
     ASSERT(sem_init(&waiter.done, 0, 0) == 0);
-    int error = client__start(client, command, CLIENT_WAITS, wake, &waiter);
+    int error = client__start_once(client, command, id, CLIENT_WAITS, wake, &waiter);
     if (error == 0) {
         while (sem_wait(&waiter.done) != 0) {
             /* EINTR: a signal of the user's; the command ends by its deadline all the same. */

@@ -13,6 +13,8 @@
 /* A longer timeout is reduced to this, so that an attempt cannot outlast another one's record. */
 enum { REQUEST_ATTEMPT_MS_MAX = REQUEST_WINDOW_MS / 2 };
 
+enum { REQUEST_TEXT_BYTES_MAX = 64 }; /* of an application's ID */
+
 /* Like client__start, for any write, including SKV_TXN across shards. `id` comes from
  * request_id_of. If it is all zeros, or the command is a read, this is client__start.
  *
@@ -22,6 +24,10 @@ enum { REQUEST_ATTEMPT_MS_MAX = REQUEST_WINDOW_MS / 2 };
  * has seen the ID with a different command; this command was not executed. */
 int client__start_once(struct skv_client *client, const struct skv_command *command,
                        struct request_id id, uint32_t manner, skv_done_fn done, void *context);
+
+/* The same for client__run. */
+int client__run_once(struct skv_client *client, const struct skv_command *command,
+                     struct request_id id, struct skv_result *result);
 
 /* Asks for the result of an earlier client__start_once, and never executes the command. If it has no
  * result yet, this records SKV_VERSION_MISMATCH as its result, so no attempt can execute later.

@@ -650,6 +650,16 @@ class client
                 &raw);
         return detail::to_result(raw);
     }
+    /* The same, but safe to repeat; see skv_txn_once. */
+    result run_once(const transaction &given, std::string_view request_id,
+                    milliseconds timeout = default_timeout)
+    {
+        const std::vector<skv_step> steps = given.to_raw();
+        skv_result raw{};
+        skv_txn_once(client_.get(), steps.data(), steps.size(), sizeof(skv_step), request_id.data(),
+                     request_id.size(), detail::to_ms(timeout), &raw);
+        return detail::to_result(raw);
+    }
     /* All at a time, in no order. results[i] is what came of commands[i]. */
     std::vector<result> run(const std::vector<command> &commands)
     {

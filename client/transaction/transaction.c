@@ -2,6 +2,7 @@
  * be in several shards, client__start passes them to group_txn.c or txn_across.c. Large ones go to large_txn.c. */
 #include "client/client_internal.h"
 
+#include "client/request_id.h"
 #include "proto/operations.h"
 #include "proto/transaction.h"
 
@@ -101,19 +102,59 @@ struct skv_command client__part_command(struct bytes key, struct bytes part, uin
                                 .timeout_ms = timeout_ms};
 }
 
-int skv_txn(struct skv_client *client, const struct skv_step *steps, size_t count, size_t step_size,
-            uint32_t timeout_ms, struct skv_result *result)
+/* The library does not know its user's name, so the key keeps the IDs of different users apart. */
+static int hash_request_id(const struct skv_command *command, struct bytes text,
+                           struct request_id *out)
+{
+    if (command->key == NULL || text.data == NULL || text.size == 0 ||
+        text.size > REQUEST_TEXT_BYTES_MAX) {
+        return ERR_INVALID;
+    }
+    *out = request_id_of(bytes_of(command->key, command->key_size), text, UINT32_MAX);
+    return 0;
+}
+
+static int run_txn(struct skv_client *client, const struct skv_step *steps, size_t count,
+                   size_t step_size, const struct bytes *request_id, uint32_t timeout_ms,
+                   struct skv_result *result)
 {
     struct buf packed = {0};
     struct skv_command command;
     int error = make_command(steps, count, step_size, timeout_ms, &packed, &command);
+    struct request_id id = {{0, 0}};
+    if (error == 0 && request_id != NULL) {
+        error = hash_request_id(&command, *request_id, &id);
+    }
     if (error == 0) {
-        (void)client__run(client, &command, result);
+        (void)client__run_once(client, &command, id, result);
     } else {
         *result = (struct skv_result){.outcome = SKV_NOT_DONE, .code = client__code(error)};
     }
     buf_deinit(&packed);
     return result->code;
+}
+
+int skv_txn(struct skv_client *client, const struct skv_step *steps, size_t count, size_t step_size,
+            uint32_t timeout_ms, struct skv_result *result)
+{
+    return run_txn(client, steps, count, step_size, NULL, timeout_ms, result);
+}
+
+int skv_txn_once(struct skv_client *client, const struct skv_step *steps, size_t count,
+                 size_t step_size, const void *request_id, size_t request_id_size,
+                 uint32_t timeout_ms, struct skv_result *result)
+{
+    const struct bytes text = bytes_of(request_id, request_id_size);
+    return run_txn(client, steps, count, step_size, &text, timeout_ms, result);
+}
+
+int skv_start_once(struct skv_client *client, const struct skv_command *command,
+                   const void *request_id, size_t request_id_size, skv_done_fn done, void *context)
+{
+    struct request_id id;
+    int error = hash_request_id(command, bytes_of(request_id, request_id_size), &id);
+    return client__code(error != 0 ? error
+                                   : client__start_once(client, command, id, 0, done, context));
 }
 
 int skv_txn_start(struct skv_client *client, const struct skv_step *steps, size_t count,

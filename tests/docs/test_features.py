@@ -80,6 +80,7 @@ def python_api(variant: str) -> Api:
 
     calls = members("Client") | members("Scan", "scan.") | members("Watch", "watch.")
     calls |= {name for name in shardkv.__all__ if name.startswith("connect")} | parameters(client.get) - {"key", "timeout"}
+    calls |= parameters(client.txn) - {"steps", "timeout"}
     return {CALLS: calls | parameters(shardkv.connect) & {"reads"}, TX: members("Transaction"), LOCK: members("Lock"),
             SCAN: parameters(client.scan), DELETION: parameters(client.delete_range), WATCH: parameters(client.watch)}
 
@@ -124,7 +125,7 @@ def read_table() -> dict[str, Api]:
             continue
         for language, cell in zip(table, cells, strict=True):
             names = find(r"`([^`]+)`", cell)
-            assert names or cell in ("no", "-"), f"'{feature}' in {language} needs a name, 'no' or '-'"
+            assert names or cell == "-", f"'{feature}' in {language} needs a name or '-'"
             table[language][section] |= names
     return table
 

@@ -221,9 +221,9 @@ class AsyncClient:
         """Removes the key's TTL; see Client.persist: await db.persist("session")"""
         return await self._run(_requests.persist(key), timeout)
 
-    async def txn(self, *steps: Step, timeout: Duration | None = None) -> int:
+    async def txn(self, *steps: Step, request_id: Text | None = None, timeout: Duration | None = None) -> int:
         """Runs an atomic transaction; see Client.txn: await db.txn(shardkv.if_absent("{7}a"), ...)"""
-        return await self._run(_requests.txn(steps), timeout)
+        return await self._run(_requests.txn(steps), timeout, _requests.to_request_id(request_id))
 
     async def transact(self, function: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: Duration | None = None) -> T:
         """Awaits function(tx) as a transaction; see Client.transact. Cancellation aborts it, unless it is committing."""
@@ -240,9 +240,10 @@ class AsyncClient:
         decorator = partial(decorate, self.transact, self._seconds(timeout))
         return decorator if function is None else decorator(function)
 
-    async def _run(self, request: Request[T], timeout: Duration | None) -> T:
+    async def _run(self, request: Request[T], timeout: Duration | None, request_id: bytes = b"") -> T:
         timeout_s = self._seconds(timeout)
         command, decode = to_command(request, timeout_s), request[-1]
+        command.request_id = request_id
         await self._connected()
         answer: asyncio.Future[Answer] = self._loop.create_future()
         waiting = Waiting(command, answer, self._loop.time() + timeout_s)

@@ -268,7 +268,7 @@ class Client:
         """
         return self._run(_requests.persist(key), timeout)
 
-    def txn(self, *steps: Step, timeout: Duration | None = None) -> int:
+    def txn(self, *steps: Step, request_id: Text | None = None, timeout: Duration | None = None) -> int:
         """Runs a transaction: if all conditions hold, applies all changes atomically. It is fastest when the keys share
         a {tag}. Returns the version of the last row that was put or appended to, which may be 0 (unknown) across
         shards.
@@ -281,8 +281,10 @@ class Client:
 
         Raises ConditionFailed if a condition does not hold. Conditions see the rows as they were before the
         transaction. Raises ChangeFailed if a change is impossible, which a retry does not cure.
+
+        With a unique `request_id`, any process can repeat the call for 10 minutes, and it executes only once.
         """
-        return self._run(_requests.txn(steps), timeout)
+        return self._run(_requests.txn(steps), timeout, _requests.to_request_id(request_id))
 
     def transact(self, function: Callable[[Transaction], T], *, timeout: Duration | None = None) -> T:
         """Runs function(tx) as a strictly serializable transaction, and returns its result.
@@ -313,9 +315,10 @@ class Client:
         decorator = partial(decorate, self.transact, self._seconds(timeout))
         return decorator if function is None else decorator(function)
 
-    def _run(self, request: Request[T], timeout: Duration | None) -> T:
+    def _run(self, request: Request[T], timeout: Duration | None, request_id: bytes = b"") -> T:
         timeout_s = self._seconds(timeout)
         command, decode = to_command(request, timeout_s), request[-1]
+        command.request_id = request_id
         answers: Promise[Answer] = Promise()
         connection = self._connection
         code = connection.start_when_room(command, answers.resolve, timeout_s)

@@ -212,7 +212,10 @@ class Connection:
         self._under_way[token] = done
         code: int = Code.SHUTDOWN
         try:
-            code = self.library.skv_start(self.handle(), ctypes.byref(command), self._callback, token)
+            if name := command.request_id:
+                code = self.library.skv_start_once(self.handle(), ctypes.byref(command), name, len(name), self._callback, token)
+            else:
+                code = self.library.skv_start(self.handle(), ctypes.byref(command), self._callback, token)
         finally:
             if code != Code.OK:
                 self._under_way.pop(token, None)

@@ -55,6 +55,7 @@ class Key(ctypes.Structure):
 
 
 class Command(ctypes.Structure):
+    request_id = b""  # for skv_start_once
     _fields_ = [
         ("op", c_int),
         ("key", c_char_p),
@@ -211,6 +212,7 @@ FUNCTIONS = {
     "skv_snapshot": (c_int, [c_void_p, POINTER(Key), c_size_t, c_uint32, POINTER(Result)]),
     "skv_result_free": (None, [POINTER(Result)]),
     "skv_start": (c_int, [c_void_p, POINTER(Command), DoneFunction, c_void_p]),
+    "skv_start_once": (c_int, [c_void_p, POINTER(Command), c_char_p, c_size_t, DoneFunction, c_void_p]),
     "skv_scan_open": (c_int, [c_void_p, POINTER(ScanOptions), POINTER(c_void_p), c_char_p, c_size_t]),
     "skv_scan_next": (POINTER(ScanRow), [c_void_p, c_uint32]),
     "skv_scan_cursor": (c_void_p, [c_void_p, POINTER(c_size_t)]),

@@ -33,6 +33,7 @@ from ._words import (
 # enum skv_op
 GET, PUT, APPEND, DELETE, CAS, TXN, PUT_TTL, TTL, TOUCH, PERSIST = range(1, 11)
 INCR, PUT_EX, CAS_EX, GET_EX, GET_STALE = range(12, 17)
+REQUEST_ID_BYTES_MAX = 64
 
 T = TypeVar("T")
 # The fields op, key, value and expected of struct skv_command, and a function that returns the result or raises an error.
@@ -50,6 +51,15 @@ def to_command(request: Request[object], timeout_s: float) -> Command:
         return command
     value = value if op == TXN and isinstance(value, bytes) else to_value(value)  # steps have a higher limit
     return Command(op, key, len(key), value, len(value), expected, to_ms(timeout_s))
+
+
+def to_request_id(request_id: Text | None) -> bytes:
+    if request_id is None:
+        return b""
+    encoded = request_id.encode() if isinstance(request_id, str) else request_id
+    if not isinstance(encoded, bytes) or not 1 <= len(encoded) <= REQUEST_ID_BYTES_MAX:
+        raise ValueError(f"request_id must be a string of 1 to {REQUEST_ID_BYTES_MAX} bytes, such as str(uuid.uuid4())")
+    return encoded
 
 
 def _update(value: Text, ttl: Duration | None, keep_ttl: bool, delta: int = 0) -> Update:

@@ -2,8 +2,7 @@
 #include "server/api/unary/call.h"
 
 #include "base/assert.h"
-
-enum { REQUEST_ID_BYTES_MAX = 64 };
+#include "client/request_id.h"
 
 static const enum skv_op COMMAND_OF_KIND[MSG_API_IF_VERSION] = {
     [MSG_API_GET] = SKV_GET_EX,
@@ -18,7 +17,7 @@ static const enum skv_op COMMAND_OF_KIND[MSG_API_IF_VERSION] = {
 
 int api_request_id_check(struct bytes request_id, const char **why)
 {
-    if (request_id.size > REQUEST_ID_BYTES_MAX) {
+    if (request_id.size > REQUEST_TEXT_BYTES_MAX) {
         *why = "request_id is longer than 64 bytes; use a UUID";
         return SKV_INVALID;
     }

@@ -155,6 +155,14 @@ static void test_transaction(client &db)
     EQUAL(failed.version, 2u);
     EQUAL(db.get("{t}id")->value, "x");
 
+    const auto append = shardkv::transaction().then_append("{t}once", "x");
+    for (const char *id : {"first", "first", "second"}) {
+        must(db.run_once(append, id));
+    }
+    EQUAL(db.run_once(append, "").code, SKV_INVALID);
+    EQUAL(db.get("{t}once")->value, "xx");
+    must(db.remove("{t}once"));
+
     shardkv::transaction steps; /* keeps what the temporaries held */
     steps.if_value(std::string("{t}") + "log", std::string("made") + ";");
     steps.if_version("{t}id", db.get("{t}id")->version).then_remove("{t}id");

@@ -102,6 +102,15 @@ class Blocking(unittest.TestCase):
                 break
         self.assertIs(type(pickle.loads(pickle.dumps(caught.exception))), shardkv.Conflict)
 
+    def test_a_request_id_makes_a_repetition_safe(self) -> None:
+        keys = [f"once{i}" for i in range(8)]
+        for request_id in "first", b"first", "second":
+            self.db.txn(*map(shardkv.then_incr, keys), request_id=request_id)
+        for request_id in "", "x" * 65:
+            with self.assertRaisesRegex(ValueError, "request_id"):
+                self.db.txn(shardkv.then_incr(keys[0]), request_id=request_id)
+        self.assertEqual([row.value for row in self.db.snapshot(keys)], [b"2"] * 8)
+
     def test_incurable_errors_are_not_conflicts(self) -> None:
         self.db.put("text", "x")
         with self.assertRaisesRegex(shardkv.ConditionFailed, r"if_absent\('text'\)") as condition:
