@@ -131,7 +131,7 @@ test('a watch resumes in another client', async (t) => {
 test('a scan reports whether a shard changed under it', async (t) => {
   const db = connect(t);
   const keys = Array.from({ length: 64 }, (_, index) => `{changing}${100 + index}`);
-  await putAll(db, keys, Buffer.alloc(1 << 20)); // more than the server and gRPC read ahead
+  for (const key of keys) await db.put(key, Buffer.alloc(1 << 20)); // more than the server and gRPC read ahead
   const scan = db.scan({ tag: 'changing' });
   await next(scan);
   await db.put(keys.at(-1), 'new');
