@@ -18,6 +18,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[3] / "client" / "python"))
 sys.path.insert(1, str(Path(__file__).resolve().parent / "workloads"))
+sys.path.insert(2, str(Path(__file__).resolve().parent / "workloads/gateway"))
 
 import faults  # noqa: E402
 import half_broken  # noqa: E402

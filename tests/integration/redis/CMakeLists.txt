@@ -1,6 +1,6 @@
 # Each test_NAME.py is the test redis.NAME of the integration tier, and each full_NAME.py one of the full tier.
 # A build with a sanitizer tests its own gateway.
-file(GLOB scripts CONFIGURE_DEPENDS test_*.py full_*.py recovery/test_*.py limits/test_*.py limits/full_*.py)
+file(GLOB scripts CONFIGURE_DEPENDS test_*.py full_*.py */test_*.py */full_*.py)
 foreach(script ${scripts})
     string(REGEX MATCH "/(test|full)_([a-z_]+)[.]py$" match ${script})
     set(options integration TIMEOUT 600)
