@@ -189,6 +189,13 @@ static bool allows_edits(struct tx *tx)
            !store_was_limited(tx->store);
 }
 
+void tx_require_upgrade(struct tx *tx, const char *feature)
+{
+    if (cluster_feature_level() < NODE_LEVEL_V0_4) {
+        tx_abort(tx, "ERR %s need cluster version 0.4; run 'shardctl upgrade finish'", feature);
+    }
+}
+
 static struct tree *open_tree(struct object *object, size_t index)
 {
     struct tx_entry *entry = (struct tx_entry *)object;
