@@ -2,6 +2,7 @@
 
 Usage: full_tcl_suite.py [UNIT...]
 SHARDKV_REDIS_SOURCE names an unpacked Redis source tree. By default, apt downloads Debian's into build/.
+ONLY selects tests by a regular expression.
 """
 import collections
 import hashlib
@@ -21,12 +22,12 @@ from redis_gateway import BIN_DIR, Gateway, Redis
 HERE = Path(__file__).resolve().parent
 CACHE = HERE.parents[2] / "build" / "redis-tcl"
 HOOKS = HERE / "tcl_hooks.tcl"
-UNITS = {name: f"unit/type/{name}" for name in ("string", "incr", "hash", "list", "set", "zset", "stream")}
-UNITS |= {name: f"unit/{name}" for name in ("expire", "keyspace", "multi", "pubsub", "scripting", "scan")}
+UNITS = {name: f"unit/type/{name}" for name in ("string", "incr", "hash", "list", "set", "zset", "stream", "stream-cgroups")}
+UNITS |= {name: f"unit/{name}" for name in ("expire", "keyspace", "multi", "pubsub", "scripting", "scan", "hyperloglog",
+                                            "geo", "dump", "tracking", "functions")}
 OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable",
            "--tags", "-needs:repl -needs:debug -needs:save -needs:config-maxmemory -slow"]
-LEFT_OUT = ("consumer groups", "functions", "server internals")
-FCALL = "FCALL: "
+LEFT_OUT = "server internals"
 REQUIRED_SHARE = 0.95
 TEST_TIMEOUT_S = 600
 PASSED = "passed"
@@ -119,12 +120,12 @@ def baseline(source, unit):
 
 def classify(unit, names, results):
     entries = tomllib.loads((HERE / "tcl_failures.toml").read_text()).get(unit, [])
-    assert all(entry["reason"] and entry["kind"] in (*LEFT_OUT, "difference") for entry in entries)
+    assert all(entry["reason"] and entry["kind"] in (LEFT_OUT, "difference") for entry in entries)
     kinds = {name: entry["kind"] for entry in entries for name in entry["tests"]}
     counts = collections.Counter()
     for name in names:
         result = results.get(name, "did not run")
-        kind = "functions" if name.startswith(FCALL) else kinds.get(name, "unexpected")
+        kind = kinds.get(name, "unexpected")
         counts[PASSED if result == PASSED else kind] += 1
         if result != PASSED and kind == "unexpected":
             print(f"FAILED {unit}: {name}\n    {' '.join(result.split())[:300]}")
@@ -141,15 +142,16 @@ def main():
     if "SHARDKV_TCL_ISOLATED" not in os.environ:
         enter_namespace()
     source = Path(os.environ["SHARDKV_REDIS_SOURCE"])
-    baselines = {unit: baseline(source, unit) for unit in units}
+    only = os.environ.get("ONLY", "")
+    baselines = {unit: [name for name in baseline(source, unit) if re.search(only, name)] for unit in units}
     total = collections.Counter()
     with Cluster(BIN_DIR) as cluster:
         for unit, names in baselines.items():
             with Gateway(cluster) as gateway:
-                counts = classify(unit, names, run_unit(source, unit, gateway, "--skiptest", f"/^{FCALL}"))
+                counts = classify(unit, names, run_unit(source, unit, gateway, *(["--only", f"/{only}"] if only else [])))
             print(f"{unit}: Redis passes {len(names)}; the gateway: {dict(counts)}")
             total += counts
-    counted = total.total() - sum(total[kind] for kind in LEFT_OUT)
+    counted = total.total() - total[LEFT_OUT]
     print(f"passed {total[PASSED]} of {counted} ({total[PASSED] / counted:.1%}): {dict(total)}")
     if total["unexpected"]:
         sys.exit("tcl_failures.toml does not list all failures")

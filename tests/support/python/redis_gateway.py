@@ -1,5 +1,6 @@
 """Gateways and real Redis servers on loopback, and a client that returns replies without interpreting them."""
 import contextlib
+import fcntl
 import os
 import shutil
 import socket
@@ -126,7 +127,25 @@ class Gateway(Server):
         self.command = [program, f"--listen=127.0.0.1:{self.port}", *flags]
 
 
+def server_program(version):
+    """Installs Valkey or a version of Redis, such as "7.4", from conda-forge into build/tools."""
+    name, number = ("valkey-server", "9") if version == "valkey" else ("redis-server", version)
+    tools = os.path.abspath(os.path.join(__file__, "../../../../build/tools"))
+    prefix = f"{tools}/{name}-{number}"
+    os.makedirs(tools, exist_ok=True)
+    with open(f"{prefix}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not os.path.exists(f"{prefix}/bin/{name}"):
+            assert shutil.which("micromamba"), f"install micromamba, or {name} {number} in {prefix}"
+            subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", prefix, "--override-channels",
+                            "--channel", "conda-forge", f"{name}={number}"], check=True, timeout=600)
+    return f"{prefix}/bin/{name}"
+
+
 class Redis(Server):
-    def __init__(self, *flags):
+    """Debian's Redis. Only the full tier may ask for another version."""
+
+    def __init__(self, *flags, version=None):
         super().__init__()
-        self.command = ["redis-server", "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.work, "--save", "", *flags]
+        program = server_program(version) if version else "redis-server"
+        self.command = [program, "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.work, "--save", "", *flags]
