@@ -1,5 +1,4 @@
-/* CONFIG. It reports the gateway's behavior under Redis's parameter names. Clients can change only
- * the parameters of Redis's memory encodings. */
+/* CONFIG. It reports the gateway's behavior under Redis's parameter names. */
 #include "gateway/redis/commands/server/config_commands.h"
 
 #include "base/clock.h"
@@ -22,6 +21,11 @@ struct parameter {
     int64_t number;
     int64_t min;
     int64_t max; /* 0: clients cannot change it */
+    /* For a value that another module keeps. `check` returns why a value is invalid, or NULL;
+     * without it, the value must be a number from `min` to `max`. */
+    struct bytes (*get)(struct call *call);
+    const char *(*check)(struct call *call, struct bytes value);
+    void (*set)(struct call *call, struct bytes value);
 };
 
 static uint64_t read_port(void)
@@ -112,13 +116,16 @@ int64_t config_stream_node_max_entries(void)
     return find_parameter(bytes_of_string("stream-node-max-entries"))->number;
 }
 
-static struct bytes value_of(struct tx *tx, const struct parameter *parameter)
+static struct bytes value_of(struct call *call, const struct parameter *parameter)
 {
+    if (parameter->get != NULL) {
+        return parameter->get(call);
+    }
     if (parameter->text != NULL) {
         return bytes_of_string(parameter->text);
     }
-    return text_of_integer(tx, parameter->read != NULL ? (int64_t)parameter->read()
-                                                       : parameter->number);
+    return text_of_integer(call->tx, parameter->read != NULL ? (int64_t)parameter->read()
+                                                             : parameter->number);
 }
 
 static void run_get(struct call *call)
@@ -141,7 +148,7 @@ static void run_get(struct call *call)
     for (size_t i = 0; i < NAME_COUNT; i++) {
         if (selected[i].size > 0) {
             reply_bulk(call->reply, selected[i]);
-            reply_bulk(call->reply, value_of(call->tx, &parameters[i / 2]));
+            reply_bulk(call->reply, value_of(call, &parameters[i / 2]));
         }
     }
 }
@@ -182,12 +189,19 @@ static bool check_assignment(struct call *call, size_t index)
             return false;
         }
     }
+    if (parameter->check != NULL) {
+        const char *problem = parameter->check(call, call->argv[index + 1]);
+        if (problem != NULL) {
+            reply_error(call->reply, SET_FAILED "%s", ARGUMENT_TEXT(name), problem);
+        }
+        return problem == NULL;
+    }
     /* This one affects trimming, and one user must not change that for the others. */
     bool is_shared = logins_are_supported() && argument_is(name, "stream-node-max-entries");
     if (parameter->max != 0 && !is_shared) {
         return check_number(call, index, parameter);
     }
-    if (!bytes_equal(call_lowercase(call, index + 1), value_of(call->tx, parameter))) {
+    if (!bytes_equal(call_lowercase(call, index + 1), value_of(call, parameter))) {
         reply_error(call->reply, SET_FAILED "shardkv-redis cannot change this setting",
                     ARGUMENT_TEXT(name));
         return false;
@@ -210,7 +224,9 @@ static void run_set(struct call *call)
     for (size_t i = 2; i < call->argc; i += 2) {
         fiber_work(FIBER_ITEM_WORK);
         struct parameter *parameter = find_parameter(call->argv[i]);
-        if (parameter->max != 0) {
+        if (parameter->set != NULL) {
+            parameter->set(call, call->argv[i + 1]);
+        } else if (parameter->max != 0) {
             text_to_integer(call->argv[i + 1], &parameter->number);
         }
     }
