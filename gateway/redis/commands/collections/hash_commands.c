@@ -1,7 +1,7 @@
 /* The hash commands. members.h describes the stored format. */
 #include "base/codec.h"
-#include "gateway/redis/commands/collections/collections.h"
 #include "gateway/redis/commands/collections/generic.h"
+#include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/groups.h"
 
 #include <math.h>
@@ -38,6 +38,31 @@ static bool put_field(struct tx *tx, struct object *hash, struct bytes key, stru
     tx_scratch_release(tx, mark);
     object_changed(hash);
     return is_new;
+}
+
+bool hash_put(struct tx *tx, struct object *hash, const struct member *field)
+{
+    return put_field(tx, hash, member_key(tx, field->name), field->value);
+}
+
+uint64_t hash_count(struct tx *tx, struct object *hash)
+{
+    (void)tx;
+    return members_count(hash);
+}
+
+int64_t hash_first_deadline(struct tx *tx, struct object *hash)
+{
+    (void)tx;
+    (void)hash;
+    return 0;
+}
+
+bool hash_next_fields(struct tx *tx, struct object *hash, uint64_t *rank, struct members *part)
+{
+    *part = *rank == 0 ? members_all(tx, hash) : (struct members){0};
+    *rank += part->count;
+    return part->count > 0;
 }
 
 static bool put_fields(struct call *call, int64_t *added)

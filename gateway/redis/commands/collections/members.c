@@ -1,8 +1,8 @@
-/* See members.h and collections.h. */
+/* See members.h and hash.h. */
 #include "gateway/redis/commands/collections/members.h"
 
 #include "base/codec.h"
-#include "gateway/redis/commands/collections/collections.h"
+#include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/runtime/fiber.h"
 
@@ -104,6 +104,7 @@ static struct member decode(struct tx *tx, enum object_type type, struct tree_en
     struct reader value = reader_of(entry.value);
     struct member member = {.score = 1};
     if (type == OBJECT_HASH) {
+        member.expire_at_ms = 0;
         member.order = (int64_t)get_varint(&value);
         member.value = get_bytes(&value, reader_left(&value));
     } else if (type == OBJECT_ZSET) {

@@ -27,7 +27,10 @@ enum {
 struct member {
     struct bytes name;
     struct bytes value; /* of a hash field */
-    double score;       /* 1 in a set */
+    union {
+        double score;         /* 1 in a set */
+        int64_t expire_at_ms; /* of a hash field; 0: no TTL */
+    };
     int64_t order;      /* a sort key; initially a hash field's sequence number */
 };
 

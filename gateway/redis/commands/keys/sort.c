@@ -1,5 +1,5 @@
 /* SORT and SORT_RO. */
-#include "gateway/redis/commands/collections/collections.h"
+#include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
