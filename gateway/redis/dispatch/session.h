@@ -27,6 +27,9 @@ enum { SESSION_UNSENT_BYTES_MAX = 4 * 1024 * 1024 };
 /* The same while its user is short of memory. */
 enum { SESSION_TIGHT_UNSENT_BYTES_MAX = 16 * 1024 };
 
+/* CLIENT REPLY. SKIP drops two replies: its own, and that of the next command. */
+enum reply_mode { REPLY_MODE_ON, REPLY_MODE_OFF, REPLY_MODE_SKIP_TWO, REPLY_MODE_SKIP_ONE };
+
 struct session {
     const struct session_transport *transport;
     void *connection;    /* NULL after session_close, which may happen while a command suspends */
@@ -41,6 +44,12 @@ struct session {
 
     uint64_t user;    /* account_of_user of its name, which outlives the store; 0 without AUTH */
     bool input_ended; /* the client has closed its side, but may still read */
+    bool is_paused;   /* its next command waits for the end of CLIENT PAUSE */
+    bool no_evict;
+    bool no_touch;
+    enum reply_mode reply_mode;
+    struct tracker *tracker; /* these two belong to tracking/ */
+    struct tracking_turn *tracking_turn;
 };
 
 /* Gives. `store` may be NULL. */
