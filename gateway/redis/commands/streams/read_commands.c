@@ -15,33 +15,12 @@ static void run_xlen(struct call *call)
 
 /* ---- ranges ---- */
 
-/* The result is inclusive. */
-static bool parse_bound(struct call *call, struct bytes text, bool is_end, struct stream_id *out)
-{
-    if (argument_is(text, "-") || argument_is(text, "+")) {
-        *out = text.data[0] == '-' ? STREAM_ID_MIN : STREAM_ID_MAX;
-        return true;
-    }
-    bool exclusive = text.size > 1 && text.data[0] == '(';
-    if (exclusive) {
-        text = bytes_of(text.data + 1, text.size - 1);
-    }
-    if (!call_stream_id(call, text, is_end ? UINT64_MAX : 0, out)) {
-        return false;
-    }
-    if (exclusive && !(is_end ? stream_id_decrement(out) : stream_id_increment(out))) {
-        reply_error(call->reply, "ERR invalid %s ID for the interval", is_end ? "end" : "start");
-        return false;
-    }
-    return true;
-}
-
 static void read_range(struct call *call, bool reverse)
 {
     struct stream_id start;
     struct stream_id end;
-    if (!parse_bound(call, call->argv[reverse ? 3 : 2], false, &start) ||
-        !parse_bound(call, call->argv[reverse ? 2 : 3], true, &end)) {
+    if (!call_stream_bound(call, call->argv[reverse ? 3 : 2], false, &start) ||
+        !call_stream_bound(call, call->argv[reverse ? 2 : 3], true, &end)) {
         return;
     }
     int64_t limit = INT64_MAX;

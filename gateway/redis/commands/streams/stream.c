@@ -1,7 +1,10 @@
 #include "gateway/redis/commands/streams/stream.h"
 
 #include "base/codec.h"
+#include "base/rng.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/transaction/head.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -10,9 +13,13 @@
 #include <string.h>
 
 enum {
-    ID_BYTES = 16,
-    ADDED_COUNT_OFFSET = 2 * ID_BYTES,
+    ADDED_COUNT_OFFSET = 2 * STREAM_ID_BYTES,
     METADATA_BYTES = ADDED_COUNT_OFFSET + 8,
+    EPOCH_OFFSET = METADATA_BYTES,
+    KEY_HASH_OFFSET = EPOCH_OFFSET + 8,
+    REVISION_OFFSET = KEY_HASH_OFFSET + 8,
+    LAST_NUMBER_OFFSET = REVISION_OFFSET + 8,
+    GROUP_METADATA_BYTES = LAST_NUMBER_OFFSET + 8,
     ID_ARGUMENT_BYTES_MAX = 127,
     VARINT_BYTES_MAX = 10,
 };
@@ -65,8 +72,7 @@ static bool parse_part(const char *text, uint64_t *out)
     return errno == 0 && end != text && *end == '\0' && strchr(text, '-') == NULL;
 }
 
-bool call_stream_id(struct call *call, struct bytes text, uint64_t default_sequence,
-                    struct stream_id *out)
+bool stream_id_parse(struct bytes text, uint64_t default_sequence, struct stream_id *out)
 {
     char copy[ID_ARGUMENT_BYTES_MAX + 1] = {0};
     if (text.size > 0 && text.size <= ID_ARGUMENT_BYTES_MAX) {
@@ -75,28 +81,54 @@ bool call_stream_id(struct call *call, struct bytes text, uint64_t default_seque
     char *rest = copy;
     const char *first = strsep(&rest, "-");
     out->sequence = default_sequence;
-    if (parse_part(first, &out->ms) && (rest == NULL || parse_part(rest, &out->sequence))) {
+    return parse_part(first, &out->ms) && (rest == NULL || parse_part(rest, &out->sequence));
+}
+
+bool call_stream_id(struct call *call, struct bytes text, uint64_t default_sequence,
+                    struct stream_id *out)
+{
+    if (stream_id_parse(text, default_sequence, out)) {
         return true;
     }
     reply_error(call->reply, "ERR Invalid stream ID specified as stream command argument");
     return false;
 }
 
-static struct bytes encode_id(struct stream_id id, uint8_t out[ID_BYTES])
+bool call_stream_bound(struct call *call, struct bytes text, bool is_end, struct stream_id *out)
+{
+    if (argument_is(text, "-") || argument_is(text, "+")) {
+        *out = text.data[0] == '-' ? STREAM_ID_MIN : STREAM_ID_MAX;
+        return true;
+    }
+    bool exclusive = text.size > 1 && text.data[0] == '(';
+    if (exclusive) {
+        text = bytes_of(text.data + 1, text.size - 1);
+    }
+    if (!call_stream_id(call, text, is_end ? UINT64_MAX : 0, out)) {
+        return false;
+    }
+    if (exclusive && !(is_end ? stream_id_decrement(out) : stream_id_increment(out))) {
+        reply_error(call->reply, "ERR invalid %s ID for the interval", is_end ? "end" : "start");
+        return false;
+    }
+    return true;
+}
+
+struct bytes stream_id_encode(struct stream_id id, uint8_t out[STREAM_ID_BYTES])
 {
     store_u64_be(out, id.ms);
     store_u64_be(out + 8, id.sequence);
-    return bytes_of(out, ID_BYTES);
+    return bytes_of(out, STREAM_ID_BYTES);
 }
 
-static struct stream_id decode_id(const uint8_t *at)
+struct stream_id stream_id_decode(const uint8_t *at)
 {
     return (struct stream_id){load_u64_be(at), load_u64_be(at + 8)};
 }
 
 /* ---- streams ---- */
 
-static void require_valid(const struct redis_stream *stream, bool valid)
+void redis_stream_require(const struct redis_stream *stream, bool valid)
 {
     if (!valid) {
         tx_abort(stream->tx, "ERR the stream '%.*s' is corrupt; restore or delete it",
@@ -104,15 +136,31 @@ static void require_valid(const struct redis_stream *stream, bool valid)
     }
 }
 
+struct redis_stream redis_stream_open(struct tx *tx, struct object *object)
+{
+    struct redis_stream stream = {.tx = tx, .object = object};
+    if (object->type == OBJECT_NONE) {
+        return stream;
+    }
+    const uint8_t *data = object->data.data;
+    bool has_groups = object->data.size == GROUP_METADATA_BYTES;
+    redis_stream_require(&stream, has_groups || object->data.size == METADATA_BYTES);
+    stream.last_id = stream_id_decode(data);
+    stream.max_deleted_id = stream_id_decode(data + STREAM_ID_BYTES);
+    stream.added_count = load_u64(data + ADDED_COUNT_OFFSET);
+    if (has_groups) {
+        stream.epoch = load_u64(data + EPOCH_OFFSET);
+        stream.revision = load_u64(data + REVISION_OFFSET);
+        stream.last_number = load_u64(data + LAST_NUMBER_OFFSET);
+    }
+    return stream;
+}
+
 bool call_stream(struct call *call, size_t index, struct redis_stream *out)
 {
     struct object *object = call_object(call, index, OBJECT_STREAM);
-    *out = (struct redis_stream){.tx = call->tx, .object = object};
-    if (object != NULL && object->type == OBJECT_STREAM) {
-        require_valid(out, object->data.size == METADATA_BYTES);
-        out->last_id = decode_id(object->data.data);
-        out->max_deleted_id = decode_id(object->data.data + ID_BYTES);
-        out->added_count = load_u64(object->data.data + ADDED_COUNT_OFFSET);
+    if (object != NULL) {
+        *out = redis_stream_open(call->tx, object);
     }
     return object != NULL;
 }
@@ -131,12 +179,37 @@ bool call_existing_stream(struct call *call, size_t index, struct redis_stream *
 
 void redis_stream_save(const struct redis_stream *stream)
 {
-    uint8_t *data = tx_alloc(stream->tx, METADATA_BYTES);
-    encode_id(stream->last_id, data);
-    encode_id(stream->max_deleted_id, data + ID_BYTES);
+    size_t size = stream->last_number != 0 ? GROUP_METADATA_BYTES : METADATA_BYTES;
+    uint8_t *data = tx_alloc(stream->tx, size);
+    stream_id_encode(stream->last_id, data);
+    stream_id_encode(stream->max_deleted_id, data + STREAM_ID_BYTES);
     store_u64(data + ADDED_COUNT_OFFSET, stream->added_count);
-    stream->object->data = bytes_of(data, METADATA_BYTES);
+    if (size == GROUP_METADATA_BYTES) {
+        store_u64(data + EPOCH_OFFSET, stream->epoch);
+        store_u64(data + KEY_HASH_OFFSET, layout_hash(stream->object->db, stream->object->key));
+        store_u64(data + REVISION_OFFSET, stream->revision + 1);
+        store_u64(data + LAST_NUMBER_OFFSET, stream->last_number);
+    }
+    stream->object->data = bytes_of(data, size);
     object_changed(stream->object);
+}
+
+void redis_stream_wake_groups(struct redis_stream *stream)
+{
+    stream->epoch = rng_seed_from_system();
+}
+
+bool stream_mark_advance(struct stream_mark *mark, struct bytes head)
+{
+    const struct stream_mark previous = *mark;
+    struct head decoded;
+    *mark = (struct stream_mark){0};
+    if (head_decode(head, &decoded) && decoded.type == OBJECT_STREAM &&
+        decoded.data.size == GROUP_METADATA_BYTES) {
+        mark->digest = layout_hash(0, bytes_of(decoded.data.data, REVISION_OFFSET));
+        mark->revision = load_u64(decoded.data.data + REVISION_OFFSET);
+    }
+    return mark->digest != previous.digest || mark->revision <= previous.revision;
 }
 
 uint64_t redis_stream_length(const struct redis_stream *stream)
@@ -147,19 +220,19 @@ uint64_t redis_stream_length(const struct redis_stream *stream)
 struct stream_id redis_stream_id_at(const struct redis_stream *stream, uint64_t rank)
 {
     struct bytes key = tree_at(object_tree(stream->object), rank).key;
-    require_valid(stream, key.size == ID_BYTES);
-    return decode_id(key.data);
+    redis_stream_require(stream, key.size == STREAM_ID_BYTES);
+    return stream_id_decode(key.data);
 }
 
 /* Both ends are found without loading a page. */
 uint64_t redis_stream_count_below(const struct redis_stream *stream, struct stream_id id)
 {
-    uint8_t key[ID_BYTES];
+    uint8_t key[STREAM_ID_BYTES];
     if (stream_id_less(stream->last_id, id)) {
         return redis_stream_length(stream);
     }
     return stream_id_less(STREAM_ID_MIN, id)
-               ? tree_lower_bound(object_tree(stream->object), encode_id(id, key))
+               ? tree_lower_bound(object_tree(stream->object), stream_id_encode(id, key))
                : 0;
 }
 
@@ -167,6 +240,26 @@ uint64_t redis_stream_count_through(const struct redis_stream *stream, struct st
 {
     return stream_id_increment(&id) ? redis_stream_count_below(stream, id)
                                     : redis_stream_length(stream);
+}
+
+uint64_t *redis_stream_find(const struct redis_stream *stream, const struct stream_id *ids,
+                            size_t count)
+{
+    struct tree *tree = object_tree(stream->object);
+    uint64_t *ranks = tx_scratch(stream->tx, count, sizeof(*ranks));
+    size_t mark = tx_scratch_mark(stream->tx);
+    struct bytes *keys = tx_scratch(stream->tx, count, sizeof(*keys));
+    uint8_t *encoded = tx_scratch(stream->tx, count, STREAM_ID_BYTES);
+    for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
+        keys[i] = stream_id_encode(ids[i], encoded + i * STREAM_ID_BYTES);
+    }
+    tree_prefetch_keys(tree, keys, count);
+    for (size_t i = 0; i < count; i++) {
+        ranks[i] = tree_get(tree, keys[i], NULL) ? tree_lower_bound(tree, keys[i]) : STREAM_NO_RANK;
+    }
+    tx_scratch_release(stream->tx, mark);
+    return ranks;
 }
 
 void redis_stream_append(struct redis_stream *stream, struct stream_id id,
@@ -189,16 +282,16 @@ void redis_stream_append(struct redis_stream *stream, struct stream_id id,
     if (stream->object->type == OBJECT_NONE) {
         object_reset(stream->object, OBJECT_STREAM);
     }
-    uint8_t key[ID_BYTES];
-    tree_put(object_tree(stream->object), encode_id(id, key), bytes_of(entry, size));
+    uint8_t key[STREAM_ID_BYTES];
+    tree_put(object_tree(stream->object), stream_id_encode(id, key), bytes_of(entry, size));
     stream->last_id = id;
     stream->added_count++;
 }
 
 bool redis_stream_delete(struct redis_stream *stream, struct stream_id id)
 {
-    uint8_t key[ID_BYTES];
-    bool existed = tree_remove(object_tree(stream->object), encode_id(id, key));
+    uint8_t key[STREAM_ID_BYTES];
+    bool existed = tree_remove(object_tree(stream->object), stream_id_encode(id, key));
     if (existed && stream_id_less(stream->max_deleted_id, id)) {
         stream->max_deleted_id = id;
     }
@@ -214,9 +307,10 @@ void reply_stream_entry(struct reply *reply, const struct redis_stream *stream, 
         fiber_work(FIBER_ITEM_WORK);
         (void)get_sized(&words, TREE_ENTRY_BYTES_MAX);
     }
-    require_valid(stream, entry.key.size == ID_BYTES && !words.failed && count % 2 == 0);
+    redis_stream_require(stream,
+                         entry.key.size == STREAM_ID_BYTES && !words.failed && count % 2 == 0);
     reply_array(reply, 2);
-    reply_stream_id(reply, decode_id(entry.key.data));
+    reply_stream_id(reply, stream_id_decode(entry.key.data));
     reply_array(reply, count);
     for (words = reader_of(entry.value); reader_left(&words) > 0;) {
         reply_bulk(reply, get_sized(&words, TREE_ENTRY_BYTES_MAX));

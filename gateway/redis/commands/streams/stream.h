@@ -2,7 +2,11 @@
  *
  *   ID            u64 milliseconds, u64 sequence; both big-endian, so that IDs sort as bytes
  *   object->data  the last generated ID, the largest deleted ID, u64 entries ever added
- *   object_tree   maps an ID to its entry: sized field, sized value, repeated */
+ *                 and with groups: u64 epoch, u64 hash of the key, u64 revision, u64 last number
+ *   object_tree   maps an ID to its entry: sized field, sized value, repeated
+ *   object_index  the consumer groups (group.h)
+ *
+ * Version 0.3 refuses the longer data. Its sweeper, COPY and RENAME handle the index of any type. */
 #ifndef REDIS_COMMANDS_STREAMS_STREAM_H
 #define REDIS_COMMANDS_STREAMS_STREAM_H
 
@@ -15,15 +19,21 @@ struct stream_id {
 #define STREAM_ID_MIN ((struct stream_id){0, 0})
 #define STREAM_ID_MAX ((struct stream_id){UINT64_MAX, UINT64_MAX})
 
-enum { STREAM_ID_TEXT_BYTES = 20 + 1 + 20 + 1 };
+enum { STREAM_ID_BYTES = 16, STREAM_ID_TEXT_BYTES = 20 + 1 + 20 + 1 };
 
 bool stream_id_less(struct stream_id a, struct stream_id b);
 /* False: there is no such ID. */
 bool stream_id_increment(struct stream_id *id);
 bool stream_id_decrement(struct stream_id *id);
 struct bytes stream_id_text(struct stream_id id, char text[STREAM_ID_TEXT_BYTES]);
+struct bytes stream_id_encode(struct stream_id id, uint8_t out[STREAM_ID_BYTES]);
+struct stream_id stream_id_decode(const uint8_t *at);
 void reply_stream_id(struct reply *reply, struct stream_id id);
-/* Parses "MS-SEQUENCE" or "MS". False: it has replied with an error. */
+/* Parses "MS-SEQUENCE" or "MS". */
+bool stream_id_parse(struct bytes text, uint64_t default_sequence, struct stream_id *out);
+/* False: these have replied with an error. A bound may also be "-", "+" or "(ID", and the result is
+ * inclusive. */
+bool call_stream_bound(struct call *call, struct bytes text, bool is_end, struct stream_id *out);
 bool call_stream_id(struct call *call, struct bytes text, uint64_t default_sequence,
                     struct stream_id *out);
 
@@ -34,8 +44,27 @@ struct redis_stream {
     struct stream_id last_id;
     struct stream_id max_deleted_id;
     uint64_t added_count;
+    uint64_t epoch;       /* random; see struct stream_mark */
+    uint64_t revision;    /* counts the saves */
+    uint64_t last_number; /* of a group or consumer; 0: there are no groups */
 };
 
+/* Lets blocked consumers sleep through deliveries and acknowledgements, which keep the digest and
+ * raise the revision. A new entry or epoch changes the digest. If a copy or a backup replaces the
+ * stream, it has no higher revision, or was saved under another key, which changes the digest too. */
+struct stream_mark {
+    uint64_t digest;
+    uint64_t revision;
+};
+/* Moves a mark, which starts as zero, to the key's next head. Any bytes are safe. False: the change
+ * cannot unblock a consumer. */
+bool stream_mark_advance(struct stream_mark *mark, struct bytes head);
+/* Starts a new epoch. Call it before saving any change but XADD that may unblock a consumer. */
+void redis_stream_wake_groups(struct redis_stream *stream);
+
+/* `object` is a saved stream, or is missing. */
+struct redis_stream redis_stream_open(struct tx *tx, struct object *object);
+void redis_stream_require(const struct redis_stream *stream, bool valid); /* aborts as corrupt */
 /* Opens the key that an argument names. False: these have replied with an error. */
 bool call_stream(struct call *call, size_t index, struct redis_stream *out);
 bool call_existing_stream(struct call *call, size_t index, struct redis_stream *out);
@@ -46,6 +75,10 @@ uint64_t redis_stream_length(const struct redis_stream *stream);
 struct stream_id redis_stream_id_at(const struct redis_stream *stream, uint64_t rank);
 uint64_t redis_stream_count_below(const struct redis_stream *stream, struct stream_id id);
 uint64_t redis_stream_count_through(const struct redis_stream *stream, struct stream_id id);
+/* Gives each ID's rank or STREAM_NO_RANK, in scratch memory. */
+#define STREAM_NO_RANK UINT64_MAX
+uint64_t *redis_stream_find(const struct redis_stream *stream, const struct stream_id *ids,
+                            size_t count);
 /* Creates the key if it is missing. `words` are fields and values. */
 void redis_stream_append(struct redis_stream *stream, struct stream_id id,
                          const struct bytes *words, size_t count);
