@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 
 #include "gateway/redis/commands/collections/zset.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 void members_reply(struct reply *reply, struct members members, unsigned format)
@@ -52,6 +53,14 @@ void collection_run_count(struct call *call, enum object_type type)
     }
 }
 
+static enum notify_class class_of(enum object_type type)
+{
+    if (type == OBJECT_HASH) {
+        return NOTIFY_HASH;
+    }
+    return type == OBJECT_SET ? NOTIFY_SET : NOTIFY_ZSET;
+}
+
 void collection_run_remove(struct call *call, enum object_type type)
 {
     struct object *object = call_object(call, 1, type);
@@ -63,7 +72,11 @@ void collection_run_remove(struct call *call, enum object_type type)
         fiber_work(FIBER_ITEM_WORK);
         members.items[i] = (struct member){.name = call->argv[2 + i]};
     }
-    reply_integer(call->reply, (int64_t)members_remove(call->tx, object, members));
+    uint64_t removed = members_remove(call->tx, object, members);
+    if (removed > 0) {
+        notify_removal(object, class_of(type), call->command->name);
+    }
+    reply_integer(call->reply, (int64_t)removed);
 }
 
 void collection_run_lookup(struct call *call, enum object_type type, unsigned part)
@@ -104,6 +117,7 @@ void collection_store(struct call *call, enum object_type type, struct members m
             }
         }
         object_changed(object);
+        notify_or_del(object, class_of(type), call->command->name);
     }
     reply_integer(call->reply, (int64_t)members.count);
 }

@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/events/notify.h"
 
 #include <math.h>
 #include <string.h>
@@ -79,6 +80,7 @@ static bool put_fields(struct call *call, int64_t *added)
     for (size_t i = 3; i < call->argc; i += 2) {
         *added += put_field(call->tx, hash, *key++, call->argv[i]);
     }
+    notify(hash, NOTIFY_HASH, "hset");
     return true;
 }
 
@@ -128,6 +130,7 @@ static void run_hsetnx(struct call *call)
     }
     if (!field.exists) {
         set_field(call, &field, call->argv[3]);
+        notify(field.hash, NOTIFY_HASH, "hset");
     }
     reply_integer(call->reply, !field.exists);
 }
@@ -154,6 +157,7 @@ static void run_hincrby(struct call *call)
         reply_error(call->reply, "ERR increment or decrement would overflow");
     } else {
         set_field(call, &field, text_of_integer(call->tx, value));
+        notify(field.hash, NOTIFY_HASH, "hincrby");
         reply_integer(call->reply, value);
     }
 }
@@ -181,6 +185,7 @@ static void run_hincrbyfloat(struct call *call)
     } else {
         struct bytes sum = text_of_long_double(call->tx, value + increment);
         set_field(call, &field, sum);
+        notify(field.hash, NOTIFY_HASH, "hincrbyfloat");
         reply_bulk(call->reply, sum);
     }
 }

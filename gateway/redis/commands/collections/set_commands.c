@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/collections/algebra.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 static bool add_member(struct object *set, struct bytes key)
@@ -26,6 +27,9 @@ static void run_sadd(struct call *call)
     for (size_t i = 0; i < call->argc - 2; i++) {
         added += add_member(set, keys[i]);
     }
+    if (added > 0) {
+        notify(set, NOTIFY_SET, "sadd");
+    }
     reply_integer(call->reply, added);
 }
 
@@ -48,7 +52,10 @@ static void run_smove(struct call *call)
     if (found && from != to) {
         tree_remove(object_tree(from), key);
         object_changed(from);
-        add_member(to, key);
+        notify_removal(from, NOTIFY_SET, "srem");
+        if (add_member(to, key)) {
+            notify(to, NOTIFY_SET, "sadd");
+        }
     }
     reply_integer(call->reply, found);
 }
@@ -69,7 +76,9 @@ static void run_spop(struct call *call)
         return;
     }
     struct members popped = members_sample(call->tx, set, count);
-    members_remove(call->tx, set, popped);
+    if (members_remove(call->tx, set, popped) > 0) {
+        notify_removal(set, NOTIFY_SET, "spop");
+    }
     if (call->argc == 3) {
         members_reply_set(call->reply, popped);
     } else if (popped.count > 0) {

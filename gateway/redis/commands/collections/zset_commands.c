@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
@@ -107,6 +108,7 @@ static void add_members(struct call *call, struct zadd_options options)
     zset_prefetch_index(call->tx, zset, keys, options.incr ? NULL : updates.items, updates.count);
     enum zadd_outcome outcome = ZADD_SKIPPED;
     int64_t counted = 0;
+    bool changed = false;
     for (size_t i = 0; i < updates.count; i++) {
         struct member current;
         bool exists = member_find(call->tx, zset, keys[i], &current);
@@ -114,8 +116,12 @@ static void add_members(struct call *call, struct zadd_options options)
         if (outcome == ZADD_ADDED || outcome == ZADD_UPDATED) {
             zset_put(call->tx, zset, keys[i], &updates.items[i]);
             object_changed(zset);
+            changed = true;
             counted += outcome == ZADD_ADDED || options.ch;
         }
+    }
+    if (changed) {
+        notify(zset, NOTIFY_ZSET, options.incr ? "zincr" : "zadd");
     }
     if (!options.incr) {
         reply_integer(call->reply, counted);

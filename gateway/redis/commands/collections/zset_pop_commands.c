@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
@@ -31,6 +32,9 @@ static struct members pop_members(struct call *call, struct object *zset, uint64
     struct members members = zset_range(call->tx, zset, range, highest);
     undo_with_zadd(call, zset, members);
     zset_remove_range(call->tx, zset, range);
+    if (count > 0) {
+        notify_removal(zset, NOTIFY_ZSET, highest ? "zpopmax" : "zpopmin");
+    }
     return members;
 }
 

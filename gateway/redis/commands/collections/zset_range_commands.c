@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
@@ -202,6 +203,9 @@ static void remove_range(struct call *call, enum range_by by)
     struct object *zset = open_range(call, &(struct range_query){.by = by}, &range);
     if (zset != NULL) {
         zset_remove_range(call->tx, zset, range);
+        if (range.count > 0) {
+            notify_removal(zset, NOTIFY_ZSET, call->command->name);
+        }
         reply_integer(call->reply, (int64_t)range.count);
     }
 }

@@ -3,6 +3,7 @@
 
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 struct expiry_conditions {
@@ -88,6 +89,7 @@ static void set_expiry(struct call *call, enum expiry_form form)
         object->type != OBJECT_NONE && conditions_hold(conditions, object->expire_at_ms, unix_ms);
     if (applies) {
         object_expire_at(object, unix_ms);
+        notify_or_del(object, NOTIFY_GENERIC, "expire");
     }
     reply_integer(call->reply, applies);
 }
@@ -151,6 +153,7 @@ static void run_persist(struct call *call)
     reply_integer(call->reply, object->expire_at_ms != 0);
     if (object->expire_at_ms != 0) {
         object_persist(object);
+        notify(object, NOTIFY_GENERIC, "persist");
     }
 }
 

@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/type_name.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
@@ -18,6 +19,7 @@ static void run_del(struct call *call)
         struct object *object = object_at(call, i);
         if (object->type != OBJECT_NONE) {
             object_reset(object, OBJECT_NONE);
+            notify(object, NOTIFY_GENERIC, "del");
             count++;
         }
     }
@@ -50,6 +52,9 @@ static void rename_key(struct call *call, bool replace)
     if (moves) {
         object_copy(target, source);
         object_reset(source, OBJECT_NONE);
+        notify_created(target);
+        notify(source, NOTIFY_GENERIC, "rename_from");
+        notify(target, NOTIFY_GENERIC, "rename_to");
     }
     if (replace) {
         reply_ok(call->reply);
@@ -94,6 +99,7 @@ static bool copy_to(struct call *call, uint32_t db, struct bytes key, bool repla
     bool copies = source->type != OBJECT_NONE && (replace || target->type == OBJECT_NONE);
     if (copies) {
         object_copy(target, source);
+        notify_created(target);
     }
     reply_integer(call->reply, copies);
     return copies;
@@ -114,7 +120,9 @@ static void run_copy(struct call *call)
             return;
         }
     }
-    (void)copy_to(call, db, call->argv[2], replace);
+    if (copy_to(call, db, call->argv[2], replace)) {
+        notify(tx_get(call->tx, db, call->argv[2]), NOTIFY_GENERIC, "copy_to");
+    }
 }
 
 static void run_move(struct call *call)
@@ -122,6 +130,8 @@ static void run_move(struct call *call)
     uint32_t db = 0;
     if (parse_database(call, 2, &db) && copy_to(call, db, call->argv[1], false)) {
         object_reset(object_at(call, 1), OBJECT_NONE);
+        notify(object_at(call, 1), NOTIFY_GENERIC, "move_from");
+        notify(tx_get(call->tx, db, call->argv[1]), NOTIFY_GENERIC, "move_to");
     }
 }
 

@@ -4,6 +4,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/commands/strings/value.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
@@ -257,6 +258,7 @@ static void store_values(struct object *target, const struct sort_value *values,
         tree_insert_at(object_tree(target), i, values[i].bytes);
     }
     object_changed(target);
+    notify_or_del(target, NOTIFY_LIST, "sortstore");
 }
 
 /* All values are read first, because a pattern may name the key of STORE. */

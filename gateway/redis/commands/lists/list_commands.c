@@ -2,6 +2,7 @@
  * of its elements, from the left. */
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 enum { WINDOW_ELEMENTS_MIN = 8, WINDOW_ELEMENTS_MAX = 32768, WINDOW_GROWTH = 4 };
@@ -59,6 +60,7 @@ static void run_lset(struct call *call)
     } else if (list != NULL) {
         tree_set_value(object_tree(list), element.first, call->argv[3]);
         object_changed(list);
+        notify(list, NOTIFY_LIST, "lset");
         reply_ok(call->reply);
     }
 }
@@ -105,6 +107,7 @@ static void run_ltrim(struct call *call)
         tree_remove_range(tree, 0, kept.first);
         tree_remove_range(tree, kept.count, tree_count(tree) - kept.count);
         object_changed(list);
+        notify_removal(list, NOTIFY_LIST, "ltrim");
     }
     reply_ok(call->reply);
 }
@@ -173,6 +176,7 @@ static void run_linsert(struct call *call)
     tree_insert_at(search.tree, rank + after, call->argv[4]);
     reply_integer(call->reply, (int64_t)tree_count(search.tree));
     object_changed(list);
+    notify(list, NOTIFY_LIST, "linsert");
 }
 
 static void run_lrem(struct call *call)
@@ -191,6 +195,7 @@ static void run_lrem(struct call *call)
     }
     if (removed > 0) {
         object_changed(list);
+        notify_removal(list, NOTIFY_LIST, "lrem");
     }
     reply_integer(call->reply, (int64_t)removed);
 }

@@ -2,6 +2,7 @@
  * sequence of its elements, from the left. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
+#include "gateway/redis/events/notify.h"
 
 enum list_end { LIST_LEFT, LIST_RIGHT };
 
@@ -18,6 +19,7 @@ static void push_values(struct object *list, enum list_end end, const struct byt
         tree_insert_at(tree, end == LIST_LEFT ? 0 : tree_count(tree), values[i]);
     }
     object_changed(list);
+    notify(list, NOTIFY_LIST, end == LIST_LEFT ? "lpush" : "rpush");
 }
 
 static void push(struct call *call, enum list_end end, bool creates)
@@ -54,7 +56,13 @@ static void run_rpushx(struct call *call)
 
 /* ---- popping ---- */
 
-/* The caller must call object_changed. */
+static void finish_pop(struct object *list, enum list_end end)
+{
+    object_changed(list);
+    notify_removal(list, NOTIFY_LIST, end == LIST_LEFT ? "lpop" : "rpop");
+}
+
+/* The caller must call finish_pop. */
 static struct bytes take_value(struct call *call, struct object *list, enum list_end end)
 {
     struct tree *tree = object_tree(list);
@@ -80,7 +88,7 @@ static void pop_value(struct call *call, struct object *list, enum list_end end)
     if (undo_with_push(call, list, end)) {
         call_undo_argument(call, value);
     }
-    object_changed(list);
+    finish_pop(list, end);
 }
 
 static void pop_array(struct call *call, struct object *list, enum list_end end, uint64_t count)
@@ -101,7 +109,7 @@ static void pop_array(struct call *call, struct object *list, enum list_end end,
     }
     if (count > 0) {
         tree_remove_range(tree, first, count);
-        object_changed(list);
+        finish_pop(list, end);
     }
 }
 
@@ -194,7 +202,7 @@ static void move(struct call *call, enum list_end from, enum list_end to)
     if (destination != NULL) {
         struct bytes value = take_value(call, source, from);
         push_values(destination, to, &value, 1);
-        object_changed(source); /* last, so that rotating a single element keeps the TTL */
+        finish_pop(source, from); /* last, so that rotating a single element keeps the TTL */
         reply_bulk(call->reply, value);
     }
 }

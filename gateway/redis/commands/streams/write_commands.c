@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/config_commands.h"
 #include "gateway/redis/commands/streams/stream.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
@@ -131,6 +132,7 @@ static void run_xtrim(struct call *call)
     uint64_t count = trim_stream(&stream, &trim);
     if (count > 0) {
         redis_stream_save(&stream);
+        notify(stream.object, NOTIFY_STREAM, "xtrim");
     }
     reply_integer(call->reply, (int64_t)count);
 }
@@ -208,8 +210,12 @@ static void run_xadd(struct call *call)
     } else if (choose_id(call, stream.last_id, &options)) {
         redis_stream_append(&stream, options.id, call->argv + options.first_field,
                             call->argc - options.first_field);
-        trim_stream(&stream, &options.trim);
+        uint64_t trimmed = trim_stream(&stream, &options.trim);
         redis_stream_save(&stream);
+        notify(stream.object, NOTIFY_STREAM, "xadd");
+        if (trimmed > 0) {
+            notify(stream.object, NOTIFY_STREAM, "xtrim");
+        }
         reply_stream_id(call->reply, options.id);
     }
 }
@@ -236,6 +242,7 @@ static void run_xdel(struct call *call)
     }
     if (deleted > 0) {
         redis_stream_save(&stream);
+        notify(stream.object, NOTIFY_STREAM, "xdel");
     }
     reply_integer(call->reply, deleted);
 }
@@ -290,6 +297,7 @@ static void run_xsetid(struct call *call)
         stream.max_deleted_id = options.max_deleted_id;
     }
     redis_stream_save(&stream);
+    notify(stream.object, NOTIFY_STREAM, "xsetid");
     reply_ok(call->reply);
 }
 

@@ -1,6 +1,7 @@
 /* Commands that count, search and combine ranges of bits. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/strings/value.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
@@ -229,12 +230,16 @@ static void run_bitop(struct call *call)
         }
     }
     struct object *target = tx_get(call->tx, call->db, call->argv[2]);
-    if (target->type != OBJECT_NONE) {
+    bool existed = target->type != OBJECT_NONE;
+    if (existed) {
         object_reset(target, OBJECT_NONE);
     }
     if (longest > 0) {
         string_write(call->tx, target, longest, BYTES_EMPTY);
         string_write(call->tx, target, 0, bytes_of(result, size));
+        notify(target, NOTIFY_STRING, "set");
+    } else if (existed) {
+        notify(target, NOTIFY_GENERIC, "del");
     }
     reply_integer(call->reply, (int64_t)longest);
 }

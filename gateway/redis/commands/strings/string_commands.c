@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/expiry.h"
 #include "gateway/redis/commands/strings/value.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "proto/counter.h"
 
@@ -111,6 +112,7 @@ static void run_getdel(struct call *call)
     reply_value(call, string);
     if (string->type != OBJECT_NONE) {
         object_reset(string, OBJECT_NONE);
+        notify(string, NOTIFY_GENERIC, "del");
     }
 }
 
@@ -130,8 +132,10 @@ static void run_getex(struct call *call)
     reply_value(call, string);
     if (unix_ms != 0) {
         object_expire_at(string, unix_ms);
+        notify_or_del(string, NOTIFY_GENERIC, "expire");
     } else if ((arguments.flags & OPTION_PERSIST) != 0 && string->expire_at_ms != 0) {
         object_persist(string);
+        notify(string, NOTIFY_GENERIC, "persist");
     }
 }
 
@@ -188,12 +192,18 @@ static void set_value(struct call *call, struct bytes value, struct set_argument
         }
         if ((arguments.flags & OPTION_KEEPTTL) != 0 && old->expire_at_ms != 0) {
             assign_over_any_type(call, old, value);
+            notify(old, NOTIFY_STRING, "set");
             return;
         }
     }
     struct object *string = string_replace(call, call->argv[1], value);
+    notify(string, NOTIFY_STRING, "set");
     if (unix_ms != 0) {
+        notify(string, NOTIFY_GENERIC, "expire");
         object_expire_at(string, unix_ms);
+        if (string->type == OBJECT_NONE) {
+            notify(string, NOTIFY_EXPIRED, "expired");
+        }
     }
 }
 
@@ -239,7 +249,7 @@ static void run_getset(struct call *call)
 static void set_pairs(struct call *call)
 {
     for (size_t i = 1; i < call->argc; i += 2) {
-        (void)string_replace(call, call->argv[i], call->argv[i + 1]);
+        notify(string_replace(call, call->argv[i], call->argv[i + 1]), NOTIFY_STRING, "set");
     }
 }
 
@@ -287,6 +297,7 @@ static void write_range(struct call *call, struct object *string, uint64_t offse
 {
     if (check_length(call, offset + bytes.size)) {
         string_write(call->tx, string, offset, bytes);
+        notify(string, NOTIFY_STRING, call->command->name);
         reply_length(call, string);
     }
 }
@@ -354,6 +365,7 @@ static void increment(struct call *call, int64_t delta)
     } else {
         uint8_t text[COUNTER_BYTES_MAX];
         assign(call, string, counter_format(value, text));
+        notify(string, NOTIFY_STRING, "incrby");
         reply_integer(call->reply, value);
     }
 }
@@ -404,6 +416,7 @@ static void run_incrbyfloat(struct call *call)
         reply_error(call->reply, "ERR increment would produce NaN or Infinity");
     } else {
         assign(call, string, text_of_long_double(call->tx, value + delta));
+        notify(string, NOTIFY_STRING, "incrbyfloat");
         reply_value(call, string);
     }
 }
