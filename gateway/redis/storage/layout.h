@@ -56,5 +56,11 @@ static inline bool layout_is_intent(uint64_t ttl_ms)
 {
     return ttl_ms > LAYOUT_TTL_MS_MAX;
 }
+/* The sweeper reads such heads. They include a hash that has field TTLs but never expires as a
+ * whole, whose row gets LAYOUT_TTL_MS_MAX. */
+static inline bool layout_is_marked(uint64_t ttl_ms)
+{
+    return ttl_ms > LAYOUT_TTL_MS_MAX / 2;
+}
 
 #endif

@@ -12,7 +12,11 @@
 #ifndef REDIS_STORAGE_SWEEPER_H
 #define REDIS_STORAGE_SWEEPER_H
 
-#include "gateway/redis/storage/store.h"
+#include "gateway/redis/storage/tx.h"
+
+/* Removes a limited number of a hash's expired fields. */
+typedef void (*sweeper_purge_fn)(struct tx *tx, struct object *hash);
+void sweeper_purge_with(sweeper_purge_fn purge);
 
 /* Starts a throttled pass over all keys every `interval_ms`. It finds what expiry, overwrites and
  * crashed gateways have left. */
@@ -33,6 +37,8 @@ void sweeper_sweep_key(struct store *store, struct bytes head);
 /* Reports a commit to a key that has pages. The sweeper checks it when `ttl_ms` has passed (0: no
  * TTL), and in each pass, even if no user may scan its database. */
 void sweeper_track_key(struct store *store, struct bytes head, uint64_t ttl_ms);
+/* Reports a hash's earliest field deadline. The sweeper then purges the hash. */
+void sweeper_track_fields(struct store *store, struct bytes head, int64_t unix_ms);
 /* Reports a write that did not read the key. If the key is tracked, it is swept. */
 void sweeper_key_replaced(struct store *store, struct bytes head);
 

@@ -30,6 +30,13 @@ enum object_type {
     OBJECT_STREAM = 6,
 };
 
+/* The deadlines of a hash's fields, as Unix times. The hash's code maintains the first two. */
+struct field_ttls {
+    int64_t first_ms;  /* the earliest stored one, even if it has passed; 0: there are none */
+    int64_t last_ms;   /* the key expires then; 0: a field has no TTL */
+    int64_t cutoff_ms; /* deadlines up to this one have passed; constant in a run */
+};
+
 /* The value of a key. It lives as long as the run of the body. Each type decides what `data` and
  * the two trees hold. */
 struct object {
@@ -41,6 +48,7 @@ struct object {
      * unless the type's code has set `data_capacity`, which starts as 0. */
     struct bytes data;
     size_t data_capacity;
+    struct field_ttls fields;
 };
 
 /* ---- running ---- */
@@ -175,6 +183,11 @@ struct tree *object_index(struct object *object); /* a second tree, for sorted s
 /* Call it after a command has changed `data` or a tree. It deletes a list, set, sorted set or hash
  * whose object_tree is empty. The functions below mark the object as changed themselves. */
 void object_changed(struct object *object);
+/* For a read that has cached something in `data`. The commit writes the object unless the cluster
+ * refuses that, as for a read-only user. */
+void object_save_if_possible(struct object *object);
+/* If true, the commit also saves the cutoff if possible, so that the field cannot reappear. */
+bool object_field_has_expired(struct object *object, int64_t deadline_ms);
 /* Makes it an empty value without a TTL, in constant time. OBJECT_NONE deletes the key. */
 void object_reset(struct object *object, enum object_type type);
 /* Replaces `to`, a different object, with the value and the TTL of `from`. */

@@ -1,7 +1,7 @@
 #include "gateway/redis/storage/sweeper/candidates.h"
 
 #include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/storage/tx.h"
+#include "gateway/redis/storage/transaction/head.h"
 #include "proto/transaction.h"
 
 enum { DELETE_WINDOW = TXN_SHARDS_MAX - 1 }; /* without a tag, each page can be in another shard */
@@ -75,7 +75,9 @@ static void keep_reachable(struct tx *tx, void *context)
     }
     candidates_drop_kept(key);
     key->version = object_version(object);
-    key->expire_at_ms = object->expire_at_ms;
+    key->expire_at_ms = head_deadline_ms(
+        &(struct head){.expire_at_ms = object->expire_at_ms, .fields = object->fields});
+    key->first_field_ms = object->fields.first_ms;
 }
 
 int candidates_drop_reachable(struct candidates *key, struct store *store)

@@ -21,6 +21,7 @@ struct candidates {
     /* From the latest read of the head: */
     uint64_t version;
     int64_t expire_at_ms;
+    int64_t first_field_ms;
     bool head_has_pages;
 };
 

@@ -1,5 +1,5 @@
 /* The parts of the sweeper. passes.c and tracked_keys.c decide when to look for garbage, sweep.c
- * finds it, and deletions.c deletes it. */
+ * finds it, and deletions.c deletes it. fields.c removes expired hash fields. */
 #ifndef REDIS_STORAGE_SWEEPER_INTERNAL_H
 #define REDIS_STORAGE_SWEEPER_INTERNAL_H
 
@@ -28,6 +28,11 @@ void sweeper__report_failure(int code);
 void sweeper__delete_patiently(struct store *store, struct bytes row_key);
 bool sweeper__has_deletions(void);
 void sweeper__skip_grace_period(void);
+
+/* Suspends. Purges a hash once, and tracks its next deadline. Returns a skv_code. */
+int sweeper__purge(struct store *store, struct bytes head);
+/* Suspends. For a hash that a sweep has read. */
+void sweeper__found_fields(const struct sweep *sweep, struct bytes head, int64_t first_ms);
 
 bool sweeper__is_offered(const struct store *store);
 

@@ -52,6 +52,9 @@ static bool drop_reachable_pages(struct sweep *sweep, struct candidates *key)
     bool read = succeeded(sweep, candidates_drop_reachable(key, sweep->store));
     sweep->has_live_pages |= key->head_has_pages;
     sweep->expire_at_ms = key->expire_at_ms;
+    if (read && key->first_field_ms != 0) {
+        sweeper__found_fields(sweep, buf_view(&key->head), key->first_field_ms);
+    }
     return read;
 }
 
@@ -145,9 +148,9 @@ static void visit_row(struct sweep *sweep, struct candidates *key, struct bytes 
     if (name.kind == ROW_PAGE) {
         move_to_key(sweep, key, &name);
         candidates_add(key, name.id);
-    } else if (name.kind == ROW_HEAD && layout_is_intent(ttl_ms)) {
+    } else if (name.kind == ROW_HEAD && layout_is_marked(ttl_ms)) {
         move_to_key(sweep, key, &name);
-        (void)drop_reachable_pages(sweep, key); /* reading the head resolves it */
+        (void)drop_reachable_pages(sweep, key); /* reading the head resolves an intent */
     }
 }
 

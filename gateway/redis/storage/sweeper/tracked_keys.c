@@ -1,11 +1,13 @@
 /* Remembers the keys with pages that this gateway has written, and sweeps each soon after it is
- * deleted, replaced or expired. The table is limited; passes cover the keys that are not in it. */
+ * deleted, replaced or expired. It also remembers when to purge the hashes with field TTLs.
+ * The table is limited; passes cover the keys that are not in it. */
 #include "gateway/redis/storage/sweeper/internal.h"
 
 #include "base/assert.h"
 #include "base/containers/hash_table.h"
 #include "base/containers/heap.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
@@ -21,6 +23,7 @@ enum {
     WORKERS_MAX = 4,
     RETRY_MS = 5000,
     PASS_SPACING_MS = 10,
+    PURGE_SPACING_MS = 50, /* leaves the key to its clients in between */
     /* By then, the pages that the commit itself has queued are usually deleted. */
     SWEEP_DELAY_MS = SWEEPER_GRACE_MS + 200,
 };
@@ -31,14 +34,21 @@ struct tracked_key {
     struct store *store; /* a reference */
     uint64_t sweep_at_ms;
     uint64_t expiry_check_at_ms;
+    uint64_t purge_at_ms;
     size_t heap_index; /* HEAP_NO_INDEX while a worker sweeps it */
+    bool may_have_pages;
     bool reported;     /* since its latest sweep began */
     struct bytes head; /* stored after the struct */
 };
 
+static uint64_t sweep_due_ms(const struct tracked_key *key)
+{
+    return min_of(key->sweep_at_ms, key->expiry_check_at_ms);
+}
+
 static uint64_t due_ms(const struct tracked_key *key)
 {
-    return key->sweep_at_ms < key->expiry_check_at_ms ? key->sweep_at_ms : key->expiry_check_at_ms;
+    return min_of(sweep_due_ms(key), key->purge_at_ms);
 }
 
 static bool is_earlier(const void *a, const void *b)
@@ -96,7 +106,7 @@ static bool make_space(void)
 }
 
 /* NULL: the table is full. */
-static struct tracked_key *report_key(struct store *store, struct bytes head)
+static struct tracked_key *remember_key(struct store *store, struct bytes head)
 {
     struct tracked_key *key = find_key(head);
     if (key == NULL) {
@@ -104,7 +114,8 @@ static struct tracked_key *report_key(struct store *store, struct bytes head)
             return NULL;
         }
         key = mem_alloc(sizeof(*key) + head.size);
-        *key = (struct tracked_key){.sweep_at_ms = NEVER, .expiry_check_at_ms = NEVER};
+        *key = (struct tracked_key){
+            .sweep_at_ms = NEVER, .expiry_check_at_ms = NEVER, .purge_at_ms = NEVER};
         key->head = bytes_of(memcpy(key + 1, head.data, head.size), head.size);
         hash_table_add(&keys, layout_hash(0, head), key);
         heap_push(&schedule, key);
@@ -114,7 +125,16 @@ static struct tracked_key *report_key(struct store *store, struct bytes head)
     struct store *previous = key->store;
     key->store = store_ref(store);
     store_unref(previous);
-    key->reported = true;
+    return key;
+}
+
+static struct tracked_key *report_key(struct store *store, struct bytes head)
+{
+    struct tracked_key *key = remember_key(store, head);
+    if (key != NULL) {
+        key->reported = true;
+        key->may_have_pages = true;
+    }
     return key;
 }
 
@@ -125,7 +145,6 @@ static uint64_t expiry_check_after(uint64_t ttl_ms)
 
 static void sweep_key(struct tracked_key *key)
 {
-    heap_remove(&schedule, key->heap_index);
     key->sweep_at_ms = NEVER;
     key->expiry_check_at_ms = NEVER;
     key->reported = false;
@@ -147,9 +166,31 @@ static void sweep_key(struct tracked_key *key)
         key->expiry_check_at_ms = expiry_check_after(
             sweep.expire_at_ms > now_ms ? (uint64_t)(sweep.expire_at_ms - now_ms) : RETRY_MS);
     }
+    key->may_have_pages = key->reported || sweep.has_live_pages || retry;
+}
+
+static void purge_key(struct tracked_key *key)
+{
+    key->purge_at_ms = NEVER;
+    struct store *store = store_ref(key->store);
+    int code = sweeper__purge(store, key->head);
+    store_unref(store);
+    if (code != SKV_OK && code != SKV_DENIED && code != SKV_INVALID) {
+        key->purge_at_ms = loop_monotonic_ms() + RETRY_MS;
+    }
+}
+
+static void visit_key(struct tracked_key *key)
+{
+    heap_remove(&schedule, key->heap_index);
+    if (key->purge_at_ms < sweep_due_ms(key)) {
+        purge_key(key);
+    } else {
+        sweep_key(key);
+    }
     heap_push(&schedule, key);
-    bool may_have_pages = key->reported || sweep.has_live_pages || retry;
-    if (!may_have_pages || (is_idle(key) && !sweeper__is_offered(key->store))) {
+    if ((!key->may_have_pages && due_ms(key) == NEVER) ||
+        (is_idle(key) && !sweeper__is_offered(key->store))) {
         forget_key(key);
     }
 }
@@ -167,7 +208,7 @@ static void run_worker(void *context)
     (void)context;
     while (next_due_ms() <= loop_monotonic_ms()) {
         set_timer(); /* another worker takes the next key if this one is slow */
-        sweep_key(heap_first(&schedule));
+        visit_key(heap_first(&schedule));
     }
     worker_count--;
     set_timer();
@@ -239,6 +280,18 @@ void sweeper_track_key(struct store *store, struct bytes head, uint64_t ttl_ms)
     reschedule(key);
 }
 
+void sweeper_track_fields(struct store *store, struct bytes head, int64_t unix_ms)
+{
+    struct tracked_key *key = sweeper__is_offered(store) ? remember_key(store, head) : NULL;
+    if (key != NULL) {
+        int64_t left_ms = unix_ms - cluster_time_ms() + 1;
+        uint64_t wait_ms = left_ms > PURGE_SPACING_MS ? (uint64_t)left_ms : PURGE_SPACING_MS;
+        key->purge_at_ms =
+            min_of(key->purge_at_ms, loop_monotonic_ms() + min_of(wait_ms, LAYOUT_TTL_MS_MAX));
+        reschedule(key);
+    }
+}
+
 void sweeper_key_replaced(struct store *store, struct bytes head)
 {
     if (tracked_bytes > 0 && find_key(head) != NULL) {
@@ -252,7 +305,8 @@ void sweeper__check_tracked_keys(uint32_t swept_databases)
     for (size_t i = 0; i < hash_table_count(&keys); i++) {
         struct tracked_key *key = hash_table_at(&keys, i);
         struct row_name name;
-        if (layout_parse(key->head, &name) && (swept_databases & 1U << name.db) == 0) {
+        if (key->may_have_pages && layout_parse(key->head, &name) &&
+            (swept_databases & 1U << name.db) == 0) {
             at_ms += PASS_SPACING_MS;
             sweep_by(key, at_ms);
         }
@@ -273,7 +327,7 @@ void sweeper__hasten_keys(void)
 {
     for (size_t i = 0; i < hash_table_count(&keys); i++) {
         struct tracked_key *key = hash_table_at(&keys, i);
-        if (!is_idle(key)) {
+        if (key->may_have_pages && !is_idle(key)) {
             sweep_by(key, 0);
         }
     }

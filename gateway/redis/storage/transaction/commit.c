@@ -235,9 +235,13 @@ static void after_commit(struct tx *tx, uint64_t last_version)
             sweeper_key_replaced(tx->store, entry->row_key);
         }
         if (entry->head.has_pages) {
-            int64_t left_ms = entry->head.expire_at_ms - tx_now_ms(tx);
+            int64_t deadline_ms = head_deadline_ms(&entry->head);
+            int64_t left_ms = deadline_ms - tx_now_ms(tx);
             sweeper_track_key(tx->store, entry->row_key,
-                              left_ms > 0 ? (uint64_t)left_ms : entry->head.expire_at_ms != 0);
+                              left_ms > 0 ? (uint64_t)left_ms : deadline_ms != 0);
+        }
+        if (entry->head.fields.first_ms != 0) {
+            sweeper_track_fields(tx->store, entry->row_key, entry->head.fields.first_ms);
         }
     }
 }
@@ -256,6 +260,7 @@ static void retry_if_stale(struct tx *tx)
 
 void tx__commit(struct tx *tx)
 {
+    tx__add_optional(tx);
     if (tx->changes.count == 0 && tx->rows.count == 0) {
         tx__validate(tx);
         return;

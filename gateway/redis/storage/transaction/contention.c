@@ -92,6 +92,9 @@ void tx__conflict(struct tx *tx, struct tx_entry *entry)
         tx_retry(tx);
     }
     head_cache_put(entry, 0);
+    if (tx__is_only_optional(tx) && tx->retries->conflicts < CONFLICTS_BEFORE_CLAIMING_ALL) {
+        tx_retry(tx); /* the winner has usually saved the same */
+    }
     report_conflict(entry);
     /* With a claim already in place, the cause is usually another transaction's claim. */
     if (tx->retries->conflicts >= CONFLICTS_BEFORE_CLAIM && !has_own_claim(entry)) {

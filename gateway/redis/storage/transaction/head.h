@@ -1,7 +1,8 @@
 /* The value of a head row: an object or an intent, followed by any number of claims.
  *
  *   object  u8 type (enum object_type) | 0x10 if it expires | 0x20 if it has roots | 0x40 if it has
- *           pages; [u64 expire_at_ms]; sized data; [sized root, sized root of the index]
+ *           pages | 0x80 if it has field TTLs, which version 0.3 refuses; [u64 expire_at_ms];
+ *           [u64 first_ms, last_ms, cutoff_ms]; sized data; [sized root, sized root of the index]
  *   intent  u8 0x0f; sized key of the decision row; 2 x { sized object, u64 ttl_ms }
  *   claim   u64 ticket; u32 duration_ms
  *
@@ -18,6 +19,7 @@ struct head {
     enum object_type type;
     bool has_pages;
     int64_t expire_at_ms;
+    struct field_ttls fields;
     struct bytes data;
     struct bytes roots[HEAD_TREES];
     struct bytes claims; /* head_encode ignores them */
@@ -38,5 +40,7 @@ struct intent {
 void head_encode(struct buf *out, const struct head *head);
 bool head_decode(struct bytes value, struct head *out);
 bool intent_decode(struct bytes value, struct intent *out);
+/* When the key or its last field expires, whichever is earlier. 0: never. */
+int64_t head_deadline_ms(const struct head *head);
 
 #endif

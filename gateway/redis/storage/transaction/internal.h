@@ -31,6 +31,8 @@ struct tx_entry {
     bool read;    /* it is in tx->reads */
     bool changed; /* it is in tx->changes */
     bool watched; /* the body has compared its version, which a claim would change */
+    bool is_optional; /* it is in tx->optional */
+    bool saves_cutoff;
 
     struct bytes stored;
     uint64_t version;
@@ -55,12 +57,14 @@ struct tx_entry {
 
 /* What lasts from one run of the body to the next. */
 struct tx_retries {
+    uint64_t started_ms;
     uint64_t deadline_ms;
     uint32_t runs;
     uint32_t conflicts;
     bool lacks_space;     /* shortage.h */
     bool wants_snapshot;  /* a read-only run has failed its validation */
     bool lacks_snapshots; /* the cluster has refused one of this size */
+    bool skips_optional;  /* optional.c */
     struct buf reads;     /* of the previous run: { varint db, sized key } */
     uint64_t ticket;      /* its position among claims; 0: none yet */
     uint64_t awaited_ticket;
@@ -98,6 +102,8 @@ struct tx {
     struct tx_list pages;    /* these three hold struct txn_step */
     struct tx_list garbage;
     struct tx_list rows;
+    struct tx_list optional; /* entries to save if possible */
+    size_t optional_count;   /* how many of `changes` are only that */
     tx_enclose_fn enclose;
     tx_guess_fn guess;
     const void *guess_context;
@@ -172,6 +178,17 @@ bool tx__enclose_rows(struct tx *tx);
 bool tx__is_overdue(const struct tx_entry *entry);
 /* Makes the overdue ones among freshly fetched entries absent. Returns those to fetch again. */
 struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries);
+
+/* ---- field_ttls.c ---- */
+void tx__open_fields(struct tx_entry *entry);
+/* Completes entry->head, and adjusts the row's TTL. */
+void tx__encode_fields(struct tx_entry *entry);
+
+/* ---- optional.c ---- */
+void tx__add_optional(struct tx *tx); /* to tx->changes */
+bool tx__is_only_optional(const struct tx *tx);
+/* After a failed run. True: the body runs again, without optional writes. */
+bool tx__drop_optional(struct tx *tx);
 
 /* ---- object.c ---- */
 struct tx_entry *tx__entry_of(struct tx *tx, uint32_t db, struct bytes key); /* adds it if needed */

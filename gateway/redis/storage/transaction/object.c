@@ -122,6 +122,9 @@ struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key)
     entry->object.type = entry->head.type;
     entry->object.expire_at_ms = entry->head.expire_at_ms;
     entry->object.data = entry->head.data;
+    if (entry->head.fields.first_ms != 0) {
+        tx__open_fields(entry);
+    }
     entry->claims = entry->head.claims;
     entry->ttl_set = entry->is_intent; /* the row's own TTL is only the marker of an intent */
     entry->ttl_ms = entry->intent_ttl_ms;
@@ -259,6 +262,7 @@ void object_copy(struct object *to, struct object *from)
 {
     ASSERT(to != from);
     object_reset(to, from->type);
+    to->fields = from->fields;
     to->data = tx_copy(((struct tx_entry *)to)->tx, from->data);
     for (size_t i = 0; i < HEAD_TREES; i++) {
         tree_copy(open_tree(to, i), open_tree(from, i));
@@ -301,6 +305,7 @@ void tx__encode(struct tx_entry *entry)
     head->type = entry->object.type;
     head->expire_at_ms = entry->object.expire_at_ms;
     head->data = entry->object.data;
+    tx__encode_fields(entry);
     if (head->type != OBJECT_NONE && (entry->trees[0] != NULL || entry->trees[1] != NULL)) {
         head->has_pages = false;
         for (size_t i = 0; i < HEAD_TREES; i++) {

@@ -16,7 +16,7 @@ bool tx__is_overdue(const struct tx_entry *entry)
 {
     struct head head;
     return !entry->tx->reads_as_stored && head_decode(entry->stored, &head) &&
-           head.expire_at_ms != 0 && head.expire_at_ms <= cluster_time_ms();
+           head_deadline_ms(&head) != 0 && head_deadline_ms(&head) <= cluster_time_ms();
 }
 
 static void note_deletion(struct tx_entry *entry)

@@ -191,7 +191,8 @@ static void run_and_commit(struct tx *tx, void *context)
 void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_result *result)
 {
     uint64_t now_ms = loop_monotonic_ms();
-    struct tx_retries retries = {.deadline_ms =
+    struct tx_retries retries = {.started_ms = now_ms,
+                                 .deadline_ms =
                                      now_ms + (store != NULL ? store_timeout_ms(store) : 0)};
     metric_add(&redis_transaction_count, 1);
     result->doubt = NULL;
@@ -209,7 +210,7 @@ void tx_run(struct store *store, tx_body_fn body, void *context, struct tx_resul
                         .free_bytes = sizeof(memory)};
         bool committed = tx_try(&tx, run_and_commit, &(struct body){body, context});
         fiber_swap_guard((struct fiber_guard){0});
-        again = !committed && tx.retry;
+        again = !committed && (tx.retry || tx__drop_optional(&tx));
         if (committed) {
             result->outcome = SKV_DONE;
             result->code = SKV_OK;

@@ -1,0 +1,56 @@
+/* Removes the expired fields of hashes that no client writes. */
+#include "gateway/redis/storage/sweeper/internal.h"
+
+#include "gateway/redis/storage/cluster_time.h"
+
+static sweeper_purge_fn purge_hash;
+
+struct purge {
+    uint32_t db;
+    struct buf key;
+    int64_t first_ms;
+};
+
+void sweeper_purge_with(sweeper_purge_fn purge)
+{
+    purge_hash = purge;
+}
+
+static void run_purge(struct tx *tx, void *context)
+{
+    struct purge *purge = context;
+    struct object *hash = tx_get(tx, purge->db, buf_view(&purge->key));
+    if (hash->type == OBJECT_HASH) {
+        purge_hash(tx, hash);
+    }
+    purge->first_ms = hash->fields.first_ms;
+}
+
+int sweeper__purge(struct store *store, struct bytes head)
+{
+    struct row_name name;
+    if (purge_hash == NULL || !cluster_time_is_synchronized() || !layout_parse(head, &name)) {
+        return SKV_OK;
+    }
+    struct purge purge = {.db = name.db};
+    struct tx_result result;
+    layout_key_of_head(&purge.key, head);
+    tx_run(store, run_purge, &purge, &result);
+    buf_deinit(&purge.key);
+    if (result.code != SKV_OK) {
+        sweeper__report_failure(result.code);
+    } else if (purge.first_ms != 0) {
+        sweeper_track_fields(store, head, purge.first_ms);
+    }
+    return result.code;
+}
+
+/* A pass does not leave due work to the table of tracked keys, which may be full. */
+void sweeper__found_fields(const struct sweep *sweep, struct bytes head, int64_t first_ms)
+{
+    if (sweep->throttled && first_ms <= cluster_time_ms()) {
+        (void)sweeper__purge(sweep->store, head);
+    } else {
+        sweeper_track_fields(sweep->store, head, first_ms);
+    }
+}
