@@ -2,6 +2,7 @@
 
 #include "base/assert.h"
 #include "base/containers/hash_table.h"
+#include "gateway/redis/activity/trace.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/removals.h"
@@ -171,6 +172,6 @@ void command_run(struct call *call)
     if (call->argc > 2) { /* otherwise it has at most one key */
         command_prefetch(call);
     }
-    removals_run(call);
+    trace_call(call, removals_run);
     tx_scratch_release(call->tx, mark);
 }

@@ -41,10 +41,15 @@
     X(script_commands, "Scripts") \
     \
     /* the connection and the server */ \
+    X(acl_commands, "Connection") \
     X(connection_commands, "Connection") \
     X(client_commands, "Connection") \
     X(info_commands, "Server") \
     X(config_commands, "Server") \
+    X(standalone_commands, "Server") \
+    X(slowlog_commands, "Server") \
+    X(monitor_commands, "Server") \
+    X(latency_commands, "Server") \
     X(memory_commands, "Server") \
     X(introspection_commands, "Server") \
     \

@@ -45,6 +45,7 @@ static void prepare_turn(struct tx *tx, struct session_state *state)
     state->reply.grows = reply_grows;
     state->reply.context = tx;
     tx_cleanup(tx, session__end_run, state);
+    trace_start(&state->trace, tx, state->turn.request_count);
     state->turn.done_count = 0;
     state->turn.db = state->session.db;
     state->block.requested = false;
@@ -257,6 +258,16 @@ static struct popped *hand_over_pops(struct batch *batch, enum skv_outcome outco
     return unsent;
 }
 
+static enum trace_outcome trace_outcome_of(const struct batch *batch,
+                                           const struct tx_result *result)
+{
+    if (result->outcome == SKV_DONE) {
+        return TRACE_DONE;
+    }
+    bool is_final = batch->request_count == 1 && result->code != STORE_KEY_LOCKED;
+    return is_final ? TRACE_FAILED : TRACE_REPEATED;
+}
+
 void batch_run(void *context)
 {
     struct batch *batch = context;
@@ -277,6 +288,7 @@ void batch_run(void *context)
     for (struct session_state *next = TAILQ_FIRST(&batch->sessions); next != NULL;) {
         struct session_state *state = next;
         next = TAILQ_NEXT(state, link);
+        trace_finish(&state->trace, trace_outcome_of(batch, &result), (now_ns - started_ns) / 1000);
         state->reply.overflow = NULL;
         state->reply.grows = NULL;
         state->is_split = result.code == STORE_KEY_LOCKED;

@@ -10,6 +10,7 @@
 #define REDIS_DISPATCH_INTERNAL_H
 
 #include "base/containers/array.h"
+#include "gateway/redis/activity/trace.h"
 #include "gateway/redis/commands/command.h"
 #include "gateway/redis/dispatch/gathering.h"
 #include "gateway/redis/dispatch/session.h"
@@ -124,6 +125,7 @@ struct session_state {
     size_t reserved_bytes; /* for the request that is being parsed */
     struct multi multi;
     struct block block;
+    struct trace trace;
 };
 
 struct batch {

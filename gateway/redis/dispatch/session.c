@@ -134,6 +134,7 @@ void session__refuse(struct session_state *state, const char *error)
     } else {
         reply_error(&state->reply, "%s", error);
     }
+    statistics_reject(state->queue.first->command, error);
     state->multi.refused |= state->multi.open;
     session__complete(state, 1);
 }
@@ -259,6 +260,7 @@ struct session *session_open(const struct session_transport *transport, void *co
 {
     struct session_state *state = mem_calloc(1, sizeof(*state));
     state->session = (struct session){.transport = transport, .connection = connection};
+    state->session.trace = &state->trace;
     state->advance = (struct loop_task){.run = advance, .context = state};
     session_set_store(&state->session, store);
     return &state->session;
@@ -291,6 +293,9 @@ void session_resume(struct session *session)
 void session_set_store(struct session *session, struct store *store)
 {
     struct store *previous = session->store;
+    if (store != previous) {
+        monitor_stop(session);
+    }
     session->store = store != NULL ? store_ref(store) : NULL;
     store_unref(previous);
     struct session_state *state = (struct session_state *)session;
@@ -303,4 +308,5 @@ void session_reset(struct session *session)
 {
     multi_clear((struct session_state *)session);
     pubsub_session_reset(session);
+    monitor_stop(session);
 }

@@ -41,6 +41,7 @@ struct session {
     size_t queued_bytes;                /* of requests without a reply; 0: the session is idle */
     const struct command *last_command; /* or NULL */
     struct subscriber *subscriber;      /* belongs to pubsub/ */
+    struct trace *trace;
 
     uint64_t user;    /* account_of_user of its name, which outlives the store; 0 without AUTH */
     bool input_ended; /* the client has closed its side, but may still read */

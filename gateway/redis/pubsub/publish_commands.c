@@ -94,14 +94,9 @@ static bool is_permitted(struct tx *tx, enum skv_op op, struct topic topic)
     }
     struct buf key = {0};
     channel_row_key(&key, topic);
-    struct skv_command command = {
-        .op = op, .key = key.data, .key_size = key.size, .expected = op == SKV_CAS ? INT64_MAX : 0};
-    struct skv_result result;
-    int code = store_run(tx_store(tx), &command, 1, &result);
-    skv_result_free(&result);
+    int code = store_check_permission(tx_store(tx), buf_view(&key), op == SKV_CAS);
     buf_deinit(&key);
-    if (code != SKV_OK && code != SKV_DENIED && code != SKV_NOT_FOUND &&
-        code != SKV_VERSION_MISMATCH && !store_is_full(code)) {
+    if (code != SKV_OK && code != SKV_DENIED) {
         tx_fail(tx, SKV_NOT_DONE, code);
     }
     return code != SKV_DENIED;

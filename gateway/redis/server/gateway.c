@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/host.h"
+#include "gateway/redis/commands/server/info_commands.h"
 #include "gateway/redis/memory/resident.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/connection.h"
@@ -128,6 +129,7 @@ static void tick(void *context)
         connections_tick();
         logins_tick();
         resident_tick();
+        info_tick();
     }
 }
 

@@ -30,6 +30,7 @@ METRIC(redis_cluster_write_count, COUNTER, "writes and transactions that the gat
 struct store {
     struct skv_client *client;
     uint32_t timeout_ms;
+    uint64_t serial;
     size_t references;
     struct held_turns *held_turns;
     struct loop_task flush; /* holds a reference while it is queued */
@@ -95,9 +96,11 @@ bool store_was_limited(const struct store *store)
 
 struct store *store_create(struct skv_client *client, uint32_t timeout_ms)
 {
+    static uint64_t last_serial;
     struct store *store = mem_alloc(sizeof(*store));
     *store = (struct store){.client = client,
                             .timeout_ms = timeout_ms,
+                            .serial = ++last_serial,
                             .references = 1,
                             .flush = {.run = flush, .context = store}};
     return store;
@@ -132,6 +135,11 @@ void store_unref(struct store *store)
 struct skv_client *store_client(const struct store *store)
 {
     return store->client;
+}
+
+uint64_t store_serial(const struct store *store)
+{
+    return store != NULL ? store->serial : 0;
 }
 
 uint64_t store_account(const struct store *store)
@@ -401,6 +409,19 @@ struct skv_result store_settle(struct store *store, struct skv_command command,
     struct skv_result result = run_request(store, &command, id, true, 0);
     bool has_record = result.code == SKV_INVALID && result.version == RESULT_ID_REUSED;
     return has_record ? store_run_removal(store, command, id, LOCK_WAIT_FULL) : result;
+}
+
+int store_check_permission(struct store *store, struct bytes row_key, bool writes)
+{
+    const struct skv_command command = {.op = writes ? SKV_CAS : SKV_TTL,
+                                        .key = row_key.data,
+                                        .key_size = row_key.size,
+                                        .expected = writes ? INT64_MAX : 0};
+    struct skv_result result;
+    int code = store_run(store, &command, 1, &result);
+    skv_result_free(&result);
+    return code == SKV_NOT_FOUND || code == SKV_VERSION_MISMATCH || store_is_full(code) ? SKV_OK
+                                                                                        : code;
 }
 
 bool store_is_outage(int code)

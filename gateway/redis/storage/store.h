@@ -27,8 +27,10 @@ struct store *store_ref(struct store *store);
 /* The last one closes the client in the background. NULL is fine. */
 void store_unref(struct store *store);
 struct skv_client *store_client(const struct store *store);
-/* The user's account (base/limits/budget.h). A user has one token, and thus one store. */
+/* The user's account (base/limits/budget.h). Each token has its own. */
 uint64_t store_account(const struct store *store);
+/* Unlike the account, it is never reused. 0 for NULL. */
+uint64_t store_serial(const struct store *store);
 uint32_t store_timeout_ms(const struct store *store);
 /* The dispatcher's state for this user. It starts as NULL, and the store frees it. */
 struct held_turns **store_held_turns(struct store *store);
@@ -40,6 +42,9 @@ int store_run(struct store *store, const struct skv_command *commands, size_t co
 /* The same with options. `spans` reports when each get's result was current, and may be NULL. */
 int store_run_with(struct store *store, const struct skv_command *commands, size_t count,
                    struct skv_result *results, struct read_span *spans, enum lock_wait wait);
+
+/* Suspends, and changes nothing. Returns SKV_OK, SKV_DENIED, or why the cluster has not answered. */
+int store_check_permission(struct store *store, struct bytes row_key, bool writes);
 
 struct txn_step;
 /* Suspends. Runs a large transaction without copying it (client/batching.h). */

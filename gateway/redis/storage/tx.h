@@ -120,6 +120,8 @@ void tx_overdraw(struct tx *tx);
 /* Never NULL, and the same pointer for the same key. The commit depends on what it read. A key whose
  * deadline has passed by the end of the read is absent. */
 struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key);
+/* The same if the run has used the key already, or else NULL. Does not suspend. */
+const struct object *tx_peek(const struct tx *tx, uint32_t db, struct bytes key);
 /* Whether a key that the run has not changed exists, even with a corrupt value. The commit does not
  * depend on it. */
 bool tx_is_stored(struct tx *tx, uint32_t db, struct bytes key);

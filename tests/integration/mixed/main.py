@@ -47,6 +47,7 @@ from matrix import Matrix  # noqa: E402
 from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
+from redis_activity import RedisActivity  # noqa: E402
 from redis_keys import (  # noqa: E402
     RedisCounters,
     RedisPipelines,
@@ -78,6 +79,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     LargeSnapshots, TokenRotations,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     LargeTransactions, Interactive,
+    RedisActivity,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
     RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}

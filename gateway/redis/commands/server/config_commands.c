@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/server/config_commands.h"
 
 #include "base/clock.h"
+#include "gateway/redis/activity/slowlog.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
@@ -65,6 +66,9 @@ static struct parameter parameters[] = {
     {{"client-query-buffer-limit"}, .read = read_client_memory},
     {{"cluster-enabled"}, .text = "no"},
     {{"databases"}, .number = LAYOUT_DATABASES},
+    {{"io-threads"}, .number = 1},
+    {{"latency-monitor-threshold"}, .number = 0},
+    {{"latency-tracking"}, .text = "yes"},
     {{"maxclients"}, .read = read_clients_max},
     {{"maxmemory"}, .number = 0},
     {{"maxmemory-clients"}, .read = read_total_client_memory},
@@ -75,6 +79,12 @@ static struct parameter parameters[] = {
     {{"proto-max-bulk-len"}, .number = PARSER_BULK_BYTES_MAX},
     {{"replica-read-only", "slave-read-only"}, .text = "yes"},
     {{"save"}, .text = ""},
+    {{"slowlog-log-slower-than"},
+     .min = -1,
+     .max = INT64_MAX,
+     .get = slowlog_get_threshold,
+     .set = slowlog_set_threshold},
+    {{"slowlog-max-len"}, .max = INT64_MAX, .get = slowlog_get_length, .set = slowlog_set_length},
     {{"tcp-keepalive"}, .number = SOCKET_KEEPALIVE_S},
     {{"timeout"}, .number = 0},
     {{"tls-port"}, .read = read_tls_port},

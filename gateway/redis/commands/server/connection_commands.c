@@ -4,7 +4,6 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/long_reply.h"
 #include "gateway/redis/commands/server/common.h"
-#include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/gateway.h"
@@ -192,14 +191,6 @@ static void run_hello(struct call *call)
     reply_hello(call->reply, connection->id);
 }
 
-static void run_whoami(struct call *call)
-{
-    const struct redis_connection *connection = call_connection(call);
-    if (connection != NULL) {
-        reply_text(call->reply, login_user(connection->login));
-    }
-}
-
 enum {
     HANDSHAKE = COMMAND_ALONE | COMMAND_NO_SCRIPT | COMMAND_NO_AUTH | COMMAND_NO_MULTI,
     IMMEDIATE =
@@ -207,9 +198,6 @@ enum {
 };
 
 const struct command connection_commands[] = {
-    {"acl", NULL, .arity = -2},
-    {"acl|help", call_list_subcommands, .arity = 2},
-    {"acl|whoami", run_whoami, 2, .flags = COMMAND_NO_SCRIPT},
     {"auth", run_auth, -2, HANDSHAKE,
      .difference =
          "The password is a shardkv token, and the user is the token's user or `default`. It needs "

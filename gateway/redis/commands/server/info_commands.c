@@ -1,7 +1,11 @@
 /* INFO, and other commands about the server's state. The gateway appears as a standalone primary.
  * INFO omits what it does not measure. */
+#include "gateway/redis/commands/server/info_commands.h"
+
 #include "base/clock.h"
+#include "base/min_max.h"
 #include "base/rng.h"
+#include "gateway/redis/activity/statistics.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/common.h"
@@ -24,6 +28,20 @@
 static struct connection_totals reset_connections;
 static struct session_totals reset_sessions;
 
+static struct sample {
+    uint64_t time_ms;
+    uint64_t commands;
+    uint64_t received_bytes;
+    uint64_t sent_bytes;
+} earlier, latest;
+
+void info_tick(void)
+{
+    earlier = latest;
+    latest = (struct sample){redis_gateway_uptime_ms(), session_totals().commands,
+                             connections_totals().received_bytes, connections_totals().sent_bytes};
+}
+
 static void add_text(struct buf *out, const char *name, const char *value)
 {
     buf_printf(out, "%s:%s\r\n", name, value);
@@ -32,6 +50,16 @@ static void add_text(struct buf *out, const char *name, const char *value)
 static void add_number(struct buf *out, const char *name, uint64_t value)
 {
     buf_printf(out, "%s:%" PRIu64 "\r\n", name, value);
+}
+
+/* For what a gateway never has or does. Spaces separate the names. */
+static void add_zeros(struct buf *out, const char *names)
+{
+    while (*names != '\0') {
+        int size = (int)strcspn(names, " ");
+        buf_printf(out, "%.*s:0\r\n", size, names);
+        names += size + (names[size] == ' ');
+    }
 }
 
 static void add_size(struct buf *out, const char *name, uint64_t bytes)
@@ -73,6 +101,7 @@ static void write_server(struct buf *out)
     add_number(out, "server_time_usec", (uint64_t)cluster_time_us());
     add_number(out, "uptime_in_seconds", uptime_s);
     add_number(out, "uptime_in_days", uptime_s / (24 * 3600));
+    add_zeros(out, "io_threads_active");
 }
 
 static void write_clients(struct buf *out)
@@ -80,6 +109,15 @@ static void write_clients(struct buf *out)
     add_number(out, "connected_clients", connections_totals().clients);
     add_number(out, "maxclients", connections_totals().clients_max);
     add_number(out, "blocked_clients", session_totals().blocked);
+    size_t input_bytes = 0;
+    size_t output_bytes = 0;
+    for (size_t i = 0; i < connections_count(); i++) {
+        input_bytes = max_of(input_bytes, byte_queue_size(&connections_at(i)->input));
+        output_bytes = max_of(output_bytes, byte_queue_size(&connections_at(i)->output));
+    }
+    add_number(out, "client_recent_max_input_buffer", input_bytes);
+    add_number(out, "client_recent_max_output_buffer", output_bytes);
+    add_zeros(out, "cluster_connections");
 }
 
 static void write_memory(struct buf *out)
@@ -104,16 +142,31 @@ static void write_memory(struct buf *out)
     add_number(out, "mem_clients_normal",
                connections_totals().buffer_bytes + session_totals().queued_bytes);
     add_text(out, "mem_allocator", "libc");
+    add_size(out, "total_system_memory",
+             (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE));
+    add_zeros(out, "mem_replication_backlog mem_total_replication_buffers mem_clients_slaves "
+                   "mem_cluster_links mem_aof_buffer active_defrag_running");
 }
 
 static void write_persistence(struct buf *out)
 {
-    add_number(out, "loading", 0);
-    add_number(out, "async_loading", 0);
-    add_number(out, "rdb_bgsave_in_progress", 0);
-    add_number(out, "aof_enabled", 1); /* the Raft log has that role */
-    add_number(out, "aof_rewrite_in_progress", 0);
-    add_number(out, "aof_rewrite_scheduled", 0);
+    /* The Raft log has the role of these files, and it holds every acknowledged write. */
+    add_number(out, "aof_enabled", 1);
+    add_number(out, "rdb_last_save_time", (uint64_t)cluster_time_ms() / 1000);
+    add_zeros(out, "loading async_loading rdb_changes_since_last_save rdb_bgsave_in_progress "
+                   "rdb_last_cow_size aof_rewrite_in_progress aof_rewrite_scheduled "
+                   "aof_last_cow_size module_fork_in_progress module_fork_last_cow_size");
+}
+
+static void add_rates(struct buf *out)
+{
+    double seconds = (double)max_of(latest.time_ms - earlier.time_ms, 1) / 1000;
+    buf_printf(out, "instantaneous_ops_per_sec:%.0f\r\n",
+               (double)(latest.commands - earlier.commands) / seconds);
+    buf_printf(out, "instantaneous_input_kbps:%.2f\r\n",
+               (double)(latest.received_bytes - earlier.received_bytes) / 1024 / seconds);
+    buf_printf(out, "instantaneous_output_kbps:%.2f\r\n",
+               (double)(latest.sent_bytes - earlier.sent_bytes) / 1024 / seconds);
 }
 
 static void write_stats(struct buf *out)
@@ -132,23 +185,37 @@ static void write_stats(struct buf *out)
     add_number(out, "pubsub_channels", subscriptions.channels);
     add_number(out, "pubsub_patterns", subscriptions.patterns);
     add_number(out, "pubsubshard_channels", subscriptions.shard_channels);
-    add_number(out, "total_forks", 0);
+    add_rates(out);
+    statistics_write_totals(out);
+    add_zeros(
+        out,
+        "total_forks latest_fork_usec sync_partial_ok slave_expires_tracked_keys "
+        "migrate_cached_sockets active_defrag_hits active_defrag_misses active_defrag_key_hits "
+        "active_defrag_key_misses io_threaded_reads_processed io_threaded_writes_processed");
 }
 
 static void write_replication(struct buf *out)
 {
     add_text(out, "role", "master");
-    add_number(out, "connected_slaves", 0);
+    add_zeros(out, "connected_slaves master_repl_offset repl_backlog_active repl_backlog_size "
+                   "repl_backlog_first_byte_offset repl_backlog_histlen");
+}
+
+static void add_cpu(struct buf *out, int who, const char *suffix)
+{
+    struct rusage used;
+    if (getrusage(who, &used) == 0) {
+        buf_printf(out, "used_cpu_sys%s:%ld.%06ld\r\nused_cpu_user%s:%ld.%06ld\r\n", suffix,
+                   (long)used.ru_stime.tv_sec, (long)used.ru_stime.tv_usec, suffix,
+                   (long)used.ru_utime.tv_sec, (long)used.ru_utime.tv_usec);
+    }
 }
 
 static void write_cpu(struct buf *out)
 {
-    struct rusage used;
-    if (getrusage(RUSAGE_SELF, &used) == 0) {
-        buf_printf(out, "used_cpu_sys:%ld.%06ld\r\nused_cpu_user:%ld.%06ld\r\n",
-                   (long)used.ru_stime.tv_sec, (long)used.ru_stime.tv_usec,
-                   (long)used.ru_utime.tv_sec, (long)used.ru_utime.tv_usec);
-    }
+    add_cpu(out, RUSAGE_SELF, "");
+    add_cpu(out, RUSAGE_CHILDREN, "_children");
+    add_cpu(out, RUSAGE_THREAD, "_main_thread");
 }
 
 static void write_cluster(struct buf *out)
@@ -159,32 +226,41 @@ static void write_cluster(struct buf *out)
 static const struct {
     const char *title;
     void (*write)(struct buf *out); /* NULL: the section is empty */
+    bool is_optional;               /* the default reply omits it */
 } sections[] = {
-    {"Server", write_server},   {"Clients", write_clients},
-    {"Memory", write_memory},   {"Persistence", write_persistence},
-    {"Stats", write_stats},     {"Replication", write_replication},
-    {"CPU", write_cpu},         {"Modules", NULL},
-    {"Cluster", write_cluster}, {"Keyspace", NULL},
+    {"Server", .write = write_server},
+    {"Clients", .write = write_clients},
+    {"Memory", .write = write_memory},
+    {"Persistence", .write = write_persistence},
+    {"Stats", .write = write_stats},
+    {"Replication", .write = write_replication},
+    {"CPU", .write = write_cpu},
+    {"Modules", .write = NULL},
+    {"Commandstats", .write = statistics_write_commands, .is_optional = true},
+    {"Errorstats", .write = statistics_write_errors},
+    {"Latencystats", .write = statistics_write_latencies, .is_optional = true},
+    {"Cluster", .write = write_cluster},
+    {"Keyspace", .write = NULL},
 };
 
-static bool is_requested(const struct call *call, const char *title)
+static bool is_requested(const struct call *call, const char *title, bool is_optional)
 {
     for (size_t i = 1; i < call->argc; i++) {
         fiber_work(FIBER_ITEM_WORK);
         struct bytes name = call->argv[i];
-        if (argument_is(name, title) || argument_is(name, "default") || argument_is(name, "all") ||
-            argument_is(name, "everything")) {
+        if (argument_is(name, title) || (argument_is(name, "default") && !is_optional) ||
+            argument_is(name, "all") || argument_is(name, "everything")) {
             return true;
         }
     }
-    return call->argc == 1;
+    return call->argc == 1 && !is_optional;
 }
 
 static void run_info(struct call *call)
 {
     struct buf *text = call_text_buffer(call);
     for (size_t i = 0; i < sizeof(sections) / sizeof(sections[0]); i++) {
-        if (!is_requested(call, sections[i].title)) {
+        if (!is_requested(call, sections[i].title, sections[i].is_optional)) {
             continue;
         }
         buf_printf(text, "%s# %s\r\n", text->size > 0 ? "\r\n" : "", sections[i].title);
@@ -199,6 +275,7 @@ static void run_resetstat(struct call *call)
 {
     reset_connections = connections_totals();
     reset_sessions = session_totals();
+    statistics_reset();
     reply_ok(call->reply);
 }
 
@@ -210,50 +287,10 @@ static void run_time(struct call *call)
     reply_bulk(call->reply, text_of_integer(call->tx, now_us % 1000000));
 }
 
-static void run_role(struct call *call)
-{
-    reply_array(call->reply, 3);
-    reply_text(call->reply, "master");
-    reply_integer(call->reply, 0);
-    reply_array(call->reply, 0);
-}
-
-/* Clients compare the reply with their argument to learn whether a write survives a failover. */
-static void run_wait(struct call *call)
-{
-    int64_t replicas = 0;
-    int64_t timeout_ms = 0;
-    if (!call_integer(call, 1, &replicas) ||
-        !call_integer_between(call, 2, INT64_MIN, INT64_MAX,
-                              "ERR timeout is not an integer or out of range", &timeout_ms)) {
-        return;
-    }
-    if (timeout_ms < 0) {
-        reply_error(call->reply, "ERR timeout is negative");
-    } else {
-        reply_integer(call->reply, replicas > 0 ? replicas : 0);
-    }
-}
-
-/* Clients that detect the topology recognize a standalone server by this text. */
-static void refuse_cluster_command(struct call *call)
-{
-    reply_error(call->reply, "ERR This instance has cluster support disabled");
-}
-
 const struct command info_commands[] = {
-    {"asking", refuse_cluster_command, .arity = 1},
-    {"cluster", refuse_cluster_command, -2, .flags = COMMAND_NO_SCRIPT},
     {"config|resetstat", run_resetstat, 2, .flags = COMMAND_ALONE | COMMAND_NO_SCRIPT},
     {"info", run_info, -1, COMMAND_ALONE,
-     .difference = "Describes this gateway: `used_memory` is its resident memory. It has no "
-                   "statistics on keys, errors or individual commands."},
-    {"readonly", refuse_cluster_command, .arity = 1},
-    {"readwrite", refuse_cluster_command, .arity = 1},
-    {"role", run_role, 1, COMMAND_NO_SCRIPT, .difference = "Always a primary without replicas."},
-    {"time", run_time, 1, .difference = "Uses this gateway's clock."},
-    {"wait", run_wait, 3, COMMAND_NO_SCRIPT,
-     .difference = "Returns the requested number at once, without counting replicas: a majority "
-                   "has already synced every acknowledged write."},
+     .difference = "Except for `keyspace`, it describes this gateway."},
+    {"time", run_time, .arity = 1},
     {0},
 };

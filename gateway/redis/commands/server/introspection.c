@@ -91,6 +91,64 @@ void call_list_subcommands(struct call *call)
     }
 }
 
+/* ---- ACL categories ---- */
+
+static const struct category {
+    const char *name;
+    uint32_t flag;
+    const char *group; /* the start of its title */
+} categories[] = {
+    {"@keyspace", .group = "Keys"},
+    {"@read", .flag = COMMAND_READONLY},
+    {"@write", .flag = COMMAND_WRITE},
+    {"@set", .group = "Sets"},
+    {"@sortedset", .group = "Sorted"},
+    {"@list", .group = "Lists"},
+    {"@hash", .group = "Hashes"},
+    {"@string", .group = "Strings"},
+    {"@bitmap", .group = "Bitmaps"},
+    {"@hyperloglog", .group = "HyperLogLog"},
+    {"@geo", .group = "Geo"},
+    {"@stream", .group = "Streams"},
+    {"@pubsub", .group = "Pub/sub"},
+    {"@blocking", .flag = COMMAND_BLOCKING},
+    {"@connection", .group = "Connection"},
+    {"@transaction", .group = "Transactions"},
+    {"@scripting", .group = "Scripts"},
+};
+enum { CATEGORY_COUNT = sizeof(categories) / sizeof(categories[0]) };
+
+static bool is_in(const struct catalog_entry *entry, const struct category *category)
+{
+    return category->group != NULL
+               ? strncmp(entry->group, category->group, strlen(category->group)) == 0
+               : (entry->command->flags & category->flag) != 0;
+}
+
+static const struct category *find_category(struct bytes name)
+{
+    for (size_t i = 0; i < CATEGORY_COUNT; i++) {
+        if (argument_is(name, categories[i].name + 1)) {
+            return &categories[i];
+        }
+    }
+    return NULL;
+}
+
+static void reply_categories(struct reply *reply, const struct catalog_entry *entry)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < CATEGORY_COUNT; i++) {
+        count += is_in(entry, &categories[i]);
+    }
+    reply_set(reply, count);
+    for (size_t i = 0; i < CATEGORY_COUNT; i++) {
+        if (is_in(entry, &categories[i])) {
+            reply_status(reply, categories[i].name);
+        }
+    }
+}
+
 /* ---- COMMAND INFO ---- */
 
 static bool has_movable_keys(const struct command *command)
@@ -137,7 +195,7 @@ static void reply_info(struct reply *reply, const struct catalog_entry *parent)
         reply_integer(reply, command->keys.first);
         reply_integer(reply, command->keys.last);
         reply_integer(reply, command->keys.step);
-        reply_set(reply, 0); /* ACL categories */
+        reply_categories(reply, entry);
         reply_set(reply, 0); /* tips */
         reply_set(reply, 0); /* key specifications */
         reply_array(reply, entry->subcommand_count);
@@ -228,34 +286,58 @@ static void reply_name(void *reply, struct bytes name)
     reply_bulk(reply, name);
 }
 
-static void visit_names(struct bytes pattern, void (*visit)(void *context, struct bytes name),
-                        void *context)
+static void visit_names(struct bytes pattern, const struct category *category,
+                        void (*visit)(void *context, struct bytes name), void *context)
 {
     for (const struct catalog_entry *entry = command_catalog(); entry->command != NULL; entry++) {
         struct bytes name = bytes_of_string(entry->command->name);
-        if (pattern_matches(pattern, name)) {
+        if (pattern_matches(pattern, name) && (category == NULL || is_in(entry, category))) {
             visit(context, name);
         }
     }
 }
 
+/* `category` may be NULL. */
+static void reply_names(struct reply *reply, struct bytes pattern, const struct category *category)
+{
+    size_t count = 0;
+    visit_names(pattern, category, count_name, &count);
+    reply_array(reply, count);
+    visit_names(pattern, category, reply_name, reply);
+}
+
+static void run_categories(struct call *call)
+{
+    if (call->argc == 2) {
+        reply_array(call->reply, CATEGORY_COUNT);
+        for (size_t i = 0; i < CATEGORY_COUNT; i++) {
+            reply_text(call->reply, categories[i].name + 1);
+        }
+    } else if (call->argc > 3) {
+        call_wrong_arity(call);
+    } else if (find_category(call->argv[2]) == NULL) {
+        reply_error(call->reply, "ERR Unknown category '%.*s'", ARGUMENT_TEXT(call->argv[2]));
+    } else {
+        reply_names(call->reply, bytes_of_string("*"), find_category(call->argv[2]));
+    }
+}
+
 static void run_list(struct call *call)
 {
+    const struct category *category = NULL;
     struct bytes pattern = bytes_of_string("*");
     bool filtered = call->argc == 5 && argument_is(call->argv[2], "filterby");
     if (filtered && argument_is(call->argv[3], "pattern")) {
         pattern = call_lowercase(call, 4);
     } else if (filtered &&
                (argument_is(call->argv[3], "module") || argument_is(call->argv[3], "aclcat"))) {
-        pattern = bytes_of_string("");
+        category = argument_is(call->argv[3], "aclcat") ? find_category(call->argv[4]) : NULL;
+        pattern = category != NULL ? pattern : bytes_of_string("");
     } else if (call->argc != 2) {
         reply_error(call->reply, ERROR_SYNTAX);
         return;
     }
-    size_t count = 0;
-    visit_names(pattern, count_name, &count);
-    reply_array(call->reply, count);
-    visit_names(pattern, reply_name, call->reply);
+    reply_names(call->reply, pattern, category);
 }
 
 static void run_getkeys(struct call *call)
@@ -285,6 +367,7 @@ static void run_getkeys(struct call *call)
 }
 
 const struct command introspection_commands[] = {
+    {"acl|cat", run_categories, -2, .flags = COMMAND_NO_SCRIPT},
     {"command", run_info, .arity = -1},
     {"command|count", run_count, .arity = 2},
     {"command|docs", run_docs, -2,
@@ -292,7 +375,7 @@ const struct command introspection_commands[] = {
     {"command|getkeys", run_getkeys, .arity = -4},
     {"command|help", call_list_subcommands, .arity = 2},
     {"command|info", run_info, -2,
-     .difference = "Has fewer flags, and no ACL categories, tips or key specifications."},
-    {"command|list", run_list, -2, .difference = "`FILTERBY ACLCAT` matches nothing."},
+     .difference = "Has fewer flags and ACL categories, and no tips or key specifications."},
+    {"command|list", run_list, .arity = -2},
     {0},
 };

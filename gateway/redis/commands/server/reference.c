@@ -56,14 +56,14 @@ static const struct reference_row limits[] = {
 static const struct reference_row unsupported[] = {
     {"Consumer groups",
      "`XACK`, `XAUTOCLAIM`, `XCLAIM`, `XGROUP`, `XINFO CONSUMERS`, `XPENDING`, `XREADGROUP`"},
-    {"Functions and modules", "`FCALL`, `FCALL_RO`, `MODULE`"},
+    {"Functions and modules", "`FCALL`, `FCALL_RO`, `MODULE LOAD`"},
     {"Geospatial indexes", "`GEO*`"},
     {"HyperLogLog", "`PF*`"},
     {"Moving data", "`DUMP`, `MIGRATE`, `RESTORE*`, `SWAPDB`"},
-    {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `LASTSAVE`, `SAVE`"},
-    {"Replication", "`FAILOVER`, `PSYNC`, `REPLCONF`, `REPLICAOF`, `SLAVEOF`, `SYNC`"},
+    {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `SAVE`"},
+    {"Replication", "`FAILOVER`, `PSYNC`, `REPLCONF`, `SYNC`"},
     {"Redis Cluster", "`ASKING`, `CLUSTER`, `READONLY`, `READWRITE`"},
-    {"Administration", "`DEBUG`, `LATENCY`, `LOLWUT`, `MONITOR`, `SHUTDOWN`, `SLOWLOG`"},
+    {"Administration", "`DEBUG`, `SHUTDOWN`, `ACL SETUSER`"},
     {0},
 };
 

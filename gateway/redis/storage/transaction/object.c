@@ -67,6 +67,13 @@ bool tx_has_found(const struct tx *tx, uint32_t db, struct bytes key)
     return entry != NULL && entry->span.batch_id != 0 && entry->stored.size > 0;
 }
 
+const struct object *tx_peek(const struct tx *tx, uint32_t db, struct bytes key)
+{
+    const struct tx_entry *entry =
+        find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key});
+    return entry != NULL && entry->opened ? &entry->object : NULL;
+}
+
 bool tx_knows_key(const struct tx *tx, uint32_t db, struct bytes key)
 {
     return find_entry(tx, layout_hash(db, key), &(struct object){.db = db, .key = key}) != NULL;
