@@ -89,16 +89,19 @@ void trace_call(struct call *call, void (*run)(struct call *call))
         trace->slowest = *call;
     }
     size_t reply_at = call->reply->buf.size;
-    if ((call->command->flags & COMMAND_NO_QUEUE) != 0) { /* EXEC appears after its commands */
-        trace->has_several = true;
-        run(call);
+    /* As in Redis, a script appears before its commands, and EXEC after them. */
+    uint32_t flags = call->command->flags & (COMMAND_NO_SCRIPT | COMMAND_NO_QUEUE);
+    if (flags == COMMAND_NO_SCRIPT) {
         monitor_record(&trace->lines, call, trace->sender, false);
-    } else if (trace->in_script) {
-        monitor_record(&trace->lines, call, trace->sender, true);
+    }
+    if ((flags & COMMAND_NO_QUEUE) != 0 || trace->in_script) {
+        trace->has_several |= !trace->in_script;
         run(call);
     } else {
-        monitor_record(&trace->lines, call, trace->sender, false);
         run_request(trace, call, run);
+    }
+    if (flags != COMMAND_NO_SCRIPT) {
+        monitor_record(&trace->lines, call, trace->sender, trace->in_script);
     }
     count_call(trace, call, reply_at);
 }

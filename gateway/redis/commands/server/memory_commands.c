@@ -1,8 +1,9 @@
-/* MEMORY USAGE. It estimates a key's size from a bounded sample of its entries. */
+/* MEMORY. USAGE estimates a key's size from a bounded sample of its entries. */
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/server/connection.h"
 
 enum { SAMPLES_DEFAULT = 5, SAMPLES_MAX = 1000 };
 
@@ -45,9 +46,20 @@ static void run_usage(struct call *call)
     reply_integer(call->reply, (int64_t)bytes);
 }
 
+static void run_stats(struct call *call)
+{
+    reply_map(call->reply, 2);
+    reply_text(call->reply, "clients.normal");
+    reply_integer(call->reply,
+                  (int64_t)(connections_totals().buffer_bytes + session_totals().queued_bytes));
+    reply_text(call->reply, "clients.charged");
+    reply_integer(call->reply, (int64_t)budget_total(budget_client_memory()));
+}
+
 const struct command memory_commands[] = {
     {"memory", NULL, .arity = -2},
     {"memory|help", call_list_subcommands, .arity = 2},
+    {"memory|stats", run_stats, 2, .difference = "Has only the memory of this gateway's clients."},
     {"memory|usage", run_usage, -3, COMMAND_READONLY, .keys = {2, 2, 1, 0},
      .difference = "Estimates the uncompressed size on one replica, from at most 1,000 samples."},
     {0},

@@ -136,7 +136,7 @@ class ActivityTest(unittest.TestCase):
         switched, writer, leaver = self.monitor(), self.connect(), self.monitor("leaver")
         shown(switched)
         self.assertEqual(switched("AUTH", tokens["blog"]), "OK")
-        cluster.ctl("role revoke-permission leaver redis:0:")
+        cluster.ctl("role revoke-permission leaver read redis:0:")
         self.assertEqual(leaver.read(), Error("NOPERM the user has lost a permission that MONITOR used"))
         writer("SET", "late", 1)
         self.assertEqual(shown(switched), [])

@@ -25,7 +25,7 @@ class RedisActivity(RedisWorkload):
             for connection in one, other, one:
                 connection.read()
             monitor.send("PING")
-            lines = [line for line in iter(monitor.read, "PONG") if f'"INCRBY" "{key}"' in line]
+            lines = [line for line in iter(lambda: monitor.read(("TRYAGAIN", "OOM")), "PONG") if f'"INCRBY" "{key}"' in line]
         amounts = "".join(sorted(line[-2] for line in lines))
         expect(amounts == ("123" if one.gateway is other.gateway else "13"), f"MONITOR showed {lines}")
         numbers = [entry[0] for entry in one("SLOWLOG", "GET")]
