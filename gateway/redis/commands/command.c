@@ -7,6 +7,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/removals.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/tracking/tracking.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -165,6 +166,11 @@ void command_prefetch(struct call *call)
     }
 }
 
+static void run_tracked(struct call *call)
+{
+    tracking_run_command(call, removals_run);
+}
+
 void command_run(struct call *call)
 {
     fiber_work(FIBER_ITEM_WORK);
@@ -172,6 +178,7 @@ void command_run(struct call *call)
     if (call->argc > 2) { /* otherwise it has at most one key */
         command_prefetch(call);
     }
-    trace_call(call, removals_run);
+    bool is_tracked = call->session != NULL && call->session->tracking_turn != NULL;
+    trace_call(call, is_tracked ? run_tracked : removals_run);
     tx_scratch_release(call->tx, mark);
 }

@@ -44,6 +44,8 @@
     X(acl_commands, "Connection") \
     X(connection_commands, "Connection") \
     X(client_commands, "Connection") \
+    X(pause_commands, "Connection") \
+    X(tracking_commands, "Connection") \
     X(info_commands, "Server") \
     X(config_commands, "Server") \
     X(standalone_commands, "Server") \

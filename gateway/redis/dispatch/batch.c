@@ -6,6 +6,7 @@
 #include "base/metrics.h"
 #include "gateway/redis/dispatch/placement.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/tracking/tracking.h"
 
 /* How long a read may still compute after its client has left, or has only closed its side. */
 enum { DEPARTED_GRACE_NS = 10 * 1000 * 1000, HALF_CLOSED_GRACE_NS = 1000 * 1000 * 1000 };
@@ -179,6 +180,7 @@ static void run_turns(struct tx *tx, void *context)
     if (batch->hot_set != NULL && !has_watches(batch)) {
         tx_guess_heads(tx, hot_set_guess, batch->hot_set);
     }
+    struct tracking_run *tracking = tracking_begin_run(tx);
     struct session_state *first = TAILQ_FIRST(&batch->sessions);
     bool may_block = false;
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
@@ -191,6 +193,7 @@ static void run_turns(struct tx *tx, void *context)
         tx_expect_writes(tx);
     }
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
+        tracking_begin_turn(tracking, &state->session);
         run_turn(tx, batch, state);
         /* It can yield, and no message may overtake the reply of SUBSCRIBE, which reads no key. */
         if (!starts_with(state, COMMAND_SUBSCRIBED | COMMAND_ALONE)) {
@@ -198,6 +201,7 @@ static void run_turns(struct tx *tx, void *context)
         }
     }
     batch->current = NULL;
+    tracking_prepare_commit(tracking);
     for (struct session_state *state = first; state != NULL; state = TAILQ_NEXT(state, link)) {
         if (state->turn.done_count > 0 && is_abandoned_pop(state)) {
             tx_retry(tx); /* its client left while the batch waited for the cluster */
@@ -248,6 +252,9 @@ static struct popped *hand_over_pops(struct batch *batch, enum skv_outcome outco
         struct session *session = &state->session;
         if (outcome != SKV_DONE || session->connection == NULL) {
             popped_move(&unsent, &state->block.popped);
+        } else if (session->reply_mode != REPLY_MODE_ON) {
+            popped_discard(state->block.popped);
+            state->block.popped = NULL;
         } else if (state->block.popped != NULL) {
             session->transport->send_popped(session->connection, buf_view(&state->reply.buf),
                                             state->block.popped);
@@ -301,6 +308,7 @@ void batch_run(void *context)
         } else if (result.outcome != SKV_DONE) {
             deliver_failure(batch, state, &result);
         } else if (state->block.requested) {
+            tracking_release(&state->session, &state->reply.buf);
             block_park(state);
         } else {
             state->session.db = state->turn.db;

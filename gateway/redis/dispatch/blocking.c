@@ -5,9 +5,11 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "gateway/redis/dispatch/pause.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/row_watch.h"
+#include "gateway/redis/tracking/tracking.h"
 
 #include <event2/event.h>
 
@@ -79,6 +81,7 @@ void block_clear(struct session_state *state)
         session__totals.blocked--;
         block->interests->owner->was_awake = block->woken || state->phase != SESSION_PARKED;
     }
+    pause_forget(state);
     interest_remove_all(&block->interests);
     if (block->timer != NULL) {
         event_free(block->timer);
@@ -97,7 +100,7 @@ void block_clear(struct session_state *state)
 void block_wake(struct session_state *state)
 {
     state->block.woken = true;
-    if (state->phase == SESSION_PARKED) {
+    if (state->phase == SESSION_PARKED && !pause_holds(state)) {
         scheduler_submit(state);
     }
 }
@@ -119,6 +122,7 @@ static void cancel(struct session_state *state, const char *error)
         reply_null_array(&state->reply);
     }
     session__complete(state, 1);
+    tracking_note_refusal(&state->session);
 }
 
 static void on_timer(evutil_socket_t fd, short events, void *context)

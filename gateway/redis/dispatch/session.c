@@ -5,8 +5,10 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "gateway/redis/dispatch/internal.h"
+#include "gateway/redis/dispatch/pause.h"
 #include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/pubsub/pubsub.h"
+#include "gateway/redis/tracking/tracking.h"
 
 #include <stdio.h>
 
@@ -23,7 +25,9 @@ struct session_totals session__totals;
 struct session_totals session_totals(void)
 {
     session__totals.commands = metric_get(&redis_command_count);
-    return session__totals;
+    struct session_totals totals = session__totals;
+    totals.blocked += pause_waiting_count();
+    return totals;
 }
 
 void request_queue_push(struct request_queue *queue, struct request *request)
@@ -93,6 +97,38 @@ static void retire_first(struct session_state *state)
     buffer_free(request, request->memory_bytes);
 }
 
+/* For CLIENT REPLY. The confirmations of subscriptions count as messages, and are still sent. */
+static void mute_replies(struct session_state *state)
+{
+    struct session *session = &state->session;
+    if (session->last_command == NULL || strstr(session->last_command->name, "subscribe") == NULL ||
+        state->reply.buf.data[0] == '-') {
+        buf_clear(&state->reply.buf);
+    }
+    if (session->reply_mode == REPLY_MODE_SKIP_TWO) {
+        session->reply_mode = REPLY_MODE_SKIP_ONE;
+        state->solo_count = max_of(state->solo_count, 1);
+    } else if (session->reply_mode == REPLY_MODE_SKIP_ONE) {
+        session->reply_mode = REPLY_MODE_ON;
+    }
+}
+
+static void send_replies(struct session_state *state)
+{
+    struct session *session = &state->session;
+    bool has_replies = state->reply.buf.size > 0;
+    if (has_replies && session->reply_mode != REPLY_MODE_ON) {
+        mute_replies(state);
+    }
+    tracking_release(session, &state->reply.buf);
+    if (session->connection != NULL && state->reply.buf.size > 0) {
+        session->transport->send_buffer(session->connection, &state->reply.buf);
+    }
+    if (session->connection != NULL && has_replies) {
+        session->transport->progress(session->connection);
+    }
+}
+
 void session__complete(struct session_state *state, size_t count)
 {
     struct session *session = &state->session;
@@ -107,10 +143,7 @@ void session__complete(struct session_state *state, size_t count)
     session__set_phase(state, SESSION_IDLE);
     /* The requests' memory is free for the reply, which the connection charges. */
     charge_force(&state->charge, min_of(state->charge.amount, cost_of(state, false)));
-    if (session->connection != NULL && state->reply.buf.size > 0) {
-        session->transport->send_buffer(session->connection, &state->reply.buf);
-        session->transport->progress(session->connection);
-    }
+    send_replies(state);
     if (session->connection != NULL && session->quit) {
         session->transport->close(session->connection, true);
     }
@@ -137,6 +170,7 @@ void session__refuse(struct session_state *state, const char *error)
     statistics_reject(state->queue.first->command, error);
     state->multi.refused |= state->multi.open;
     session__complete(state, 1);
+    tracking_note_refusal(&state->session);
 }
 
 static bool must_queue(const struct session_state *state, const struct command *command)
@@ -244,13 +278,14 @@ static void advance(void *context)
     if (state->phase == SESSION_WAITING || state->phase == SESSION_RUNNING) {
         return;
     }
-    if (state->session.connection == NULL && !has_work(state)) {
+    if (state->session.connection == NULL && (!has_work(state) || state->session.is_paused)) {
         destroy(state);
         return;
     }
     /* A woken client must run, because the others in its line wait for it. */
     while (has_work(state) &&
-           (!is_congested(&state->session) || session_is_blocked(&state->session))) {
+           (!is_congested(&state->session) || session_is_blocked(&state->session)) &&
+           !pause_holds(state)) {
         start_first(state);
     }
 }
@@ -308,5 +343,9 @@ void session_reset(struct session *session)
 {
     multi_clear((struct session_state *)session);
     pubsub_session_reset(session);
+    tracking_session_reset(session);
+    session->reply_mode = REPLY_MODE_ON;
+    session->no_evict = false;
+    session->no_touch = false;
     monitor_stop(session);
 }

@@ -11,6 +11,7 @@
 #include "base/limits/budget.h"
 #include "base/limits/port_gate.h"
 #include "base/min_max.h"
+#include "base/rng.h"
 #include "gateway/redis/server/eviction.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/server/warning.h"
@@ -35,6 +36,7 @@ enum {
 
 static struct hash_table connections; /* by ID */
 static struct connection_totals totals;
+static uint64_t last_id;
 static bool draining;
 static struct port_gate *gate;
 
@@ -266,6 +268,11 @@ static void submit_requests(struct redis_connection *connection)
     }
 }
 
+static bool is_waiting(const struct session *session)
+{
+    return session->is_paused || session_is_blocked(session);
+}
+
 static void finish_requests(struct redis_connection *connection)
 {
     if (connection->state == CONNECTION_FINISHING && connection->session->queued_bytes == 0) {
@@ -275,7 +282,7 @@ static void finish_requests(struct redis_connection *connection)
             transport_send(connection, bytes_of_string(line));
         }
         advance(connection, CONNECTION_FLUSHING);
-    } else if ((connection->socket.ended || draining) && session_is_blocked(connection->session)) {
+    } else if ((connection->socket.ended || draining) && is_waiting(connection->session)) {
         /* The client may be gone, so nothing should be popped for it. */
         advance(connection, CONNECTION_FLUSHING);
     }
@@ -322,7 +329,7 @@ static bool should_read(const struct redis_connection *connection)
     size_t backlog_bytes_max = connection->tight ? TIGHT_BYTES_MAX : BACKLOG_BYTES_MAX;
     /* Only reading reveals that a blocked client has disconnected. */
     return !connection->backlogged || byte_queue_size(&connection->input) < backlog_bytes_max ||
-           connection->socket.full || session_is_blocked(connection->session);
+           connection->socket.full || is_waiting(connection->session);
 }
 
 static void update_events(struct redis_connection *connection)
@@ -431,7 +438,6 @@ static struct event *create_event(struct redis_connection *connection, int fd, s
 
 static struct redis_connection *create(int fd)
 {
-    static uint64_t last_id;
     const struct gateway_options *options = gateway_options();
     struct redis_connection *connection = mem_calloc(1, sizeof(*connection));
     connection->id = ++last_id;
@@ -536,6 +542,9 @@ void connection_set_login(struct redis_connection *connection, struct login *log
 
 bool connections_init(uint64_t clients_max)
 {
+    /* Behind a load balancer, an ID from another gateway must not name a client of this one. JavaScript
+     * has integers of 53 bits. */
+    last_id = rng_seed_from_system() >> 12;
     totals.clients_max = clients_max;
     /* Pending connections, at 64 KiB for a TLS handshake, leave half of the memory to users. */
     uint64_t affordable = budget_limit(budget_client_memory()) / 256 / 1024;

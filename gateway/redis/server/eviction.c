@@ -33,14 +33,23 @@ static struct redis_connection *find_largest(uint64_t account,
                                              size_t (*size_of)(const struct redis_connection *))
 {
     struct redis_connection *largest = NULL;
-    size_t largest_bytes = SMALL_CLIENT_BYTES;
+    size_t largest_bytes = 0;
+    bool largest_is_spared = true;
     for (size_t i = 0; i < connections_count(); i++) {
         struct redis_connection *connection = connections_at(i);
-        if (connection->state != CONNECTION_CLOSED &&
-            (account == ACCOUNT_CLUSTER || account == connection->charge.account) &&
-            size_of(connection) > largest_bytes) {
+        if (connection->state == CONNECTION_CLOSED ||
+            (account != ACCOUNT_CLUSTER && account != connection->charge.account)) {
+            continue;
+        }
+        size_t size = size_of(connection);
+        /* CLIENT NO-EVICT must not cost another user a client. */
+        bool is_spared = account != ACCOUNT_CLUSTER && connection->session != NULL &&
+                         connection->session->no_evict;
+        if (size > SMALL_CLIENT_BYTES &&
+            (is_spared == largest_is_spared ? size > largest_bytes : largest_is_spared)) {
             largest = connection;
-            largest_bytes = size_of(connection);
+            largest_bytes = size;
+            largest_is_spared = is_spared;
         }
     }
     return largest;

@@ -360,3 +360,10 @@ void row_watch_remove(struct row_listener *listener)
         set_timer(watch, (lingers ? LINGER_MS : 0) + lingering_count++ / CLOSES_PER_MS);
     }
 }
+
+bool row_watch_is_current(const struct row_listener *listener)
+{
+    const struct row_watch *watch = listener->watch;
+    return watch->state == STATE_OPEN && !watch->lacks_memory &&
+           watch_connection_state(watch->source, NULL, 0) == SKV_OK;
+}

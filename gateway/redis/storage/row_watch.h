@@ -31,5 +31,7 @@ size_t row_watch_cost(size_t key_size);
 struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bool is_prefix,
                                    row_event_fn on_event, void *context);
 void row_watch_remove(struct row_listener *listener); /* takes */
+/* False: changes may be delayed, because a shard is unreachable or memory is short. */
+bool row_watch_is_current(const struct row_listener *listener);
 
 #endif

@@ -121,6 +121,10 @@ HELLO: 3 SETNAME BIG
 CLIENT KILL: ID MAX
 CLIENT LIST: ID N...
 CLIENT UNBLOCK: MAX
+CLIENT TRACKING: ON BCAST PREFIX BIG; ON BCAST PREFIX greedy:
+CLIENT CACHING, CLIENT NO-EVICT, CLIENT NO-TOUCH, CLIENT REPLY: BIG
+CLIENT PAUSE: 200
+CLIENT GETREDIR, CLIENT TRACKINGINFO, CLIENT UNPAUSE:
 SELECT: 15
 WAIT: MAX 200
 COMMAND GETKEYS: MSET PAIRS...
@@ -147,5 +151,5 @@ def pipelines():
 
 def supported(bin_dir):
     text = subprocess.run([bin_dir / "shardkv-redis", "commands"], capture_output=True, text=True, check=True).stdout
-    lists = re.findall(r"^## .*\n\n((?:`[A-Z_ ]+`,?\s)+)$", text, re.MULTILINE)
+    lists = re.findall(r"^## .*\n\n((?:`[A-Z_ -]+`,?\s)+)$", text, re.MULTILINE)
     return set(re.findall("`(.*?)`", "".join(lists)))

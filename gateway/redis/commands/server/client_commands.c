@@ -6,6 +6,7 @@
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/tracking/tracking.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -106,15 +107,16 @@ static const char *or_empty(const char *label)
     return label != NULL ? label : "";
 }
 
-static const char *flags_of(const struct session *session)
+static void add_flags(const struct session *session, struct buf *out)
 {
-    if (session_is_blocked(session)) {
-        return "b";
+    size_t size = out->size;
+    buf_printf(out, "%s%s%s%s%s%s", pubsub_is_subscribed(session) ? "P" : "",
+               session_multi_count(session) >= 0 ? "x" : "",
+               session_is_blocked(session) || session->is_paused ? "b" : "",
+               tracking_flags(session), session->no_evict ? "e" : "", session->no_touch ? "T" : "");
+    if (out->size == size) {
+        buf_printf(out, "N");
     }
-    if (pubsub_is_subscribed(session)) {
-        return "P";
-    }
-    return session_multi_count(session) >= 0 ? "x" : "N";
 }
 
 static void describe(const struct redis_connection *connection, struct buf *out)
@@ -126,9 +128,11 @@ static void describe(const struct redis_connection *connection, struct buf *out)
     buf_printf(out, "id=%" PRIu64 " addr=%s laddr=%s fd=%d name=%s", connection->id,
                connection->socket.peer, connection->socket.local, connection->socket.fd,
                or_empty(connection->labels.name));
-    buf_printf(out, " age=%" PRIu64 " idle=%" PRIu64 " flags=%s db=%" PRIu32,
-               (now_ms - connection->opened_ms) / 1000, (now_ms - connection->active_ms) / 1000,
-               flags_of(session), session->db);
+    buf_printf(out,
+               " age=%" PRIu64 " idle=%" PRIu64 " flags=", (now_ms - connection->opened_ms) / 1000,
+               (now_ms - connection->active_ms) / 1000);
+    add_flags(session, out);
+    buf_printf(out, " db=%" PRIu32, session->db);
     buf_printf(out, " sub=%zu psub=%zu ssub=%zu multi=%" PRId64, subscriptions.channels,
                subscriptions.patterns, subscriptions.shard_channels, session_multi_count(session));
     buf_printf(out, " qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu",
@@ -138,9 +142,9 @@ static void describe(const struct redis_connection *connection, struct buf *out)
                byte_queue_size(&connection->output), connection->output.buf.capacity,
                connection_memory_bytes(connection), connection->reading ? "r" : "",
                connection->socket.full ? "w" : "");
-    buf_printf(out, " cmd=%s user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
+    buf_printf(out, " cmd=%s user=%s redir=%" PRId64 " resp=%d lib-name=%s lib-ver=%s\n",
                session->last_command != NULL ? session->last_command->name : "NULL",
-               login_user(connection->login), session->resp3 ? 3 : 2,
+               login_user(connection->login), tracking_redirect(session), session->resp3 ? 3 : 2,
                or_empty(connection->labels.library), or_empty(connection->labels.library_version));
 }
 
@@ -337,6 +341,43 @@ static void run_setinfo(struct call *call)
     }
 }
 
+static void run_reply(struct call *call)
+{
+    enum reply_mode *mode = &call->session->reply_mode;
+    if (argument_is(call->argv[2], "on")) {
+        *mode = REPLY_MODE_ON;
+    } else if (argument_is(call->argv[2], "off")) {
+        *mode = REPLY_MODE_OFF;
+    } else if (!argument_is(call->argv[2], "skip")) {
+        reply_error(call->reply, ERROR_SYNTAX);
+        return;
+    } else if (*mode != REPLY_MODE_OFF) {
+        *mode = REPLY_MODE_SKIP_TWO;
+    }
+    reply_ok(call->reply);
+}
+
+static void set_switch(struct call *call, bool *value)
+{
+    bool is_on = argument_is(call->argv[2], "on");
+    if (is_on || argument_is(call->argv[2], "off")) {
+        *value = is_on;
+        reply_ok(call->reply);
+    } else {
+        reply_error(call->reply, ERROR_SYNTAX);
+    }
+}
+
+static void run_no_evict(struct call *call)
+{
+    set_switch(call, &call->session->no_evict);
+}
+
+static void run_no_touch(struct call *call)
+{
+    set_switch(call, &call->session->no_touch);
+}
+
 enum { FLAGS = COMMAND_ALONE | COMMAND_NO_SCRIPT };
 
 #define SAME_USER "Covers only the same user's connections to this gateway."
@@ -345,10 +386,19 @@ const struct command client_commands[] = {
     {"client", NULL, .arity = -2},
     {"client|getname", run_getname, 2, .flags = FLAGS},
     {"client|help", call_list_subcommands, .arity = 2},
-    {"client|id", run_id, 2, FLAGS, .difference = "IDs are unique only within one gateway."},
+    {"client|id", run_id, 2, FLAGS,
+     .difference = "Each gateway starts at a random number below 2^52."},
     {"client|info", run_info, 2, FLAGS, .difference = "Omits `rbs` and `rbp`."},
     {"client|kill", run_kill, -3, FLAGS, .difference = SAME_USER},
     {"client|list", run_list, -2, FLAGS, .difference = SAME_USER},
+    {"client|no-evict", run_no_evict, 3, FLAGS,
+     .difference = "The memory limits still apply, but the user's other large clients are "
+                   "disconnected first."},
+    {"client|no-touch", run_no_touch, 3, FLAGS,
+     .difference =
+         "Keys have no access time. It affects only the order in which tracked keys are evicted."},
+    {"client|reply", run_reply, 3, FLAGS | COMMAND_NO_MULTI,
+     .difference = "Not allowed in `MULTI`."},
     {"client|setinfo", run_setinfo, 4, .flags = FLAGS},
     {"client|setname", run_setname, 3, FLAGS, .difference = "A name has at most 4 KiB."},
     {"client|unblock", run_unblock, -3, FLAGS, .difference = SAME_USER},

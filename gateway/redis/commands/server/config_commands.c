@@ -12,6 +12,7 @@
 #include "gateway/redis/server/listener.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/tracking/tracking.h"
 
 #include <inttypes.h>
 
@@ -88,6 +89,10 @@ static struct parameter parameters[] = {
     {{"tcp-keepalive"}, .number = SOCKET_KEEPALIVE_S},
     {{"timeout"}, .number = 0},
     {{"tls-port"}, .read = read_tls_port},
+    {{"tracking-table-max-keys"},
+     .max = INT64_MAX,
+     .get = tracking_get_key_limit,
+     .set = tracking_set_key_limit},
 
     {{"hash-max-listpack-entries", "hash-max-ziplist-entries"}, .number = 512, .max = INT64_MAX},
     {{"hash-max-listpack-value", "hash-max-ziplist-value"}, .number = 64, .max = INT64_MAX},

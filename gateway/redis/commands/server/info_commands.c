@@ -15,6 +15,7 @@
 #include "gateway/redis/server/gateway.h"
 #include "gateway/redis/server/listener.h"
 #include "gateway/redis/storage/cluster_time.h"
+#include "gateway/redis/tracking/tracking.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -109,6 +110,7 @@ static void write_clients(struct buf *out)
     add_number(out, "connected_clients", connections_totals().clients);
     add_number(out, "maxclients", connections_totals().clients_max);
     add_number(out, "blocked_clients", session_totals().blocked);
+    add_number(out, "tracking_clients", tracking_gateway_counts().clients);
     size_t input_bytes = 0;
     size_t output_bytes = 0;
     for (size_t i = 0; i < connections_count(); i++) {
@@ -185,6 +187,10 @@ static void write_stats(struct buf *out)
     add_number(out, "pubsub_channels", subscriptions.channels);
     add_number(out, "pubsub_patterns", subscriptions.patterns);
     add_number(out, "pubsubshard_channels", subscriptions.shard_channels);
+    const struct tracking_counts tracked = tracking_gateway_counts();
+    add_number(out, "tracking_total_keys", tracked.keys);
+    add_number(out, "tracking_total_items", tracked.items);
+    add_number(out, "tracking_total_prefixes", tracked.prefixes);
     add_rates(out);
     statistics_write_totals(out);
     add_zeros(

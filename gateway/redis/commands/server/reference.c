@@ -28,7 +28,7 @@ static const struct reference_row general_differences[] = {
     {"Eviction", "Keys are never evicted."},
     {"Access control", "shardkv's users, permissions and quotas replace ACLs. Key `K` of database "
                        "0 is the shardkv key `redis:0:K`."},
-    {"Notifications", "There are no keyspace notifications and no client-side caching."},
+    {"Notifications", "There are no keyspace notifications."},
     {0},
 };
 

@@ -53,6 +53,7 @@ struct tx_entry {
 
     struct bytes encoded; /* the new head; empty: delete it */
     bool has_new_pages;
+    uint64_t last_edit;
 };
 
 /* What lasts from one run of the body to the next. */
@@ -110,6 +111,7 @@ struct tx {
     tx_observer_fn observer;
     void *observer_context;
     uint64_t commit_id;
+    uint64_t edit_count;
 
     struct tx_cleanup *cleanups;
     struct tx_block *blocks;

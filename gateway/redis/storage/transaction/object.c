@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
+#include "gateway/redis/storage/edits.h"
 #include "proto/node_level.h"
 
 enum {
@@ -187,6 +188,22 @@ uint64_t object_version(struct object *object)
     return entry->stored.size > 0 || entry->tx->reads_as_stored ? entry->version : 0;
 }
 
+uint64_t tx_edit_count(const struct tx *tx)
+{
+    return tx->edit_count;
+}
+
+uint64_t object_last_edit(const struct object *object)
+{
+    return ((const struct tx_entry *)object)->last_edit;
+}
+
+uint64_t object_read_version(const struct object *object)
+{
+    const struct tx_entry *entry = (const struct tx_entry *)object;
+    return entry->read && !entry->is_guess ? entry->version : 0;
+}
+
 struct bytes object_committed_head(const struct object *object)
 {
     return ((const struct tx_entry *)object)->encoded;
@@ -231,6 +248,7 @@ struct tree *object_index(struct object *object)
 struct tx_entry *tx__mark_changed(struct object *object)
 {
     struct tx_entry *entry = (struct tx_entry *)object;
+    entry->last_edit = ++entry->tx->edit_count;
     if (!entry->changed) {
         entry->changed = true;
         tx__push(entry->tx, &entry->tx->changes, entry);
