@@ -3,6 +3,7 @@
 #include "base/interpose/server_abseil.h"
 #include "base/interpose/server_verify.h"
 #include "base/log/log_stderr.h"
+#include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/import/import.h"
 #include "gateway/redis/runtime/loop.h"
@@ -32,6 +33,7 @@ static int serve(const struct gateway_options *options)
     loop_init();
     tx_limit_total_memory(options->all_clients_bytes_max);
     script_configure(options->script_timeout_ns / NS_PER_MS, options->script_bytes_max);
+    sweeper_purge_with(hash_purge);
     sweeper_start(options->sweep_interval_ns / NS_PER_MS);
     int exit_code = redis_gateway_run();
     log_stderr_flush();

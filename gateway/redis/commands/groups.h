@@ -17,6 +17,7 @@
     X(lcs_commands, "Strings") \
     X(bitfield_commands, "Bitmaps") \
     X(bitmap_commands, "Bitmaps") \
+    X(hyperloglog_commands, "HyperLogLog") \
     \
     /* lists */ \
     X(list_commands, "Lists") \
@@ -24,11 +25,14 @@
     \
     /* hashes, sets and sorted sets */ \
     X(hash_commands, "Hashes") \
+    X(hash_ttl_commands, "Hashes") \
     X(set_commands, "Sets") \
     X(zset_commands, "Sorted sets") \
     X(zset_range_commands, "Sorted sets") \
     X(zset_pop_commands, "Sorted sets") \
     X(zset_algebra_commands, "Sorted sets") \
+    X(geo_member_commands, "Geospatial indexes") \
+    X(geo_search_commands, "Geospatial indexes") \
     \
     /* streams and pub/sub */ \
     X(stream_write_commands, "Streams") \

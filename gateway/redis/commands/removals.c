@@ -10,6 +10,7 @@ static const char REMOVALS[] =
     " del unlink getdel getex flushall flushdb move rename renamenx"
     " expire expireat persist pexpire pexpireat hdel smove spop srem xdel xtrim"
     " lpop rpop lmpop blpop brpop blmpop lrem ltrim lmove blmove rpoplpush brpoplpush"
+    " hexpire hexpireat hpersist hpexpire hpexpireat hgetdel hgetex"
     " zrem zremrangebylex zremrangebyrank zremrangebyscore"
     " zmpop zpopmax zpopmin bzmpop bzpopmax bzpopmin ";
 

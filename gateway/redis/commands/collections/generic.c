@@ -49,7 +49,7 @@ void collection_run_count(struct call *call, enum object_type type)
 {
     struct object *object = call_object(call, 1, type);
     if (object != NULL) {
-        reply_integer(call->reply, (int64_t)members_count(object));
+        reply_integer(call->reply, (int64_t)members_live_count(call->tx, object));
     }
 }
 
@@ -104,7 +104,13 @@ void collection_run_lookup(struct call *call, enum object_type type, unsigned pa
 
 void collection_store(struct call *call, enum object_type type, struct members members)
 {
-    struct object *object = tx_get(call->tx, call->db, call->argv[1]);
+    collection_store_at(call, 1, type, members, call->command->name);
+}
+
+void collection_store_at(struct call *call, size_t index, enum object_type type,
+                         struct members members, const char *event)
+{
+    struct object *object = tx_get(call->tx, call->db, call->argv[index]);
     /* Storing nothing in a missing key is no change for WATCH. */
     if (members.count > 0 || object->type != OBJECT_NONE) {
         object_reset(object, type);
@@ -117,7 +123,7 @@ void collection_store(struct call *call, enum object_type type, struct members m
             }
         }
         object_changed(object);
-        notify_or_del(object, class_of(type), call->command->name);
+        notify_or_del(object, class_of(type), event);
     }
     reply_integer(call->reply, (int64_t)members.count);
 }

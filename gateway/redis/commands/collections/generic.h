@@ -26,6 +26,8 @@ void collection_run_remove(struct call *call, enum object_type type);
 void collection_run_lookup(struct call *call, enum object_type type, unsigned part);
 /* Replaces the key with a set or a sorted set of distinct members, and replies with their number. */
 void collection_store(struct call *call, enum object_type type, struct members members);
+void collection_store_at(struct call *call, size_t index, enum object_type type,
+                         struct members members, const char *event);
 /* Parses "key [count]". Returns NULL after an error reply. */
 struct object *collection_parse_pop(struct call *call, enum object_type type, uint64_t *count);
 

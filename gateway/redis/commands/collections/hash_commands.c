@@ -1,70 +1,10 @@
-/* The hash commands. members.h describes the stored format. */
-#include "base/codec.h"
+/* The hash commands. hash.h describes the stored format. */
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/events/notify.h"
 
 #include <math.h>
-#include <string.h>
-
-enum { SEQUENCE_BYTES_MAX = 10 };
-
-static uint64_t take_sequence_number(struct tx *tx, struct object *hash)
-{
-    struct reader reader = reader_of(hash->data);
-    uint64_t number = hash->data.size > 0 ? get_varint(&reader) : 0;
-    if (!reader_done(&reader)) {
-        members_corrupt(tx);
-    }
-    uint8_t *next = tx_alloc(tx, SEQUENCE_BYTES_MAX);
-    hash->data = bytes_of(next, put_varint_at(next, number + 1));
-    return number;
-}
-
-/* Returns whether the field is new. */
-static bool put_field(struct tx *tx, struct object *hash, struct bytes key, struct bytes value)
-{
-    members_create(hash, OBJECT_HASH);
-    struct member old;
-    bool is_new = !member_find(tx, hash, key, &old);
-    size_t mark = tx_scratch_mark(tx);
-    uint8_t *stored = tx_scratch(tx, SEQUENCE_BYTES_MAX + value.size, 1);
-    size_t size =
-        put_varint_at(stored, is_new ? take_sequence_number(tx, hash) : (uint64_t)old.order);
-    if (value.size > 0) {
-        memcpy(stored + size, value.data, value.size);
-    }
-    tree_put(object_tree(hash), key, bytes_of(stored, size + value.size));
-    tx_scratch_release(tx, mark);
-    object_changed(hash);
-    return is_new;
-}
-
-bool hash_put(struct tx *tx, struct object *hash, const struct member *field)
-{
-    return put_field(tx, hash, member_key(tx, field->name), field->value);
-}
-
-uint64_t hash_count(struct tx *tx, struct object *hash)
-{
-    (void)tx;
-    return members_count(hash);
-}
-
-int64_t hash_first_deadline(struct tx *tx, struct object *hash)
-{
-    (void)tx;
-    (void)hash;
-    return 0;
-}
-
-bool hash_next_fields(struct tx *tx, struct object *hash, uint64_t *rank, struct members *part)
-{
-    *part = *rank == 0 ? members_all(tx, hash) : (struct members){0};
-    *rank += part->count;
-    return part->count > 0;
-}
 
 static bool put_fields(struct call *call, int64_t *added)
 {
@@ -72,13 +12,14 @@ static bool put_fields(struct call *call, int64_t *added)
         call_wrong_arity(call);
         return false;
     }
-    struct object *hash = call_object(call, 1, OBJECT_HASH);
+    struct object *hash = call_hash(call);
     if (hash == NULL) {
         return false;
     }
     const struct bytes *key = call_member_keys(call, hash, 2, 2);
+    hash_prefetch_deadlines(call->tx, hash, key, call->argc / 2 - 1);
     for (size_t i = 3; i < call->argc; i += 2) {
-        *added += put_field(call->tx, hash, *key++, call->argv[i]);
+        *added += hash_write(call->tx, hash, *key++, call->argv[i], 0);
     }
     notify(hash, NOTIFY_HASH, "hset");
     return true;
@@ -109,7 +50,7 @@ struct named_field {
 
 static bool open_field(struct call *call, struct named_field *field)
 {
-    field->hash = call_object(call, 1, OBJECT_HASH);
+    field->hash = call_hash(call);
     if (field->hash == NULL) {
         return false;
     }
@@ -119,7 +60,7 @@ static bool open_field(struct call *call, struct named_field *field)
 
 static void set_field(struct call *call, const struct named_field *field, struct bytes value)
 {
-    put_field(call->tx, field->hash, member_key(call->tx, call->argv[2]), value);
+    hash_write(call->tx, field->hash, member_key(call->tx, call->argv[2]), value, HASH_KEEP_TTL);
 }
 
 static void run_hsetnx(struct call *call)
@@ -232,7 +173,9 @@ static void run_hexists(struct call *call)
 
 static void run_hdel(struct call *call)
 {
-    collection_run_remove(call, OBJECT_HASH);
+    if (call_hash(call) != NULL) {
+        collection_run_remove(call, OBJECT_HASH);
+    }
 }
 
 static void run_hlen(struct call *call)

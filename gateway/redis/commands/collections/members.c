@@ -1,4 +1,4 @@
-/* See members.h and hash.h. */
+/* See members.h. */
 #include "gateway/redis/commands/collections/members.h"
 
 #include "base/codec.h"
@@ -94,6 +94,16 @@ uint64_t members_count(struct object *object)
     return tree_count(object_tree(object));
 }
 
+uint64_t members_live_count(struct tx *tx, struct object *object)
+{
+    return object->type == OBJECT_HASH ? hash_count(tx, object) : members_count(object);
+}
+
+bool member_has_expired(struct object *object, const struct member *member)
+{
+    return object->type == OBJECT_HASH && object_field_has_expired(object, member->expire_at_ms);
+}
+
 struct members members_alloc(struct tx *tx, size_t count)
 {
     return (struct members){tx_scratch(tx, count, sizeof(struct member)), count};
@@ -104,9 +114,7 @@ static struct member decode(struct tx *tx, enum object_type type, struct tree_en
     struct reader value = reader_of(entry.value);
     struct member member = {.score = 1};
     if (type == OBJECT_HASH) {
-        member.expire_at_ms = 0;
-        member.order = (int64_t)get_varint(&value);
-        member.value = get_bytes(&value, reader_left(&value));
+        hash_decode_field(&value, &member);
     } else if (type == OBJECT_ZSET) {
         member.score = zset_get_score(tx, &value);
     }
@@ -117,7 +125,7 @@ static struct member decode(struct tx *tx, enum object_type type, struct tree_en
     return member;
 }
 
-bool member_find(struct tx *tx, struct object *object, struct bytes key, struct member *out)
+bool member_find_stored(struct tx *tx, struct object *object, struct bytes key, struct member *out)
 {
     struct tree_entry entry = {.key = key};
     if (!tree_get(object_tree(object), key, &entry.value)) {
@@ -125,6 +133,11 @@ bool member_find(struct tx *tx, struct object *object, struct bytes key, struct 
     }
     *out = decode(tx, object->type, entry);
     return true;
+}
+
+bool member_find(struct tx *tx, struct object *object, struct bytes key, struct member *out)
+{
+    return member_find_stored(tx, object, key, out) && !member_has_expired(object, out);
 }
 
 uint64_t members_before_position(struct object *object, uint64_t position)
@@ -146,8 +159,10 @@ struct members members_in_range(struct tx *tx, struct object *object, struct ran
 {
     struct members members = members_alloc(tx, range.count);
     tree_prefetch_range(object_tree(object), range.first, range.count);
-    for (size_t i = 0; i < members.count; i++) {
-        members.items[i] = member_at(tx, object, range.first + i);
+    members.count = 0;
+    for (size_t i = 0; i < range.count; i++) {
+        members.items[members.count] = member_at(tx, object, range.first + i);
+        members.count += !member_has_expired(object, &members.items[members.count]);
     }
     return members;
 }
@@ -194,29 +209,29 @@ void members_create(struct object *object, enum object_type type)
     }
 }
 
+static bool remove_member(struct tx *tx, struct object *object, struct bytes key)
+{
+    if (object->type == OBJECT_HASH) {
+        return hash_remove(tx, object, key);
+    }
+    return object->type == OBJECT_ZSET ? zset_remove(tx, object, key)
+                                       : tree_remove(object_tree(object), key);
+}
+
 size_t members_remove(struct tx *tx, struct object *object, struct members members)
 {
     const struct bytes *keys = members_keys(tx, object, members);
     if (object->type == OBJECT_ZSET) {
         zset_prefetch_index(tx, object, keys, NULL, members.count);
+    } else if (object->type == OBJECT_HASH) {
+        hash_prefetch_deadlines(tx, object, keys, members.count);
     }
     size_t removed = 0;
     for (size_t i = 0; i < members.count; i++) {
-        removed += object->type == OBJECT_ZSET ? zset_remove(tx, object, keys[i])
-                                               : tree_remove(object_tree(object), keys[i]);
+        removed += remove_member(tx, object, keys[i]);
     }
     if (removed > 0) {
         object_changed(object);
     }
     return removed;
-}
-
-bool hash_field_get(struct tx *tx, struct object *hash, struct bytes field, struct bytes *value)
-{
-    size_t mark = tx_scratch_mark(tx);
-    struct member member = {0};
-    bool found = member_find(tx, hash, member_key(tx, field), &member);
-    tx_scratch_release(tx, mark);
-    *value = member.value;
-    return found;
 }

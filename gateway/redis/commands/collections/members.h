@@ -1,15 +1,15 @@
 /* The member tree, which hashes, sets and sorted sets keep in object_tree.
  *
  *   key     the member's position (7 bytes, big-endian), then its name
- *   value   hash:        the field's sequence number (varint), then the field's value
+ *   value   hash:        as in hash.h
  *           set:         empty
  *           sorted set:  the score, as in zset.h
  *
  * The position is the upper 52 bits of the name's 64-bit XXH3 hash. It is also the scan cursor, which
  * therefore needs no state in the gateway, and is exact in Lua's and JavaScript's numbers.
- * A hash's object data is the next sequence number (varint).
  *
- * These functions treat a missing key as empty. Returned keys and arrays are scratch memory. */
+ * These functions treat a missing key as empty. Returned keys and arrays are scratch memory.
+ * Expired hash fields have ranks, but only members_count, member_at and member_find_stored see them. */
 #ifndef REDIS_COMMANDS_COLLECTIONS_MEMBERS_H
 #define REDIS_COMMANDS_COLLECTIONS_MEMBERS_H
 
@@ -51,9 +51,12 @@ struct bytes *call_member_keys(struct call *call, struct object *object, size_t 
 
 _Noreturn void members_corrupt(struct tx *tx);
 uint64_t members_count(struct object *object);
+uint64_t members_live_count(struct tx *tx, struct object *object);
+bool member_has_expired(struct object *object, const struct member *member);
 struct members members_alloc(struct tx *tx, size_t count);
 /* On success, `out->name` points into `key`. */
 bool member_find(struct tx *tx, struct object *object, struct bytes key, struct member *out);
+bool member_find_stored(struct tx *tx, struct object *object, struct bytes key, struct member *out);
 /* These three use ranks in the member tree. */
 uint64_t members_before_position(struct object *object, uint64_t position);
 struct member member_at(struct tx *tx, struct object *object, uint64_t rank);

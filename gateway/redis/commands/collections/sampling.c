@@ -19,8 +19,8 @@ static uint64_t random_below(uint64_t bound)
     return rng_below(&rng, bound);
 }
 
-/* Draws until it has `count` different ranks below `size`. That takes at most size * ln(size) draws
- * on average. The table of drawn ranks is not a hash_table, which an abort would leak. */
+/* Draws until it has `count` different ranks below `size`. That takes fewer than 2 * count draws
+ * on average, because count <= size / 2. The table of drawn ranks is not a hash_table, which an abort would leak. */
 static uint64_t *distinct_ranks(struct tx *tx, size_t count, uint64_t size)
 {
     uint64_t *ranks = tx_scratch(tx, count, sizeof(*ranks));
@@ -41,41 +41,57 @@ static uint64_t *distinct_ranks(struct tx *tx, size_t count, uint64_t size)
     return ranks;
 }
 
-static struct members members_at(struct tx *tx, struct object *object, const uint64_t *ranks,
-                                 size_t count)
+/* The first `count` members that have not expired, among `draw_count` random ones. */
+static struct members draw_members(struct tx *tx, struct object *object, size_t count,
+                                   size_t draw_count)
 {
-    struct members members = members_alloc(tx, count);
-    tree_prefetch_ranks(object_tree(object), ranks, count);
-    for (size_t i = 0; i < count; i++) {
-        members.items[i] = member_at(tx, object, ranks[i]);
+    const uint64_t *ranks = distinct_ranks(tx, draw_count, members_count(object));
+    struct members members = {members_alloc(tx, count).items, 0};
+    tree_prefetch_ranks(object_tree(object), ranks, draw_count);
+    for (size_t i = 0; i < draw_count && members.count < count; i++) {
+        members.items[members.count] = member_at(tx, object, ranks[i]);
+        members.count += !member_has_expired(object, &members.items[members.count]);
     }
     return members;
 }
 
 struct members members_sample(struct tx *tx, struct object *object, uint64_t count)
 {
-    uint64_t size = members_count(object);
-    return count >= size ? members_all(tx, object)
-                         : members_at(tx, object, distinct_ranks(tx, count, size), count);
+    uint64_t size = members_live_count(tx, object);
+    for (uint64_t draws = count; count < size && draws <= members_count(object) / 2; draws *= 4) {
+        size_t mark = tx_scratch_mark(tx);
+        struct members drawn = draw_members(tx, object, count, draws);
+        if (drawn.count == count) {
+            return drawn;
+        }
+        tx_scratch_release(tx, mark);
+    }
+    struct members all = members_all(tx, object);
+    if (all.count != size) {
+        members_corrupt(tx);
+    }
+    for (size_t i = 0; count < size && i < count; i++) {
+        struct member *other = &all.items[i + random_below(size - i)];
+        struct member chosen = *other;
+        *other = all.items[i];
+        all.items[i] = chosen;
+    }
+    return (struct members){all.items, count < size ? count : size};
 }
 
+/* A draw that repeats no earlier one takes the next of a sample of distinct members. */
 static void reply_with_repeats(struct call *call, struct object *object, size_t count,
                                unsigned with)
 {
-    uint64_t size = members_count(object);
+    uint64_t size = members_live_count(call->tx, object);
     unsigned format = members_reply_header(call->reply, count, with);
-    if (count >= size) {
-        struct members all = members_in_range(call->tx, object, (struct rank_range){0, size});
-        for (size_t i = 0; i < count; i++) {
-            members_reply(call->reply, (struct members){&all.items[random_below(size)], 1}, format);
-        }
-        return;
-    }
-    uint64_t *ranks = tx_scratch(call->tx, count, sizeof(*ranks));
+    struct members sample = members_sample(call->tx, object, count);
+    size_t used = count < size ? 0 : size;
     for (size_t i = 0; i < count; i++) {
-        ranks[i] = random_below(size);
+        uint64_t draw = random_below(size);
+        members_reply(call->reply, (struct members){&sample.items[draw < used ? draw : used++], 1},
+                      format);
     }
-    members_reply(call->reply, members_at(call->tx, object, ranks, count), format);
 }
 
 /* Parses "count [WITHVALUES | WITHSCORES]". */
@@ -112,7 +128,7 @@ void collection_run_random(struct call *call, enum object_type type)
     if (object == NULL) {
         return;
     }
-    bool is_empty = members_count(object) == 0;
+    bool is_empty = members_live_count(call->tx, object) == 0;
     if (!has_count && is_empty) {
         reply_null(call->reply);
     } else if (!has_count) {

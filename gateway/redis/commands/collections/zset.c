@@ -109,6 +109,15 @@ struct members zset_range(struct tx *tx, struct object *zset, struct rank_range 
     return members;
 }
 
+void zset_prefetch_scores(struct tx *tx, struct object *zset, const double *scores, size_t count)
+{
+    struct bytes *keys = tx_scratch(tx, count, sizeof(*keys));
+    for (size_t i = 0; i < count; i++) {
+        keys[i] = index_key(tx, &(struct member){.score = scores[i]});
+    }
+    tree_prefetch_keys(object_index(zset), keys, count);
+}
+
 void zset_prefetch_index(struct tx *tx, struct object *zset, const struct bytes *keys,
                          const struct member *updates, size_t count)
 {

@@ -25,6 +25,8 @@ uint64_t zset_count_below_name(struct tx *tx, struct object *zset, struct bytes 
 struct members zset_range(struct tx *tx, struct object *zset, struct rank_range range,
                           bool reverse);
 
+/* Prefetches what zset_count_below_score needs. */
+void zset_prefetch_scores(struct tx *tx, struct object *zset, const double *scores, size_t count);
 /* Prefetches the index at the keys' current scores, and at `updates` unless that is NULL. */
 void zset_prefetch_index(struct tx *tx, struct object *zset, const struct bytes *keys,
                          const struct member *updates, size_t count);
@@ -33,5 +35,19 @@ void zset_put(struct tx *tx, struct object *zset, struct bytes key, const struct
 bool zset_remove(struct tx *tx, struct object *zset, struct bytes key);
 /* Marks the object as changed unless the range is empty. */
 void zset_remove_range(struct tx *tx, struct object *zset, struct rank_range range);
+
+/* ---- zset_commands.c ---- */
+
+struct zadd_options {
+    bool nx;
+    bool xx;
+    bool gt;
+    bool lt;
+    bool ch;
+    bool incr;
+};
+
+/* Runs ZADD on argument 1, and replies. */
+void zset_run_add(struct call *call, struct zadd_options options, struct members updates);
 
 #endif

@@ -7,15 +7,6 @@
 
 #include <math.h>
 
-struct zadd_options {
-    bool nx;
-    bool xx;
-    bool gt;
-    bool lt;
-    bool ch;
-    bool incr;
-};
-
 enum zadd_outcome { ZADD_ADDED, ZADD_UPDATED, ZADD_UNCHANGED, ZADD_SKIPPED, ZADD_NAN };
 
 static bool parse_option(struct bytes argument, struct zadd_options *options)
@@ -96,11 +87,9 @@ static enum zadd_outcome decide(const struct zadd_options *options, const struct
     return *score == current->score ? ZADD_UNCHANGED : ZADD_UPDATED;
 }
 
-static void add_members(struct call *call, struct zadd_options options)
+void zset_run_add(struct call *call, struct zadd_options options, struct members updates)
 {
-    struct members updates;
-    struct object *zset =
-        parse_zadd(call, &options, &updates) ? call_object(call, 1, OBJECT_ZSET) : NULL;
+    struct object *zset = call_object(call, 1, OBJECT_ZSET);
     if (zset == NULL) {
         return;
     }
@@ -131,6 +120,14 @@ static void add_members(struct call *call, struct zadd_options options)
         reply_null(call->reply);
     } else {
         reply_double(call->reply, updates.items[0].score);
+    }
+}
+
+static void add_members(struct call *call, struct zadd_options options)
+{
+    struct members updates;
+    if (parse_zadd(call, &options, &updates)) {
+        zset_run_add(call, options, updates);
     }
 }
 

@@ -6,19 +6,12 @@
 #include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
-struct expiry_conditions {
-    bool nx;
-    bool xx;
-    bool gt;
-    bool lt;
-};
-
-static bool is_relative(enum expiry_form form)
+bool expiry_is_relative(enum expiry_form form)
 {
     return form == EXPIRY_SECONDS || form == EXPIRY_MS;
 }
 
-static int64_t unit_ms(enum expiry_form form)
+int64_t expiry_unit_ms(enum expiry_form form)
 {
     return form == EXPIRY_SECONDS || form == EXPIRY_UNIX_SECONDS ? 1000 : 1;
 }
@@ -30,8 +23,8 @@ bool call_expiry_time(struct call *call, size_t index, enum expiry_form form, in
     if (!call_integer(call, index, &time)) {
         return false;
     }
-    if (time < min || __builtin_mul_overflow(time, unit_ms(form), &time) ||
-        __builtin_add_overflow(time, is_relative(form) ? tx_now_ms(call->tx) : 0, unix_ms)) {
+    if (time < min || __builtin_mul_overflow(time, expiry_unit_ms(form), &time) ||
+        __builtin_add_overflow(time, expiry_is_relative(form) ? tx_now_ms(call->tx) : 0, unix_ms)) {
         reply_error(call->reply, "ERR invalid expire time in '%s' command", call->command->name);
         return false;
     }
@@ -67,7 +60,7 @@ static bool parse_conditions(struct call *call, struct expiry_conditions *out)
     return true;
 }
 
-static bool conditions_hold(struct expiry_conditions conditions, int64_t old_ms, int64_t new_ms)
+bool expiry_conditions_hold(struct expiry_conditions conditions, int64_t old_ms, int64_t new_ms)
 {
     if (old_ms == 0) { /* no TTL compares as an infinite one */
         return !conditions.xx && !conditions.gt;
@@ -85,8 +78,8 @@ static void set_expiry(struct call *call, enum expiry_form form)
         return;
     }
     struct object *object = tx_get(call->tx, call->db, call->argv[1]);
-    bool applies =
-        object->type != OBJECT_NONE && conditions_hold(conditions, object->expire_at_ms, unix_ms);
+    bool applies = object->type != OBJECT_NONE &&
+                   expiry_conditions_hold(conditions, object->expire_at_ms, unix_ms);
     if (applies) {
         object_expire_at(object, unix_ms);
         notify_or_del(object, NOTIFY_GENERIC, "expire");
@@ -101,8 +94,8 @@ static void reply_expiry(struct call *call, enum expiry_form form)
         reply_integer(call->reply, object->type == OBJECT_NONE ? -2 : -1);
         return;
     }
-    int64_t time_ms = is_relative(form) ? object_ttl_ms(object) : object->expire_at_ms;
-    int64_t unit = unit_ms(form);
+    int64_t time_ms = expiry_is_relative(form) ? object_ttl_ms(object) : object->expire_at_ms;
+    int64_t unit = expiry_unit_ms(form);
     bool rounds_up = time_ms % unit * 2 >= unit;
     reply_integer(call->reply, time_ms / unit + rounds_up);
 }

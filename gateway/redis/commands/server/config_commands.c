@@ -96,6 +96,7 @@ static struct parameter parameters[] = {
 
     {{"hash-max-listpack-entries", "hash-max-ziplist-entries"}, .number = 512, .max = INT64_MAX},
     {{"hash-max-listpack-value", "hash-max-ziplist-value"}, .number = 64, .max = INT64_MAX},
+    {{"hll-sparse-max-bytes"}, .number = 3000, .max = INT64_MAX},
     {{"list-compress-depth"}, .number = 0, .max = INT32_MAX},
     {{"list-max-listpack-size", "list-max-ziplist-size"},
      .number = -2,
@@ -129,6 +130,11 @@ static struct parameter *find_parameter(struct bytes name)
 int64_t config_stream_node_max_entries(void)
 {
     return find_parameter(bytes_of_string("stream-node-max-entries"))->number;
+}
+
+int64_t config_hll_sparse_max_bytes(void)
+{
+    return find_parameter(bytes_of_string("hll-sparse-max-bytes"))->number;
 }
 
 static struct bytes value_of(struct call *call, const struct parameter *parameter)
@@ -211,8 +217,9 @@ static bool check_assignment(struct call *call, size_t index)
         }
         return problem == NULL;
     }
-    /* This one affects trimming, and one user must not change that for the others. */
-    bool is_shared = logins_are_supported() && argument_is(name, "stream-node-max-entries");
+    /* These affect what is stored, and one user must not change that for the others. */
+    bool is_shared = logins_are_supported() && (argument_is(name, "stream-node-max-entries") ||
+                                                argument_is(name, "hll-sparse-max-bytes"));
     if (parameter->max != 0 && !is_shared) {
         return check_number(call, index, parameter);
     }
@@ -255,8 +262,9 @@ const struct command config_commands[] = {
          "Has only the parameters that describe the gateway, and the encoding thresholds."},
     {"config|help", call_list_subcommands, .arity = 2},
     {"config|set", run_set, -4, COMMAND_ALONE | COMMAND_NO_SCRIPT,
-     .difference = "Accepts only unchanged values, and encoding thresholds such as "
-                   "`hash-max-listpack-entries`. Only `stream-node-max-entries` has an effect (see "
-                   "XTRIM), and it is fixed in a cluster with TLS."},
+     .difference =
+         "Accepts only unchanged values, and encoding thresholds such as "
+         "`hash-max-listpack-entries`. Only `stream-node-max-entries` and "
+         "`hll-sparse-max-bytes` have an effect, and they are fixed in a cluster with TLS."},
     {0},
 };

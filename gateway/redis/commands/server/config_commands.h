@@ -5,5 +5,6 @@
 #include <stdint.h>
 
 int64_t config_stream_node_max_entries(void); /* not validated */
+int64_t config_hll_sparse_max_bytes(void);
 
 #endif

@@ -160,6 +160,7 @@ static void assign_over_any_type(struct call *call, struct object *object, struc
     tree_remove_range(object_tree(object), 0, tree_count(object_tree(object)));
     tree_remove_range(object_index(object), 0, tree_count(object_index(object)));
     object->type = OBJECT_STRING;
+    object->fields = (struct field_ttls){0};
     object->data_capacity = 0;
     assign(call, object, value);
 }
