@@ -53,6 +53,7 @@ static void check_head(struct bytes value)
     ASSERT(decoded);
     ASSERT(again.type == head.type && again.has_pages == head.has_pages);
     ASSERT(again.expire_at_ms == head.expire_at_ms);
+    ASSERT(memcmp(&again.fields, &head.fields, sizeof(head.fields)) == 0);
     ASSERT(bytes_equal(again.data, head.data) && bytes_equal(again.claims, head.claims));
     for (size_t i = 0; i < HEAD_TREES; i++) {
         ASSERT(bytes_equal(again.roots[i], head.roots[i]));

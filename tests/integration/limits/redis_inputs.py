@@ -17,6 +17,7 @@ NUMBERS = list(range(1, COUNT + 1))
 WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX + name] * 20 for name in "SEZX"} | {
     "KEYS...": [f"{PREFIX}none:{number}" for number in NUMBERS], "N": [COUNT], "N...": NUMBERS, "0...": [0] * 20,
     "PAIRS...": [word for number in NUMBERS for word in (f"{PREFIX}pair:{number}", number)],
+    "POINTS...": [word for number in NUMBERS for word in (number % 180, number % 83, number)],
     "FIELDS...": [word for number in NUMBERS for word in ("GET", "u8", number * 2500)],
     "BIG": [b"a" * 7_999_000], "HUGE": [b"a" * (512 << 20)], "GLOB": [b"*" + b"a" * 300 + b"b"], "LONG": [b"a" * 600_000],
     "LARGE": [b"a" * (40 << 20)],
@@ -74,6 +75,21 @@ LSET: L 0 BIG
 HDEL, HMGET, HMSET, HSET: H N... a BIG
 HEXISTS, HGET, HSTRLEN: H LONG
 HINCRBY, HINCRBYFLOAT, HSETNX: H BIG 1
+HEXPIRE, HEXPIREAT, HPEXPIRE: H MAX FIELDS N N...
+HPEXPIREAT: H LATER FIELDS N N...
+HEXPIRETIME, HPEXPIRETIME, HTTL, HPTTL, HPERSIST, HGETDEL: H FIELDS N N...
+HGETEX: H PX 1 FIELDS N N...
+HSETEX: H PX 1 FIELDS N N... N...
+PFADD: D N... BIG
+PFCOUNT, PFMERGE: KEYS...; S
+PFDEBUG: GETREG S
+GEOADD: Z POINTS...
+GEODIST: Z LONG LONG
+GEOHASH, GEOPOS: Z N...
+GEORADIUS, GEORADIUS_RO: Z 0 0 MAX km WITHCOORD WITHDIST DESC
+GEORADIUSBYMEMBER, GEORADIUSBYMEMBER_RO: Z LONG MAX km COUNT N
+GEOSEARCH: Z FROMLONLAT 0 0 BYBOX MAX MAX km ASC
+GEOSEARCHSTORE: D Z FROMLONLAT 0 0 BYRADIUS MAX km STOREDIST
 HRANDFIELD: H REPEATS WITHVALUES
 HSCAN: H 0 MATCH GLOB COUNT MAX
 SADD, SMISMEMBER, SREM: E N... BIG

@@ -56,6 +56,7 @@ from redis_keys import (  # noqa: E402
 )
 from redis_large import RedisLargeCommits, RedisRanking  # noqa: E402
 from redis_messages import RedisPubSub, RedisQueue, RedisStreams  # noqa: E402
+from redis_types import RedisFieldTtls, RedisVisits  # noqa: E402
 from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
 from retention import EncryptedRetention  # noqa: E402
@@ -80,6 +81,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     LargeTransactions, Interactive,
     RedisActivity,
+    RedisFieldTtls, RedisVisits,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
     RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}

@@ -16,13 +16,15 @@ void head_encode(struct buf *out, const struct head *head)
         return;
     }
     bool has_roots = head->roots[0].size > 0 || head->roots[1].size > 0;
-    put_u8(out, (uint8_t)((int)head->type | (head->expire_at_ms != 0 ? TAG_EXPIRES : 0) |
+    int64_t deadline_ms = head_deadline_ms(head);
+    put_u8(out, (uint8_t)((int)head->type | (deadline_ms != 0 ? TAG_EXPIRES : 0) |
                           (has_roots ? TAG_ROOTS : 0) | (head->has_pages ? TAG_PAGES : 0) |
                           (head->fields.first_ms != 0 ? TAG_FIELDS : 0)));
-    if (head->expire_at_ms != 0) {
-        put_u64(out, (uint64_t)head->expire_at_ms);
+    if (deadline_ms != 0) {
+        put_u64(out, (uint64_t)deadline_ms);
     }
     if (head->fields.first_ms != 0) {
+        put_u64(out, (uint64_t)head->expire_at_ms);
         put_u64(out, (uint64_t)head->fields.first_ms);
         put_u64(out, (uint64_t)head->fields.last_ms);
         put_u64(out, (uint64_t)head->fields.cutoff_ms);
@@ -33,12 +35,15 @@ void head_encode(struct buf *out, const struct head *head)
     }
 }
 
-static bool decode_fields(struct reader *reader, struct field_ttls *out)
+static bool decode_fields(struct reader *reader, struct head *out)
 {
-    out->first_ms = (int64_t)get_u64(reader);
-    out->last_ms = (int64_t)get_u64(reader);
-    out->cutoff_ms = (int64_t)get_u64(reader);
-    return out->first_ms > 0 && out->last_ms >= 0 && out->cutoff_ms >= 0;
+    struct field_ttls *fields = &out->fields;
+    out->expire_at_ms = (int64_t)get_u64(reader);
+    fields->first_ms = (int64_t)get_u64(reader);
+    fields->last_ms = (int64_t)get_u64(reader);
+    fields->cutoff_ms = (int64_t)get_u64(reader);
+    return out->type == OBJECT_HASH && fields->first_ms > 0 && fields->last_ms >= 0 &&
+           fields->cutoff_ms >= 0;
 }
 
 bool head_decode(struct bytes value, struct head *out)
@@ -52,8 +57,7 @@ bool head_decode(struct bytes value, struct head *out)
     out->type = (enum object_type)(tag & ~(TAG_EXPIRES | TAG_ROOTS | TAG_PAGES | TAG_FIELDS));
     out->has_pages = (tag & TAG_PAGES) != 0;
     out->expire_at_ms = (tag & TAG_EXPIRES) != 0 ? (int64_t)get_u64(&reader) : 0;
-    if ((tag & TAG_FIELDS) != 0 &&
-        (out->type != OBJECT_HASH || !decode_fields(&reader, &out->fields))) {
+    if ((tag & TAG_FIELDS) != 0 && !decode_fields(&reader, out)) {
         return false;
     }
     out->data = get_sized(&reader, OBJECT_DATA_BYTES_MAX);

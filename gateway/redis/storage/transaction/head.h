@@ -1,8 +1,9 @@
 /* The value of a head row: an object or an intent, followed by any number of claims.
  *
  *   object  u8 type (enum object_type) | 0x10 if it expires | 0x20 if it has roots | 0x40 if it has
- *           pages | 0x80 if it has field TTLs, which version 0.3 refuses; [u64 expire_at_ms];
- *           [u64 first_ms, last_ms, cutoff_ms]; sized data; [sized root, sized root of the index]
+ *           pages | 0x80 if it has field TTLs, which version 0.3 refuses; [u64 head_deadline_ms];
+ *           [u64 expire_at_ms, first_ms, last_ms, cutoff_ms]; sized data;
+ *           [sized root, sized root of the index]
  *   intent  u8 0x0f; sized key of the decision row; 2 x { sized object, u64 ttl_ms }
  *   claim   u64 ticket; u32 duration_ms
  *

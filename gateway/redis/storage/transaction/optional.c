@@ -31,12 +31,12 @@ void object_save_if_possible(struct object *object)
 
 void tx__add_optional(struct tx *tx)
 {
-    bool only_reads = tx->changes.count == 0 && tx->rows.count == 0;
+    /* For a reader, a mere cache is not worth a second conflict with the key's writers. */
+    bool saves_caches = tx->retries->conflicts == 0 || tx->expects_writes || tx->changes.count > 0;
     for (size_t i = 0; i < tx->optional.count; i++) {
         struct tx_entry *entry = tx->optional.items[i];
         fiber_work(FIBER_ITEM_WORK);
-        /* A mere cache is not worth a second conflict with the key's writers. */
-        if (!entry->changed && (entry->saves_cutoff || !only_reads || tx->retries->runs == 0)) {
+        if (!entry->changed && (entry->saves_cutoff || saves_caches)) {
             tx__mark_changed(&entry->object);
             tx->optional_count++;
         }

@@ -39,8 +39,8 @@ def parse(tokens, end=None):
     return alternatives
 
 
-def load_templates():
-    for line in pathlib.Path(__file__).with_name("commands.txt").read_text().splitlines():
+def load_templates(name="commands.txt"):
+    for line in pathlib.Path(__file__).with_name(name).read_text().splitlines():
         if line.startswith("= "):
             family = line[2:]
         elif line and not line.startswith("#"):
@@ -82,6 +82,24 @@ class Values:
 
     def lex_key(self):
         return self.usually("lex0", "lex1")
+
+    def hll_key(self):
+        return self.pick("hll0", "hll1", "hll2")
+
+    def geo_key(self):
+        return self.usually("geo0", "geo1")
+
+    def longitude(self):
+        return self.rng.uniform(-180, 180) / self.pick(1, 1000)
+
+    def latitude(self):
+        return self.rng.uniform(-85, 85) / self.pick(1, 1000)
+
+    def distance(self):
+        return self.usually(10 ** self.rng.uniform(0, 5), 0, -1, "inf")
+
+    def unit(self):
+        return self.pick("m", "KM", "km", "ft", "mi")
 
     def sort_key(self):
         return "sortable"
@@ -180,8 +198,9 @@ class Values:
 
 
 class Generator:
-    def __init__(self, rng):
+    def __init__(self, rng, templates=TEMPLATES):
         self.rng = rng
+        self.templates = templates
         self.values = Values(rng)
 
     def expand(self, alternatives):
@@ -198,7 +217,7 @@ class Generator:
         before, after = command[:at], command[at + 1:]
         junk = self.rng.choice(NOT_NUMBERS)
         choices = [before, [*command, junk]]
-        if not re.match("lex|sortable|text|MISSING", str(command[at % len(command)])) and "SCAN" not in command[0]:
+        if not re.match("lex|hll|geo|sortable|text|MISSING", str(command[at % len(command)])) and "SCAN" not in command[0]:
             choices.append([*before, junk, *after])
         if not fragile:
             choices += [before + after, command + command[at:]] + [[*before, self.rng.choice(ODD_NUMBERS), *after]] * 3
@@ -206,8 +225,8 @@ class Generator:
 
     def command(self):
         """Often stays in one family, so that the commands of a pipeline depend on each other."""
-        related = [template for template in TEMPLATES if template[0] == self.values.family]
-        self.values.family, template, fragile = self.rng.choice(related if related and self.rng.random() < 0.7 else TEMPLATES)
+        related = [template for template in self.templates if template[0] == self.values.family]
+        self.values.family, template, fragile = self.rng.choice(related if related and self.rng.random() < 0.7 else self.templates)
         command = list(self.expand(template))
         while self.rng.random() < 0.15:
             command = self.spoil(command, fragile)

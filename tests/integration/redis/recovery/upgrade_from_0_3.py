@@ -30,6 +30,7 @@ class Upgrade(unittest.TestCase):
         self.assertEqual((small, other), ("OK", 2))
         self.assertRegex(large.text, "^ERR .*not executed.*shardctl upgrade finish")
         self.assertIn("shardctl upgrade finish", client("SET", KEYS[0], "x" * 9_000_000).text)
+        self.assertIn("shardctl upgrade finish", client("HSETEX", "hash", "EX", 1000, "FIELDS", 1, "a", 1).text)
         self.assertEqual(client("MGET", *KEYS), [b"old"] * len(KEYS))
         self.assertEqual(client.pipeline([("RPUSH", "jobs", "job"), ("BLPOP", "jobs", 0)]), [1, [b"jobs", b"job"]])
 
@@ -57,6 +58,11 @@ class Upgrade(unittest.TestCase):
             await_value(lambda: writes_deltas(cluster, client), True)
             self.assertEqual(client(*mset(KEYS, "new")), "OK")
             self.assertEqual(client("MGET", *KEYS), [b"new"] * len(KEYS))
+            self.assertEqual(client("HSETEX", "hash", "EX", 1000, "FIELDS", 1, "a", 1), 1)
+            old = Gateway(cluster)
+            old.command[0] = f"{OLD_BIN_DIR}/shardkv-redis"
+            with old, old.client() as other:
+                self.assertIn("not written by this version", other("HSET", "hash", "a", 2).text)
 
 
 if __name__ == "__main__":
