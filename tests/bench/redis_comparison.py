@@ -26,6 +26,8 @@ CASES = {
     "INCR": (0.5, 40_000, ["-t", "incr"]),
     "LPUSH": (0.5, 40_000, ["-t", "lpush"]),
     "RPOP": (0.5, 40_000, ["-t", "rpop"]),
+    "XADD": (0.5, 40_000, ["XADD", "stream", "*", "field", "x" * 128]),
+    "XREADGROUP": (0.5, 40_000, ["-r", "50", "XREADGROUP", "GROUP", "g", "__rand_int__", "COUNT", "1", "BLOCK", "1", "STREAMS", "stream", ">"]),
 }
 DURABLE = ("--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0")
 FIRST_GID = 61000
@@ -95,6 +97,10 @@ def cpu_seconds(system):
 def measure(system, case):
     """Returns the requests per second, and the servers' CPU microseconds per request."""
     _, count, arguments = CASES[case]
+    if case == "XREADGROUP":
+        with system.server.client() as client:
+            client.pipeline([("DEL", "stream"), ("XGROUP", "CREATE", "stream", "g", 0, "MKSTREAM")])
+        measure(system, "XADD")
     before = cpu_seconds(system)
     output = subprocess.check_output(["redis-benchmark", "-p", str(system.server.port), "-c", str(CLIENTS), "-d", "128",
                                       "-n", str(count), "--csv", *arguments], text=True, timeout=600)

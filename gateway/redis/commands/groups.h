@@ -38,6 +38,10 @@
     X(stream_write_commands, "Streams") \
     X(stream_read_commands, "Streams") \
     X(stream_info_commands, "Streams") \
+    X(stream_group_commands, "Streams") \
+    X(stream_group_read_commands, "Streams") \
+    X(stream_pending_commands, "Streams") \
+    X(stream_claim_commands, "Streams") \
     X(subscribe_commands, "Pub/sub") \
     X(publish_commands, "Pub/sub") \
     \

@@ -11,6 +11,7 @@ static const char REMOVALS[] =
     " expire expireat persist pexpire pexpireat hdel smove spop srem xdel xtrim"
     " lpop rpop lmpop blpop brpop blmpop lrem ltrim lmove blmove rpoplpush brpoplpush"
     " hexpire hexpireat hpersist hpexpire hpexpireat hgetdel hgetex"
+    " xreadgroup xack xclaim xautoclaim xgroup|delconsumer xgroup|destroy xgroup|setid"
     " zrem zremrangebylex zremrangebyrank zremrangebyscore"
     " zmpop zpopmax zpopmin bzmpop bzpopmax bzpopmin ";
 

@@ -5,15 +5,17 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "gateway/redis/dispatch/consumer_lines.h"
 #include "gateway/redis/dispatch/pause.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/options.h"
+#include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/row_watch.h"
 #include "gateway/redis/tracking/tracking.h"
 
 #include <event2/event.h>
 
-enum { TURN_KEYS_MAX = 128 };
+enum { TURN_KEYS_MAX = 128, SUCCESSORS_MAX = 256 };
 
 static size_t cost_of(struct bytes key)
 {
@@ -56,6 +58,7 @@ bool call_block(struct call *call, const struct bytes *keys, size_t count, uint6
         reserve_keys(call, keys, count);
     }
     block->requested = true;
+    block->successor_count = 0;
     block->timeout_ms = timeout_ms;
     buf_clear(&block->rewrites);
     return true;
@@ -74,12 +77,27 @@ void call_rewrite(struct call *call, size_t index, struct bytes argument)
     put_sized(&call->block->rewrites, argument);
 }
 
+void call_wait_in_group(struct call *call, struct bytes group)
+{
+    ASSERT(call->block->requested);
+    call->block->consumer_group = layout_hash(0, group) | 1;
+}
+
+void call_wake_successors(struct call *call, uint64_t count)
+{
+    if (call_was_blocked(call)) {
+        call->block->successor_count = (uint32_t)min_of(count, SUCCESSORS_MAX);
+    }
+}
+
 void block_clear(struct session_state *state)
 {
     struct block *block = &state->block;
     if (block->interests != NULL) {
         session__totals.blocked--;
-        block->interests->owner->was_awake = block->woken || state->phase != SESSION_PARKED;
+        if (block->woken || state->phase != SESSION_PARKED) {
+            block->interests->owner->wake_count = (uint32_t)max_of(block->successor_count, 1);
+        }
     }
     pause_forget(state);
     interest_remove_all(&block->interests);

@@ -34,7 +34,8 @@ struct request_queue {
 struct interest_owner {
     struct session_state *state; /* NULL once the list has been removed */
     size_t bytes;                /* its part of state->interest_bytes */
-    bool was_awake;              /* its blocked session has left, and may have ignored an element */
+    uint32_t
+        wake_count; /* its blocked session has left, and may have ignored elements for so many */
     struct charge charge;
 };
 
@@ -84,6 +85,9 @@ struct block {
     struct buf keys;     /* { sized key } */
     size_t cost;         /* of watching them */
     struct buf rewrites; /* { varint index, sized argument } */
+
+    uint64_t consumer_group;  /* a hash of its name; 0: the command is not XREADGROUP */
+    uint32_t successor_count; /* consumer_lines.h */
 
     struct popped *popped; /* by the current run, or NULL */
 

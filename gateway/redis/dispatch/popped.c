@@ -16,6 +16,7 @@ METRIC(redis_returned_pop_count, COUNTER,
 struct popped {
     struct popped *next; /* an earlier pop */
     struct store *store; /* a reference */
+    const struct command *command;
     uint32_t db;
     int64_t expire_at_ms; /* the key's, before the pop */
     struct buf arguments; /* { sized argument } of the command that puts them back */
@@ -23,20 +24,31 @@ struct popped {
     struct charge charge;
 };
 
-bool call_undo_with(struct call *call, const char *command, const struct object *object)
+bool call_undo_with_unlisted(struct call *call, const struct command *command)
 {
     if (call->block == NULL || call->nested || (call->command->flags & COMMAND_BLOCKING) == 0) {
         return false;
     }
-    ASSERT(call->block->popped == NULL);
-    const struct popped popped = {.store = store_ref(tx_store(call->tx)),
-                                  .charge = accounting_charge_of(tx_store(call->tx)),
-                                  .db = object->db,
-                                  .expire_at_ms = object->expire_at_ms};
-    call->block->popped = mem_dup(&popped, sizeof(popped));
-    call_undo_argument(call, bytes_of_string(command));
+    if (call->block->popped == NULL) {
+        const struct popped popped = {.store = store_ref(tx_store(call->tx)),
+                                      .charge = accounting_charge_of(tx_store(call->tx)),
+                                      .command = command,
+                                      .db = call->db};
+        call->block->popped = mem_dup(&popped, sizeof(popped));
+        call_undo_argument(call, bytes_of_string(command->name));
+        tx_track_outcome(call->tx);
+    }
+    return true;
+}
+
+bool call_undo_with(struct call *call, const char *command, const struct object *object)
+{
+    if (!call_undo_with_unlisted(call, command_find(bytes_of_string(command)))) {
+        return false;
+    }
+    ASSERT(call->block->popped->argument_count == 1);
+    call->block->popped->expire_at_ms = object->expire_at_ms;
     call_undo_argument(call, object->key);
-    tx_track_outcome(call->tx);
     return true;
 }
 
@@ -93,7 +105,7 @@ static void run_push(struct tx *tx, void *context)
     struct object *object = tx_get(tx, popped->db, argv[1]);
     bool creates = object->type == OBJECT_NONE;
     command_run(&(struct call){.tx = tx,
-                               .command = command_find(argv[0]),
+                               .command = popped->command,
                                .argc = popped->argument_count,
                                .argv = argv,
                                .reply = &push->reply,

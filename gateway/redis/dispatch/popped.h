@@ -3,7 +3,15 @@
 #ifndef REDIS_DISPATCH_POPPED_H
 #define REDIS_DISPATCH_POPPED_H
 
+#include <stdbool.h>
+
+struct call;
+struct command;
 struct popped;
+
+/* As call_undo_with, for a command that clients cannot send. The caller also passes the key. After a
+ * repeated call, it adds arguments to the same command. */
+bool call_undo_with_unlisted(struct call *call, const struct command *command);
 
 /* Moves *popped, if there is one, to the front of a list, so that the pops are undone in reverse order.
  * The functions below also take such a list. */

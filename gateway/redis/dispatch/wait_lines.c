@@ -4,12 +4,16 @@
  * replica groups. A change wakes as many of each line as the key has elements. XREAD takes nothing,
  * so its whole line wakes.
  *
+ * Each consumer group has lines of its own. A change wakes only their first client, and only if it may
+ * unblock it (struct stream_mark). That client then wakes as many as it has left entries for.
+ *
  * Invariant: if a pop could succeed, the first client of its line is awake, or an event of the line's
  * watch is due. So a client that leaves while it is awake wakes the next one.
  *
  * A client whose turn was split may wait for a lock on another key, so it replaces no other. */
 #include "gateway/redis/dispatch/internal.h"
 
+#include "gateway/redis/commands/streams/stream.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/row_watch.h"
 
@@ -19,6 +23,9 @@ struct wait_line {
     const struct store *store; /* NULL after its watch has failed */
     const struct command *command;
     uint64_t groups;
+    uint64_t consumer_group;      /* as in struct block */
+    struct stream_mark watched;   /* for a consumer group: the last head from its watch, */
+    struct stream_mark committed; /* and the last one that this gateway has committed */
     struct row_listener *listener;
     bool is_open;
     struct interest_list waiters; /* oldest first */
@@ -56,25 +63,17 @@ static int compare_ages(const void *left, const void *right)
     return (a > b) - (a < b);
 }
 
-/* The client that has waited longest goes first. `watcher` is the user whose watch has reported the
- * change. If it is NULL, this gateway has committed it, and the clients go before all waiting turns. */
-static void wake(const struct interesting_key *key, const struct store *watcher, struct bytes head)
+/* Takes `waiters`. The client that has waited longest goes first. If this gateway has committed the
+ * change, the clients go before all waiting turns. */
+static void wake(struct waiters waiters, bool is_local)
 {
-    struct waiters waiters = {0};
-    uint64_t element_count = head_element_count(head);
-    for (const struct wait_line *line = LIST_FIRST(&key->lines); line != NULL;
-         line = LIST_NEXT(line, link)) {
-        if (watcher == NULL || line->store == watcher) {
-            collect(line, element_count > 0 ? element_count : 1, &waiters);
-        }
-    }
     if (waiters.states.count > 1) {
         qsort(waiters.states.items, waiters.states.count, sizeof(void *), compare_ages);
     }
     for (size_t i = 0; i < waiters.states.count; i++) {
         block_wake(waiters.states.items[i]);
     }
-    for (size_t i = waiters.states.count; watcher == NULL && i-- > 0;) {
+    for (size_t i = waiters.states.count; is_local && i-- > 0;) {
         if (waiters.states.items[i]->phase == SESSION_WAITING) {
             scheduler_prioritize(waiters.states.items[i]);
         }
@@ -82,17 +81,51 @@ static void wake(const struct interesting_key *key, const struct store *watcher,
     ARRAY_DEINIT(&waiters.states);
 }
 
+/* Leaves out the consumer groups. `watcher` is the user whose watch has reported the change, or NULL. */
+static void collect_lines(const struct interesting_key *key, const struct store *watcher,
+                          struct bytes head, struct waiters *out)
+{
+    uint64_t element_count = head_element_count(head);
+    for (const struct wait_line *line = LIST_FIRST(&key->lines); line != NULL;
+         line = LIST_NEXT(line, link)) {
+        if (line->consumer_group == 0 && (watcher == NULL || line->store == watcher)) {
+            collect(line, element_count > 0 ? element_count : 1, out);
+        }
+    }
+}
+
 void wait_lines_notify(const struct interesting_key *key, const struct object *object)
 {
+    struct waiters waiters = {0};
+    struct bytes head = object_committed_head(object);
     if (key->blocked_count > 0 && object->type != OBJECT_NONE) {
-        wake(key, NULL, object_committed_head(object));
+        collect_lines(key, NULL, head, &waiters);
     }
+    for (struct wait_line *line = LIST_FIRST(&key->lines); line != NULL;
+         line = LIST_NEXT(line, link)) {
+        if (line->consumer_group != 0 && stream_mark_advance(&line->committed, head)) {
+            collect(line, 1, &waiters);
+        }
+    }
+    wake(waiters, true);
+}
+
+static void on_change(struct wait_line *line, const struct skv_change *change)
+{
+    struct waiters waiters = {0};
+    bool is_put = change->kind == SKV_CHANGE_PUT;
+    struct bytes head = is_put ? bytes_of(change->value, change->value_size) : BYTES_EMPTY;
+    if (line->consumer_group != 0) {
+        collect(line, stream_mark_advance(&line->watched, head) ? 1 : 0, &waiters);
+    } else if (is_put || change->kind == SKV_CHANGE_LOST) {
+        collect_lines(line->key, line->store, head, &waiters);
+    }
+    wake(waiters, false);
 }
 
 static void on_row_event(void *context, const struct row_event *event)
 {
     struct wait_line *line = context;
-    const struct skv_change *change = event->change;
     struct waiters waiters = {0};
     switch (event->kind) {
     case ROW_WATCH_OPEN:
@@ -103,9 +136,7 @@ static void on_row_event(void *context, const struct row_event *event)
         }
         break;
     case ROW_WATCH_CHANGE:
-        if (change->kind == SKV_CHANGE_PUT || change->kind == SKV_CHANGE_LOST) {
-            wake(line->key, line->store, bytes_of(change->value, change->value_size));
-        }
+        on_change(line, event->change);
         break;
     case ROW_WATCH_FAILED:
         line->store = NULL;
@@ -123,10 +154,12 @@ static struct wait_line *line_of(struct interesting_key *key, const struct sessi
     const struct wait_line wanted = {.key = key,
                                      .store = state->session.store,
                                      .command = state->queue.first->command,
-                                     .groups = state->turn.groups};
+                                     .groups = state->turn.groups,
+                                     .consumer_group = state->block.consumer_group};
     struct wait_line *line = LIST_FIRST(&key->lines);
-    while (line != NULL && (line->store != wanted.store || line->command != wanted.command ||
-                            line->groups != wanted.groups)) {
+    while (line != NULL &&
+           (line->store != wanted.store || line->command != wanted.command ||
+            line->groups != wanted.groups || line->consumer_group != wanted.consumer_group)) {
         line = LIST_NEXT(line, link);
     }
     if (line == NULL) {
@@ -166,7 +199,7 @@ static void wake_first(const struct wait_line *line)
     }
     struct interest_owner *next = waiter->owner;
     if (next->state == NULL) {
-        next->was_awake = true; /* it is being removed, and then wakes its own successor */
+        next->wake_count = 1; /* it is being removed, and then wakes its own successor */
         return;
     }
     bool was_parked = next->state->phase == SESSION_PARKED;
@@ -185,8 +218,13 @@ void wait_line_leave(struct interest *interest)
         row_watch_remove(line->listener);
         LIST_REMOVE(line, link);
         free(line);
-    } else if (interest->owner->was_awake) {
+    } else if (interest->owner->wake_count > 0) {
         wake_first(line);
+        if (interest->owner->wake_count > 1) {
+            struct waiters waiters = {0};
+            collect(line, interest->owner->wake_count, &waiters);
+            wake(waiters, true);
+        }
     }
 }
 

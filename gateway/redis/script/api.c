@@ -1,6 +1,7 @@
 /* The `redis` table of a script. */
 #include "base/log.h"
 #include "gateway/redis/commands/arguments.h"
+#include "gateway/redis/commands/streams/xread.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/sources.h"
@@ -70,21 +71,6 @@ static const char *bind_command(struct call *call, bool read_only)
     return NULL;
 }
 
-/* Redis refuses XREAD's BLOCK option, unless an earlier option is invalid. */
-static bool is_blocking_read(const struct call *call)
-{
-    if (strcmp(call->command->name, "xread") != 0) {
-        return false;
-    }
-    size_t at = 1;
-    int64_t count = 0;
-    while (at + 1 < call->argc && argument_is(call->argv[at], "count") &&
-           text_to_integer(call->argv[at + 1], &count)) {
-        at += 2;
-    }
-    return at + 1 < call->argc && argument_is(call->argv[at], "block");
-}
-
 static int api_pcall(lua_State *lua)
 {
     struct vm *vm = vm_of(lua);
@@ -97,7 +83,7 @@ static int api_pcall(lua_State *lua)
     buf_clear(&vm->reply.buf);
     if (error != NULL) {
         reply_error(&vm->reply, "ERR %s", error);
-    } else if (is_blocking_read(&vm->call)) {
+    } else if (call_is_blocking_xread(&vm->call)) {
         reply_error(&vm->reply, "ERR %.*s command is not allowed with BLOCK option from scripts",
                     ARGUMENT_TEXT(vm->call.argv[0]));
     } else {

@@ -20,6 +20,7 @@ WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX 
     "POINTS...": [word for number in NUMBERS for word in (number % 180, number % 83, number)],
     "FIELDS...": [word for number in NUMBERS for word in ("GET", "u8", number * 2500)],
     "BIG": [b"a" * 7_999_000], "HUGE": [b"a" * (512 << 20)], "GLOB": [b"*" + b"a" * 300 + b"b"], "LONG": [b"a" * 600_000],
+    "QUEUE": [PREFIX + "queue"], "ENTRIES": ["for i = 1, ARGV[1] do redis.call('XADD', KEYS[1], i, 'a', i) end"],
     "LARGE": [b"a" * (40 << 20)],
     "MAX": [2**31], "LATER": [4 * 10**12], "GROW": [SCRIPT], "SHA": [hashlib.sha1(SCRIPT.encode()).hexdigest()],
     "SPIN": ["while true do end"], "SOURCE": ["local a " + "a = 1 " * 10**6], "REPEATS": [-10**7], "TEXT": [b"ab" * 5500],
@@ -27,6 +28,8 @@ WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX 
     "BACKTRACK": ["return string.find(string.rep('a', 1e5), string.rep('a*', 20) .. 'b')"],
 }
 FIXTURES = {"S": ["SETRANGE S 8000000 BIG"], "L": ["RPUSH L N..."], "H": ["HSET H N... LONG 1 a BIG"], "E": ["SADD E N... LONG"],
+            "QUEUE": ["EVAL ENTRIES 1 QUEUE N", "XGROUP CREATE QUEUE g 0 MKSTREAM", "XGROUP CREATE QUEUE new 0 MKSTREAM",
+                      "XREADGROUP GROUP g c STREAMS QUEUE >"],
             "Z": ["ZADD Z N... 0 LONG"], "X": ["XADD X 1 N...", "XADD X 2 a BIG"], "T": ["SET T TEXT"]}
 
 # Commands: arguments; other arguments
@@ -123,6 +126,17 @@ XRANGE: X - +
 XREVRANGE: X + -
 XREAD: STREAMS X... 0...; BLOCK 200 STREAMS KEYS... N...
 XSETID: X MAX
+XGROUP CREATE: X BIG 0
+XGROUP CREATECONSUMER: QUEUE g BIG
+XGROUP DELCONSUMER: QUEUE g c
+XGROUP DESTROY, XINFO CONSUMERS: QUEUE g
+XGROUP SETID: QUEUE g 0
+XGROUP HELP:
+XREADGROUP: GROUP g c STREAMS QUEUE 0; GROUP new LONG STREAMS QUEUE >
+XACK: QUEUE g N...
+XPENDING: QUEUE g - + MAX
+XCLAIM: QUEUE g LONG 0 N...
+XAUTOCLAIM: QUEUE g LONG 0 0 COUNT MAX
 XTRIM: X MAXLEN 0
 PSUBSCRIBE, SUBSCRIBE, SSUBSCRIBE, PUNSUBSCRIBE, UNSUBSCRIBE, SUNSUBSCRIBE, PUBSUB NUMSUB, PUBSUB SHARDNUMSUB: N...
 PUBLISH, SPUBLISH: 1 BIG

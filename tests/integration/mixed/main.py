@@ -48,6 +48,7 @@ from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from redis_activity import RedisActivity  # noqa: E402
+from redis_groups import RedisGroups  # noqa: E402
 from redis_keys import (  # noqa: E402
     RedisCounters,
     RedisPipelines,
@@ -82,7 +83,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     LargeTransactions, Interactive,
     RedisActivity,
     RedisFieldTtls, RedisVisits,
-    RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams,
+    RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
     RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models

@@ -4,8 +4,6 @@ import unittest
 from differential.comparison import DifferentialCase
 from differential.replies import elements
 
-# The gateway lists the consumer-group commands, but always refuses them.
-UNSUPPORTED = {"XACK", "XAUTOCLAIM", "XCLAIM", "XGROUP", "XPENDING", "XREADGROUP"}
 # Redis 7.0 lacks these; features/full_field_ttls_differential.py covers them.
 NEWER = {"HEXPIRE", "HEXPIREAT", "HEXPIRETIME", "HGETDEL", "HGETEX", "HPERSIST", "HPEXPIRE", "HPEXPIREAT", "HPEXPIRETIME", "HPTTL",
          "HSETEX", "HTTL"}
@@ -18,7 +16,7 @@ class Differential(DifferentialCase):
             data_commands = {name.decode().upper() for name, _, flags, first_key, *_ in client("COMMAND")
                              if first_key or {"readonly", "write", "movablekeys"} & set(elements(flags))}
         self.assertLess({"GET", "ZUNION", "FLUSHDB", "EVAL"}, data_commands)
-        self.assertEqual(data_commands - UNSUPPORTED - NEWER - succeeded, set(), "these never succeeded; extend differential/commands.txt")
+        self.assertEqual(data_commands - NEWER - succeeded, set(), "these never succeeded; extend differential/commands.txt")
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/type_name.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/commands/streams/stream.h"
 #include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
@@ -99,6 +100,7 @@ static bool copy_to(struct call *call, uint32_t db, struct bytes key, bool repla
     bool copies = source->type != OBJECT_NONE && (replace || target->type == OBJECT_NONE);
     if (copies) {
         object_copy(target, source);
+        redis_stream_copied(call->tx, target);
         notify_created(target);
     }
     reply_integer(call->reply, copies);

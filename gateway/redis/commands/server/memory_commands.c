@@ -7,14 +7,19 @@
 
 enum { SAMPLES_DEFAULT = 5, SAMPLES_MAX = 1000 };
 
-static uint64_t estimate_bytes(struct tree *tree, uint64_t samples)
+/* The samples are spread, because a stream's index has sections with records of different sizes. */
+static uint64_t estimate_bytes(struct tx *tx, struct tree *tree, uint64_t samples)
 {
     uint64_t count = tree_count(tree);
     samples = samples < count ? samples : count;
-    tree_prefetch_range(tree, 0, samples);
+    uint64_t *ranks = tx_scratch(tx, samples, sizeof(*ranks));
+    for (uint64_t i = 0; i < samples; i++) {
+        ranks[i] = (2 * i + 1) * count / (2 * samples);
+    }
+    tree_prefetch_ranks(tree, ranks, samples);
     uint64_t bytes = 0;
-    for (uint64_t rank = 0; rank < samples; rank++) {
-        struct tree_entry entry = tree_at(tree, rank);
+    for (uint64_t i = 0; i < samples; i++) {
+        struct tree_entry entry = tree_at(tree, ranks[i]);
         bytes += entry.key.size + entry.value.size;
     }
     return samples > 0 ? bytes * count / samples : 0;
@@ -41,8 +46,8 @@ static void run_usage(struct call *call)
     }
     uint64_t samples = wanted == 0 || wanted > SAMPLES_MAX ? SAMPLES_MAX : (uint64_t)wanted;
     uint64_t bytes = object->key.size + object->data.size;
-    bytes += estimate_bytes(object_tree(object), samples);
-    bytes += estimate_bytes(object_index(object), samples);
+    bytes += estimate_bytes(call->tx, object_tree(object), samples);
+    bytes += estimate_bytes(call->tx, object_index(object), samples);
     reply_integer(call->reply, (int64_t)bytes);
 }
 

@@ -54,8 +54,6 @@ static const struct reference_row limits[] = {
 };
 
 static const struct reference_row unsupported[] = {
-    {"Consumer groups",
-     "`XACK`, `XAUTOCLAIM`, `XCLAIM`, `XGROUP`, `XINFO CONSUMERS`, `XPENDING`, `XREADGROUP`"},
     {"Functions and modules", "`FCALL`, `FCALL_RO`, `MODULE LOAD`"},
     {"HyperLogLog", "`PFSELFTEST`"},
     {"Moving data", "`DUMP`, `MIGRATE`, `RESTORE*`, `SWAPDB`"},

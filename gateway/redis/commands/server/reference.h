@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 void reference_print(FILE *out);
-/* Whether the page names this command, such as "XACK", as unsupported. */
+/* Whether the page names this command, such as "SWAPDB", as unsupported. */
 bool reference_is_unsupported(const char *title);
 
 #endif

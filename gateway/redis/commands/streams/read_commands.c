@@ -1,9 +1,8 @@
 /* XLEN, XRANGE, XREVRANGE and XREAD. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/streams/stream.h"
+#include "gateway/redis/commands/streams/xread.h"
 #include "gateway/redis/runtime/fiber.h"
-
-enum { BLOCKED_COUNT_DEFAULT = 1000 };
 
 static void run_xlen(struct call *call)
 {
@@ -62,71 +61,11 @@ static void run_xrevrange(struct call *call)
 
 /* ---- XREAD ---- */
 
-struct xread_options {
-    bool blocks;
-    int64_t timeout_ms;
-    int64_t limit; /* none unless it is positive */
-    size_t first_key;
-    size_t key_count;
-};
-
 struct xread_source {
     struct redis_stream stream;
     struct stream_id after;
     struct rank_range range;
 };
-
-static struct key_spec find_xread_keys(size_t argc, const struct bytes *argv)
-{
-    for (size_t i = 1; i < argc; i += 2) {
-        if (argument_is(argv[i], "streams")) {
-            return (struct key_spec){(int)i + 1, (int)(i + (argc - i - 1) / 2), 1, 0};
-        }
-    }
-    return (struct key_spec){0};
-}
-
-static const char *parse_block(struct bytes value, int64_t *timeout_ms)
-{
-    if (!text_to_integer(value, timeout_ms)) {
-        return "ERR timeout is not an integer or out of range";
-    }
-    return *timeout_ms < 0 ? "ERR timeout is negative" : NULL;
-}
-
-/* Returns an error, or NULL. */
-static const char *parse_xread(const struct call *call, struct xread_options *options)
-{
-    for (size_t i = 1; i < call->argc; i += 2) {
-        fiber_work(FIBER_ITEM_WORK);
-        struct bytes name = call->argv[i];
-        size_t left = call->argc - i - 1;
-        const char *error = ERROR_SYNTAX;
-        if (left > 0 && argument_is(name, "streams")) {
-            options->first_key = i + 1;
-            options->key_count = left / 2;
-            return left % 2 == 0 ? NULL
-                                 : "ERR Unbalanced XREAD list of streams: for each stream key an "
-                                   "ID or '$' must be specified.";
-        }
-        if (left > 0 && argument_is(name, "block")) {
-            options->blocks = true;
-            error = parse_block(call->argv[i + 1], &options->timeout_ms);
-        } else if (left > 0 && argument_is(name, "count")) {
-            error = text_to_integer(call->argv[i + 1], &options->limit) ? NULL : ERROR_NOT_INTEGER;
-        } else if (left > 1 && argument_is(name, "group")) {
-            error =
-                "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.";
-        } else if (argument_is(name, "noack")) {
-            error =
-                "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.";
-        }
-        if (error != NULL) {
-            return error;
-        }
-    }
-    return ERROR_SYNTAX;
-}
 
 static bool open_source(struct call *call, const struct xread_options *options, size_t number,
                         struct xread_source *source)
@@ -152,7 +91,7 @@ static bool open_source(struct call *call, const struct xread_options *options, 
     }
     source->range.first = redis_stream_count_through(&source->stream, source->after);
     source->range.count = redis_stream_length(&source->stream) - source->range.first;
-    if (options->limit > 0 && source->range.count > (uint64_t)options->limit) {
+    if (source->range.count > (uint64_t)options->limit) {
         source->range.count = (uint64_t)options->limit;
     }
     return true;
@@ -161,9 +100,7 @@ static bool open_source(struct call *call, const struct xread_options *options, 
 static void wait_for_entries(struct call *call, const struct xread_options *options,
                              const struct xread_source *sources)
 {
-    if (!options->blocks || !call_block(call, call->argv + options->first_key, options->key_count,
-                                        (uint64_t)options->timeout_ms)) {
-        reply_null_array(call->reply);
+    if (!xread_block(call, options)) {
         return;
     }
     for (size_t i = 0; i < options->key_count; i++) {
@@ -178,21 +115,14 @@ static void wait_for_entries(struct call *call, const struct xread_options *opti
 
 static void run_xread(struct call *call)
 {
-    struct xread_options options = {0};
-    const char *error = parse_xread(call, &options);
-    if (error != NULL) {
-        reply_error(call->reply, "%s", error);
+    struct xread_options options;
+    if (!call_xread_options(call, &options)) {
         return;
-    }
-    /* As in Redis, a client that has blocked gets a limited reply from one stream. */
-    size_t ready_max = call_was_blocked(call) ? 1 : options.key_count;
-    if (call_was_blocked(call) && options.limit <= 0) {
-        options.limit = BLOCKED_COUNT_DEFAULT;
     }
     struct xread_source *sources = tx_scratch(call->tx, options.key_count, sizeof(*sources));
     size_t opened = 0;
     size_t ready = 0;
-    for (; opened < options.key_count && ready < ready_max; opened++) {
+    for (; opened < options.key_count && ready < options.ready_max; opened++) {
         if (!open_source(call, &options, opened, &sources[opened])) {
             return;
         }
@@ -202,15 +132,12 @@ static void run_xread(struct call *call)
         wait_for_entries(call, &options, sources);
         return;
     }
-    (call->reply->resp3 ? reply_map : reply_array)(call->reply, ready);
+    reply_xread_streams(call->reply, ready);
     for (size_t i = 0; i < opened; i++) {
         if (sources[i].range.count == 0) {
             continue;
         }
-        if (!call->reply->resp3) {
-            reply_array(call->reply, 2);
-        }
-        reply_bulk(call->reply, call->argv[options.first_key + i]);
+        reply_xread_key(call->reply, call->argv[options.first_key + i]);
         reply_stream_entries(call->reply, &sources[i].stream, sources[i].range, false);
     }
 }
@@ -218,7 +145,7 @@ static void run_xread(struct call *call)
 const struct command stream_read_commands[] = {
     {"xlen", run_xlen, 2, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
     {"xrange", run_xrange, -4, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
-    {"xread", run_xread, -4, COMMAND_READONLY | COMMAND_BLOCKING, .find_keys = find_xread_keys,
+    {"xread", run_xread, -4, COMMAND_READONLY | COMMAND_BLOCKING, .find_keys = xread_find_keys,
      .difference = "A blocked client reads the stream shortly after XADD, so its reply also "
                    "reflects the commands that ran in between."},
     {"xrevrange", run_xrevrange, -4, COMMAND_READONLY, .keys = {1, 1, 1, 0}},

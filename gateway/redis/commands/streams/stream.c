@@ -16,8 +16,7 @@ enum {
     ADDED_COUNT_OFFSET = 2 * STREAM_ID_BYTES,
     METADATA_BYTES = ADDED_COUNT_OFFSET + 8,
     EPOCH_OFFSET = METADATA_BYTES,
-    KEY_HASH_OFFSET = EPOCH_OFFSET + 8,
-    REVISION_OFFSET = KEY_HASH_OFFSET + 8,
+    REVISION_OFFSET = EPOCH_OFFSET + 8,
     LAST_NUMBER_OFFSET = REVISION_OFFSET + 8,
     GROUP_METADATA_BYTES = LAST_NUMBER_OFFSET + 8,
     ID_ARGUMENT_BYTES_MAX = 127,
@@ -92,6 +91,18 @@ bool call_stream_id(struct call *call, struct bytes text, uint64_t default_seque
     }
     reply_error(call->reply, "ERR Invalid stream ID specified as stream command argument");
     return false;
+}
+
+struct stream_id *call_stream_ids(struct call *call, const struct bytes *texts, size_t count)
+{
+    struct stream_id *ids = tx_scratch(call->tx, count, sizeof(*ids));
+    for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
+        if (!call_stream_id(call, texts[i], 0, &ids[i])) {
+            return NULL;
+        }
+    }
+    return ids;
 }
 
 bool call_stream_bound(struct call *call, struct bytes text, bool is_end, struct stream_id *out)
@@ -186,7 +197,6 @@ void redis_stream_save(const struct redis_stream *stream)
     store_u64(data + ADDED_COUNT_OFFSET, stream->added_count);
     if (size == GROUP_METADATA_BYTES) {
         store_u64(data + EPOCH_OFFSET, stream->epoch);
-        store_u64(data + KEY_HASH_OFFSET, layout_hash(stream->object->db, stream->object->key));
         store_u64(data + REVISION_OFFSET, stream->revision + 1);
         store_u64(data + LAST_NUMBER_OFFSET, stream->last_number);
     }
@@ -197,6 +207,15 @@ void redis_stream_save(const struct redis_stream *stream)
 void redis_stream_wake_groups(struct redis_stream *stream)
 {
     stream->epoch = rng_seed_from_system();
+}
+
+void redis_stream_copied(struct tx *tx, struct object *copy)
+{
+    if (copy->type == OBJECT_STREAM) {
+        struct redis_stream stream = redis_stream_open(tx, copy);
+        redis_stream_wake_groups(&stream);
+        redis_stream_save(&stream);
+    }
 }
 
 bool stream_mark_advance(struct stream_mark *mark, struct bytes head)

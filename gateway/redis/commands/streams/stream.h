@@ -2,7 +2,7 @@
  *
  *   ID            u64 milliseconds, u64 sequence; both big-endian, so that IDs sort as bytes
  *   object->data  the last generated ID, the largest deleted ID, u64 entries ever added
- *                 and with groups: u64 epoch, u64 hash of the key, u64 revision, u64 last number
+ *                 and with groups: u64 epoch, u64 revision, u64 last number
  *   object_tree   maps an ID to its entry: sized field, sized value, repeated
  *   object_index  the consumer groups (group.h)
  *
@@ -36,6 +36,17 @@ bool stream_id_parse(struct bytes text, uint64_t default_sequence, struct stream
 bool call_stream_bound(struct call *call, struct bytes text, bool is_end, struct stream_id *out);
 bool call_stream_id(struct call *call, struct bytes text, uint64_t default_sequence,
                     struct stream_id *out);
+/* In scratch memory. NULL: it has replied with an error. */
+struct stream_id *call_stream_ids(struct call *call, const struct bytes *texts, size_t count);
+
+/* Returns the condition, and replies with the error if it is false. */
+static inline bool call_require(struct call *call, bool condition, const char *error)
+{
+    if (!condition) {
+        reply_error(call->reply, "%s", error);
+    }
+    return condition;
+}
 
 /* A missing key is an empty stream whose object has the type OBJECT_NONE. */
 struct redis_stream {
@@ -50,8 +61,8 @@ struct redis_stream {
 };
 
 /* Lets blocked consumers sleep through deliveries and acknowledgements, which keep the digest and
- * raise the revision. A new entry or epoch changes the digest. If a copy or a backup replaces the
- * stream, it has no higher revision, or was saved under another key, which changes the digest too. */
+ * raise the revision. A new entry or epoch changes the digest, and a restored backup has no higher
+ * revision. */
 struct stream_mark {
     uint64_t digest;
     uint64_t revision;
@@ -61,6 +72,8 @@ struct stream_mark {
 bool stream_mark_advance(struct stream_mark *mark, struct bytes head);
 /* Starts a new epoch. Call it before saving any change but XADD that may unblock a consumer. */
 void redis_stream_wake_groups(struct redis_stream *stream);
+/* For a copy of any object. A stream gets its own epoch, because it may later replace the original. */
+void redis_stream_copied(struct tx *tx, struct object *copy);
 
 /* `object` is a saved stream, or is missing. */
 struct redis_stream redis_stream_open(struct tx *tx, struct object *object);

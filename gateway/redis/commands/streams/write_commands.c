@@ -30,15 +30,6 @@ struct add_options {
     size_t first_field;
 };
 
-/* For the functions below, which return false after an error reply. */
-static bool require(struct call *call, bool condition, const char *error)
-{
-    if (!condition) {
-        reply_error(call->reply, "%s", error);
-    }
-    return condition;
-}
-
 /* ---- trimming ---- */
 
 static bool is_trim_option(const struct call *call, size_t index)
@@ -55,10 +46,11 @@ static bool parse_trim_option(struct call *call, size_t *index, struct trim_opti
     if (argument_is(name, "limit")) {
         trim->has_limit = true;
         return call_integer(call, *index, &trim->limit) &&
-               require(call, trim->limit >= 0, "ERR The LIMIT argument must be >= 0.");
+               call_require(call, trim->limit >= 0, "ERR The LIMIT argument must be >= 0.");
     }
-    if (!require(call, trim->strategy == TRIM_NONE,
-                 ERROR_SYNTAX ", MAXLEN and MINID options at the same time are not compatible")) {
+    if (!call_require(call, trim->strategy == TRIM_NONE,
+                      ERROR_SYNTAX
+                      ", MAXLEN and MINID options at the same time are not compatible")) {
         return false;
     }
     if (*index + 1 < call->argc) {
@@ -71,18 +63,19 @@ static bool parse_trim_option(struct call *call, size_t *index, struct trim_opti
     }
     trim->strategy = TRIM_MAX_LENGTH;
     return call_integer(call, *index, &trim->max_length) &&
-           require(call, trim->max_length >= 0, "ERR The MAXLEN argument must be >= 0.");
+           call_require(call, trim->max_length >= 0, "ERR The MAXLEN argument must be >= 0.");
 }
 
 static bool check_trim_options(struct call *call, const struct trim_options *trim, bool optional)
 {
     bool trims = trim->strategy != TRIM_NONE;
-    return require(call, trims || trim->limit == 0,
-                   ERROR_SYNTAX ", LIMIT cannot be used without specifying a trimming strategy") &&
-           require(call, trims || optional,
-                   ERROR_SYNTAX ", XTRIM must be called with a trimming strategy") &&
-           require(call, trim->approximate || !trim->has_limit,
-                   ERROR_SYNTAX ", LIMIT cannot be used without the special ~ option");
+    return call_require(call, trims || trim->limit == 0,
+                        ERROR_SYNTAX
+                        ", LIMIT cannot be used without specifying a trimming strategy") &&
+           call_require(call, trims || optional,
+                        ERROR_SYNTAX ", XTRIM must be called with a trimming strategy") &&
+           call_require(call, trim->approximate || !trim->has_limit,
+                        ERROR_SYNTAX ", LIMIT cannot be used without the special ~ option");
 }
 
 /* Trimming in steps lets most appends leave the stream's first page unchanged. */
@@ -120,7 +113,7 @@ static void run_xtrim(struct call *call)
     struct trim_options trim = {0};
     for (size_t i = 2; i < call->argc; i++) {
         fiber_work(FIBER_ITEM_WORK);
-        if (!require(call, is_trim_option(call, i), ERROR_SYNTAX) ||
+        if (!call_require(call, is_trim_option(call, i), ERROR_SYNTAX) ||
             !parse_trim_option(call, &i, &trim)) {
             return;
         }
@@ -175,16 +168,17 @@ static bool parse_add_options(struct call *call, struct add_options *options)
         call_wrong_arity(call);
         return false;
     }
-    return require(call,
-                   options->id_source != ID_EXPLICIT || stream_id_less(STREAM_ID_MIN, options->id),
-                   "ERR The ID specified in XADD must be greater than 0-0");
+    return call_require(
+        call, options->id_source != ID_EXPLICIT || stream_id_less(STREAM_ID_MIN, options->id),
+        "ERR The ID specified in XADD must be greater than 0-0");
 }
 
 static bool choose_id(struct call *call, struct stream_id last, struct add_options *options)
 {
     struct stream_id next = last;
-    if (!require(call, stream_id_increment(&next),
-                 "ERR The stream has exhausted the last possible ID, unable to add more items")) {
+    if (!call_require(
+            call, stream_id_increment(&next),
+            "ERR The stream has exhausted the last possible ID, unable to add more items")) {
         return false;
     }
     if (options->id_source == ID_CLOCK) {
@@ -193,7 +187,7 @@ static bool choose_id(struct call *call, struct stream_id last, struct add_optio
     } else if (options->id_source == ID_NEXT_SEQUENCE && options->id.ms == next.ms) {
         options->id = next;
     }
-    return require(
+    return call_require(
         call, stream_id_less(last, options->id),
         "ERR The ID specified in XADD is equal or smaller than the target stream top item");
 }
@@ -229,12 +223,9 @@ static void run_xdel(struct call *call)
         return;
     }
     size_t count = stream.object->type != OBJECT_NONE ? call->argc - 2 : 0;
-    struct stream_id *ids = tx_scratch(call->tx, call->argc, sizeof(*ids));
-    for (size_t i = 0; i < count; i++) {
-        fiber_work(FIBER_ITEM_WORK);
-        if (!call_stream_id(call, call->argv[2 + i], 0, &ids[i])) {
-            return;
-        }
+    const struct stream_id *ids = call_stream_ids(call, call->argv + 2, count);
+    if (ids == NULL) {
+        return;
     }
     int64_t deleted = 0;
     for (size_t i = 0; i < count; i++) {
@@ -260,15 +251,16 @@ static bool parse_setid_options(struct call *call, struct setid_options *options
         fiber_work(FIBER_ITEM_WORK);
         bool has_value = i + 1 < call->argc;
         if (has_value && argument_is(call->argv[i], "entriesadded")) {
-            valid = call_integer(call, i + 1, &options->added_count) &&
-                    require(call, options->added_count >= 0, "ERR entries_added must be positive");
+            valid =
+                call_integer(call, i + 1, &options->added_count) &&
+                call_require(call, options->added_count >= 0, "ERR entries_added must be positive");
         } else {
-            valid = require(call, has_value && argument_is(call->argv[i], "maxdeletedid"),
-                            ERROR_SYNTAX) &&
+            valid = call_require(call, has_value && argument_is(call->argv[i], "maxdeletedid"),
+                                 ERROR_SYNTAX) &&
                     call_stream_id(call, call->argv[i + 1], 0, &options->max_deleted_id) &&
-                    require(call, !stream_id_less(options->last_id, options->max_deleted_id),
-                            "ERR The ID specified in XSETID is smaller than the provided "
-                            "max_deleted_entry_id");
+                    call_require(call, !stream_id_less(options->last_id, options->max_deleted_id),
+                                 "ERR The ID specified in XSETID is smaller than the provided "
+                                 "max_deleted_entry_id");
         }
     }
     return valid;
@@ -282,13 +274,15 @@ static void run_xsetid(struct call *call)
         return;
     }
     uint64_t length = redis_stream_length(&stream);
-    if (!require(call, redis_stream_count_through(&stream, options.last_id) == length,
-                 "ERR The ID specified in XSETID is smaller than the target stream top item") ||
-        !require(
+    if (!call_require(
+            call, redis_stream_count_through(&stream, options.last_id) == length,
+            "ERR The ID specified in XSETID is smaller than the target stream top item") ||
+        !call_require(
             call, options.added_count < 0 || (uint64_t)options.added_count >= length,
             "ERR The entries_added specified in XSETID is smaller than the target stream length")) {
         return;
     }
+    redis_stream_wake_groups(&stream); /* it could hide an XADD in the same commit */
     stream.last_id = options.last_id;
     if (options.added_count >= 0) {
         stream.added_count = (uint64_t)options.added_count;

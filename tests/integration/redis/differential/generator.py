@@ -190,6 +190,22 @@ class Values:
     def id_bound(self):
         return self.pick("-", "+", self.id(), f"({self.id()}")
 
+    def queue(self):
+        """A stream with groups. It is never watched, because Redis's WATCH misses their changes."""
+        return self.usually("queue0", "queue1")
+
+    def group(self):
+        return self.usually("G", "H", "")
+
+    def consumer(self):
+        return self.pick("ann", "bob", "", b"\xff\0")
+
+    def read_id(self):
+        return self.pick(">", ">", ">", 0, self.id())
+
+    def idle_time(self):
+        return self.pick(0, 0, -1, 5_000_000)
+
     def script(self):
         return self.pick(*SCRIPTS)
 

@@ -1,4 +1,6 @@
 """Compares replies. This is the full list of what may differ between two correct servers."""
+import time
+
 from redis_gateway import Error
 
 from .generator import ABSOLUTE_TIME_MIN
@@ -29,6 +31,29 @@ def without_negative_zero(reply):
     return b"0" if reply == b"-0" else (",", "0") if reply == (",", "-0") else reply
 
 
+def coarse_time(ms):
+    """A recent Unix time becomes an age. The tests choose ages that are whole multiples of this unit."""
+    return round((time.time() * 1000 - ms if ms > 10**12 else ms) / 3_000_000)
+
+
+def pending_entries(entries):
+    return [[*start, coarse_time(ms), count] for *start, ms, count in entries]
+
+
+def stream_info(value, field=b""):
+    if field.startswith(b"radix-tree"):
+        return None
+    if field in (b"idle", b"seen-time"):
+        return coarse_time(value)
+    if not isinstance(elements(value), list) or field not in (b"", b"groups", b"consumers", b"pending"):
+        return value
+    if field == b"pending":
+        return pending_entries(value)
+    if elements(value)[:1] in ([b"length"], [b"name"]):
+        return kind(value), [(name, stream_info(each, name)) for name, each in items(value, 2)]
+    return kind(value), [stream_info(each) for each in elements(value)]
+
+
 def normalize(name, reply):
     if name.startswith(("Z", "BZ")):
         return without_negative_zero(reply)
@@ -36,7 +61,9 @@ def normalize(name, reply):
         if name in UNORDERED:
             return kind(reply), sorted(items(reply, UNORDERED[name]))
         if name == "XINFO":
-            return kind(reply), [item[:1] if item[0].startswith(b"radix-tree") else item for item in items(reply, 2)]
+            return stream_info(reply)
+        if name == "XPENDING" and reply and isinstance(reply[0], list):
+            return pending_entries(reply)
     return reply
 
 

@@ -16,6 +16,8 @@ JOBS = [b"%04d" % i + bytes(996) for i in range(1500)]
 SIZES = {"small": 20, "paged": 2000, "{}untagged": 2000}
 REMOVALS = ["LPOP @l", "BRPOP @l 1", "LMPOP 1 @l LEFT COUNT 2", "LREM @l 0 7", "LTRIM @l 1 -2", "RPOPLPUSH @l @l2",
             "HDEL @h 1", "SMOVE @s @s2 3", "SPOP @s", "BZPOPMIN @z 1", "ZREMRANGEBYRANK @z 0 5", "XDEL @x 9-1",
+            "XREADGROUP GROUP g c BLOCK 1 STREAMS @x >", "XCLAIM @x g d 0 1-1", "XAUTOCLAIM @x g e 0 0", "XACK @x g 1-1",
+            "XREADGROUP GROUP g e STREAMS @x 0", "XGROUP SETID @x g $", "XGROUP DELCONSUMER @x g e", "XGROUP DESTROY @x g",
             "XTRIM @x MAXLEN 5", "EXPIRE @h 600", "PERSIST @h", "GETEX @v EX 600", "GETDEL @v", "RENAME @s @renamed", "DEL @h"]
 
 
@@ -52,13 +54,14 @@ class Draining(unittest.TestCase):
         self.client = self.enterContext(self.gateways[0].client())
         self.numbers = itertools.count()
         self.client("RPUSH", "jobs", *JOBS)
+        self.client.pipeline([("XGROUP", "CREATE", "log", "g", 0, "MKSTREAM"), *(("XADD", "log", n, "f", n) for n in range(1, 5001))])
         overdue_head = b"\x11" + (1).to_bytes(8, "little") + b"\x011"
         self.cluster.ctl("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue_head.hex()).check_returncode()
         for name, size in SIZES.items():
             pairs = [i // 2 for i in range(2 * size)]
             self.client.pipeline([("RPUSH", name + "l", *range(size)), ("SADD", name + "s", *range(size)),
                                   ("HSET", name + "h", *pairs), ("ZADD", name + "z", *pairs), ("SET", name + "v", "v" * 50 * size),
-                                  *[("XADD", name + "x", f"{i}-1", "f", i) for i in range(size)]])
+                                  *[("XADD", name + "x", f"{i}-1", "f", i) for i in range(size)], ("XGROUP", "CREATE", name + "x", "g", 0)])
         self.assertEqual(self.txn(f"put redis:a{i} value" for i in range(1200)), 0)
 
     def txn(self, steps):
@@ -81,6 +84,12 @@ class Draining(unittest.TestCase):
         with gateway.client() as client:
             return [job for jobs in iter(lambda: client("LPOP", "jobs", 7), None) for job in jobs]
 
+    def drain_stream(self):
+        count = 0
+        while reply := self.client("XREADGROUP", "GROUP", "g", "c", "STREAMS", "log", ">"):
+            count += self.client("XACK", "log", "g", *(entry[0] for entry in reply[0][1]))
+        self.assertEqual([count, self.client("XTRIM", "log", "MAXLEN", 0)], [5000, 5000])
+
     def drain(self):
         client = self.client
         wait_until(self.is_full)
@@ -102,6 +111,7 @@ class Draining(unittest.TestCase):
         self.assertRegex(client("EVAL", "return redis.call('SET', 'new', 1)", 0).text, "^OOM")
         with ThreadPoolExecutor() as pool:
             self.assertEqual(sorted(itertools.chain(*pool.map(self.work, self.gateways))), JOBS[3:])
+        self.drain_stream()
 
     def test_quota(self):
         self.start(Cluster(BIN_DIR))

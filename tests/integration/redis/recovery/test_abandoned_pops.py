@@ -91,6 +91,18 @@ class AbandonedPops(unittest.TestCase):
                 self.await_returns(number)
                 self.assert_unchanged()
 
+    def test_a_consumer_that_leaves_during_the_commit_takes_no_entries(self):
+        self.start()
+        keys = ("{s}1", "{s}2")
+        self.client.pipeline([("XGROUP", "CREATE", key, "g", 0, "MKSTREAM") for key in keys])
+        for number, option in enumerate(("", "NOACK"), 1):
+            expected = [[key.encode(), [[self.client("XADD", key, number, "f", "v"), [b"f", b"v"]]]] for key in keys]
+            with self.commit_in_flight(f"XREADGROUP GROUP g gone BLOCK 0 {option} STREAMS {' '.join(keys)} > >") as client:
+                client.close()
+            self.await_returns(number)
+            self.assertEqual(self.client("XREADGROUP", "GROUP", "g", "next", "NOACK", "STREAMS", *keys, ">", ">"), expected)
+            self.assertEqual(self.client("XINFO", "GROUPS", keys[1])[0][5::2], [0, b"%d-0" % number, number, 0])
+
     def test_a_client_that_leaves_at_once_loses_nothing(self):
         self.start()
         with self.gateway.client() as client:

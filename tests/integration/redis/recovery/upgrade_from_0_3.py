@@ -31,6 +31,7 @@ class Upgrade(unittest.TestCase):
         self.assertRegex(large.text, "^ERR .*not executed.*shardctl upgrade finish")
         self.assertIn("shardctl upgrade finish", client("SET", KEYS[0], "x" * 9_000_000).text)
         self.assertIn("shardctl upgrade finish", client("HSETEX", "hash", "EX", 1000, "FIELDS", 1, "a", 1).text)
+        self.assertIn("shardctl upgrade finish", client("XGROUP", "CREATE", "stream", "g", 0, "MKSTREAM").text)
         self.assertEqual(client("MGET", *KEYS), [b"old"] * len(KEYS))
         self.assertEqual(client.pipeline([("RPUSH", "jobs", "job"), ("BLPOP", "jobs", 0)]), [1, [b"jobs", b"job"]])
 
