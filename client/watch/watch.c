@@ -215,6 +215,13 @@ int watch_start(struct skv_client *client, const struct skv_watch_options *given
 int watch_start_bounded(struct skv_client *client, const struct skv_watch_options *given,
                         watch_reserve_fn reserve, struct skv_watch **out, char *why, size_t why_size)
 {
+    return watch_start_filtered(client, given, reserve, WATCH_FILTER_NONE, out, why, why_size);
+}
+
+int watch_start_filtered(struct skv_client *client, const struct skv_watch_options *given,
+                         watch_reserve_fn reserve, enum watch_filter filter, struct skv_watch **out,
+                         char *why, size_t why_size)
+{
     if (client__is_inherited(client)) {
         (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
         return SKV_SHUTDOWN;
@@ -238,6 +245,7 @@ int watch_start_bounded(struct skv_client *client, const struct skv_watch_option
     int error = take_options(given, &options, why, why_size);
     error = error != 0 ? error : take_name(watch, &options, why, why_size);
     watch->reserve = reserve;
+    watch->filter = filter;
     watch->ready_context = options.ready_context;
     error = error != 0 ? error : make_parts(watch);
     if (error == 0) {

@@ -54,6 +54,7 @@ void watch__send(struct watched_group *group, struct watch_part *part, bool canc
         .resume = part->placed,
         .after = MUTANT(watch_resumes_too_late) && part->placed ? part->after + 1 : part->after,
         .cancel = cancel,
+        .filter = watch->filter,
     };
     struct buf bytes = {0};
     msg_watch_keys_request_encode(&request, &bytes);

@@ -75,6 +75,7 @@ struct skv_watch {
     uint32_t outage_count;        /* parts that are in an outage */
     uint64_t outage_since_ns;
     enum watch_what what;
+    enum watch_filter filter;
     struct buf name;
     uint32_t shard_count; /* the cluster's */
     uint32_t part_count;

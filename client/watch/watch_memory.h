@@ -4,6 +4,7 @@
 #define CLIENT_WATCH_MEMORY_H
 
 #include "client/shardkv.h"
+#include "proto/keys/redis_event_keys.h"
 
 #include <stdbool.h>
 
@@ -15,7 +16,11 @@ typedef bool (*watch_reserve_fn)(void *context, uint64_t bytes);
 int watch_start_bounded(struct skv_client *client, const struct skv_watch_options *given,
                         watch_reserve_fn reserve, struct skv_watch **out, char *why,
                         size_t why_size);
-/* The same for skv_watch_open. */
+/* The same with a filter. */
+int watch_start_filtered(struct skv_client *client, const struct skv_watch_options *given,
+                         watch_reserve_fn reserve, enum watch_filter filter, struct skv_watch **out,
+                         char *why, size_t why_size);
+/* As watch_start_bounded, for skv_watch_open. */
 int watch_open_bounded(struct skv_client *client, const struct skv_watch_options *given,
                        watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
                        char *why, size_t why_size);

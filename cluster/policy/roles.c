@@ -197,6 +197,21 @@ bool roles_may_range(const struct roles *roles, const struct roles_user *user, e
     return false;
 }
 
+bool roles_may_use_part(const struct roles *roles, const struct roles_user *user,
+                        struct bytes prefix)
+{
+    for (uint32_t i = 0; user != NULL && i < user->role_count; i++) {
+        const struct roles_role *role = find_role(roles, user->roles[i]);
+        for (uint32_t k = 0; role != NULL && k < role->permission_count; k++) {
+            const struct roles_permission *granted = &role->permissions[k];
+            if (bytes_has_prefix(bytes_of(granted->prefix, granted->prefix_size), prefix)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 bool roles_may_key(const struct roles *roles, const struct roles_user *user, enum right right,
                    struct bytes key)
 {

@@ -112,6 +112,10 @@ bool roles_may_key(const struct roles *roles, const struct roles_user *user, enu
 bool roles_may_range(const struct roles *roles, const struct roles_user *user, enum right right,
                      const struct roles_range *range);
 
+/* Whether one of the user's permissions has a prefix that starts with this one. */
+bool roles_may_use_part(const struct roles *roles, const struct roles_user *user,
+                        struct bytes prefix);
+
 /* "read", "write", "admin", "node"; a set as "read and write". Static storage. */
 const char *roles_rights_text(uint32_t rights);
 

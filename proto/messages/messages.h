@@ -269,6 +269,7 @@ struct msg_watch_keys_request {
     bool positions;        /* wanted, and no watch; the fields above but cluster_id are 0 */
     struct bytes progress; /* see WatchKeysRequest.progress */
     uint64_t reader_id;
+    uint32_t filter; /* enum watch_filter */
 };
 enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
 /* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */

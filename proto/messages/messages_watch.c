@@ -4,6 +4,7 @@
 #include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
+#include "proto/keys/redis_event_keys.h"
 #include <stdlib.h>
 
 static_assert((int)WATCH_KEY == (int)shardkv_v1_WatchKeysRequest_What_KEY &&
@@ -32,6 +33,7 @@ void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message,
     pb.positions = message->positions;
     wire_put_bytes(&pb.progress, &message->progress);
     pb.reader_id = message->reader_id;
+    pb.filter = (shardkv_v1_WatchKeysRequest_Filter)message->filter;
     wire_encode(shardkv_v1_WatchKeysRequest_fields, &pb, out);
 }
 
@@ -49,7 +51,8 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
     }
     unsigned what = (unsigned)pb.what;
     bool names = name.view.size > 0 || what == WATCH_PREFIX || pb.cancel || pb.positions;
-    if ((pb.watch_id == 0) != pb.positions || what > WATCH_TAG || !names) {
+    if ((pb.watch_id == 0) != pb.positions || what > WATCH_TAG || !names ||
+        (unsigned)pb.filter > WATCH_FILTER_REDIS_EVENTS) {
         return ERR_INVALID;
     }
     *out = (struct msg_watch_keys_request){.cluster_id = pb.cluster_id,
@@ -63,6 +66,7 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
                                            .cancel = pb.cancel,
                                            .positions = pb.positions,
                                            .progress = progress.view,
+                                           .filter = (uint32_t)pb.filter,
                                            .reader_id = pb.reader_id};
     return 0;
 }

@@ -1,6 +1,13 @@
 /* Authorizes calls: see auth.h and auth_internal.h. */
 #include "server/auth/auth_internal.h"
 
+#include "base/assert.h"
+#include "base/limits/budget.h"
+#include "base/limits/peer.h"
+#include "base/log.h"
+#include "base/mutant.h"
+#include "cluster/policy/backup_user.h"
+#include "proto/keys/redis_event_keys.h"
 #include "server/auth/audit.h"
 #include "server/auth/connection/slot.h"
 #include "server/auth/forwarded.h"
@@ -8,12 +15,6 @@
 #include "server/auth/request.h"
 #include "server/auth/servers.h"
 #include "server/auth/token.h"
-#include "base/assert.h"
-#include "base/limits/budget.h"
-#include "base/limits/peer.h"
-#include "base/log.h"
-#include "base/mutant.h"
-#include "cluster/policy/backup_user.h"
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -664,6 +665,16 @@ static bool only_counts(const struct rules *rules, const struct who *who, const 
            who->user != NULL && has_right(rules, who, METHOD_FOR_USER);
 }
 
+/* Each user of a Redis database must know which keyspace events its commands have to report. */
+static bool reads_redis_setting(const struct rules *rules, const struct who *who,
+                                const struct op *op)
+{
+    struct bytes database = redis_setting_database(op->key);
+    return op->kind == OP_GET && database.size > 0 &&
+           (roles_may_use_part(&rules->roles, who->user, database) ||
+            roles_may_key(&rules->roles, who->user, RIGHT_WRITE, database));
+}
+
 uint32_t auth_judge_block(struct auth *auth, const struct rpc_caller *caller, struct bytes block,
                           bool *refused, char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
@@ -680,7 +691,8 @@ uint32_t auth_judge_block(struct auth *auth, const struct rpc_caller *caller, st
             struct judgement judgement = {.rules = rules, .who = &who, .text = why};
             int error = request_op_claims(&op, judge_claim, &judgement);
             /* What is no transaction is refused where it is applied, and changes nothing. */
-            refused[i] = error == 0 && judgement.refused && !only_counts(rules, &who, &op);
+            refused[i] = error == 0 && judgement.refused && !only_counts(rules, &who, &op) &&
+                         !reads_redis_setting(rules, &who, &op);
             if (refused[i]) {
                 count++;
                 audit_refusal(auth, &who, caller, METHOD_KV_BATCH, why, judgement.key);
@@ -709,6 +721,32 @@ int auth_judge_read(struct auth *auth, const struct rpc_caller *caller, const ch
     }
     rules_unref(rules);
     return judgement.refused ? ERR_DENIED : 0;
+}
+
+bool auth_may_read_key(struct auth *auth, const struct rpc_caller *caller, struct bytes key)
+{
+    struct rules *rules = rules_ref(auth);
+    bool may = !is_restricted(rules, caller);
+    if (!may) {
+        const struct claim claim = {.right = RIGHT_READ, .is_key = true, .range.prefix = key};
+        char why[RPC_ERROR_TEXT_BYTES_MAX];
+        struct who who;
+        identify(rules, caller, &who);
+        may = roles_may_key(&rules->roles, who.user, RIGHT_READ, key) &&
+              job_access_permits(&rules->roles, who.user, &claim, why, sizeof(why));
+    }
+    rules_unref(rules);
+    return may;
+}
+
+bool auth_may_use_part(struct auth *auth, const struct rpc_caller *caller, struct bytes prefix)
+{
+    struct rules *rules = rules_ref(auth);
+    struct who who;
+    identify(rules, caller, &who);
+    bool may = roles_may_use_part(&rules->roles, who.user, prefix);
+    rules_unref(rules);
+    return may;
 }
 
 static bool judge_as_write(void *context, const struct claim *claim)

@@ -141,6 +141,9 @@ int auth_judge_read(struct auth *auth, const struct rpc_caller *caller, const ch
 bool auth_reads_all(struct auth *auth, const struct rpc_caller *caller);
 /* Whether the caller is a server or an administrator, or authorization is off. */
 bool auth_is_staff(struct auth *auth, const struct rpc_caller *caller);
+/* For filtered watches; neither logs anything. The second is roles_may_use_part. */
+bool auth_may_read_key(struct auth *auth, const struct rpc_caller *caller, struct bytes key);
+bool auth_may_use_part(struct auth *auth, const struct rpc_caller *caller, struct bytes prefix);
 /* Whether the caller may write every key that `op` reads or writes. Logs nothing. */
 struct op;
 bool auth_may_write_all(struct auth *auth, const struct rpc_caller *caller, const struct op *op);

@@ -246,6 +246,12 @@ static int run(struct kv_machine *machine, const struct op *op, struct op_result
         *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
         return 0;
     }
+    if (op->kind != OP_TXN && op->kind != OP_TXN_PART) {
+        int error = kv__remove_if_ended(machine, op->shard, op->key);
+        if (error != 0) {
+            return error;
+        }
+    }
     switch (op->kind) {
 #define run_txn         kv__run_txn /* of many keys: kv_txn.c */
 #define run_txn_part    kv__run_txn_part

@@ -22,7 +22,9 @@
 
 #include "base/codec.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
+#include "proto/keys/redis_event_keys.h"
 #include "shardkv/machine/expiry_index.h"
 
 METRIC(key_expired_count, COUNTER, "keys removed because their TTL expired");
@@ -141,6 +143,16 @@ static bool gather_ended(void *context, uint64_t end_ms, struct bytes key)
     return true;
 }
 
+/* For watchers. Empty if the row was written in this batch. */
+static struct bytes former_value(const struct kv_row_view *view)
+{
+    struct data_row row;
+    if (view->pinned.bytes.size == 0 || data_row_decode(view->pinned.bytes, &row) != 0) {
+        return BYTES_EMPTY;
+    }
+    return bytes_of(row.value.data, min_of(row.value.size, REDIS_EXPIRED_VALUE_BYTES));
+}
+
 /* `bytes`: how much was read for it. */
 static int remove_ended(struct kv_machine *machine, uint32_t shard, struct bytes key,
                         uint64_t end_ms, uint64_t *bytes)
@@ -154,6 +166,7 @@ static int remove_ended(struct kv_machine *machine, uint32_t shard, struct bytes
         (void)kv__change_row(machine, &(struct kv_row_change){.kind = KV_ROW_DELETE,
                                                               .shard = shard,
                                                               .key = key,
+                                                              .value = former_value(&row),
                                                               .filed_ms = end_ms,
                                                               .ended = true});
         metric_add(&key_expired_count, 1);
@@ -163,6 +176,21 @@ static int remove_ended(struct kv_machine *machine, uint32_t shard, struct bytes
     *bytes += row.pinned.bytes.size;
     kv__row_release(machine, &row);
     return 0;
+}
+
+int kv__remove_if_ended(struct kv_machine *machine, uint32_t shard, struct bytes key)
+{
+    if (!machine->keeps_changes || !machine->block_is_v0_4 ||
+        !kv__has_ended(machine, shard, machine->shards[shard].first_end_ms)) {
+        return 0;
+    }
+    uint64_t end_ms = 0;
+    uint64_t bytes = 0;
+    int error = kv__filed_end(machine, shard, key, &end_ms);
+    if (error != 0 || !kv__has_ended(machine, shard, end_ms)) {
+        return error;
+    }
+    return remove_ended(machine, shard, key, end_ms, &bytes);
 }
 
 int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *command,

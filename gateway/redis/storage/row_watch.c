@@ -46,6 +46,7 @@ struct watch_name {
     struct store *store;
     struct bytes key;
     bool is_prefix;
+    enum watch_filter filter;
 };
 
 struct row_watch {
@@ -92,7 +93,8 @@ static bool has_name(const void *item, const void *key)
 {
     const struct watch_name *a = item;
     const struct watch_name *b = key;
-    return a->store == b->store && a->is_prefix == b->is_prefix && bytes_equal(a->key, b->key);
+    return a->store == b->store && a->is_prefix == b->is_prefix && a->filter == b->filter &&
+           bytes_equal(a->key, b->key);
 }
 
 /* Any thread. */
@@ -314,16 +316,15 @@ static struct row_watch *start_watch(struct watch_name name)
         options.key = name.key.data;
         options.key_size = name.key.size;
     }
-    watch->start_code = watch_start_bounded(store_client(name.store), &options, reserve_backlog,
-                                            &watch->source, NULL, 0);
+    watch->start_code = watch_start_filtered(store_client(name.store), &options, reserve_backlog,
+                                             name.filter, &watch->source, NULL, 0);
     hash_table_add(&watches, hash_of(&name), watch);
     return watch;
 }
 
-struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bool is_prefix,
-                                   row_event_fn on_event, void *context)
+static struct row_listener *add_listener(struct watch_name name, row_event_fn on_event,
+                                         void *context)
 {
-    struct watch_name name = {store, row_key, is_prefix};
     struct row_watch *watch = hash_table_find(&watches, hash_of(&name), has_name, &name);
     if (watch == NULL) {
         watch = start_watch(name);
@@ -338,6 +339,20 @@ struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bo
     }
     schedule(watch);
     return listener;
+}
+
+struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bool is_prefix,
+                                   row_event_fn on_event, void *context)
+{
+    return add_listener((struct watch_name){store, row_key, is_prefix, WATCH_FILTER_NONE}, on_event,
+                        context);
+}
+
+struct row_listener *row_watch_add_filtered(struct store *store, struct bytes prefix,
+                                            enum watch_filter filter, row_event_fn on_event,
+                                            void *context)
+{
+    return add_listener((struct watch_name){store, prefix, true, filter}, on_event, context);
 }
 
 void row_watch_remove(struct row_listener *listener)

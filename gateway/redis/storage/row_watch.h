@@ -4,6 +4,7 @@
 #define REDIS_STORAGE_ROW_WATCH_H
 
 #include "gateway/redis/storage/store.h"
+#include "proto/keys/redis_event_keys.h"
 
 enum row_event_kind {
     /* The first event unless the watch fails: every write that starts from now on is delivered. */
@@ -30,6 +31,11 @@ size_t row_watch_cost(size_t key_size);
 /* Gives. Neither function suspends or delivers events. */
 struct row_listener *row_watch_add(struct store *store, struct bytes row_key, bool is_prefix,
                                    row_event_fn on_event, void *context);
+/* The same for some of the changes under a prefix, of which the user may read only a part. Servers
+ * of version 0.3 ignore the filter. */
+struct row_listener *row_watch_add_filtered(struct store *store, struct bytes prefix,
+                                            enum watch_filter filter, row_event_fn on_event,
+                                            void *context);
 void row_watch_remove(struct row_listener *listener); /* takes */
 /* False: changes may be delayed, because a shard is unreachable or memory is short. */
 bool row_watch_is_current(const struct row_listener *listener);

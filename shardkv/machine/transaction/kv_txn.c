@@ -407,6 +407,11 @@ static int make_changes(struct txn_run *run, struct op_result *result)
     result->version = 0;
     int error = count_evicted(run);
     for (uint32_t i = 0; i < run->count && error == 0; i++) {
+        if (txn_step_writes(&run->steps[i])) {
+            error = kv__remove_if_ended(run->machine, run->shards[i], run->steps[i].key);
+        }
+    }
+    for (uint32_t i = 0; i < run->count && error == 0; i++) {
         error = txn_step_writes(&run->steps[i]) ? change(run, &run->steps[i], &result->version) : 0;
         struct txn_entry *used =
             run->steps[i].kind == TXN_IF_RESERVED

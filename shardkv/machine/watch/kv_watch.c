@@ -37,6 +37,7 @@ void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *cha
     /* A transaction may still append to a key that has ended since it was locked: 0 would say that it stays. */
     uint64_t ttl_ms = row->end_ms == 0 ? 0 : row->end_ms > now_ms ? row->end_ms - now_ms : 1;
     uint64_t txn = change->txn != 0 ? change->txn : CHANGE_TXN_NONE;
+    struct bytes value = change->ended ? change->value : row->value;
     if (MUTANT(watch_change_duplicated)) {
         struct kept_change copy = {
             .shard = change->shard, .kind = kind, .number = number, .key = change->key};
@@ -46,7 +47,7 @@ void kv__keep_change(struct kv_machine *machine, const struct kv_row_change *cha
                                                            .kind = kind,
                                                            .number = number,
                                                            .key = change->key,
-                                                           .value = row->value,
+                                                           .value = value,
                                                            .txn = txn,
                                                            .locked_ms = change->locked_ms,
                                                            .time_ms = machine->time_ms,
@@ -124,7 +125,7 @@ static bool pack_change(const struct kept_change *change, const struct kv_histor
     put_varint(out, change->txn);
     put_varint(out, change->locked_ms);
     put_sized(out, change->key);
-    put_sized(out, change->value);
+    put_sized(out, change->kind == KEY_PUT ? change->value : BYTES_EMPTY); /* as 0.3 expects */
     return true;
 }
 

@@ -42,6 +42,12 @@ struct watcher {
     uint32_t id_count;
     uint32_t id_capacity;
     struct watcher *found; /* of those the present change is for */
+    bool wants_value;      /* one of `ids` does */
+
+    /* The last change that was authorized for a filtered watch: */
+    bool may_read;
+    uint32_t checked_shard;
+    uint64_t checked_number;
 };
 
 enum watch_event_kind { WATCH_REQUEST, WATCH_WRITABLE, WATCH_FINISHED, WATCH_CLOSED };
@@ -129,6 +135,11 @@ void watch__begin_asked(struct key_watch *hub);
 void watch__judge_again(struct key_watch *hub);
 /* Ends the keeping when nobody has watched for long. */
 void watch__end_keeping(struct key_watch *hub);
+
+/* ---- watch_filter.c: for a change of a watched key ---- */
+bool watch__passes(const struct key_watch *hub, const struct watch *watch,
+                   const struct kept_change *change);
+bool watch__wants_value(const struct watch *watch, const struct kept_change *change);
 
 /* ---- watch_tell.c ---- */
 /* Where the shard's changes stand at `at`; `newest`: its version just now. */

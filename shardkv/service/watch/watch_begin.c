@@ -90,6 +90,8 @@ static int judge(const struct key_watch *hub, const struct watch *watch, char te
     struct bytes name = bytes_of(watch->name, watch->what == WATCH_TAG ? 0 : watch->name_size);
     char why[RPC_ERROR_TEXT_BYTES_MAX];
     if (!auth_is_on(hub->guard) ||
+        (watch->filter != WATCH_FILTER_NONE &&
+         auth_may_use_part(hub->options.auth, watch->watcher->caller, name)) ||
         auth_judge_read(hub->options.auth, watch->watcher->caller, METHOD_KV_WATCH,
                         &(struct roles_range){.prefix = name}, why) == 0) {
         return 0;
@@ -108,6 +110,7 @@ void watch__judge_again(struct key_watch *hub)
     hub->rules = rules;
     struct kv_table *table = kv_machine_table(hub->options.machine);
     for (struct watcher *watcher = hub->watchers; watcher != NULL; watcher = watcher->next) {
+        watcher->checked_number = 0;
         struct watch *watch = watcher->watches;
         while (watch != NULL) {
             struct watch *next = watch->next_of_watcher;
@@ -135,6 +138,7 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
                             .resume = request->resume,
                             .after = request->after,
                             .what = request->what,
+                            .filter = (enum watch_filter)request->filter,
                             .name_size = request->name.size};
     if (request->name.size > 0) {
         memcpy(watch->name, request->name.data, request->name.size);

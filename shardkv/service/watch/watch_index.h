@@ -9,6 +9,7 @@
 
 #include "base/bytes.h"
 #include "base/containers/hash_table.h"
+#include "proto/keys/redis_event_keys.h"
 #include "proto/limits.h"
 #include "proto/messages/messages.h"
 
@@ -34,6 +35,7 @@ struct watch {
     bool charged;   /* to its watcher */
     uint64_t after; /* BEHIND: all up to it was told; LIVE: where that began */
     enum watch_what what;
+    enum watch_filter filter;
     size_t name_size;
     uint8_t name[];
 };

@@ -154,6 +154,9 @@ static void found(void *context, struct watch *watch)
     if (telling->change->number <= watch->after) {
         return; /* it began behind this one */
     }
+    if (!watch__passes(telling->hub, watch, telling->change)) {
+        return;
+    }
     if (watcher->id_count == watcher->id_capacity) {
         watcher->id_capacity = watcher->id_capacity == 0 ? 4 : watcher->id_capacity * 2;
         watcher->ids = mem_realloc(watcher->ids, watcher->id_capacity * sizeof(*watcher->ids));
@@ -161,7 +164,9 @@ static void found(void *context, struct watch *watch)
     if (watcher->id_count == 0) {
         watcher->found = telling->hub->found;
         telling->hub->found = watcher;
+        watcher->wants_value = false;
     }
+    watcher->wants_value |= watch__wants_value(watch, telling->change);
     watcher->ids[watcher->id_count++] = watch->id;
 }
 
@@ -187,14 +192,14 @@ static uint64_t unix_ms_of(const struct key_watch *hub, const struct kept_change
 }
 
 static void put_change(const struct key_watch *hub, const struct kept_change *change, uint64_t *ids,
-                       uint32_t id_count, struct buf *out)
+                       uint32_t id_count, bool with_value, struct buf *out)
 {
     struct msg_key_change told = {.watch_count = id_count,
                                   .watch_ids = ids,
                                   .kind = change->kind,
                                   .number = change->number,
                                   .key = change->key,
-                                  .value = change->value,
+                                  .value = with_value ? change->value : BYTES_EMPTY,
                                   .txn = change->txn,
                                   .stamp = change->stamp,
                                   .locked_ms = locked_ms_of(hub, change),
@@ -230,7 +235,8 @@ static void tell_change(struct key_watch *hub, struct shares *shares, uint32_t i
             watcher_falls_behind(hub, watcher, i + 1);
             continue;
         }
-        put_change(hub, change, watcher->ids, watcher->id_count, &watcher->out);
+        put_change(hub, change, watcher->ids, watcher->id_count, watcher->wants_value,
+                   &watcher->out);
         hub->out_bytes += watcher->out.size;
         watcher->id_count = 0;
         if (!watcher->is_due) {
@@ -317,8 +323,8 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
     uint32_t done = 0;
     while (done < piece->count && out.size < OUT_BYTES) {
         const struct kept_change *change = &piece->changes[done++];
-        if (watch_wants(watch, change->key)) {
-            put_change(hub, change, &watch->id, 1, &out);
+        if (watch_wants(watch, change->key) && watch__passes(hub, watch, change)) {
+            put_change(hub, change, &watch->id, 1, watch__wants_value(watch, change), &out);
         }
     }
     share->bytes += out.size;

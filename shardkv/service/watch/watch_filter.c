@@ -1,0 +1,37 @@
+/* Selects the changes and values that a watch receives: see WatchKeysRequest.Filter. */
+#include "shardkv/service/watch/key_watch_internal.h"
+
+#include "server/auth/auth.h"
+
+static bool matches(enum watch_filter filter, const struct kept_change *change)
+{
+    if (filter == WATCH_FILTER_REDIS_HEADS || change->kind == KEY_EXPIRED) {
+        return may_be_redis_head(change->key);
+    }
+    return change->kind == KEY_PUT && is_redis_event_key(change->key);
+}
+
+bool watch__passes(const struct key_watch *hub, const struct watch *watch,
+                   const struct kept_change *change)
+{
+    if (watch->filter == WATCH_FILTER_NONE) {
+        return true;
+    }
+    if (!matches(watch->filter, change)) {
+        return false;
+    }
+    struct watcher *watcher = watch->watcher;
+    if (watcher->checked_shard != change->shard || watcher->checked_number != change->number) {
+        watcher->checked_shard = change->shard;
+        watcher->checked_number = change->number;
+        watcher->may_read = !auth_is_on(hub->guard) ||
+                            auth_may_read_key(hub->options.auth, watcher->caller, change->key);
+    }
+    return watcher->may_read;
+}
+
+bool watch__wants_value(const struct watch *watch, const struct kept_change *change)
+{
+    return watch->filter == WATCH_FILTER_REDIS_EVENTS ||
+           (watch->filter == WATCH_FILTER_NONE && change->kind == KEY_PUT);
+}
