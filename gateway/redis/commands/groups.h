@@ -13,6 +13,7 @@
     X(scan_commands, "Keys") \
     X(flush_commands, "Keys") \
     X(sort_commands, "Keys") \
+    X(dump_commands, "Keys") \
     X(string_commands, "Strings") \
     X(lcs_commands, "Strings") \
     X(bitfield_commands, "Bitmaps") \

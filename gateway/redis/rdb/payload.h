@@ -21,6 +21,7 @@ enum { RDB_FOOTER_BYTES = 10 };
 struct rdb_payload {
     struct bytes body;
     uint16_t version;
+    bool is_validated; /* rdb_payload_elements has accepted it, so a second pass can check less */
 };
 
 /* The CRC-64 of files and payloads. `checksum` is that of the preceding bytes, or 0. Any thread. */

@@ -37,6 +37,7 @@ struct rdb_cursor {
     /* Private. */
     uint8_t stage;
     uint8_t encoding;
+    int64_t first_deadline_ms;
     uint64_t rank;
     uint64_t left_count;
     uint64_t group_rank;

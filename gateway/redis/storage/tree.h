@@ -61,6 +61,9 @@ void tree_set_value(struct tree *tree, uint64_t rank, struct bytes value);
 /* Loads O(log n) pages for any count, and none to remove all entries. */
 void tree_remove_range(struct tree *tree, uint64_t rank, uint64_t count);
 
+/* In a sorted tree, the key must be above all others. Appending fills every page. */
+void tree_append(struct tree *tree, struct tree_entry entry);
+
 /* For sequences. rank <= count. */
 void tree_insert_at(struct tree *tree, uint64_t rank, struct bytes value);
 
@@ -74,6 +77,9 @@ bool tree_remove(struct tree *tree, struct bytes key);                   /* true
 void tree_prefetch_range(struct tree *tree, uint64_t rank, uint64_t count);
 void tree_prefetch_ranks(struct tree *tree, const uint64_t *ranks, size_t count);
 void tree_prefetch_keys(struct tree *tree, const struct bytes *keys, size_t count);
+/* The number of entries from `rank` that are in at most this many leaves; 0 only at the end. It lets a
+ * reader bound its memory without knowing the sizes of the entries. */
+uint64_t tree_span(struct tree *tree, uint64_t rank, uint32_t leaf_count);
 
 /* Copies all entries into an empty tree. */
 void tree_copy(struct tree *to, struct tree *from);

@@ -122,18 +122,6 @@ bool hash_field_get(struct tx *tx, struct object *hash, struct bytes field, stru
     return found;
 }
 
-bool hash_next_fields(struct tx *tx, struct object *hash, uint64_t *rank, struct members *part)
-{
-    uint64_t total = members_count(hash);
-    if (*rank >= total) {
-        return false;
-    }
-    struct rank_range range = {*rank, min_of(total - *rank, MEMBERS_ORDERED_MAX)};
-    *part = range.count == total ? members_all(tx, hash) : members_in_range(tx, hash, range);
-    *rank += range.count;
-    return true;
-}
-
 void hash_prefetch_deadlines(struct tx *tx, struct object *hash, const struct bytes *keys,
                              size_t count)
 {
@@ -209,6 +197,25 @@ static int64_t take_sequence_number(struct tx *tx, struct object *hash)
     return (int64_t)number;
 }
 
+struct member_entries hash_entries(struct tx *tx, struct bytes key, const struct member *field)
+{
+    struct member_entries entries = {.member = {key, encode_field(tx, field)}};
+    if (field->expire_at_ms != 0) {
+        uint8_t *size = tx_scratch(tx, VARINT_BYTES_MAX, 1);
+        entries.index.key = index_key(tx, field->expire_at_ms, key);
+        entries.index.value =
+            bytes_of(size, put_varint_at(size, (key.size + field->value.size) / KIB));
+    }
+    return entries;
+}
+
+void hash_finish_load(struct tx *tx, struct object *hash)
+{
+    uint8_t *next = tx_alloc(tx, VARINT_BYTES_MAX);
+    hash->data = bytes_of(next, put_varint_at(next, members_count(hash)));
+    finish_change(tx, hash, true);
+}
+
 bool hash_write(struct tx *tx, struct object *hash, struct bytes key, struct bytes value,
                 int64_t deadline_ms)
 {
@@ -226,12 +233,11 @@ bool hash_write(struct tx *tx, struct object *hash, struct bytes key, struct byt
     if (field.expire_at_ms != old.expire_at_ms) {
         remove_deadline(tx, hash, key, old.expire_at_ms);
     }
+    struct member_entries entries = hash_entries(tx, key, &field);
     if (field.expire_at_ms != 0) {
-        uint8_t size[VARINT_BYTES_MAX];
-        tree_put(object_index(hash), index_key(tx, field.expire_at_ms, key),
-                 bytes_of(size, put_varint_at(size, (key.size + value.size) / KIB)));
+        tree_put(object_index(hash), entries.index.key, entries.index.value);
     }
-    tree_put(object_tree(hash), key, encode_field(tx, &field));
+    tree_put(object_tree(hash), key, entries.member.value);
     tx_scratch_release(tx, mark);
     finish_change(tx, hash, field.expire_at_ms != old.expire_at_ms);
     return is_new;
@@ -240,18 +246,6 @@ bool hash_write(struct tx *tx, struct object *hash, struct bytes key, struct byt
 bool hash_deadline_has_passed(struct tx *tx, int64_t deadline_ms)
 {
     return deadline_ms > 0 && deadline_ms <= tx_now_ms(tx);
-}
-
-bool hash_put(struct tx *tx, struct object *hash, const struct member *field)
-{
-    size_t mark = tx_scratch_mark(tx);
-    struct bytes key = member_key(tx, field->name);
-    bool is_new = hash_deadline_has_passed(tx, field->expire_at_ms)
-                      ? !hash_remove(tx, hash, key)
-                      : hash_write(tx, hash, key, field->value, field->expire_at_ms);
-    tx_scratch_release(tx, mark);
-    object_changed(hash);
-    return is_new;
 }
 
 static void purge(struct tx *tx, struct object *hash, uint64_t count_max)

@@ -21,13 +21,7 @@ uint64_t hash_count(struct tx *tx, struct object *hash);
 /* The earliest deadline, or 0 if no field has a TTL. */
 int64_t hash_first_deadline(struct tx *tx, struct object *hash);
 bool hash_field_get(struct tx *tx, struct object *hash, struct bytes field, struct bytes *value);
-/* Lists the fields in parts, in scratch memory; a small hash is in insertion order. `rank` starts
- * as 0. False: there are no more. A part may be empty. */
-bool hash_next_fields(struct tx *tx, struct object *hash, uint64_t *rank, struct members *part);
 
-/* Stores the name, `value` and `expire_at_ms` (at most HASH_DEADLINE_MS_MAX). A deadline that has
- * passed removes the field. Creates the key, and calls object_changed. True: the field is new. */
-bool hash_put(struct tx *tx, struct object *hash, const struct member *field);
 /* For the sweeper. Removes a limited number of expired fields, and reports `hexpired`. */
 void hash_purge(struct tx *tx, struct object *hash);
 
@@ -41,9 +35,15 @@ struct object *call_hash(struct call *call);
 /* Prefetches the index, before these fields change. */
 void hash_prefetch_deadlines(struct tx *tx, struct object *hash, const struct bytes *keys,
                              size_t count);
-/* As hash_put, for HASH_KEEP_TTL or a deadline that has not passed. */
+/* The deadline is HASH_KEEP_TTL, 0, or a future time up to HASH_DEADLINE_MS_MAX. Creates the key, and
+ * calls object_changed. True: the field is new. */
 bool hash_write(struct tx *tx, struct object *hash, struct bytes key, struct bytes value,
                 int64_t deadline_ms);
 bool hash_remove(struct tx *tx, struct object *hash, struct bytes key); /* true: it existed */
+
+/* ---- for bulk_load.c, which numbers the fields from 0 ---- */
+
+struct member_entries hash_entries(struct tx *tx, struct bytes key, const struct member *field);
+void hash_finish_load(struct tx *tx, struct object *hash);
 
 #endif

@@ -39,6 +39,12 @@ struct members {
     size_t count;
 };
 
+/* What object_tree and object_index hold for one member. An empty key means no entry. */
+struct member_entries {
+    struct tree_entry member;
+    struct tree_entry index;
+};
+
 /* ---- keys of the member tree ---- */
 
 uint64_t member_position(struct bytes name);

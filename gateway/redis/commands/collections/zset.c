@@ -154,14 +154,20 @@ static bool remove_from_index(struct tx *tx, struct object *zset, struct bytes k
     return true;
 }
 
+struct member_entries zset_entries(struct tx *tx, struct bytes key, const struct member *member)
+{
+    struct bytes indexed = index_key(tx, member);
+    return (struct member_entries){{key, bytes_of(indexed.data, SCORE_BYTES)}, {.key = indexed}};
+}
+
 void zset_put(struct tx *tx, struct object *zset, struct bytes key, const struct member *member)
 {
     members_create(zset, OBJECT_ZSET);
     remove_from_index(tx, zset, key);
     size_t mark = tx_scratch_mark(tx);
-    struct bytes indexed = index_key(tx, member);
-    tree_put(object_tree(zset), key, bytes_of(indexed.data, SCORE_BYTES));
-    tree_put(object_index(zset), indexed, BYTES_EMPTY);
+    struct member_entries entries = zset_entries(tx, key, member);
+    tree_put(object_tree(zset), key, entries.member.value);
+    tree_put(object_index(zset), entries.index.key, entries.index.value);
     tx_scratch_release(tx, mark);
 }
 

@@ -56,7 +56,7 @@ static const struct reference_row limits[] = {
 static const struct reference_row unsupported[] = {
     {"Functions and modules", "`FCALL`, `FCALL_RO`, `MODULE LOAD`"},
     {"HyperLogLog", "`PFSELFTEST`"},
-    {"Moving data", "`DUMP`, `MIGRATE`, `RESTORE*`, `SWAPDB`"},
+    {"Moving data", "`MIGRATE`, `SWAPDB`"},
     {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `SAVE`"},
     {"Replication", "`FAILOVER`, `PSYNC`, `REPLCONF`, `SYNC`"},
     {"Redis Cluster", "`ASKING`, `CLUSTER`, `READONLY`, `READWRITE`"},

@@ -317,21 +317,26 @@ bool redis_stream_delete(struct redis_stream *stream, struct stream_id id)
     return existed;
 }
 
-void reply_stream_entry(struct reply *reply, const struct redis_stream *stream, uint64_t rank)
+struct bytes redis_stream_words_at(const struct redis_stream *stream, uint64_t rank, size_t *count)
 {
-    struct tree_entry entry = tree_at(object_tree(stream->object), rank);
-    struct reader words = reader_of(entry.value);
-    size_t count = 0;
-    for (; reader_left(&words) > 0; count++) {
+    struct bytes stored = tree_at(object_tree(stream->object), rank).value;
+    struct reader words = reader_of(stored);
+    for (*count = 0; reader_left(&words) > 0; ++*count) {
         fiber_work(FIBER_ITEM_WORK);
         (void)get_sized(&words, TREE_ENTRY_BYTES_MAX);
     }
-    redis_stream_require(stream,
-                         entry.key.size == STREAM_ID_BYTES && !words.failed && count % 2 == 0);
+    redis_stream_require(stream, !words.failed && *count % 2 == 0);
+    return stored;
+}
+
+void reply_stream_entry(struct reply *reply, const struct redis_stream *stream, uint64_t rank)
+{
+    size_t count = 0;
+    struct reader words = reader_of(redis_stream_words_at(stream, rank, &count));
     reply_array(reply, 2);
-    reply_stream_id(reply, stream_id_decode(entry.key.data));
+    reply_stream_id(reply, redis_stream_id_at(stream, rank));
     reply_array(reply, count);
-    for (words = reader_of(entry.value); reader_left(&words) > 0;) {
+    while (reader_left(&words) > 0) {
         reply_bulk(reply, get_sized(&words, TREE_ENTRY_BYTES_MAX));
     }
 }

@@ -86,6 +86,8 @@ void redis_stream_save(const struct redis_stream *stream);
 
 uint64_t redis_stream_length(const struct redis_stream *stream);
 struct stream_id redis_stream_id_at(const struct redis_stream *stream, uint64_t rank);
+/* The entry's `count` fields and values, each of which is sized (base/codec.h). */
+struct bytes redis_stream_words_at(const struct redis_stream *stream, uint64_t rank, size_t *count);
 uint64_t redis_stream_count_below(const struct redis_stream *stream, struct stream_id id);
 uint64_t redis_stream_count_through(const struct redis_stream *stream, struct stream_id id);
 /* Gives each ID's rank or STREAM_NO_RANK, in scratch memory. */

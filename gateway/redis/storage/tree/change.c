@@ -361,6 +361,13 @@ void tree_insert_at(struct tree *tree, uint64_t rank, struct bytes value)
     insert(tree, &path, (struct tree_entry){.value = value});
 }
 
+void tree_append(struct tree *tree, struct tree_entry entry)
+{
+    struct tree_path path;
+    tree__seek_rank(tree, tree_count(tree), &path);
+    insert(tree, &path, entry);
+}
+
 void tree_set_value(struct tree *tree, uint64_t rank, struct bytes value)
 {
     ASSERT_CMP(rank, <, tree_count(tree));
@@ -385,9 +392,7 @@ void tree_copy(struct tree *to, struct tree *from)
     ASSERT(tree_count(to) == 0);
     tree_prefetch_range(from, 0, tree_count(from));
     for (uint64_t rank = 0; rank < tree_count(from); rank++) {
-        struct tree_path path;
-        tree__seek_rank(to, rank, &path);
-        insert(to, &path, tree_at(from, rank));
+        tree_append(to, tree_at(from, rank));
     }
 }
 

@@ -135,6 +135,24 @@ bool tree_get(struct tree *tree, struct bytes key, struct bytes *value)
     return found;
 }
 
+uint64_t tree_span(struct tree *tree, uint64_t rank, uint32_t leaf_count)
+{
+    ASSERT_CMP(rank, <=, tree_count(tree));
+    struct tree_node *node = tree->root;
+    if (node->height == 0) {
+        return node->entry_count - rank;
+    }
+    while (node->height > 1) {
+        node = tree__child(tree, node, child_of_rank(node, &rank));
+    }
+    uint32_t first = child_of_rank(node, &rank);
+    uint64_t count = 0;
+    for (uint32_t i = first; i < node->slot_count && i - first < leaf_count; i++) {
+        count += node->slots[i].child->entry_count;
+    }
+    return count - rank;
+}
+
 /* ---- batches ---- */
 
 struct load_batch {
