@@ -49,7 +49,7 @@ def stream_info(value, field=b""):
         return value
     if field == b"pending":
         return pending_entries(value)
-    if elements(value)[:1] in ([b"length"], [b"name"]):
+    if b"length" in elements(value) or b"name" in elements(value):  # a script reorders the fields
         return kind(value), [(name, stream_info(each, name)) for name, each in items(value, 2)]
     return kind(value), [stream_info(each) for each in elements(value)]
 
