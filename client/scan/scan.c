@@ -558,6 +558,22 @@ int skv_scan_open(struct skv_client *client, const struct skv_scan_options *opti
     return open_scan(client, options, ALL_SHARDS, out, why, why_size);
 }
 
+int scan_open_pinned(struct skv_client *client, const struct cluster_snapshot *snapshot,
+                     const struct skv_scan_options *options, struct skv_scan **out)
+{
+    ASSERT(options->consistent == 0);
+    struct skv_scan *scan = NULL;
+    int code = open_scan(client, options, ALL_SHARDS, &scan, NULL, 0);
+    if (scan != NULL) { /* it has fetched nothing yet, and plans again for the snapshot's groups */
+        scan->consistent = true;
+        scan_groups_destroy(scan->groups);
+        scan->groups = NULL;
+        (void)snapshot_taken(scan, snapshot, 0, "");
+    }
+    *out = scan;
+    return code;
+}
+
 int client__scan_shard(struct skv_client *client, uint32_t shard,
                        const struct skv_scan_options *options, struct skv_scan **out, char *why,
                        size_t why_size)

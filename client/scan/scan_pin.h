@@ -22,4 +22,9 @@ int scan_pin_create(struct skv_client *client, const struct scan_pin_options *op
 /* Waits for an attempt in progress, and for the groups to release the views. NULL is fine. */
 void scan_pin_destroy(struct scan_pin *pin);
 
+/* As skv_scan_open without `consistent`, but it reads a pinned snapshot of all shards, which must
+ * outlive the scan. */
+int scan_open_pinned(struct skv_client *client, const struct cluster_snapshot *snapshot,
+                     const struct skv_scan_options *options, struct skv_scan **out);
+
 #endif

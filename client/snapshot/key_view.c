@@ -86,7 +86,12 @@ int key_view_open(struct skv_client *client, const struct key_view_options *opti
                                                     .range = {.prefix = key_at(view, 0)},
                                                     .pin = true,
                                                     .timeout_ns = options->deadline_ns - now_ns};
-    int error = cluster_snapshot_take(client, &wanted, &view->snapshot, why, sizeof(why));
+    int error = 0;
+    if (options->pinned != NULL) {
+        view->snapshot = *options->pinned;
+    } else {
+        error = cluster_snapshot_take(client, &wanted, &view->snapshot, why, sizeof(why));
+    }
     error = error != 0 ? error : assign_keys(view);
     if (error != 0) {
         key_view_close(view);
@@ -169,7 +174,7 @@ int key_view_next(struct key_view *view, uint64_t deadline_ns, struct key_view_r
     *out = (struct key_view_row){.version = part->response.versions.items[cursor->row],
                                  .value = part->response.values.items[cursor->row]};
     /* A barrier does not see the keys of an ingested file. */
-    if (out->version > view->snapshot.shards[shard].version) {
+    if (view->options.pinned == NULL && out->version > view->snapshot.shards[shard].version) {
         return ERR_NOT_FOUND;
     }
     view->next++;
@@ -192,11 +197,13 @@ void key_view_close(struct key_view *view)
     if (view == NULL) {
         return;
     }
-    cluster_snapshot_unpin(view->client, &view->snapshot);
+    if (view->options.pinned == NULL) {
+        cluster_snapshot_unpin(view->client, &view->snapshot);
+        cluster_snapshot_free(&view->snapshot);
+    }
     for (uint32_t i = 0; i < view->part_count; i++) {
         snapshot__part_deinit(view->client, &view->parts[i]);
     }
-    cluster_snapshot_free(&view->snapshot);
     free(view->part_of);
     free(view->parts);
     free(view->cursors);

@@ -16,6 +16,8 @@ struct key_view_options {
     /* NULL, or an earlier result for each key. A row that still has that version comes without
      * its value. The caller may replace the result of a key that it has read. */
     const struct skv_result *known;
+    /* NULL, or a pinned snapshot of all shards to read instead of a new one. It outlives the view. */
+    const struct cluster_snapshot *pinned;
     uint64_t deadline_ns;
 };
 

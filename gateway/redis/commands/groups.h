@@ -48,6 +48,7 @@
     \
     /* scripts */ \
     X(script_commands, "Scripts") \
+    X(function_commands, "Functions") \
     \
     /* the connection and the server */ \
     X(acl_commands, "Connection") \
@@ -62,6 +63,7 @@
     X(monitor_commands, "Server") \
     X(latency_commands, "Server") \
     X(memory_commands, "Server") \
+    X(sync_commands, "Server") \
     X(introspection_commands, "Server") \
     \
     /* transactions */ \

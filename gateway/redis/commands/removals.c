@@ -12,6 +12,7 @@ static const char REMOVALS[] =
     " lpop rpop lmpop blpop brpop blmpop lrem ltrim lmove blmove rpoplpush brpoplpush"
     " hexpire hexpireat hpersist hpexpire hpexpireat hgetdel hgetex"
     " xreadgroup xack xclaim xautoclaim xgroup|delconsumer xgroup|destroy xgroup|setid"
+    " function|delete function|flush"
     " zrem zremrangebylex zremrangebyrank zremrangebyscore"
     " zmpop zpopmax zpopmin bzmpop bzpopmax bzpopmin ";
 
@@ -35,7 +36,8 @@ void removals_run(struct call *call)
         shortage->adds_data |= !is_removal(command);
         shortage->script_has_written = shortage->in_script;
     }
-    bool is_script = strncmp(command->name, "eval", 4) == 0;
+    bool is_script =
+        strncmp(command->name, "eval", 4) == 0 || strncmp(command->name, "fcall", 5) == 0;
     shortage->in_script |= is_script;
     command->run(call);
     if (is_script) {

@@ -19,6 +19,7 @@
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/script/functions/call.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <event2/event.h>
@@ -121,6 +122,8 @@ static void add_request(struct session_state *state, const struct request *reque
     command_visit_keys(command, request->argc, request->argv, add_key, state);
     if (command->flags == COMMAND_MAY_WRITE) { /* PUBLISH and SPUBLISH */
         turn->groups |= placement_row_group(placement, bytes_of_string(CHANNELS_TAG));
+    } else if (command->run == function_call) {
+        turn->groups |= placement_row_group(placement, bytes_of_string(LAYOUT_FUNCTIONS_TAG));
     }
 }
 

@@ -187,7 +187,8 @@ static int api_log(lua_State *lua)
         return raise_error(lua, "Invalid debug level.");
     }
     vm_leave_lua(vm_of(lua));
-    if (log_rate_limit(&logged_ms[level], loop_monotonic_ms(), LOG_INTERVAL_MS)) {
+    if (!vm_of(lua)->is_muted &&
+        log_rate_limit(&logged_ms[level], loop_monotonic_ms(), LOG_INTERVAL_MS)) {
         log_arguments(lua, levels[level]);
     }
     vm_enter_lua(vm_of(lua));

@@ -11,6 +11,8 @@ void sandbox_open(lua_State *lua);
 /* Pops a value into a global. */
 void sandbox_set_global(lua_State *lua, const char *name);
 void sandbox_push_global(lua_State *lua, const char *name); /* runs no metamethod */
+/* Switches between all globals and those that the top level of a function library sees. */
+void sandbox_restrict_globals(lua_State *lua, bool is_restricted);
 /* Raises an error unless the first argument is a table that the script may change. */
 void sandbox_check_writable(lua_State *lua);
 /* Pushes a function, or returns false and pushes a message. Refuses bytecode. */
@@ -28,6 +30,8 @@ void script__open_redis(lua_State *lua);
 void script__open_cjson(lua_State *lua);
 void script__open_cmsgpack(lua_State *lua);
 void script__open_struct(lua_State *lua);
+/* Pushes the `redis` table for the top level of a function library. */
+void script__push_registration_api(lua_State *lua);
 
 /* ---- values.c ---- */
 

@@ -8,6 +8,8 @@
 #include <lua-bitop.h>
 #include <lualib.h>
 
+#define RESTRICTED_GLOBALS "restricted globals" /* in the registry */
+
 enum {
     SOURCE_BYTES_MAX = 32 * 1024 * 1024,
     SOURCE_CHUNK_BYTES = 256,
@@ -101,6 +103,19 @@ void sandbox_push_global(lua_State *lua, const char *name)
         lua_rawget(lua, -2);
         lua_remove(lua, -2);
     }
+}
+
+void sandbox_restrict_globals(lua_State *lua, bool is_restricted)
+{
+    lua_getmetatable(lua, LUA_GLOBALSINDEX);
+    if (is_restricted) {
+        lua_pushliteral(lua, RESTRICTED_GLOBALS);
+    } else {
+        lua_pushvalue(lua, LUA_GLOBALSINDEX);
+    }
+    lua_rawget(lua, LUA_REGISTRYINDEX);
+    lua_setfield(lua, -2, "__index");
+    lua_pop(lua, 1);
 }
 
 static int raw_write(lua_State *lua)
@@ -225,6 +240,18 @@ static void open_libraries(lua_State *lua)
     lua_settop(lua, 0);
 }
 
+static void add_restricted_globals(lua_State *lua, int metatable)
+{
+    script__push_registration_api(lua);
+    lua_pushvalue(lua, metatable);
+    lua_setmetatable(lua, -2);
+    make_proxy(lua);
+    script__wrap(lua, "redis");
+    lua_pushvalue(lua, metatable);
+    lua_setmetatable(lua, -2);
+    lua_setfield(lua, LUA_REGISTRYINDEX, RESTRICTED_GLOBALS);
+}
+
 void sandbox_open(lua_State *lua)
 {
     open_libraries(lua);
@@ -247,6 +274,7 @@ void sandbox_open(lua_State *lua)
 
     lua_pushcfunction(lua, refuse_missing_global);
     script__wrap(lua, "__index");
+    add_restricted_globals(lua, lua_gettop(lua));
     lua_setmetatable(lua, LUA_GLOBALSINDEX);
     lua_getglobal(lua, "_G");
     lua_replace(lua, LUA_GLOBALSINDEX);

@@ -1,15 +1,14 @@
-/* EVAL, SCRIPT and FUNCTION. */
+/* EVAL and SCRIPT. */
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/script/invoke.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/sources.h"
 
 #include <string.h>
 
 #define ERROR_NO_SCRIPT "NOSCRIPT No matching script. Please use EVAL."
-
-enum { FIRST_KEY = 3 };
 
 struct script {
     struct call *call;
@@ -37,11 +36,6 @@ static struct bytes split(struct bytes *rest, const char *separators)
     return word;
 }
 
-static bool equals(struct bytes text, const char *word)
-{
-    return bytes_equal(text, bytes_of_string(word));
-}
-
 static bool refuse_word(const struct script *script, const char *problem, struct bytes word)
 {
     reply_error(script->call->reply, "ERR %s: %.*s", problem, ARGUMENT_TEXT(word));
@@ -56,12 +50,10 @@ static bool parse_option(struct script *script, struct bytes option)
     split(&option, "=");
     while (option.size > 0) {
         struct bytes flag = split(&option, ",");
-        if (equals(flag, "no-writes")) {
-            script->no_writes = true;
-        } else if (!equals(flag, "allow-oom") && !equals(flag, "allow-stale") &&
-                   !equals(flag, "no-cluster") && !equals(flag, "allow-cross-slot-keys")) {
+        if (script_flag_of(flag, true) == 0) {
             return refuse_word(script, "Unexpected flag in script shebang", flag);
         }
+        script->no_writes |= script_flag_of(flag, true) == SCRIPT_NO_WRITES;
     }
     return true;
 }
@@ -81,7 +73,7 @@ static bool parse_shebang(struct script *script)
     struct bytes line = bytes_of(source.data, (size_t)(end - source.data));
     script->code = bytes_of(end, source.size - line.size); /* keeps the line numbers */
     struct bytes engine = split(&line, " \t\r");
-    bool valid = equals(engine, "#!lua") ||
+    bool valid = bytes_equal(engine, bytes_of_string("#!lua")) ||
                  refuse_word(script, "Unexpected engine in script shebang", engine);
     while (valid && line.size > 0) {
         valid = parse_option(script, split(&line, " \t\r"));
@@ -117,87 +109,30 @@ static void compile(struct vm *vm, void *context)
     script->compiled = true;
 }
 
-/* The error handler. It returns {err = message with location}. Its upvalue is the script's ID. */
-static int describe_error(lua_State *lua)
-{
-    if (!lua_istable(lua, 1)) {
-        lua_getglobal(lua, "tostring");
-        lua_pushvalue(lua, 1);
-        lua_call(lua, 1, 1);
-        lua_pushfstring(lua, "ERR %s", lua_tostring(lua, -1));
-    } else if (!script__push_field(lua, "err", LUA_TSTRING)) {
-        lua_pushliteral(lua, "ERR unknown error");
-    }
-    lua_Debug frame;
-    for (int level = 1; level <= 2 && lua_getstack(lua, level, &frame); level++) {
-        lua_getinfo(lua, "Sl", &frame);
-        if (level == 2 || strcmp(frame.what, "C") != 0) {
-            lua_pushfstring(lua, "%s script: %s, on %s:%d.", lua_tostring(lua, -1),
-                            (const char *)lua_touserdata(lua, lua_upvalueindex(1)), frame.source,
-                            frame.currentline);
-            break;
-        }
-    }
-    script__wrap(lua, "err");
-    return 1;
-}
-
-static void set_array(lua_State *lua, const char *name, const struct bytes *items, size_t count)
-{
-    lua_createtable(lua, (int)count, 0);
-    for (size_t i = 0; i < count; i++) {
-        fiber_work(FIBER_ITEM_WORK);
-        vm_push_bytes(lua, items[i]);
-        lua_rawseti(lua, -2, (int)i + 1);
-    }
-    sandbox_set_global(lua, name);
-}
-
 static void execute(struct vm *vm, void *context)
 {
     struct script *script = context;
     struct call *call = script->call;
     lua_State *lua = vm->lua;
-    lua_pushlightuserdata(lua, script->id.hex);
-    lua_pushcclosure(lua, describe_error, 1);
     compile(vm, script);
     if (!script->compiled) {
         return;
     }
     vm->read_only = script->no_writes || (call->command->flags & COMMAND_READONLY) != 0;
     if (vm->read_only && !script->no_writes && script->code.size < script->source.size) {
-        reply_error(call->reply,
-                    "ERR Can not execute a script with write flag using *_ro command.");
+        reply_error(call->reply, ERROR_SCRIPT_MAY_WRITE);
         return;
     }
-    size_t first_argument = FIRST_KEY + script->key_count;
     vm_enter_lua(vm);
-    set_array(lua, "KEYS", call->argv + FIRST_KEY, script->key_count);
-    set_array(lua, "ARGV", call->argv + first_argument, call->argc - first_argument);
-    int status = lua_pcall(lua, 0, 1, 1);
-    vm_leave_lua(vm);
-    if (status != 0 && lua_isstring(lua, -1)) { /* the handler could not run */
-        reply_error(call->reply, "ERR Error running script %s, %.100s", script->id.hex,
-                    lua_tostring(lua, -1));
-    } else {
-        script__pop_reply(lua, call->reply);
-    }
+    invoke_push_arguments(lua, call, script->key_count);
+    sandbox_set_global(lua, "ARGV");
+    sandbox_set_global(lua, "KEYS");
+    invoke_and_reply(vm, script->id.hex, 0, call->reply);
 }
 
 static bool parse_key_count(struct script *script)
 {
-    struct call *call = script->call;
-    int64_t count = 0;
-    if (!call_integer(call, 2, &count)) {
-        return false;
-    }
-    if (count < 0 || (size_t)count > call->argc - FIRST_KEY) {
-        reply_error(call->reply, "ERR Number of keys can't be %s",
-                    count < 0 ? "negative" : "greater than number of args");
-        return false;
-    }
-    script->key_count = (size_t)count;
-    return true;
+    return invoke_parse_key_count(script->call, ERROR_NOT_INTEGER, &script->key_count);
 }
 
 static void run_eval(struct call *call)
@@ -222,7 +157,7 @@ static void run_evalsha(struct call *call)
     }
 }
 
-/* ---- SCRIPT and FUNCTION ---- */
+/* ---- SCRIPT ---- */
 
 static void run_load(struct call *call)
 {
@@ -263,24 +198,10 @@ static void run_flush(struct call *call)
 
 static void run_kill(struct call *call)
 {
-    if (vm_kill(tx_store(call->tx))) {
+    if (vm_kill(tx_store(call->tx), false)) {
         reply_ok(call->reply);
     } else {
-        reply_error(call->reply, "NOTBUSY No scripts in execution right now.");
-    }
-}
-
-static void run_function(struct call *call)
-{
-    if (argument_is(call->argv[1], "list")) {
-        reply_array(call->reply, 0);
-    } else if (!argument_is(call->argv[1], "flush")) {
-        reply_error(call->reply,
-                    "ERR shardkv-redis does not support functions; use EVAL or SCRIPT LOAD");
-    } else if (has_valid_flush_mode(call)) {
-        reply_ok(call->reply);
-    } else {
-        reply_error(call->reply, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+        reply_error(call->reply, ERROR_NOT_BUSY);
     }
 }
 
@@ -318,8 +239,5 @@ const struct command script_commands[] = {
     {"script|load", run_load, 3, MANAGING,
      .difference = "Stores the script for this user on all gateways, if the user may write "
                    "`redis:script:`. Otherwise only this gateway caches it."},
-    {"function", run_function, -2, COMMAND_NO_SCRIPT,
-     .difference = "Functions are not supported. FUNCTION LIST returns none, and FUNCTION FLUSH "
-                   "does nothing."},
     {0},
 };

@@ -70,6 +70,9 @@ static void check_limits(void *context)
     if (vm->killed) {
         tx_abort(vm->call.tx, "ERR Script killed by user with SCRIPT KILL...");
     }
+    if (vm->load_limit_ns != 0 && vm->used_ns >= vm->load_limit_ns) {
+        tx_abort(vm->call.tx, "ERR Error registering functions: ERR FUNCTION LOAD timeout");
+    }
     if (vm->used_ns / (int64_t)NS_PER_MS >= (int64_t)limit_ms) {
         tx_abort(vm->call.tx,
                  "ERR the script exceeded the time limit of %" PRIu64
@@ -143,11 +146,26 @@ void vm_run_command(lua_State *lua)
     }
 }
 
-bool vm_kill(const struct store *store)
+static bool is_killable(const struct vm *vm, const struct store *store, bool functions)
+{
+    return tx_store(vm->call.tx) == store && vm->used_ns >= KILLABLE_NS &&
+           (vm->function_call != NULL) == functions;
+}
+
+const struct vm *vm_slow_function(const struct store *store)
+{
+    const struct vm *vm = LIST_FIRST(&running);
+    while (vm != NULL && !is_killable(vm, store, true)) {
+        vm = LIST_NEXT(vm, link);
+    }
+    return vm;
+}
+
+bool vm_kill(const struct store *store, bool functions)
 {
     bool found = false;
     for (struct vm *vm = LIST_FIRST(&running); vm != NULL; vm = LIST_NEXT(vm, link)) {
-        if (tx_store(vm->call.tx) == store && vm->used_ns >= KILLABLE_NS) {
+        if (is_killable(vm, store, functions)) {
             vm->killed = true;
             found = true;
         }
@@ -375,6 +393,7 @@ static void prepare(struct vm *vm, const struct call *call)
     uint64_t seed = rng_next(&seeds);
     memcpy(vm->random, &seed, sizeof(vm->random));
     vm->killed = false;
+    vm->function_call = NULL;
     vm->start_read_count = tx_read_count(call->tx);
     vm->predicted_count = 0;
     vm->attached_bytes_max = ATTACHED_STATE_BYTES_MAX;

@@ -30,6 +30,10 @@ struct vm {
     /* The current script. */
     struct call call;   /* for its commands; `call.tx` is NULL between scripts */
     struct reply reply; /* of its latest command */
+    const struct call *function_call; /* its FCALL command, or NULL */
+    struct registrar *registrar;      /* while the top level of a library runs */
+    int64_t load_limit_ns;            /* of `used_ns`, in FUNCTION LOAD; 0: none */
+    bool is_muted;                    /* redis.log does nothing */
     bool read_only;
     bool killed;
     bool defer_abort; /* library code holds memory that a longjmp would leak */
@@ -63,8 +67,10 @@ void vm_expect_work(struct vm *vm, size_t input_bytes);
 int vm_call_unabortable(lua_State *lua, size_t input_bytes);
 /* Aborts the script unless it may use this much more memory. */
 void vm_require_memory(struct vm *vm, size_t bytes);
-/* Aborts this user's slow scripts. False: there is none. */
-bool vm_kill(const struct store *store);
+/* Aborts this user's slow functions, or its other slow scripts. False: there is none. */
+bool vm_kill(const struct store *store, bool functions);
+/* One of those functions, or NULL. Valid until the fiber suspends. */
+const struct vm *vm_slow_function(const struct store *store);
 
 static inline void vm_push_bytes(lua_State *lua, struct bytes bytes)
 {

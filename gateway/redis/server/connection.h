@@ -30,6 +30,7 @@ struct redis_connection {
     struct session *session;
     struct login *login; /* NULL without AUTH */
     bool login_failed;   /* the last AUTH */
+    uint8_t sync_options; /* from REPLCONF */
     struct {
         char *name; /* each is allocated, or NULL */
         char *library;

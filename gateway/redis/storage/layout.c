@@ -55,13 +55,17 @@ uint64_t layout_hash(uint32_t db, struct bytes key)
 
 void layout_head(struct buf *out, uint32_t db, struct bytes key)
 {
-    ASSERT(db < LAYOUT_DATABASES);
+    ASSERT(db <= LAYOUT_FUNCTIONS);
     buf_append(out, key_prefix, strlen(key_prefix));
-    uint8_t *at = buf_reserve(out, 3 + 2 * key.size);
-    if (db >= 10) {
+    uint8_t *at = buf_reserve(out, sizeof(LAYOUT_FUNCTIONS_TAG) + 2 * key.size);
+    if (db == LAYOUT_FUNCTIONS) {
+        at = mempcpy(at, LAYOUT_FUNCTIONS_TAG, strlen(LAYOUT_FUNCTIONS_TAG));
+    } else if (db >= 10) {
         *at++ = '1';
+        *at++ = (uint8_t)digits[db - 10];
+    } else {
+        *at++ = (uint8_t)digits[db];
     }
-    *at++ = (uint8_t)digits[db % 10];
     *at++ = ':';
     for (size_t i = 0; i < key.size; i++) {
         *at++ = key.data[i];
@@ -126,6 +130,12 @@ static size_t parse_database(struct bytes row_key, uint32_t *db)
     struct reader reader = reader_of(row_key);
     if (!bytes_equal(get_bytes(&reader, strlen(key_prefix)), bytes_of_string(key_prefix))) {
         return 0;
+    }
+    struct bytes tag = bytes_of(LAYOUT_FUNCTIONS_TAG ":", sizeof(LAYOUT_FUNCTIONS_TAG));
+    struct reader tagged = reader;
+    if (bytes_equal(get_bytes(&tagged, tag.size), tag)) {
+        *db = LAYOUT_FUNCTIONS;
+        return row_key.size - reader_left(&tagged);
     }
     uint8_t first = get_u8(&reader);
     uint8_t next = get_u8(&reader);

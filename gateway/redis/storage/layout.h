@@ -2,7 +2,7 @@
  *
  *   head       PREFIX DB ":" KEY                 a 00 byte in KEY is written as 00 FF
  *   auxiliary  HEAD 00 01 [ "{" HEAD "}" ] KIND COMMIT NUMBER
- *   other      PREFIX, followed by something other than a digit: channels, scripts, cursors
+ *   other      PREFIX, followed by something other than a DB: channels, scripts, cursors
  *
  * All rows of a Redis key start with its head, so permissions and quotas on a prefix cover them,
  * and a scan returns them right after the head. The optional tag puts them in the head's shard. */
@@ -12,9 +12,12 @@
 #include "gateway/redis/storage/tree.h"
 
 #define LAYOUT_PREFIX_DEFAULT "redis:"
+#define LAYOUT_FUNCTIONS_TAG  "{function}"
 
 enum {
     LAYOUT_DATABASES = 16,
+    /* The database of function catalogs, which clients cannot select. Its DB is the tag above. */
+    LAYOUT_FUNCTIONS = LAYOUT_DATABASES,
     LAYOUT_PREFIX_BYTES_MAX = 64,
     LAYOUT_KEY_BYTES_MAX = 4000, /* of a Redis key, where a 00 byte counts twice */
 };

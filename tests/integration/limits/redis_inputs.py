@@ -13,6 +13,7 @@ import subprocess
 COUNT = 50_000
 PREFIX = "greedy:"
 SCRIPT = "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e6) .. i end"
+REGISTER = "#!lua name=greedy\nfor i = 1, {} do redis.register_function('f' .. i, function() while true do end end) end"
 NUMBERS = list(range(1, COUNT + 1))
 WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX + name] * 20 for name in "SEZX"} | {
     "KEYS...": [f"{PREFIX}none:{number}" for number in NUMBERS], "N": [COUNT], "N...": NUMBERS, "0...": [0] * 20,
@@ -25,6 +26,7 @@ WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX 
     "MAX": [2**31], "LATER": [4 * 10**12], "GROW": [SCRIPT], "SHA": [hashlib.sha1(SCRIPT.encode()).hexdigest()],
     "SPIN": ["while true do end"], "SOURCE": ["local a " + "a = 1 " * 10**6], "REPEATS": [-10**7], "TEXT": [b"ab" * 5500],
     "DOUBLE": ["local s = 'x' while true do s = s .. s end"], "REHASH": ["local t = {} for i = 1, 1e9 do t[-i] = i end"],
+    "LIBRARY": [REGISTER.format(COUNT)], "ENDLESS": [REGISTER.format(10**9)],
     "BACKTRACK": ["return string.find(string.rep('a', 1e5), string.rep('a*', 20) .. 'b')"],
 }
 FIXTURES = {"S": ["SETRANGE S 8000000 BIG"], "L": ["RPUSH L N..."], "H": ["HSET H N... LONG 1 a BIG"], "E": ["SADD E N... LONG"],
@@ -141,11 +143,17 @@ XTRIM: X MAXLEN 0
 PSUBSCRIBE, SUBSCRIBE, SSUBSCRIBE, PUNSUBSCRIBE, UNSUBSCRIBE, SUNSUBSCRIBE, PUBSUB NUMSUB, PUBSUB SHARDNUMSUB: N...
 PUBLISH, SPUBLISH: 1 BIG
 SCRIPT LOAD: SOURCE; GROW
+FUNCTION LOAD: REPLACE ENDLESS; REPLACE LIBRARY
+FCALL, FCALL_RO: f1 N KEYS...; BIG 0
+FUNCTION LIST: WITHCODE; LIBRARYNAME GLOB
+FUNCTION DUMP, FUNCTION STATS, FUNCTION KILL, FUNCTION HELP, FUNCTION FLUSH:
+REPLCONF: capa BIG
+SYNC: auto greedy:
 EVALSHA, EVALSHA_RO: SHA 0
 EVAL: GROW 0; SPIN N KEYS...
 EVAL_RO: BACKTRACK 0; DOUBLE 0; REHASH 0; SOURCE 0
 SCRIPT EXISTS, COMMAND DOCS, COMMAND INFO, INFO, CONFIG SET: N...
-AUTH, CLIENT SETNAME, ECHO, PING, FUNCTION: BIG
+AUTH, CLIENT SETNAME, ECHO, PING, FUNCTION DELETE, FUNCTION RESTORE: BIG
 CLIENT SETINFO: LIB-NAME BIG
 HELLO: 3 SETNAME BIG
 CLIENT KILL: ID MAX

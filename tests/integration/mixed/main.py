@@ -48,6 +48,8 @@ from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from redis_activity import RedisActivity  # noqa: E402
+from redis_export import RedisExport  # noqa: E402
+from redis_functions import RedisFunctions  # noqa: E402
 from redis_groups import RedisGroups  # noqa: E402
 from redis_keys import (  # noqa: E402
     RedisCounters,
@@ -84,6 +86,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     RedisActivity,
     RedisFieldTtls, RedisVisits,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
+    RedisExport, RedisFunctions,
     RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models

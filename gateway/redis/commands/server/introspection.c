@@ -358,7 +358,8 @@ static void run_getkeys(struct call *call)
     }
     size_t count = 0;
     command_visit_keys(command, argc, argv, count_name, &count);
-    if (count == 0 && !bytes_has_prefix(bytes_of_string(command->name), bytes_of_string("eval"))) {
+    if (count == 0 && strncmp(command->name, "eval", 4) != 0 &&
+        strncmp(command->name, "fcall", 5) != 0) {
         reply_error(call->reply, "ERR Invalid arguments specified for command");
         return;
     }

@@ -54,11 +54,11 @@ static const struct reference_row limits[] = {
 };
 
 static const struct reference_row unsupported[] = {
-    {"Functions and modules", "`FCALL`, `FCALL_RO`, `MODULE LOAD`"},
+    {"Modules", "`MODULE LOAD`"},
     {"HyperLogLog", "`PFSELFTEST`"},
     {"Moving data", "`MIGRATE`, `SWAPDB`"},
     {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `SAVE`"},
-    {"Replication", "`FAILOVER`, `PSYNC`, `REPLCONF`, `SYNC`"},
+    {"Replication", "`FAILOVER`, `PSYNC`"},
     {"Redis Cluster", "`ASKING`, `CLUSTER`, `READONLY`, `READWRITE`"},
     {"Administration", "`DEBUG`, `SHUTDOWN`, `ACL SETUSER`"},
     {0},

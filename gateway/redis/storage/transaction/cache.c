@@ -93,7 +93,8 @@ void head_cache_put(const struct tx_entry *entry, uint64_t version)
 bool head_cache_load(struct tx_entry *entry)
 {
     const struct cached_head *slot = &heads[entry->hash % HEAD_SLOTS];
-    if (slot->store != entry->tx->store ||
+    /* An outdated function could run for long, or fail the run before the check. */
+    if (slot->store != entry->tx->store || entry->object.db == LAYOUT_FUNCTIONS ||
         entry->tx->started_ms > slot->read_ms + HEAD_LIFETIME_MS ||
         !bytes_equal(buf_view(&slot->key), entry->row_key)) {
         return false;

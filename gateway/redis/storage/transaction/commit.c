@@ -265,6 +265,7 @@ void tx__commit(struct tx *tx)
         tx__validate(tx);
         return;
     }
+    tx__validate_catalogs(tx);
     tx__respect_claims(tx);
     tx->is_committing = true;
     for (size_t i = 0; i < tx->changes.count; i++) {

@@ -10,14 +10,14 @@ enum { RECENT_MS = 100 };
  * winner's if it dates from their own transaction, and then have nothing to save. */
 static bool is_recent(const struct tx *tx, int64_t age_ms)
 {
-    return tx->retries->runs > 0 && age_ms < RECENT_MS &&
+    return tx->frozen == NULL && tx->retries->runs > 0 && age_ms < RECENT_MS &&
            age_ms < (int64_t)(loop_monotonic_ms() - tx->retries->started_ms) - 1;
 }
 
 void tx__open_fields(struct tx_entry *entry)
 {
     struct field_ttls fields = entry->head.fields;
-    int64_t now_ms = cluster_time_ms();
+    int64_t now_ms = entry->tx->frozen != NULL ? entry->tx->now_ms : cluster_time_ms();
     /* A cutoff that hides no field may move back, so a wrong clock has no lasting effect. */
     bool stays = fields.cutoff_ms >= now_ms ? fields.first_ms <= fields.cutoff_ms
                                             : is_recent(entry->tx, now_ms - fields.cutoff_ms);

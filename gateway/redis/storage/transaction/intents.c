@@ -14,8 +14,7 @@
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 
-#define PENDING   bytes_of_string("pending")
-#define COMMITTED bytes_of_string("committed")
+#define PENDING bytes_of_string("pending")
 
 /* These keep a write within an ordinary transaction, which needs no upgrade. */
 enum { WINDOW_INTENTS = TXN_SHARDS_MAX - 1, WINDOW_BYTES = 4 * 1024 * 1024 };
@@ -45,7 +44,7 @@ static struct decision await_decision(struct tx_entry *entry)
         tx__adopt(tx, &result, 1);
         struct bytes value = bytes_of(result.value, result.value_size);
         if (code == SKV_OK && !bytes_equal(value, PENDING)) {
-            return (struct decision){key, result.version, bytes_equal(value, COMMITTED)};
+            return (struct decision){key, result.version, bytes_equal(value, DECISION_COMMITTED)};
         }
         if (code != SKV_OK && code != SKV_DENIED) {
             tx_fail(tx, SKV_NOT_DONE, code);

@@ -84,6 +84,7 @@ struct tx {
     struct store *store;
     struct tx_result *result;
     struct tx_retries *retries;
+    const struct frozen_source *frozen; /* or NULL */
     jmp_buf *catcher;
     bool retry; /* the reason of the abort is a conflict */
     bool expects_writes;
@@ -171,6 +172,13 @@ void tx__load_wanted(struct tx *tx);
 bool tx__is_stale(struct tx_entry *entry);
 /* For a run that changed nothing: retries unless its reads were all current at one instant. */
 void tx__validate(struct tx *tx);
+/* Before a commit: validates the unchanged function catalogs, and takes them out of tx->reads. As
+ * conditions, they would add their group to the commit of every FCALL. */
+void tx__validate_catalogs(struct tx *tx);
+
+/* ---- frozen.c: these replace tx__read and tx__fetch ---- */
+struct skv_result *tx__read_frozen(struct tx *tx, const struct skv_command *gets, size_t count);
+void tx__fetch_frozen(struct tx *tx, const struct tx_list *entries);
 
 /* ---- rows.c ---- */
 /* For a large commit. Returns whether it has added to tx->rows. */
@@ -234,6 +242,7 @@ static inline struct txn_step tx__version_step(const struct tx_entry *entry)
 struct skv_result tx__write_tracked(struct tx *tx, struct skv_command command);
 
 /* ---- intents.c ---- */
+#define DECISION_COMMITTED bytes_of_string("committed")
 /* Replaces the intents among freshly fetched entries with their outcomes. */
 void tx__resolve_intents(struct tx *tx, const struct tx_list *entries);
 

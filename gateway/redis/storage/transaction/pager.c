@@ -51,7 +51,9 @@ static void pager_load(void *context, const struct page_id *ids, size_t count, s
             }
             *targets[i] = bytes_of(results[i].value, results[i].value_size);
             fiber_work(targets[i]->size);
-            page_cache_put(bytes_of(gets[i].key, gets[i].key_size), *targets[i]);
+            if (entry->tx->frozen == NULL) { /* an export would evict the pages in use */
+                page_cache_put(bytes_of(gets[i].key, gets[i].key_size), *targets[i]);
+            }
         }
     }
 }

@@ -30,6 +30,9 @@ static size_t refused_bytes(const struct skv_result *results, size_t count)
 struct skv_result *tx__read(struct tx *tx, const struct skv_command *commands, size_t count,
                             struct read_span *spans)
 {
+    if (tx->frozen != NULL) {
+        return tx__read_frozen(tx, commands, count);
+    }
     struct skv_result *results = tx_alloc(tx, count * sizeof(*results));
     for (size_t at = 0; at < count; at += READ_WINDOW) {
         size_t size = count - at < READ_WINDOW ? count - at : READ_WINDOW;
@@ -167,6 +170,10 @@ void tx__load_wanted(struct tx *tx)
 {
     struct tx_list entries = tx->wanted;
     tx->wanted = (struct tx_list){0};
+    if (tx->frozen != NULL) {
+        tx__fetch_frozen(tx, &entries);
+        return;
+    }
     if (tx__load_guesses(tx, &entries)) {
         return;
     }
@@ -213,8 +220,37 @@ static bool is_one_read(const struct tx_list *entries)
     return read_overlap_exists(&overlap);
 }
 
+static bool is_unchanged_catalog(const struct tx_entry *entry)
+{
+    return entry->object.db == LAYOUT_FUNCTIONS && !entry->changed;
+}
+
+void tx__validate_catalogs(struct tx *tx)
+{
+    struct tx_list catalogs = {0};
+    for (size_t i = 0; i < tx->reads.count; i++) {
+        if (is_unchanged_catalog(tx->reads.items[i])) {
+            tx__push(tx, &catalogs, tx->reads.items[i]);
+        }
+    }
+    if (catalogs.count == 0) {
+        return;
+    }
+    if (!is_one_read(&tx->reads) && find_stale(tx, &catalogs) != NULL) {
+        tx_retry(tx);
+    }
+    size_t kept = 0;
+    for (size_t i = 0; i < tx->reads.count; i++) {
+        if (!is_unchanged_catalog(tx->reads.items[i])) {
+            tx->reads.items[kept++] = tx->reads.items[i];
+        }
+    }
+    tx->reads.count = kept;
+}
+
 /* A key with the same version in two reads had it all the time in between. That does not hold for an
- * absent key. So the absent keys are read at one instant, between two reads of the others. */
+ * absent key. So the absent keys are read at one instant, between two reads of the others.
+ * Most users lack one of their function catalogs, which must not cost each call a snapshot. */
 void tx__validate(struct tx *tx)
 {
     if (is_one_read(&tx->reads)) {
@@ -225,7 +261,8 @@ void tx__validate(struct tx *tx)
     for (size_t i = 0; i < tx->reads.count; i++) {
         struct tx_entry *entry = tx->reads.items[i];
         fiber_work(FIBER_ITEM_WORK);
-        tx__push(tx, entry->version == 0 ? &absent : &present, entry);
+        tx__push(tx, entry->version == 0 && !is_unchanged_catalog(entry) ? &absent : &present,
+                 entry);
     }
     struct read_span *spans = tx_alloc(tx, absent.count * sizeof(*spans));
     struct tx_entry *stale = compare(&absent, tx__read_heads(tx, &absent, SKV_GET, spans));

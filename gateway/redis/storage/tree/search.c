@@ -135,6 +135,8 @@ bool tree_get(struct tree *tree, struct bytes key, struct bytes *value)
     return found;
 }
 
+enum { UNPREDICTED_SINGLES_MAX = 2 };
+
 uint64_t tree_span(struct tree *tree, uint64_t rank, uint32_t leaf_count)
 {
     ASSERT_CMP(rank, <=, tree_count(tree));
@@ -147,7 +149,16 @@ uint64_t tree_span(struct tree *tree, uint64_t rank, uint32_t leaf_count)
     }
     uint32_t first = child_of_rank(node, &rank);
     uint64_t count = 0;
-    for (uint32_t i = first; i < node->slot_count && i - first < leaf_count; i++) {
+    /* A leaf with one entry can have megabytes. If the first is one, it predicts the others' size. */
+    size_t singles_left = UNPREDICTED_SINGLES_MAX;
+    if (node->slots[first].child->entry_count == 1) {
+        const struct tree_slot *entry = tree__child(tree, node, first)->slots;
+        singles_left = 1 + (size_t)leaf_count * NODE_WEIGHT_MAX /
+                               (NODE_WEIGHT_MAX + entry->key_size + entry->value_size);
+    }
+    for (uint32_t i = first; i < node->slot_count && i - first < leaf_count && singles_left > 0;
+         i++) {
+        singles_left -= node->slots[i].child->entry_count == 1;
         count += node->slots[i].child->entry_count;
     }
     return count - rank;

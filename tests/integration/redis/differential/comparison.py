@@ -168,7 +168,7 @@ class Comparison:
         self.send(values.usually(["SELECT", values.usually(0, values.database())], ["EXEC"], ["DISCARD"]))
 
     def run(self, steps):
-        self.send(["FLUSHALL"])
+        self.send(["FLUSHALL"], ["FUNCTION", "FLUSH"], ["FUNCTION", "LOAD", self.generator.values.library()])
         for pair in self.pairs:
             self.pair = pair
             self.send(*(["SCRIPT", "LOAD", script] for script in SCRIPTS))

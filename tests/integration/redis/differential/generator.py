@@ -22,7 +22,7 @@ NOT_NUMBERS = ("", "junk", "1x", "nan", "--1")
 ODD_NUMBERS = (0, -1, 1, 2, "1.5", "+1", "01", " 1", "1 ", "-0", "1e400", "inf", "0x10", *INTEGER_LIMITS)
 # In a template with one of these words, a misplaced argument could set a short TTL, block forever, request gigabytes,
 # or have an unspecified result.
-FRAGILE = re.compile(r"seconds|time|_key|RAND|SCAN|OBJECT|SETBIT|SETRANGE|BITFIELD|EVAL|database")
+FRAGILE = re.compile(r"seconds|time|_key|RAND|SCAN|OBJECT|SETBIT|SETRANGE|BITFIELD|EVAL|FCALL|database")
 BRACKETS = {"(": ")", "[": "]", "{": "}", "<": ">"}
 
 
@@ -208,6 +208,17 @@ class Values:
 
     def script(self):
         return self.pick(*SCRIPTS)
+
+    def function(self):
+        return self.usually("first", "FIRST", "second")
+
+    def library_name(self):
+        return self.usually("one", "ONE", "two", "t*")
+
+    def library(self):
+        flags = self.usually(self.pick("", "'no-writes'"), "'allow-stale', 'ALLOW-OOM'", "'odd'")
+        return (f"#!lua name={self.library_name()}\nredis.register_function{{function_name = '{self.function()}', flags = {{{flags}}}, "
+                f"callback = function(KEYS, ARGV) {self.script()} end}}")
 
     def digest(self):
         return self.usually(hashlib.sha1(self.script().encode()).hexdigest(), "0" * 40)

@@ -58,6 +58,8 @@ def normalize(name, reply):
     if name.startswith(("Z", "BZ")):
         return without_negative_zero(reply)
     if isinstance(elements(reply), list):
+        if name == "FUNCTION" and b"library_name" in leaves(reply):
+            return sorted(reply, key=repr)
         if name in UNORDERED:
             return kind(reply), sorted(items(reply, UNORDERED[name]))
         if name == "XINFO":

@@ -1,0 +1,161 @@
+"""Functions: agreement with Redis, several gateways and groups, and the separation of users."""
+import contextlib
+import re
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+from types import SimpleNamespace
+
+from page_rows import MeteredGateway, await_value, count_auxiliary, parse_rows
+from redis_gateway import BIN_DIR, Error, Redis, free_ports
+from secured_cluster import Cluster
+from server_checks import metric
+
+NOT_FOUND = Error("ERR Function not found")
+
+
+def setUpModule():
+    global cluster, directory, gateways, group_ports, tokens
+    directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
+    cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
+    cluster.controllers = cluster.new_group(0, 1)
+    cluster.controllers[0].start()
+    group_ports = free_ports(2)
+    for group, port in enumerate(group_ports, 1):
+        [replica] = cluster.new_group(group, 1)
+        replica.flags = [*replica.flags, f"--metrics=127.0.0.1:{port}"]
+        cluster.join([replica])
+    cluster.ctl("user add root --role=admin")
+    cluster.ctl("auth enable")
+    tokens = {"root": cluster.ctl("user token root")}
+    for name, prefix in (("ann", "0:ann:"), ("bob", "0:"), ("old", "0:old:")):
+        for command in (f"role add {name}", f"role grant-permission {name} readwrite redis:{prefix}", f"user add {name} --role={name}"):
+            cluster.ctl(command)
+        tokens[name] = cluster.ctl(f"user token {name}")
+    cluster.await_rules()
+    settings = SimpleNamespace(environment=cluster.environment("root"))
+    gateways = [unittest.enterModuleContext(MeteredGateway(settings, "--script-timeout=80s")) for _ in range(2)]
+    for name in ("ann", "bob"):
+        with gateways[0].client() as client:
+            client("AUTH", tokens[name])
+            prefix = re.search("'(.*)'", client(*load("return 1")).text)[1]
+        cluster.ctl(f"role grant-permission {name} readwrite {prefix}")
+        cluster.ctl(f"role grant-permission {name} read redis:{{function}}:shared")
+    cluster.await_rules()
+
+
+def load(body, name="lib", function="f", top=""):
+    return "FUNCTION", "LOAD", "REPLACE", f"#!lua name={name}\n{top} redis.register_function('{function}', function(keys) {body} end)"
+
+
+class Functions(unittest.TestCase):
+    def setUp(self):
+        self.root, self.ann, self.bob, self.old = (self.connect(name) for name in tokens)
+        for client in (self.root, self.ann, self.bob, self.old):
+            self.assertEqual(client("FUNCTION", "FLUSH"), "OK")
+
+    def connect(self, name, gateway=0):
+        client = self.enterContext(gateways[gateway].client())
+        self.assertEqual(client("AUTH", tokens[name]), "OK")
+        return client
+
+    def test_errors_and_payloads_agree_with_redis(self):
+        redis = self.enterContext(self.enterContext(Redis()).client())
+        heads = ("", "#!lua name=a", "#!lua\n", "#!lua name=\n", "#!js name=a\n", "#!lua name='a\n", "#!lua name=a b\n", "#!lua NAME=\"a\"\r\n")
+        tops = ("(", "x = 1", "return math", "redis.call()", "redis.log()", "redis.x = 1", "local a = {} + 1")
+        calls = ("()", "(1)", "({}, 1)", "('f', 1)", "{1}", "{[{}]=1}", "{flags=1}", "{function_name='f'}", "('-', redis.log)",
+                 "{function_name=7, callback=redis.log, description=''}")
+        codes = [*heads, *(f"#!lua name=a\n{top}" for top in (*tops, *(f"redis.register_function{call}" for call in calls)))]
+        for command in (*(("FUNCTION", "LOAD", code) for code in codes), ("FUNCTION", "LIST"), ("FUNCTION", "RESTORE", "x"),
+                        ("FUNCTION", "RESTORE", "x", "y"), load("error('x')", top="local a " * 99), ("FCALL", "F", 0), ("FCALL", "f", "x")):
+            self.assertEqual(self.root(*command), redis(*command), command)
+        ours, theirs = self.root("FUNCTION", "DUMP"), redis("FUNCTION", "DUMP")
+        self.assertEqual([self.root("FUNCTION", "RESTORE", theirs, "FLUSH"), redis("FUNCTION", "RESTORE", ours, "FLUSH")], ["OK"] * 2)
+        self.assertCountEqual(self.root("FUNCTION", "LIST", "WITHCODE"), redis("FUNCTION", "LIST", "WITHCODE"))
+
+    def test_a_change_is_atomic_and_reaches_every_gateway(self):
+        other = self.connect("ann", 1)
+        for number in range(3):
+            replies = self.ann.pipeline([("MULTI",), load(f"return {number}"), ("FCALL", "f", 0), ("EXEC",)])
+            self.assertEqual([replies[-1], other("FCALL", "f", 0)], [[b"lib", number], number])
+        self.assertIn("NOPERM", self.ann.pipeline([("MULTI",), load("return 9"), ("SET", "denied", 1), ("EXEC",)])[-1].text)
+        self.assertEqual([self.root("FLUSHALL"), other("FCALL", "f", 0), self.root("DBSIZE")], ["OK", 2, 0])
+        self.assertEqual([self.ann("FUNCTION", "DELETE", "lib"), other("FCALL", "f", 0)], ["OK", NOT_FOUND])
+
+    def test_a_call_neither_compiles_nor_commits_across_groups(self):
+        def costs():
+            return [metric(gateways[0].metrics_port, "shardkv_redis_library_compile_total"),
+                    *(metric(port, "shardkv_txn_part_prepared_total") for port in group_ports)]
+
+        self.root(*load("return redis.call('INCR', keys[1])"))
+        self.ann("FCALL", "f", 1, "ann:first")
+        before = costs()
+        self.assertEqual([self.ann("FCALL", "f", 1, f"ann:cost:{i}") for i in range(20)], [1] * 20)
+        self.assertEqual(costs(), before)
+
+    def test_old_code_never_sees_the_data_of_its_replacement(self):
+        wait = "redis.log(redis.LOG_WARNING, 'waiting') repeat until redis.call('KEYS', 'go')[1] "
+        self.root(*load(wait + "redis.call('SET', 'seen', redis.call('GET', 'go')) return 'old'"))
+        self.root.send("FCALL", "f", 0)
+        await_value(lambda: "waiting" in gateways[0].log(), True, 0.01)
+        self.connect("root", 1).pipeline([("MULTI",), load("return 'new'"), ("SET", "go", 1), ("EXEC",)])
+        self.assertEqual([self.root.read(), self.root("GET", "seen")], [b"new", None])
+
+    def test_only_trusted_code_is_shared(self):
+        self.ann(*load("return 'private'", "own", "g"))
+        for client in (self.root, self.bob):
+            self.assertEqual([client("FCALL", "g", 0), client("FUNCTION", "LIST")], [NOT_FOUND, []])
+        self.root(*load("return 'shared'"))
+        self.assertRegex(self.bob("FUNCTION", "DELETE", "lib").text, "^NOPERM")
+        self.assertEqual([self.bob("FUNCTION", "FLUSH"), self.ann(*load("return 'replaced'"))], ["OK", b"lib"])
+        self.assertEqual([client("FCALL", "f", 0) for client in (self.root, self.bob, self.ann)], [b"shared", b"shared", b"replaced"])
+        self.root(*load("return 'later'", "later", "G"))
+        self.assertEqual([library[1] for library in self.ann("FUNCTION", "LIST")], [b"lib", b"own"])
+        self.assertEqual([self.old("FUNCTION", "LIST"), self.old("FUNCTION", "FLUSH")], [[], "OK"])
+        self.assertIn("needs read permission", self.old("FCALL", "f", 0).text)
+
+    def test_nothing_passes_between_calls(self):
+        self.root(*load("count = count + 1 return {count, type(rawget(_G, 'ARGV'))}", top="local count = 0"))
+        for client in (self.ann, self.ann, self.bob):
+            self.root("EVAL", "", 0, "secret")
+            self.assertEqual(client("FCALL", "f", 0), [1, b"nil"])
+
+    def test_only_its_user_sees_and_kills_a_running_function(self):
+        self.root(*load("redis.call('SET', keys[1], 1) while true do end"))
+        caller = self.connect("ann")
+        caller.send("FCALL", "f", 1, "ann:killed")
+        await_value(lambda: (self.ann("FUNCTION", "STATS")[1] or [])[:2], [b"name", b"f"], 0.02)
+        self.assertIsNone(self.bob("FUNCTION", "STATS")[1])
+        for reply in (self.bob("FUNCTION", "KILL"), self.ann("SCRIPT", "KILL")):
+            self.assertRegex(reply.text, "^NOTBUSY")
+        self.assertEqual(self.ann("FUNCTION", "KILL"), "OK")
+        self.assertIn("killed by user", caller.read().text)
+        self.assertIsNone(self.ann("GET", "ann:killed"))
+
+    def test_a_large_library_is_swept_and_restored(self):
+        self.ann(*load("return #text", top=f"local text = '{'x' * 100_000}'"))
+        cluster.ctl(f"backup {directory}/backup")
+        self.ann("FUNCTION", "FLUSH")
+        await_value(lambda: count_auxiliary(parse_rows(cluster.ctl(f"ls --hex {b'redis:{function}'.hex()}"))), {})
+        cluster.ctl(f"restore {directory}/backup --rollback --yes --prefix=redis:")
+        self.assertEqual(self.connect("ann", 1)("FCALL", "f", 0), 100_000)
+
+    def test_an_export_has_what_its_user_may_read_and_names_the_rest(self):
+        def export(name, *flags):
+            path = directory / f"{name}.rdb"
+            result = subprocess.run([gateways[0].command[0], "export", f"--from={tokens[name]}@127.0.0.1:{gateways[0].port}", *flags, path],
+                                    capture_output=True, text=True, check=False)
+            return result.stderr, path.exists() and set(re.findall(rb"of_([a-z]{3})", path.read_bytes()))
+
+        self.root.pipeline([load("", "of_all"), ("MSET", "ann:1", "of_ann", "b", "of_bob"), ("SELECT", 1), ("SET", "a", "of_one")])
+        self.ann(*load("", "of_own", "g"))
+        for arguments, message, contents in ((["root"], r"other users \(1\)", b"all ann bob one"), (["bob"], "in full: 0\n", b"all ann bob"),
+                                             (["ann"], "NOPERM.*--prefix", b""), (["ann", "--prefix=ann:"], "in full: 0\n", b"all ann own")):
+            errors, found = export(*arguments)
+            self.assertRegex(errors, message)
+            self.assertEqual(found, set(contents.split()) or False)
+
+
+if __name__ == "__main__":
+    unittest.main()
