@@ -3,12 +3,15 @@
 
 #include "gateway/redis/storage/cluster_time.h"
 
+enum { TOLERATED_LAG_MS = 1000 };
+
 static sweeper_purge_fn purge_hash;
 
 struct purge {
     uint32_t db;
     struct buf key;
-    int64_t first_ms;
+    int64_t found_ms; /* the earliest deadline before the latest run, */
+    int64_t first_ms; /* and after it */
 };
 
 void sweeper_purge_with(sweeper_purge_fn purge)
@@ -20,7 +23,11 @@ static void run_purge(struct tx *tx, void *context)
 {
     struct purge *purge = context;
     struct object *hash = tx_get(tx, purge->db, buf_view(&purge->key));
-    if (hash->type == OBJECT_HASH) {
+    /* After a conflict with writers that purge fast enough, a claim would only delay them. */
+    bool is_needless = purge->found_ms != 0 && hash->fields.first_ms > purge->found_ms &&
+                       hash->fields.first_ms > hash->fields.cutoff_ms - TOLERATED_LAG_MS;
+    purge->found_ms = hash->fields.first_ms;
+    if (hash->type == OBJECT_HASH && !is_needless) {
         purge_hash(tx, hash);
     }
     purge->first_ms = hash->fields.first_ms;

@@ -54,8 +54,9 @@ bool tx__drop_optional(struct tx *tx)
     if (tx__is_only_optional(tx) && result->doubt == NULL) {
         result->outcome = SKV_NOT_DONE; /* the client may safely repeat it */
     }
-    if (tx->optional_count == 0 || result->outcome != SKV_NOT_DONE ||
-        (store_is_outage(result->code) && result->code != SKV_BUSY)) {
+    bool is_outage = store_is_outage(result->code) || result->code == STORE_KEY_LOCKED;
+    bool is_starved = result->code == SKV_BUSY && tx__is_only_optional(tx);
+    if (tx->optional_count == 0 || result->outcome != SKV_NOT_DONE || (is_outage && !is_starved)) {
         return false;
     }
     if (result->code == SKV_DENIED && tx->changes.count + tx->rows.count == 1) {
