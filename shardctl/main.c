@@ -1,6 +1,7 @@
 /* shardctl: the table of commands, and finding the command's name among the common flags. Thread:
  * main. */
 #include "base/rpc/openssl_exit.h"
+#include "shardctl/access/redis_app.h"
 #include "shardctl/completion.h"
 #include "shardctl/ctl.h"
 #include "shardctl/support/bundle.h"
@@ -54,6 +55,7 @@ static const struct ctl_command commands[] = {
     {"auth", "enable or disable authorization", ctl_auth},
     {"user", "manage users, their roles and their tokens", ctl_user},
     {"role", "manage roles and their permissions", ctl_role},
+    {"redis", "give an application a Redis database", ctl_redis},
     {"cert", "issue and revoke certificates", ctl_cert},
     {"quota", "manage storage quotas and rate limits", ctl_quota},
 };

@@ -147,8 +147,7 @@ static int show_status(struct ctl *ctl, const struct roles *roles)
     return CTL_DONE;
 }
 
-/* Done is when every server does it. */
-static int wait_for_all(struct ctl *ctl, const struct roles *roles)
+int ctl_await_roles(struct ctl *ctl, const struct roles *roles)
 {
     uint64_t deadline_ns = ctl_deadline_ns(ctl);
     struct followers followers;
@@ -164,7 +163,7 @@ static int wait_for_all(struct ctl *ctl, const struct roles *roles)
         }
         (void)nanosleep(&(struct timespec){.tv_nsec = ROLES_LOOK}, NULL);
     }
-    return code == CTL_DONE ? say_done(ctl, NULL) : code;
+    return code;
 }
 
 static int check_heard(const struct ctl *ctl, const struct view *view)
@@ -232,10 +231,10 @@ static int run_auth(struct ctl *ctl, char **words, int count)
     roles_init(&roles);
     code = code == CTL_DONE ? ctl_fetch_roles(ctl, &roles, NULL, NULL) : code;
     if (code == CTL_DONE) {
-        code = status ? show_status(ctl, &roles) : wait_for_all(ctl, &roles);
+        code = status ? show_status(ctl, &roles) : ctl_await_roles(ctl, &roles);
     }
     roles_deinit(&roles);
-    return code;
+    return code == CTL_DONE && !status ? say_done(ctl, NULL) : code;
 }
 
 /* ---- users ---- */
@@ -353,7 +352,7 @@ static struct roles_change user_change(enum roles_change_kind kind, const char *
     return change;
 }
 
-static int set_token(struct ctl *ctl, const char *user, struct bytes hash, uint64_t ttl_ns)
+int ctl_set_token(struct ctl *ctl, const char *user, struct bytes hash, uint64_t ttl_ns)
 {
     /* A kind of its own, because older controllers would ignore the TTL. */
     struct roles_change change =
@@ -384,7 +383,7 @@ static int complete_user(struct ctl *ctl, const struct roles_change *add)
     int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
     const struct roles_user *added = roles_find_user(&roles, user);
     if (added != NULL && add->ttl_ms != 0 && added->token_expires_ms == 0) {
-        code = set_token(ctl, user, add->token, add->ttl_ms * NS_PER_MS);
+        code = ctl_set_token(ctl, user, add->token, add->ttl_ms * NS_PER_MS);
     }
     bool lacks_role = added != NULL && add->role[0] != '\0';
     for (uint32_t i = 0; lacks_role && i < added->role_count; i++) {
@@ -408,17 +407,16 @@ static int complete_user(struct ctl *ctl, const struct roles_change *add)
     return code;
 }
 
-/* `hash` is empty without a token. */
-static int add_user(struct ctl *ctl, const char *user, struct bytes hash,
-                    const struct user_flags *flags)
+int ctl_add_user(struct ctl *ctl, const char *user, const char *role, struct bytes hash,
+                 uint64_t ttl_ns)
 {
     struct roles_change change = user_change(ROLES_USER_ADD, user);
     change.token = hash;
-    change.ttl_ms = flags->ttl_ns / NS_PER_MS;
-    (void)snprintf(change.role, sizeof(change.role), "%s", flags->role != NULL ? flags->role : "");
-    int code = flags->role != NULL ? check_role_exists(ctl, flags->role) : CTL_DONE;
+    change.ttl_ms = ttl_ns / NS_PER_MS;
+    (void)snprintf(change.role, sizeof(change.role), "%s", role != NULL ? role : "");
+    int code = role != NULL ? check_role_exists(ctl, role) : CTL_DONE;
     code = code == CTL_DONE ? ctl_change_roles(ctl, &change) : code;
-    bool has_more = flags->role != NULL || flags->ttl_ns != 0;
+    bool has_more = role != NULL || ttl_ns != 0;
     return code == CTL_DONE && has_more ? complete_user(ctl, &change) : code;
 }
 
@@ -432,10 +430,11 @@ static int change_user(struct ctl *ctl, const struct roles_change *change,
         token_make(change->user, token, stored);
         hash = bytes_of(stored, sizeof(stored));
     }
-    int code = change->kind == ROLES_USER_ADD ? add_user(ctl, change->user, hash, flags)
-               : flags->keep_old_ns != 0      ? begin_rotation(ctl, change->user, hash, flags)
-               : hash.size > 0                ? set_token(ctl, change->user, hash, flags->ttl_ns)
-                                              : ctl_change_roles(ctl, change);
+    int code = change->kind == ROLES_USER_ADD
+                   ? ctl_add_user(ctl, change->user, flags->role, hash, flags->ttl_ns)
+               : flags->keep_old_ns != 0 ? begin_rotation(ctl, change->user, hash, flags)
+               : hash.size > 0           ? ctl_set_token(ctl, change->user, hash, flags->ttl_ns)
+                                         : ctl_change_roles(ctl, change);
     code = code == CTL_DONE ? say_done(ctl, hash.size > 0 ? token : NULL) : code;
     explicit_bzero(token, sizeof(token));
     return code;

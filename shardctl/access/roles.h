@@ -11,6 +11,13 @@ int ctl_change_roles(struct ctl *ctl, const struct roles_change *change);
 /* Into inited ones; the same return. `uses`, which may be NULL: what is used of the quotas; then
  * *silent groups with shards are missing in it. */
 int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses, uint32_t *silent);
+/* These three return an exit code. `hash` is what token_make stores. A user needs neither a role
+ * (NULL) nor a token (an empty hash). With a TTL of 0, the token never expires. */
+int ctl_add_user(struct ctl *ctl, const char *user, const char *role, struct bytes hash,
+                 uint64_t ttl_ns);
+int ctl_set_token(struct ctl *ctl, const char *user, struct bytes hash, uint64_t ttl_ns);
+/* Waits until every server enforces these rules. */
+int ctl_await_roles(struct ctl *ctl, const struct roles *roles);
 /* "OK", or the same for programs. */
 int ctl_say_done(const struct ctl *ctl);
 

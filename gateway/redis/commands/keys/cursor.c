@@ -2,6 +2,7 @@
 
 #include "base/rng.h"
 #include "client/batching.h"
+#include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
@@ -22,13 +23,15 @@ enum {
     SPACE_CHECK_MS = 500,
     WRITE_BYTES = 32 * 1024, /* its fiber, and the copies in the library */
     LOCAL_CURSORS_MAX = 8192,
-    ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + 48,
+    ROW_KEY_BYTES = LAYOUT_PREFIX_BYTES_MAX + 72,
 };
 
 struct cursor {
     TAILQ_ENTRY(cursor) link;
     uint64_t id;
+    uint64_t user;
     uint32_t db;
+    bool has_owner; /* in the key of its row */
     bool is_used; /* a scan has continued from it */
     uint64_t created_ms;
     struct store *store; /* a reference, while the row is being written */
@@ -42,10 +45,12 @@ static TAILQ_HEAD(cursor_list, cursor) cursors = TAILQ_HEAD_INITIALIZER(cursors)
 static struct budget local = BUDGET_INITIALIZER(LOCAL_CURSORS_MAX);
 static struct wait_queue write_waiters;
 
-static size_t format_row_key(char key[ROW_KEY_BYTES], uint32_t db, uint64_t cursor)
+static size_t format_row_key(char key[ROW_KEY_BYTES], const struct cursor *cursor)
 {
-    return (size_t)snprintf(key, ROW_KEY_BYTES, "%scursor:%" PRIu32 ":%" PRIu64, layout_prefix(),
-                            db, cursor);
+    char owner[sizeof("user::") + 16];
+    (void)snprintf(owner, sizeof(owner), "user:%016" PRIx64 ":", cursor->user);
+    return (size_t)snprintf(key, ROW_KEY_BYTES, "%scursor:%" PRIu32 ":%s%" PRIu64, layout_prefix(),
+                            cursor->db, cursor->has_owner ? owner : "", cursor->id);
 }
 
 static struct cursor *find_cursor(uint64_t id)
@@ -96,18 +101,39 @@ static void keep_locally(struct cursor *cursor)
     }
 }
 
-static void write_row(void *context)
+static int put_row(const struct cursor *cursor)
 {
-    struct cursor *cursor = context;
     char key[ROW_KEY_BYTES];
     const struct skv_command put = {.op = SKV_PUT_TTL,
                                     .key = key,
-                                    .key_size = format_row_key(key, cursor->db, cursor->id),
+                                    .key_size = format_row_key(key, cursor),
                                     .value = cursor->position.data,
                                     .value_size = cursor->position.size,
                                     .expected = CURSOR_TTL_MS + REUSE_MS};
     struct skv_result result;
-    cursor->has_row = store_run(cursor->store, &put, 1, &result) == SKV_OK;
+    return store_run(cursor->store, &put, 1, &result);
+}
+
+/* The cluster logs each denial, so a user's rows keep their owner once they have needed one. */
+static bool needs_owner(const struct cursor *cursor)
+{
+    const struct cursor *earlier = cursor;
+    do {
+        earlier = TAILQ_NEXT(earlier, link);
+    } while (earlier != NULL && (earlier->user != cursor->user || earlier->store != NULL));
+    return earlier != NULL && earlier->has_owner;
+}
+
+static void write_row(void *context)
+{
+    struct cursor *cursor = context;
+    cursor->has_owner = needs_owner(cursor);
+    int code = put_row(cursor);
+    if (code == SKV_DENIED && !cursor->has_owner && cursor->user != 0) {
+        cursor->has_owner = true;
+        code = put_row(cursor);
+    }
+    cursor->has_row = code == SKV_OK;
     store_unref(cursor->store);
     cursor->store = NULL;
     keep_locally(cursor);
@@ -146,8 +172,9 @@ static void await_row(struct skv_client *client, uint64_t id)
     } while (is_being_written(id) && client_no_space_count(client) == refusal_count);
 }
 
-uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing)
+uint64_t key_cursor_save(const struct call *call, const struct key_listing *listing)
 {
+    struct tx *tx = call->tx;
     uint64_t account = store_account(tx_store(tx));
     struct bytes position = bytes_of(listing->position.key, listing->position.size);
     struct cursor *cursor = find_reusable(account, listing->db, position);
@@ -161,6 +188,7 @@ uint64_t key_cursor_save(struct tx *tx, const struct key_listing *listing)
     uint64_t id = 1 + rng_seed_from_system() % CURSOR_MAX;
     cursor = mem_alloc(sizeof(*cursor) + position.size);
     *cursor = (struct cursor){.id = id,
+                              .user = call->session->user,
                               .db = listing->db,
                               .store = store_ref(tx_store(tx)),
                               .created_ms = loop_monotonic_ms(),
@@ -183,16 +211,10 @@ static bool set_position(struct key_position *position, struct bytes key)
     return true;
 }
 
-bool key_cursor_load(struct tx *tx, uint64_t cursor, struct key_listing *listing)
+static bool load_row(struct tx *tx, struct cursor name, struct key_listing *listing)
 {
-    struct cursor *own = find_cursor(cursor);
-    if (own != NULL && own->db == listing->db) {
-        own->is_used = true;
-        return set_position(&listing->position, own->position);
-    }
     char key[ROW_KEY_BYTES];
-    struct skv_command get = {
-        .op = SKV_GET, .key = key, .key_size = format_row_key(key, listing->db, cursor)};
+    struct skv_command get = {.op = SKV_GET, .key = key, .key_size = format_row_key(key, &name)};
     struct skv_result result;
     int code = store_run(tx_store(tx), &get, 1, &result);
     bool found = result.code == SKV_OK &&
@@ -202,4 +224,18 @@ bool key_cursor_load(struct tx *tx, uint64_t cursor, struct key_listing *listing
         tx_fail(tx, SKV_NOT_DONE, code);
     }
     return found;
+}
+
+bool key_cursor_load(const struct call *call, uint64_t cursor, struct key_listing *listing)
+{
+    struct cursor name = {.id = cursor, .user = call->session->user, .db = listing->db};
+    struct cursor *own = find_cursor(cursor);
+    if (own != NULL && own->db == name.db && own->user == name.user) {
+        own->is_used = true;
+        return set_position(&listing->position, own->position);
+    }
+    struct cursor owned = name;
+    owned.has_owner = true;
+    return (name.user != 0 && load_row(call->tx, owned, listing)) ||
+           load_row(call->tx, name, listing);
 }

@@ -21,7 +21,7 @@ static void run_scan(struct call *call)
     }
     struct key_listing listing = {
         .db = call->db, .pattern = arguments.pattern, .with_types = arguments.has_type};
-    if (cursor != 0 && !key_cursor_load(call->tx, cursor, &listing)) {
+    if (cursor != 0 && !key_cursor_load(call, cursor, &listing)) {
         reply_error(call->reply, "ERR invalid cursor: it is unknown or has expired; restart at 0");
         return;
     }
@@ -34,7 +34,7 @@ static void run_scan(struct call *call)
             listing.keys[count++] = listing.keys[i];
         }
     }
-    cursor = listing.finished ? 0 : key_cursor_save(call->tx, &listing);
+    cursor = listing.finished ? 0 : key_cursor_save(call, &listing);
     reply_array(call->reply, 2);
     reply_bulk(call->reply, text_of_integer(call->tx, (int64_t)cursor));
     reply_array(call->reply, count);

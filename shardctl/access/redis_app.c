@@ -1,0 +1,409 @@
+/* See redis_app.h. The role is completed before the user is created, so an interrupted run leaves
+ * nothing that can log in, and the next run continues it. */
+#include "shardctl/access/redis_app.h"
+
+#include "base/limits/budget.h"
+#include "server/auth/token.h"
+#include "shardctl/access/roles.h"
+
+#include <ctype.h>
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    DATABASES = 16,
+    NAME_BYTES_MAX = 200,
+    GATEWAY_PREFIX_BYTES_MAX = 64,
+    PERMISSIONS_MAX = 8,
+    READ_WRITE = RIGHT_READ | RIGHT_WRITE,
+};
+
+struct application {
+    const char *user;
+    uint64_t db;
+    const char *key_prefix;
+    const char *channel_prefix;
+    const char *gateway_prefix;
+    bool no_channels;
+    bool read_only;
+    bool share_keys;
+    bool update;
+    uint64_t ttl_ns;
+
+    struct roles_role role; /* as it should be */
+    struct roles_permission permissions[PERMISSIONS_MAX];
+    bool has_long_prefix;
+    struct bytes key_rows;
+    struct bytes channel_rows;
+};
+
+static struct bytes prefix_of(const struct roles_permission *permission)
+{
+    return bytes_of(permission->prefix, permission->prefix_size);
+}
+
+/* ---- the role ---- */
+
+__attribute__((format(printf, 3, 4))) static struct bytes
+permit(struct application *app, uint32_t rights, const char *format, ...)
+{
+    char text[ROLES_PREFIX_BYTES_MAX + 1];
+    int size = snprintf(text, sizeof(text), "%s", app->gateway_prefix);
+    va_list arguments;
+    va_start(arguments, format);
+    size += vsnprintf(text + size, sizeof(text) - (size_t)size, format, arguments);
+    va_end(arguments);
+    app->has_long_prefix |= size > ROLES_PREFIX_BYTES_MAX;
+    struct roles_permission *added = &app->permissions[app->role.permission_count++];
+    *added = (struct roles_permission){.rights = rights, .prefix_size = (uint16_t)strlen(text)};
+    memcpy(added->prefix, text, added->prefix_size);
+    return prefix_of(added);
+}
+
+/* docs/operations/redis-applications.md describes these rows. */
+static void plan_role(struct application *app)
+{
+    uint32_t rights = app->read_only ? RIGHT_READ : READ_WRITE;
+    uint64_t owner = account_of_user(bytes_of_string(app->user));
+    (void)snprintf(app->role.name, sizeof(app->role.name), "redis-%s", app->user);
+    app->role.permissions = app->permissions;
+    app->key_rows = permit(app, rights, "%" PRIu64 ":%s", app->db, app->key_prefix);
+    permit(app, READ_WRITE, "cursor:%" PRIu64 ":user:%016" PRIx64 ":", app->db, owner);
+    permit(app, READ_WRITE, "script:user:%016" PRIx64 ":", owner);
+    permit(app, rights, "{function}:user:%016" PRIx64, owner);
+    permit(app, RIGHT_READ, "{function}:shared");
+    if (!app->no_channels) {
+        app->channel_rows = permit(app, rights, "{channels}:%s", app->channel_prefix);
+        permit(app, READ_WRITE, "{channels}#");
+    }
+}
+
+/* A role that does not exist has no name and no permissions. */
+static const struct roles_role *role_named(const struct roles *roles, const char *name)
+{
+    static const struct roles_role missing;
+    for (uint32_t i = 0; i < roles->role_count; i++) {
+        if (strcmp(roles->roles[i].name, name) == 0) {
+            return &roles->roles[i];
+        }
+    }
+    return &missing;
+}
+
+static uint32_t missing_rights(const struct roles_role *role, const struct roles_permission *wanted)
+{
+    for (uint32_t i = 0; i < role->permission_count; i++) {
+        if (bytes_equal(prefix_of(&role->permissions[i]), prefix_of(wanted))) {
+            return wanted->rights & ~role->permissions[i].rights;
+        }
+    }
+    return wanted->rights;
+}
+
+static bool includes(const struct roles_role *role, const struct roles_role *other)
+{
+    uint32_t missing = 0;
+    for (uint32_t i = 0; i < other->permission_count; i++) {
+        missing |= missing_rights(role, &other->permissions[i]);
+    }
+    return missing == 0;
+}
+
+/* Grants or revokes the rights that `role` has and `other` lacks. */
+static int change_difference(struct ctl *ctl, enum roles_change_kind kind,
+                             const struct roles_role *role, const struct roles_role *other)
+{
+    int code = CTL_DONE;
+    for (uint32_t i = 0; i < role->permission_count && code == CTL_DONE; i++) {
+        struct roles_change change = {.kind = kind,
+                                      .rights = missing_rights(other, &role->permissions[i]),
+                                      .prefix = prefix_of(&role->permissions[i])};
+        memcpy(change.role, role->name, sizeof(change.role));
+        code = change.rights != 0 ? ctl_change_roles(ctl, &change) : CTL_DONE;
+    }
+    return code;
+}
+
+/* It grants first, so a running application keeps what both versions of the role permit. */
+static int save_role(struct ctl *ctl, const struct roles *roles, const struct roles_role *wanted)
+{
+    const struct roles_role *actual = role_named(roles, wanted->name);
+    struct roles_change add = {.kind = ROLES_ROLE_ADD};
+    memcpy(add.role, wanted->name, sizeof(add.role));
+    int code = actual->name[0] == '\0' ? ctl_change_roles(ctl, &add) : CTL_DONE;
+    code = code == CTL_DONE ? change_difference(ctl, ROLES_ROLE_GRANT, wanted, actual) : code;
+    return code == CTL_DONE ? change_difference(ctl, ROLES_ROLE_REVOKE, actual, wanted) : code;
+}
+
+/* ---- other users ---- */
+
+static bool holds_role(const struct roles_user *user, const char *name)
+{
+    bool found = false;
+    for (uint32_t i = 0; i < user->role_count; i++) {
+        found |= strcmp(user->roles[i], name) == 0;
+    }
+    return found;
+}
+
+/* Ignores the role admin, and permissions whose prefix is shorter than `size_min`. */
+static bool may_access(const struct roles *roles, const struct roles_user *user, struct bytes rows,
+                       size_t size_min)
+{
+    for (uint32_t i = 0; i < user->role_count; i++) {
+        const struct roles_role *role = role_named(roles, user->roles[i]);
+        for (uint32_t k = 0; k < role->permission_count; k++) {
+            struct bytes prefix = prefix_of(&role->permissions[k]);
+            if (prefix.size >= size_min &&
+                (bytes_has_prefix(rows, prefix) || bytes_has_prefix(prefix, rows))) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static int check_conflicts(const struct ctl *ctl, const struct roles *roles,
+                           const struct application *app)
+{
+    const struct roles_user *own = roles_find_user(roles, app->user);
+    const struct roles_role *role = role_named(roles, app->role.name);
+    bool exists = own != NULL && holds_role(own, app->role.name);
+    if (exists && includes(role, &app->role) && includes(&app->role, role)) {
+        return CTL_DONE;
+    }
+    if (own != NULL && own->role_count > 0 && !app->update) {
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "user '%s' exists with other permissions; choose another name, or add "
+                        "--update",
+                        app->user);
+    }
+    for (uint32_t i = 0; i < roles->user_count; i++) {
+        const struct roles_user *user = &roles->users[i];
+        if (user != own && holds_role(user, app->role.name)) {
+            return ctl_fail(ctl, CTL_NOT_DONE,
+                            "user '%s' has the role '%s'; revoke it, or choose another name",
+                            user->name, app->role.name);
+        }
+        /* A user with all of the gateway's rows is an operator's, such as for imports. */
+        if (user != own && !app->share_keys &&
+            may_access(roles, user, app->key_rows, strlen(app->gateway_prefix) + 1)) {
+            return ctl_fail(ctl, CTL_NOT_DONE,
+                            "user '%s' already has access to these keys; choose another --db or "
+                            "--key-prefix, or add --share-keys",
+                            user->name);
+        }
+    }
+    return CTL_DONE;
+}
+
+static json_t *list_sharers(const struct roles *roles, const char *own, struct bytes rows)
+{
+    json_t *names = json_array();
+    for (uint32_t i = 0; i < roles->user_count && rows.size > 0; i++) {
+        const struct roles_user *user = &roles->users[i];
+        if (strcmp(user->name, own) != 0 && may_access(roles, user, rows, 0)) {
+            (void)json_array_append_new(names, json_string(user->name));
+        }
+    }
+    return names;
+}
+
+/* ---- the command ---- */
+
+static void print_access(const char *label, const char *prefix, const json_t *sharers)
+{
+    if (prefix[0] == '\0') {
+        fprintf(stderr, "%-10s all", label);
+    } else {
+        fprintf(stderr, "%-10s those that start with '%s'", label, prefix);
+    }
+    for (size_t i = 0; i < json_array_size(sharers); i++) {
+        fprintf(stderr, "%s%s", i == 0 ? "; shared with " : ", ",
+                json_string_value(json_array_get(sharers, i)));
+    }
+    fprintf(stderr, "\n");
+}
+
+/* Standard output gets only the token, which may be NULL. */
+static void report(const struct ctl *ctl, const struct roles *roles, const struct application *app,
+                   const char *token)
+{
+    json_t *keys = list_sharers(roles, app->user, app->key_rows);
+    json_t *channels = list_sharers(roles, app->user, app->channel_rows);
+    if (ctl->json) {
+        ctl_print_json(
+            json_pack("{s:s, s:s, s:s, s:s?, s:i, s:b, s:o?, s:o?, s:o, s:o}", "outcome", "done",
+                      "user", app->user, "role", app->role.name, "token", token, "db", (int)app->db,
+                      "read_only", app->read_only, "key_prefix",
+                      ctl_json_text(bytes_of_string(app->key_prefix)), "channel_prefix",
+                      app->no_channels ? NULL : ctl_json_text(bytes_of_string(app->channel_prefix)),
+                      "keys_shared_with", keys, "channels_shared_with", channels));
+        return;
+    }
+    fprintf(stderr, "database:  %" PRIu64 "%s\n", app->db, app->read_only ? ", read-only" : "");
+    print_access("keys:", app->key_prefix, keys);
+    if (app->no_channels) {
+        fprintf(stderr, "channels:  none\n");
+    } else {
+        print_access("channels:", app->channel_prefix, channels);
+    }
+    if (!app->no_channels && app->channel_prefix[0] == '\0') {
+        fprintf(stderr, "note: all databases have the same channels; --channel-prefix keeps "
+                        "applications apart\n");
+    }
+    if (token != NULL) {
+        printf("%s\n", token);
+    } else {
+        fprintf(stderr, "note: the user keeps its token; 'shardctl user token %s' replaces it\n",
+                app->user);
+    }
+    json_decref(keys);
+    json_decref(channels);
+}
+
+static int save_user(struct ctl *ctl, const struct roles *roles, const struct application *app)
+{
+    const struct roles_user *user = roles_find_user(roles, app->user);
+    char token[TOKEN_TEXT_BYTES_MAX];
+    uint8_t stored[ROLES_TOKEN_BYTES];
+    token_make(app->user, token, stored);
+    struct bytes hash = bytes_of(stored, sizeof(stored));
+    int code = CTL_DONE;
+    if (user == NULL) {
+        code = ctl_add_user(ctl, app->user, app->role.name, hash, app->ttl_ns);
+    } else if (!holds_role(user, app->role.name)) {
+        struct roles_change grant = {.kind = ROLES_USER_GRANT};
+        memcpy(grant.user, user->name, sizeof(grant.user));
+        memcpy(grant.role, app->role.name, sizeof(grant.role));
+        code = ctl_change_roles(ctl, &grant);
+    }
+    if (code == CTL_DONE && user != NULL && !user->has_token) {
+        code = ctl_set_token(ctl, app->user, hash, app->ttl_ns);
+    }
+    if (code == CTL_DONE) {
+        report(ctl, roles, app, user == NULL || !user->has_token ? token : NULL);
+        (void)fflush(stdout);
+    }
+    explicit_bzero(token, sizeof(token));
+    return code;
+}
+
+/* The token has been printed, so a server that is down must not fail the command. */
+static void await_servers(struct ctl *ctl, struct roles *roles)
+{
+    if (!roles->enabled) {
+        fprintf(stderr, "warning: authorization is off, so gateways refuse the token; see "
+                        "'shardctl auth --help'\n");
+        return;
+    }
+    ctl->quiet = true;
+    if (ctl_fetch_roles(ctl, roles, NULL, NULL) != CTL_DONE ||
+        ctl_await_roles(ctl, roles) != CTL_DONE) {
+        fprintf(stderr, "warning: some servers have not confirmed the user yet; see 'shardctl auth "
+                        "status'\n");
+    }
+    ctl->quiet = false;
+}
+
+static int check_arguments(const struct ctl *ctl, const struct application *app)
+{
+    bool is_name = app->user[0] != '\0' && strlen(app->user) <= NAME_BYTES_MAX;
+    for (const char *at = app->user; *at != '\0'; at++) {
+        is_name &= isalnum((unsigned char)*at) || strchr("-_.@", *at) != NULL;
+    }
+    size_t prefix_size = strlen(app->gateway_prefix);
+    if (!is_name) {
+        return ctl_usage(ctl, "invalid name '%.40s': use up to %d letters, digits and -_.@",
+                         app->user, NAME_BYTES_MAX);
+    }
+    if (prefix_size == 0 || prefix_size > GATEWAY_PREFIX_BYTES_MAX ||
+        strpbrk(app->gateway_prefix, "{}") != NULL) {
+        return ctl_usage(ctl, "--gateway-prefix must have 1 to %d bytes, and no braces",
+                         GATEWAY_PREFIX_BYTES_MAX);
+    }
+    if (app->no_channels && app->channel_prefix[0] != '\0') {
+        return ctl_usage(ctl, "use only one of --no-channels and --channel-prefix");
+    }
+    return CTL_DONE;
+}
+
+static int add_application(struct ctl *ctl, struct application *app)
+{
+    int code = check_arguments(ctl, app);
+    if (code != CTL_DONE) {
+        return code;
+    }
+    plan_role(app);
+    if (app->has_long_prefix) {
+        return ctl_usage(ctl, "the prefix is too long: a permission has at most %d bytes",
+                         ROLES_PREFIX_BYTES_MAX);
+    }
+    struct roles roles;
+    roles_init(&roles);
+    code = ctl_connect(ctl);
+    code = code == CTL_DONE ? ctl_fetch_roles(ctl, &roles, NULL, NULL) : code;
+    code = code == CTL_DONE ? check_conflicts(ctl, &roles, app) : code;
+    code = code == CTL_DONE ? save_role(ctl, &roles, &app->role) : code;
+    code = code == CTL_DONE ? save_user(ctl, &roles, app) : code;
+    if (code == CTL_DONE) {
+        await_servers(ctl, &roles);
+    }
+    roles_deinit(&roles);
+    return code;
+}
+
+int ctl_redis(struct ctl *ctl, int argc, char **argv)
+{
+    struct application app = {.key_prefix = "", .channel_prefix = "", .gateway_prefix = "redis:"};
+    const struct flag rows[] = {
+        {"db", FLAG_UINT, &app.db, 0, DATABASES - 1, true, NULL, "N",
+         "The database, from 0 to 15."},
+        {"key-prefix", FLAG_STRING, &app.key_prefix, 0, 0, false, NULL, "PREFIX",
+         "Allow only the keys that start with this text."},
+        {"channel-prefix", FLAG_STRING, &app.channel_prefix, 0, 0, false, NULL, "PREFIX",
+         "Allow only the channels that start with this text."},
+        {"no-channels", FLAG_BOOL, &app.no_channels, 0, 0, false, NULL, NULL, "Allow no channels."},
+        {"read-only", FLAG_BOOL, &app.read_only, 0, 0, false, NULL, NULL,
+         "Allow only reading and subscribing."},
+        {"share-keys", FLAG_BOOL, &app.share_keys, 0, 0, false, NULL, NULL,
+         "Continue even if another application has access to these keys."},
+        {"update", FLAG_BOOL, &app.update, 0, 0, false, NULL, NULL,
+         "If the user exists, replace the permissions of its role redis-NAME."},
+        {"ttl", FLAG_DURATION, &app.ttl_ns, NS_PER_S, 36500 * 86400ULL * NS_PER_S, false, NULL,
+         "TIME", "The lifetime of a new token, such as 90d. By default it never expires."},
+        {"gateway-prefix", FLAG_STRING, &app.gateway_prefix, 0, 0, false, NULL, "PREFIX",
+         "The --key-prefix of shardkv-redis."},
+    };
+    const struct ctl_spec spec = {
+        .name = "redis",
+        .subcommands = CTL_NAMES("add"),
+        .summary = "give an application a Redis database",
+        .usage = "add NAME",
+        .examples = "shardctl redis add shop --db=1\n"
+                    "shardctl redis add chat --db=2 --channel-prefix=chat:\n"
+                    "shardctl redis add report --db=1 --read-only --share-keys",
+        .details = "Creates the user NAME and the role redis-NAME, and prints the token, which is "
+                   "the Redis password.\n"
+                   "It is safe to repeat: an existing user keeps its token.\n\n"
+                   "Channels do not belong to a database. By default the application may use all "
+                   "of them.",
+        .flags = rows,
+        .flag_count = sizeof(rows) / sizeof(rows[0]),
+        .positional_min = 2,
+        .positional_max = 2,
+    };
+    char **words = (char **)mem_calloc((size_t)argc + 1, sizeof(char *));
+    int count = 0;
+    int code = CTL_DONE;
+    if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
+        app.user = words[1];
+        code = strcmp(words[0], "add") == 0
+                   ? add_application(ctl, &app)
+                   : ctl_usage(ctl, "unknown action '%s': use add", words[0]);
+    }
+    free((void *)words);
+    return code;
+}
