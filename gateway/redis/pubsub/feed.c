@@ -4,6 +4,7 @@
 #include "gateway/redis/pubsub/subscriber.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/tracking/tracking.h"
 
 enum { LARGE_MESSAGE_BYTES = 16 * 1024, DRAIN_WAIT_MS = 2000, DRAIN_POLL_MS = 5 };
 
@@ -117,7 +118,10 @@ static void on_row_event(void *context, const struct row_event *event)
 {
     struct channel_feed *feed = context;
     feed->references++;
-    if (event->kind == ROW_WATCH_OPEN) {
+    /* Invalidations do not come from the channel's row, so they need no permission. */
+    if (event->kind == ROW_WATCH_OPEN ||
+        (event->code == SKV_DENIED &&
+         bytes_equal(feed->scope.name, bytes_of_string(TRACKING_CHANNEL)))) {
         feed->open = true;
     } else if (event->kind == ROW_WATCH_FAILED) {
         feed->error = mem_strdup(event->error);

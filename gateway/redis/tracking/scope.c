@@ -212,7 +212,8 @@ static int open_scope(struct tracking_table *table, uint32_t db, struct bytes pr
                                      .prefix = prefix};
     struct buf head = {0};
     layout_head(&head, db, prefix);
-    scope->listener = row_watch_add(table->store, buf_view(&head), true, on_row_event, scope);
+    scope->listener = row_watch_add_filtered(table->store, buf_view(&head),
+                                             WATCH_FILTER_REDIS_HEADS, on_row_event, scope);
     buf_deinit(&head);
     LIST_INSERT_HEAD(&scopes[db], scope, link);
     return SKV_OK;

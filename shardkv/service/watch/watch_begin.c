@@ -90,7 +90,7 @@ static int judge(const struct key_watch *hub, const struct watch *watch, char te
     struct bytes name = bytes_of(watch->name, watch->what == WATCH_TAG ? 0 : watch->name_size);
     char why[RPC_ERROR_TEXT_BYTES_MAX];
     if (!auth_is_on(hub->guard) ||
-        (watch->filter != WATCH_FILTER_NONE &&
+        (watch->filter == WATCH_FILTER_REDIS_EVENTS &&
          auth_may_use_part(hub->options.auth, watch->watcher->caller, name)) ||
         auth_judge_read(hub->options.auth, watch->watcher->caller, METHOD_KV_WATCH,
                         &(struct roles_range){.prefix = name}, why) == 0) {
