@@ -13,8 +13,8 @@ from test_streams import group_commands
 def propagated(version):
     """The append-only file has the same commands as the replication stream."""
     with Redis("--appendonly", "yes", version=version) as source, source.client() as client:
-        for command in group_commands(random.Random(1), 3000, error_share=0):
-            client(*command)
+        for number, command in enumerate(group_commands(random.Random(1), 3000, error_share=0)):
+            client(*(str(word).replace("-*", f"-{number % 20 // 4}") for word in command))  # which Redis 6 lacks
         with contextlib.suppress(ConnectionError):
             client("SHUTDOWN")
         client.file.close()
