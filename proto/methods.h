@@ -45,6 +45,8 @@ enum method_for {
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_KEYS)                               \
     METHOD(KV_CLOCK, clock, "/shardkv.v1.Kv/Clock",                                                \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)                               \
+    METHOD(KV_COUNT_KEYS, count_keys, "/shardkv.v1.Kv/CountRedisKeys",                             \
+           METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)                               \
     METHOD(KV_FILL, fill, "/shardkv.v1.Kv/Fill",                                                   \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_KEYS)                               \
     METHOD(KV_WATCH, watch, "/shardkv.v1.Kv/Watch",                                                 \

@@ -773,6 +773,11 @@ bool auth_may_write_all(struct auth *auth, const struct rpc_caller *caller, cons
 
 bool auth_reads_all(struct auth *auth, const struct rpc_caller *caller)
 {
+    return auth_reads_prefix(auth, caller, BYTES_EMPTY);
+}
+
+bool auth_reads_prefix(struct auth *auth, const struct rpc_caller *caller, struct bytes prefix)
+{
     if (auth == NULL) {
         return true;
     }
@@ -781,7 +786,8 @@ bool auth_reads_all(struct auth *auth, const struct rpc_caller *caller)
     if (rules->roles.enabled) {
         struct who who;
         identify(rules, caller, &who);
-        may = roles_may_range(&rules->roles, who.user, RIGHT_READ, &(struct roles_range){0});
+        may = roles_may_range(&rules->roles, who.user, RIGHT_READ,
+                              &(struct roles_range){.prefix = prefix});
     }
     rules_unref(rules);
     return may;

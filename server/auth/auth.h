@@ -137,7 +137,8 @@ uint32_t auth_judge_block(struct auth *auth, const struct rpc_caller *caller, st
 /* The same for keys that are read on another stream: 0, or ERR_DENIED with `text`. */
 int auth_judge_read(struct auth *auth, const struct rpc_caller *caller, const char *method,
                     const struct roles_range *range, char text[RPC_ERROR_TEXT_BYTES_MAX]) MUST_USE;
-/* Whether he may read every key. Nothing is said of it to anybody. True for NULL. */
+/* Whether the caller may read every key with this prefix. Logs nothing. True for NULL. */
+bool auth_reads_prefix(struct auth *auth, const struct rpc_caller *caller, struct bytes prefix);
 bool auth_reads_all(struct auth *auth, const struct rpc_caller *caller);
 /* Whether the caller is a server or an administrator, or authorization is off. */
 bool auth_is_staff(struct auth *auth, const struct rpc_caller *caller);

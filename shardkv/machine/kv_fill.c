@@ -58,6 +58,7 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
     }
     const struct store_table table = {.bytes = command->rows, .file = of->attachment};
     key_gaps_clear(machine->gaps);
+    key_index_reset_shard(&machine->key_index, command->shard);
     int error = machine->store.ops->table_take(machine->store.store, &table);
     record->version += command->row_count;
     kv__barriers_note_fill(machine, command->shard);

@@ -166,6 +166,7 @@ int kv__load(struct kv_machine *machine, char *why, size_t why_size)
 void kv__unload(struct kv_machine *machine)
 {
     key_gaps_clear(machine->gaps);
+    key_index_clear(&machine->key_index);
     kv__marks_drop(machine);
     kv__pieces_drop(machine);
     kv__barriers_expire(machine, UINT64_MAX);

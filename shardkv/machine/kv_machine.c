@@ -624,6 +624,7 @@ static int apply(void *sm, const struct sm_batch *batch)
     if (batch->count > 0) {
         kv__holds_expire(machine, batch->commands[batch->count - 1].time_ms);
         kv__barriers_expire(machine, batch->commands[batch->count - 1].time_ms);
+        key_index_advance(&machine->key_index, machine->time_ms);
         kv__pieces_expire(machine, batch->commands[batch->count - 1].time_ms);
     }
     if (error == 0 && machine->ended.capacity > SCRATCH_BYTES_KEPT_MAX) {
@@ -689,6 +690,7 @@ int kv_machine_create(const struct kv_machine_options *options, struct kv_machin
     overlay_init(&machine->overlay);
     overlay_init(&machine->requests);
     machine->gaps = key_gaps_create();
+    machine->key_index.seed = options->hash_seed;
     machine->last_changes = last_changes_create(options->hash_seed);
     machine->changes = change_log_create(options->changes_bytes_max > 0 ? options->changes_bytes_max
                                                                         : KV_CHANGES_BYTES_DEFAULT);

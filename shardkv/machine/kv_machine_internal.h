@@ -2,6 +2,7 @@
 #ifndef SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 #define SHARDKV_MACHINE_KV_MACHINE_INTERNAL_H
 
+#include "shardkv/machine/count/key_index.h"
 #include "shardkv/machine/data_row.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_command.h"
@@ -170,6 +171,7 @@ struct kv_machine {
     pthread_rwlock_t gate;
     atomic_bool replacing; /* long scans look at it and give up */
 
+    struct key_index key_index; /* under apply_mutex */
     struct barrier_set barriers;
     struct key_gaps *gaps; /* of data rows and of the expiry index */
 

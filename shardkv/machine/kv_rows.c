@@ -137,6 +137,7 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
         break;
     }
     row->end_ms = change->end_ms;
+    key_index_note(&machine->key_index, row, change->ended);
     if (machine->keeps_changes && !change->skips_log) {
         kv__keep_change(machine, change, row, version);
     }

@@ -10,20 +10,21 @@
 
 #include "base/crc32c.h"
 #include "fuzz/service_host.h"
-#include "support/fake_store.h"
-#include "support/fake_vfs.h"
 #include "proto/command.h"
-#include "proto/messages/messages_clock.h"
 #include "proto/messages/messages.h"
+#include "proto/messages/messages_clock.h"
 #include "proto/messages/messages_compact.h"
 #include "proto/messages/messages_grants.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
+#include "proto/redis/messages_count.h"
 #include "proto/shard_hash.h"
 #include "shardctrler/service.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/move/move_service.h"
 #include "shardkv/service/service.h"
+#include "support/fake_store.h"
+#include "support/fake_vfs.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -230,6 +231,8 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER_DEINIT(snapshot_response);
     } else if (IS(METHOD_KV_CLOCK)) {
         CHECK_ANSWER(clock_response);
+    } else if (IS(METHOD_KV_COUNT_KEYS)) {
+        CHECK_ANSWER(count_response);
     } else if (IS(METHOD_KV_FILL)) {
         CHECK_ANSWER(fill_response);
     } else if (IS(METHOD_KV_WATCH)) {
@@ -342,6 +345,11 @@ static void seed_kv(const char *method, struct buf *out)
                                     out);
     } else if (IS(METHOD_KV_CLOCK)) {
         msg_clock_request_encode(&(struct msg_clock_request){header}, out);
+    } else if (IS(METHOD_KV_COUNT_KEYS)) {
+        const struct msg_count_request count = {.header = header,
+                                                .query = {.prefix = key, .databases = 1},
+                                                .shards = bytes_of_string("\3")};
+        msg_count_request_encode(&count, out);
     } else if (IS(METHOD_KV_FILL)) {
         struct bytes rows = bytes_of_string("\1k\1v");
         msg_fill_request_encode(

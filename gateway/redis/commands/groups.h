@@ -12,6 +12,7 @@
     X(expiry_commands, "Keys") \
     X(scan_commands, "Keys") \
     X(flush_commands, "Keys") \
+    X(swap_commands, "Keys") \
     X(sort_commands, "Keys") \
     X(dump_commands, "Keys") \
     X(string_commands, "Strings") \

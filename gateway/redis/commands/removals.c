@@ -7,7 +7,7 @@
 
 /* The writes that Redis allows at maxmemory, and the moves with which workers take a job. */
 static const char REMOVALS[] =
-    " del unlink getdel getex flushall flushdb move rename renamenx"
+    " del unlink getdel getex flushall flushdb move rename renamenx swapdb"
     " expire expireat persist pexpire pexpireat hdel smove spop srem xdel xtrim"
     " lpop rpop lmpop blpop brpop blmpop lrem ltrim lmove blmove rpoplpush brpoplpush"
     " hexpire hexpireat hpersist hpexpire hpexpireat hgetdel hgetex"

@@ -15,6 +15,7 @@
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/server/warning.h"
 #include "gateway/redis/storage/cluster_time.h"
+#include "gateway/redis/storage/key_counts.h"
 #include "gateway/redis/storage/sweeper.h"
 
 #include <ctype.h>
@@ -205,8 +206,19 @@ static void start_synchronizing_time(void)
     }
 }
 
+static void keep_counts_warm(void)
+{
+    bool has_started = own_store != NULL && key_counts_keep_warm(own_store);
+    for (size_t i = 0; i < hash_table_count(&logins) && !has_started; i++) {
+        const struct login *login = hash_table_at(&logins, i);
+        has_started = login->references > 0 && login->store != NULL && !login->rejected &&
+                      key_counts_keep_warm(login->store);
+    }
+}
+
 void logins_tick(void)
 {
+    keep_counts_warm();
     start_synchronizing_time();
     start_rechecks();
     struct login *login = find_longest_unused();

@@ -33,6 +33,8 @@ struct store {
     uint64_t serial;
     size_t references;
     struct held_turns *held_turns;
+    struct count_polls *count_polls;
+    uint64_t write_count;
     struct loop_task flush; /* holds a reference while it is queued */
     uint64_t throttled_count;
     uint64_t throttled_until_ms;
@@ -122,6 +124,7 @@ static void destroy(void *context)
     struct store *store = context;
     fiber_offload(close_client, store->client);
     free(store->held_turns);
+    free(store->count_polls);
     free(store);
 }
 
@@ -150,6 +153,16 @@ uint64_t store_account(const struct store *store)
 struct held_turns **store_held_turns(struct store *store)
 {
     return &store->held_turns;
+}
+
+struct count_polls **store_count_polls(struct store *store)
+{
+    return &store->count_polls;
+}
+
+uint64_t store_write_count(const struct store *store)
+{
+    return store->write_count;
 }
 
 uint32_t store_timeout_ms(const struct store *store)
@@ -323,6 +336,7 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     start_all(store, copies, count, contexts, manner_of(wait));
     await_window(&window);
     store->admitted_count += count;
+    store->write_count += count - read_count;
     struct charge values = window.empty_charge;
     values.amount = window.charged_bytes;
     charge_release(&values);
@@ -362,6 +376,7 @@ static struct skv_result await_write(struct store *store, const struct operation
     }
     defer_flush(store);
     await_window(operation->window);
+    store->write_count++;
     store->admitted_count++;
     return *operation->result;
 }

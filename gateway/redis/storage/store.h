@@ -34,6 +34,8 @@ uint64_t store_serial(const struct store *store);
 uint32_t store_timeout_ms(const struct store *store);
 /* The dispatcher's state for this user. It starts as NULL, and the store frees it. */
 struct held_turns **store_held_turns(struct store *store);
+struct count_polls **store_count_polls(struct store *store); /* the same for key_counts.c */
+uint64_t store_write_count(const struct store *store);       /* of the writes that have ended */
 
 /* Suspends. As skv_run_many, for any count; a command's timeout of 0 means the store's. Free each
  * result with skv_result_free. */

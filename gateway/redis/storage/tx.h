@@ -194,6 +194,8 @@ bool object_field_has_expired(struct object *object, int64_t deadline_ms);
 void object_reset(struct object *object, enum object_type type);
 /* Replaces `to`, a different object, with the value and the TTL of `from`. */
 void object_copy(struct object *to, struct object *from);
+/* Exchanges the values and TTLs of two objects, by copying them. */
+void object_swap(struct object *one, struct object *other);
 /* A time up to tx_now_ms deletes the key. */
 void object_expire_at(struct object *object, int64_t unix_ms);
 void object_persist(struct object *object);

@@ -359,6 +359,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
               record->bytes);
     shard_record_clear(record);
     *record = serving;
+    key_index_reset_shard(&machine->key_index, command->shard);
     kv__suspect_shard(machine, command->shard);
     kv__sample_start_if_unwritten(machine, command->shard);
     if (!MUTANT(migrated_shard_reuses_versions)) {

@@ -115,6 +115,7 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     bool thaws = record->state == SHARD_FROZEN;
     record->generation = ours ? 0 : record->generation;
     record->state = ours ? SHARD_SERVING : SHARD_PULLING;
+    key_index_reset_shard(&machine->key_index, shard);
     record->number = config->number;
     record->peer_group = ours ? 0 : source;
     record->frozen_ms = 0;
@@ -302,6 +303,7 @@ static int step_finish(struct kv_machine *machine, uint32_t shard)
         session_cache_drop_shard(&machine->sessions, shard);
     }
     txn_table_drop_shard(&machine->txns, shard);
+    key_index_reset_shard(&machine->key_index, shard);
     if (record->state == SHARD_DROPPING) {
         struct store_key agreed;
         key_of_agreed(shard, &agreed);

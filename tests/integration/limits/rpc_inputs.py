@@ -67,6 +67,8 @@ def inputs():
         "Batch": [{"reads": True, "operations": block(GET, [sized(LARGE[0])] * 8192)}, *costly,
                   {"operations": block(PUT, [sized(PREFIX + b"%d" % i) + sized(VALUE[:990]) for i in range(8192)])}],
         "Scan": [{"shard": SHARD, "prefix": PREFIX + name, "keys_only": keys_only} for name in (b"large", b"") for keys_only in (False, True)],
+        "CountRedisKeys": [{"shard": SHARD, "shards": b"\xff" * 2048, "prefix": PREFIX, "databases": 0xffff,
+                            "excluded": sized(PREFIX + b"0:") * 8000}],
         "Hold": [{"shard": SHARD}],
         "Snapshot": [{**observe, "keys": KEYS}, {**observe, "prefix": PREFIX},
                      {"step": "SNAPSHOT_STEP_ADD_KEYS", "id": 2, "keys": KEYS, "key_count": 4 * MIB}],

@@ -52,6 +52,7 @@ from redis_caching import RedisCaching  # noqa: E402
 from redis_export import RedisExport  # noqa: E402
 from redis_functions import RedisFunctions  # noqa: E402
 from redis_groups import RedisGroups  # noqa: E402
+from redis_key_counts import RedisKeyCounts  # noqa: E402
 from redis_keys import (  # noqa: E402
     RedisCounters,
     RedisPipelines,
@@ -88,7 +89,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     RedisFieldTtls, RedisVisits,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
     RedisExport, RedisFunctions,
-    RedisLargeCommits, RedisRanking)}
+    RedisKeyCounts, RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]

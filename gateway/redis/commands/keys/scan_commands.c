@@ -1,10 +1,12 @@
 /* Commands that list or count the keys of a database. */
+#include "base/codec.h"
 #include "base/rng.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/cursor.h"
 #include "gateway/redis/commands/keys/type_name.h"
 #include "gateway/redis/commands/pattern.h"
+#include "gateway/redis/storage/key_counts.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <string.h>
@@ -68,12 +70,58 @@ static void run_keys(struct call *call)
     insert_array_header(call, start, count);
 }
 
+/* Appends the heads that the transaction has changed, which the cluster must not count. Returns how
+ * many of those keys exist now. Stops once they exceed a request. */
+static uint64_t exclude_changes(struct call *call, struct buf *excluded)
+{
+    uint64_t count = 0;
+    struct buf head = {0};
+    for (size_t i = 0;
+         i < tx_changed_count(call->tx) && excluded->size <= KEY_COUNT_EXCLUDED_BYTES_MAX; i++) {
+        const struct object *object = tx_changed_at(call->tx, i);
+        if (object->db == call->db) {
+            buf_clear(&head);
+            layout_head(&head, object->db, object->key);
+            put_sized(excluded, buf_view(&head));
+            count += object->type != OBJECT_NONE;
+        }
+    }
+    buf_deinit(&head);
+    return count;
+}
+
+/* False: the caller must list the keys. That also reports a missing permission. */
+static bool count_in_cluster(struct call *call, uint64_t *out)
+{
+    struct store *store = tx_store(call->tx);
+    struct buf excluded = {0}; /* nothing may abort until it is freed */
+    uint64_t own_count = exclude_changes(call, &excluded);
+    const struct key_count_query query = {.databases = 1U << call->db,
+                                          .excluded = buf_view(&excluded)};
+    struct key_counts counts = {0};
+    int code = excluded.size <= KEY_COUNT_EXCLUDED_BYTES_MAX
+                   ? key_counts_fetch(store, query, store_timeout_ms(store), &counts)
+                   : SKV_OK;
+    buf_deinit(&excluded);
+    if (code != SKV_OK) {
+        tx_fail(call->tx, SKV_NOT_DONE, code);
+    }
+    const struct key_count *count = &counts.databases[call->db];
+    *out = count->keys + own_count;
+    /* A listing also deletes the overdue heads, so it is better while it takes only one page. */
+    return counts.known != 0 &&
+           (count->overdue == 0 || count->keys + count->overdue > LATER_PAGE_ROWS);
+}
+
 static void run_dbsize(struct call *call)
 {
-    struct key_listing listing = {.db = call->db, .pattern = bytes_of_string("*")};
-    size_t count = 0;
-    while (key_listing_next(call->tx, &listing, KEY_LISTING_ROWS_MAX)) {
-        count += listing.count;
+    uint64_t count = 0;
+    if (!count_in_cluster(call, &count)) {
+        struct key_listing listing = {.db = call->db, .pattern = bytes_of_string("*")};
+        count = 0;
+        while (key_listing_next(call->tx, &listing, KEY_LISTING_ROWS_MAX)) {
+            count += listing.count;
+        }
     }
     reply_integer(call->reply, (int64_t)count);
 }
@@ -109,8 +157,7 @@ static void run_randomkey(struct call *call)
 
 const struct command scan_commands[] = {
     {"dbsize", run_dbsize, 1, COMMAND_READONLY | COMMAND_ALONE,
-     .difference = "It counts the keys in linear time, and reads those that have a TTL. "
-                   "Like KEYS, it is not a snapshot."},
+     .difference = "It omits expired keys. Like KEYS, it is not a snapshot."},
     {"keys", run_keys, 2, COMMAND_READONLY | COMMAND_ALONE,
      .difference = "It is not a snapshot, even in MULTI or a script: keys that other clients "
                    "create or delete meanwhile may or may not appear."},

@@ -9,6 +9,7 @@
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/common.h"
+#include "gateway/redis/commands/server/info_keyspace.h"
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/script/script.h"
@@ -246,20 +247,28 @@ static const struct {
     {"Errorstats", .write = statistics_write_errors},
     {"Latencystats", .write = statistics_write_latencies, .is_optional = true},
     {"Cluster", .write = write_cluster},
-    {"Keyspace", .write = NULL},
 };
 
-static bool is_requested(const struct call *call, const char *title, bool is_optional)
+static bool is_named(const struct call *call, const char *name)
 {
     for (size_t i = 1; i < call->argc; i++) {
         fiber_work(FIBER_ITEM_WORK);
-        struct bytes name = call->argv[i];
-        if (argument_is(name, title) || (argument_is(name, "default") && !is_optional) ||
-            argument_is(name, "all") || argument_is(name, "everything")) {
+        if (argument_is(call->argv[i], name)) {
             return true;
         }
     }
-    return call->argc == 1 && !is_optional;
+    return false;
+}
+
+static bool is_requested(const struct call *call, const char *title, bool is_optional)
+{
+    return is_named(call, title) || is_named(call, "all") || is_named(call, "everything") ||
+           (!is_optional && (call->argc == 1 || is_named(call, "default")));
+}
+
+static void add_title(struct buf *out, const char *title)
+{
+    buf_printf(out, "%s# %s\r\n", out->size > 0 ? "\r\n" : "", title);
 }
 
 static void run_info(struct call *call)
@@ -269,10 +278,18 @@ static void run_info(struct call *call)
         if (!is_requested(call, sections[i].title, sections[i].is_optional)) {
             continue;
         }
-        buf_printf(text, "%s# %s\r\n", text->size > 0 ? "\r\n" : "", sections[i].title);
+        add_title(text, sections[i].title);
         if (sections[i].write != NULL) {
             sections[i].write(text);
         }
+    }
+    if (is_requested(call, "Keyspace", false)) {
+        add_title(text, "Keyspace");
+        info_write_keyspace(call, is_named(call, "Keyspace"), text);
+    }
+    if (is_named(call, "Positions")) {
+        add_title(text, "Positions");
+        info_write_positions(call, text);
     }
     call_reply_text_buffer(call, text);
 }
@@ -296,7 +313,9 @@ static void run_time(struct call *call)
 const struct command info_commands[] = {
     {"config|resetstat", run_resetstat, 2, .flags = COMMAND_ALONE | COMMAND_NO_SCRIPT},
     {"info", run_info, -1, COMMAND_ALONE,
-     .difference = "Except for `keyspace`, it describes this gateway."},
+     .difference =
+         "Except for `keyspace`, it describes this gateway. `keyspace` omits uncommitted changes, "
+         "and the databases that the user may not read or that the cluster cannot count in time."},
     {"time", run_time, .arity = 1},
     {0},
 };

@@ -6,8 +6,9 @@
 
 #include "gateway/redis/commands/command.h"
 
-/* "Keyspace": `db0:keys=3,expires=1,avg_ttl=5000` for each database that has keys. */
-void info_write_keyspace(struct call *call, struct buf *out);
+/* "Keyspace": `db0:keys=3,expires=1,avg_ttl=5000` for each database that has keys. It waits
+ * longer if the client has named the section. */
+void info_write_keyspace(struct call *call, bool is_named, struct buf *out);
 
 /* "Positions", which only `INFO positions` sends: `db0_position:TOKEN` for each database, even an
  * empty one. TOKEN is 16 hexadecimal digits, and the same on every gateway. If two calls return the

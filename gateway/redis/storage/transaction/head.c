@@ -1,10 +1,11 @@
 #include "gateway/redis/storage/transaction/head.h"
 
 #include "base/codec.h"
+#include "proto/redis/head_row.h"
 
 enum {
-    TAG_INTENT = 0x0f,
-    TAG_EXPIRES = 0x10,
+    TAG_INTENT = REDIS_TAG_INTENT,
+    TAG_EXPIRES = REDIS_TAG_EXPIRES,
     TAG_ROOTS = 0x20,
     TAG_PAGES = 0x40,
     TAG_FIELDS = 0x80

@@ -297,6 +297,17 @@ void object_copy(struct object *to, struct object *from)
     }
 }
 
+void object_swap(struct object *one, struct object *other)
+{
+    fiber_work(FIBER_ITEM_WORK + one->data.size + other->data.size);
+    for (size_t i = 0; i < HEAD_TREES; i++) {
+        (void)open_tree(one, i); /* their pager must not refer to the copy below */
+    }
+    struct tx_entry former = *(struct tx_entry *)one;
+    object_copy(one, other);
+    object_copy(other, &former.object);
+}
+
 void object_expire_at(struct object *object, int64_t unix_ms)
 {
     int64_t now_ms = tx_now_ms(((struct tx_entry *)object)->tx);

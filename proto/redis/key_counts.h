@@ -1,0 +1,31 @@
+/* The question and the result of Kv.CountRedisKeys; proto/shardkv.proto describes the fields. */
+#ifndef PROTO_REDIS_KEY_COUNTS_H
+#define PROTO_REDIS_KEY_COUNTS_H
+
+#include "proto/redis/head_row.h"
+
+enum { KEY_COUNT_EXCLUDED_BYTES_MAX = 256 * 1024 };
+
+struct key_count_query {
+    struct bytes prefix;
+    uint32_t databases;
+    uint64_t unix_ms;
+    struct bytes excluded;
+    bool positions_only;
+};
+
+struct key_count {
+    uint64_t keys;
+    uint64_t expiring;
+    uint64_t overdue;
+    double ttl_sum_ms;
+    uint64_t position;
+};
+
+struct key_counts {
+    uint32_t readable; /* these two are sets of databases */
+    uint32_t known;
+    struct key_count databases[REDIS_DATABASES];
+};
+
+#endif

@@ -1,0 +1,27 @@
+/* Answers one Kv.CountRedisKeys from the index (key_index.h), and builds the parts that it lacks.
+ * Start it after a ReadIndex. Threads: any but the apply thread. */
+#ifndef SHARDKV_MACHINE_COUNT_KV_COUNT_H
+#define SHARDKV_MACHINE_COUNT_KV_COUNT_H
+
+#include "proto/redis/messages_count.h"
+#include "shardkv/machine/kv_machine.h"
+
+struct kv_count;
+
+struct kv_count_options {
+    const struct msg_count_request *request; /* checked; borrowed until the count is destroyed */
+    uint32_t readable;                       /* the requested databases that the caller may read */
+    uint64_t account;
+    uint64_t random;
+    uint64_t log_time_ms;
+    size_t index_bytes_max;
+};
+struct kv_count *kv_count_create(struct kv_machine *machine,
+                                 const struct kv_count_options *options); /* gives */
+void kv_count_destroy(struct kv_count *count);                            /* NULL is fine */
+
+/* Does about a millisecond of work. *out is the response so far, without its header, and is complete
+ * unless `is_building` is set. It points into the count. Returns the errors of kv_machine_scan. */
+int kv_count_step(struct kv_count *count, struct msg_count_response *out) MUST_USE;
+
+#endif

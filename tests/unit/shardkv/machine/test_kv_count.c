@@ -1,0 +1,225 @@
+/* The index that counts Redis keys agrees with the rows, and stays within its limits. */
+#include "unit/shardkv/machine/kv_groups_fixture.h"
+
+#include "base/codec.h"
+#include "shardkv/machine/count/key_index.h"
+#include "shardkv/machine/count/kv_count.h"
+
+#include <stdio.h>
+
+enum { KEYS = 9000, NOW_MS = 500 };
+
+struct asker {
+    struct kv_single *group;
+    struct msg_count_request request;
+    struct kv_count_options options;
+    bool has_counted; /* shard 0, in the last response */
+};
+
+static struct asker asker_of(struct kv_single *group)
+{
+    return (struct asker){
+        .group = group,
+        .request = {.query = {.prefix = KEY("r:"), .unix_ms = NOW_MS}, .shards = KEY("\1")},
+        .options = {.readable = 3, .account = 1, .index_bytes_max = SIZE_MAX}};
+}
+
+static struct msg_count_response run_steps(struct asker *asker, size_t steps_max)
+{
+    asker->options.request = &asker->request;
+    struct kv_count *count = kv_count_create(asker->group->replica.machine, &asker->options);
+    struct msg_count_response response = {.is_building = true};
+    for (size_t i = 0; i < steps_max && response.is_building; i++) {
+        assert_int_equal(kv_count_step(count, &response), 0);
+    }
+    asker->has_counted = msg_scan_has_shard(response.shards, 0);
+    kv_count_destroy(count);
+    return response;
+}
+
+static struct key_counts ask(struct asker *asker)
+{
+    const struct msg_count_response response = run_steps(asker, 100);
+    assert_false(response.is_building);
+    return response.counts;
+}
+
+/* A deadline of 0 deletes the key. */
+static void write_key(struct kv_single *group, size_t number, uint64_t deadline_ms)
+{
+    char key[32];
+    uint8_t value[9] = {deadline_ms == REDIS_NO_DEADLINE ? 1 : 1 | REDIS_TAG_EXPIRES};
+    (void)snprintf(key, sizeof(key), "r:0:%zu", number);
+    store_u64(value + 1, deadline_ms);
+    const struct op op = {.kind = deadline_ms != 0 ? OP_PUT : OP_DELETE,
+                          .key = KEY(key),
+                          .value = bytes_of(value, deadline_ms != 0 ? sizeof(value) : 0)};
+    assert_int_equal(kv_single_op(group, 0, &op).error, 0);
+}
+
+static void assert_counts(struct asker *asker, const uint64_t *deadlines, uint64_t now_ms)
+{
+    struct key_count expected = {0};
+    for (size_t i = 0; i < KEYS; i++) {
+        expected.keys += deadlines[i] > now_ms;
+        if (deadlines[i] > now_ms && deadlines[i] != REDIS_NO_DEADLINE) {
+            expected.expiring++;
+            expected.ttl_sum_ms += (double)(deadlines[i] - now_ms);
+        }
+    }
+    asker->request.query.unix_ms = now_ms;
+    const struct key_count count = ask(asker).databases[0];
+    assert_int_equal(count.keys, expected.keys);
+    assert_int_equal(count.expiring, expected.expiring);
+    assert_int_equal((uint64_t)count.ttl_sum_ms, (uint64_t)expected.ttl_sum_ms);
+}
+
+static void test_counts_follow_writes_during_and_after_the_build(void **state)
+{
+    static uint64_t deadlines[KEYS];
+    struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    struct rng rng;
+    rng_init(&rng, 1);
+    all_to_a(*state);
+    for (size_t i = 0; i < KEYS; i++) {
+        write_key(asker.group, i, deadlines[i] = REDIS_NO_DEADLINE);
+    }
+    for (size_t round = 0; round < 40; round++) {
+        bool is_building = run_steps(&asker, 2).is_building;
+        assert_true(is_building || round > 3);
+        for (size_t i = 0; i < 800; i++) {
+            size_t number = rng_below(&rng, KEYS);
+            deadlines[number] = rng_below(&rng, 20) <= round ? 0 : 1 + rng_below(&rng, 1000);
+            write_key(asker.group, number, deadlines[number]);
+        }
+        if (!is_building) {
+            assert_counts(&asker, deadlines, rng_below(&rng, 1000));
+            assert_counts(&asker, deadlines, rng_below(&rng, 20));
+        }
+    }
+    assert_false(run_steps(&asker, 1).is_building);
+}
+
+static void test_a_page_does_not_undo_newer_writes(void **state)
+{
+    (void)state;
+    struct key_index index = {.bytes_max = SIZE_MAX};
+    struct indexed_database *database =
+        key_index_use(&index, KEY("r:"), (struct key_index_user){0})->databases;
+    struct key_index_page page = {.build_step = key_index_shard(&index, database, 0)->build_step,
+                                  .is_last = true};
+    ARRAY_PUSH(&page.keys, (struct key_slot){key_index_hash(&index, KEY("r:0:deleted")), 1});
+    ARRAY_PUSH(&page.keys, (struct key_slot){key_index_hash(&index, KEY("r:0:persisted")), 1});
+    key_index_note(&index, &(struct overlay_row){.key = KEY("r:0:deleted"), .deleted = true},
+                   false);
+    key_index_note(&index, &(struct overlay_row){.key = KEY("r:0:persisted"), .value = KEY("\1")},
+                   false);
+    for (size_t i = 0; i < 2; i++) {
+        key_index_add_page(&index, database, &page);
+        assert_int_equal(key_index_shard(&index, database, 0)->keys.totals.count, 1);
+        assert_int_equal(key_index_shard(&index, database, 0)->keys.totals.expiring_count, 0);
+    }
+    ARRAY_DEINIT(&page.keys);
+    key_index_clear(&index);
+    assert_int_equal(index.bytes, 0);
+}
+
+/* The key needs a tag of shard 0. */
+static void run_part(struct kv_single *group, enum txn_verb verb, const char *key)
+{
+    struct buf steps = {0};
+    struct buf value = {0};
+    txn_put(&steps, &(struct txn_step){.kind = TXN_PUT, .key = KEY(key), .value = KEY("\1")}, 1);
+    txn_part_put(&value,
+                 &(struct txn_part){.verb = verb,
+                                    .id = {{1, strlen(key)}},
+                                    .owner_ms = TXN_OWNER_MS,
+                                    .home = KEY("home"),
+                                    .steps = verb == TXN_PREPARE ? buf_view(&steps) : BYTES_EMPTY});
+    const struct op op = {.kind = OP_TXN_PART,
+                          .sequence = group->log.last_index,
+                          .key = KEY(key),
+                          .value = buf_view(&value)};
+    group->log.time_ms++;
+    assert_int_equal(kv_single_op(group, 1, &op).error, 0);
+    buf_deinit(&value);
+    buf_deinit(&steps);
+}
+
+static void test_a_count_waits_only_for_earlier_transactions_on_its_keys(void **state)
+{
+    struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    all_to_a(*state);
+    run_part(asker.group, TXN_PREPARE, "r:2:{1}unrelated");
+    run_part(asker.group, TXN_PREPARE, "r:0:{1}earlier");
+    asker.request.started_ms = run_steps(&asker, 100).started_ms;
+    assert_false(asker.has_counted);
+    run_part(asker.group, TXN_PREPARE, "r:0:{1}later");
+    run_part(asker.group, TXN_FINISH, "r:0:{1}earlier");
+    assert_int_equal(ask(&asker).databases[0].keys, 1);
+    assert_true(asker.has_counted);
+}
+
+static void test_only_the_serving_group_counts_a_shard(void **state)
+{
+    struct fixture *fixture = *state;
+    struct asker source = asker_of(&fixture->a);
+    struct asker destination = asker_of(&fixture->b);
+    all_to_a(fixture);
+    write_key(source.group, 1, REDIS_NO_DEADLINE);
+    assert_int_equal(ask(&source).databases[0].keys, 1);
+    shard_0_to_b(fixture);
+    assert_int_equal(ask(&source).databases[0].keys + ask(&destination).databases[0].keys, 0);
+    assert_false(source.has_counted || destination.has_counted);
+    assert_int_equal(kv_copy_shard(&fixture->a, &fixture->b, 0, 2, 1000), 0);
+    assert_int_equal(ask(&destination).databases[0].keys, 1);
+}
+
+static void test_the_largest_database_is_dropped_at_the_limit(void **state)
+{
+    struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    all_to_a(*state);
+    asker.options.index_bytes_max = 8192;
+    (void)kv_single_put(asker.group, 0, "r:1:small", "\1");
+    assert_int_equal(ask(&asker).known, 3);
+    for (size_t i = 0; i < 1000; i++) {
+        write_key(asker.group, i, REDIS_NO_DEADLINE);
+    }
+    asker.options.index_bytes_max = SIZE_MAX;
+    assert_int_equal(ask(&asker).known, 2);
+    assert_int_equal(ask(&asker).databases[1].keys, 1);
+    asker.request.query.positions_only = true;
+    assert_int_equal(ask(&asker).known, 3);
+    asker.request.query.positions_only = false;
+    asker.options.log_time_ms = asker.group->log.time_ms + KEY_INDEX_RETRY_MS;
+    assert_int_equal(ask(&asker).databases[0].keys, 1000);
+}
+
+static void test_an_account_gets_few_prefixes_until_they_are_unused(void **state)
+{
+    struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    all_to_a(*state);
+    uint8_t prefix = 0;
+    asker.request.query.prefix = bytes_of(&prefix, 1);
+    while (prefix++ <= KEY_INDEX_ACCOUNT_PREFIXES_MAX) {
+        assert_int_equal(ask(&asker).known != 0, prefix <= KEY_INDEX_ACCOUNT_PREFIXES_MAX);
+    }
+    struct asker other = asker_of(asker.group);
+    other.options.account = 2;
+    assert_int_equal(ask(&other).known, 3);
+    asker.options.log_time_ms = asker.group->log.time_ms + KEY_INDEX_UNUSED_MS + 1;
+    assert_int_equal(ask(&asker).known, 3);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        SCENARIO(test_counts_follow_writes_during_and_after_the_build),
+        cmocka_unit_test(test_a_page_does_not_undo_newer_writes),
+        SCENARIO(test_a_count_waits_only_for_earlier_transactions_on_its_keys),
+        SCENARIO(test_only_the_serving_group_counts_a_shard),
+        SCENARIO(test_the_largest_database_is_dropped_at_the_limit),
+        SCENARIO(test_an_account_gets_few_prefixes_until_they_are_unused),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
