@@ -6,6 +6,7 @@
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/removals.h"
+#include "gateway/redis/events/misses.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/tracking/tracking.h"
 
@@ -179,6 +180,8 @@ void command_run(struct call *call)
         command_prefetch(call);
     }
     bool is_tracked = call->session != NULL && call->session->tracking_turn != NULL;
+    size_t reply_at = call->reply->buf.size;
     trace_call(call, is_tracked ? run_tracked : removals_run);
+    notify_misses(call, reply_at);
     tx_scratch_release(call->tx, mark);
 }

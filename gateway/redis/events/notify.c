@@ -1,10 +1,10 @@
 #include "gateway/redis/events/notify.h"
 
+#include "gateway/redis/storage/tx_events.h"
+
 void notify(struct object *object, enum notify_class class, const char *event)
 {
-    (void)object;
-    (void)class;
-    (void)event;
+    object_add_event(object, (int)class, event);
 }
 
 void notify_removal(struct object *object, enum notify_class class, const char *event)
@@ -21,6 +21,13 @@ void notify_or_del(struct object *object, enum notify_class class, const char *e
         notify(object, NOTIFY_GENERIC, "del");
     } else {
         notify(object, class, event);
+    }
+}
+
+void notify_if_missing(struct object *object)
+{
+    if (object->type == OBJECT_NONE) {
+        notify(object, NOTIFY_MISS, "keymiss");
     }
 }
 

@@ -1,7 +1,7 @@
 /* Lets a command report its keyspace events (docs/internals/redis-notifications.md).
  *
  * A command calls these functions after it has changed the object, in Redis's order. The events commit
- * with the transaction. `new`, `expired` and `keymiss` need no call. */
+ * with the transaction. `new` and `expired` need no call, nor does `keymiss` in a read-only command. */
 #ifndef REDIS_EVENTS_NOTIFY_H
 #define REDIS_EVENTS_NOTIFY_H
 
@@ -27,6 +27,8 @@ void notify(struct object *object, enum notify_class class, const char *event);
 void notify_removal(struct object *object, enum notify_class class, const char *event);
 /* Reports the event, or `del` instead if the key no longer exists, as EXPIRE and SINTERSTORE do. */
 void notify_or_del(struct object *object, enum notify_class class, const char *event);
+/* For a key that a write command reads, such as the source of COPY. */
+void notify_if_missing(struct object *object);
 /* Reports `new` even if the command has replaced a key, as RENAME, COPY and RESTORE do. */
 void notify_created(struct object *object);
 

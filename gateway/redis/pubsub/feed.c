@@ -11,7 +11,7 @@ enum { LARGE_MESSAGE_BYTES = 16 * 1024, DRAIN_WAIT_MS = 2000, DRAIN_POLL_MS = 5 
 /* A feed's subscriptions to one topic. */
 struct audience {
     struct topic topic;
-    LIST_HEAD(, subscription) subscriptions;
+    LIST_HEAD(, feed_member) subscriptions;
 };
 
 static struct hash_table feeds; /* those that have not failed */
@@ -25,8 +25,8 @@ static bool is_same_feed(const void *item, const void *key)
 {
     const struct channel_feed *a = item;
     const struct channel_feed *b = key;
-    return a->store == b->store && a->scope.kind == b->scope.kind &&
-           bytes_equal(a->scope.name, b->scope.name);
+    return a->store == b->store && a->is_for_events == b->is_for_events &&
+           a->scope.kind == b->scope.kind && bytes_equal(a->scope.name, b->scope.name);
 }
 
 static void remove_if_unused(struct channel_feed *feed, struct audience *audience)
@@ -40,7 +40,8 @@ static void remove_if_unused(struct channel_feed *feed, struct audience *audienc
  * held messages are released faster than any client reads. */
 static bool is_congested(const struct channel_feed *feed, size_t size, enum reorder_timing timing)
 {
-    return (timing != REORDER_DIRECT && subscriber_is_full(feed->cursor->subscriber)) ||
+    return (timing != REORDER_DIRECT &&
+            subscriber_is_full(feed->cursor->subscription->subscriber)) ||
            (size > LARGE_MESSAGE_BYTES &&
             budget_available(budget_client_memory(), store_account(feed->store)) < size);
 }
@@ -69,8 +70,8 @@ static void deliver_to(struct channel_feed *feed, struct audience *audience,
             feed->waited_ms += DRAIN_POLL_MS;
             continue;
         }
-        const struct subscription *subscription = feed->cursor;
-        feed->cursor = LIST_NEXT(subscription, link);
+        const struct subscription *subscription = feed->cursor->subscription;
+        feed->cursor = LIST_NEXT(feed->cursor, link);
         if (timing == REORDER_EARLY && needs_order(subscription)) {
             subscriber_disconnect(subscription->subscriber, "no_memory");
         }
@@ -101,14 +102,24 @@ static void deliver(void *context, const struct channel_message *message,
     pattern_search_deinit(&search);
 }
 
-static void disconnect_all(const struct channel_feed *feed, const char *reason)
+/* SUBSCRIBE reports its own failure, and "*" does not depend on a feature that is not in use. */
+static bool relies_on_events(const struct subscription *subscription)
 {
+    return subscription->confirmed &&
+           (event_interest_of(subscription->topic) == EVENTS_WANTED || events_are_in_use());
+}
+
+static void disconnect_all(void *context, const char *reason)
+{
+    const struct channel_feed *feed = context;
     for (size_t kind = 0; kind < TOPIC_KINDS; kind++) {
         for (size_t i = 0; i < hash_table_count(&feed->audiences.of[kind]); i++) {
             const struct audience *audience = hash_table_at(&feed->audiences.of[kind], i);
-            for (struct subscription *at = LIST_FIRST(&audience->subscriptions); at != NULL;
+            for (struct feed_member *at = LIST_FIRST(&audience->subscriptions); at != NULL;
                  at = LIST_NEXT(at, link)) {
-                subscriber_disconnect(at->subscriber, reason);
+                if (!feed->is_for_events || relies_on_events(at->subscription)) {
+                    subscriber_disconnect(at->subscription->subscriber, reason);
+                }
             }
         }
     }
@@ -163,6 +174,29 @@ struct channel_feed *channel_feed_acquire(struct store *store, struct topic scop
     return feed;
 }
 
+static void deliver_event(void *context, const struct channel_message *message)
+{
+    struct channel_feed *feed = context;
+    feed->references++;
+    deliver(feed, message, REORDER_HELD);
+    channel_feed_release(feed);
+}
+
+struct channel_feed *channel_feed_acquire_events(struct store *store)
+{
+    struct channel_feed wanted = {.store = store, .is_for_events = true};
+    struct channel_feed *feed = hash_table_find(&feeds, hash_of(&wanted), is_same_feed, &wanted);
+    if (feed == NULL) {
+        feed = mem_dup(&wanted, sizeof(wanted));
+        feed->audiences.index = &feed->patterns;
+        feed->source = event_source_open(store_ref(store),
+                                         (struct event_sink){deliver_event, disconnect_all, feed});
+        hash_table_add(&feeds, hash_of(feed), feed);
+    }
+    feed->references++;
+    return feed;
+}
+
 void channel_feed_release(struct channel_feed *feed)
 {
     if (--feed->references > 0) {
@@ -171,9 +205,13 @@ void channel_feed_release(struct channel_feed *feed)
     if (feed->error == NULL) {
         hash_table_remove(&feeds, hash_of(feed), feed);
     }
-    row_watch_remove(feed->listener);
+    if (feed->is_for_events) {
+        event_source_close(feed->source);
+    } else {
+        row_watch_remove(feed->listener);
+        reorder_clear(&feed->reorder);
+    }
     topic_table_clear(&feed->audiences);
-    reorder_clear(&feed->reorder);
     store_unref(feed->store);
     free(feed->error);
     free(feed);
@@ -194,22 +232,21 @@ void channel_feed_wait_version(struct channel_feed *feed, uint64_t version, uint
     }
 }
 
-void channel_feed_attach(struct subscription *subscription)
+void channel_feed_attach(struct channel_feed *feed, struct feed_member *member)
 {
-    struct topic_table *audiences = &subscription->feed->audiences;
-    struct audience *audience = topic_table_find(audiences, subscription->topic);
+    struct audience *audience = topic_table_find(&feed->audiences, member->subscription->topic);
     if (audience == NULL) {
-        audience = topic_table_add(audiences, subscription->topic, sizeof(*audience));
+        audience =
+            topic_table_add(&feed->audiences, member->subscription->topic, sizeof(*audience));
     }
-    LIST_INSERT_HEAD(&audience->subscriptions, subscription, link);
+    LIST_INSERT_HEAD(&audience->subscriptions, member, link);
 }
 
-void channel_feed_detach(struct subscription *subscription)
+void channel_feed_detach(struct channel_feed *feed, struct feed_member *member)
 {
-    struct channel_feed *feed = subscription->feed;
-    if (feed->cursor == subscription) {
-        feed->cursor = LIST_NEXT(subscription, link);
+    if (feed->cursor == member) {
+        feed->cursor = LIST_NEXT(member, link);
     }
-    LIST_REMOVE(subscription, link);
-    remove_if_unused(feed, topic_table_find(&feed->audiences, subscription->topic));
+    LIST_REMOVE(member, link);
+    remove_if_unused(feed, topic_table_find(&feed->audiences, member->subscription->topic));
 }

@@ -1,12 +1,18 @@
 /* A feed is one user's watch of message rows. It passes each message to the matching subscriptions.
- * Normally one feed covers all channels, which preserves the order between them. */
+ * Normally one feed covers all channels, which preserves the order between them. Another one
+ * takes its messages from the keyspace events. */
 #ifndef REDIS_PUBSUB_FEED_H
 #define REDIS_PUBSUB_FEED_H
 
+#include "gateway/redis/events/source.h"
 #include "gateway/redis/pubsub/reorder.h"
 #include "gateway/redis/runtime/wait_queue.h"
 
-struct subscription;
+/* A subscription's membership in a feed. */
+struct feed_member {
+    struct subscription *subscription;
+    LIST_ENTRY(feed_member) link;
+};
 
 /* Read-only outside feed.c. */
 struct channel_feed {
@@ -14,6 +20,8 @@ struct channel_feed {
     struct store *store;
     size_t references;
     struct row_listener *listener;
+    bool is_for_events; /* then it has a source instead of a scope and a listener */
+    struct event_source *source;
     bool open;
     char *error; /* a Redis error, once it has failed */
     int code;
@@ -25,20 +33,21 @@ struct channel_feed {
     struct pattern_index patterns;
     /* A delivery can suspend, and subscriptions can end meanwhile. */
     struct audience *current;    /* it is not freed, even if it is empty */
-    struct subscription *cursor; /* its next subscription */
+    struct feed_member *cursor;  /* its next subscription */
     uint64_t waited_ms;          /* for readers, during this message */
 };
 
 /* Gives a reference to the feed of the rows that `scope` can match. It may still be opening. */
 struct channel_feed *channel_feed_acquire(struct store *store, struct topic scope);
+struct channel_feed *channel_feed_acquire_events(struct store *store);
 void channel_feed_release(struct channel_feed *feed);
 /* Suspends. False: the feed has failed. */
 bool channel_feed_wait_open(struct channel_feed *feed);
 /* Suspends until the feed has delivered the change with this version, or until the deadline. */
 void channel_feed_wait_version(struct channel_feed *feed, uint64_t version, uint64_t deadline_ms);
 
-/* These start and stop the delivery from subscription->feed. */
-void channel_feed_attach(struct subscription *subscription);
-void channel_feed_detach(struct subscription *subscription);
+/* These start and stop the delivery. */
+void channel_feed_attach(struct channel_feed *feed, struct feed_member *member);
+void channel_feed_detach(struct channel_feed *feed, struct feed_member *member);
 
 #endif

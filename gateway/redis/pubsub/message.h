@@ -32,6 +32,7 @@ struct channel_message {
     struct topic channel;
     struct bytes payload;
     struct message_position position;
+    uint64_t event_arrived_ms; /* for a keyspace event, which has no version; otherwise 0 */
 };
 
 struct channel_marker {

@@ -10,6 +10,7 @@
 enum {
     FLUSHED_COMMANDS_MAX = 16, /* in a burst */
     BURST_PAUSE_MS = 1000,
+    EVENTS_WAIT_MS = 2000,   /* a pattern such as "*" also works while some shards are down */
     CONFIRMATION_BYTES = 64, /* at most, without the name */
 };
 
@@ -122,6 +123,28 @@ static void confirm(struct call *call, const struct bytes *name, size_t count)
     reply_integer(call->reply, (int64_t)count);
 }
 
+/* Suspends. Keyspace events need no permission for their channel. */
+static const char *await_feeds(const struct subscription_change *change,
+                               const struct subscription *subscription)
+{
+    bool wants_events = event_interest_of(subscription->topic) == EVENTS_WANTED;
+    if (!channel_feed_wait_open(subscription->feed)) {
+        bool is_denied = subscription->feed->code == SKV_DENIED;
+        if (!is_denied || !wants_events || !change->subscriber->restricted) {
+            change->subscriber->restricted |= is_denied;
+            return subscription->feed->error;
+        }
+    }
+    if (wants_events) {
+        return event_source_await(subscription->event_feed->source, UINT64_MAX);
+    }
+    if (subscription->event_feed != NULL) {
+        (void)event_source_await(subscription->event_feed->source,
+                                 change->started_ms + EVENTS_WAIT_MS);
+    }
+    return NULL;
+}
+
 /* Suspends. Returns NULL, or an error that is valid until roll_back. */
 static const char *open_subscriptions(struct call *call, struct subscription_change *change)
 {
@@ -139,9 +162,9 @@ static const char *open_subscriptions(struct call *call, struct subscription_cha
             return "OOM too many subscriptions; unsubscribe from some, or use a pattern";
         }
         add_to_change(change, added);
-        if (!channel_feed_wait_open(added->feed)) {
-            change->subscriber->restricted |= added->feed->code == SKV_DENIED;
-            return added->feed->error;
+        const char *error = await_feeds(change, added);
+        if (error != NULL) {
+            return error;
         }
     }
     return NULL;
@@ -198,6 +221,7 @@ static void subscribe(struct call *call, enum topic_kind kind)
     synchronize(&change);
     for (size_t i = 0; i < change.count; i++) {
         change.subscriptions[i]->start.version = change.versions[i];
+        change.subscriptions[i]->confirmed_ms = change.subscriber->changed_ms;
     }
     change.subscriber->confirming = true;
     for (size_t i = 1; i < call->argc; i++) {
@@ -290,7 +314,7 @@ enum { FLAGS = COMMAND_ALONE | COMMAND_NO_SCRIPT | COMMAND_NO_MULTI | COMMAND_SU
 const struct command subscribe_commands[] = {
     {"subscribe", run_subscribe, -2, FLAGS,
      .difference = NOT_IN_MULTI
-     " A channel name has at most 4,000 bytes. There are no keyspace notifications. A user who may "
+     " A channel name has at most 4,000 bytes. A user who may "
      "read only some channels receives messages in order only within each subscription. During a "
      "failover or a long pipeline of subscriptions, a message published shortly before the command "
      "may arrive."},

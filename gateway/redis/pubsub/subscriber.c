@@ -65,7 +65,13 @@ struct subscription *subscription_add(struct subscriber *subscriber, struct topi
     subscription->start.unix_ns = clock_wall_ns(clock_system());
     subscription->feed = channel_feed_acquire(subscriber->session->store,
                                               subscriber->restricted ? topic : all_channels);
-    channel_feed_attach(subscription);
+    subscription->member.subscription = subscription;
+    channel_feed_attach(subscription->feed, &subscription->member);
+    if (event_interest_of(topic) != EVENTS_UNWANTED) {
+        subscription->event_feed = channel_feed_acquire_events(subscriber->session->store);
+        subscription->event_member.subscription = subscription;
+        channel_feed_attach(subscription->event_feed, &subscription->event_member);
+    }
     return subscription;
 }
 
@@ -75,7 +81,11 @@ void subscription_remove(struct subscription *subscription)
     subscriber->memory_bytes -= memory_bytes_of(subscription->topic);
     charge_force(&subscriber->charge, cost_of(subscriber));
     subscription_set_counted(subscription, false);
-    channel_feed_detach(subscription);
+    if (subscription->event_feed != NULL) {
+        channel_feed_detach(subscription->event_feed, &subscription->event_member);
+        channel_feed_release(subscription->event_feed);
+    }
+    channel_feed_detach(subscription->feed, &subscription->member);
     channel_feed_release(subscription->feed);
     topic_table_remove(&subscriber->subscriptions, &subscription->topic);
 }
@@ -122,8 +132,12 @@ void subscription_deliver(const struct subscription *subscription,
     static struct reply encoded;
     struct subscriber *subscriber = subscription->subscriber;
     struct session *session = subscriber->session;
+    struct message_position position = message->position;
+    if (subscription->confirmed && message->event_arrived_ms >= subscription->confirmed_ms) {
+        position.version = UINT64_MAX; /* no wrong clock may lose this event */
+    }
     if (subscriber->disconnected || session->connection == NULL ||
-        !includes(subscription, message->position)) {
+        !includes(subscription, position)) {
         return;
     }
     if (subscriber_is_full(subscriber)) {
@@ -139,7 +153,7 @@ void subscription_deliver(const struct subscription *subscription,
         subscriber_disconnect(subscriber, "slow_reader");
     } else {
         ARRAY_PUSH(&subscriber->held,
-                   (struct held_message){subscription, message->position, encoded.buf.size});
+                   (struct held_message){subscription, position, encoded.buf.size});
         buf_append_bytes(&subscriber->held_bytes, buf_view(&encoded.buf));
     }
     if (encoded.buf.capacity > REUSED_BUFFER_BYTES_MAX) {

@@ -10,7 +10,10 @@ struct subscription {
     struct topic topic;
     struct subscriber *subscriber;
     struct channel_feed *feed;
-    LIST_ENTRY(subscription) link; /* the feed's */
+    struct feed_member member;
+    struct channel_feed *event_feed; /* NULL: the topic matches no keyspace event */
+    struct feed_member event_member;
+    uint64_t confirmed_ms;
     /* A message is skipped only if it is older by both measures. The version is read some time after
      * SUBSCRIBE has arrived, and the clocks of gateways differ, so either alone could lose one. */
     struct message_position start;

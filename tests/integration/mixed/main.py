@@ -61,6 +61,7 @@ from redis_keys import (  # noqa: E402
 )
 from redis_large import RedisLargeCommits, RedisRanking  # noqa: E402
 from redis_messages import RedisPubSub, RedisQueue, RedisStreams  # noqa: E402
+from redis_notifications import RedisNotifications  # noqa: E402
 from redis_types import RedisFieldTtls, RedisVisits  # noqa: E402
 from redis_workload import RedisWorkload  # noqa: E402
 from registers import Appends, Registers  # noqa: E402
@@ -89,6 +90,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     RedisFieldTtls, RedisVisits,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
     RedisExport, RedisFunctions,
+    RedisNotifications,
     RedisKeyCounts, RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models

@@ -21,6 +21,7 @@ class Outages(TwoGatewaysTest):
     def test_lost_messages_close_the_connection(self):
         with Gateway(self.cluster) as paused:
             subscriber, client = self.subscribe(paused, "lost"), self.connect(self.near)
+            listener = self.subscribe(paused, "__keyevent@0__:expired")
             paused.process.send_signal(signal.SIGSTOP)
             self.restart_replicas()
             client("PUBLISH", "lost", "missed")
@@ -28,6 +29,7 @@ class Outages(TwoGatewaysTest):
             self.restart_replicas()
             paused.process.send_signal(signal.SIGCONT)
             self.assertRaises(ConnectionError, subscriber.read)
+            self.assertRaises(ConnectionError, listener.read)
 
     def all_have_applied(self):
         groups = json.loads(self.cluster.ctl("status", "--json").stdout)["groups"]

@@ -106,7 +106,7 @@ class Commands(unittest.TestCase):
         self.assertEqual(documented, theirs.keys() - {entry[0] for entry in ours})
 
     def test_config_set_refuses_a_change_of_behavior(self):
-        for name, value in (("maxmemory", 1), ("maxmemory-policy", "allkeys-lru"), ("notify-keyspace-events", "KEA")):
+        for name, value in (("maxmemory", 1), ("maxmemory-policy", "allkeys-lru")):
             self.assertIn("cannot change", self.client("CONFIG", "SET", "list-compress-depth", 3, name, value).text)
         self.assertEqual(self.client("CONFIG", "GET", "list-compress-depth")[1], b"0")
 

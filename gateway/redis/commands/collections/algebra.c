@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/collections/algebra.h"
 
 #include "gateway/redis/commands/merge_sort.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
@@ -16,6 +17,9 @@ bool algebra_open(struct algebra *algebra, struct call *call, size_t first, enum
         struct object *object = tx_get(call->tx, call->db, call->argv[first + i]);
         if (object->type != OBJECT_SET && call_object(call, first + i, type) == NULL) {
             return false;
+        }
+        if ((call->command->flags & COMMAND_WRITE) != 0) {
+            notify_if_missing(object);
         }
         algebra->sources[i] = (struct algebra_source){
             .object = object, .size = members_count(object), .argument = first + i, .weight = 1};

@@ -183,6 +183,7 @@ static void list_range(struct call *call, struct range_query query)
     }
     struct members members = zset_range(call->tx, zset, range, query.reverse);
     if (query.stores) {
+        notify_if_missing(zset);
         collection_store(call, OBJECT_ZSET, members);
     } else {
         members_reply_array(call->reply, members, query.with_scores ? MEMBER_SCORE : 0);

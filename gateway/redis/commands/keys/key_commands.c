@@ -124,6 +124,8 @@ static void run_copy(struct call *call)
     }
     if (copy_to(call, db, call->argv[2], replace)) {
         notify(tx_get(call->tx, db, call->argv[2]), NOTIFY_GENERIC, "copy_to");
+    } else if (db != call->db || !bytes_equal(call->argv[1], call->argv[2])) {
+        notify_if_missing(object_at(call, 1));
     }
 }
 

@@ -303,6 +303,9 @@ static void run_sort(struct call *call)
         reply_error(call->reply, ERROR_WRONG_TYPE);
         return;
     }
+    if ((call->command->flags & COMMAND_WRITE) != 0) {
+        notify_if_missing(source);
+    }
     if (sort.unsorted && source->type == OBJECT_SET && (sort.store_index != 0 || call->nested)) {
         /* A set has no order, but Redis guarantees one to scripts and in stored results. */
         sort.by = (struct sort_pattern){.is_element = true};

@@ -8,6 +8,7 @@
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/events/config.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/listener.h"
 #include "gateway/redis/server/options.h"
@@ -75,7 +76,10 @@ static struct parameter parameters[] = {
     {{"maxmemory-clients"}, .read = read_total_client_memory},
     {{"maxmemory-policy"}, .text = "noeviction"},
     {{"min-replicas-to-write", "min-slaves-to-write"}, .number = 0},
-    {{"notify-keyspace-events"}, .text = ""},
+    {{"notify-keyspace-events"},
+     .get = events_config_get,
+     .check = events_config_check,
+     .set = events_config_set},
     {{"port"}, .read = read_port},
     {{"proto-max-bulk-len"}, .number = PARSER_BULK_BYTES_MAX},
     {{"replica-read-only", "slave-read-only"}, .text = "yes"},

@@ -28,7 +28,8 @@ static const struct reference_row general_differences[] = {
     {"Eviction", "Keys are never evicted."},
     {"Access control", "shardkv's users, permissions and quotas replace ACLs. Key `K` of database "
                        "0 is the shardkv key `redis:0:K`."},
-    {"Notifications", "There are no keyspace notifications."},
+    {"Notifications", "Each database has its own `notify-keyspace-events`. See [keyspace "
+                      "notifications](../guide/redis-notifications.md)."},
     {0},
 };
 

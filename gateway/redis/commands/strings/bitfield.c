@@ -1,6 +1,7 @@
 /* Commands on single bits and on integers within a string. Bit 0 is the first byte's highest. */
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/strings/value.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #define STRING_BITS_MAX  ((int64_t)STRING_BYTES_MAX * 8)
@@ -71,11 +72,14 @@ static void field_toggle(struct tx *tx, struct object *string, struct bit_field 
     string_write(tx, string, field.offset / 8, bytes_of(bytes, size));
 }
 
-static void extend(struct tx *tx, struct object *string, size_t length)
+/* Returns whether it has grown. */
+static bool extend(struct tx *tx, struct object *string, size_t length)
 {
-    if (length > string_length(tx, string)) {
+    bool grows = length > string_length(tx, string);
+    if (grows) {
         string_write(tx, string, length, BYTES_EMPTY);
     }
+    return grows;
 }
 
 static bool parse_bit(struct call *call, struct bit_field *field)
@@ -106,8 +110,11 @@ static void run_setbit(struct call *call)
     struct object *string = call_object(call, 1, OBJECT_STRING);
     if (string != NULL) {
         int64_t old = field_read(call->tx, string, field);
-        extend(call->tx, string, field_end(field));
+        bool grows = extend(call->tx, string, field_end(field));
         field_toggle(call->tx, string, field, old != bit);
+        if (grows || old != bit) {
+            notify(string, NOTIFY_STRING, "setbit");
+        }
         reply_integer(call->reply, old);
     }
 }
@@ -236,7 +243,14 @@ static void run_bitfield(struct call *call)
     if (string == NULL) {
         return;
     }
-    extend(call->tx, string, plan.written_end);
+    if (plan.written_end > 0 && string->type == OBJECT_NONE) {
+        object_reset(string, OBJECT_STRING);
+        notify_created(string); /* even if every operation fails */
+    } else if ((call->command->flags & COMMAND_WRITE) != 0) {
+        notify_if_missing(string);
+    }
+    bool grows = extend(call->tx, string, plan.written_end);
+    bool changed = false;
     reply_array(call->reply, plan.count);
     for (size_t i = 0; i < plan.count; i++) {
         const struct field_operation *operation = &plan.operations[i];
@@ -248,6 +262,10 @@ static void run_bitfield(struct call *call)
         }
         field_toggle(call->tx, string, operation->field, (uint64_t)old ^ (uint64_t)result);
         reply_integer(call->reply, operation->action == FIELD_INCRBY ? result : old);
+        changed |= operation->action != FIELD_GET && (grows || result != old);
+    }
+    if (changed) {
+        notify(string, NOTIFY_STRING, "setbit");
     }
 }
 

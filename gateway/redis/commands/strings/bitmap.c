@@ -214,6 +214,7 @@ static void run_bitop(struct call *call)
         if (source == NULL) {
             return;
         }
+        notify_if_missing(source);
         size_t length = string_length(call->tx, source);
         longest = length > longest ? length : longest;
         shortest = length < shortest ? length : shortest;

@@ -109,6 +109,7 @@ static void run_getdel(struct call *call)
     if (string == NULL) {
         return;
     }
+    notify_if_missing(string);
     reply_value(call, string);
     if (string->type != OBJECT_NONE) {
         object_reset(string, OBJECT_NONE);
@@ -129,6 +130,7 @@ static void run_getex(struct call *call)
     if (string == NULL || (string->type != OBJECT_NONE && !parse_time(call, arguments, &unix_ms))) {
         return;
     }
+    notify_if_missing(string);
     reply_value(call, string);
     if (unix_ms != 0) {
         object_expire_at(string, unix_ms);
@@ -182,6 +184,7 @@ static void set_value(struct call *call, struct bytes value, struct set_argument
         }
         bool skips = (arguments.flags & (old->type == OBJECT_NONE ? OPTION_XX : OPTION_NX)) != 0;
         if (returns_old) {
+            notify_if_missing(old);
             reply_value(call, old);
         } else if (skips) {
             reply_null(call->reply);

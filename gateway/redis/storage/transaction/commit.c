@@ -105,7 +105,7 @@ static size_t deletion_count(const struct tx *tx)
 static struct plan make_plan(struct tx *tx)
 {
     size_t count = tx->reads.count + tx->pages.count + tx->rows.count + tx->changes.count;
-    count += deletion_count(tx);
+    count += deletion_count(tx) + tx->events.steps.count;
     if (count > SKV_TXN_STEPS_MAX) {
         tx_abort(tx,
                  "ERR the command reads and writes %zu rows, but one transaction is limited to %d; "
@@ -124,6 +124,9 @@ static struct plan make_plan(struct tx *tx)
     }
     for (size_t i = 0; i < tx->rows.count; i++) {
         add_step(&plan, *(struct txn_step *)tx->rows.items[i]);
+    }
+    for (size_t i = 0; i < tx->events.steps.count; i++) {
+        add_step(&plan, *(struct txn_step *)tx->events.steps.items[i]);
     }
     for (size_t i = 0; i < tx->changes.count; i++) {
         const struct tx_entry *entry = tx->changes.items[i];
@@ -261,8 +264,10 @@ static void retry_if_stale(struct tx *tx)
 void tx__commit(struct tx *tx)
 {
     tx__add_optional(tx);
+    tx__prepare_events(tx);
     if (tx->changes.count == 0 && tx->rows.count == 0) {
         tx__validate(tx);
+        tx__publish_misses(tx);
         return;
     }
     tx__validate_catalogs(tx);

@@ -33,6 +33,7 @@ struct tx_entry {
     bool watched; /* the body has compared its version, which a claim would change */
     bool is_optional; /* it is in tx->optional */
     bool saves_cutoff;
+    bool was_absent; /* before its next event; false if that is unknown */
 
     struct bytes stored;
     uint64_t version;
@@ -79,6 +80,16 @@ enum { TX_REPAIR_TIMEOUT_MS = 2000 };
 
 enum { TX_INLINE_BYTES = 16 * 1024 }; /* enough for a pipeline of 16 small reads */
 
+/* See events.c. */
+struct tx_events {
+    struct tx_list reported;
+    struct tx_list steps; /* for the commit */
+    size_t expected_steps;
+    uint32_t databases; /* a bit for each one whose setting the commit needs */
+    bool has_absent_key;
+    bool has_optional; /* a record is for a key that the user need not be able to write */
+};
+
 /* One run of a body. */
 struct tx {
     struct store *store;
@@ -106,6 +117,7 @@ struct tx {
     struct tx_list rows;
     struct tx_list optional; /* entries to save if possible */
     size_t optional_count;   /* how many of `changes` are only that */
+    struct tx_events events;
     tx_enclose_fn enclose;
     tx_guess_fn guess;
     const void *guess_context;
@@ -167,6 +179,8 @@ struct skv_result *tx__read_heads(struct tx *tx, const struct tx_list *entries, 
 struct read_span tx__new_span(void);
 /* Reads the entries' rows as they are, including intents and overdue heads. */
 void tx__fetch(struct tx *tx, const struct tx_list *entries);
+/* The same, but it resolves intents and deletes overdue heads. */
+void tx__load(struct tx *tx, struct tx_list entries);
 void tx__load_wanted(struct tx *tx);
 /* Whether its version has changed. */
 bool tx__is_stale(struct tx_entry *entry);
@@ -179,6 +193,13 @@ void tx__validate_catalogs(struct tx *tx);
 /* ---- frozen.c: these replace tx__read and tx__fetch ---- */
 struct skv_result *tx__read_frozen(struct tx *tx, const struct skv_command *gets, size_t count);
 void tx__fetch_frozen(struct tx *tx, const struct tx_list *entries);
+
+/* ---- events.c ---- */
+void tx__prepare_events(struct tx *tx); /* fills tx->events.steps */
+/* For a run that changed nothing: writes those steps if the cluster allows it. */
+void tx__publish_misses(struct tx *tx);
+/* What the deletion of an overdue head must also write. Returns the number of steps. */
+size_t tx__expiry_steps(struct tx_entry *entry, struct txn_step steps[2]);
 
 /* ---- rows.c ---- */
 /* For a large commit. Returns whether it has added to tx->rows. */

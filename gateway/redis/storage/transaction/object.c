@@ -5,6 +5,7 @@
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/edits.h"
+#include "gateway/redis/storage/tx_events.h"
 #include "proto/node_level.h"
 
 enum {
@@ -138,6 +139,8 @@ struct object *tx_get(struct tx *tx, uint32_t db, struct bytes key)
     entry->ttl_ms = entry->intent_ttl_ms;
     entry->opened = true;
     entry->read = true;
+    entry->was_absent = entry->object.type == OBJECT_NONE;
+    tx->events.has_absent_key |= entry->was_absent;
     tx->unused_bytes -= entry->unused_bytes;
     tx__push(tx, &tx->reads, entry);
     return &entry->object;
@@ -148,6 +151,9 @@ struct object *tx_replace(struct tx *tx, uint32_t db, struct bytes key, enum obj
     struct tx_entry *entry = tx__entry_of(tx, db, key);
     entry->opened = true;
     object_reset(&entry->object, type);
+    if (type == OBJECT_NONE) {
+        object_add_event(&entry->object, 0, NULL); /* FLUSHDB has no events, but `new` follows */
+    }
     return &entry->object;
 }
 
@@ -163,7 +169,9 @@ struct object *tx_changed_at(const struct tx *tx, size_t index)
 
 bool tx_is_full(const struct tx *tx)
 {
-    return tx->reads.count + tx->changes.count + tx->rows.count + tx->garbage.count >= FULL_STEPS ||
+    return tx->reads.count + tx->changes.count + tx->rows.count + tx->garbage.count +
+                   tx->events.expected_steps >=
+               FULL_STEPS ||
            tx->memory_bytes - tx->loaded_bytes >= FULL_MEMORY_BYTES;
 }
 

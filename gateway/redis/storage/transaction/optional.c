@@ -56,10 +56,12 @@ bool tx__drop_optional(struct tx *tx)
     }
     bool is_outage = store_is_outage(result->code) || result->code == STORE_KEY_LOCKED;
     bool is_starved = result->code == SKV_BUSY && tx__is_only_optional(tx);
-    if (tx->optional_count == 0 || result->outcome != SKV_NOT_DONE || (is_outage && !is_starved)) {
+    bool has_optional = tx->optional_count > 0 || tx->events.has_optional;
+    if (!has_optional || result->outcome != SKV_NOT_DONE || (is_outage && !is_starved)) {
         return false;
     }
-    if (result->code == SKV_DENIED && tx->changes.count + tx->rows.count == 1) {
+    if (result->code == SKV_DENIED && tx->optional_count == 1 &&
+        tx->changes.count + tx->rows.count == 1) {
         uint64_t name = name_of(tx->changes.items[0]);
         denials[name % DENIAL_SLOTS] = (struct denial){name, tx->started_ms + DENIAL_MEMORY_MS};
     }

@@ -4,7 +4,7 @@
  * frees the space, and the deadline in the head decides whether the key exists. A reader that finds an
  * overdue head deletes it before it reports the key as absent. Otherwise the key could reappear:
  * through a gateway whose time is slightly behind, or through a PERSIST that is still in flight.
- * The deletion stores nothing, so a full disk or quota neither refuses nor paces it. */
+ * The deletion stores nothing, so a full disk or quota does not refuse it. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "gateway/redis/runtime/fiber.h"
@@ -52,11 +52,10 @@ struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries)
     struct skv_command *commands = tx_alloc(tx, overdue.count * sizeof(*commands));
     struct skv_result *results = tx_alloc(tx, overdue.count * sizeof(*results));
     for (size_t i = 0; i < overdue.count; i++) {
-        const struct tx_entry *entry = overdue.items[i];
-        const struct txn_step steps[] = {tx__version_step(entry),
-                                         tx__head_step(entry, BYTES_EMPTY, 0)};
+        struct tx_entry *entry = overdue.items[i];
+        struct txn_step steps[4] = {tx__version_step(entry), tx__head_step(entry, BYTES_EMPTY, 0)};
         fiber_work(FIBER_ITEM_WORK);
-        commands[i] = tx__pack(tx, steps, 2);
+        commands[i] = tx__pack(tx, steps, 2 + tx__expiry_steps(entry, steps + 2));
         commands[i].timeout_ms = TX_REPAIR_TIMEOUT_MS;
     }
     (void)store_run(tx->store, commands, overdue.count, results);

@@ -166,6 +166,15 @@ void tx__fetch(struct tx *tx, const struct tx_list *entries)
     }
 }
 
+void tx__load(struct tx *tx, struct tx_list entries)
+{
+    while (entries.count > 0) {
+        tx__fetch(tx, &entries);
+        tx__resolve_intents(tx, &entries);
+        entries = tx__delete_overdue(tx, &entries);
+    }
+}
+
 void tx__load_wanted(struct tx *tx)
 {
     struct tx_list entries = tx->wanted;
@@ -181,11 +190,7 @@ void tx__load_wanted(struct tx *tx)
         head_cache_load(entries.items[0]) && !tx__is_overdue(entries.items[0])) {
         return;
     }
-    while (entries.count > 0) {
-        tx__fetch(tx, &entries);
-        tx__resolve_intents(tx, &entries);
-        entries = tx__delete_overdue(tx, &entries);
-    }
+    tx__load(tx, entries);
 }
 
 static struct tx_entry *compare(const struct tx_list *entries, const struct skv_result *results)

@@ -205,7 +205,7 @@ class DifferentialCase(unittest.TestCase):
         cls.redis.environment = os.environ | {"LC_ALL": "C"}  # the collation of SORT ALPHA
         cls.enterClassContext(cls.redis)
 
-    def compare(self, seed, steps):
+    def compare(self, seed, steps, kind=Comparison):
         """Returns the names of the commands that succeeded at least once."""
         print(f"seed {seed}, {steps} steps", flush=True)
         with contextlib.ExitStack() as stack:
@@ -214,8 +214,8 @@ class DifferentialCase(unittest.TestCase):
                 self.assertNotIsInstance(client("HELLO", protocol), Error)
                 return client
 
-            comparison = Comparison(seed, [Pair(connect(gateway, protocol), connect(self.redis, protocol))
-                                           for gateway in self.gateways for protocol in (2, 3)])
+            comparison = kind(seed, [Pair(connect(gateway, protocol), connect(self.redis, protocol))
+                                     for gateway in self.gateways for protocol in (2, 3)])
             try:
                 comparison.run(steps)
             except Exception as error:

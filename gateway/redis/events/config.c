@@ -1,0 +1,100 @@
+#include "gateway/redis/events/config.h"
+
+#include "base/min_max.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/cluster_time.h"
+#include "gateway/redis/storage/event_setting.h"
+#include "gateway/redis/storage/layout.h"
+#include "proto/node_level.h"
+
+#include <string.h>
+
+enum { CLOCK_MARGIN_MS = 20 }; /* for clocks that run at different rates */
+
+/* Reads the row into `text`, or writes it from there. False: the user lacks the permission. */
+static bool access_row(struct tx *tx, enum skv_op op, uint32_t db, struct bytes *text)
+{
+    char *read_text = tx_scratch(tx, EVENT_LETTERS_MAX, 1);
+    uint64_t started_ms = loop_monotonic_ms();
+    struct buf key = {0};
+    event_setting_key(&key, db);
+    const struct skv_command command = {.op = op,
+                                        .key = key.data,
+                                        .key_size = key.size,
+                                        .value = text->data,
+                                        .value_size = text->size};
+    struct skv_result result;
+    int code = store_run(tx_store(tx), &command, 1, &result);
+    uint64_t version = op == SKV_DELETE ? 0 : result.version;
+    if (op == SKV_GET && result.value_size > 0) {
+        size_t size = min_of(result.value_size, EVENT_LETTERS_MAX);
+        *text = bytes_of(memcpy(read_text, result.value, size), size);
+    }
+    skv_result_free(&result);
+    buf_deinit(&key);
+    if (code == SKV_OK) {
+        event_setting_learn(db, *text, version, started_ms);
+    } else if (code != SKV_DENIED) {
+        tx_fail(tx, SKV_NOT_DONE, code); /* the client may safely repeat it */
+    }
+    return code == SKV_OK;
+}
+
+struct bytes events_config_get(struct call *call)
+{
+    struct bytes text = BYTES_EMPTY;
+    for (uint32_t i = 0; i < LAYOUT_DATABASES && cluster_feature_level() >= NODE_LEVEL_V0_4; i++) {
+        if (access_row(call->tx, SKV_GET, (call->db + i) % LAYOUT_DATABASES, &text)) {
+            break;
+        }
+    }
+    uint32_t flags = 0;
+    (void)event_flags_parse(text, &flags);
+    if (bytes_has_prefix(text, bytes_of_string("A"))) {
+        flags &= ~event_flag('n'); /* Redis 7.0 omits it then */
+    }
+    return event_flags_format(flags, tx_scratch(call->tx, EVENT_LETTERS_MAX, 1));
+}
+
+const char *events_config_check(struct call *call, struct bytes value)
+{
+    uint32_t flags = 0;
+    if (!event_flags_parse(value, &flags)) {
+        return "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+    }
+    if (flags != 0) {
+        tx_require_upgrade(call->tx, "keyspace notifications");
+    }
+    return NULL;
+}
+
+void events_config_set(struct call *call, struct bytes value)
+{
+    if (cluster_feature_level() < NODE_LEVEL_V0_4) {
+        return; /* the value is empty */
+    }
+    char letters[EVENT_LETTERS_MAX];
+    uint32_t flags = 0;
+    (void)event_flags_parse(value, &flags);
+    struct bytes wanted = flags != 0 ? event_flags_format(flags, letters) : BYTES_EMPTY;
+    uint64_t settled_ms = 0; /* when no gateway has a lease on an older value */
+    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+        struct bytes stored = BYTES_EMPTY;
+        if (access_row(call->tx, SKV_GET, db, &stored) &&
+            (bytes_equal(stored, wanted) ||
+             access_row(call->tx, flags != 0 ? SKV_PUT : SKV_DELETE, db, &wanted))) {
+            settled_ms = max_of(settled_ms,
+                                event_setting_of(db)->seen_ms + EVENT_LEASE_MS + CLOCK_MARGIN_MS);
+        }
+    }
+    if (settled_ms == 0) {
+        tx_abort(call->tx,
+                 "NOPERM changing notify-keyspace-events needs write permission on a whole "
+                 "database, such as '%s%u:'",
+                 layout_prefix(), call->db);
+    }
+    for (uint64_t now_ms = loop_monotonic_ms(); now_ms < settled_ms; now_ms = loop_monotonic_ms()) {
+        fiber_sleep_ms(settled_ms - now_ms);
+    }
+}
