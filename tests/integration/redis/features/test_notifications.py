@@ -93,15 +93,15 @@ class Notifications(unittest.TestCase):
     def test_a_key_expires_once_whatever_finds_it(self):
         """The delays cover an overdue head, an expired row that is still stored, and a removed one."""
         subscriber = self.subscribe("zero", "__keyspace@0__:race*")
-        finders = {("GET",): "keymiss", ("SET", 1): "set", ("INCR",): "incrby"}
+        finders = {("DEL",): [], ("SET", 1): ["set"], ("INCR",): ["incrby"]}
         for number in range(36):
-            (name, *arguments), event = list(finders.items())[number % 3]
+            (name, *arguments), events = list(finders.items())[number % 3]
             key = f"race{number}" + ("", "{", "\0}", "x" * 3900)[number % 4]
             self.client("SET", key, 1, "PX", 1)
             time.sleep(0.003 + (number / 100) ** 3)
             self.client(name, key, *arguments)
             self.client("APPEND", key, 1)
-            self.assertEqual(take(subscriber, 5), [(key, each) for each in ("set", "expire", "expired", event, "append")])
+            self.assertEqual(take(subscriber, 4 + len(events)), [(key, each) for each in ("set", "expire", "expired", *events, "append")])
 
     def test_the_last_field_of_a_hash_expires(self):
         subscriber = self.subscribe("zero", "__keyspace@0__:fields")
