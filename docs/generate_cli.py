@@ -18,7 +18,7 @@ SERVERS = {
     "Data server": ["shardkv", "shardkv recover"],
     "Shard controller": ["shardctrler", "shardctrler recover"],
     "MapReduce worker": ["shardkv-worker"],
-    "Redis gateway": ["shardkv-redis", "shardkv-redis import"],
+    "Redis gateway": ["shardkv-redis", "shardkv-redis import", "shardkv-redis export"],
 }
 SYNTAX = """\
 - Write a flag as `--name=value` or `--name value`, before or after the arguments. `--` ends the flags.

@@ -5,6 +5,7 @@
 #include "base/log/log_stderr.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/server/reference.h"
+#include "gateway/redis/export/client.h"
 #include "gateway/redis/import/import.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/script/script.h"
@@ -48,6 +49,9 @@ int main(int argc, char **argv)
     const char *first = argc > 1 ? argv[1] : "";
     if (strcmp(first, "import") == 0) {
         return import_main(argc - 1, argv + 1);
+    }
+    if (strcmp(first, "export") == 0) {
+        return export_main(argc - 1, argv + 1);
     }
     if (strcmp(first, "commands") == 0 && argc == 2) {
         reference_print(stdout);

@@ -52,7 +52,7 @@ static const char *parse_host(struct endpoint *endpoint, const char *text)
         return URL_FORMS;
     }
     if (text[size] != '\0' && strcmp(text + size, "/") != 0 && strcmp(text + size, "/0") != 0) {
-        return "remove the text after the port; the import always copies all databases";
+        return "remove the text after the port; this command always copies all databases";
     }
     bool has_port = text[size - 1] != ']' && memchr(text, ':', size) != NULL;
     snprintf(endpoint->address, sizeof(endpoint->address), "%.*s%s", (int)size, text,

@@ -26,6 +26,15 @@ struct remote {
     void *reply;
 };
 
+static const char *program = IMPORT_PROGRAM;
+static void (*before_exit)(void);
+
+void remote_set_program(const char *name, void (*clean_up)(void))
+{
+    program = name;
+    before_exit = clean_up;
+}
+
 void remote_fail(const struct remote *remote, const char *format, ...)
 {
     char text[1024];
@@ -33,7 +42,10 @@ void remote_fail(const struct remote *remote, const char *format, ...)
     va_start(arguments, format);
     vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
-    fprintf(stderr, IMPORT_PROGRAM ": %s %s: %s\n", remote->role, remote->endpoint->address, text);
+    fprintf(stderr, "%s: %s %s: %s\n", program, remote->role, remote->endpoint->address, text);
+    if (before_exit != NULL) {
+        before_exit();
+    }
     _Exit(EXIT_FAILURE);
 }
 
@@ -50,7 +62,7 @@ static _Noreturn void fail_transport(const struct remote *remote)
     if (reason != NULL) {
         remote_fail(remote, "TLS failed: %s", reason);
     }
-    remote_fail(remote, "the connection closed; rerun the import%s",
+    remote_fail(remote, "the connection closed; rerun the%s%s", strrchr(program, ' '),
                 remote->tls == NULL ? ", with rediss:// if the server requires TLS" : "");
 }
 
@@ -234,6 +246,12 @@ const redisReply *remote_read(struct remote *remote)
     }
     remote_fail(remote, "its reply is not in the Redis protocol; check the port, and use rediss:// "
                         "if the server requires TLS");
+}
+
+const redisReply *remote_read_more(struct remote *remote)
+{
+    remote->pending_count++;
+    return remote_read(remote);
 }
 
 redisReply *remote_take(struct remote *remote)

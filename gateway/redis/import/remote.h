@@ -16,6 +16,9 @@
 
 struct remote;
 
+/* For another program than the import: its name in messages, and what to run before such an exit. */
+void remote_set_program(const char *name, void (*clean_up)(void));
+
 /* gives; connects and authenticates. `role` is "source" or "target". */
 struct remote *remote_open(const struct endpoint *endpoint, const char *role, int timeout_ms);
 void remote_close(struct remote *remote);
@@ -32,6 +35,7 @@ size_t remote_unsent_bytes(const struct remote *remote);
 
 /* The reply is valid until the next read from this connection. */
 const redisReply *remote_read(struct remote *remote);
+const redisReply *remote_read_more(struct remote *remote); /* a further reply to the same command */
 redisReply *remote_take(struct remote *remote); /* reads, and gives; use freeReplyObject */
 
 /* These exit unless the reply has the expected type. */

@@ -106,6 +106,7 @@ static const struct flag_set flag_set = {
                "It opens its port once it has reached the cluster. If the cluster uses TLS,\n"
                "clients authenticate with AUTH and a token from `shardctl user token`.\n\n"
                "`shardkv-redis import` copies a running Redis into a gateway.\n"
+               "`shardkv-redis export` writes a gateway's data as an RDB file.\n"
                "`shardkv-redis commands` lists the supported Redis commands.",
     .examples = "shardkv-redis --controllers=127.0.0.1:7001",
     .flags = flags,
@@ -176,9 +177,10 @@ static int parse(struct parse_result *result)
     int error = flags_parse(&flag_set, argument_count, arguments, words, &count, result->message,
                             MESSAGE_BYTES);
     if (error == 0 && count > 0) {
-        snprintf(result->message, MESSAGE_BYTES,
-                 "unexpected argument '%s'; `import` or `commands` must be the first argument",
-                 words[0]);
+        snprintf(
+            result->message, MESSAGE_BYTES,
+            "unexpected argument '%s'; `import`, `export` or `commands` must be the first argument",
+            words[0]);
         error = ERR_INVALID;
     }
     free(words);

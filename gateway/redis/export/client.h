@@ -1,0 +1,8 @@
+/* `shardkv-redis export`: saves what a gateway sends for SYNC (sync_commands.c). */
+#ifndef REDIS_EXPORT_CLIENT_H
+#define REDIS_EXPORT_CLIENT_H
+
+/* argv[0] is "export". Returns the exit code. */
+int export_main(int argc, char **argv);
+
+#endif
