@@ -40,6 +40,7 @@ struct progress {
     bool has_all_libraries;
     uint64_t key_count;
     uint64_t field_ttl_count; /* of hashes that have any */
+    uint64_t unportable_count; /* of streams; see struct rdb_cursor */
     uint64_t foreign_count;   /* of other users' catalogs */
 };
 
@@ -196,6 +197,7 @@ static bool write_object(struct tx *tx, struct exporter *exporter, struct object
     if (is_done) {
         progress->key_count++;
         progress->field_ttl_count += progress->cursor.has_field_ttls;
+        progress->unportable_count += progress->cursor.is_unportable;
         progress->cursor = (struct rdb_cursor){0};
     }
     return is_done;
@@ -276,6 +278,12 @@ static void write_warnings(struct exporter *exporter)
              "the file lacks the private functions of other users (%" PRIu64
              "); each can copy its own with FUNCTION DUMP",
              progress->foreign_count);
+    }
+    if (progress->unportable_count > 0) {
+        warn(exporter,
+             "streams that need the format valkey-9 for Valkey 9.1, and another format for older "
+             "servers: %" PRIu64,
+             progress->unportable_count);
     }
     if (progress->field_ttl_count > 0 && exporter->dialect == RDB_PORTABLE) {
         warn(exporter, "hashes whose fields have lost their TTLs: %" PRIu64,

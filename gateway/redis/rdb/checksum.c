@@ -1,9 +1,9 @@
 /* CRC-64 with the Jones polynomial: reflected, without inversions, eight bytes per step. */
 #include "gateway/redis/rdb/payload.h"
 
-#include "base/codec.h"
-
+#include <endian.h>
 #include <pthread.h>
+#include <string.h>
 
 #define POLYNOMIAL UINT64_C(0x95ac9329ac4bc9b5)
 
@@ -27,7 +27,9 @@ uint64_t rdb_checksum(uint64_t checksum, struct bytes bytes)
     pthread_once(&once, compute_remainders);
     size_t at = 0;
     for (; bytes.size - at >= 8; at += 8) {
-        uint64_t word = checksum ^ load_u64(bytes.data + at);
+        uint64_t word = 0;
+        memcpy(&word, bytes.data + at, sizeof(word));
+        word = le64toh(word) ^ checksum;
         checksum = 0;
 #pragma GCC unroll 8
         for (unsigned i = 0; i < 8; i++) {

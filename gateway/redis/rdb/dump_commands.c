@@ -147,12 +147,12 @@ static const char *restore(struct call *call, int64_t ttl_ms, bool is_absolute)
 {
     struct tx *tx = call->tx;
     struct rdb_payload payload;
-    struct bulk_size size;
+    struct rdb_value value;
     int64_t expire_at_ms = ttl_ms;
     if (!rdb_payload_open(tx, call->argv[3], &payload)) {
         return ERROR_PAYLOAD_FOOTER;
     }
-    if (!rdb_validate(tx, &payload, &size)) {
+    if (!rdb_value_decode(tx, payload, &value)) {
         return "ERR Bad data format";
     }
     if (ttl_ms != 0 && !is_absolute &&
@@ -163,8 +163,8 @@ static const char *restore(struct call *call, int64_t ttl_ms, bool is_absolute)
         restore_expired(call);
         return NULL;
     }
-    struct object *object = tx_replace(tx, call->db, call->argv[1], rdb_payload_type(payload));
-    rdb_load(tx, payload, size, object);
+    struct object *object = tx_replace(tx, call->db, call->argv[1], value.type);
+    rdb_value_store(tx, &value, object);
     if (object->type != OBJECT_NONE) {
         if (expire_at_ms != 0) {
             object_expire_at(object, expire_at_ms);

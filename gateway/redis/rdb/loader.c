@@ -1,109 +1,112 @@
 #include "gateway/redis/rdb/loader.h"
 
-#include "base/assert.h"
+#include "gateway/redis/commands/collections/hash.h"
+#include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/streams/group.h"
 #include "gateway/redis/commands/strings/value.h"
 
-struct loader {
-    struct tx *tx;
-    struct object *object;
-    struct bulk_load members;
-    struct redis_stream stream;
-    struct stream_group group;
-    struct stream_consumer consumer;
+/* Of its views, only the own name of a group or a consumer is valid. */
+struct rdb_kept_element {
+    struct rdb_kept_element *next;
+    struct rdb_element element;
 };
 
-static void measure(void *context, const struct rdb_element *element)
+static void stage_item(struct rdb_value *value, const struct rdb_item *item)
 {
-    struct bulk_size *size = context;
-    if (element->kind == RDB_ITEM) {
-        size->count++;
-        size->name_bytes += element->item.name.size;
-        size->value_bytes += element->item.value.size;
-        size->has_deadlines |= element->item.expire_at_ms != 0;
-    }
-}
-
-bool rdb_validate(struct tx *tx, struct rdb_payload *payload, struct bulk_size *size)
-{
-    size_t mark = tx_scratch_mark(tx);
-    *size = (struct bulk_size){0};
-    payload->is_validated = rdb_payload_elements(tx, *payload, measure, size);
-    tx_scratch_release(tx, mark);
-    return payload->is_validated;
-}
-
-static void load_item(struct loader *loader, const struct rdb_item *item)
-{
-    enum object_type type = loader->object->type;
-    if (type == OBJECT_STRING) {
-        string_write(loader->tx, loader->object, 0, item->name);
-    } else if (type == OBJECT_LIST) {
-        tree_append(object_tree(loader->object), (struct tree_entry){.value = item->name});
-    } else if (type == OBJECT_HASH) {
-        struct member field = {item->name, item->value, .expire_at_ms = item->expire_at_ms};
-        bulk_load_add(&loader->members, &field);
+    if (value->type == OBJECT_STRING) {
+        value->string = item->name;
+    } else if (value->type == OBJECT_LIST) {
+        staging_copy(staging_add(&value->tree, 0, item->name.size), item->name);
+    } else if (value->type == OBJECT_SET) {
+        member_stage(&value->tree, item->name, 0);
+    } else if (value->type == OBJECT_ZSET) {
+        zset_stage(&value->tree, &value->index, item->name, item->score);
     } else {
-        bulk_load_add(&loader->members, &(struct member){item->name, .score = item->score});
+        hash_stage(&value->tree, &value->index,
+                   (struct member){item->name, item->value, .expire_at_ms = item->expire_at_ms});
     }
 }
 
-static void load_element(void *context, const struct rdb_element *element)
+static void keep(struct rdb_value *value, struct rdb_element element)
 {
-    struct loader *loader = context;
-    struct redis_stream *stream = &loader->stream;
-    size_t mark = tx_scratch_mark(loader->tx);
-    switch (element->kind) {
-    case RDB_ITEM:
-        load_item(loader, &element->item);
-        break;
-    case RDB_STREAM_ENTRY:
-        redis_stream_append(stream, element->entry.id, element->entry.words,
-                            element->entry.word_count);
-        break;
-    case RDB_STREAM_INFO:
-        stream->last_id = element->info.last_id;
-        stream->max_deleted_id = element->info.max_deleted_id;
-        stream->added_count = element->info.added_count;
-        break;
-    case RDB_STREAM_GROUP:
-        loader->group = (struct stream_group){.stream = stream,
-                                              .name = element->group.name,
-                                              .last_id = element->group.last_id,
-                                              .read_count = element->group.read_count};
-        (void)stream_group_create(&loader->group);
-        break;
-    case RDB_STREAM_CONSUMER:
-        loader->consumer = (struct stream_consumer){element->consumer.name, NO_CONSUMER,
-                                                    element->consumer.seen_at_ms};
-        stream_consumer_put(&loader->group, &loader->consumer);
-        break;
-    case RDB_STREAM_PENDING:
-        pending_put(&loader->group,
-                    &(struct pending_entry){element->pending.id, loader->consumer.number,
-                                            element->pending.delivered_at_ms,
-                                            element->pending.delivery_count});
-        break;
+    struct tx *tx = value->tree.tx;
+    if (element.kind == RDB_STREAM_GROUP) {
+        element.group.name = tx_copy(tx, element.group.name);
+    } else if (element.kind == RDB_STREAM_CONSUMER) {
+        element.consumer.name = tx_copy(tx, element.consumer.name);
     }
-    tx_scratch_release(loader->tx, mark);
+    struct rdb_kept_element *kept = tx_alloc(tx, sizeof(*kept));
+    *kept = (struct rdb_kept_element){.element = element};
+    *(value->last_kept != NULL ? &value->last_kept->next : &value->first_kept) = kept;
+    value->last_kept = kept;
 }
 
-void rdb_load(struct tx *tx, struct rdb_payload payload, struct bulk_size size,
-              struct object *object)
+static void stage_element(void *context, const struct rdb_element *element)
 {
-    ASSERT(payload.is_validated);
-    struct loader loader = {tx, object, .stream = {.tx = tx, .object = object}};
-    bool has_members =
-        object->type == OBJECT_SET || object->type == OBJECT_ZSET || object->type == OBJECT_HASH;
-    if (has_members) {
-        loader.members = bulk_load_begin(tx, object, size);
+    struct rdb_value *value = context;
+    if (element->kind == RDB_ITEM) {
+        stage_item(value, &element->item);
+    } else if (element->kind == RDB_STREAM_ENTRY) {
+        redis_stream_stage(&value->tree, element->entry.id, element->entry.words,
+                           element->entry.word_count);
+    } else {
+        keep(value, *element);
     }
-    bool valid = rdb_payload_elements(tx, payload, load_element, &loader);
-    ASSERT(valid);
-    if (has_members) {
-        bulk_load_end(&loader.members);
-    } else if (object->type == OBJECT_STREAM) {
-        redis_stream_save(&loader.stream);
+}
+
+bool rdb_value_decode(struct tx *tx, struct rdb_payload payload, struct rdb_value *out)
+{
+    enum object_type type = rdb_payload_type(payload);
+    bool sorts = type == OBJECT_SET || type == OBJECT_ZSET || type == OBJECT_HASH;
+    *out = (struct rdb_value){.type = type, .tree.tx = tx, .index.tx = tx};
+    payload.skips_duplicate_check = sorts;
+    return rdb_payload_elements(tx, payload, stage_element, out) &&
+           (!sorts || (staging_sort(&out->tree) && staging_sort(&out->index)));
+}
+
+static void finish_stream(struct tx *tx, const struct rdb_kept_element *kept, struct object *object)
+{
+    struct redis_stream stream = {.tx = tx,
+                                  .object = object,
+                                  .last_id = kept->element.info.last_id,
+                                  .max_deleted_id = kept->element.info.max_deleted_id,
+                                  .added_count = kept->element.info.added_count};
+    struct stream_group group = {.stream = &stream};
+    struct stream_consumer consumer = {0};
+    size_t mark = tx_scratch_mark(tx);
+    for (kept = kept->next; kept != NULL; kept = kept->next) {
+        const struct rdb_element *element = &kept->element;
+        if (element->kind == RDB_STREAM_GROUP) {
+            group.name = element->group.name;
+            group.last_id = element->group.last_id;
+            group.read_count = element->group.read_count;
+            (void)stream_group_create(&group);
+        } else if (element->kind == RDB_STREAM_CONSUMER) {
+            consumer = (struct stream_consumer){.name = element->consumer.name,
+                                                .seen_ms = element->consumer.seen_at_ms};
+            stream_consumer_put(&group, &consumer);
+        } else {
+            pending_put(&group, &(struct pending_entry){element->pending.id, consumer.number,
+                                                        element->pending.delivered_at_ms,
+                                                        element->pending.delivery_count});
+        }
+        tx_scratch_release(tx, mark);
+    }
+    redis_stream_save(&stream);
+}
+
+void rdb_value_store(struct tx *tx, const struct rdb_value *value, struct object *object)
+{
+    if (value->type == OBJECT_STRING) {
+        string_write(tx, object, 0, value->string);
+        return;
+    }
+    tree_fill(object_tree(object), value->tree.records, value->tree.count);
+    tree_fill(object_index(object), value->index.records, value->index.count);
+    if (value->type == OBJECT_STREAM) {
+        finish_stream(tx, value->first_kept, object);
+    } else if (value->type == OBJECT_HASH) {
+        hash_finish_load(tx, object);
     } else {
         object_changed(object);
     }

@@ -6,7 +6,7 @@
 
 #include <string.h>
 
-enum { END_MARKER = 0xff, TRAILER_BYTES_MAX = 5, ITEM_WORK = FIBER_ITEM_WORK / 4 };
+enum { END_MARKER = 0xff, TRAILER_BYTES_MAX = 5, ITEMS_PER_WORK = 16 };
 
 /* The lowest first byte of each kind of item. */
 enum {
@@ -84,7 +84,8 @@ bool packed_has_more(const struct packed *packed)
     return false;
 }
 
-/* An item's size in big-endian groups of 7 bits. Redis pads 2^14 - 1, 2^21 - 1 and 2^28 - 1 with a zero. */
+/* An item's size in big-endian groups of 7 bits. Redis 7 pads 2^14 - 1, 2^21 - 1 and 2^28 - 1 with a zero.
+ * Valkey 9.1 does not, and each refuses the other's form. */
 static size_t encode_trailer(size_t size, bool pads, uint8_t out[TRAILER_BYTES_MAX])
 {
     size_t count = 1;
@@ -124,9 +125,14 @@ static struct packed_item listpack_item(struct packed *packed)
 {
     const uint8_t *start = packed->at;
     struct packed_item item = listpack_contents(packed);
+    size_t size = (size_t)(packed->at - start);
+    if (size <= INT8_MAX) {
+        check(packed, *take(packed, 1) == size);
+        return item;
+    }
     uint8_t trailer[TRAILER_BYTES_MAX];
-    size_t size = encode_trailer((size_t)(packed->at - start), *packed->at == 0, trailer);
-    check(packed, memcmp(take(packed, size), trailer, size) == 0);
+    size_t count = encode_trailer(size, *packed->at == 0, trailer);
+    check(packed, memcmp(take(packed, count), trailer, count) == 0);
     return item;
 }
 
@@ -162,8 +168,9 @@ static struct packed_item ziplist_item(struct packed *packed)
 
 struct packed_item packed_next(struct packed *packed)
 {
-    rdb__work(packed->input, ITEM_WORK);
-    packed->read_count++;
+    if (++packed->read_count % ITEMS_PER_WORK == 0) {
+        rdb__work(packed->input, FIBER_ITEM_WORK);
+    }
     if (packed->packing != PACKING_INTSET) {
         return packed->packing == PACKING_LISTPACK ? listpack_item(packed) : ziplist_item(packed);
     }
@@ -188,11 +195,11 @@ int64_t packed_integer(struct packed *packed)
 
 /* ---- writing ---- */
 
-struct listpack_writer listpack_begin(struct buf *out)
+struct listpack_writer listpack_begin(struct buf *out, bool pads)
 {
     put_u8(out, RDB_LENGTH_32);
     put_u32(out, 0);
-    struct listpack_writer writer = {.out = out, .start = out->size};
+    struct listpack_writer writer = {.out = out, .start = out->size, .pads = pads};
     put_u32(out, 0);
     put_u16(out, 0);
     return writer;
@@ -201,7 +208,11 @@ struct listpack_writer listpack_begin(struct buf *out)
 static void end_item(struct listpack_writer *writer, size_t start)
 {
     uint8_t trailer[TRAILER_BYTES_MAX];
-    buf_append(writer->out, trailer, encode_trailer(writer->out->size - start, true, trailer));
+    size_t size = writer->out->size - start;
+    size_t other_count = encode_trailer(size, !writer->pads, trailer);
+    size_t count = encode_trailer(size, writer->pads, trailer);
+    buf_append(writer->out, trailer, count);
+    writer->padding_matters |= count != other_count;
     writer->count++;
 }
 

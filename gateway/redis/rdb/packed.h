@@ -48,8 +48,10 @@ struct listpack_writer {
     struct buf *out;
     size_t start;
     uint64_t count;
+    bool pads; /* see encode_trailer */
+    bool padding_matters;
 };
-struct listpack_writer listpack_begin(struct buf *out);
+struct listpack_writer listpack_begin(struct buf *out, bool pads);
 void listpack_put_text(struct listpack_writer *writer, struct bytes text);
 void listpack_put_integer(struct listpack_writer *writer, uint64_t bits); /* two's complement */
 void listpack_end(const struct listpack_writer *writer);

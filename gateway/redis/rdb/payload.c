@@ -44,7 +44,7 @@ static struct rdb_input input_of(struct tx *tx, struct rdb_payload payload)
                               .end = payload.body.data + payload.body.size,
                               .tx = tx,
                               .version = payload.version,
-                              .skips_duplicate_check = payload.is_validated};
+                              .skips_duplicate_check = payload.skips_duplicate_check};
 }
 
 static void read_value(struct rdb_input *input)

@@ -21,7 +21,7 @@ enum { RDB_FOOTER_BYTES = 10 };
 struct rdb_payload {
     struct bytes body;
     uint16_t version;
-    bool is_validated; /* rdb_payload_elements has accepted it, so a second pass can check less */
+    bool skips_duplicate_check; /* set it if the caller finds duplicate members itself */
 };
 
 /* The CRC-64 of files and payloads. `checksum` is that of the preceding bytes, or 0. Any thread. */
@@ -34,7 +34,8 @@ bool rdb_payload_open(struct tx *tx, struct bytes bytes, struct rdb_payload *out
 
 /* OBJECT_NONE: a module's type, or an unknown one. */
 enum object_type rdb_payload_type(struct rdb_payload payload);
-/* False: the value is invalid; some elements may have been visited. `tx` and `visit` may be NULL. */
+/* False: the value is invalid; some elements may have been visited. `tx` and `visit` may be NULL. With a
+ * `tx`, a string's item remains valid as long as the payload and the scratch memory. */
 bool rdb_payload_elements(struct tx *tx, struct rdb_payload payload, rdb_visit_fn visit,
                           void *context);
 /* Removes the first library from a non-empty body. `code` is in the payload or in scratch memory.

@@ -64,6 +64,7 @@ static struct words words_at(const struct redis_stream *stream, uint64_t rank)
     struct reader stored = reader_of(redis_stream_words_at(stream, rank, &count));
     struct bytes *items = tx_scratch(stream->tx, count, sizeof(*items));
     for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
         items[i] = get_sized(&stored, TREE_ENTRY_BYTES_MAX);
     }
     return (struct words){items, count};
@@ -103,13 +104,15 @@ static void put_entry(struct listpack_writer *node, struct stream_id distance, s
     listpack_put_integer(node, node->count - start);
 }
 
-static void put_node(struct buf *out, const struct redis_stream *stream, struct rank_range range)
+static void put_node(const struct stream_writer *writer, struct rank_range range)
 {
+    struct buf *out = writer->out;
+    const struct redis_stream *stream = &writer->stream;
     struct stream_id base = redis_stream_id_at(stream, range.first);
     struct words shared = words_at(stream, range.first);
     rdb__put_length(out, STREAM_ID_BYTES);
     put_raw_id(out, base);
-    struct listpack_writer node = listpack_begin(out);
+    struct listpack_writer node = listpack_begin(out, writer->cursor->dialect != RDB_VALKEY_9);
     listpack_put_integer(&node, range.count);
     listpack_put_integer(&node, 0);
     listpack_put_integer(&node, shared.count / 2);
@@ -127,6 +130,7 @@ static void put_node(struct buf *out, const struct redis_stream *stream, struct 
     }
     tx_refund(stream->tx, out->size - start);
     listpack_end(&node);
+    writer->cursor->is_unportable |= node.padding_matters;
 }
 
 static enum stage put_nodes(struct stream_writer *writer)
@@ -142,7 +146,7 @@ static enum stage put_nodes(struct stream_writer *writer)
     tree_prefetch_range(entries, cursor->rank, end - cursor->rank);
     for (; cursor->rank < end; cursor->rank += NODE_ENTRIES) {
         struct rank_range range = {cursor->rank, min_of(end - cursor->rank, NODE_ENTRIES)};
-        put_node(writer->out, &writer->stream, range);
+        put_node(writer, range);
     }
     return end < length ? STAGE_NODES : STAGE_INFO;
 }
@@ -156,7 +160,7 @@ static enum stage put_info(struct stream_writer *writer)
     if (writer->cursor->encoding == RDB_STREAM_7_0) {
         put_id(writer->out, length > 0 ? redis_stream_id_at(stream, 0) : STREAM_ID_MIN);
         put_id(writer->out, stream->max_deleted_id);
-        rdb__put_length(writer->out, stream->added_count);
+        rdb__put_length(writer->out, max_of(stream->added_count, length)); /* it can wrap */
     }
     rdb__put_length(writer->out, stream_group_count(stream));
     writer->cursor->rank = 0;

@@ -33,6 +33,9 @@ struct rdb_cursor {
     /* Set by the first part. */
     uint16_t version;    /* the oldest that can hold the value */
     bool has_field_ttls; /* even if the dialect omits them */
+    /* Set by any part. A stream has a field or value of exactly 16,378 or 2,097,146 bytes. Valkey 9.1 reads
+     * those only in RDB_VALKEY_9, and Redis 7 only in the other dialects. */
+    bool is_unportable;
 
     /* Private. */
     uint8_t stage;

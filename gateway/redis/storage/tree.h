@@ -61,9 +61,6 @@ void tree_set_value(struct tree *tree, uint64_t rank, struct bytes value);
 /* Loads O(log n) pages for any count, and none to remove all entries. */
 void tree_remove_range(struct tree *tree, uint64_t rank, uint64_t count);
 
-/* In a sorted tree, the key must be above all others. Appending fills every page. */
-void tree_append(struct tree *tree, struct tree_entry entry);
-
 /* For sequences. rank <= count. */
 void tree_insert_at(struct tree *tree, uint64_t rank, struct bytes value);
 
@@ -81,6 +78,20 @@ void tree_prefetch_keys(struct tree *tree, const struct bytes *keys, size_t coun
  * reader bound its memory without knowing the sizes of the entries. */
 uint64_t tree_span(struct tree *tree, uint64_t rank, uint32_t leaf_count);
 
+struct tree_record {
+    const uint8_t *data; /* the key, followed by the value */
+    uint32_t key_size;
+    uint32_t value_size;
+};
+
+static inline struct bytes tree_record_key(const struct tree_record *record)
+{
+    return bytes_of(record->data, record->key_size);
+}
+
+/* Gives an empty tree these entries, which are in order. Their data is not copied, and must live as long
+ * as the pager's memory. */
+void tree_fill(struct tree *tree, const struct tree_record *records, size_t count);
 /* Copies all entries into an empty tree. */
 void tree_copy(struct tree *to, struct tree *from);
 bool tree_has_pages(const struct tree *tree);

@@ -30,17 +30,23 @@ void hash_decode_field(struct reader *stored, struct member *field)
     stored->failed |= field->expire_at_ms < 0;
 }
 
-static struct bytes encode_field(struct tx *tx, const struct member *field)
+enum { FIELD_HEADER_BYTES_MAX = sizeof(deadline_tag) + 2 * (size_t)VARINT_BYTES_MAX };
+
+static size_t encode_header(uint8_t *stored, const struct member *field)
 {
-    uint8_t *stored =
-        tx_scratch(tx, sizeof(deadline_tag) + 2 * (size_t)VARINT_BYTES_MAX + field->value.size, 1);
     size_t size = 0;
     if (field->expire_at_ms != 0) {
         memcpy(stored, deadline_tag, sizeof(deadline_tag));
         size = sizeof(deadline_tag);
         size += put_varint_at(stored + size, (uint64_t)field->expire_at_ms);
     }
-    size += put_varint_at(stored + size, (uint64_t)field->order);
+    return size + put_varint_at(stored + size, (uint64_t)field->order);
+}
+
+static struct bytes encode_field(struct tx *tx, const struct member *field)
+{
+    uint8_t *stored = tx_scratch(tx, FIELD_HEADER_BYTES_MAX + field->value.size, 1);
+    size_t size = encode_header(stored, field);
     if (field->value.size > 0) {
         memcpy(stored + size, field->value.data, field->value.size);
     }
@@ -61,6 +67,11 @@ static struct bytes index_key(struct tx *tx, int64_t deadline_ms, struct bytes k
     store_u64_be(indexed, (uint64_t)deadline_ms);
     memcpy(indexed + DEADLINE_BYTES, key.data, key.size);
     return bytes_of(indexed, DEADLINE_BYTES + key.size);
+}
+
+static struct bytes index_value(uint8_t out[VARINT_BYTES_MAX], size_t field_bytes)
+{
+    return bytes_of(out, put_varint_at(out, field_bytes / KIB));
 }
 
 static struct index_entry index_at(struct tx *tx, struct object *hash, uint64_t rank)
@@ -197,16 +208,23 @@ static int64_t take_sequence_number(struct tx *tx, struct object *hash)
     return (int64_t)number;
 }
 
-struct member_entries hash_entries(struct tx *tx, struct bytes key, const struct member *field)
+void hash_stage(struct staging *members, struct staging *index, struct member field)
 {
-    struct member_entries entries = {.member = {key, encode_field(tx, field)}};
-    if (field->expire_at_ms != 0) {
-        uint8_t *size = tx_scratch(tx, VARINT_BYTES_MAX, 1);
-        entries.index.key = index_key(tx, field->expire_at_ms, key);
-        entries.index.value =
-            bytes_of(size, put_varint_at(size, (key.size + field->value.size) / KIB));
+    if (hash_deadline_has_passed(members->tx, field.expire_at_ms)) {
+        return;
     }
-    return entries;
+    uint8_t buffer[FIELD_HEADER_BYTES_MAX];
+    field.order = (int64_t)members->count;
+    struct bytes header = bytes_of(buffer, encode_header(buffer, &field));
+    uint8_t *stored = member_stage(members, field.name, header.size + field.value.size);
+    staging_copy(staging_copy(stored, header), field.value);
+    if (field.expire_at_ms != 0) {
+        struct bytes key = tree_record_key(&members->records[members->count - 1]);
+        struct bytes size = index_value(buffer, key.size + field.value.size);
+        uint8_t *indexed = staging_add(index, DEADLINE_BYTES + key.size, size.size);
+        store_u64_be(indexed, (uint64_t)field.expire_at_ms);
+        staging_copy(staging_copy(indexed + DEADLINE_BYTES, key), size);
+    }
 }
 
 void hash_finish_load(struct tx *tx, struct object *hash)
@@ -233,11 +251,12 @@ bool hash_write(struct tx *tx, struct object *hash, struct bytes key, struct byt
     if (field.expire_at_ms != old.expire_at_ms) {
         remove_deadline(tx, hash, key, old.expire_at_ms);
     }
-    struct member_entries entries = hash_entries(tx, key, &field);
     if (field.expire_at_ms != 0) {
-        tree_put(object_index(hash), entries.index.key, entries.index.value);
+        uint8_t size[VARINT_BYTES_MAX];
+        tree_put(object_index(hash), index_key(tx, field.expire_at_ms, key),
+                 index_value(size, key.size + value.size));
     }
-    tree_put(object_tree(hash), key, entries.member.value);
+    tree_put(object_tree(hash), key, encode_field(tx, &field));
     tx_scratch_release(tx, mark);
     finish_change(tx, hash, field.expire_at_ms != old.expire_at_ms);
     return is_new;

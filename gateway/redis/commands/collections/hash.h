@@ -41,9 +41,11 @@ bool hash_write(struct tx *tx, struct object *hash, struct bytes key, struct byt
                 int64_t deadline_ms);
 bool hash_remove(struct tx *tx, struct object *hash, struct bytes key); /* true: it existed */
 
-/* ---- for bulk_load.c, which numbers the fields from 0 ---- */
+/* ---- for RESTORE ---- */
 
-struct member_entries hash_entries(struct tx *tx, struct bytes key, const struct member *field);
+/* Skips a field whose deadline has passed. */
+void hash_stage(struct staging *members, struct staging *index, struct member field);
+/* Call it after filling both trees. It calls object_changed. */
 void hash_finish_load(struct tx *tx, struct object *hash);
 
 #endif

@@ -39,6 +39,12 @@ struct bytes member_key(struct tx *tx, struct bytes name)
     return store_key(tx_scratch(tx, POSITION_BYTES + name.size, 1), name);
 }
 
+uint8_t *member_stage(struct staging *members, struct bytes name, size_t value_size)
+{
+    uint8_t *at = staging_add(members, POSITION_BYTES + name.size, value_size);
+    return at + store_key(at, name).size;
+}
+
 /* Replaces each name with its key, and prefetches the keys. */
 static struct bytes *names_to_keys(struct tx *tx, struct object *object, struct bytes *names,
                                    size_t count)

@@ -14,6 +14,7 @@
 #define REDIS_COMMANDS_COLLECTIONS_MEMBERS_H
 
 #include "gateway/redis/commands/arguments.h"
+#include "gateway/redis/commands/staging.h"
 
 enum {
     /* Up to this size, Redis keeps a hash in insertion order and a set of integers ascending. */
@@ -37,12 +38,6 @@ struct member {
 struct members {
     struct member *items;
     size_t count;
-};
-
-/* What object_tree and object_index hold for one member. An empty key means no entry. */
-struct member_entries {
-    struct tree_entry member;
-    struct tree_entry index;
 };
 
 /* ---- keys of the member tree ---- */
@@ -74,6 +69,8 @@ void members_sort_integers(struct members members);
 
 /* ---- writing ---- */
 
+/* Stages an entry of a new member tree, and returns the address for its value. */
+uint8_t *member_stage(struct staging *members, struct bytes name, size_t value_size);
 /* Gives a missing key its type before the first insertion. */
 void members_create(struct object *object, enum object_type type);
 /* Returns how many of the names existed. Calls object_changed if any did. */

@@ -154,10 +154,12 @@ static bool remove_from_index(struct tx *tx, struct object *zset, struct bytes k
     return true;
 }
 
-struct member_entries zset_entries(struct tx *tx, struct bytes key, const struct member *member)
+void zset_stage(struct staging *members, struct staging *index, struct bytes name, double score)
 {
-    struct bytes indexed = index_key(tx, member);
-    return (struct member_entries){{key, bytes_of(indexed.data, SCORE_BYTES)}, {.key = indexed}};
+    uint8_t *indexed = staging_add(index, SCORE_BYTES + name.size, 0);
+    store_u64_be(indexed, encode_score(score));
+    staging_copy(indexed + SCORE_BYTES, name);
+    memcpy(member_stage(members, name, SCORE_BYTES), indexed, SCORE_BYTES);
 }
 
 void zset_put(struct tx *tx, struct object *zset, struct bytes key, const struct member *member)
@@ -165,9 +167,9 @@ void zset_put(struct tx *tx, struct object *zset, struct bytes key, const struct
     members_create(zset, OBJECT_ZSET);
     remove_from_index(tx, zset, key);
     size_t mark = tx_scratch_mark(tx);
-    struct member_entries entries = zset_entries(tx, key, member);
-    tree_put(object_tree(zset), key, entries.member.value);
-    tree_put(object_index(zset), entries.index.key, entries.index.value);
+    struct bytes indexed = index_key(tx, member);
+    tree_put(object_tree(zset), key, bytes_of(indexed.data, SCORE_BYTES));
+    tree_put(object_index(zset), indexed, BYTES_EMPTY);
     tx_scratch_release(tx, mark);
 }
 

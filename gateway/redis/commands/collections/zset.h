@@ -30,7 +30,7 @@ void zset_prefetch_scores(struct tx *tx, struct object *zset, const double *scor
 /* Prefetches the index at the keys' current scores, and at `updates` unless that is NULL. */
 void zset_prefetch_index(struct tx *tx, struct object *zset, const struct bytes *keys,
                          const struct member *updates, size_t count);
-struct member_entries zset_entries(struct tx *tx, struct bytes key, const struct member *member);
+void zset_stage(struct staging *members, struct staging *index, struct bytes name, double score);
 /* After these two, the caller calls object_changed. */
 void zset_put(struct tx *tx, struct object *zset, struct bytes key, const struct member *member);
 bool zset_remove(struct tx *tx, struct object *zset, struct bytes key);

@@ -2,6 +2,7 @@
 
 #include "base/codec.h"
 #include "base/rng.h"
+#include "gateway/redis/commands/staging.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/transaction/head.h"
@@ -281,23 +282,38 @@ uint64_t *redis_stream_find(const struct redis_stream *stream, const struct stre
     return ranks;
 }
 
+static size_t encoded_size(const struct bytes *words, size_t count)
+{
+    size_t size = 0;
+    for (size_t i = 0; i < count; i++) {
+        uint8_t varint[VARINT_BYTES_MAX];
+        size += put_varint_at(varint, words[i].size) + words[i].size;
+    }
+    return size;
+}
+
+static void encode_words(uint8_t *at, const struct bytes *words, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        fiber_work(FIBER_ITEM_WORK);
+        at = staging_copy(at + put_varint_at(at, words[i].size), words[i]);
+    }
+}
+
+void redis_stream_stage(struct staging *entries, struct stream_id id, const struct bytes *words,
+                        size_t count)
+{
+    uint8_t *at = staging_add(entries, STREAM_ID_BYTES, encoded_size(words, count));
+    stream_id_encode(id, at);
+    encode_words(at + STREAM_ID_BYTES, words, count);
+}
+
 void redis_stream_append(struct redis_stream *stream, struct stream_id id,
                          const struct bytes *words, size_t count)
 {
-    size_t capacity = 0;
-    for (size_t i = 0; i < count; i++) {
-        capacity += VARINT_BYTES_MAX + words[i].size;
-    }
-    uint8_t *entry = tx_scratch(stream->tx, capacity, 1);
-    size_t size = 0;
-    for (size_t i = 0; i < count; i++) {
-        fiber_work(FIBER_ITEM_WORK);
-        size += put_varint_at(entry + size, words[i].size);
-        if (words[i].size > 0) {
-            memcpy(entry + size, words[i].data, words[i].size);
-        }
-        size += words[i].size;
-    }
+    size_t size = encoded_size(words, count);
+    uint8_t *entry = tx_scratch(stream->tx, size, 1);
+    encode_words(entry, words, count);
     if (stream->object->type == OBJECT_NONE) {
         object_reset(stream->object, OBJECT_STREAM);
     }

@@ -97,6 +97,9 @@ uint64_t *redis_stream_find(const struct redis_stream *stream, const struct stre
 /* Creates the key if it is missing. `words` are fields and values. */
 void redis_stream_append(struct redis_stream *stream, struct stream_id id,
                          const struct bytes *words, size_t count);
+struct staging;
+void redis_stream_stage(struct staging *entries, struct stream_id id, const struct bytes *words,
+                        size_t count);
 bool redis_stream_delete(struct redis_stream *stream, struct stream_id id);
 
 void reply_stream_entry(struct reply *reply, const struct redis_stream *stream, uint64_t rank);

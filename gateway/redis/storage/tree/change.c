@@ -96,7 +96,7 @@ static bool remove_by_edit(struct tree *tree, uint64_t rank)
 
 /* ---- splitting ---- */
 
-static struct bytes shortest_separator(struct bytes below, struct bytes above)
+struct bytes tree__separator(struct bytes below, struct bytes above)
 {
     size_t size_max = above.size < SEPARATOR_BYTES_MAX ? above.size : SEPARATOR_BYTES_MAX;
     size_t shared = 0;
@@ -111,7 +111,7 @@ static void replace_with_pair(struct tree *tree, struct tree_node *parent, uint3
 {
     struct bytes key = slot_key(right->slots);
     if (right->height == 0) {
-        key = shortest_separator(slot_key(&left->slots[left->slot_count - 1]), key);
+        key = tree__separator(slot_key(&left->slots[left->slot_count - 1]), key);
     } else {
         set_first_key(right, BYTES_EMPTY);
     }
@@ -361,13 +361,6 @@ void tree_insert_at(struct tree *tree, uint64_t rank, struct bytes value)
     insert(tree, &path, (struct tree_entry){.value = value});
 }
 
-void tree_append(struct tree *tree, struct tree_entry entry)
-{
-    struct tree_path path;
-    tree__seek_rank(tree, tree_count(tree), &path);
-    insert(tree, &path, entry);
-}
-
 void tree_set_value(struct tree *tree, uint64_t rank, struct bytes value)
 {
     ASSERT_CMP(rank, <, tree_count(tree));
@@ -392,7 +385,9 @@ void tree_copy(struct tree *to, struct tree *from)
     ASSERT(tree_count(to) == 0);
     tree_prefetch_range(from, 0, tree_count(from));
     for (uint64_t rank = 0; rank < tree_count(from); rank++) {
-        tree_append(to, tree_at(from, rank));
+        struct tree_path path;
+        tree__seek_rank(to, rank, &path);
+        insert(to, &path, tree_at(from, rank));
     }
 }
 

@@ -140,6 +140,7 @@ struct bytes tree__encode(struct tree *tree, const struct tree_node *node);
 
 /* Releases the node's pages. It must be loaded, unless it is being dropped. */
 void tree__mark_changed(struct tree *tree, struct tree_node *node);
+struct bytes tree__separator(struct bytes below, struct bytes above); /* the shortest one */
 /* These split a changed node if it is overfull. */
 void tree__split_child(struct tree *tree, struct tree_node *parent, uint32_t index);
 void tree__split_root(struct tree *tree);

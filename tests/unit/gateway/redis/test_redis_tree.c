@@ -309,12 +309,28 @@ static void change_randomly(bool grows)
     assert_int_equal(tree_count(tree), model.count);
 }
 
+static void refill(void)
+{
+    struct tree_record *records = pager_alloc(NULL, model.count * sizeof(*records));
+    for (size_t rank = 0; rank < model.count; rank++) {
+        struct tree_entry entry = tree_at(tree, rank);
+        records[rank] = (struct tree_record){entry.key.data, (uint32_t)entry.key.size,
+                                             (uint32_t)entry.value.size};
+        assert_in_range(tree_span(tree, rank, 2), 1, model.count - rank);
+    }
+    tree_remove_range(tree, 0, model.count);
+    tree_fill(tree, records, model.count);
+}
+
 static void run_model(void)
 {
     for (size_t step = 1; step <= 16000; step++) {
         change_randomly(step % 4000 < 2500);
         if (rng_chance(&rng, 1, 40)) {
             commit_and_audit();
+        }
+        if (step % 6000 == 1) {
+            refill();
         }
         if (step % 5000 == 0) {
             struct tree *original = tree;
