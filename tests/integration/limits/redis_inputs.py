@@ -10,6 +10,8 @@ import hashlib
 import re
 import subprocess
 
+import rdb_bytes
+
 COUNT = 50_000
 PREFIX = "greedy:"
 SCRIPT = "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e6) .. i end"
@@ -19,6 +21,8 @@ WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX 
     "KEYS...": [f"{PREFIX}none:{number}" for number in NUMBERS], "N": [COUNT], "N...": NUMBERS, "0...": [0] * 20,
     "PAIRS...": [word for number in NUMBERS for word in (f"{PREFIX}pair:{number}", number)],
     "POINTS...": [word for number in NUMBERS for word in (number % 180, number % 83, number)],
+    "BOMB": [rdb_bytes.seal(b"\0" + rdb_bytes.compressed_run(40 << 20))],
+    "PAYLOAD": [rdb_bytes.seal(rdb_bytes.fields(2, COUNT, *(b"%d" % number for number in NUMBERS)))],
     "FIELDS...": [word for number in NUMBERS for word in ("GET", "u8", number * 2500)],
     "BIG": [b"a" * 7_999_000], "HUGE": [b"a" * (512 << 20)], "GLOB": [b"*" + b"a" * 300 + b"b"], "LONG": [b"a" * 600_000],
     "QUEUE": [PREFIX + "queue"], "ENTRIES": ["for i = 1, ARGV[1] do redis.call('XADD', KEYS[1], i, 'a', i) end"],
@@ -37,6 +41,9 @@ FIXTURES = {"S": ["SETRANGE S 8000000 BIG"], "L": ["RPUSH L N..."], "H": ["HSET 
 # Commands: arguments; other arguments
 TEMPLATES = """
 COPY: S D REPLACE
+DUMP: S; H; X; QUEUE
+RESTORE: D 0 BOMB REPLACE; D 0 BIG REPLACE
+RESTORE-ASKING: D 0 PAYLOAD REPLACE
 DEL, EXISTS, TOUCH, UNLINK, WATCH: KEYS...
 EXPIRE, EXPIREAT, PEXPIRE: H MAX
 PEXPIREAT: H LATER

@@ -49,6 +49,7 @@ from range_deletes import RangeDeletes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from redis_activity import RedisActivity  # noqa: E402
 from redis_caching import RedisCaching  # noqa: E402
+from redis_dumps import RedisDumps  # noqa: E402
 from redis_export import RedisExport  # noqa: E402
 from redis_functions import RedisFunctions  # noqa: E402
 from redis_groups import RedisGroups  # noqa: E402
@@ -87,7 +88,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
     LargeTransactions, Interactive,
     RedisActivity, RedisCaching,
-    RedisFieldTtls, RedisVisits,
+    RedisFieldTtls, RedisVisits, RedisDumps,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
     RedisExport, RedisFunctions,
     RedisNotifications,

@@ -163,6 +163,19 @@ class Comparison:
             self.send(["UNWATCH"])
         self.step_transaction()
 
+    def step_exchange(self):
+        """Payloads differ, so each server restores the other's."""
+        values = self.generator.values
+        key = values.usually(values.key(), values.queue())
+        ours, theirs = (client("DUMP", key) for client in self.pair)
+        self.check(["DUMP", key], shape(ours), shape(theirs))
+        if isinstance(theirs, bytes):
+            name, ttl = values.pick("RESTORE", "RESTORE-ASKING"), values.time_ms()
+            commands = [[name, "restored", ttl, payload, "ABSTTL", "REPLACE"] for payload in (theirs, ours)]
+            self.check(commands[0], *(client(*command) for client, command in zip(self.pair, commands)))
+            if reader := READERS.get(self.send(["TYPE", "restored"], ["PEXPIRETIME", "restored"])[0]):
+                self.send([reader[0], "restored", *reader[1:]], ["XINFO", "GROUPS", "restored"], ["DEL", "restored"])
+
     def step_session(self):
         values = self.generator.values
         self.send(values.usually(["SELECT", values.usually(0, values.database())], ["EXEC"], ["DISCARD"]))
@@ -172,7 +185,8 @@ class Comparison:
         for pair in self.pairs:
             self.pair = pair
             self.send(*(["SCRIPT", "LOAD", script] for script in SCRIPTS))
-        weights = {self.step_single: 12, self.step_pipeline: 4, self.step_transaction: 1, self.step_watch: 2, self.step_session: 1}
+        weights = {self.step_single: 12, self.step_pipeline: 4, self.step_transaction: 1, self.step_watch: 2, self.step_session: 1,
+                   self.step_exchange: 1}
         for step in range(1, steps + 1):
             self.pair = self.rng.choice(self.pairs)
             self.rng.choices(list(weights), weights.values())[0]()
