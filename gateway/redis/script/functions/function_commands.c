@@ -1,5 +1,6 @@
 /* FUNCTION. */
 #include "base/clock.h"
+#include "base/min_max.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
@@ -11,6 +12,8 @@
 #include "gateway/redis/script/invoke.h"
 
 #define ENGINE "LUA"
+
+enum { QUOTED_CODE_BYTES_MAX = 1024 };
 
 static bool check_argc(struct call *call, size_t argc_max)
 {
@@ -32,7 +35,8 @@ static void run_load(struct call *call)
         fiber_work(FIBER_ITEM_WORK);
         if (!argument_is(call->argv[i], "replace")) {
             reply_error(call->reply, "ERR Unknown option given: %.*s",
-                        ARGUMENT_TEXT(call->argv[i]));
+                        (int)min_of(call->argv[i].size, QUOTED_CODE_BYTES_MAX),
+                        (const char *)call->argv[i].data);
             return;
         }
         policy = INSTALL_REPLACE;

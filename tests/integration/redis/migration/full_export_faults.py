@@ -1,5 +1,6 @@
 """Exports of a value that exceeds the gateway's memory, during faults, and for other servers."""
 import random
+import socket
 import unittest
 
 from exports import ExportTest
@@ -20,6 +21,7 @@ class ExportFaults(ExportTest):
             self.write(("RPUSH", "list", *elements(number)))
         self.write(("SET", "z", "old"))
         exporter = self.enterContext(self.gateway.client())
+        exporter.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         self.path.write_bytes(exporter("SYNC", "auto", ""))
         return exporter
 
@@ -52,7 +54,9 @@ class ExportFaults(ExportTest):
     def test_a_lost_snapshot_is_an_error(self):
         exporter = self.begin(20)
         for number in (1, 2, 3):
-            self.cluster.kill(number)
+            process = self.cluster.processes[f"r{number}"]
+            process.terminate()  # after a crash, the replay of the log would pin the view again
+            process.wait()
             self.cluster.start_replica(number)
         self.assertRegex(self.finish(exporter).text, "^TRYAGAIN the cluster lost the snapshot")
 
