@@ -25,12 +25,12 @@ struct tx_entry {
     struct bytes row_key;
     uint64_t hash;
 
-    bool wanted;  /* it is or was in tx->wanted */
-    bool loaded;  /* the next group of fields is valid */
-    bool opened;  /* `object` is valid */
-    bool read;    /* it is in tx->reads */
-    bool changed; /* it is in tx->changes */
-    bool watched; /* the body has compared its version, which a claim would change */
+    bool wanted;      /* it is or was in tx->wanted */
+    bool loaded;      /* the next group of fields is valid */
+    bool opened;      /* `object` is valid */
+    bool read;        /* it is in tx->reads */
+    bool changed;     /* it is in tx->changes */
+    bool watched;     /* the body has compared its version, which a claim would change */
     bool is_optional; /* it is in tx->optional */
     bool saves_cutoff;
     bool was_absent; /* before its next event; false if that is unknown */

@@ -15,7 +15,7 @@ LATER_MS = 4 * 10**12
 
 
 def setUpModule():
-    global cluster, tokens, writer, viewer
+    global cluster, gateway, tokens, writer, viewer
     enter = unittest.enterModuleContext
     cluster = enter(contextlib.closing(Cluster(Path(enter(tempfile.TemporaryDirectory())), Path(BIN_DIR).resolve(), probe="")))
     cluster.controllers = cluster.new_group(0, 1)
@@ -74,6 +74,7 @@ class FieldTtls(unittest.TestCase):
                 ("HSCAN h 0 COUNT 5000 MATCH [a0-9]*", [b"0", [b"a", b"1"]]), ("SORT_RO names ALPHA GET *->1 GET *->a", [None, b"1"]),
             ]:
                 self.assertEqual(viewer(*command.split()), expected, command)
+            self.assertEqual(writer.pipeline([("RESTORE", "dumped", 0, viewer("DUMP", "h"), "REPLACE"), ("HLEN", "dumped")]), ["OK", 3])
             for wanted in (1, 2, 3, -2, -9):
                 samples = viewer.pipeline([("HRANDFIELD", "h", wanted)] * 60)
                 self.assertEqual({len(set(sample) if wanted > 0 else sample) for sample in samples}, {abs(wanted)})
@@ -112,6 +113,18 @@ class FieldTtls(unittest.TestCase):
         with new_gateway("--sweep-interval=100ms") as sweeping, connect(sweeping, "app"):
             await_value(lambda: [has_field_ttls(key) for key in ("small", "large")], [False, False])
         self.assertEqual(viewer("HGETALL", "large"), [b"a", b"1"])
+
+    def test_events(self):
+        self.assertEqual(writer("CONFIG", "SET", "notify-keyspace-events", "KA"), "OK")
+        self.addCleanup(writer, "CONFIG", "SET", "notify-keyspace-events", "")
+        subscriber = self.enterContext(connect(gateway, "view"))
+        subscriber("SUBSCRIBE", "__keyspace@0__:e")
+        for command, events in [
+            ("HSETEX e EX 9999 FIELDS 3 a 1 b 2 c 3", "hset hexpire"), ("HPERSIST e FIELDS 1 a", "hpersist"), ("HEXPIRE e 0 FIELDS 1 a", "hdel"),
+            ("HPEXPIRE e 50 FIELDS 1 b", "hexpire hexpired"), ("HPEXPIRE e 50 FIELDS 1 c", "hexpire hexpired del"),
+        ]:
+            writer(*command.split())
+            self.assertEqual([subscriber.read()[2].decode() for _ in events.split()], events.split(), command)
 
     def test_a_full_quota_allows_expiry_and_counting(self):
         writer.pipeline([("HSET", "full:h", "a", "x" * 300_000, "b", 1), ("PFADD", "full:hll", 1, 2), ("SET", "full:s", "x" * 300_000)])

@@ -48,6 +48,9 @@ class RedisFieldTtls(RedisWorkload):
                 del self.deadlines[field]
         return True
 
+    def is_covered(self) -> bool:
+        return bool(self.expired)
+
     def audit(self, connection: Connection, window: Image) -> None:
         count, deadline = connection.transaction(("HGET", self.KEY, -1), ("HPEXPIRETIME", self.KEY, "FIELDS", 1, -1))
         check_count("the lasting field", int(count or 0), self.writes, window)
