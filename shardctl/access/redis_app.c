@@ -287,6 +287,12 @@ static int save_user(struct ctl *ctl, const struct roles *roles, const struct ap
         report(ctl, roles, app, user == NULL || !user->has_token ? token : NULL);
         (void)fflush(stdout);
     }
+    for (uint32_t i = 0; user != NULL && i < user->role_count; i++) {
+        if (strcmp(user->roles[i], app->role.name) != 0) {
+            fprintf(stderr, "warning: the user also has the permissions of the role '%s'\n",
+                    user->roles[i]);
+        }
+    }
     explicit_bzero(token, sizeof(token));
     return code;
 }

@@ -55,10 +55,11 @@ static void encode(struct reply *message, const struct pending_key *keys, size_t
 static void send_message(struct tracker *tracker, const struct pending_key *keys, size_t count)
 {
     const struct session *session = tracker->session;
+    struct reply message = {.resp3 = session->resp3};
     uint64_t redirect_id = tracker->settings.redirect_id;
     const struct session *target =
         redirect_id != 0 ? tracking_find_target(session, redirect_id) : session;
-    struct reply message = {.resp3 = (target != NULL ? target : session)->resp3};
+    message.resp3 = target != NULL ? target->resp3 : message.resp3;
     tracker->has_broken_redirect |= target == NULL;
     if (target == NULL && message.resp3) {
         reply_push(&message, 2);

@@ -32,7 +32,7 @@ struct cursor {
     uint64_t user;
     uint32_t db;
     bool has_owner; /* in the key of its row */
-    bool is_used; /* a scan has continued from it */
+    bool is_used;   /* a scan has continued from it */
     uint64_t created_ms;
     struct store *store; /* a reference, while the row is being written */
     bool has_row;
