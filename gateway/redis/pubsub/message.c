@@ -89,6 +89,7 @@ bool channel_message_parse(const struct row_event *event, struct channel_message
     out->channel = (struct topic){(enum topic_kind)kind, get_bytes(&key, reader_left(&key))};
     out->position = (struct message_position){change->version, get_u64(&value)};
     out->payload = get_bytes(&value, reader_left(&value));
+    out->event_arrived_ms = 0;
     return !key.failed && !value.failed && (kind == TOPIC_CHANNEL || kind == TOPIC_SHARD_CHANNEL);
 }
 
