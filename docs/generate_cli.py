@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Generates cli.md, cli/ and redis-commands.md in docs/reference/ from the programs' output."""
+"""Generates cli.md, cli/ and redis-*commands.md in docs/reference/ from the programs' output."""
 from __future__ import annotations
 
 import argparse
@@ -95,8 +95,15 @@ def generate(binaries: Path) -> dict[Path, str]:
                      "These pages contain the help of every `shardctl` command and of the server programs.\n"
                      "See also [Exit codes](exit-codes.md).", "\n".join(table),
                      "## Flag syntax", SYNTAX, "## Global flags of shardctl", f"```text\n{global_flags[1]}```")
-    return {REFERENCE / "cli.md": index, REFERENCE / "redis-commands.md": read_output(binaries, "shardkv-redis commands"),
-            **{REFERENCE / page.path: page.render() for page in pages}}
+    return {REFERENCE / "cli.md": index, **redis_pages(binaries), **{REFERENCE / page.path: page.render() for page in pages}}
+
+
+def redis_pages(binaries: Path) -> dict[Path, str]:
+    data, server, unsupported = re.split(r"(?m)^(?=## (?:Pub/sub|Unsupported commands)$)", read_output(binaries, "shardkv-redis commands"))
+    link = "## Other commands\n\nSee [pub/sub, scripts, transactions and the server](redis-server-commands.md).\n\n"
+    return {REFERENCE / "redis-commands.md": data + link + unsupported,
+            REFERENCE / "redis-server-commands.md": document("Redis commands for pub/sub, scripts and the server",
+                                                             "This page continues [Redis commands](redis-commands.md).", server.strip())}
 
 
 def main() -> int:
