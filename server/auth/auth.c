@@ -723,20 +723,31 @@ int auth_judge_read(struct auth *auth, const struct rpc_caller *caller, const ch
     return judgement.refused ? ERR_DENIED : 0;
 }
 
-bool auth_may_read_key(struct auth *auth, const struct rpc_caller *caller, struct bytes key)
+static bool may_read(struct auth *auth, const struct rpc_caller *caller, struct bytes key,
+                     bool is_key)
 {
     struct rules *rules = rules_ref(auth);
     bool may = !is_restricted(rules, caller);
     if (!may) {
-        const struct claim claim = {.right = RIGHT_READ, .is_key = true, .range.prefix = key};
+        const struct claim claim = {.right = RIGHT_READ, .is_key = is_key, .range.prefix = key};
         char why[RPC_ERROR_TEXT_BYTES_MAX];
         struct who who;
         identify(rules, caller, &who);
-        may = roles_may_key(&rules->roles, who.user, RIGHT_READ, key) &&
+        may = roles_may_range(&rules->roles, who.user, RIGHT_READ, &claim.range) &&
               job_access_permits(&rules->roles, who.user, &claim, why, sizeof(why));
     }
     rules_unref(rules);
     return may;
+}
+
+bool auth_may_read_key(struct auth *auth, const struct rpc_caller *caller, struct bytes key)
+{
+    return may_read(auth, caller, key, true);
+}
+
+bool auth_reads_prefix(struct auth *auth, const struct rpc_caller *caller, struct bytes prefix)
+{
+    return auth == NULL || may_read(auth, caller, prefix, false);
 }
 
 bool auth_may_use_part(struct auth *auth, const struct rpc_caller *caller, struct bytes prefix)
@@ -773,11 +784,6 @@ bool auth_may_write_all(struct auth *auth, const struct rpc_caller *caller, cons
 
 bool auth_reads_all(struct auth *auth, const struct rpc_caller *caller)
 {
-    return auth_reads_prefix(auth, caller, BYTES_EMPTY);
-}
-
-bool auth_reads_prefix(struct auth *auth, const struct rpc_caller *caller, struct bytes prefix)
-{
     if (auth == NULL) {
         return true;
     }
@@ -786,8 +792,7 @@ bool auth_reads_prefix(struct auth *auth, const struct rpc_caller *caller, struc
     if (rules->roles.enabled) {
         struct who who;
         identify(rules, caller, &who);
-        may = roles_may_range(&rules->roles, who.user, RIGHT_READ,
-                              &(struct roles_range){.prefix = prefix});
+        may = roles_may_range(&rules->roles, who.user, RIGHT_READ, &(struct roles_range){0});
     }
     rules_unref(rules);
     return may;
