@@ -30,7 +30,7 @@ struct sim_method {
     void *context;
 };
 
-enum { SIM_METHODS_MAX = 32 };
+enum { SIM_METHODS_MAX = 48 };
 
 struct rpc_server {
     struct rpc *rpc;
