@@ -63,6 +63,7 @@
     X(slowlog_commands, "Server") \
     X(monitor_commands, "Server") \
     X(latency_commands, "Server") \
+    X(import_commands, "Server") \
     X(memory_commands, "Server") \
     X(sync_commands, "Server") \
     X(introspection_commands, "Server") \

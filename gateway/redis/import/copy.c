@@ -1,14 +1,17 @@
-/* Writes keys to the target. A value that fits into one chunk is replaced atomically, with its TTL.
- * A larger one takes many commands, and INCOMPLETE_KEY holds its name meanwhile. After an
+/* Writes keys to the target. A small value is replaced atomically, with its TTL.
+ * A larger one takes many commands, and IMPORT_INCOMPLETE_KEY holds its name meanwhile. After an
  * interruption, every other key in the target is therefore complete. */
 #include "gateway/redis/import/internal.h"
 
 #include <ctype.h>
 
-#define INCOMPLETE_KEY "shardkv-redis:import:incomplete"
 #define EXEC_ABORTED   "EXECABORT Transaction discarded because of: "
 
-enum { UNSENT_BYTES_MAX = 4 * 1024 * 1024, PENDING_COMMANDS_MAX = 4096 };
+enum {
+    UNSENT_BYTES_MAX = 4 * 1024 * 1024,
+    PENDING_COMMANDS_MAX = 4096,
+    DUMP_BYTES_MAX = 256 * 1024
+};
 
 struct copier {
     struct import *import;
@@ -65,6 +68,17 @@ static void track(struct copier *copier, struct bytes key)
 }
 
 /* ---- commands ---- */
+
+void import__copy_detail(struct copier *copier, struct bytes key, const char *format, ...)
+{
+    if (copier != NULL) {
+        va_list arguments;
+        va_start(arguments, format);
+        remote_send_list(copier->import->target, format, arguments);
+        va_end(arguments);
+        track(copier, key);
+    }
+}
 
 static void write_entry(struct remote *target, const struct value_reader *value,
                         const redisReply *entry)
@@ -150,7 +164,7 @@ static void write_small(struct remote *target, const struct value_reader *value,
 static void copy_large(struct copier *copier, struct value_reader *value)
 {
     struct remote *target = copier->import->target;
-    remote_send(target, "SET " INCOMPLETE_KEY " %b", BINARY(value->key));
+    remote_send(target, "SET " IMPORT_INCOMPLETE_KEY " %b", BINARY(value->key));
     track(copier, value->key);
     flush(copier); /* a full target refuses the marker, but would still delete the old value */
     begin_value(target, value);
@@ -159,19 +173,72 @@ static void copy_large(struct copier *copier, struct value_reader *value)
         write_chunk(target, value, value_receive_chunk(value));
         track(copier, value->key);
     }
+    if (copier->import->target_is_current) {
+        import__read_groups(value, copier);
+    }
     finish_value(target, value);
     track(copier, value->key);
     flush(copier); /* the marker must remain if a write has failed */
-    remote_send(target, "DEL " INCOMPLETE_KEY);
+    remote_send(target, "DEL " IMPORT_INCOMPLETE_KEY);
     track(copier, value->key);
+}
+
+static bool is_collection(const struct value_reader *value)
+{
+    return !value->is_done && value->kind != VALUE_STRING;
+}
+
+/* DUMP blocks the source, so it is used only if the first chunk suggests a small value. */
+static void request_dumps(const struct value_reader *values, size_t count, bool *is_dumped)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (is_collection(&values[i])) {
+            value_request_chunk(&values[i]);
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        struct value_reader value = values[i];
+        if (is_collection(&value)) {
+            struct value_chunk chunk = value_receive_chunk(&value);
+            is_dumped[i] = value.length * (1 + chunk.size / (1 + chunk.count)) <= DUMP_BYTES_MAX;
+        }
+        if (is_dumped[i]) {
+            remote_send(value.remote, "DUMP %b", BINARY(value.key));
+        }
+    }
+}
+
+/* Copies small collections with RESTOREs, which share transactions. Keeps the values that still need
+ * ordinary commands, and returns their number. */
+static size_t restore_small(struct import *import, struct value_reader *values, size_t count)
+{
+    bool is_dumped[IMPORT_BATCH_KEYS] = {false};
+    request_dumps(values, count, is_dumped);
+    for (size_t i = 0; i < count; i++) {
+        const redisReply *dump = is_dumped[i] ? remote_read(import->source) : NULL;
+        is_dumped[i] =
+            dump != NULL && dump->type == REDIS_REPLY_STRING && dump->len <= UNSENT_BYTES_MAX;
+        if (is_dumped[i]) {
+            remote_send(import->target, "RESTORE %b %lld %b REPLACE ABSTTL", BINARY(values[i].key),
+                        (long long)values[i].expire_at_ms, dump->str, dump->len);
+        }
+    }
+    size_t kept = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (!is_dumped[i] || remote_read(import->target)->type == REDIS_REPLY_ERROR) {
+            values[kept++] = values[i];
+        }
+    }
+    return kept;
 }
 
 void import__copy(struct import *import, const struct key_batch *batch)
 {
     struct copier copier = {.import = import};
     struct value_reader values[IMPORT_BATCH_KEYS];
-    const size_t count = batch->count;
     import__read_headers(import, import->source, batch, values);
+    const size_t count =
+        import->uses_dump ? restore_small(import, values, batch->count) : batch->count;
     for (size_t i = 0; i < count; i++) {
         if (!values[i].is_done) {
             value_request_chunk(&values[i]);
@@ -181,8 +248,8 @@ void import__copy(struct import *import, const struct key_batch *batch)
         struct value_reader value = values[i]; /* a large value is read again from its start */
         struct value_chunk chunk =
             value.is_done ? (struct value_chunk){0} : value_receive_chunk(&value);
-        if (value.is_done) {
-            values[i].is_done = true;
+        if (value.is_done && !value.stream.has_groups) {
+            values[i] = value;
             write_small(import->target, &value, chunk);
             track(&copier, value.key);
         }
@@ -192,9 +259,12 @@ void import__copy(struct import *import, const struct key_batch *batch)
             copy_large(&copier, &values[i]);
         }
     }
+    if (import->source_has_field_ttls && import->target_is_current) {
+        import__read_field_ttls(values, count, &copier);
+    }
     flush(&copier);
     ARRAY_DEINIT(&copier.pending);
-    for (size_t i = 0; i < count; i++) {
+    for (size_t i = 0; i < batch->count; i++) {
         if (import__is_uncopyable(import, batch->keys[i])) { /* leave no part of it */
             remote_send(import->target, "DEL %b", BINARY(batch->keys[i]));
             remote_read_as(import->target, REDIS_REPLY_INTEGER);
@@ -202,13 +272,29 @@ void import__copy(struct import *import, const struct key_batch *batch)
     }
 }
 
+void import__cancel_replication(struct import *import)
+{
+    remote_send(import->target, "IMPORT STATE");
+    const redisReply *state = remote_read(import->target);
+    if (state->type == REDIS_REPLY_STRING && state->len > 0) {
+        remote_send(import->target, "IMPORT CLAIM canceling");
+        remote_send(import->target, "IMPORT APPLY 0 canceling canceled %s NORMAL %s", "", "");
+        remote_send(import->target, "IMPORT RELEASE canceled NOW");
+        remote_read_as(import->target, REDIS_REPLY_STRING);
+        remote_read_as(import->target, REDIS_REPLY_STATUS);
+        remote_read_as(import->target, REDIS_REPLY_STATUS);
+    }
+}
+
 void import__discard_incomplete(struct import *import)
 {
-    remote_send(import->target, "GET " INCOMPLETE_KEY);
-    const redisReply *name = remote_read(import->target);
+    remote_send(import->target, "GET " IMPORT_INCOMPLETE_KEY);
+    redisReply *name = remote_take(import->target);
     if (name->type != REDIS_REPLY_NIL) {
         remote_expect(import->target, name, REDIS_REPLY_STRING);
-        remote_send(import->target, "DEL %b " INCOMPLETE_KEY, name->str, name->len);
+        import__cancel_replication(import);
+        remote_send(import->target, "DEL %b " IMPORT_INCOMPLETE_KEY, name->str, name->len);
         remote_read_as(import->target, REDIS_REPLY_INTEGER);
     }
+    freeReplyObject(name);
 }

@@ -7,23 +7,36 @@
 #include "gateway/redis/server/options.h"
 
 #include <signal.h>
+#include <unistd.h>
 
 static struct endpoint from;
 static struct endpoint to;
+static const char *files;
+static const char *spool_directory = "/var/tmp";
+static bool follow;
+static bool scan;
 static bool replace;
 static uint64_t passes_max = 5;
 static uint64_t timeout_ns = 120 * NS_PER_S;
 
 static const struct flag flags[] = {
-    {"from", FLAG_STRING, &from.url, 0, 0, true, "SHARDKV_IMPORT_FROM", "URL",
-     "the source, a standalone Redis; it is only read"},
+    {"from", FLAG_STRING, &from.url, 0, 0, false, "SHARDKV_IMPORT_FROM", "URL",
+     "the source: a Redis, or any node of a Redis Cluster"},
+    {"from-rdb", FLAG_STRING, &files, 0, 0, false, NULL, "FILE,...",
+     "RDB files to import instead of --from"},
     {"to", FLAG_STRING, &to.url, 0, 0, true, "SHARDKV_IMPORT_TO", "URL", "the target, a gateway"},
+    {"follow", FLAG_BOOL, &follow, 0, 0, false, NULL, NULL,
+     "keep replicating and print the lag, until SIGUSR1 requests the cut-over"},
+    {"scan", FLAG_BOOL, &scan, 0, 0, false, NULL, NULL,
+     "copy and compare with read commands only, instead of replicating"},
     {"replace", FLAG_BOOL, &replace, 0, 0, false, NULL, NULL,
      "overwrite the target's keys that differ, and delete those that the source does not have"},
     {"passes", FLAG_UINT, &passes_max, 0, 1000, false, NULL, "N",
-     "how many times at most to copy the keys that differ; 0 only compares"},
+     "how many times at most to catch up with a changing source; 0 only compares"},
     {"timeout", FLAG_DURATION, &timeout_ns, NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
      "how long to wait for a connection or a reply"},
+    {"spool-dir", FLAG_STRING, &spool_directory, 0, 0, false, "TMPDIR", "DIR",
+     "where to buffer the source's snapshot and the writes that the target lacks"},
     {"from-user", FLAG_STRING, &from.user_option, 0, 0, false, "SHARDKV_IMPORT_FROM_USER", "NAME",
      "user on the source, unless the URL names one"},
     {"from-password-file", FLAG_STRING, &from.password_file, 0, 0, false, NULL, "FILE",
@@ -48,11 +61,13 @@ static const struct flag flags[] = {
 
 static const struct flag_set flag_set = {
     .program = IMPORT_PROGRAM,
-    .summary = "Copy a running Redis into a gateway, and verify the copy.",
+    .summary = "Copy a running Redis or its RDB files into a gateway.",
     .usage = "",
     .details = "A URL is HOST:PORT, redis://[USER:PASSWORD@]HOST[:PORT], or rediss://... for TLS.\n"
-               "All databases are copied, with types and TTLs. The exit code is 0 only if a full\n"
-               "comparison finds no difference and nothing had to be left out.\n\n"
+               "All databases are copied, with types and TTLs. The exit code is 0 only if the\n"
+               "target has all data of the source. A source that refuses PSYNC is scanned.\n\n"
+               "To cut over with --follow, stop the applications, send SIGUSR1 to the import, and\n"
+               "wait for exit code 0. After an interruption, the same command resumes.\n\n"
                "Without --replace, the import starts only if every key of the target equals the\n"
                "source's, as in an empty target or after an interruption. No other client may\n"
                "write to the target while the import runs.",
@@ -69,6 +84,21 @@ static bool parse_endpoint(int argc, char **argv, const char *flag, struct endpo
     }
     flags_erase_url_credentials(argc, argv, flag);
     return problem == NULL;
+}
+
+static const char *find_conflict(void)
+{
+    if ((from.url == NULL) == (files == NULL)) {
+        return "exactly one of --from and --from-rdb is required";
+    }
+    const char *extension = from.url != NULL ? strrchr(from.url, '.') : NULL;
+    if (extension != NULL && strcmp(extension, ".rdb") == 0 && access(from.url, F_OK) == 0) {
+        return "--from names a file; use --from-rdb";
+    }
+    if (files != NULL && (follow || scan || passes_max == 0 || strstr(files, "://") != NULL)) {
+        return "a URL, --follow, --scan and --passes=0 need --from instead of --from-rdb";
+    }
+    return follow && (scan || passes_max == 0) ? "--follow excludes --scan and --passes=0" : NULL;
 }
 
 /* ERR_EXISTS: --help was given. For other errors, the message is printed. */
@@ -89,29 +119,72 @@ static int parse_arguments(int argc, char **argv)
                 may_show_url ? "unexpected argument; use --from URL --to URL" : message);
         return ERR_INVALID;
     }
+    const char *conflict = find_conflict();
+    if (conflict != NULL) {
+        fprintf(stderr, IMPORT_PROGRAM ": %s\n", conflict);
+        return ERR_INVALID;
+    }
     from.password_option = getenv("SHARDKV_IMPORT_FROM_PASSWORD");
     to.password_option = getenv("SHARDKV_IMPORT_TO_PASSWORD");
-    bool valid =
-        parse_endpoint(argc, argv, "--from", &from) && parse_endpoint(argc, argv, "--to", &to);
+    bool valid = (files != NULL || parse_endpoint(argc, argv, "--from", &from)) &&
+                 parse_endpoint(argc, argv, "--to", &to);
     return valid ? 0 : ERR_INVALID;
+}
+
+static bool copy_server(struct import *import)
+{
+    import->seed_remote = remote_open(&import->seed, "source", import->timeout_ms);
+    import->target = remote_open(&to, "target", import->timeout_ms);
+    import__survey(import);
+    import__open_sources(import);
+    if (passes_max > 0 && !replace && !follow) {
+        import__require_subset(import);
+    }
+    if (scan || passes_max == 0 || (!follow && !import->target_is_current)) {
+        return import__run_passes(import);
+    }
+    bool is_complete = false;
+    char error[REMOTE_ERROR_BYTES];
+    if (import__replicate(import, &is_complete, error)) {
+        return is_complete;
+    }
+    if (follow) {
+        remote_exit(error);
+    }
+    printf("scanning the source instead of replicating it (%s)\n", error);
+    import__free_losses(import);
+    remote_close(import->target);
+    import->target = remote_open(&to, "target", import->timeout_ms);
+    import__open_sources(import);
+    return import__run_passes(import);
+}
+
+static bool copy_files(struct import *import)
+{
+    import->target = remote_open(&to, "target", import->timeout_ms);
+    import__check_target(import);
+    return import__load_files(import);
 }
 
 static int run(void)
 {
     signal(SIGPIPE, SIG_IGN);
+    import__listen_for_cut_over();
     setvbuf(stdout, NULL, _IOLBF, 0);
-    struct import import = {0};
-    import.source = remote_open(&from, "source", (int)(timeout_ns / NS_PER_MS));
-    import.target = remote_open(&to, "target", (int)(timeout_ns / NS_PER_MS));
-    import__survey(&import);
-    if (passes_max > 0 && !replace && !import__target_is_subset(&import)) {
-        remote_fail(import.target, "it has data that differs from the source, so nothing was "
-                                   "copied; --replace overwrites or deletes all such keys");
-    }
-    bool is_complete = import__run_passes(&import, passes_max);
+    struct import import = {.to = &to,
+                            .files = files,
+                            .spool_directory = spool_directory,
+                            .passes_max = passes_max,
+                            .timeout_ms = (int)(timeout_ns / NS_PER_MS),
+                            .follows = follow,
+                            .replaces = replace,
+                            .seed = from};
+    bool is_complete = files != NULL ? copy_files(&import) : copy_server(&import);
     import__free_losses(&import);
+    import__close_sources(&import);
     remote_close(import.target);
-    remote_close(import.source);
+    ARRAY_DEINIT(&import.seeds);
+    buf_deinit(&import.libraries);
     return is_complete ? EXIT_SUCCESS : EXIT_FAILURE;
 }
 

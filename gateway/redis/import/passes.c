@@ -67,12 +67,26 @@ static void reconcile_surplus(struct pass *pass, const struct key_batch *batch)
     }
 }
 
-static bool admit_key(struct import *import, struct bytes key)
+static void handle_by_source(struct pass *pass, const struct key_batch *batch, batch_fn handle)
 {
-    if (!layout_key_fits(key)) {
-        import__report_loss(import, key, IMPORT_LOSS_TOTAL, "the key is too long for the gateway");
+    struct import *import = pass->import;
+    const size_t count = batch->count;
+    size_t owners[IMPORT_BATCH_KEYS];
+    for (size_t i = 0; i < count; i++) {
+        owners[i] = import__source_of(import, batch->keys[i]);
     }
-    return !import__is_uncopyable(import, key);
+    for (size_t source = 0; source < import->sources.count; source++) {
+        struct key_batch part = {0};
+        for (size_t i = 0; i < count; i++) {
+            if (owners[i] == source) {
+                part.keys[part.count++] = batch->keys[i];
+            }
+        }
+        if (part.count > 0) {
+            import->source = import->sources.items[source].remote;
+            handle(pass, &part);
+        }
+    }
 }
 
 static bool has_stopped(const struct pass *pass)
@@ -92,17 +106,17 @@ static void scan(struct pass *pass, struct remote *remote, batch_fn handle)
             struct key_batch batch = {0};
             for (; i < keys->elements && batch.count < IMPORT_BATCH_KEYS; i++) {
                 struct bytes key = remote_string_at(remote, keys, i);
-                if (admit_key(pass->import, key)) {
+                if (import__admit_key(pass->import, key)) {
                     batch.keys[batch.count++] = key;
                 }
             }
-            handle(pass, &batch);
+            handle_by_source(pass, &batch, handle);
         }
         freeReplyObject(page);
     } while (cursor != 0 && !has_stopped(pass));
 }
 
-bool import__target_is_subset(struct import *import)
+void import__require_subset(struct import *import)
 {
     struct pass pass = {.import = import, .stops_at_difference = true};
     for (unsigned db = 0; db < LAYOUT_DATABASES && !has_stopped(&pass); db++) {
@@ -110,7 +124,14 @@ bool import__target_is_subset(struct import *import)
         import__discard_incomplete(import);
         scan(&pass, import->target, reconcile);
     }
-    return pass.different_count == 0;
+    import__read_libraries(import);
+    if (pass.different_count > 0 || import__check_libraries(import, false).surplus_count > 0) {
+        remote_fail(import->target,
+                    "it has data that differs from the source, so nothing was copied; --replace "
+                    "overwrites or deletes all such %s",
+                    pass.different_count > 0 ? "keys" : "function libraries");
+    }
+    import->replaces = true;
 }
 
 static struct pass run_pass(struct import *import, bool copies)
@@ -119,15 +140,31 @@ static struct pass run_pass(struct import *import, bool copies)
     for (unsigned db = 0; db < LAYOUT_DATABASES; db++) {
         import__select(import, db);
         scan(&pass, import->target, reconcile_surplus);
-        if (!import->source_lacks_db) {
-            scan(&pass, import->source, reconcile);
+        for (size_t i = 0; i < import->sources.count && !import->source_lacks_db; i++) {
+            scan(&pass, import->sources.items[i].remote, reconcile);
         }
     }
     return pass;
 }
 
-bool import__run_passes(struct import *import, uint64_t passes_max)
+static bool reconcile_libraries(struct import *import)
 {
+    import__read_libraries(import);
+    (void)import__check_libraries(import, import->passes_max > 0);
+    struct library_differences left = import__check_libraries(import, false);
+    if (left.surplus_count + left.missing_count > 0) {
+        fprintf(stderr, IMPORT_PROGRAM ": the function libraries differ\n");
+    }
+    return left.surplus_count + left.missing_count == 0;
+}
+
+bool import__run_passes(struct import *import)
+{
+    const uint64_t passes_max = import->passes_max;
+    import__recheck_source(import);
+    if (passes_max > 0) {
+        import__cancel_replication(import);
+    }
     struct pass pass = run_pass(import, passes_max > 0);
     for (uint64_t number = 1; pass.copies && pass.different_count > 0; number++) {
         printf("pass %" PRIu64 ": keys copied or deleted: %" PRIu64 ", already equal: %" PRIu64
@@ -135,6 +172,7 @@ bool import__run_passes(struct import *import, uint64_t passes_max)
                number, pass.different_count, pass.equal_count);
         pass = run_pass(import, number < passes_max);
     }
+    bool has_libraries = reconcile_libraries(import);
     import__recheck_source(import);
     printf("keys verified: %" PRIu64 "\n", pass.equal_count);
     if (pass.different_count > 0) {
@@ -143,11 +181,5 @@ bool import__run_passes(struct import *import, uint64_t passes_max)
                                "to either server, and rerun with --replace\n",
                 pass.different_count);
     }
-    if (import->loss_count > 0) {
-        fprintf(stderr,
-                IMPORT_PROGRAM ": items that cannot be copied completely: %" PRIu64
-                               " (listed above)\n",
-                import->loss_count);
-    }
-    return pass.different_count == 0 && import->loss_count == 0;
+    return import__summarize_losses(import) && pass.different_count == 0 && has_libraries;
 }

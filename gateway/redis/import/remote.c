@@ -9,6 +9,7 @@
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <poll.h>
+#include <setjmp.h>
 #include <string.h>
 
 enum { IO_BYTES = 64 * 1024 };
@@ -26,6 +27,12 @@ struct remote {
     void *reply;
 };
 
+struct catcher {
+    jmp_buf jump;
+    char *error;
+};
+
+static _Thread_local struct catcher *catcher;
 static const char *program = IMPORT_PROGRAM;
 static void (*before_exit)(void);
 
@@ -35,18 +42,53 @@ void remote_set_program(const char *name, void (*clean_up)(void))
     before_exit = clean_up;
 }
 
-void remote_fail(const struct remote *remote, const char *format, ...)
+bool remote_try(void (*step)(void *context), void *context, char error[REMOTE_ERROR_BYTES])
 {
-    char text[1024];
-    va_list arguments;
-    va_start(arguments, format);
-    vsnprintf(text, sizeof(text), format, arguments);
-    va_end(arguments);
-    fprintf(stderr, "%s: %s %s: %s\n", program, remote->role, remote->endpoint->address, text);
+    struct catcher *outer = catcher;
+    struct catcher inner = {.error = error};
+    error[0] = '\0';
+    catcher = &inner;
+    if (setjmp(inner.jump) != 0) {
+        catcher = outer;
+        return false;
+    }
+    step(context);
+    catcher = outer;
+    return true;
+}
+
+void remote_exit(const char *message)
+{
+    fprintf(stderr, "%s: %s\n", program, message);
     if (before_exit != NULL) {
         before_exit();
     }
     _Exit(EXIT_FAILURE);
+}
+
+void remote_throw(const char *format, ...)
+{
+    char text[REMOTE_ERROR_BYTES];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof(text), format, arguments);
+    va_end(arguments);
+    if (catcher == NULL) {
+        remote_exit(text);
+    }
+    ERR_clear_error(); /* or it would fail the thread's other TLS connections */
+    memcpy(catcher->error, text, sizeof(text));
+    longjmp(catcher->jump, 1);
+}
+
+void remote_fail(const struct remote *remote, const char *format, ...)
+{
+    char text[REMOTE_ERROR_BYTES];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof(text), format, arguments);
+    va_end(arguments);
+    remote_throw("%s %s: %s", remote->role, remote->endpoint->address, text);
 }
 
 /* ---- transport ---- */
@@ -91,6 +133,15 @@ static int send_output(struct remote *remote)
     return 0;
 }
 
+static void await_socket(const struct remote *remote, int events)
+{
+    int ready =
+        poll(&(struct pollfd){remote->context->fd, (short)events, 0}, 1, remote->timeout_ms);
+    if (ready == 0 || (ready < 0 && errno != EINTR)) {
+        remote_fail(remote, "%s", ready == 0 ? "no reply within --timeout" : strerror(errno));
+    }
+}
+
 static void exchange(struct remote *remote)
 {
     char input[IO_BYTES];
@@ -99,13 +150,29 @@ static void exchange(struct remote *remote)
     if (size > 0) {
         /* redisReaderGetReply reports a failure of this call. */
         redisReaderFeed(remote->context->reader, input, (size_t)size);
-        return;
+    } else {
+        await_socket(remote, events | awaited_events(remote));
     }
-    struct pollfd socket = {remote->context->fd, (short)(events | awaited_events(remote)), 0};
-    int ready = poll(&socket, 1, remote->timeout_ms);
-    if (ready == 0 || (ready < 0 && errno != EINTR)) {
-        remote_fail(remote, "%s", ready == 0 ? "no reply within --timeout" : strerror(errno));
+}
+
+void remote_flush(struct remote *remote)
+{
+    for (int events; (events = send_output(remote)) != 0;) {
+        await_socket(remote, events);
     }
+}
+
+size_t remote_receive(struct remote *remote, void *data, size_t size, int wake_fd, int wait_ms)
+{
+    int events = send_output(remote);
+    int count = BIO_read(remote->stream, data, size < IO_BYTES ? (int)size : IO_BYTES);
+    if (count > 0) {
+        return (size_t)count;
+    }
+    struct pollfd fds[] = {{remote->context->fd, (short)(events | awaited_events(remote)), 0},
+                           {wake_fd, POLLIN, 0}};
+    (void)poll(fds, 2, wait_ms);
+    return 0;
 }
 
 static void start_tls(struct remote *remote)
@@ -159,10 +226,11 @@ static void authenticate(struct remote *remote)
     }
 }
 
-struct remote *remote_open(const struct endpoint *endpoint, const char *role, int timeout_ms)
+static void establish(void *context)
 {
-    struct remote *remote = mem_alloc(sizeof(*remote));
-    *remote = (struct remote){.endpoint = endpoint, .role = role, .timeout_ms = timeout_ms};
+    struct remote *remote = context;
+    const struct endpoint *endpoint = remote->endpoint;
+    const int timeout_ms = remote->timeout_ms;
     int port = (int)strtol(strrchr(endpoint->address, ':') + 1, NULL, 10);
     const struct timeval timeout = {timeout_ms / 1000, timeout_ms % 1000 * 1000L};
     remote->context = redisConnectWithTimeout(endpoint->host, port, timeout);
@@ -179,11 +247,25 @@ struct remote *remote_open(const struct endpoint *endpoint, const char *role, in
     if (endpoint->user.size > 0 || endpoint->password.size > 0) {
         authenticate(remote);
     }
+}
+
+struct remote *remote_open(const struct endpoint *endpoint, const char *role, int timeout_ms)
+{
+    struct remote *remote = mem_alloc(sizeof(*remote));
+    *remote = (struct remote){.endpoint = endpoint, .role = role, .timeout_ms = timeout_ms};
+    char error[REMOTE_ERROR_BYTES];
+    if (!remote_try(establish, remote, error)) {
+        remote_close(remote);
+        remote_throw("%s", error);
+    }
     return remote;
 }
 
 void remote_close(struct remote *remote)
 {
+    if (remote == NULL) {
+        return;
+    }
     freeReplyObject(remote->reply);
     BIO_free_all(remote->stream);
     redisFree(remote->context);
@@ -193,16 +275,32 @@ void remote_close(struct remote *remote)
 
 /* ---- commands ---- */
 
-void remote_send(struct remote *remote, const char *format, ...)
+void remote_format(struct buf *out, const char *format, va_list arguments)
 {
     char *command = NULL;
+    int size = redisvFormatCommand(&command, format, arguments);
+    ASSERT(size > 0);
+    buf_append(out, command, (size_t)size);
+    redisFreeCommand(command);
+}
+
+void remote_send_list(struct remote *remote, const char *format, va_list arguments)
+{
+    remote_format(&remote->output, format, arguments);
+    remote->pending_count++;
+}
+
+void remote_send(struct remote *remote, const char *format, ...)
+{
     va_list arguments;
     va_start(arguments, format);
-    int size = redisvFormatCommand(&command, format, arguments);
+    remote_send_list(remote, format, arguments);
     va_end(arguments);
-    ASSERT(size > 0);
-    buf_append(&remote->output, command, (size_t)size);
-    redisFreeCommand(command);
+}
+
+void remote_send_encoded(struct remote *remote, struct bytes command)
+{
+    buf_append_bytes(&remote->output, command);
     remote->pending_count++;
 }
 
@@ -289,6 +387,22 @@ struct bytes remote_string_at(const struct remote *remote, const redisReply *arr
 {
     const redisReply *element = remote_element(remote, array, index, REDIS_REPLY_STRING);
     return bytes_of(element->str, element->len);
+}
+
+const redisReply *remote_field(const redisReply *map, const char *name)
+{
+    for (size_t i = 1; i < map->elements; i += 2) {
+        if (map->element[i - 1]->str != NULL && strcmp(map->element[i - 1]->str, name) == 0) {
+            return map->element[i];
+        }
+    }
+    return NULL;
+}
+
+struct bytes remote_text_of(const redisReply *map, const char *name)
+{
+    const redisReply *field = remote_field(map, name);
+    return field != NULL ? bytes_of(field->str, field->len) : BYTES_EMPTY;
 }
 
 uint64_t remote_decimal_at(const struct remote *remote, const redisReply *array, size_t index)

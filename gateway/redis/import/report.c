@@ -2,6 +2,7 @@
 #include "gateway/redis/import/internal.h"
 
 #include <ctype.h>
+#include <inttypes.h>
 #include <xxhash.h>
 
 enum { PRINTED_KEY_BYTES_MAX = 200 };
@@ -70,10 +71,42 @@ bool import__is_uncopyable(const struct import *import, struct bytes key)
     return is_reported(import, hash_loss(import, key, IMPORT_LOSS_TOTAL));
 }
 
+bool import__admit_key(struct import *import, struct bytes key)
+{
+    if (!layout_key_fits(key)) {
+        import__report_loss(import, key, IMPORT_LOSS_TOTAL, "the key is too long for the gateway");
+    }
+    return !import__is_uncopyable(import, key);
+}
+
+bool import__admit_database(struct import *import, uint64_t db)
+{
+    if (db >= LAYOUT_DATABASES) {
+        char text[128];
+        snprintf(text, sizeof(text),
+                 "db %" PRIu64 ": not copied: the gateway has databases 0 to %d", db,
+                 LAYOUT_DATABASES - 1);
+        import__report_server_loss(import, text);
+    }
+    return db < LAYOUT_DATABASES;
+}
+
+bool import__summarize_losses(const struct import *import)
+{
+    if (import->loss_count > 0) {
+        fprintf(stderr,
+                IMPORT_PROGRAM ": items that cannot be copied completely: %" PRIu64
+                               " (listed above)\n",
+                import->loss_count);
+    }
+    return import->loss_count == 0;
+}
+
 void import__free_losses(struct import *import)
 {
     for (size_t i = 0; i < hash_table_count(&import->losses); i++) {
         free(hash_table_at(&import->losses, i));
     }
     hash_table_deinit(&import->losses);
+    import->loss_count = 0;
 }

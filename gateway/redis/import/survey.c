@@ -5,17 +5,38 @@ enum { CLOCK_SKEW_MS_MAX = 2000 };
 
 #define GATEWAY_FIELD "\nshardkv_version:"
 
-/* `name` has the form "\nfield:". Empty if INFO has no such field. */
-static struct bytes info_field(const char *info, const char *name)
+struct bytes info_field(const char *info, const char *name)
 {
     const char *line = strstr(info, name);
     const char *value = line != NULL ? line + strlen(name) : "";
     return bytes_of(value, strcspn(value, "\r\n"));
 }
 
-static bool is_nonzero(struct bytes number)
+uint64_t info_number(const char *info, const char *name)
 {
-    return number.size > 0 && number.data[0] != '0';
+    struct bytes text = info_field(info, name);
+    return text.size > 0 ? strtoull((const char *)text.data, NULL, 10) : 0;
+}
+
+struct keyspace_line info_keyspace(const char *info, unsigned db)
+{
+    char text[256];
+    snprintf(text, sizeof(text), "\ndb%u:", db);
+    struct bytes line = info_field(info, text);
+    snprintf(text, sizeof(text), "%.*s", (int)line.size, (const char *)line.data);
+    return (struct keyspace_line){
+        .exists = line.size > 0,
+        .has_field_ttls =
+            info_number(text, "subexpiry=") + info_number(text, "volatile_items=") > 0,
+        .persistent_count = info_number(text, "keys=") - info_number(text, "expires=")};
+}
+
+void import__check_target(const struct import *import)
+{
+    remote_send(import->target, "INFO server");
+    if (strstr(remote_read_as(import->target, REDIS_REPLY_STRING)->str, GATEWAY_FIELD) == NULL) {
+        remote_fail(import->target, "it is not a shardkv gateway; check --to");
+    }
 }
 
 /* Two gateways may serve the same data. Refusing every gateway as a source rules that out, and also
@@ -30,44 +51,31 @@ static void check_roles(const struct import *import, const char *source, const c
         remote_fail(import->source, "it is a shardkv gateway, and --from must be a Redis server; "
                                     "to copy a cluster, use 'shardctl backup'");
     }
-    if (strstr(target, GATEWAY_FIELD) == NULL) {
-        remote_fail(import->target, "it is not a shardkv gateway; check --to");
-    }
-    if (is_nonzero(info_field(source, "\ncluster_enabled:"))) {
-        remote_fail(import->source, "it is a node of a Redis Cluster, and has only some of the "
-                                    "keys; only a standalone Redis can be imported");
-    }
     if (strstr(source, "\nsentinel_masters:") != NULL) {
         remote_fail(import->source, "it is a Sentinel; use the address of the primary");
     }
 }
 
-static void check_replication(const struct import *import, const char *source)
+void import__check_replication(const struct remote *source, const char *info)
 {
-    if (strstr(source, "\nmaster_link_status:down") != NULL) {
-        remote_fail(import->source, "it is a replica that is not connected to its primary, so its "
-                                    "data may be incomplete; use the address of the primary");
+    if (strstr(info, "\nmaster_link_status:down") != NULL) {
+        remote_fail(source, "it is a replica that is not connected to its primary, so its "
+                            "data may be incomplete; use the address of the primary");
     }
 }
 
 static void report_server_losses(struct import *import, const char *info)
 {
-    if (is_nonzero(info_field(info, "\nnumber_of_libraries:"))) {
-        import__report_server_loss(import,
-                                   "function libraries: not copied: the gateway has no FCALL");
-    }
     for (const char *line = info; (line = strstr(line + (*line != '\0'), "\ndb")) != NULL;) {
         char *rest = NULL;
         unsigned long db = strtoul(line + strlen("\ndb"), &rest, 10);
         if (*rest != ':') {
             continue;
         }
-        char text[128];
-        if (db >= LAYOUT_DATABASES) {
-            snprintf(text, sizeof(text), "db %lu: not copied: the gateway has databases 0 to %d",
-                     db, LAYOUT_DATABASES - 1);
-            import__report_server_loss(import, text);
-        } else if (is_nonzero(info_field(rest, ",subexpiry="))) {
+        if (import__admit_database(import, db) &&
+            info_keyspace(info, (unsigned)db).has_field_ttls &&
+            !(import->target_is_current && import->source_has_field_ttls)) {
+            char text[128];
             snprintf(text, sizeof(text), "db %lu: hash fields are copied without their TTLs", db);
             import__report_server_loss(import, text);
         }
@@ -88,41 +96,62 @@ static void check_clocks(const struct import *import)
     }
 }
 
-static bool has_command(struct remote *remote, const char *name)
+#define PROBE " shardkv-redis:import:probe"
+
+static bool has_command(struct remote *remote, const char *command)
 {
-    remote_send(remote, "%s shardkv-redis:import:probe", name);
-    return remote_read(remote)->type == REDIS_REPLY_INTEGER;
+    remote_send(remote, command);
+    const redisReply *reply = remote_read(remote);
+    return !remote_is_error(reply, "ERR") && !remote_is_error(reply, "NOPERM");
 }
 
 void import__survey(struct import *import)
 {
+    import->source = import->seed_remote;
     remote_send(import->source, "INFO");
     remote_send(import->target, "INFO server");
     const char *source = remote_read_as(import->source, REDIS_REPLY_STRING)->str;
-    const char *target = remote_read_as(import->target, REDIS_REPLY_STRING)->str;
-    check_roles(import, source, target);
-    check_replication(import, source);
-    report_server_losses(import, source);
+    check_roles(import, source, remote_read_as(import->target, REDIS_REPLY_STRING)->str);
+    import__check_target(import);
+    import->is_cluster = info_number(source, "\ncluster_enabled:") != 0;
+    if (!import->is_cluster) {
+        import__check_replication(import->source, source);
+    }
     check_clocks(import);
-    import->source_uses_pttl = !has_command(import->source, "PEXPIRETIME");
-    import->target_has_hyperloglog = has_command(import->target, "PFCOUNT");
+    import->source_uses_pttl = !has_command(import->source, "PEXPIRETIME" PROBE);
+    import->source_has_field_ttls = has_command(import->source, "HPEXPIRETIME" PROBE " FIELDS 1 a");
+    remote_send(import->target, "IMPORT STATE");
+    const redisReply *state = remote_read(import->target);
+    import->target_is_current =
+        state->type == REDIS_REPLY_STRING || remote_is_error(state, "NOPERM");
+    import->uses_dump = import->target_is_current && has_command(import->source, "DUMP" PROBE);
 }
 
 void import__recheck_source(struct import *import)
 {
-    remote_send(import->source, "INFO");
-    const char *source = remote_read_as(import->source, REDIS_REPLY_STRING)->str;
-    check_replication(import, source);
-    report_server_losses(import, source);
+    for (size_t i = 0; i < import->sources.count; i++) {
+        const struct source *source = &import->sources.items[i];
+        import__check_topology(import, source);
+        remote_send(source->remote, "INFO");
+        const char *info = remote_read_as(source->remote, REDIS_REPLY_STRING)->str;
+        import__check_replication(source->remote, info);
+        report_server_losses(import, info);
+    }
 }
 
 void import__select(struct import *import, unsigned db)
 {
-    remote_send(import->source, "SELECT %u", db);
-    const redisReply *reply = remote_read(import->source);
-    import->source_lacks_db = remote_is_error(reply, "ERR DB index is out of range");
-    if (!import->source_lacks_db) {
-        remote_expect(import->source, reply, REDIS_REPLY_STATUS);
+    import->source_lacks_db = false;
+    for (size_t i = 0; i < import->sources.count; i++) {
+        struct remote *source = import->sources.items[i].remote;
+        remote_send(source, "SELECT %u", db);
+        const redisReply *reply = remote_read(source);
+        if (remote_is_error(reply, "ERR DB index is out of range") ||
+            remote_is_error(reply, "ERR SELECT is not allowed in cluster mode")) {
+            import->source_lacks_db = true;
+        } else {
+            remote_expect(source, reply, REDIS_REPLY_STATUS);
+        }
     }
     remote_send(import->target, "SELECT %u", db);
     remote_read_as(import->target, REDIS_REPLY_STATUS);

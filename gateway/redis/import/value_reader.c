@@ -165,7 +165,9 @@ static size_t consume_string(struct value_reader *reader, struct value_chunk *ch
     reader->is_hyperloglog |=
         reader->position == 0 && text->len >= HYPERLOGLOG_HEADER_BYTES &&
         (memcmp(text->str, "HYLL\0\0\0\0", 8) == 0 || memcmp(text->str, "HYLL\1\0\0\0", 8) == 0);
-    reader->digest = chain(reader->digest, bytes_of(text->str, text->len));
+    /* The rest of the header caches the count, which a read can change. */
+    size_t skipped = reader->is_hyperloglog && reader->position == 0 ? HYPERLOGLOG_HEADER_BYTES : 0;
+    reader->digest = chain(reader->digest, bytes_of(text->str + skipped, text->len - skipped));
     reader->position += text->len;
     reader->is_done = text->len == 0 || reader->position >= reader->length;
     chunk->count = text->len;
@@ -235,12 +237,12 @@ struct value_chunk value_receive_chunk(struct value_reader *reader)
         reader->length =
             (uint64_t)remote_expect(reader->remote, info, REDIS_REPLY_INTEGER)->integer;
     }
-    struct value_chunk chunk = {read_unless_changed(reader), 0};
+    struct value_chunk chunk = {.data = read_unless_changed(reader)};
     if (chunk.data != NULL) {
-        size_t size = reader->kind == VALUE_STRING   ? consume_string(reader, &chunk)
-                      : reader->kind == VALUE_STREAM ? consume_entries(reader, &chunk)
-                                                     : consume_elements(reader, &chunk);
-        reader->chunk_length = next_chunk_length(reader, size);
+        chunk.size = reader->kind == VALUE_STRING   ? consume_string(reader, &chunk)
+                     : reader->kind == VALUE_STREAM ? consume_entries(reader, &chunk)
+                                                    : consume_elements(reader, &chunk);
+        reader->chunk_length = next_chunk_length(reader, chunk.size);
     }
     return chunk;
 }

@@ -55,6 +55,7 @@ struct value_chunk { /* valid until the next read from the connection */
     /* A string, or an array of elements, of field-value or member-score pairs, or of entries. */
     const redisReply *data;
     size_t count; /* how many bytes or array elements of `data` belong to the value */
+    size_t size;  /* in bytes */
 };
 
 void value_request_header(const struct value_reader *reader);

@@ -6,6 +6,7 @@
 #include "gateway/redis/rdb/loader.h"
 #include "gateway/redis/rdb/writer.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/hold.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -159,7 +160,7 @@ static const char *restore(struct call *call, int64_t ttl_ms, bool is_absolute)
         __builtin_add_overflow(ttl_ms, tx_now_ms(tx), &expire_at_ms)) {
         return "ERR invalid expire time in 'restore' command";
     }
-    if (expire_at_ms != 0 && expire_at_ms <= tx_now_ms(tx)) {
+    if (expire_at_ms != 0 && tx_deadline_has_passed(tx, expire_at_ms)) {
         restore_expired(call);
         return NULL;
     }

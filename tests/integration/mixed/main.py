@@ -53,6 +53,7 @@ from redis_dumps import RedisDumps  # noqa: E402
 from redis_export import RedisExport  # noqa: E402
 from redis_functions import RedisFunctions  # noqa: E402
 from redis_groups import RedisGroups  # noqa: E402
+from redis_import import RedisImport  # noqa: E402
 from redis_key_counts import RedisKeyCounts  # noqa: E402
 from redis_keys import (  # noqa: E402
     RedisCounters,
@@ -90,7 +91,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     RedisActivity, RedisCaching,
     RedisFieldTtls, RedisVisits, RedisDumps,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
-    RedisExport, RedisFunctions,
+    RedisExport, RedisFunctions, RedisImport,
     RedisNotifications,
     RedisKeyCounts, RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}

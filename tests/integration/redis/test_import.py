@@ -1,4 +1,4 @@
-"""`shardkv-redis import`, from a real Redis."""
+"""`shardkv-redis import --scan`, from a real Redis without DUMP. migration/ has the tests of replication."""
 import contextlib
 import os
 import select
@@ -23,7 +23,7 @@ def setUpModule():
     global cluster, gateway, redis
     cluster = unittest.enterModuleContext(Cluster(BIN_DIR))
     gateway = unittest.enterModuleContext(Gateway(cluster))
-    redis = unittest.enterModuleContext(Redis("--databases", "20"))
+    redis = unittest.enterModuleContext(Redis("--databases", "20", "--rename-command", "DUMP", ""))
 
 
 def address(server):
@@ -53,10 +53,11 @@ def proxy(server, on_request=bytes, on_reply=bytes):
 class ImportTest(unittest.TestCase):
     def setUp(self):
         self.source, self.target = self.enterContext(redis.client()), self.enterContext(gateway.client())
+        self.target("FUNCTION", "FLUSH")
         self.assertEqual([self.source("FUNCTION", "FLUSH"), self.source("FLUSHALL"), self.target("FLUSHALL")], ["OK"] * 3)
 
-    def run_import(self, code, *flags, source=None, target=None, **variables):
-        done = subprocess.run([gateway.command[0], "import", "--from", source or address(redis), "--to", target or address(gateway), *flags],
+    def run_import(self, code, *flags, source=None, target=None, method="--scan", **variables):
+        done = subprocess.run([gateway.command[0], "import", "--from", source or address(redis), "--to", target or address(gateway), method, *flags],
                               env=os.environ | variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300, check=False)
         self.assertEqual(done.returncode, code, done.stdout)
         self.assertNotIn(SECRET, done.stdout)
@@ -192,8 +193,8 @@ class Copying(ImportTest):
         ])
         with proxy(redis, on_reply=lambda data: data.replace(b"+set\r\n", b"+ReJSON-RL\r\n")) as source:
             output = self.run_import(1, source=source)
-        for pattern in ('"visitors".*HyperLogLog', '"events".*consumer groups', 'kkk"...: not copied.*too long', '"huge": not copied',
-                        '"json": not copied.*module', "function libraries: not copied", "db 16: not copied", "completely: 7 "):
+        self.assertEqual([self.target("PFCOUNT", "visitors"), self.target("XPENDING", "events", "g")[0], self.target("FCALL", "f", 0)], [1, 0, None])
+        for pattern in ('kkk"...: not copied.*too long', '"huge": not copied', '"json": not copied.*module', "db 16: not copied", "completely: 4 "):
             self.assertRegex(output, pattern)
         self.assertEqual(sorted(self.target("KEYS", "*")), [b"events", b"fine", b"visitors"])
 
@@ -248,6 +249,8 @@ class Connecting(ImportTest):
         self.assertRegex(self.run_import(1, *flags, **urls), "target.*cannot verify")
         self.assertRegex(self.run_import(1, *flags, source=f"rediss://localhost:{port}"), "source.*mismatch")
         self.assertIn("rediss://", self.run_import(1, source=f"127.0.0.1:{port}"))
+        self.enterContext(old.client())("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+        self.assertIn("keys loaded: 6", self.run_import(0, *flags, f"--to-tls-ca={ca}", method="--replace", **urls))
         self.run_import(0, *flags, f"--to-tls-ca={ca}", **urls)
         self.assertEqual(differing_keys(dump(old), dump(gateway)), [])
 

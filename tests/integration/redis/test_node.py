@@ -66,7 +66,7 @@ class Supervision(NodeGatewayTest):
         self.assertEqual(client("GET", "orders:1"), b"paid")
         self.assertRegex(client("GET", "other").text, "^NOPERM")
 
-        with Redis() as redis, redis.client() as source:
+        with Redis("--repl-diskless-sync-delay", "0") as redis, redis.client() as source:
             source("MSET", "orders:1", "paid", "orders:2", "open")
             subprocess.run([cluster.bin / "shardkv-redis", "import", f"--from=127.0.0.1:{redis.port}", f"--to=rediss://{node.host}:{self.port}",
                             f"--to-tls-ca={cluster.profile}/ca.pem"], check=True, timeout=120,

@@ -2,6 +2,7 @@
 
 #include "base/min_max.h"
 #include "gateway/redis/events/notify.h"
+#include "gateway/redis/storage/hold.h"
 
 #include <string.h>
 
@@ -264,7 +265,7 @@ bool hash_write(struct tx *tx, struct object *hash, struct bytes key, struct byt
 
 bool hash_deadline_has_passed(struct tx *tx, int64_t deadline_ms)
 {
-    return deadline_ms > 0 && deadline_ms <= tx_now_ms(tx);
+    return deadline_ms > 0 && tx_deadline_has_passed(tx, deadline_ms);
 }
 
 static void purge(struct tx *tx, struct object *hash, uint64_t count_max)

@@ -80,6 +80,7 @@ static bool take_row(struct page_scan *page, const struct skv_row *row, struct b
     if (is_head && layout_key_fits(buf_view(key))) {
         listing->keys[listing->count++] = (struct listed_key){
             .key = bytes_of(memcpy(page->memory, key->data, key->size), key->size),
+            .has_ttl = row->ttl_ms != 0,
             .must_read = listing->with_types || layout_is_intent(row->ttl_ms) ||
                          (row->ttl_ms != 0 && !listing->with_overdue)};
         page->memory += key->size;

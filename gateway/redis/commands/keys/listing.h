@@ -19,6 +19,7 @@ struct listed_key {
     struct bytes key;
     enum object_type type; /* only valid with `with_types` */
     bool has_auxiliary_rows;
+    bool has_ttl; /* its row */
     bool must_read;
     bool absent;
 };

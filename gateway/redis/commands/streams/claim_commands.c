@@ -3,7 +3,9 @@
 #include "base/min_max.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/streams/group_calls.h"
+#include "gateway/redis/commands/streams/lag.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/hold.h"
 
 enum { COUNT_DEFAULT = 100, CANDIDATES_PER_RESULT = 10 };
 #define COUNT_MAX (INT64_MAX / 16) /* as in Redis */
@@ -76,6 +78,10 @@ static void save(struct transfer *transfer)
 {
     bool advances = stream_id_less(transfer->group.last_id, transfer->last_id);
     if (advances) {
+        /* Redis 7.0 replicates XREADGROUP as one XCLAIM for each entry, without entries-read. */
+        if (tx_is_replaying(transfer->stream.tx) && transfer->claimed_count == 1) {
+            stream_group_advance(&transfer->group, transfer->last_id);
+        }
         transfer->group.last_id = transfer->last_id;
         stream_group_update(&transfer->group);
     }

@@ -4,6 +4,7 @@
 #include "gateway/redis/commands/streams/stream.h"
 #include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/hold.h"
 
 #include <string.h>
 
@@ -66,6 +67,7 @@ static bool parse_trim_option(struct call *call, size_t *index, struct trim_opti
            call_require(call, trim->max_length >= 0, "ERR The MAXLEN argument must be >= 0.");
 }
 
+/* Redis replicates `~` as `=`, but keeps the LIMIT. */
 static bool check_trim_options(struct call *call, const struct trim_options *trim, bool optional)
 {
     bool trims = trim->strategy != TRIM_NONE;
@@ -74,7 +76,7 @@ static bool check_trim_options(struct call *call, const struct trim_options *tri
                         ", LIMIT cannot be used without specifying a trimming strategy") &&
            call_require(call, trims || optional,
                         ERROR_SYNTAX ", XTRIM must be called with a trimming strategy") &&
-           call_require(call, trim->approximate || !trim->has_limit,
+           call_require(call, trim->approximate || !trim->has_limit || tx_is_replaying(call->tx),
                         ERROR_SYNTAX ", LIMIT cannot be used without the special ~ option");
 }
 

@@ -2,6 +2,7 @@
 #include "gateway/redis/storage/sweeper/internal.h"
 
 #include "gateway/redis/storage/cluster_time.h"
+#include "gateway/redis/storage/hold.h"
 
 enum { TOLERATED_LAG_MS = 1000 };
 
@@ -23,6 +24,10 @@ static void run_purge(struct tx *tx, void *context)
 {
     struct purge *purge = context;
     struct object *hash = tx_get(tx, purge->db, buf_view(&purge->key));
+    if (object_is_held(hash)) {
+        purge->first_ms = 0;
+        return;
+    }
     /* After a conflict with writers that purge fast enough, a claim would only delay them. */
     bool is_needless = purge->found_ms != 0 && hash->fields.first_ms > purge->found_ms &&
                        hash->fields.first_ms > hash->fields.cutoff_ms - TOLERATED_LAG_MS;

@@ -21,7 +21,7 @@ void tx__open_fields(struct tx_entry *entry)
     /* A cutoff that hides no field may move back, so a wrong clock has no lasting effect. */
     bool stays = fields.cutoff_ms >= now_ms ? fields.first_ms <= fields.cutoff_ms
                                             : is_recent(entry->tx, now_ms - fields.cutoff_ms);
-    if (!stays && !entry->tx->reads_as_stored) {
+    if (!stays && !entry->tx->reads_as_stored && !entry->tx->is_replaying) {
         /* The key existed when it was read, so its last field did. */
         bool is_late = fields.last_ms != 0 && fields.last_ms <= now_ms;
         fields.cutoff_ms = is_late ? fields.last_ms - 1 : now_ms;

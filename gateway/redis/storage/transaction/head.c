@@ -6,6 +6,7 @@
 enum {
     TAG_INTENT = REDIS_TAG_INTENT,
     TAG_EXPIRES = REDIS_TAG_EXPIRES,
+    TAG_HELD = 0x08,
     TAG_ROOTS = 0x20,
     TAG_PAGES = 0x40,
     TAG_FIELDS = 0x80
@@ -20,6 +21,7 @@ void head_encode(struct buf *out, const struct head *head)
     int64_t deadline_ms = head_deadline_ms(head);
     put_u8(out, (uint8_t)((int)head->type | (deadline_ms != 0 ? TAG_EXPIRES : 0) |
                           (has_roots ? TAG_ROOTS : 0) | (head->has_pages ? TAG_PAGES : 0) |
+                          (head->is_held ? TAG_HELD : 0) |
                           (head->fields.first_ms != 0 ? TAG_FIELDS : 0)));
     if (deadline_ms != 0) {
         put_u64(out, (uint64_t)deadline_ms);
@@ -55,7 +57,9 @@ bool head_decode(struct bytes value, struct head *out)
     }
     struct reader reader = reader_of(value);
     uint8_t tag = get_u8(&reader);
-    out->type = (enum object_type)(tag & ~(TAG_EXPIRES | TAG_ROOTS | TAG_PAGES | TAG_FIELDS));
+    out->type =
+        (enum object_type)(tag & ~(TAG_HELD | TAG_EXPIRES | TAG_ROOTS | TAG_PAGES | TAG_FIELDS));
+    out->is_held = (tag & TAG_HELD) != 0;
     out->has_pages = (tag & TAG_PAGES) != 0;
     out->expire_at_ms = (tag & TAG_EXPIRES) != 0 ? (int64_t)get_u64(&reader) : 0;
     if ((tag & TAG_FIELDS) != 0 && !decode_fields(&reader, out)) {
@@ -67,7 +71,8 @@ bool head_decode(struct bytes value, struct head *out)
     }
     out->claims = get_bytes(&reader, reader_left(&reader));
     return !reader.failed && out->type != OBJECT_NONE && out->type <= OBJECT_STREAM &&
-           out->expire_at_ms >= 0 && out->claims.size % HEAD_CLAIM_BYTES == 0;
+           (!out->is_held || (tag & (TAG_EXPIRES | TAG_FIELDS)) != 0) && out->expire_at_ms >= 0 &&
+           out->claims.size % HEAD_CLAIM_BYTES == 0;
 }
 
 int64_t head_deadline_ms(const struct head *head)

@@ -1,7 +1,8 @@
 /* The value of a head row: an object or an intent, followed by any number of claims.
  *
  *   object  u8 type (enum object_type) | 0x10 if it expires | 0x20 if it has roots | 0x40 if it has
- *           pages | 0x80 if it has field TTLs, which version 0.3 refuses; [u64 head_deadline_ms];
+ *           pages | 0x80 if it has field TTLs | 0x08 if it is held (version 0.3 refuses the last two);
+ *           [u64 head_deadline_ms];
  *           [u64 expire_at_ms, first_ms, last_ms, cutoff_ms]; sized data;
  *           [sized root, sized root of the index]
  *   intent  u8 0x0f; sized key of the decision row; 2 x { sized object, u64 ttl_ms }
@@ -19,6 +20,7 @@ enum { HEAD_TREES = 2, HEAD_CLAIM_BYTES = 12 };
 struct head {
     enum object_type type;
     bool has_pages;
+    bool is_held; /* hold.h */
     int64_t expire_at_ms;
     struct field_ttls fields;
     struct bytes data;

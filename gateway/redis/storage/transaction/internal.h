@@ -101,6 +101,7 @@ struct tx {
     bool expects_writes;
     bool is_shared;
     bool reads_as_stored;
+    bool is_replaying;
     bool tracks_outcome;
     bool is_committing;
     struct shortage shortage;
@@ -214,6 +215,11 @@ struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries);
 void tx__open_fields(struct tx_entry *entry);
 /* Completes entry->head, and adjusts the row's TTL. */
 void tx__encode_fields(struct tx_entry *entry);
+
+/* ---- hold.c ---- */
+bool tx__is_held(const struct tx_entry *entry); /* its stored head */
+/* After tx__encode_fields: starts or ends the hold, and adjusts the row's TTL. */
+void tx__encode_hold(struct tx_entry *entry);
 
 /* ---- optional.c ---- */
 void tx__add_optional(struct tx *tx); /* to tx->changes */

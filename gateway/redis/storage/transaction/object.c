@@ -5,6 +5,7 @@
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/edits.h"
+#include "gateway/redis/storage/hold.h"
 #include "gateway/redis/storage/tx_events.h"
 #include "proto/node_level.h"
 
@@ -318,11 +319,11 @@ void object_swap(struct object *one, struct object *other)
 
 void object_expire_at(struct object *object, int64_t unix_ms)
 {
-    int64_t now_ms = tx_now_ms(((struct tx_entry *)object)->tx);
-    if (unix_ms <= now_ms) {
+    struct tx *tx = ((struct tx_entry *)object)->tx;
+    if (tx_deadline_has_passed(tx, unix_ms)) {
         object_reset(object, OBJECT_NONE);
     } else {
-        set_expiry(object, unix_ms, unix_ms - now_ms);
+        set_expiry(object, unix_ms, unix_ms - tx_now_ms(tx));
     }
 }
 
@@ -350,6 +351,7 @@ void tx__encode(struct tx_entry *entry)
     head->expire_at_ms = entry->object.expire_at_ms;
     head->data = entry->object.data;
     tx__encode_fields(entry);
+    tx__encode_hold(entry);
     if (head->type != OBJECT_NONE && (entry->trees[0] != NULL || entry->trees[1] != NULL)) {
         head->has_pages = false;
         for (size_t i = 0; i < HEAD_TREES; i++) {

@@ -3,6 +3,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/hold.h"
 
 /* The cluster logs each denial, so a read-only user does not try again at every read. */
 enum { DENIAL_SLOTS = 1024, DENIAL_MEMORY_MS = 60 * 1000 };
@@ -23,7 +24,8 @@ void object_save_if_possible(struct object *object)
     struct tx *tx = entry->tx;
     const struct denial *denial = &denials[name_of(entry) % DENIAL_SLOTS];
     bool is_denied = denial->name == name_of(entry) && tx->started_ms < denial->until_ms;
-    if (!entry->is_optional && !is_denied && !tx->retries->skips_optional) {
+    bool ends_hold = !tx->is_replaying && object_is_held(object);
+    if (!entry->is_optional && !ends_hold && !is_denied && !tx->retries->skips_optional) {
         entry->is_optional = true;
         tx__push(tx, &tx->optional, entry);
     }

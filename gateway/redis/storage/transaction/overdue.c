@@ -16,7 +16,8 @@ bool tx__is_overdue(const struct tx_entry *entry)
 {
     struct head head;
     return !entry->tx->reads_as_stored && head_decode(entry->stored, &head) &&
-           head_deadline_ms(&head) != 0 && head_deadline_ms(&head) <= cluster_time_ms();
+           head_deadline_ms(&head) != 0 && head_deadline_ms(&head) <= cluster_time_ms() &&
+           !(head.is_held && entry->tx->is_replaying);
 }
 
 static void note_deletion(struct tx_entry *entry)
@@ -40,10 +41,10 @@ struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries)
         if (!tx__is_overdue(entry)) {
             continue;
         }
-        if (cluster_time_is_synchronized()) {
+        if (cluster_time_is_synchronized() && !tx__is_held(entry)) {
             tx__push(tx, &overdue, entry);
         } else {
-            entry->stored = BYTES_EMPTY; /* the gateway's own clock must not destroy a key */
+            entry->stored = BYTES_EMPTY; /* this clock must not destroy the key */
         }
     }
     if (overdue.count == 0) {

@@ -1,0 +1,27 @@
+/* Encodes commands for IMPORT APPLY (target/protocol.h). */
+#ifndef REDIS_IMPORT_BATCH_H
+#define REDIS_IMPORT_BATCH_H
+
+#include "base/codec.h"
+
+enum { BATCH_DIGITS = 24, BATCH_WORDS = 4 };
+
+/* These are valid until the end of the enclosing block. */
+#define WORD(text)    bytes_of(text, sizeof(text) - 1)
+#define NUMBER(value) batch_digits((char[BATCH_DIGITS]){0}, value)
+struct bytes batch_digits(char text[BATCH_DIGITS], int64_t value);
+
+#define BATCH_PUT(out, db, ...)                                                                    \
+    batch_put(out, db, (const struct bytes[]){__VA_ARGS__},                                        \
+              sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+void batch_put(struct buf *out, uint32_t db, const struct bytes *argv, size_t argc);
+/* The caller continues with put_sized for each argument. */
+void batch_begin(struct buf *out, uint32_t db, size_t argc);
+
+struct batch_command {
+    uint32_t db;
+    struct bytes words[BATCH_WORDS]; /* the first ones; the others are empty */
+};
+struct batch_command batch_next(struct reader *reader);
+
+#endif

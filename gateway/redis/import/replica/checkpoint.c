@@ -1,0 +1,48 @@
+#include "gateway/redis/import/replica/checkpoint.h"
+
+#include "base/codec.h"
+
+enum { FORMAT = 1 };
+
+void import_checkpoint_encode(const struct import_checkpoint *checkpoint, struct buf *out)
+{
+    put_u8(out, FORMAT);
+    put_u64(out, checkpoint->follower_of);
+    put_u64(out, checkpoint->positions);
+    put_varint(out, (uint64_t)checkpoint->saved_at_ms);
+    put_u8(out, checkpoint->has_losses);
+    for (size_t i = 0; i < checkpoint->streams.count; i++) {
+        const struct stream_progress *stream = &checkpoint->streams.items[i];
+        put_u64(out, stream->slots_hash);
+        put_sized(out, bytes_of_string(stream->position.id));
+        put_varint(out, stream->position.offset);
+        put_varint(out, stream->db);
+        put_varint(out, (uint64_t)stream->current_at_ms);
+    }
+}
+
+void import_checkpoint_decode(struct import_checkpoint *checkpoint, struct bytes bytes)
+{
+    struct reader reader = reader_of(bytes);
+    bool is_known = get_u8(&reader) == FORMAT;
+    checkpoint->follower_of = get_u64(&reader);
+    checkpoint->positions = get_u64(&reader);
+    checkpoint->saved_at_ms = (int64_t)get_varint(&reader);
+    checkpoint->has_losses = get_u8(&reader) != 0;
+    checkpoint->streams.count = 0;
+    while (reader_left(&reader) > 0) {
+        struct stream_progress stream = {.slots_hash = get_u64(&reader)};
+        struct bytes id = get_sized(&reader, REPLICATION_ID_BYTES);
+        if (id.size > 0) {
+            memcpy(stream.position.id, id.data, id.size);
+        }
+        stream.position.offset = get_varint(&reader);
+        stream.db = (uint32_t)get_varint(&reader);
+        stream.current_at_ms = (int64_t)get_varint(&reader);
+        ARRAY_PUSH(&checkpoint->streams, stream);
+    }
+    if (!is_known || reader.failed) {
+        ARRAY_DEINIT(&checkpoint->streams);
+        *checkpoint = (struct import_checkpoint){0};
+    }
+}

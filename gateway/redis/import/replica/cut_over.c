@@ -1,0 +1,104 @@
+/* Ends the replication. No step depends on the size of the data. */
+#include "gateway/redis/import/replica/follower.h"
+
+#include "base/clock.h"
+
+#include <inttypes.h>
+
+#define QUIET_NS             (200 * NS_PER_MS)
+#define QUIET_AFTER_WRITE_NS NS_PER_S
+
+static void catch_up(struct follower *follower)
+{
+    for (size_t i = 0; i < follower->upstreams.count; i++) {
+        struct upstream *upstream = &follower->upstreams.items[i];
+        upstream_refresh(upstream);
+        for (uint64_t goal = upstream->status.offset; upstream->progress->position.offset < goal;) {
+            follower_step(follower);
+        }
+    }
+}
+
+/* Whether the target has caught up, and no client has written to a source for this long. */
+static bool await_quiet(struct follower *follower, uint64_t quiet_ns)
+{
+    for (size_t i = 0; i < follower->upstreams.count; i++) {
+        struct upstream *upstream = &follower->upstreams.items[i];
+        upstream_refresh(upstream);
+        upstream->stopped = upstream->status;
+    }
+    uint64_t end_ns = clock_now_ns(clock_system()) + quiet_ns;
+    catch_up(follower);
+    follower_copy_libraries(follower);
+    while (clock_now_ns(clock_system()) < end_ns) {
+        follower_step(follower);
+    }
+    catch_up(follower);
+    for (size_t i = 0; i < follower->upstreams.count; i++) {
+        const struct upstream *upstream = &follower->upstreams.items[i];
+        if (upstream->last_write_offset > upstream->stopped.offset ||
+            (upstream->last_deletion_offset > upstream->stopped.offset &&
+             upstream->status.change_count != upstream->stopped.change_count)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Only keys without a TTL can be counted on both sides at different times. The gateway also leaves out
+ * a hash whose fields all have one. */
+static void check_key_counts(struct follower *follower)
+{
+    struct import_writer *writer = &follower->writer;
+    struct keyspace_line found[LAYOUT_DATABASES];
+    const char *info = writer_call(writer, REDIS_REPLY_STRING, "INFO")->str;
+    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+        found[db] = info_keyspace(info, db);
+    }
+    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+        uint64_t expected = 0;
+        bool may_be_fewer = false;
+        for (size_t i = 0; i < follower->upstreams.count; i++) {
+            expected += follower->upstreams.items[i].status.persistent_counts[db];
+            may_be_fewer |= follower->upstreams.items[i].status.has_field_ttls;
+        }
+        uint64_t count = found[db].persistent_count;
+        if (count > expected || (count < expected && !may_be_fewer &&
+                                 (found[db].exists || !writer_has_keys(writer, db)))) {
+            import_checkpoint_decode(&writer->checkpoint, BYTES_EMPTY);
+            writer_finish(writer);
+            follower->import->is_hopeless = true;
+            remote_throw("db %u has %" PRIu64 " keys without a TTL in the source, but %" PRIu64
+                         " in the target; stop the clients that write to the target, and rerun "
+                         "with --replace",
+                         db, expected, count);
+        }
+    }
+}
+
+void follower_cut_over(struct follower *follower)
+{
+    struct import *import = follower->import;
+    struct import_checkpoint *checkpoint = &follower->writer.checkpoint;
+    bool is_quiet = await_quiet(follower, QUIET_NS);
+    for (uint64_t pass = 1; !is_quiet && pass < import->passes_max; pass++) {
+        is_quiet = await_quiet(follower, QUIET_AFTER_WRITE_NS);
+    }
+    if (is_quiet && import->loss_count == 0) {
+        check_key_counts(follower);
+    }
+    bool is_final = is_quiet && import->follows;
+    checkpoint->positions = is_final ? 0 : writer_positions(&follower->writer);
+    if (checkpoint->positions == 0) {
+        import_checkpoint_decode(checkpoint, BYTES_EMPTY);
+    }
+    writer_finish(&follower->writer);
+    if (!is_quiet) {
+        fprintf(stderr, IMPORT_PROGRAM ": clients still write to the source; stop them, and rerun "
+                                       "with --replace\n");
+    }
+    follower->is_complete = import__summarize_losses(import) && is_quiet;
+    if (follower->is_complete) {
+        printf("the target has every write of the source\n");
+    }
+}

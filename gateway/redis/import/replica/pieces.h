@@ -1,0 +1,32 @@
+/* Writes a value that is too large for one RESTORE, in many transactions and with bounded memory. */
+#ifndef REDIS_IMPORT_REPLICA_PIECES_H
+#define REDIS_IMPORT_REPLICA_PIECES_H
+
+#include "gateway/redis/import/replica/writer.h"
+#include "gateway/redis/rdb/reader.h"
+
+struct buffered_item {
+    uint64_t position; /* in the target's tree */
+    size_t offset;     /* in `run` */
+};
+
+/* Zeroed, it is idle. The fields are private. */
+struct value_pieces {
+    struct import_writer *writer;
+    struct rdb_record record;
+    struct buf
+        run; /* items that are sorted together: { sized name, sized value, varint deadline } */
+    ARRAY(struct buffered_item) items;
+    uint64_t written_bytes;
+    size_t unit_start;
+    bool has_entries;
+};
+
+/* The writer's batch must be empty. The record's key must be valid until pieces_end. */
+void pieces_begin(struct value_pieces *pieces, struct import_writer *writer,
+                  struct rdb_record record);
+void pieces_add(void *context, const struct rdb_element *element); /* an rdb_visit_fn */
+void pieces_end(struct value_pieces *pieces);
+void pieces_deinit(struct value_pieces *pieces);
+
+#endif

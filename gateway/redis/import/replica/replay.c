@@ -1,0 +1,182 @@
+/* Turns a replication stream into batches. A unit is one command, or one transaction of the source. */
+#include "gateway/redis/import/replica/follower.h"
+
+#include "base/min_max.h"
+#include "gateway/redis/commands/arguments.h"
+
+enum {
+    READ_BYTES = 256 * 1024,
+    REPLAYED_UNITS = SKV_STEPS_MAX * 7 / 16, /* each reads and writes a key */
+    UNIT_BYTES_MAX = 128 * 1024 * 1024,
+};
+
+static _Noreturn void need_snapshot(struct upstream *upstream, const char *reason)
+{
+    upstream->progress->position = (struct stream_position){0};
+    remote_throw("source %s: %s, so a new snapshot is needed", upstream->source->endpoint.address,
+                 reason);
+}
+
+static bool read_more(struct upstream *upstream)
+{
+    struct buf *input = &upstream->input;
+    size_t used = min_of(upstream->input_start, input->size);
+    if (used > 0) {
+        memmove(input->data, input->data + used, input->size - used);
+        input->size -= used;
+        upstream->input_start -= used;
+    }
+    size_t size = sync_link_read(upstream->link, buf_reserve(input, READ_BYTES), READ_BYTES);
+    input->size += size;
+    return size > 0;
+}
+
+/* Sets `request`. False: the input has no complete one. */
+static bool parse_next(struct upstream *upstream)
+{
+    free(upstream->request);
+    upstream->request = NULL;
+    upstream->parser.authenticated = true;
+    upstream->parser.request_bytes_max = UNIT_BYTES_MAX;
+    enum parser_status status = PARSER_EMPTY;
+    while (status == PARSER_EMPTY && upstream->input_start < upstream->input.size) {
+        size_t size = upstream->input.size - upstream->input_start;
+        struct bytes rest = bytes_of(upstream->input.data + upstream->input_start, size);
+        status = parser_next(&upstream->parser, &rest, &upstream->request);
+        upstream->input_start += size - rest.size;
+        upstream->parsed_offset += size - rest.size;
+    }
+    if (status == PARSER_ERROR || status == PARSER_HTTP || upstream->unit.size > UNIT_BYTES_MAX) {
+        need_snapshot(upstream, "a replicated command is too large or malformed");
+    }
+    return status == PARSER_REQUEST;
+}
+
+/* A node deletes the keys that it has migrated. Its topology shows that before the stream does. */
+static void complete_batch(void *context)
+{
+    struct upstream *upstream = context;
+    struct import_batch *batch = &upstream->follower->writer.batch;
+    import__check_topology(upstream->follower->import, upstream->source);
+    if (upstream->retimed.size > 0) {
+        /* One unit, because a checkpoint must not separate a TTL from its correction. */
+        upstream_read_deadlines(upstream, &batch->commands);
+        batch->units.items[0] = batch->units.items[batch->units.count - 1];
+        batch->units.items[0].end = batch->commands.size;
+        batch->units.count = 1;
+    }
+}
+
+static void commit(struct upstream *upstream)
+{
+    struct follower *follower = upstream->follower;
+    if (follower->writer.batch.units.count == 0) {
+        return;
+    }
+    if (follower->import->is_cluster || upstream->retimed.size > 0) {
+        upstream_query(upstream, complete_batch);
+    }
+    struct buf *retimed = &upstream->retimed;
+    if (upstream->retimed_end > 0) {
+        retimed->size -= upstream->retimed_end;
+        memmove(retimed->data, retimed->data + upstream->retimed_end, retimed->size);
+        upstream->retimed_end = 0;
+    }
+    writer_commit(&follower->writer, upstream->progress);
+    if (follower->libraries_changed) {
+        follower_copy_libraries(follower);
+    }
+    sync_link_acknowledge(upstream->link, upstream->progress->position.offset);
+}
+
+static bool is_own_key(void *context, uint32_t db, struct bytes key)
+{
+    (void)db;
+    const struct upstream *upstream = context;
+    const struct import *import = upstream->follower->import;
+    return &import->sources.items[import__source_of(import, key)] == upstream->source;
+}
+
+/* The checkpoint stays just before the command, so a resumed import repeats only the deletions. */
+static void flush_in_pages(struct upstream *upstream)
+{
+    if (upstream->in_transaction) {
+        need_snapshot(upstream, "a transaction has flushed the node");
+    }
+    commit(upstream);
+    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+        if (db == upstream->parsed_db || request_has(upstream->request, 0, " flushall ")) {
+            writer_delete_keys(&upstream->follower->writer, db, is_own_key, upstream);
+        }
+    }
+}
+
+static void handle_write(struct upstream *upstream)
+{
+    struct follower *follower = upstream->follower;
+    struct import *import = follower->import;
+    const struct request *request = upstream->request;
+    if (request_has(request, 0, " function ")) {
+        follower->libraries_changed = true;
+    } else if (request_has(request, 0, " eval evalsha ")) {
+        import->is_hopeless = true;
+        need_snapshot(upstream, "it has replicated a script's code instead of its effects (set "
+                                "lua-replicate-commands to yes)");
+    } else if (import->is_cluster && request_has(request, 0, " restore-asking ")) {
+        for (size_t i = 0; i < follower->upstreams.count; i++) {
+            follower->upstreams.items[i].progress->position = (struct stream_position){0};
+        }
+        need_snapshot(upstream, "a key has migrated to it");
+    } else if (request_has(request, 0, " flushall flushdb ") &&
+               (import->is_cluster || !upstream->in_transaction)) {
+        flush_in_pages(upstream);
+    } else if (upstream->predates_redis_7 && request_has(request, 0, " swapdb ")) {
+        need_snapshot(upstream, "SWAPDB has moved keys whose TTLs were relative");
+    } else if (import__admit_database(import, upstream->parsed_db)) {
+        upstream_translate(upstream);
+    }
+}
+
+static void handle_request(struct upstream *upstream)
+{
+    const struct request *request = upstream->request;
+    int64_t db = 0;
+    if (request_has(request, 0, " multi exec ")) {
+        upstream->in_transaction = request_has(request, 0, " multi ");
+    } else if (request_has(request, 0, " select ") && request->argc == 2 &&
+               text_to_integer(request->argv[1], &db)) {
+        upstream->parsed_db = (uint32_t)db;
+    } else if (!request_has(request, 0, " ping replconf publish spublish script cluster ")) {
+        if (request_has(request, 0, " del unlink hdel ")) { /* expiry sends these too */
+            upstream->last_deletion_offset = upstream->parsed_offset;
+        } else if (!request_has(request, 0, " pfcount ")) {
+            upstream->last_write_offset = upstream->parsed_offset;
+        }
+        handle_write(upstream);
+    }
+}
+
+/* True: the batch is full. */
+static bool end_unit(struct upstream *upstream)
+{
+    struct import_writer *writer = &upstream->follower->writer;
+    buf_append_bytes(&writer->batch.commands, buf_view(&upstream->unit));
+    buf_clear(&upstream->unit);
+    upstream->retimed_end = upstream->retimed.size;
+    bool is_full = writer_end_unit(writer);
+    struct batch_unit *unit = &writer->batch.units.items[writer->batch.units.count - 1];
+    unit->offset = upstream->parsed_offset;
+    unit->db = upstream->parsed_db;
+    return is_full || writer->batch.units.count >= REPLAYED_UNITS;
+}
+
+bool upstream_replay(struct upstream *upstream)
+{
+    bool has_worked = false;
+    for (bool is_full = false; !is_full && parse_next(upstream); has_worked = true) {
+        handle_request(upstream);
+        is_full = !upstream->in_transaction && end_unit(upstream);
+    }
+    commit(upstream);
+    return has_worked || read_more(upstream);
+}

@@ -1,0 +1,233 @@
+/* See protocol.h. */
+#include "base/codec.h"
+#include "gateway/redis/commands/groups.h"
+#include "gateway/redis/commands/keys/listing.h"
+#include "gateway/redis/commands/removals.h"
+#include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/commands/streams/group_calls.h"
+#include "gateway/redis/import/target/lane.h"
+#include "gateway/redis/import/target/release.h"
+#include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/cluster_time.h"
+#include "gateway/redis/storage/hold.h"
+#include "gateway/redis/storage/layout.h"
+
+#include <stdio.h>
+#include <string.h>
+
+enum { LISTED_ROWS = 2048 };
+
+struct batch_walk {
+    const struct call *call;
+    void (*visit)(struct call *call);
+    size_t offset; /* of the current command */
+};
+
+static void require_upgrade(struct tx *tx)
+{
+    if (!cluster_time_is_synchronized()) {
+        tx_abort(tx, "TRYAGAIN the gateway has not reached controllers of version 0.4 yet");
+    }
+    tx_require_upgrade(tx, "imports of snapshots");
+}
+
+static void run_state(struct call *call)
+{
+    require_upgrade(call->tx);
+    reply_bulk(call->reply, stored_lane_get(call->tx, 0).checkpoint);
+}
+
+static void run_claim(struct call *call)
+{
+    run_state(call);
+    for (unsigned number = 0; number < IMPORT_LANES; number++) {
+        struct stored_lane lane = stored_lane_get(call->tx, number);
+        lane.stamp = call->argv[2];
+        stored_lane_put(&lane);
+    }
+}
+
+/* ---- APPLY ---- */
+
+static bool is_replicated(const struct command *command)
+{
+    return (command->flags & COMMAND_WRITE) != 0 || strcmp(command->name, "pfcount") == 0 ||
+           strcmp(command->name, "function|load") == 0 ||
+           strcmp(command->name, "function|delete") == 0;
+}
+
+static void read_command(struct reader *reader, struct call *call)
+{
+    call->db = get_u8(reader);
+    call->argc = get_varint(reader);
+    bool valid = call->argc > 0 && call->argc <= reader_left(reader) &&
+                 (call->db < LAYOUT_DATABASES || call->db == IMPORT_SKIPPED);
+    struct bytes *argv = tx_scratch(call->tx, valid ? call->argc : 0, sizeof(*argv));
+    for (size_t i = 0; valid && i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
+        argv[i] = get_sized(reader, SIZE_MAX);
+    }
+    if (!valid || reader->failed) {
+        tx_abort(call->tx, "ERR the batch is malformed");
+    }
+    call->argv = argv;
+    if (call->db != IMPORT_SKIPPED &&
+        (command_lookup(call->argc, argv, NULL, &call->command) != COMMAND_FOUND ||
+         !is_replicated(call->command))) {
+        tx_abort(call->tx, "ERR the gateway cannot replay '%.*s'", ARGUMENT_TEXT(argv[0]));
+    }
+}
+
+static void walk_batch(struct tx *tx, void *context)
+{
+    struct batch_walk *walk = context;
+    const struct bytes batch = walk->call->argv[7];
+    struct call nested = *walk->call;
+    nested.nested = true;
+    nested.block = NULL;
+    for (struct reader reader = reader_of(batch); reader_left(&reader) > 0;) {
+        size_t mark = tx_scratch_mark(tx);
+        walk->offset = batch.size - reader_left(&reader);
+        read_command(&reader, &nested);
+        if (nested.db != IMPORT_SKIPPED) {
+            walk->visit(&nested);
+        }
+        tx_scratch_release(tx, mark);
+    }
+}
+
+/* Attributes an error to its command, unless it describes the state of the cluster. */
+static void visit_batch(const struct call *call, void (*visit)(struct call *call))
+{
+    struct batch_walk walk = {call, visit, 0};
+    if (tx_try(call->tx, walk_batch, &walk)) {
+        return;
+    }
+    const char *error = tx_abort_error(call->tx);
+    if (error == NULL || strncmp(error, "OOM", 3) == 0 || strncmp(error, "TRYAGAIN", 8) == 0 ||
+        strncmp(error, "NOPERM", 6) == 0) {
+        tx_rethrow(call->tx);
+    }
+    char copy[STORE_ERROR_BYTES];
+    (void)snprintf(copy, sizeof(copy), "%s", error);
+    tx_abort(call->tx, IMPORT_REFUSED "%zu %s", walk.offset, copy);
+}
+
+static void execute(struct call *call)
+{
+    struct buf *replies = &call->reply->buf;
+    size_t start = replies->size;
+    removals_run(call);
+    if (replies->data[start] == '-') {
+        tx_abort(call->tx, "%.*s", (int)(replies->size - start - strlen("-\r\n")),
+                 (const char *)replies->data + start + 1);
+    }
+    replies->size = start;
+}
+
+/* Parses one of two words. */
+static bool call_choice(struct call *call, size_t index, const char *yes, const char *no, bool *out)
+{
+    *out = argument_is(call->argv[index], yes);
+    return call_require(call, *out || argument_is(call->argv[index], no), ERROR_SYNTAX);
+}
+
+static void run_apply(struct call *call)
+{
+    int64_t number = 0;
+    bool replays = false;
+    if (!call_integer_between(call, 2, 0, IMPORT_LANES - 1, NULL, &number) ||
+        !call_choice(call, 6, "replay", "normal", &replays)) {
+        return;
+    }
+    require_upgrade(call->tx);
+    if (replays) {
+        tx_replay(call->tx);
+    }
+    visit_batch(call, command_prefetch);
+    struct stored_lane lane = stored_lane_get(call->tx, (unsigned)number);
+    if (lane.stamp.size == 0 || !bytes_equal(lane.stamp, call->argv[4])) {
+        stored_lane_require(&lane, call->argv[3]);
+        lane.stamp = call->argv[4];
+        lane.checkpoint = call->argv[5];
+        stored_lane_put(&lane);
+        visit_batch(call, execute);
+    }
+    reply_ok(call->reply);
+}
+
+/* ---- the other subcommands ---- */
+
+static void run_keys(struct call *call)
+{
+    int64_t db = 0;
+    struct key_listing listing = {.pattern = bytes_of_string("*"), .with_overdue = true};
+    struct bytes from = call->argv[3];
+    if (!call_integer_between(call, 2, 0, LAYOUT_DATABASES - 1, NULL, &db) ||
+        !call_require(call, from.size <= sizeof(listing.position.key), "ERR invalid position")) {
+        return;
+    }
+    listing.db = (uint32_t)db;
+    listing.position.size = from.size;
+    memcpy(listing.position.key, from.data, from.size);
+    (void)key_listing_next(call->tx, &listing, LISTED_ROWS);
+    reply_array(call->reply, 1 + listing.count);
+    if (listing.finished) {
+        reply_null(call->reply);
+    } else {
+        reply_bulk(call->reply, bytes_of(listing.position.key, listing.position.size));
+    }
+    for (size_t i = 0; i < listing.count; i++) {
+        reply_bulk(call->reply, listing.keys[i].key);
+    }
+}
+
+static void run_pending(struct call *call)
+{
+    struct redis_stream stream;
+    struct stream_group group;
+    struct pending_entry entry = {0};
+    int64_t count = 0;
+    if (call_stream_id(call, call->argv[5], 0, &entry.id) &&
+        call_integer(call, 6, &entry.delivered_ms) &&
+        call_integer_between(call, 7, 0, INT64_MAX, NULL, &count) &&
+        call_existing_stream(call, 2, &stream) && subcommand_group(call, &stream, &group)) {
+        entry.owner = call_touch_consumer(call, &group, call->argv[4]);
+        entry.delivery_count = (uint64_t)count;
+        pending_put(&group, &entry);
+        redis_stream_save(&stream);
+        reply_ok(call->reply);
+    }
+}
+
+static void run_release(struct call *call)
+{
+    bool waits = false;
+    if (!call_choice(call, 3, "later", "now", &waits)) {
+        return;
+    }
+    struct store *store = tx_store(call->tx);
+    int code = store_check_permission(store, bytes_of_string(layout_prefix()), true);
+    if (code != SKV_OK) {
+        tx_fail(call->tx, SKV_NOT_DONE, code);
+    }
+    struct stored_lane lane = stored_lane_get(call->tx, 0);
+    stored_lane_require(&lane, call->argv[2]);
+    release_start(store, lane.stamp, waits);
+    reply_ok(call->reply);
+}
+
+enum { INTERNAL = COMMAND_ALONE | COMMAND_NO_SCRIPT | COMMAND_NO_MULTI };
+
+const struct command import_commands[] = {
+    {"import", NULL, -2,
+     .difference = "Redis has no such command. It is internal to `shardkv-redis import`."},
+    {"import|apply", run_apply, 8, .flags = INTERNAL | COMMAND_MAY_WRITE},
+    {"import|claim", run_claim, 3, .flags = INTERNAL | COMMAND_MAY_WRITE},
+    {"import|help", call_list_subcommands, .arity = 2},
+    {"import|keys", run_keys, 4, .flags = INTERNAL},
+    {"import|pending", run_pending, 8, COMMAND_WRITE, .keys = {2, 2, 1, 0}},
+    {"import|release", run_release, 4, .flags = INTERNAL},
+    {"import|state", run_state, 2, .flags = INTERNAL},
+    {0},
+};

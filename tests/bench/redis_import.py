@@ -1,0 +1,62 @@
+#!/usr/bin/python3
+"""Compares the import's rate for each type with that for strings, and that with pipelined SETs.
+
+    SHARDKV_BIN_DIR=build/release/bin redis_import.py [--mib N]
+"""
+import argparse
+import random
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support" / "python"))
+from cluster import Cluster
+from dataset import run_all
+from redis_gateway import BIN_DIR, Gateway, Redis
+
+ELEMENT_BYTES = 40
+WRITERS = {
+    "string": lambda key, items: [("SET", key, b"".join(items))],
+    "list": lambda key, items: [("RPUSH", key, *items)],
+    "set": lambda key, items: [("SADD", key, *items)],
+    "hash": lambda key, items: [("HSET", key, *(part for item in items for part in (item[:8], item[8:])))],
+    "zset": lambda key, items: [("ZADD", key, *(part for score, item in enumerate(items) for part in (score, item[8:])))],
+    "stream": lambda key, items: [("XADD", key, "*", "f", item[17:]) for item in items],
+}
+
+
+def import_rate(cluster, kind, key_count, length):
+    """In keys per second, for the load alone. A score counts as 8 bytes, and a stream ID as 16."""
+    with Redis("--repl-diskless-sync-delay", "0") as redis, redis.client() as client, Gateway(cluster, f"--key-prefix={kind}{length}:") as gateway:
+        run_all(client, [command for key in range(key_count)
+                         for command in WRITERS[kind](f"key:{key:012}", [random.randbytes(ELEMENT_BYTES) for _ in range(length)])])
+        output = subprocess.check_output([gateway.command[0], "import", f"--from=127.0.0.1:{redis.port}", f"--to=127.0.0.1:{gateway.port}"],
+                                         text=True, timeout=300)
+    return key_count / float(output.split(f"keys loaded: {key_count} in ")[1].split()[0])
+
+
+def set_rate(cluster, key_count, size):
+    with Gateway(cluster) as gateway:
+        began = time.monotonic()
+        subprocess.run(f"redis-benchmark -h 127.0.0.1 -p {gateway.port} -t set -c 16 -P 64 -n {key_count} -r {10**9} -d {size}".split(),
+                       check=True, capture_output=True, timeout=300)
+        return key_count / (time.monotonic() - began)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--mib", type=int, default=16, help="the data of each measurement")
+    total_bytes = parser.parse_args().mib << 20
+    for length in (5, 500):
+        size = length * ELEMENT_BYTES
+        with Cluster(BIN_DIR) as cluster:
+            rates = {"SET": set_rate(cluster, max(total_bytes // size, 2048), size)}
+            for kind in WRITERS:
+                rates[kind] = import_rate(cluster, kind, total_bytes // size, length)
+                base = "SET" if kind == "string" else "string"
+                print(f"{size:6} bytes  {kind:6} {rates[kind]:8.0f} keys/s  {rates[kind] / rates[base]:.2f} of {base}", flush=True)
+
+
+if __name__ == "__main__":
+    main()

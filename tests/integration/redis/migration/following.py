@@ -1,0 +1,138 @@
+"""An importer that follows, a writer of all types, and an independent comparison."""
+import contextlib
+import os
+import random
+import signal
+import subprocess
+import tempfile
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import Cluster, wait_until
+from dataset import READERS, differing_keys, pairs
+from redis_gateway import BIN_DIR, Error, Gateway, Redis
+
+PROGRAM = os.environ.get("SHARDKV_REDIS_PROGRAM", f"{BIN_DIR}/shardkv-redis")
+PROMPT = ("--repl-diskless-sync-delay", "0")
+LIBRARY = "#!lua name={0}\nredis.register_function('{0}', function() return 7 end)"
+# `#` is a random digit. A source ignores the commands that it lacks.
+WRITES = """INCR count; APPEND text# #; SET plain# # EX 9000; SETEX plain# 8000 #; GETEX plain# PERSIST; EXPIRE text# 7000; DEL plain#
+INCRBYFLOAT float 0.#; SETBIT bits ### 1; RENAME plain# plain#; COPY text# plain# REPLACE; MOVE plain# 3; SET plain# # NX GET
+RPUSH list# # #; LPOP list#; LMOVE list# list# LEFT RIGHT; SORT list# STORE sorted; SADD set# # ## ###; SPOP set# 2
+SUNIONSTORE union set# set#; HSET hash# f# #; HINCRBYFLOAT hash# f# 1.5; HDEL hash# f#; ZINCRBY zset# 0.# m#; ZPOPMIN zset#
+GEOADD places # # p#; PFADD visits# ###; PFCOUNT visits#; PFMERGE visits0 visits#; PUBLISH news #; XADD events * f #
+XADD events MAXLEN ~ 20 LIMIT 500 * f #; XTRIM events MAXLEN ~ 10; XGROUP CREATE events g# 0 MKSTREAM; XGROUP DELCONSUMER events g# c#
+XREADGROUP GROUP g# c# COUNT 2 STREAMS events >; XREADGROUP GROUP g# c# NOACK COUNT 1 STREAMS events >; XAUTOCLAIM events g# c# 0 0 COUNT 2
+EVAL return{redis.call('incr','count'),redis.call('spop','set#')} 0; HEXPIRE hash# 900# FIELDS 2 f# f#; HPERSIST hash# FIELDS 1 f#
+HSETEX hash# FNX EX 9000 FIELDS 1 f# #; HGETEX hash# EX 8000 FIELDS 1 f#; HGETDEL hash# FIELDS 1 f#; SET plain# # IFEQ #
+MSETEX 2 plain# # plain# # EX 9000; DELIFEQ plain# #; HINCRBY hash# f# 1""".replace("\n", ";").split(";")
+
+
+def address(server):
+    return f"127.0.0.1:{server.port}"
+
+
+def random_writes(rng, count):
+    return ["".join(str(rng.randrange(10)) if c == "#" else c for c in text).split() for text in rng.choices(WRITES, k=count)]
+
+
+@contextlib.contextmanager
+def writing(server):
+    stop, rng = threading.Event(), random.Random(1)
+
+    def write():
+        with server.client() as client:
+            client.pipeline(random_writes(rng, 1500))
+            while not stop.wait(0.02):
+                client.pipeline([*random_writes(rng, 10), ("MULTI",), ("INCR", "debit"), ("INCR", "credit"), ("EXEC",)])
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            stop.set()
+        writer.result()
+
+
+def read_value(client, key):
+    kind = client("TYPE", key)
+    if kind == "stream":
+        groups = [pairs(group) for group in client("XINFO", "GROUPS", key)]
+        return client("XRANGE", key, "-", "+"), [
+            (group[b"name"], group[b"last-delivered-id"],
+             [(id_, owner, count) for id_, owner, _, count in client("XPENDING", key, group[b"name"], "-", "+", 10**6)]) for group in groups]
+    value = READERS[kind](client, key)
+    if kind == "hash":
+        deadlines = client("HPEXPIRETIME", key, "FIELDS", len(value), *sorted(value))
+        return value, [-1] * len(value) if isinstance(deadlines, Error) else deadlines
+    return value[16:] if kind == "string" and value.startswith(b"HYLL") else value
+
+
+def contents(*clients, expiry=lambda client, key: client("PEXPIRETIME", key)):
+    found = {}
+    for client in clients:
+        for db in reversed(range(16)):
+            if client("SELECT", db) == "OK":
+                found |= {(db, key): (read_value(client, key), expiry(client, key)) for key in client("KEYS", "*")}
+        if isinstance(libraries := client("FUNCTION", "LIST", "WITHCODE"), list):
+            found |= {(16, pairs(library)[b"library_code"]): True for library in libraries}
+    return found
+
+
+class Follower(contextlib.AbstractContextManager):
+    def __init__(self, *flags):
+        self.directory = tempfile.TemporaryDirectory()
+        self.log = Path(self.directory.name, "log")
+        with self.log.open("w") as log:
+            self.process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", PROGRAM, "import", "--follow", *flags], stdout=log, stderr=log)
+
+    def __exit__(self, *error):
+        self.kill()
+        self.directory.cleanup()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def await_text(self, text, count=1):
+        wait_until(lambda: self.log.read_text().count(text) >= count or self.process.poll() is not None, text)
+        assert self.log.read_text().count(text) >= count, self.log.read_text()
+        return self
+
+    def cut_over(self, code=0):
+        self.process.send_signal(signal.SIGUSR1)
+        assert self.process.wait(150) == code, self.log.read_text()
+        return self.log.read_text()
+
+
+class FollowTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Cluster(BIN_DIR))
+
+    def setUp(self):
+        self.gateway = self.enterContext(Gateway(self.cluster, f"--key-prefix={random.getrandbits(48):x}:"))
+        self.target = self.enterContext(self.gateway.client())
+
+    def start_source(self, *flags, version=None):
+        self.redis = self.enterContext(Redis(*PROMPT, *flags, version=version))
+        self.source = self.enterContext(self.redis.client())
+
+    def follow(self, *flags):
+        return self.enterContext(Follower(f"--from={address(self.redis)}", f"--to={address(self.gateway)}", *flags)).await_text("following")
+
+    def run_import(self, code, *flags, source=None):
+        done = subprocess.run([PROGRAM, "import", source or f"--from={address(self.redis)}", f"--to={address(self.gateway)}", *flags],
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300, check=False)
+        self.assertEqual(done.returncode, code, done.stdout)
+        return done.stdout
+
+    def sync(self):
+        self.assertEqual(self.source.pipeline([("PUBLISH", "sync", ""), ("WAIT", 1, 80_000)]), [0, 1])
+
+    def assert_copied(self, *sources, **options):
+        with self.gateway.client() as target:
+            self.assertEqual(differing_keys(contents(*sources or [self.source], **options), contents(target, **options)), [])

@@ -1,0 +1,125 @@
+"""`shardkv-redis import` as a replica, and from RDB files."""
+import random
+import signal
+import unittest
+from pathlib import Path
+
+from cluster import wait_until
+from dataset import EXPIRY_MS, run_all, write_all_types
+from following import LIBRARY, FollowTest, random_writes, writing
+
+
+class Following(FollowTest):
+    def test_each_write_arrives_once_despite_interruptions(self):
+        self.start_source("--repl-backlog-size", "64mb")
+        write_all_types(self.source, b"old", 300, EXPIRY_MS)
+        with writing(self.redis):
+            self.follow().kill()
+            follower = self.follow()
+            self.source("CLIENT", "KILL", "TYPE", "replica")
+            self.sync()
+            self.assertEqual(*self.target("MGET", "debit", "credit"))
+            self.gateway.kill()
+            self.gateway.start()
+            run_all(self.source, [("FUNCTION", "LOAD", LIBRARY.format("f")), ("SWAPDB", 3, 4)])
+        self.assertNotIn("snapshot", follower.cut_over())
+        self.assert_copied()
+        self.assertEqual(self.source("XINFO", "GROUPS", "events")[0][-4:], self.enterContext(self.gateway.client())("XINFO", "GROUPS", "events")[0][-4:])
+        self.run_import(0, "--passes=0")
+
+    def test_a_lost_backlog_needs_a_snapshot_that_deletes_vanished_keys(self):
+        self.start_source("--repl-diskless-sync", "no")
+        self.source("MSET", "kept", 1, "gone", 1)
+        self.follow().kill()
+        run_all(self.source, [("DEL", "gone"), *[("SET", "filler", "x" * 10_000)] * 1000])
+        follower = self.follow()
+        run_all(self.source, [("SELECT", 2), ("SET", "a", 1), ("FLUSHDB",), ("SET", "b", 1)])
+        self.assertIn("snapshot", follower.cut_over())
+        self.assert_copied()
+
+    def test_a_key_survives_if_the_source_extends_its_ttl_during_the_lag(self):
+        self.start_source()
+        follower = self.follow()
+        self.source("SET", "session", 1, "EX", 3)
+        self.sync()
+        follower.kill()
+        extended = self.source.pipeline([("INCR", "session"), ("EXPIRE", "session", 9000)])[0]
+        wait_until(lambda: self.target.pipeline([("GET", "session"), ("KEYS", "*"), ("DBSIZE",)]) == [None, [], 0], "the deadline")
+        self.assertNotIn("snapshot", self.follow().cut_over())
+        self.assertEqual(int(self.target("GET", "session")), extended)
+        wait_until(lambda: "redis.import_released" in self.gateway.log(), "the release")
+        self.assert_copied()
+
+    def test_a_second_importer_fences_the_first(self):
+        self.start_source()
+        self.source("INCR", "count")
+        zombie = self.follow()
+        zombie.process.send_signal(signal.SIGSTOP)
+        self.source("INCR", "count")
+        self.follow().cut_over()
+        zombie.process.send_signal(signal.SIGCONT)
+        self.assertIn("another import", zombie.cut_over(1))
+        self.assertEqual(self.target("INCR", "count"), 3)
+        self.assertIn("nothing was copied", self.run_import(1, "--follow"))
+
+    def test_a_failed_command_is_named_and_remembered(self):
+        self.start_source()
+        follower = self.follow()
+        self.target("SET", "list", "foreign")
+        self.source.pipeline([("MULTI",), ("INCR", "a"), ("RPUSH", "list", 1), ("INCR", "a"), ("EXEC",)])
+        self.sync()
+        follower.await_text('"list": not copied: RPUSH failed: WRONGTYPE').kill()
+        self.assertIn("an earlier run", self.follow().cut_over(1))
+        self.assertEqual(self.target("GET", "a"), b"2")
+
+    def test_a_foreign_key_fails_the_cut_over(self):
+        self.start_source()
+        follower = self.follow()
+        self.assertEqual(self.target.pipeline([("SET", "foreign", 1), ("DBSIZE",)]), ["OK", 1])
+        self.assertIn("but 1 in the target", follower.cut_over(1))
+
+
+class SingleRuns(FollowTest):
+    def test_a_second_run_resumes_unless_the_target_was_written(self):
+        self.start_source()
+        self.source("SET", "a", 1, "EX", 9000)
+        self.run_import(0)
+        self.source("INCR", "a")
+        self.assertIn("nothing was copied", self.run_import(1))
+        self.assertIn("resuming", self.run_import(0, "--replace"))
+        self.assertEqual(self.target("INCR", "a"), 3)
+        self.assertIn("snapshot", self.run_import(0, "--replace"))
+        self.assert_copied()
+
+    def test_everything_that_is_left_out_is_named(self):
+        self.start_source("--databases", "17")
+        run_all(self.source, [("MSET", "fine", 1, "k" * 5000, 1), ("RPUSH", "huge", 1, b"x" * 9_000_000), ("SELECT", 16), ("SET", "far", 1)])
+        self.assertIn("completely: 3 ", self.run_import(1))
+        self.assertEqual(self.target("KEYS", "*"), [b"fine"])
+
+    def test_a_source_without_psync_is_scanned(self):
+        for hidden in ("SYNC", "DUMP"):
+            self.start_source("--rename-command", "PSYNC", "", "--rename-command", hidden, "")
+            self.source.pipeline([*random_writes(random.Random(hidden), 300), ("FUNCTION", "LOAD", LIBRARY.format(hidden))])
+            self.assertIn("keys verified", self.run_import(0, "--replace"))
+            self.assert_copied()
+        self.target("XGROUP", "CREATE", "events", "own", 0)
+        self.assertIn('"events": the values differ', self.run_import(1, "--passes=0"))
+        self.assertIn("refuses to replicate", self.run_import(1, "--follow", "--replace"))
+
+    def test_a_file_is_validated_before_it_replaces_anything(self):
+        self.start_source()
+        self.source.pipeline([*random_writes(random.Random(2), 300), ("FUNCTION", "LOAD", LIBRARY.format("f")), ("SAVE",)])
+        whole, cut = Path(self.redis.work, "dump.rdb"), Path(self.redis.work, "cut.rdb")
+        cut.write_bytes(whole.read_bytes()[:-3])
+        self.target("SET", "own", 1)
+        self.run_import(1, source=f"--from-rdb={whole}")
+        self.run_import(1, "--replace", source=f"--from-rdb={whole},{cut}")
+        self.run_import(2, "--follow", source=f"--from-rdb={whole}")
+        self.assertEqual(self.target("KEYS", "*"), [b"own"])
+        self.run_import(0, "--replace", source=f"--from-rdb={whole}")
+        self.assert_copied()
+
+
+if __name__ == "__main__":
+    unittest.main()
