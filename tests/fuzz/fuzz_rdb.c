@@ -13,9 +13,11 @@
 const size_t fuzz_input_bytes_max = 8 * 1024;
 
 /* The transactions have no cluster, and no deadline has passed. */
+/* NOLINTBEGIN(bugprone-reserved-identifier): the linker defines these names. */
 uint32_t __wrap_cluster_feature_level(void);
 int64_t __wrap_cluster_time_ms(void);
 bool __wrap_store_was_limited(const struct store *store);
+/* NOLINTEND(bugprone-reserved-identifier) */
 
 uint32_t __wrap_cluster_feature_level(void)
 {

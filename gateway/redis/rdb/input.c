@@ -70,10 +70,10 @@ void *rdb__extend(struct rdb_input *input, struct buf *buffer, size_t size)
 {
     if (input->tx == NULL) {
         (void)buf_reserve(buffer, size);
-    } else if (size > buffer->capacity - buffer->size) {
+    } else if (buffer->data == NULL || size > buffer->capacity - buffer->size) {
         buffer->capacity = max_of(buffer->size + size, 2 * buffer->capacity);
         uint8_t *data = tx_scratch(input->tx, buffer->capacity, 1);
-        buffer->data = buffer->size > 0 ? memcpy(data, buffer->data, buffer->size) : data;
+        buffer->data = buffer->data != NULL ? memcpy(data, buffer->data, buffer->size) : data;
     }
     buffer->size += size;
     return buffer->data + buffer->size - size;

@@ -3,7 +3,15 @@ import subprocess
 import unittest
 
 from cluster import Cluster
-from rdb_samples import FIELD_TTLS, LARGE, LATER_MS, SMALL, contents, copy_and_compare, fill
+from rdb_samples import (
+    FIELD_TTLS,
+    LARGE,
+    LATER_MS,
+    SMALL,
+    contents,
+    copy_and_compare,
+    fill,
+)
 from redis_gateway import BIN_DIR, Gateway, Redis
 
 SINCE_7_0 = (b"max-deleted-entry-id", b"entries-added", b"recorded-first-entry-id", b"entries-read", b"lag")
