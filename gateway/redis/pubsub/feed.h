@@ -32,9 +32,9 @@ struct channel_feed {
     struct topic_table audiences;
     struct pattern_index patterns;
     /* A delivery can suspend, and subscriptions can end meanwhile. */
-    struct audience *current;    /* it is not freed, even if it is empty */
-    struct feed_member *cursor;  /* its next subscription */
-    uint64_t waited_ms;          /* for readers, during this message */
+    struct audience *current;   /* it is not freed, even if it is empty */
+    struct feed_member *cursor; /* its next subscription */
+    uint64_t waited_ms;         /* for readers, during this message */
 };
 
 /* Gives a reference to the feed of the rows that `scope` can match. It may still be opening. */

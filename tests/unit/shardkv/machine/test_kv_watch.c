@@ -51,9 +51,9 @@ static const char *kept(struct kv_machine *machine, uint32_t shard)
         const struct kept_change *change = &piece->changes[i];
         size += (size_t)snprintf(text + size, sizeof(text) - size, "%s %.*s%s%.*s %" PRIu64 ", ",
                                  words[change->kind], (int)change->key.size,
-                                 (const char *)change->key.data, change->kind == KEY_PUT ? "=" : "",
-                                 (int)change->value.size, (const char *)change->value.data,
-                                 change->number);
+                                 (const char *)change->key.data,
+                                 change->kind != KEY_DELETE ? "=" : "", (int)change->value.size,
+                                 (const char *)change->value.data, change->number);
         if (change->ttl_ms != 0) { /* in log time: when, and for how long */
             size -= 2;
             size += (size_t)snprintf(text + size, sizeof(text) - size,
@@ -141,8 +141,28 @@ static void test_kv_watch_tells_what_has_expired(void **state)
     assert_int_equal(kv_single_run(&single, &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
     assert_int_equal(kv_single_run(&single, &(struct kv_command){.kind = KV_COMMAND_REMOVE_ENDED}),
                      0);
-    assert_string_equal(kept(single.replica.machine, 0), "put k=v 1 at 4 for 5, expired k 2, ");
+    assert_string_equal(kept(single.replica.machine, 0), "put k=v 1 at 4 for 5, expired k=v 2, ");
     kv_single_close(&single);
+}
+
+/* Replicas of 0.3 apply the same log, so the extra change needs the upgrade. */
+static void test_kv_watch_reports_an_expiry_before_an_overwrite(void **state)
+{
+    (void)state;
+    for (int is_v0_4 = 0; is_v0_4 <= 1; is_v0_4++) {
+        struct kv_single single = {0};
+        open_group(&single);
+        keep(&single, true);
+        run_op(&single, OP_PUT_TTL, "v", 5);
+        kv_log_entry(&single.log, 10);
+        assert_int_equal(kv_single_run(&single, &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
+        single.log.is_v0_4 = is_v0_4;
+        run_op(&single, OP_PUT, "w", 0);
+        assert_string_equal(kept(single.replica.machine, 0),
+                            is_v0_4 ? "put k=v 1 at 4 for 5, expired k=v 2, put k=w 3, "
+                                    : "put k=v 1 at 4 for 5, put k=w 2, ");
+        kv_single_close(&single);
+    }
 }
 
 /* A repeated command is executed once, and told once; one that was executed and is applied again after a crash, too. */
@@ -169,6 +189,7 @@ int main(void)
         cmocka_unit_test(test_kv_watch_keeps_each_change_with_the_whole_value),
         cmocka_unit_test(test_kv_watch_keeps_the_changes_of_a_transaction),
         cmocka_unit_test(test_kv_watch_tells_what_has_expired),
+        cmocka_unit_test(test_kv_watch_reports_an_expiry_before_an_overwrite),
         cmocka_unit_test(test_kv_watch_is_kept_by_a_replica_that_starts_anew),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
