@@ -168,8 +168,13 @@ void sequencer_init(struct sequencer *sequencer)
 
 void sequencer_deinit(struct sequencer *sequencer)
 {
-    for (uint64_t due_ms = 0; !TAILQ_EMPTY(&sequencer->queue);) {
-        free(sequencer_next(sequencer, UINT64_MAX, &due_ms));
+    for (struct arrival *next = TAILQ_FIRST(&sequencer->queue); next != NULL;) {
+        struct arrival *arrival = next;
+        next = TAILQ_NEXT(arrival, link);
+        free(arrival);
+    }
+    for (size_t i = 0; i < hash_table_count(&sequencer->commits); i++) {
+        free(hash_table_at(&sequencer->commits, i));
     }
     hash_table_deinit(&sequencer->commits);
     hash_table_deinit(&sequencer->last_of_key);
