@@ -39,9 +39,9 @@ struct progress {
     bool has_selected_db;
     bool has_all_libraries;
     uint64_t key_count;
-    uint64_t field_ttl_count; /* of hashes that have any */
+    uint64_t field_ttl_count;  /* of hashes that have any */
     uint64_t unportable_count; /* of streams; see struct rdb_cursor */
-    uint64_t foreign_count;   /* of other users' catalogs */
+    uint64_t foreign_count;    /* of other users' catalogs */
 };
 
 struct exporter;

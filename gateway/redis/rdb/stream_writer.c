@@ -10,7 +10,7 @@
 
 enum {
     /* The number of nodes precedes them, so it cannot depend on the sizes of the entries. */
-    NODE_ENTRIES = 32,
+    NODE_ENTRIES_MAX = 32,
     PART_PENDING_ENTRIES = 4096,
 };
 
@@ -133,19 +133,31 @@ static void put_node(const struct stream_writer *writer, struct rank_range range
     writer->cursor->is_unportable |= node.padding_matters;
 }
 
+/* The number of nodes comes first, so samples must predict how many entries fit into a part. */
+static uint8_t choose_node_entries(struct tree *entries)
+{
+    uint64_t length = tree_count(entries);
+    size_t size = RDB_PART_BYTES / NODE_ENTRIES_MAX;
+    for (uint64_t half = 0; length > 0 && half <= 2; half++) {
+        size = max_of(size, tree_at(entries, (length - 1) * half / 2).value.size);
+    }
+    return (uint8_t)max_of(RDB_PART_BYTES / size, 1);
+}
+
 static enum stage put_nodes(struct stream_writer *writer)
 {
     struct rdb_cursor *cursor = writer->cursor;
     struct tree *entries = object_tree(writer->stream.object);
     uint64_t length = tree_count(entries);
     if (cursor->rank == 0) {
-        rdb__put_length(writer->out, (length + NODE_ENTRIES - 1) / NODE_ENTRIES);
+        cursor->node_entries = choose_node_entries(entries);
+        rdb__put_length(writer->out, (length + cursor->node_entries - 1) / cursor->node_entries);
     }
-    uint64_t node_count = tree_span(entries, cursor->rank, RDB_PART_LEAVES) / NODE_ENTRIES;
-    uint64_t end = min_of(length, cursor->rank + max_of(node_count, 1) * NODE_ENTRIES);
+    uint64_t node_count = tree_span(entries, cursor->rank, RDB_PART_LEAVES) / cursor->node_entries;
+    uint64_t end = min_of(length, cursor->rank + max_of(node_count, 1) * cursor->node_entries);
     tree_prefetch_range(entries, cursor->rank, end - cursor->rank);
-    for (; cursor->rank < end; cursor->rank += NODE_ENTRIES) {
-        struct rank_range range = {cursor->rank, min_of(end - cursor->rank, NODE_ENTRIES)};
+    for (; cursor->rank < end; cursor->rank += cursor->node_entries) {
+        struct rank_range range = {cursor->rank, min_of(end - cursor->rank, cursor->node_entries)};
         put_node(writer, range);
     }
     return end < length ? STAGE_NODES : STAGE_INFO;

@@ -40,6 +40,7 @@ struct rdb_cursor {
     /* Private. */
     uint8_t stage;
     uint8_t encoding;
+    uint8_t node_entries;
     int64_t first_deadline_ms;
     uint64_t rank;
     uint64_t left_count;

@@ -48,8 +48,9 @@ class ExportFaults(ExportTest):
     def test_large_elements_are_read_a_few_at_a_time(self):
         for _ in range(24):
             self.write(("RPUSH", "list", b"x" * 2_000_000))
+            self.write(("XADD", "stream", "*", "a", b"x" * 2_000_000))
         self.export()
-        self.assertEqual(self.load()("LLEN", "list"), 24)
+        self.assertEqual(self.load().pipeline([("LLEN", "list"), ("XLEN", "stream")]), [24, 24])
 
     def test_a_lost_snapshot_is_an_error(self):
         exporter = self.begin(20)
