@@ -61,10 +61,10 @@ static int fail_to_write(const char *path, const char *reason)
 static int receive(struct remote *gateway, const char *path)
 {
     size_t size = 0;
-    remote_send(gateway, "SYNC %s %s", format, prefix != NULL ? prefix : "");
+    remote_send(gateway, "REPLCONF export %s prefix %s", format, prefix != NULL ? prefix : "");
     const redisReply *reply = remote_read(gateway);
     if (remote_is_error(reply, "ERR unknown command") ||
-        remote_is_error(reply, "ERR wrong number")) {
+        remote_is_error(reply, "ERR Unrecognized")) {
         remote_fail(gateway, "it is not a shardkv gateway of version 0.4 or later");
     }
     for (; reply->type != REDIS_REPLY_INTEGER; reply = remote_read_more(gateway)) {

@@ -1,4 +1,4 @@
-/* `shardkv-redis export`: saves what a gateway sends for SYNC (sync_commands.c). */
+/* `shardkv-redis export`: saves the file that a gateway sends (sync_commands.c). */
 #ifndef REDIS_EXPORT_CLIENT_H
 #define REDIS_EXPORT_CLIENT_H
 

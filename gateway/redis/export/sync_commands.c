@@ -1,10 +1,10 @@
-/* SYNC, REPLCONF and PSYNC. SYNC sends an export in one of two framings, and closes the connection.
+/* SYNC, REPLCONF and PSYNC. An export has one of two framings, and then closes the connection.
  *
- * Without arguments, it uses Redis's: "$" SIZE CRLF and the file, or if the client can read that,
- * "$EOF:" MARK CRLF, the file and MARK. After the first line, only an early end can report a failure.
+ * SYNC uses Redis's: "$" SIZE CRLF and the file, or if the client can read that, "$EOF:" MARK CRLF, the
+ * file and MARK. After the first line, only an early end can report a failure.
  *
- * `shardkv-redis export` therefore sends SYNC FORMAT PREFIX. It gets the file as bulk strings, warnings
- * as simple strings, and finally the number of keys or an error. */
+ * `shardkv-redis export` therefore sends REPLCONF export FORMAT prefix TEXT. It gets the file as bulk
+ * strings, warnings as simple strings, and finally the number of keys or an error. */
 #include "base/log.h"
 #include "base/min_max.h"
 #include "base/rng.h"
@@ -108,10 +108,13 @@ static void send_warning(void *context, const char *text)
     }
 }
 
-static void run_transfer(struct call *call, struct export_request request)
+static void run_transfer(struct call *call, struct export_request request, bool uses_replies)
 {
     struct transfer transfer = {
-        .session = call->session, .uses_replies = call->argc > 1, .sent_ms = loop_monotonic_ms()};
+        .session = call->session, .uses_replies = uses_replies, .sent_ms = loop_monotonic_ms()};
+    request.session = call->session;
+    request.send = send_chunk;
+    request.warn = send_warning;
     request.context = &transfer;
     uint64_t key_count = 0;
     char error[STORE_ERROR_BYTES];
@@ -139,22 +142,26 @@ static void run_sync(struct call *call)
         return;
     }
     uint8_t options = connection->sync_options;
-    struct export_request request = {.session = call->session,
-                                     .prefix = call->argc == 3 ? call->argv[2] : BYTES_EMPTY,
-                                     .only_functions = (options & SYNC_ONLY_FUNCTIONS) != 0,
-                                     .send = send_chunk,
-                                     .warn = send_warning};
-    request.announce = call->argc == 1 && (options & SYNC_CAPA_EOF) == 0 ? send_size : NULL;
-    if (call->argc != 1 && call->argc != 3) {
-        call_wrong_arity(call);
-    } else if ((options & SYNC_IS_REPLICA) != 0) {
+    struct export_request request = {.only_functions = (options & SYNC_ONLY_FUNCTIONS) != 0};
+    request.announce = (options & SYNC_CAPA_EOF) == 0 ? send_size : NULL;
+    if ((options & SYNC_IS_REPLICA) != 0) {
         reply_error(call->reply, ERROR_NO_REPLICAS);
-    } else if (call->argc == 3 && !export_format_parse(call->argv[1], &request.format)) {
+    } else {
+        run_transfer(call, request, false);
+    }
+}
+
+static void run_export(struct call *call)
+{
+    struct export_request request = {.prefix = call->argv[call->argc - 1]};
+    if (call->argc != 5 || !argument_is(call->argv[3], "prefix")) {
+        reply_error(call->reply, ERROR_SYNTAX);
+    } else if (!export_format_parse(call->argv[2], &request.format)) {
         reply_error(call->reply, "ERR the format must be " EXPORT_FORMATS);
     } else if (!layout_key_fits(request.prefix)) {
         reply_error(call->reply, "ERR the prefix is longer than any key");
     } else {
-        run_transfer(call, request);
+        run_transfer(call, request, true);
     }
 }
 
@@ -188,6 +195,10 @@ static void run_replconf(struct call *call)
         reply_error(call->reply, ERROR_SYNTAX);
         return;
     }
+    if (call->argc > 1 && argument_is(call->argv[1], "export")) {
+        run_export(call);
+        return;
+    }
     for (size_t i = 1; i < call->argc; i += 2) {
         fiber_work(FIBER_ITEM_WORK);
         struct redis_connection *connection = call_connection(call);
@@ -213,7 +224,7 @@ enum { FLAGS = COMMAND_ALONE | COMMAND_NO_SCRIPT | COMMAND_NO_MULTI };
 const struct command sync_commands[] = {
     {"psync", refuse_psync, -3, .flags = FLAGS},
     {"replconf", run_replconf, -1, FLAGS, .difference = "See SYNC."},
-    {"sync", run_sync, -1, FLAGS,
+    {"sync", run_sync, 1, FLAGS,
      .difference = "Serves only [exports](../operations/redis-export.md), and refuses replicas."},
     {0},
 };

@@ -22,7 +22,7 @@ class ExportFaults(ExportTest):
         self.write(("SET", "z", "old"))
         exporter = self.enterContext(self.gateway.client())
         exporter.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
-        self.path.write_bytes(exporter("SYNC", "auto", ""))
+        self.path.write_bytes(exporter("REPLCONF", "export", "auto", "prefix", ""))
         return exporter
 
     def finish(self, exporter):

@@ -3,6 +3,7 @@ import gzip
 import subprocess
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from exports import ExportTest
 from page_rows import ELEMENTS, await_value
@@ -64,6 +65,8 @@ class Export(ExportTest):
 
     def test_bad_arguments(self):
         self.assertIn("valkey-9", self.export("--format=json", code=2))
+        with Redis() as redis, mock.patch.object(self.gateway, "port", redis.port):
+            self.assertIn("not a shardkv gateway", self.export(code=1))
         self.path.mkdir()
         self.assertIn("not a regular file", self.export(code=1))
         self.path /= "missing/dump.rdb"

@@ -33,7 +33,7 @@ class RedisExport(RedisWorkload):
     def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
         chunks, window = [], from_now()
         with self.gateways.connect(other.gateway) as exporter:
-            exporter.send("SYNC", "auto", self.PREFIX)
+            exporter.send("REPLCONF", "export", "auto", "prefix", self.PREFIX)
             for _ in range(self.TRANSFERS):
                 self.transfer(rng, one)
             while not isinstance(reply := exporter.read(), int):
