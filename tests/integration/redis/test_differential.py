@@ -16,6 +16,9 @@ class Differential(DifferentialCase):
             data_commands = {name.decode().upper() for name, _, flags, first_key, *_ in client("COMMAND")
                              if first_key or {"readonly", "write", "movablekeys"} & set(elements(flags))}
         self.assertLess({"GET", "ZUNION", "FLUSHDB", "EVAL"}, data_commands)
+        for seed in range(3, 7):  # any new template reshuffles the commands, so two seeds can miss one
+            if data_commands - NEWER - succeeded:
+                succeeded |= self.compare(seed, steps=600)
         self.assertEqual(data_commands - NEWER - succeeded, set(), "these never succeeded; extend differential/commands.txt")
 
 
