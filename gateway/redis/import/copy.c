@@ -5,7 +5,7 @@
 
 #include <ctype.h>
 
-#define EXEC_ABORTED   "EXECABORT Transaction discarded because of: "
+#define EXEC_ABORTED "EXECABORT Transaction discarded because of: "
 
 enum {
     UNSENT_BYTES_MAX = 4 * 1024 * 1024,

@@ -6,7 +6,17 @@ import unittest
 
 from cluster import wait_until
 from dataset import EXPIRY_MS, differing_keys, run_all
-from following import LIBRARY, PROGRAM, PROMPT, Follower, FollowTest, address, contents, random_writes, writing
+from following import (
+    LIBRARY,
+    PROGRAM,
+    PROMPT,
+    Follower,
+    FollowTest,
+    address,
+    contents,
+    random_writes,
+    writing,
+)
 from node_gateway import NodeGatewayTest
 from redis_gateway import Redis, free_ports
 
