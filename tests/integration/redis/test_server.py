@@ -8,6 +8,7 @@ import unittest
 from cluster import Cluster, wait_until
 from redis_gateway import BIN_DIR, Error, Gateway, Redis, encode
 from server_checks import client_list, exchange, info
+from test_differential import NEWER
 
 
 def setUpModule():
@@ -97,7 +98,9 @@ class Commands(unittest.TestCase):
         self.assertEqual(self.client("COMMAND", "DOCS")[::2], [entry[0] for entry in ours])
         with redis.client() as reference:
             theirs = {entry[0]: entry for entry in reference("COMMAND")}
-        for entry in ours:
+        own = {entry[0] for entry in ours} - theirs.keys()
+        self.assertEqual({name.decode().upper() for name in own}, NEWER | {"IMPORT"})
+        for entry in (entry for entry in ours if entry[0] not in own):
             with self.subTest(entry[0]):
                 self.assertEqual(*[(each[1], "write" in each[2]) for each in (entry, theirs[entry[0]])])
         page = output_of(gateway.command[0], "commands")

@@ -267,8 +267,8 @@ const struct command config_commands[] = {
     {"config|help", call_list_subcommands, .arity = 2},
     {"config|set", run_set, -4, COMMAND_ALONE | COMMAND_NO_SCRIPT,
      .difference =
-         "Accepts only unchanged values, and encoding thresholds such as "
-         "`hash-max-listpack-entries`. Only `stream-node-max-entries` and "
-         "`hll-sparse-max-bytes` have an effect, and they are fixed in a cluster with TLS."},
+         "Changes notifications, the slow log, `tracking-table-max-keys` and encoding thresholds. "
+         "Of the thresholds, only `stream-node-max-entries` and `hll-sparse-max-bytes` have an "
+         "effect, and they are fixed in a cluster with TLS."},
     {0},
 };

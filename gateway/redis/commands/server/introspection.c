@@ -156,8 +156,9 @@ static bool has_movable_keys(const struct command *command)
     return command->find_keys != NULL || command->keys.count_at != 0;
 }
 
-static void reply_flags(struct reply *reply, const struct command *command)
+static void reply_flags(struct reply *reply, const struct catalog_entry *entry)
 {
+    const struct command *command = entry->command;
     static const struct {
         uint32_t flag;
         const char *name;
@@ -167,12 +168,15 @@ static void reply_flags(struct reply *reply, const struct command *command)
         {COMMAND_NO_AUTH, "no_auth"},    {COMMAND_NO_MULTI, "no_multi"},
     };
     enum { NAME_COUNT = sizeof(names) / sizeof(names[0]) };
-    const char *flags[NAME_COUNT + 1];
+    const char *flags[NAME_COUNT + 2];
     size_t count = 0;
     for (size_t i = 0; i < NAME_COUNT; i++) {
         if ((command->flags & names[i].flag) != 0) {
             flags[count++] = names[i].name;
         }
+    }
+    if (is_in(entry, find_category(bytes_of_string("pubsub")))) {
+        flags[count++] = "pubsub";
     }
     if (has_movable_keys(command)) {
         flags[count++] = "movablekeys";
@@ -191,7 +195,7 @@ static void reply_info(struct reply *reply, const struct catalog_entry *parent)
         reply_array(reply, 10);
         reply_text(reply, command->name);
         reply_integer(reply, command->arity);
-        reply_flags(reply, command);
+        reply_flags(reply, entry);
         reply_integer(reply, command->keys.first);
         reply_integer(reply, command->keys.last);
         reply_integer(reply, command->keys.step);
