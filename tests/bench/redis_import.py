@@ -4,6 +4,8 @@
     SHARDKV_BIN_DIR=build/release/bin redis_import.py [--mib N]
 """
 import argparse
+import contextlib
+import math
 import random
 import subprocess
 import sys
@@ -16,6 +18,7 @@ from dataset import run_all
 from redis_gateway import BIN_DIR, Gateway, Redis
 
 ELEMENT_BYTES = 40
+ROUNDS = 3
 WRITERS = {
     "string": lambda key, items: [("SET", key, b"".join(items))],
     "list": lambda key, items: [("RPUSH", key, *items)],
@@ -26,11 +29,16 @@ WRITERS = {
 }
 
 
-def import_rate(cluster, kind, key_count, length):
-    """In keys per second, for the load alone. A score counts as 8 bytes, and a stream ID as 16."""
-    with Redis("--repl-diskless-sync-delay", "0") as redis, redis.client() as client, Gateway(cluster, f"--key-prefix={kind}{length}:") as gateway:
+def fill(redis, kind, key_count, length):
+    """A score counts as 8 bytes, and a stream ID as 16."""
+    with redis.client() as client:
         run_all(client, [command for key in range(key_count)
                          for command in WRITERS[kind](f"key:{key:012}", [random.randbytes(ELEMENT_BYTES) for _ in range(length)])])
+
+
+def import_rate(cluster, redis, key_count):
+    """In keys per second, for the load alone."""
+    with Gateway(cluster, f"--key-prefix={redis.port}:") as gateway:
         output = subprocess.check_output([gateway.command[0], "import", f"--from=127.0.0.1:{redis.port}", f"--to=127.0.0.1:{gateway.port}"],
                                          text=True, timeout=300)
     return key_count / float(output.split(f"keys loaded: {key_count} in ")[1].split()[0])
@@ -44,18 +52,30 @@ def set_rate(cluster, key_count, size):
         return key_count / (time.monotonic() - began)
 
 
+def best_rates(key_count, length):
+    rounds = []
+    with contextlib.ExitStack() as stack:
+        sources = {kind: stack.enter_context(Redis("--repl-diskless-sync-delay", "0")) for kind in WRITERS}
+        for kind, redis in sources.items():
+            fill(redis, kind, key_count, length)
+        for _ in range(ROUNDS):
+            with Cluster(BIN_DIR) as cluster:
+                set_rate(cluster, 1024, 1)  # waits for the shards
+                rounds.append({kind: import_rate(cluster, redis, key_count) for kind, redis in sources.items()}
+                              | {"SET": set_rate(cluster, math.ceil(key_count / 1024) * 1024, length * ELEMENT_BYTES)})
+    return {kind: max(rates[kind] for rates in rounds) for kind in rounds[0]}
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mib", type=int, default=16, help="the data of each measurement")
+    parser.add_argument("--mib", type=int, default=8, help="the data of each measurement")
     total_bytes = parser.parse_args().mib << 20
     for length in (5, 500):
         size = length * ELEMENT_BYTES
-        with Cluster(BIN_DIR) as cluster:
-            rates = {"SET": set_rate(cluster, max(total_bytes // size, 2048), size)}
-            for kind in WRITERS:
-                rates[kind] = import_rate(cluster, kind, total_bytes // size, length)
-                base = "SET" if kind == "string" else "string"
-                print(f"{size:6} bytes  {kind:6} {rates[kind]:8.0f} keys/s  {rates[kind] / rates[base]:.2f} of {base}", flush=True)
+        rates = best_rates(total_bytes // size, length)
+        for kind in WRITERS:
+            base = "SET" if kind == "string" else "string"
+            print(f"{size:6} bytes  {kind:6} {rates[kind]:8.0f} keys/s  {rates[kind] / rates[base]:.2f} of {base}", flush=True)
 
 
 if __name__ == "__main__":
