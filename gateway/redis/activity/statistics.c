@@ -32,8 +32,9 @@ struct command_counters {
 static struct hash_table commands; /* never shrinks */
 /* Scripts can invent codes, which must not displace those that alerts depend on. */
 static char error_codes[ERROR_CODES_MAX][ERROR_CODE_BYTES] = {
-    "",       "ERR", "CLUSTERDOWN", "EXECABORT", "NOAUTH",
-    "NOPERM", "OOM", "TRYAGAIN",    "WRONGPASS", "WRONGTYPE"};
+    "",           "ERR",      "CLUSTERDOWN", "EXECABORT", "NOAUTH",    "NOPERM",
+    "OOM",        "TRYAGAIN", "WRONGPASS",   "WRONGTYPE", "BUSYGROUP", "BUSYKEY",
+    "INVALIDOBJ", "NOGROUP",  "NOPROTO",     "NOSCRIPT",  "NOTBUSY",   "UNBLOCKED"};
 static struct {
     uint64_t errors[ERROR_CODES_MAX];
     uint64_t hits;

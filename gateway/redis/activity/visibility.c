@@ -7,13 +7,19 @@
 #include <stdio.h>
 #include <string.h>
 
+/* A script's arguments can be meant for any database, and so can the destination of COPY with DB. */
+static bool stays_in_database(const struct call *call)
+{
+    enum { COPY_WITH_DB_ARGUMENTS = 5 };
+    const struct command *command = call->command;
+    return (command->flags & (COMMAND_NO_SCRIPT | COMMAND_BLOCKING)) != COMMAND_NO_SCRIPT &&
+           (call->argc < COPY_WITH_DB_ARGUMENTS || strcmp(command->name, "copy") != 0);
+}
+
 uint32_t visibility_scopes(const struct call *call)
 {
-    const struct command *command = call->command;
-    /* A script's arguments can be meant for any database. */
-    bool works_on_keys = (command->flags & (COMMAND_READONLY | COMMAND_WRITE)) != 0 &&
-                         (command->flags & COMMAND_NO_SCRIPT) == 0;
-    return SCOPE_ALL_DATA | (works_on_keys ? 1U << call->db : 0);
+    bool works_on_keys = (call->command->flags & (COMMAND_READONLY | COMMAND_WRITE)) != 0;
+    return SCOPE_ALL_DATA | (works_on_keys && stays_in_database(call) ? 1U << call->db : 0);
 }
 
 /* Permissions cover prefixes, so the shortest key of a scope stands for all its keys. */
@@ -43,8 +49,23 @@ int visibility_keep_permitted(struct store *store, bool writes, uint32_t *scopes
     return SKV_OK;
 }
 
-/* A malformed command can have its password in any later position. */
-static size_t first_secret(const struct call *call)
+/* The gateway refuses these parameters, but tools that configure Redis send them. */
+static size_t first_secret_setting(const struct call *call, size_t count)
+{
+    static const char *const names[] = {"requirepass", "masterauth", "primaryauth",
+                                        "tls-key-file-pass", "tls-client-key-file-pass"};
+    for (size_t at = 2; at < count; at++) {
+        for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
+            if (argument_is(call->argv[at], names[i])) {
+                return at + 1;
+            }
+        }
+    }
+    return count;
+}
+
+/* Among the first `count` arguments. A malformed command can have its password in any later position. */
+static size_t first_secret(const struct call *call, size_t count)
 {
     enum { MIGRATE_OPTIONS_AT = 6 };
     const char *name = call->command->name;
@@ -54,14 +75,17 @@ static size_t first_secret(const struct call *call)
     if (strcmp(name, "hello") == 0) {
         return call->argc > 2 && argument_is(call->argv[2], "auth") ? 3 : 2;
     }
-    return strcmp(name, "migrate") == 0 ? MIGRATE_OPTIONS_AT : call->argc;
+    if (strcmp(name, "config|set") == 0) {
+        return first_secret_setting(call, count);
+    }
+    return strcmp(name, "migrate") == 0 ? MIGRATE_OPTIONS_AT : count;
 }
 
 void visibility_display(const struct call *call, struct display_limits limits, display_fn visit,
                         struct buf *out)
 {
-    size_t secret = first_secret(call);
     size_t count = call->argc <= limits.argument_count ? call->argc : limits.argument_count - 1;
+    size_t secret = first_secret(call, count);
     char note[64];
     for (size_t i = 0; i < count; i++) {
         struct bytes argument = i < secret ? call->argv[i] : bytes_of_string("(redacted)");

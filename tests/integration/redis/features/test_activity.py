@@ -75,6 +75,12 @@ class ActivityTest(unittest.TestCase):
         self.maxDiff = None
         self.assertEqual(observe(gateway), observe(redis))
 
+    def test_invented_error_codes_displace_no_real_one(self):
+        client = self.connect(server=second)
+        client.pipeline([("EVAL", "return {err = ARGV[1]}", 0, f"{a}{b} text") for a in "ABCDEFGHIJKL" for b in "ABCDEFGHIJKL"])
+        client("EVALSHA", "0" * 40, 0)
+        self.assertEqual(info(client, "errorstats").get("errorstat_NOSCRIPT"), "count=1")
+
     def test_slowlog_equals_redis(self):
         def observe(server):
             client = self.connect(server=server)
@@ -109,12 +115,15 @@ class ActivityTest(unittest.TestCase):
     def test_users_see_only_what_they_may_read(self):
         operator = self.connect()
         self.log_everything(operator)
-        expected = {"auditor": "abcd", "zero": "ac", "shop": "a", "blog": "b"}
+        expected = {"auditor": "abcdef", "zero": "ace", "shop": "a", "blog": "b"}
         monitors = {user: self.monitor(user) for user in expected}
         self.connect("shop")("SET", "shop:1", "secret-a")
         self.connect("blog").pipeline([("SELECT", 1), ("SET", "post", "secret-b")])
         operator("SET", "other", "secret-c")
         operator("EVAL_RO", "return 1", 0, "secret-d")
+        operator("BLPOP", "secret-e", 0.001)
+        operator("COPY", "other", "secret-f", "DB", 2)
+        operator("CONFIG", "SET", "requirepass", "secret-g")
         operator("HELLO", 2, "AUTH", "operator", tokens["operator"])
         for user, letters in expected.items():
             for text in str(shown(monitors[user])), str(logged(self.connect(user))[::-1]):
