@@ -5,6 +5,7 @@
 #include "gateway/redis/commands/keys/expiry.h"
 #include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/hold.h"
 
 #define ERROR_COUNT     "ERR Number of fields must be a positive integer"
 #define ARGUMENT_MS_MAX ((INT64_C(1) << 46) - 1)
@@ -49,7 +50,9 @@ static bool take_deadline(struct field_request *request, enum expiry_form form)
     if (!call_expiry_time(call, request->at++, form, 0, &unix_ms)) {
         return false;
     }
-    if (unix_ms > ARGUMENT_MS_MAX) {
+    if (tx_is_replaying(call->tx)) { /* Valkey has no limit; RESTORE shortens them likewise */
+        unix_ms = unix_ms < HASH_DEADLINE_MS_MAX ? unix_ms : HASH_DEADLINE_MS_MAX;
+    } else if (unix_ms > ARGUMENT_MS_MAX) {
         reply_error(call->reply, "ERR invalid expire time in '%s' command", call->command->name);
         return false;
     }

@@ -39,6 +39,13 @@ class Versions(FollowTest):
                 self.target("HEXPIRE", "lag", 9000, "FIELDS", 1, "b")
                 self.run_import(1, "--passes=0")
 
+    def test_distant_field_deadlines_of_valkey(self):
+        self.start_source(version="valkey")
+        follower = self.follow()
+        self.source.pipeline([("HSETEX", "h", "PXAT", 2**47, "FIELDS", 2, "a", 1, "b", 1), ("HPEXPIREAT", "h", 2**60, "FIELDS", 1, "b")])
+        follower.cut_over()
+        self.assertEqual(self.target("HPEXPIRETIME", "h", "FIELDS", 2, "a", "b"), [2**47, 2**48 - 1])
+
     def test_relative_ttls_of_redis_6_do_not_grow_with_the_lag(self):
         self.start_source(version="6.2")
         self.source.pipeline(random_writes(random.Random(1), 500))
