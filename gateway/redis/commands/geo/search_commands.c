@@ -6,9 +6,12 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/hold.h"
 
 /* Reads grow from the first size to the second, because ANY may end the search early. */
 enum { READ_MEMBERS_MIN = 256, READ_MEMBERS_MAX = 8192 };
+/* With COUNT, Redis keeps the order of equally distant members only among this many matches. */
+enum { STABLE_MATCHES_MAX = 6 };
 
 struct match {
     struct bytes name;
@@ -20,6 +23,7 @@ struct matches {
     struct match *items;
     size_t count;
     size_t capacity;
+    bool is_ambiguous; /* Redis may have chosen other members */
 };
 
 static void search_range(struct tx *tx, const struct geo_query *query, struct rank_range range,
@@ -79,7 +83,10 @@ static struct matches find_matches(struct tx *tx, const struct geo_query *query)
         merge_sort(tx, matches.items, matches.count, sizeof(struct match),
                    (query->options & GEO_DESCENDING) != 0 ? farthest_first : nearest_first);
     }
-    matches.count = min_of(matches.count, (uint64_t)query->count_max);
+    size_t count = min_of(matches.count, (uint64_t)query->count_max);
+    matches.is_ambiguous = count < matches.count && matches.count > STABLE_MATCHES_MAX &&
+                           nearest_first(&matches.items[count - 1], &matches.items[count]) == 0;
+    matches.count = count;
     return matches;
 }
 
@@ -125,6 +132,11 @@ static void search(struct call *call, enum geo_syntax syntax)
     }
     struct matches matches =
         query.zset->type != OBJECT_NONE ? find_matches(call->tx, &query) : (struct matches){0};
+    if (matches.is_ambiguous && tx_is_replaying(call->tx)) {
+        reply_error(call->reply, "ERR COUNT chose among equally distant members; import with "
+                                 "--scan --replace to copy the source's choice");
+        return;
+    }
     if (query.destination != 0) {
         collection_store_at(call, query.destination, OBJECT_ZSET,
                             members_of(call->tx, &query, matches),

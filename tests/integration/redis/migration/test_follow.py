@@ -72,6 +72,17 @@ class Following(FollowTest):
         self.assertIn("an earlier run", self.follow().cut_over(1))
         self.assertEqual(self.target("GET", "a"), b"2")
 
+    def test_a_geo_search_that_may_store_other_members_is_named(self):
+        self.start_source()
+        follower = self.follow()
+        for count in (6, 20):
+            self.source("GEOADD", "places", *(word for i in range(count) for word in (i % 2, 0, i)))
+            self.source("GEOSEARCHSTORE", f"of{count}", "places", "FROMLONLAT", 1, 0, "BYRADIUS", 900, "km", "COUNT", 2)
+        self.assertIn('"of20": not copied', follower.cut_over(1))
+        self.assertEqual(self.target("ZRANGE", "of6", 0, -1), self.source("ZRANGE", "of6", 0, -1))
+        self.run_import(0, "--scan", "--replace")
+        self.assert_copied()
+
     def test_a_foreign_key_fails_the_cut_over(self):
         self.start_source()
         follower = self.follow()
