@@ -1,7 +1,9 @@
 #include "gateway/redis/commands/collections/hash.h"
 
 #include "base/min_max.h"
+#include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/events/notify.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
 #include <string.h>
@@ -13,6 +15,7 @@ enum {
     PURGED_FIELDS_MAX = 512,
     PURGED_KIB_MAX = 2048,
     PURGED_BY_WRITE_MIN = 8,
+    LOOKUP_COST = 16, /* of a field, relative to reading it in a scan */
 };
 
 /* No varint starts with these bytes. */
@@ -122,6 +125,39 @@ int64_t hash_first_deadline(struct tx *tx, struct object *hash)
         return hash->fields.first_ms;
     }
     return rank < tree_count(object_index(hash)) ? index_at(tx, hash, rank).deadline_ms : 0;
+}
+
+bool hash_prefers_index(struct tx *tx, struct object *hash)
+{
+    return hash->fields.last_ms != 0 && hash_count(tx, hash) < members_count(hash) / LOOKUP_COST;
+}
+
+static int compare_keys(const void *left, const void *right)
+{
+    return bytes_compare(*(const struct bytes *)left, *(const struct bytes *)right);
+}
+
+struct members hash_indexed_fields(struct tx *tx, struct object *hash)
+{
+    struct members fields = members_alloc(tx, hash_count(tx, hash));
+    uint64_t first = members_count(hash) - fields.count;
+    if (tree_count(object_index(hash)) != members_count(hash)) {
+        members_corrupt(tx);
+    }
+    struct bytes *keys = tx_scratch(tx, fields.count, sizeof(*keys));
+    tree_prefetch_range(object_index(hash), first, fields.count);
+    for (size_t i = 0; i < fields.count; i++) {
+        keys[i] = index_at(tx, hash, first + i).key;
+        fiber_work(keys[i].size);
+    }
+    merge_sort(tx, keys, fields.count, sizeof(*keys), compare_keys);
+    tree_prefetch_keys(object_tree(hash), keys, fields.count);
+    for (size_t i = 0; i < fields.count; i++) {
+        if (!member_find(tx, hash, keys[i], &fields.items[i])) {
+            members_corrupt(tx);
+        }
+    }
+    return fields;
 }
 
 bool hash_field_get(struct tx *tx, struct object *hash, struct bytes field, struct bytes *value)

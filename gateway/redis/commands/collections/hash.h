@@ -20,6 +20,10 @@ enum { HASH_KEEP_TTL = -1 };
 uint64_t hash_count(struct tx *tx, struct object *hash);
 /* The earliest deadline, or 0 if no field has a TTL. */
 int64_t hash_first_deadline(struct tx *tx, struct object *hash);
+/* True if nearly all fields have expired, and the index lists all the others. hash_indexed_fields then
+ * returns those in the member tree's order, without reading the expired ones. */
+bool hash_prefers_index(struct tx *tx, struct object *hash);
+struct members hash_indexed_fields(struct tx *tx, struct object *hash);
 bool hash_field_get(struct tx *tx, struct object *hash, struct bytes field, struct bytes *value);
 
 /* For the sweeper. Removes a limited number of expired fields, and reports `hexpired`. */

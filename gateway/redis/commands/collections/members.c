@@ -199,7 +199,9 @@ struct members members_all(struct tx *tx, struct object *object)
     if (object->type == OBJECT_ZSET) {
         return zset_range(tx, object, all, false);
     }
-    struct members members = members_in_range(tx, object, all);
+    struct members members = object->type == OBJECT_HASH && hash_prefers_index(tx, object)
+                                 ? hash_indexed_fields(tx, object)
+                                 : members_in_range(tx, object, all);
     if (object->type == OBJECT_SET) {
         members_sort_integers(members);
     } else if (members.count <= MEMBERS_ORDERED_MAX) {

@@ -1,6 +1,7 @@
 /* Random members, for HRANDFIELD, SRANDMEMBER, ZRANDMEMBER and SPOP. */
 #include "base/rng.h"
 #include "gateway/redis/commands/collections/generic.h"
+#include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
@@ -58,7 +59,9 @@ static struct members draw_members(struct tx *tx, struct object *object, size_t 
 struct members members_sample(struct tx *tx, struct object *object, uint64_t count)
 {
     uint64_t size = members_live_count(tx, object);
-    for (uint64_t draws = count; count < size && draws <= members_count(object) / 2; draws *= 4) {
+    bool uses_index = object->type == OBJECT_HASH && hash_prefers_index(tx, object);
+    uint64_t draws_max = (uses_index ? size : members_count(object)) / 2;
+    for (uint64_t draws = count; count < size && draws <= draws_max; draws *= 4) {
         size_t mark = tx_scratch_mark(tx);
         struct members drawn = draw_members(tx, object, count, draws);
         if (drawn.count == count) {

@@ -7,8 +7,8 @@ import unittest
 from pathlib import Path
 from types import SimpleNamespace
 
-from page_rows import await_value
-from redis_gateway import BIN_DIR, Gateway
+from page_rows import MeteredGateway, await_value
+from redis_gateway import BIN_DIR
 from secured_cluster import Cluster
 
 LATER_MS = 4 * 10**12
@@ -31,7 +31,7 @@ def setUpModule():
 
 
 def new_gateway(*flags):
-    return Gateway(SimpleNamespace(environment=cluster.environment("root")), *flags)
+    return MeteredGateway(SimpleNamespace(environment=cluster.environment("root")), *flags)
 
 
 def connect(server, user):
@@ -57,11 +57,12 @@ def volatile(key, names, *option):
 
 
 class FieldTtls(unittest.TestCase):
-    def put_expired(self, key, count):
+    def put_expired(self, key, count, *kept_ttl):
         """The fields a, b and c remain. The others have expired for a gateway whose time was ahead, but are not purged."""
-        writer.pipeline([("DEL", key), ("HSET", key, "a", 1, "b", 2, "c", 3), volatile(key, range(count), "PXAT", LATER_MS)])
+        writer.pipeline([("DEL", key), ("HSETEX", key, *kept_ttl, "FIELDS", 3, "a", 1, "b", 2, "c", 3),
+                         volatile(key, range(count), "PXAT", LATER_MS)])
         head = bytearray(head_of(key))
-        struct.pack_into("<Q", head, 25, LATER_MS)  # the cutoff (storage/transaction/head.h)
+        struct.pack_into("<Q", head, 33 if kept_ttl else 25, LATER_MS)  # the cutoff (storage/transaction/head.h)
         cluster.ctl(f"put --hex {row_of(key)} {head.hex()}")
 
     def test_no_read_sees_an_expired_field(self):
@@ -79,6 +80,16 @@ class FieldTtls(unittest.TestCase):
                 samples = viewer.pipeline([("HRANDFIELD", "h", wanted)] * 60)
                 self.assertEqual({len(set(sample) if wanted > 0 else sample) for sample in samples}, {abs(wanted)})
                 self.assertEqual(set().union(*samples), {b"a", b"b", b"c"})
+
+    def test_a_listing_reads_few_pages_of_expired_fields(self):
+        self.put_expired("few", 20_000, "PXAT", LATER_MS + 1)
+        with new_gateway() as cold, connect(cold, "view") as client:
+            self.assertEqual(client("HGETALL", "few"), b"a 1 b 2 c 3".split())
+            self.assertEqual(set(client("HRANDFIELD", "few", 3)), {b"a", b"b", b"c"})
+            self.assertIn(client("HRANDFIELD", "few"), {b"a", b"b", b"c"})
+            rows = cold.metric("row_read_total")
+            client("HSCAN", "few", 0, "COUNT", 30_000)
+            self.assertLess(rows, cold.metric("row_read_total") / 2)
 
     def test_no_write_revives_an_expired_field(self):
         self.put_expired("source", 600)
