@@ -379,6 +379,7 @@ bool pending_next(struct pending_cursor *cursor, struct pending_entry *out)
     if (cursor->owner == NO_CONSUMER) {
         *out = decode_pending(group, id, tree_at(index_of(group), cursor->left.first).value);
     } else {
+        *out = (struct pending_entry){0};
         redis_stream_require(group->stream,
                              pending_find(group, id, out) && out->owner == cursor->owner);
     }

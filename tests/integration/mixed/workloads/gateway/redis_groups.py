@@ -33,7 +33,7 @@ class RedisGroups(RedisWorkload):
                 one("EVAL", self.CREATE, 1, self.KEY)
         other.send("XREADGROUP", "GROUP", "g", rng.randrange(5), "BLOCK", int(PATIENCE_S * 1000), "STREAMS", self.KEY, ">")
         time.sleep(rng.uniform(0, BLOCK_S))
-        numbers = range(len(self.added), len(self.added) + rng.randint(1, 10))
+        numbers = range(len(self.added), max(len(self.added), self.PENDING_MIN) + rng.randint(1, 10))
         with recording(*(new_write(self.added) for _ in numbers)):
             one.transaction(*(("XADD", self.KEY, "*", "message", message(number)) for number in numbers))
         with recording(read := Write()):
