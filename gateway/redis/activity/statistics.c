@@ -99,10 +99,10 @@ void statistics_add(const struct tally *tally, uint64_t duration_us)
 {
     struct command_counters *counters = counters_of(tally->command);
     counters->calls += tally->calls;
-    counters->failed += tally->failed ? tally->calls : 0;
+    counters->failed += tally->failures;
     counters->total_us += tally->calls * duration_us;
     counters->buckets[bucket_of(duration_us)] += tally->calls;
-    totals.errors[tally->error] += tally->calls;
+    totals.errors[tally->error] += tally->failures;
     totals.hits += tally->hits;
     totals.misses += tally->misses;
 }

@@ -4,12 +4,12 @@
 
 #include "gateway/redis/commands/command.h"
 
-/* The calls of one command that failed with one error code, or that succeeded. */
+/* The calls of one command whose replies have the same error code. */
 struct tally {
     const struct command *command;
     uint32_t error; /* from statistics_error_of; 0: none, or a script received it */
-    bool failed;
     uint64_t calls;
+    uint64_t failures;
     uint64_t hits;
     uint64_t misses;
 };

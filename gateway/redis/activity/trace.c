@@ -30,8 +30,7 @@ static struct tally *tally_of(struct trace *trace, struct tally wanted)
 {
     for (size_t i = trace->tallies.count; i-- > 0;) {
         struct tally *at = &trace->tallies.items[i];
-        if (at->command == wanted.command && at->error == wanted.error &&
-            at->failed == wanted.failed) {
+        if (at->command == wanted.command && at->error == wanted.error) {
             return at;
         }
     }
@@ -51,13 +50,17 @@ static void count_lookup(void *context, struct bytes key)
 static void count_call(struct trace *trace, const struct call *call, size_t reply_at)
 {
     const struct buf *reply = &call->reply->buf;
-    struct tally kind = {.command = call->command,
-                         .failed = reply_at < reply->size && reply->data[reply_at] == '-'};
-    if (kind.failed && !trace->in_script) {
+    struct tally kind = {.command = call->command};
+    bool failed = reply_at < reply->size && reply->data[reply_at] == '-';
+    if (failed && !trace->in_script) {
         kind.error =
             statistics_error_of(bytes_of(reply->data + reply_at + 1, reply->size - reply_at - 1));
     }
     struct lookups lookups = {call, tally_of(trace, kind)};
+    lookups.tally->failures += failed;
+    if (call_was_blocked(call)) {
+        return;
+    }
     lookups.tally->calls++;
     if ((call->command->flags & (COMMAND_READONLY | COMMAND_NO_SCRIPT)) == COMMAND_READONLY) {
         command_visit_keys(call->command, call->argc, call->argv, count_lookup, &lookups);
@@ -81,14 +84,19 @@ static void run_request(struct trace *trace, struct call *call, void (*run)(stru
 void trace_call(struct call *call, void (*run)(struct call *call))
 {
     struct trace *trace = call->session != NULL ? call->session->trace : NULL;
-    if (trace == NULL || trace->tx != call->tx || call_was_blocked(call)) {
+    if (trace == NULL || trace->tx != call->tx) {
         run(call);
+        return;
+    }
+    size_t reply_at = call->reply->buf.size;
+    if (call_was_blocked(call)) {
+        run(call);
+        count_call(trace, call, reply_at);
         return;
     }
     if (trace->slowest.command == NULL) {
         trace->slowest = *call;
     }
-    size_t reply_at = call->reply->buf.size;
     /* As in Redis, a script appears before its commands, and EXEC after them. */
     uint32_t flags = call->command->flags & (COMMAND_NO_SCRIPT | COMMAND_NO_QUEUE);
     if (flags == COMMAND_NO_SCRIPT) {
