@@ -14,6 +14,11 @@
 #define RETRY_MIN_NS NS_PER_MS
 #define RETRY_MAX_NS (50 * NS_PER_MS)
 
+enum {
+    UNPACED_BUILD_MS = 3000,
+    BUILD_PERIOD_MS = 600, /* a leader builds for 200 ms in each call */
+};
+
 struct group_part {
     struct counting *counting;
     uint64_t id;
@@ -99,6 +104,7 @@ static void add_response(struct group_part *part, const struct msg_count_respons
         sum->overdue += count->overdue;
         sum->ttl_sum_ms += count->ttl_sum_ms;
         sum->position += count->position;
+        sum->is_approximate |= count->is_approximate;
     }
 }
 
@@ -172,6 +178,15 @@ static void run_round(struct counting *counting, uint64_t deadline_ns)
     pthread_mutex_unlock(&counting->mutex);
 }
 
+/* All gateways resume at the same times, so a leader rests however many of them poll. */
+static void pace_build(const struct key_count_query *query, uint64_t elapsed_ms)
+{
+    if (query->is_background && elapsed_ms >= UNPACED_BUILD_MS) {
+        uint64_t rest_ms = BUILD_PERIOD_MS - (query->unix_ms + elapsed_ms) % BUILD_PERIOD_MS;
+        thread_rest(rest_ms * NS_PER_MS, BUILD_PERIOD_MS * NS_PER_MS);
+    }
+}
+
 static int run_rounds(struct counting *counting, uint64_t timeout_ns)
 {
     const struct clock *clock = counting->client->clock;
@@ -185,6 +200,7 @@ static int run_rounds(struct counting *counting, uint64_t timeout_ns)
             return SKV_OK;
         }
         if (counting->is_building) {
+            pace_build(&counting->query, (clock_now_ns(clock) - started_ns) / NS_PER_MS);
             deadline_ns = min_of(clock_now_ns(clock), started_ns + BUILD_NS_MAX) + timeout_ns;
         } else {
             fruitless_count = counting->missing_count == missing_count ? fruitless_count + 1 : 0;

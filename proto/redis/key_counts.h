@@ -12,6 +12,7 @@ struct key_count_query {
     uint64_t unix_ms;
     struct bytes excluded;
     bool positions_only;
+    bool is_background; /* not sent; the client paces a long build of the index */
 };
 
 struct key_count {
@@ -20,6 +21,7 @@ struct key_count {
     uint64_t overdue;
     double ttl_sum_ms;
     uint64_t position;
+    bool is_approximate;
 };
 
 struct key_counts {

@@ -54,7 +54,8 @@ static bool put_count(pb_ostream_t *stream, const pb_field_t *field, const void 
                                          .expiring = count->expiring,
                                          .overdue = count->overdue,
                                          .ttl_sum_ms = count->ttl_sum_ms,
-                                         .position = count->position};
+                                         .position = count->position,
+                                         .approximate = count->is_approximate};
     return (counts->known >> db & 1) == 0 ||
            wire_put_message(stream, field, shardkv_v1_RedisKeyCount_fields, &pb);
 }
@@ -87,7 +88,8 @@ static int take_count(void *context, struct bytes element)
                                                         .expiring = pb.expiring,
                                                         .overdue = pb.overdue,
                                                         .ttl_sum_ms = pb.ttl_sum_ms,
-                                                        .position = pb.position};
+                                                        .position = pb.position,
+                                                        .is_approximate = pb.approximate};
     return 0;
 }
 

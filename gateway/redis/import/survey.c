@@ -21,6 +21,10 @@ uint64_t info_number(const char *info, const char *name)
 struct keyspace_line info_keyspace(const char *info, unsigned db)
 {
     char text[256];
+    snprintf(text, sizeof(text), "\n# Approximate db%u\r", db);
+    if (strstr(info, text) != NULL) { /* a gateway's estimate must not fail a comparison */
+        return (struct keyspace_line){0};
+    }
     snprintf(text, sizeof(text), "\ndb%u:", db);
     struct bytes line = info_field(info, text);
     snprintf(text, sizeof(text), "%.*s", (int)line.size, (const char *)line.data);

@@ -17,6 +17,7 @@ enum {
     POLL_BURST = 16, /* after these, a user starts one poll in each interval */
     POLL_INTERVAL_MS = 100,
     WARM_INTERVAL_MS = 15 * 1000,
+    STALE_MS_MAX = 10 * 60 * 1000,
 };
 static_assert((int)LAYOUT_DATABASES == REDIS_DATABASES &&
                   (int)LAYOUT_PREFIX_BYTES_MAX == REDIS_PREFIX_BYTES_MAX &&
@@ -33,7 +34,9 @@ struct count_polls {
     uint64_t paced_ms; /* when the polls so far would have ended at one for each interval */
     struct wait_queue waiters;
     uint32_t unreadable;
-    struct key_counts result;
+    struct key_counts result; /* of the last successful poll */
+    uint64_t usable_until_ms;
+    bool has_failed; /* this and the rest are of the last poll */
     uint64_t result_ms;
     uint64_t result_write_count; /* store_write_count when its poll began */
 };
@@ -82,12 +85,14 @@ static void run_poll(void *store)
 {
     struct count_polls *polls = polls_of(store);
     uint64_t write_count = store_write_count(store);
-    const struct key_count_query query = {.databases = REDIS_ALL_DATABASES};
+    const struct key_count_query query = {.databases = REDIS_ALL_DATABASES, .is_background = true};
     struct key_counts counts;
-    if (key_counts_fetch(store, query, POLL_TIMEOUT_MS, &counts) == SKV_OK) {
+    polls->has_failed = key_counts_fetch(store, query, POLL_TIMEOUT_MS, &counts) != SKV_OK;
+    if (!polls->has_failed) {
         polls->unreadable = ~counts.readable;
+        polls->result = counts;
+        polls->usable_until_ms = loop_monotonic_ms() + STALE_MS_MAX;
     }
-    polls->result = counts;
     polls->result_ms = loop_monotonic_ms();
     polls->result_write_count = write_count;
     for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
@@ -126,6 +131,19 @@ static bool may_reuse_result(struct store *store, enum count_need need)
            (need == COUNT_INCIDENTAL || polls->result_write_count == store_write_count(store));
 }
 
+/* Dashboards would show an omitted database as empty. */
+static struct key_counts stale_result(const struct count_polls *polls)
+{
+    if (loop_monotonic_ms() >= polls->usable_until_ms) {
+        return (struct key_counts){.readable = REDIS_ALL_DATABASES & ~polls->unreadable};
+    }
+    struct key_counts counts = polls->result;
+    for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+        counts.databases[db].is_approximate = true;
+    }
+    return counts;
+}
+
 void key_counts_poll(struct store *store, enum count_need need, struct key_counts *out)
 {
     struct count_polls *polls = polls_of(store);
@@ -138,11 +156,11 @@ void key_counts_poll(struct store *store, enum count_need need, struct key_count
                                    ? asked_ms + REQUESTED_WAIT_MS
                                    : min_of(asked_ms, polls->started_ms) + INCIDENTAL_WAIT_MS;
         if (!wait_queue_wait(&polls->waiters, deadline_ms)) {
-            *out = (struct key_counts){0};
+            *out = stale_result(polls);
             return;
         }
     }
-    *out = polls->result;
+    *out = polls->has_failed ? stale_result(polls) : polls->result;
 }
 
 bool key_counts_keep_warm(struct store *store)

@@ -15,7 +15,8 @@ enum count_need {
     COUNT_REQUESTED,
 };
 /* Suspends for at most a second. Counts all databases, in a poll that the user's clients share. If they
- * ask very often, the result may be 100 ms old. Without a result in time, `out->known` is 0. */
+ * ask very often, the result may be 100 ms old. Without a result in time, it returns the last one
+ * of the past ten minutes as approximate, or else no database is known. */
 void key_counts_poll(struct store *store, enum count_need need, struct key_counts *out);
 
 /* Starts a poll if the user may read a database that has not been polled recently, so that its leaders

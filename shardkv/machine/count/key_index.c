@@ -7,7 +7,13 @@
 
 #include <xxhash.h>
 
-enum { EXPIRY_INTERVAL_MS = 10 * 1000 };
+enum {
+    EXPIRY_INTERVAL_MS = 10 * 1000,
+    WARNING_INTERVAL_MS = 10 * 60 * 1000,
+    HALVED_KEYS_MIN = 64,
+    SAMPLE_KEYS_MIN = 8,
+    BYTES_PER_KEY_MAX = 32,
+};
 
 METRIC(key_index_bytes, GAUGE, "memory of the index that counts Redis keys")
 
@@ -83,6 +89,28 @@ static void drop_prefix(struct key_index *index, size_t at)
     ARRAY_REMOVE(&index->prefixes, at);
 }
 
+/* Halves the largest shard's sample. False: all are too small for that. */
+static bool shrink_database(struct key_index *index, struct indexed_database *database)
+{
+    struct indexed_shard *largest = &index->empty;
+    for (uint32_t i = 0; i < database->shards.count; i++) {
+        struct indexed_shard *shard = find_shard(database, i);
+        if (shard != NULL && shard->keys.totals.count > largest->keys.totals.count) {
+            largest = shard;
+        }
+    }
+    if (largest->keys.totals.count < HALVED_KEYS_MIN) {
+        return false;
+    }
+    size_t old_bytes = shard_bytes(largest);
+    key_set_halve_sample(&largest->keys);
+    if (largest->build_step != 0) {
+        key_set_halve_sample(&largest->deleted);
+    }
+    add_bytes(index, database, shard_bytes(largest) - old_bytes);
+    return true;
+}
+
 /* The largest database goes first, so that it cannot displace those of other applications. */
 static void enforce_limit(struct key_index *index)
 {
@@ -96,10 +124,15 @@ static void enforce_limit(struct key_index *index)
                 largest = &prefix->databases[db];
             }
         }
-        log_event(LOG_WARN, "key_index.full", "database=%zu bytes=%zu limit_bytes=%zu", db,
-                  largest->bytes, index->bytes_max);
-        drop_database(index, largest);
-        largest->retry_ms = index->now_ms + KEY_INDEX_RETRY_MS;
+        if (index->now_ms >= largest->next_warning_ms) {
+            largest->next_warning_ms = index->now_ms + WARNING_INTERVAL_MS;
+            log_event(LOG_WARN, "key_index.full", "database=%zu bytes=%zu limit_bytes=%zu", db,
+                      largest->bytes, index->bytes_max);
+        }
+        if (!shrink_database(index, largest)) {
+            drop_database(index, largest);
+            largest->retry_ms = index->now_ms + KEY_INDEX_RETRY_MS;
+        }
     }
 }
 
@@ -216,6 +249,21 @@ struct indexed_prefix *key_index_use(struct key_index *index, struct bytes prefi
     return added;
 }
 
+void key_index_review_sample(struct key_index *index, struct indexed_database *database,
+                             uint32_t number)
+{
+    const struct indexed_shard *shard = find_shard(database, number);
+    if (shard == NULL || shard->build_step != 0 || shard->keys.sample_bits == 0) {
+        return;
+    }
+    size_t count = shard->keys.totals.count;
+    size_t full_bytes = (count << shard->keys.sample_bits) * BYTES_PER_KEY_MAX;
+    /* The margin keeps a database near the limit from being rebuilt repeatedly. */
+    if (count < SAMPLE_KEYS_MIN || index->bytes + full_bytes <= index->bytes_max / 4 * 3) {
+        drop_shard(index, database, number);
+    }
+}
+
 struct indexed_shard *key_index_shard(struct key_index *index, struct indexed_database *database,
                                       uint32_t shard)
 {
@@ -252,7 +300,7 @@ void key_index_add_page(struct key_index *index, struct indexed_database *databa
         shard->build_step = ++index->last_build_step;
     }
     add_bytes(index, database, shard_bytes(shard) - old_bytes);
-    if (page->is_last && shard->keys.totals.count == 0) {
+    if (page->is_last && shard->keys.totals.count == 0 && shard->keys.sample_bits == 0) {
         drop_shard(index, database, page->shard);
         database->shards.items[page->shard] = &index->empty;
     }

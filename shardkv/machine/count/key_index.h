@@ -12,10 +12,10 @@ enum {
     KEY_INDEX_PREFIXES_MAX = 64,
     KEY_INDEX_ACCOUNT_PREFIXES_MAX = 8,
     KEY_INDEX_UNUSED_MS = 10 * 60 * 1000,
-    KEY_INDEX_RETRY_MS = 10 * 60 * 1000, /* for a database that did not fit */
+    KEY_INDEX_RETRY_MS = 10 * 60 * 1000, /* for a database of which not even a sample fits */
 };
 
-/* One database in one shard. Each head that has changed since the build began is in one of the sets. */
+/* One database in one shard. Each sampled head that has changed during the build is in one of the sets. */
 struct indexed_shard {
     struct key_set keys;
     struct key_set deleted; /* only during the build */
@@ -27,6 +27,7 @@ struct indexed_database {
     uint64_t position;                    /* starts at random, and grows with each write */
     ARRAY(struct indexed_shard *) shards; /* NULL: its build has not begun */
     size_t bytes;
+    uint64_t next_warning_ms;
     uint64_t used_ms;
     uint64_t retry_ms; /* it has no shards before this log time */
 };
@@ -71,6 +72,9 @@ struct indexed_prefix *key_index_use(struct key_index *index, struct bytes prefi
                                      struct key_index_user user);
 /* Any thread. */
 uint64_t key_index_hash(const struct key_index *index, struct bytes row_key);
+/* Drops a shard's sample if it has become too small, or if all its keys would now fit. */
+void key_index_review_sample(struct key_index *index, struct indexed_database *database,
+                             uint32_t number);
 /* Begins its build if necessary. NULL: the database does not fit into memory. This function and the
  * next may drop the shards of any database. */
 struct indexed_shard *key_index_shard(struct key_index *index, struct indexed_database *database,

@@ -95,9 +95,30 @@ const struct key_slot *key_set_find(const struct key_set *set, uint64_t hash)
     return slot != NULL && slot->hash != 0 ? slot : NULL;
 }
 
+static bool is_in_sample(const struct key_set *set, uint64_t hash)
+{
+    return (hash & ((UINT64_C(1) << set->sample_bits) - 1)) == 0;
+}
+
+void key_set_halve_sample(struct key_set *set)
+{
+    set->sample_bits++;
+    for (size_t i = 0; i < set->capacity; i++) {
+        struct key_slot *slot = &set->slots[i];
+        if (slot->hash != 0 && !is_in_sample(set, slot->hash)) {
+            subtract_from(&set->totals, slot->deadline_ms);
+            slot->hash = 0;
+        }
+    }
+    resize(set);
+}
+
 void key_set_put(struct key_set *set, struct key_slot key)
 {
     ASSERT(key.hash != 0);
+    if (!is_in_sample(set, key.hash)) {
+        return;
+    }
     if (set->totals.count >= set->capacity * 4 / 5) {
         resize(set);
     }
@@ -153,9 +174,12 @@ size_t key_set_count(struct key_set *set, uint64_t unix_ms, struct key_count *ou
         set->earliest_ms[block] = earliest_ms;
         work += 2 * BLOCK_SLOTS;
     }
-    out->keys += live.count;
-    out->expiring += live.expiring_count;
-    out->overdue += set->totals.count - live.count;
-    out->ttl_sum_ms += (double)(live.deadline_sum_ms - (__uint128_t)unix_ms * live.expiring_count);
+    uint64_t scale = UINT64_C(1) << set->sample_bits;
+    out->is_approximate |= scale > 1 || live.intent_count > 0;
+    out->keys += scale * live.count;
+    out->expiring += scale * live.expiring_count;
+    out->overdue += scale * (set->totals.count - live.count);
+    out->ttl_sum_ms +=
+        (double)scale * (double)(live.deadline_sum_ms - (__uint128_t)unix_ms * live.expiring_count);
     return work;
 }

@@ -22,6 +22,7 @@ struct key_set {
     struct key_slot *slots; /* linear probing */
     uint64_t *earliest_ms;  /* for each block of slots, a lower bound on its deadlines */
     size_t capacity;
+    uint32_t sample_bits; /* it ignores a hash unless this many of its low bits are 0 */
 };
 
 void key_set_deinit(struct key_set *set);
@@ -31,6 +32,8 @@ size_t key_set_bytes(const struct key_set *set);
 const struct key_slot *key_set_find(const struct key_set *set, uint64_t hash);
 void key_set_put(struct key_set *set, struct key_slot key);
 void key_set_remove(struct key_set *set, uint64_t hash);
+/* Halves the share of the keys that the set keeps. Its counts are then estimates. */
+void key_set_halve_sample(struct key_set *set);
 
 /* Adds the keys as of `unix_ms`, at most INT64_MAX, to `out`. It reads only the blocks in which a
  * deadline has passed, and returns the number of words read. */

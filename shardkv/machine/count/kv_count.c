@@ -148,9 +148,12 @@ static bool plan_page(struct kv_count *count, struct indexed_prefix *prefix)
 {
     struct key_index *index = &count->machine->key_index;
     for (uint32_t db = 0; db < REDIS_DATABASES && !count->query->positions_only; db++) {
+        if (!is_wanted(count, db)) {
+            continue;
+        }
+        key_index_review_sample(index, &prefix->databases[db], count->shard);
         const struct indexed_shard *shard =
-            is_wanted(count, db) ? key_index_shard(index, &prefix->databases[db], count->shard)
-                                 : NULL;
+            key_index_shard(index, &prefix->databases[db], count->shard);
         if (shard != NULL && shard->build_step != 0) {
             count->page_db = db;
             count->page.shard = count->shard;
@@ -226,7 +229,7 @@ static void add_database(struct kv_count *count, struct indexed_database *databa
     }
     struct indexed_shard *shard =
         key_index_shard(&count->machine->key_index, database, count->shard);
-    if (shard == NULL || shard->keys.totals.intent_count > 0) {
+    if (shard == NULL) {
         count->counts.known &= ~(1U << db);
         return;
     }

@@ -109,7 +109,7 @@ static bool count_in_cluster(struct call *call, uint64_t *out)
     const struct key_count *count = &counts.databases[call->db];
     *out = count->keys + own_count;
     /* A listing also deletes the overdue heads, so it is better while it takes only one page. */
-    return counts.known != 0 &&
+    return counts.known != 0 && !count->is_approximate &&
            (count->overdue == 0 || count->keys + count->overdue > LATER_PAGE_ROWS);
 }
 

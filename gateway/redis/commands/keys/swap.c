@@ -50,7 +50,8 @@ static size_t count_pairs(const struct pair *pair)
 static void swap_databases(struct tx *tx, const uint32_t dbs[2])
 {
     /* A listing is no snapshot. The second one finds the keys that were created before the last read,
-     * so that the swap does not split another client's transaction. */
+     * so that the swap does not split another client's writes. It misses later keys, even if their
+     * transactions have read values from before the swap. */
     size_t count = count_pairs(read_pairs(tx, dbs, 1, read_pairs(tx, dbs, 0, NULL)));
     struct pair *pairs = read_pairs(tx, dbs, 1, read_pairs(tx, dbs, 0, NULL));
     if (count_pairs(pairs) != count) {
@@ -83,8 +84,9 @@ static void run_swapdb(struct call *call)
 
 const struct command swap_commands[] = {
     {"swapdb", run_swapdb, 3, COMMAND_WRITE | COMMAND_ALONE,
-     .difference = "It copies both databases in one transaction, within the memory limit of one "
-                   "command. Concurrent writes restart it until `--timeout`. A key that is created "
-                   "during its commit stays in its database."},
+     .difference =
+         "It copies both databases in one transaction, within the memory limit of one "
+         "command. Concurrent writes restart it until `--timeout`. A key that is created "
+         "meanwhile may stay in its database, which is not serializable; pause writers first."},
     {0},
 };

@@ -6,6 +6,26 @@
 
 enum { POSITIONS_TIMEOUT_MS = 2000 };
 
+/* Clients expect only databases in this section, and a fixed set of fields. They skip comments. */
+static void write_caveats(const struct key_counts *counts, bool is_named, struct buf *out)
+{
+    bool is_incomplete = (counts->readable & ~counts->known) != 0;
+    for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+        const struct key_count *count = &counts->databases[db];
+        if ((counts->known >> db & 1) == 0 || !count->is_approximate) {
+            continue;
+        }
+        if (count->keys > 0) {
+            buf_printf(out, "# Approximate db%u\r\n", db);
+        } else {
+            is_incomplete = true;
+        }
+    }
+    if (is_incomplete && is_named) {
+        buf_printf(out, "# Incomplete\r\n");
+    }
+}
+
 void info_write_keyspace(struct call *call, bool is_named, struct buf *out)
 {
     struct key_counts counts;
@@ -18,6 +38,7 @@ void info_write_keyspace(struct call *call, bool is_named, struct buf *out)
                        count->expiring > 0 ? count->ttl_sum_ms / (double)count->expiring : 0);
         }
     }
+    write_caveats(&counts, is_named, out);
 }
 
 void info_write_positions(struct call *call, struct buf *out)

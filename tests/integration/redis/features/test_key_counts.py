@@ -42,9 +42,16 @@ def new_gateway(*flags):
 
 
 def info(client, section):
-    """On a slow machine, INFO may omit the section's lines."""
+    """On a slow machine, INFO may omit the section's lines, or repeat old ones."""
     fields = {}
-    eventually(lambda: fields.update(re.findall(r"\n(db\w+):(\S+)", client("INFO", section).decode())) or bool(fields))
+
+    def is_current():
+        text = client("INFO", section).decode()
+        if "# Approximate" not in text:
+            fields.update(re.findall(r"\n(db\w+):(\S+)", text))
+        return bool(fields)
+
+    eventually(is_current)
     return fields
 
 
@@ -91,7 +98,7 @@ class KeyCounts(unittest.TestCase):
         self.assertEqual(list(info(self.client, "everything")), ["db0", "db1", "db10"])
         shop, db1 = self.login("shop"), self.login("db1")
         self.assertEqual([*info(db1, "keyspace"), *info(db1, "positions")], ["db1", "db1_position"])
-        self.assertEqual(shop("INFO", "keyspace", "positions"), b"# Keyspace\r\n\r\n# Positions\r\n")
+        self.assertRegex(shop("INFO", "keyspace", "positions"), rb"^# Keyspace\r\n(# Incomplete\r\n)?\r\n# Positions\r\n$")
         for client in shop, db1:
             self.assertRegex(client("DBSIZE").text, "^NOPERM")
             self.assertRegex(client("SWAPDB", 1, 0).text, "^NOPERM")
@@ -133,15 +140,22 @@ class KeyCounts(unittest.TestCase):
         cluster.ctl("restore backup --overwrite")
         self.assertEqual(self.client("DBSIZE"), count)
 
-    def test_info_omits_the_counts_during_an_outage(self):
+    def test_info_marks_a_count_that_includes_an_intent(self):
         self.create("k", 100)
-        self.assertEqual(self.client("DBSIZE"), 100)
+        put_head(b"intent", b"\x0f")
+        self.addCleanup(cluster.ctl, "delete redis:0:intent")
+        eventually(lambda: self.client("INFO", "keyspace").endswith(b"db0:keys=101,expires=0,avg_ttl=0\r\n# Approximate db0\r\n"))
+
+    def test_info_repeats_the_last_counts_during_an_outage(self):
+        self.create("k", 100)
+        self.assertEqual(info(self.client, "keyspace"), {"db0": "keys=100,expires=0,avg_ttl=0"})
+        stale = b"# Keyspace\r\ndb0:keys=100,expires=0,avg_ttl=0\r\n# Approximate db0\r\n"
         groups[0][0].kill()
         try:
-            eventually(lambda: self.client("INFO").endswith(b"# Keyspace\r\n"))
+            eventually(lambda: self.client("INFO", "keyspace") == stale + b"# Incomplete\r\n")
             polls = gateway.metric("key_counts_total")
             for reply in self.client.pipeline([["INFO"]] * 100):
-                self.assertTrue(reply.endswith(b"# Keyspace\r\n"))
+                self.assertTrue(reply.endswith(stale))
             self.assertLess(gateway.metric("key_counts_total") - polls, 10)
         finally:
             groups[0][0].start()

@@ -35,7 +35,7 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(client("MGET", *KEYS), [b"old"] * len(KEYS))
         self.assertEqual(client.pipeline([("RPUSH", "jobs", "job"), ("BLPOP", "jobs", 0)]), [1, [b"jobs", b"job"]])
         self.assertEqual(client("DBSIZE"), len(KEYS) + 1)
-        self.assertRegex(client("INFO", "keyspace"), rb"^# Keyspace\r\n($|db0:keys=1501,)")
+        self.assertRegex(client("INFO", "keyspace"), rb"^# Keyspace\r\n(# Incomplete|db0:keys=1501,|db0:.*\n# Approximate db0)")
 
     def test_large_commits_are_refused_until_the_upgrade_is_finalized(self):
         with Cluster(OLD_BIN_DIR) as cluster, Gateway(cluster) as gateway, gateway.client() as client:

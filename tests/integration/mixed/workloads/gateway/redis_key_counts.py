@@ -29,6 +29,7 @@ class RedisKeyCounts(RedisWorkload):
         expect(inside == expected, f"DBSIZE in MULTI returned {inside} for {expected} keys")
         _, size, _, latest = other.pipeline([("SELECT", db), ("DBSIZE",), ("SELECT", 0), ("GET", self.SERIAL)])
         expect(size == expected or int(latest) != serial, f"DBSIZE returned {size} for {expected} keys")
-        line = re.search(rb"db%d:keys=(\d+)" % db, one("INFO", "keyspace"))
+        info = one("INFO", "keyspace")
+        line = None if b"# Approximate db%d" % db in info else re.search(rb"db%d:keys=(\d+)" % db, info)
         expect(line is None or int(line[1]) == expected or int(one("GET", self.SERIAL)) != serial, f"INFO has {line} for {expected} keys")
         return True

@@ -175,11 +175,37 @@ static void test_only_the_serving_group_counts_a_shard(void **state)
     assert_int_equal(ask(&destination).databases[0].keys, 1);
 }
 
-static void test_the_largest_database_is_dropped_at_the_limit(void **state)
+static void test_the_largest_database_is_sampled_while_it_does_not_fit(void **state)
 {
     struct asker asker = asker_of(&((struct fixture *)*state)->a);
     all_to_a(*state);
-    asker.options.index_bytes_max = 8192;
+    (void)kv_single_put(asker.group, 0, "r:1:small", "\1");
+    asker.options.index_bytes_max = 32768;
+    for (size_t written = 1; written <= KEYS; written++) {
+        write_key(asker.group, written, NOW_MS + 7);
+        if (written % (KEYS / 3) == 0) { /* the limit is reached in a build, and then by writes */
+            const struct key_counts counts = ask(&asker);
+            assert_int_equal(counts.known, 3);
+            assert_true(counts.databases[0].is_approximate);
+            assert_in_range(counts.databases[0].keys, written * 8 / 10, written * 12 / 10);
+            assert_int_equal((uint64_t)counts.databases[0].ttl_sum_ms,
+                             7 * counts.databases[0].keys);
+            assert_false(counts.databases[1].is_approximate);
+            assert_false(run_steps(&asker, 1).is_building);
+        }
+    }
+    for (size_t i = KEYS; i > 301; i--) {
+        write_key(asker.group, i, 0);
+    }
+    assert_int_equal(ask(&asker).databases[0].keys, 301);
+    assert_false(ask(&asker).databases[0].is_approximate);
+}
+
+static void test_a_database_is_dropped_if_no_sample_fits(void **state)
+{
+    struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    all_to_a(*state);
+    asker.options.index_bytes_max = 1024;
     (void)kv_single_put(asker.group, 0, "r:1:small", "\1");
     assert_int_equal(ask(&asker).known, 3);
     for (size_t i = 0; i < 1000; i++) {
@@ -218,7 +244,8 @@ int main(void)
         cmocka_unit_test(test_a_page_does_not_undo_newer_writes),
         SCENARIO(test_a_count_waits_only_for_earlier_transactions_on_its_keys),
         SCENARIO(test_only_the_serving_group_counts_a_shard),
-        SCENARIO(test_the_largest_database_is_dropped_at_the_limit),
+        SCENARIO(test_the_largest_database_is_sampled_while_it_does_not_fit),
+        SCENARIO(test_a_database_is_dropped_if_no_sample_fits),
         SCENARIO(test_an_account_gets_few_prefixes_until_they_are_unused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
