@@ -27,6 +27,7 @@ struct application {
     const char *channel_prefix;
     const char *gateway_prefix;
     bool no_channels;
+    bool share_channels;
     bool read_only;
     bool share_keys;
     bool update;
@@ -62,6 +63,11 @@ permit(struct application *app, uint32_t rights, const char *format, ...)
     return prefix_of(added);
 }
 
+static bool has_private_channels(const struct application *app)
+{
+    return !app->no_channels && !app->share_channels && app->channel_prefix[0] == '\0';
+}
+
 /* docs/operations/redis-applications.md describes these rows. */
 static void plan_role(struct application *app)
 {
@@ -74,9 +80,16 @@ static void plan_role(struct application *app)
     permit(app, READ_WRITE, "script:user:%016" PRIx64 ":", owner);
     permit(app, rights, "{function}:user:%016" PRIx64, owner);
     permit(app, RIGHT_READ, "{function}:shared");
-    if (!app->no_channels) {
-        app->channel_rows = permit(app, rights, "{channels}:%s", app->channel_prefix);
+    if (app->no_channels) {
+        return;
+    }
+    app->channel_rows = has_private_channels(app)
+                            ? permit(app, rights, "{channels}@%016" PRIx64 ":", owner)
+                            : permit(app, rights, "{channels}:%s", app->channel_prefix);
+    if (app->share_channels) {
         permit(app, READ_WRITE, "{channels}#");
+    } else {
+        permit(app, READ_WRITE, "{channels}@%016" PRIx64 "#", owner);
     }
 }
 
@@ -235,24 +248,24 @@ static void report(const struct ctl *ctl, const struct roles *roles, const struc
     json_t *channels = list_sharers(roles, app->user, app->channel_rows);
     if (ctl->json) {
         ctl_print_json(
-            json_pack("{s:s, s:s, s:s, s:s?, s:i, s:b, s:o?, s:o?, s:o, s:o}", "outcome", "done",
-                      "user", app->user, "role", app->role.name, "token", token, "db", (int)app->db,
-                      "read_only", app->read_only, "key_prefix",
+            json_pack("{s:s, s:s, s:s, s:s?, s:i, s:b, s:o?, s:o?, s:o, s:o, s:b}", "outcome",
+                      "done", "user", app->user, "role", app->role.name, "token", token, "db",
+                      (int)app->db, "read_only", app->read_only, "key_prefix",
                       ctl_json_text(bytes_of_string(app->key_prefix)), "channel_prefix",
                       app->no_channels ? NULL : ctl_json_text(bytes_of_string(app->channel_prefix)),
-                      "keys_shared_with", keys, "channels_shared_with", channels));
+                      "keys_shared_with", keys, "channels_shared_with", channels,
+                      "private_channels", has_private_channels(app)));
         return;
     }
     fprintf(stderr, "database:  %" PRIu64 "%s\n", app->db, app->read_only ? ", read-only" : "");
     print_access("keys:", app->key_prefix, keys);
     if (app->no_channels) {
         fprintf(stderr, "channels:  none\n");
+    } else if (has_private_channels(app)) {
+        fprintf(stderr, "channels:  private; to exchange messages with other users, give each "
+                        "--share-channels\n");
     } else {
         print_access("channels:", app->channel_prefix, channels);
-    }
-    if (!app->no_channels && app->channel_prefix[0] == '\0') {
-        fprintf(stderr, "note: all databases have the same channels; --channel-prefix keeps "
-                        "applications apart\n");
     }
     if (token != NULL) {
         printf("%s\n", token);
@@ -330,6 +343,9 @@ static int check_arguments(const struct ctl *ctl, const struct application *app)
         return ctl_usage(ctl, "--gateway-prefix must have 1 to %d bytes, and no braces",
                          GATEWAY_PREFIX_BYTES_MAX);
     }
+    if (app->no_channels && app->share_channels) {
+        return ctl_usage(ctl, "use only one of --no-channels and --share-channels");
+    }
     if (app->no_channels && app->channel_prefix[0] != '\0') {
         return ctl_usage(ctl, "use only one of --no-channels and --channel-prefix");
     }
@@ -370,7 +386,9 @@ int ctl_redis(struct ctl *ctl, int argc, char **argv)
         {"key-prefix", FLAG_STRING, &app.key_prefix, 0, 0, false, NULL, "PREFIX",
          "Allow only the keys that start with this text."},
         {"channel-prefix", FLAG_STRING, &app.channel_prefix, 0, 0, false, NULL, "PREFIX",
-         "Allow only the channels that start with this text."},
+         "Use the shared channels that start with this text."},
+        {"share-channels", FLAG_BOOL, &app.share_channels, 0, 0, false, NULL, NULL,
+         "Use the shared channels and subscriber counts."},
         {"no-channels", FLAG_BOOL, &app.no_channels, 0, 0, false, NULL, NULL, "Allow no channels."},
         {"read-only", FLAG_BOOL, &app.read_only, 0, 0, false, NULL, NULL,
          "Allow only reading and subscribing."},
@@ -394,8 +412,8 @@ int ctl_redis(struct ctl *ctl, int argc, char **argv)
         .details = "Creates the user NAME and the role redis-NAME, and prints the token, which is "
                    "the Redis password.\n"
                    "It is safe to repeat: an existing user keeps its token.\n\n"
-                   "Channels do not belong to a database. By default the application may use all "
-                   "of them.",
+                   "By default its channels are private: they can have any name, and reach only "
+                   "this user.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 2,

@@ -48,14 +48,12 @@ struct subscriber_directory {
 };
 
 static struct hash_table directories;
-static struct pattern_index local_patterns;
-static struct topic_table local_tallies = {.index = &local_patterns};
 
 /* The command points into `memory`. */
 static struct skv_command bucket_command(const struct subscriber_directory *directory, size_t index,
                                          struct buf *memory)
 {
-    buf_append_bytes(memory, directory_gateway_prefix());
+    buf_append_bytes(memory, buf_view(&directory->replica.space->own_directory));
     buf_printf(memory, ":%" PRIu64 ":%zu", directory->number, index);
     size_t key_size = memory->size;
     for (size_t kind = 0; kind < TOPIC_KINDS; kind++) {
@@ -145,21 +143,30 @@ static void maintain(void *context)
     free(directory);
 }
 
-static bool has_store(const void *directory, const void *store)
+struct directory_key {
+    const struct store *store;
+    const struct channel_space *space;
+};
+
+static bool has_key(const void *item, const void *wanted)
 {
-    return ((const struct subscriber_directory *)directory)->store == store;
+    const struct subscriber_directory *directory = item;
+    const struct directory_key *key = wanted;
+    return directory->store == key->store && directory->replica.space == key->space;
 }
 
-static struct subscriber_directory *directory_of(struct store *store)
+static struct subscriber_directory *directory_in(struct store *store,
+                                                 const struct channel_space *space)
 {
     static uint64_t last_number;
-    struct subscriber_directory *directory =
-        hash_table_find(&directories, (uintptr_t)store, has_store, store);
+    struct subscriber_directory *directory = hash_table_find(
+        &directories, (uintptr_t)store, has_key, &(struct directory_key){store, space});
     if (directory == NULL) {
         directory = mem_calloc(1, sizeof(*directory));
         directory->store = store_ref(store);
         directory->number = ++last_number;
         directory->replica.store = store;
+        directory->replica.space = space;
         directory->replica.tallies.index = &directory->replica.patterns;
         directory->replica.charge = accounting_charge_of(store);
         hash_table_add(&directories, (uintptr_t)store, directory);
@@ -167,6 +174,11 @@ static struct subscriber_directory *directory_of(struct store *store)
     }
     directory->used_ms = loop_monotonic_ms();
     return directory;
+}
+
+static struct subscriber_directory *directory_of(struct store *store)
+{
+    return directory_in(store, channel_space_of(store));
 }
 
 static struct directory_bucket *bucket_of(struct subscriber_directory *directory,
@@ -202,11 +214,12 @@ bool subscriber_directory_has_capacity(struct store *store, struct topic topic)
                PATTERN_COST_MAX;
 }
 
-void subscriber_directory_add(struct store *store, struct topic topic, int64_t delta)
+void subscriber_directory_add(struct store *store, const struct channel_space *space,
+                              struct topic topic, int64_t delta)
 {
-    struct subscriber_directory *directory = directory_of(store);
+    struct subscriber_directory *directory = directory_in(store, space);
     struct directory_bucket *bucket = bucket_of(directory, topic);
-    topic_tally_add(&local_tallies, topic, delta);
+    topic_tally_add(space->local, topic, delta);
     directory->pattern_cost += added_cost(bucket, topic);
     topic_tally_add(&bucket->tallies, topic, delta);
     directory->pattern_cost -= added_cost(bucket, topic);
@@ -227,9 +240,9 @@ void subscriber_directory_flush(struct store *store)
     }
 }
 
-const struct topic_table *subscriber_directory_local(void)
+const struct topic_table *subscriber_directory_local(const struct store *store)
 {
-    return &local_tallies;
+    return channel_space_of(store)->local;
 }
 
 static void remove_reader(void *directory, bool committed)
@@ -310,7 +323,7 @@ int64_t subscriber_directory_count(struct tx *tx, struct topic channel, topic_re
     if (replica->code == STORE_NO_MEMORY) {
         remote = directory_count_by_scan(tx, channel, receives);
     }
-    return remote + count_receivers(tx, &local_tallies, channel, receives);
+    return remote + count_receivers(tx, replica->space->local, channel, receives);
 }
 
 int64_t subscriber_directory_own_count(struct store *store, struct topic topic)

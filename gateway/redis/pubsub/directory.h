@@ -5,11 +5,12 @@
  * replica of the other gateways' rows. Topics are hashed into buckets, so that a change rewrites
  * only a few of them.
  *
- *   key     PREFIX "{channels}#" GATEWAY ":" DIRECTORY ":" BUCKET
+ *   key     PREFIX "{channels}#" GATEWAY ":" DIRECTORY ":" BUCKET; see also space.h
  *   value   for each topic: u8 kind, sized name, u32 subscribers */
 #ifndef REDIS_PUBSUB_DIRECTORY_H
 #define REDIS_PUBSUB_DIRECTORY_H
 
+#include "gateway/redis/pubsub/space.h"
 #include "gateway/redis/pubsub/topic.h"
 #include "gateway/redis/storage/tx.h"
 
@@ -17,12 +18,13 @@
  * must match them. */
 bool subscriber_directory_has_capacity(struct store *store, struct topic topic);
 /* Records that one of the user's clients has subscribed (1) or unsubscribed (-1). */
-void subscriber_directory_add(struct store *store, struct topic topic, int64_t delta);
+void subscriber_directory_add(struct store *store, const struct channel_space *space,
+                              struct topic topic, int64_t delta);
 /* Suspends until those changes are written, but for at most PUBSUB_WAIT_MS. */
 void subscriber_directory_flush(struct store *store);
 
 /* These return tables of struct topic_tally, whose items are valid until the caller suspends. */
-const struct topic_table *subscriber_directory_local(void);
+const struct topic_table *subscriber_directory_local(const struct store *store);
 /* Suspends at the first use. The table lives until the run ends. NULL: the user may not read the
  * rows, or they are unavailable. The run fails unless they all fit in memory. */
 const struct topic_table *subscriber_directory_require_remote(struct tx *tx);

@@ -3,7 +3,6 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/min_max.h"
-#include "base/rng.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/message.h"
@@ -11,10 +10,9 @@
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
 
-#include <inttypes.h>
 #include <string.h>
 
-enum { GATEWAY_DIGITS = 16, LOAD_WAIT_MS = 2000, RETRY_MS = 1000, DENIED_RETRY_MS = 60 * 1000 };
+enum { LOAD_WAIT_MS = 2000, RETRY_MS = 1000, DENIED_RETRY_MS = 60 * 1000 };
 enum {
     ROW_BYTES = 256,
     TOPIC_BYTES = 96,
@@ -42,7 +40,7 @@ struct replica_row {
 
 struct replica_scan {
     struct store *store;
-    struct bytes prefix;
+    const struct channel_space *space;
     struct buf rows; /* for each: sized key, sized value, u64 version */
     struct skv_scan *scan;
     int code;
@@ -51,25 +49,9 @@ struct replica_scan {
 static size_t cached_bytes; /* of all replicas' values */
 static size_t listed_bytes; /* of their rows without the values */
 
-struct bytes directory_gateway_prefix(void)
-{
-    static struct buf prefix;
-    if (prefix.size == 0) {
-        buf_printf(&prefix, "%s" CHANNELS_TAG "#%0*" PRIx64, layout_prefix(), GATEWAY_DIGITS,
-                   rng_seed_from_system());
-    }
-    return buf_view(&prefix);
-}
-
 size_t directory_bucket_index(struct bytes name)
 {
     return layout_hash(0, name) % DIRECTORY_BUCKETS;
-}
-
-static struct bytes common_prefix(void)
-{
-    struct bytes own = directory_gateway_prefix();
-    return bytes_of(own.data, own.size - GATEWAY_DIGITS);
 }
 
 static bool has_key(const void *row, const void *key)
@@ -189,7 +171,7 @@ static void fail(struct directory_replica *replica, int code)
 static void apply(struct directory_replica *replica, struct bytes key, struct bytes value,
                   uint64_t version)
 {
-    if (bytes_has_prefix(key, directory_gateway_prefix())) {
+    if (bytes_has_prefix(key, buf_view(&replica->space->own_directory))) {
         return;
     }
     struct replica_row *row = hash_table_find(&replica->rows, layout_hash(0, key), has_key, &key);
@@ -234,8 +216,8 @@ static void scan_rows(void *context)
 {
     struct replica_scan *job = context;
     struct skv_scan_options options = {.size = sizeof(options),
-                                       .prefix = job->prefix.data,
-                                       .prefix_size = job->prefix.size,
+                                       .prefix = job->space->directory.data,
+                                       .prefix_size = job->space->directory.size,
                                        .bytes_max = SCAN_BUFFER_BYTES};
     char why[SKV_ERROR_TEXT_BYTES];
     if (job->scan == NULL) {
@@ -259,7 +241,7 @@ static void scan_rows(void *context)
 static void load(void *context)
 {
     struct directory_replica *replica = context;
-    struct replica_scan job = {.store = replica->store, .prefix = common_prefix()};
+    struct replica_scan job = {.store = replica->store, .space = replica->space};
     while (job.code == SKV_OK) {
         job.code = replica->listener != NULL ? SKV_OK : SKV_NOT_FOUND;
         fiber_offload(scan_rows, &job);
@@ -291,6 +273,9 @@ static void on_row_event(void *context, const struct row_event *event)
         replica->scanning = true;
         fiber_start_for(store_account(replica->store), load, replica);
     } else if (event->kind == ROW_WATCH_FAILED) {
+        if (replica->loaded) {
+            channel_space_note_denial(replica->store);
+        }
         fail(replica, event->code);
     } else if (change->kind == SKV_CHANGE_LOST) {
         directory_replica_reset(replica);
@@ -305,8 +290,8 @@ const struct topic_table *directory_replica_read(struct directory_replica *repli
 {
     if (replica->listener == NULL && !replica->scanning &&
         loop_monotonic_ms() >= replica->retry_at_ms) {
-        replica->listener =
-            row_watch_add(replica->store, common_prefix(), true, on_row_event, replica);
+        replica->listener = row_watch_add(replica->store, buf_view(&replica->space->directory),
+                                          true, on_row_event, replica);
         replica->wait_until_ms = loop_monotonic_ms() + LOAD_WAIT_MS;
     }
     while (!replica->loaded && replica->listener != NULL &&
@@ -366,7 +351,8 @@ static void count_scanned(struct tx *tx, void *context)
         fiber_offload(scan_rows, &count->job);
         for (struct reader rows = reader_of(buf_view(&count->job.rows)); reader_left(&rows) > 0;
              (void)get_u64(&rows)) {
-            bool is_own = bytes_has_prefix(get_sized(&rows, SIZE_MAX), directory_gateway_prefix());
+            bool is_own = bytes_has_prefix(get_sized(&rows, SIZE_MAX),
+                                           buf_view(&count->job.space->own_directory));
             struct bytes value = get_sized(&rows, SIZE_MAX);
             count->total += is_own ? 0 : count_in_value(tx, value, count->channel, count->receives);
         }
@@ -379,7 +365,7 @@ static void count_scanned(struct tx *tx, void *context)
 int64_t directory_count_by_scan(struct tx *tx, struct topic channel, topic_receives_fn receives)
 {
     struct scanned_count count = {
-        {.store = tx_store(tx), .prefix = common_prefix()}, channel, receives, 0};
+        {.store = tx_store(tx), .space = channel_space_of(tx_store(tx))}, channel, receives, 0};
     tx_charge(tx, SCAN_BYTES);
     bool returned = tx_try(tx, count_scanned, &count);
     if (count.job.code == SKV_OK) {

@@ -10,9 +10,10 @@
 
 enum { DIRECTORY_BUCKETS = 128 };
 
-/* Zero it, and set `store`, the index of `tallies` and the account of `charge`. */
+/* Zero it, and set `store`, `space`, the index of `tallies` and the account of `charge`. */
 struct directory_replica {
     struct store *store;
+    const struct channel_space *space;
     struct row_listener *listener; /* NULL: not started, or failed */
     bool scanning;                 /* a fiber uses the replica, so it must not be freed */
     bool loaded;
@@ -28,8 +29,6 @@ struct directory_replica {
     uint64_t move_count; /* of rows into or out of the cache */
 };
 
-/* The start of the keys of this gateway's rows. */
-struct bytes directory_gateway_prefix(void);
 /* The bucket of a topic. All gateways must agree on it. */
 size_t directory_bucket_index(struct bytes name);
 

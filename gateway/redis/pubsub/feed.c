@@ -25,7 +25,7 @@ static bool is_same_feed(const void *item, const void *key)
 {
     const struct channel_feed *a = item;
     const struct channel_feed *b = key;
-    return a->store == b->store && a->is_for_events == b->is_for_events &&
+    return a->store == b->store && a->space == b->space && a->is_for_events == b->is_for_events &&
            a->scope.kind == b->scope.kind && bytes_equal(a->scope.name, b->scope.name);
 }
 
@@ -139,6 +139,7 @@ static void on_row_event(void *context, const struct row_event *event)
         feed->code = event->code;
         hash_table_remove(&feeds, hash_of(feed), feed);
         if (feed->open) {
+            channel_space_note_denial(feed->store);
             disconnect_all(feed, "access_ended");
         }
     } else if (event->change->kind == SKV_CHANGE_LOST) {
@@ -153,7 +154,7 @@ static void on_row_event(void *context, const struct row_event *event)
 
 struct channel_feed *channel_feed_acquire(struct store *store, struct topic scope)
 {
-    struct channel_feed wanted = {.scope = scope, .store = store};
+    struct channel_feed wanted = {.scope = scope, .store = store, .space = channel_space_of(store)};
     struct channel_feed *feed = hash_table_find(&feeds, hash_of(&wanted), is_same_feed, &wanted);
     if (feed == NULL) {
         feed = mem_alloc(sizeof(*feed) + scope.name.size);
@@ -163,7 +164,7 @@ struct channel_feed *channel_feed_acquire(struct store *store, struct topic scop
         feed->scope.name.data =
             scope.name.size > 0 ? memcpy(feed + 1, scope.name.data, scope.name.size) : NULL;
         struct buf key = {0};
-        channel_row_key(&key, scope);
+        channel_row_key(&key, store, scope);
         feed->prefix_size = scope.kind == TOPIC_PATTERN ? key.size : SIZE_MAX;
         feed->listener = row_watch_add(store_ref(store), buf_view(&key),
                                        scope.kind == TOPIC_PATTERN, on_row_event, feed);

@@ -6,6 +6,7 @@
 
 #include "gateway/redis/events/source.h"
 #include "gateway/redis/pubsub/reorder.h"
+#include "gateway/redis/pubsub/space.h"
 #include "gateway/redis/runtime/wait_queue.h"
 
 /* A subscription's membership in a feed. */
@@ -18,6 +19,7 @@ struct feed_member {
 struct channel_feed {
     struct topic scope;
     struct store *store;
+    const struct channel_space *space;
     size_t references;
     struct row_listener *listener;
     bool is_for_events; /* then it has a source instead of a scope and a listener */

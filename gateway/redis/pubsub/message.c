@@ -5,6 +5,7 @@
 #include "base/codec.h"
 #include "client/watch/watch_polling.h"
 #include "gateway/redis/commands/pattern.h"
+#include "gateway/redis/pubsub/space.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
@@ -16,16 +17,16 @@ enum {
     MARKER_OPENS = 0x80,
     MARKER_CLOSES = 0x81,
 };
-static_assert(LAYOUT_PREFIX_BYTES_MAX + sizeof(CHANNELS_TAG) + TOPIC_NAME_BYTES_MAX <=
+static_assert(LAYOUT_PREFIX_BYTES_MAX + sizeof(CHANNELS_TAG "@") + SPACE_ID_DIGITS +
+                      TOPIC_NAME_BYTES_MAX <=
                   SKV_KEY_BYTES_MAX,
               "the longest channel must have a valid key");
 
 static uint64_t reads_paused_until_ms;
 
-void channel_row_key(struct buf *out, struct topic topic)
+void channel_row_key(struct buf *out, const struct store *store, struct topic topic)
 {
-    buf_append_bytes(out, bytes_of_string(layout_prefix()));
-    buf_append_bytes(out, bytes_of_string(CHANNELS_TAG ":"));
+    buf_append_bytes(out, buf_view(&channel_space_of(store)->messages));
     buf_append_bytes(out,
                      topic.kind == TOPIC_PATTERN ? pattern_literal_prefix(topic.name) : topic.name);
 }
@@ -64,7 +65,7 @@ void channel_publish(struct tx *tx, struct topic channel, struct bytes payload)
         memcpy(value + HEADER_BYTES, payload.data, payload.size);
     }
     buf_clear(&key);
-    channel_row_key(&key, channel);
+    channel_row_key(&key, tx_store(tx), channel);
     tx_put_row(tx, buf_view(&key), bytes_of(value, HEADER_BYTES + payload.size), MESSAGE_TTL_MS);
     tx_enclose_rows(tx, put_markers);
 }
@@ -84,7 +85,10 @@ bool channel_message_parse(const struct row_event *event, struct channel_message
     }
     struct reader key = reader_of(bytes_of(change->key, change->key_size));
     struct reader value = reader_of(bytes_of(change->value, change->value_size));
-    (void)get_bytes(&key, strlen(layout_prefix()) + strlen(CHANNELS_TAG ":"));
+    (void)get_bytes(&key, strlen(layout_prefix()) + strlen(CHANNELS_TAG));
+    if (get_u8(&key) == '@') {
+        (void)get_bytes(&key, SPACE_ID_DIGITS + 1);
+    }
     uint8_t kind = get_u8(&value);
     out->channel = (struct topic){(enum topic_kind)kind, get_bytes(&key, reader_left(&key))};
     out->position = (struct message_position){change->version, get_u64(&value)};
@@ -111,7 +115,7 @@ static int read_last_messages(struct store *store, const struct bytes *names, si
     struct skv_result *results = mem_calloc(count, sizeof(*results));
     for (size_t i = 0; i < count; i++) {
         fiber_yield_if_due();
-        channel_row_key(&keys[i], (struct topic){TOPIC_CHANNEL, names[i]});
+        channel_row_key(&keys[i], store, (struct topic){TOPIC_CHANNEL, names[i]});
         commands[i] = (struct skv_command){.op = SKV_TTL,
                                            .key = keys[i].data,
                                            .key_size = keys[i].size,
@@ -154,7 +158,7 @@ static int read_shard_version(struct store *store, const struct bytes *patterns,
                               uint64_t *versions)
 {
     struct position_probe probe = {.client = store_client(store)};
-    channel_row_key(&probe.key, (struct topic){TOPIC_PATTERN, patterns[0]});
+    channel_row_key(&probe.key, store, (struct topic){TOPIC_PATTERN, patterns[0]});
     fiber_offload(probe_position, &probe);
     buf_deinit(&probe.key);
     for (size_t i = 0; i < count; i++) {

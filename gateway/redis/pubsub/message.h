@@ -1,6 +1,6 @@
 /* Messages as rows. Each one overwrites its channel's row, and subscribers receive the change.
  *
- *   key     PREFIX "{channels}:" CHANNEL
+ *   key     PREFIX "{channels}:" CHANNEL, or the same in a private space (space.h)
  *   value   u8 topic kind, u64 Unix time in nanoseconds at the publishing gateway, payload
  *
  * The tag puts all channels in one shard, so row versions order all messages. A large commit also
@@ -42,7 +42,7 @@ struct channel_marker {
 };
 
 /* Appends the key of a channel's row, or the prefix of all rows that a pattern can match. */
-void channel_row_key(struct buf *out, struct topic topic);
+void channel_row_key(struct buf *out, const struct store *store, struct topic topic);
 void channel_publish(struct tx *tx, struct topic channel, struct bytes payload);
 /* False: the change is not a newly published message. */
 bool channel_message_parse(const struct row_event *event, struct channel_message *out);

@@ -93,7 +93,7 @@ static bool is_permitted(struct tx *tx, enum skv_op op, struct topic topic)
         return true;
     }
     struct buf key = {0};
-    channel_row_key(&key, topic);
+    channel_row_key(&key, tx_store(tx), topic);
     int code = store_check_permission(tx_store(tx), buf_view(&key), op == SKV_CAS);
     buf_deinit(&key);
     if (code != SKV_OK && code != SKV_DENIED) {
@@ -151,6 +151,7 @@ static void publish(struct call *call, enum topic_kind kind)
         reply_error(call->reply, "ERR a message must not exceed %d bytes", TREE_ENTRY_BYTES_MAX);
         return;
     }
+    channel_space_select(call);
     int64_t count = subscriber_directory_count(call->tx, channel, receives);
     channel_publish(call->tx, channel, call->argv[2]);
     reply_integer(call->reply, count);
@@ -166,7 +167,7 @@ struct listed_topic {
  * NULL. A user sees another's topic only if it may read both the directory and that topic. */
 static size_t list_topics(struct tx *tx, struct topic filter, struct listed_topic **list)
 {
-    const struct topic_table *local = subscriber_directory_local();
+    const struct topic_table *local = subscriber_directory_local(tx_store(tx));
     const struct topic_table *remote = subscriber_directory_require_remote(tx);
     bool sees_all = remote != NULL && is_permitted(tx, SKV_TTL, (struct topic){0});
     size_t count = 0;
@@ -203,6 +204,7 @@ static void list_channels(struct call *call, enum topic_kind kind)
             ARGUMENT_TEXT(call->argv[1]));
         return;
     }
+    channel_space_select(call);
     struct topic filter = {kind, call->argc == 3 ? call->argv[2] : bytes_of_string("*")};
     struct listed_topic *list = NULL;
     reply_array(call->reply, list_topics(call->tx, filter, &list));
@@ -214,6 +216,7 @@ static void list_channels(struct call *call, enum topic_kind kind)
 
 static void count_subscribers(struct call *call, enum topic_kind kind)
 {
+    channel_space_select(call);
     const struct topic_table *remote = subscriber_directory_require_remote(call->tx);
     reply_array(call->reply, 2 * (call->argc - 2));
     for (size_t i = 2; i < call->argc; i++) {
@@ -221,7 +224,7 @@ static void count_subscribers(struct call *call, enum topic_kind kind)
         reply_bulk(call->reply, channel.name);
         fiber_work(FIBER_ITEM_WORK + channel.name.size);
         int64_t own = subscriber_directory_own_count(tx_store(call->tx), channel);
-        int64_t all = topic_tally_get(subscriber_directory_local(), channel) +
+        int64_t all = topic_tally_get(subscriber_directory_local(tx_store(call->tx)), channel) +
                       (remote != NULL ? topic_tally_get(remote, channel) : 0);
         reply_integer(call->reply,
                       all > own && is_permitted(call->tx, SKV_TTL, channel) ? all : own);
@@ -230,6 +233,7 @@ static void count_subscribers(struct call *call, enum topic_kind kind)
 
 static void run_numpat(struct call *call)
 {
+    channel_space_select(call);
     struct topic all = {TOPIC_PATTERN, bytes_of_string("*")};
     size_t count = list_topics(call->tx, all, NULL);
     reply_integer(call->reply, (int64_t)count);
@@ -279,12 +283,13 @@ const struct command publish_commands[] = {
     {"pubsub|help", call_list_subcommands, .arity = 2},
     {"pubsub|numpat", run_numpat, .arity = 2},
     {"pubsub|numsub", run_numsub, -2,
-     .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
-                   "late, and remain for 10 seconds after their gateway stops. They are included "
-                   "only if both users may read and write the prefix `redis:{channels}#`. "
-                   "Other users' subscribers appear only for channels that the caller may read. "
-                   "While other gateways' subscriptions need more than a "
-                   "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
+     .difference =
+         "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
+         "late, and remain for 10 seconds after their gateway stops. They are included "
+         "only if both users share [subscriber counts](../operations/redis-applications.md). "
+         "Other users' subscribers appear only for channels that the caller may read. "
+         "While other gateways' subscriptions need more than a "
+         "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},

@@ -204,6 +204,7 @@ static void roll_back(struct call *call, struct subscription_change *change)
 
 static void subscribe(struct call *call, enum topic_kind kind)
 {
+    channel_space_select(call);
     struct subscription_change change = begin_change(call, call->argc, kind);
     size_t count = reported_count(call, kind);
     bool was_restricted = change.subscriber->restricted;
@@ -214,6 +215,9 @@ static void subscribe(struct call *call, enum topic_kind kind)
     }
     error = error != NULL ? error : count_subscriptions(&change);
     if (error != NULL) {
+        if (change.subscriber->restricted) {
+            channel_space_note_denial(call->session->store);
+        }
         reply_error(call->reply, "%s", error);
         roll_back(call, &change);
         return;

@@ -94,7 +94,8 @@ void subscription_set_counted(struct subscription *subscription, bool counted)
 {
     if (subscription->counted != counted) {
         subscription->counted = counted;
-        subscriber_directory_add(subscription->feed->store, subscription->topic, counted ? 1 : -1);
+        subscriber_directory_add(subscription->feed->store, subscription->feed->space,
+                                 subscription->topic, counted ? 1 : -1);
     }
 }
 
@@ -194,7 +195,10 @@ struct pubsub_counts pubsub_session_counts(const struct session *session)
 
 struct pubsub_counts pubsub_gateway_counts(void)
 {
-    return counts_of(subscriber_directory_local());
+    return (struct pubsub_counts){.channels = channel_spaces_topic_count(TOPIC_CHANNEL),
+                                  .patterns = channel_spaces_topic_count(TOPIC_PATTERN),
+                                  .shard_channels =
+                                      channel_spaces_topic_count(TOPIC_SHARD_CHANNEL)};
 }
 
 bool pubsub_is_subscribed(const struct session *session)

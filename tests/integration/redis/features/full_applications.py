@@ -47,6 +47,7 @@ class Applications(unittest.TestCase):
         subscriber("SUBSCRIBE", "news")
         wait_for(lambda: one("PUBSUB", "NUMSUB", "news")[1] == 1, "the subscriber is counted")
         self.assertEqual([one("PUBLISH", "news", "x"), subscriber.read()[2]], [1, b"x"])
+        self.assertEqual([other("EVAL", "redis.call('PUBLISH', 'news', 'y')", 0), subscriber.read()[2]], [None, b"y"])
         one("MSET", *range(300))
         cursor, first = one("SCAN", 0)
         self.assertEqual([len(first + other("SCAN", cursor)[1]), other("DBSIZE")], [150, 150])
@@ -59,7 +60,7 @@ class Applications(unittest.TestCase):
 
         reader = self.add("report --db=1 --read-only --share-keys")
         self.assertEqual(reader["keys_shared_with"], ["shop"])
-        self.assertIn("shop", reader["channels_shared_with"])
+        self.assertEqual(reader["channels_shared_with"], [])
         client = self.connect(reader)
         self.assertEqual(client("GET", "k"), b"1")
         for command in ("SET k 2", "PUBLISH news x", "FLUSHDB"):
@@ -80,13 +81,35 @@ class Applications(unittest.TestCase):
         self.assertEqual([neighbor(*command.split()) for command in spoilers], ["OK"] * 4)
         self.assertEqual(owner("CONFIG", "GET", "tracking-table-max-keys")[1], b"1000000")
         far = self.connect(ann, 2)
+        self.connect(ann)("SUBSCRIBE", "ann:c")
+        wait_for(lambda: far("PUBLISH", "ann:c", 1) == 1, "the subscriber is counted")
         self.assertEqual([far("SCAN", cursor, "MATCH", "ann:*")[0], far("EVALSHA", digest, 0), far("FCALL", "owner", 0)], [b"0", 8, b"ann"])
 
         token = self.cluster.work / "bob.token"
         token.write_text(bob["token"])
-        for prefix in {entry["prefix"] for entry in self.permissions("redis-ann")} - {"redis:{channels}#", "redis:{function}:shared"}:
+        for prefix in {entry["prefix"] for entry in self.permissions("redis-ann")} - {"redis:{function}:shared"}:
             for command in ("get", "delete"):
                 self.assertIn("no permission", self.cluster.run(TIMEOUT, f"--token-file={token}", command, prefix).stderr)
+
+    def test_channels_are_private_unless_shared(self):
+        eve, joe = self.add("eve --db=6"), self.add("joe --db=7")
+        subscriber, names = self.connect(joe), ("jobs", "__keyevent@7__:del", "__redis__:invalidate", "x" * 4000)
+        subscriber.pipeline([*(("SUBSCRIBE", name) for name in names), ("PSUBSCRIBE", "p*")])
+        for node in (1, 2):
+            stranger, owner = self.connect(eve, node), self.connect(joe, node)
+            wait_for(lambda owner=owner: owner("PUBSUB", "NUMPAT") == 1 and len(owner("PUBSUB", "CHANNELS")) == 4, "they are counted")
+            self.assertEqual(stranger("PUBSUB", "CHANNELS"), [])
+            for name in (*names, "p1"):
+                self.assertEqual([stranger("PUBLISH", name, "forged"), owner("PUBLISH", name, "real")], [0, 1])
+                self.assertEqual(subscriber.read()[-2:], [name.encode(), b"real"])
+
+        self.add("eve --db=6 --share-channels --update")
+        self.assertIn("eve", self.add("joe --db=7 --share-channels --update")["channels_shared_with"])
+        self.assertRaises(ConnectionError, subscriber.read)
+        subscriber = self.connect(joe)
+        wait_for(lambda: subscriber("SUBSCRIBE", "jobs") == [b"subscribe", b"jobs", 1], "the subscriber has switched")
+        wait_for(lambda: stranger("PUBLISH", "jobs", "shared") == 1, "the publisher has switched")
+        self.assertEqual(subscriber.read()[2], b"shared")
 
     def test_repetitions_and_mistakes(self):
         for command in ("role add redis-blog", "role grant-permission redis-blog readwrite redis:9:"):  # an interrupted run
