@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "gateway/redis/dispatch/placement.h"
+#include "gateway/redis/pubsub/space.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/tracking/tracking.h"
 
@@ -118,6 +119,21 @@ static void note_row(void *context, struct bytes row_key)
     batch->groups |= group;
 }
 
+/* Answers from MULTI up to EXEC, which it returns. The requests stay in the session's queue. */
+static struct request *enter_inline_multi(struct tx *tx, struct session_state *state,
+                                          struct request *request)
+{
+    state->multi.inline_first = request->next;
+    struct call call = call_of(tx, state, request);
+    command_run(&call);
+    state->turn.done_count++;
+    for (request = request->next; !multi_is_exec(request); request = request->next) {
+        reply_status(&state->reply, "QUEUED");
+        state->turn.done_count++;
+    }
+    return request;
+}
+
 /* Requests that do not fit stay in the queue for the next turn. */
 static void run_turn(struct tx *tx, struct batch *batch, struct session_state *state)
 {
@@ -131,11 +147,16 @@ static void run_turn(struct tx *tx, struct batch *batch, struct session_state *s
             (tx_is_full(tx) || state->reply.buf.size > SESSION_UNSENT_BYTES_MAX)) {
             return;
         }
+        if (state->turn.done_count > 0 && multi_is_start(request)) {
+            batch->current = NULL; /* a failure must not refuse only the MULTI */
+            request = enter_inline_multi(tx, state, request);
+        }
         struct call call = call_of(tx, state, request);
         batch->current = request;
         batch->current_state = state;
         batch->abandoned_ns = 0;
         command_run(&call);
+        state->multi.inline_first = NULL;
         state->turn.db = call.db;
         state->turn.done_count++;
     }
@@ -233,6 +254,12 @@ static void deliver_failure(const struct batch *batch, struct session_state *sta
         state->session.quit = true;
     } else if (batch->request_count == 1 || store_is_outage(result->code)) {
         for (size_t i = 0; i < count; i++) {
+            /* If it were refused, the client could cache its next read without tracking. */
+            if (batch->request_count > 1 &&
+                strcmp(state->queue.first->command->name, "client|caching") == 0) {
+                state->solo_count = count - i;
+                break;
+            }
             session__refuse(state, result->error);
         }
     } else if (result->code != SKV_INVALID || batch->current == NULL) {
@@ -286,6 +313,9 @@ void batch_run(void *context)
     static uint64_t logged_ns;
     if (result.outcome == SKV_UNKNOWN && log_rate_limit(&logged_ns, now_ns, NS_PER_S)) {
         log_event(LOG_WARN, "redis.unknown_outcome", "reason=\"%s\"", skv_code_text(result.code));
+    }
+    if (result.code == SKV_DENIED) {
+        channel_space_note_denial(batch->store);
     }
     hot_sets_end_batch(batch, &result);
     scheduler_release(batch);

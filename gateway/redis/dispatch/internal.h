@@ -110,6 +110,7 @@ struct multi {
     bool watch_touched; /* a watched key that was absent is known to have changed */
     struct request_queue queue;
     struct interest *watches;
+    const struct request *inline_first; /* while an inline transaction runs: its first command */
 };
 
 struct session_state {
@@ -238,6 +239,10 @@ void wait_lines_notify(const struct interesting_key *key, const struct object *o
 void popped__settle(struct popped *list, struct store *store, struct tx_doubt *doubt);
 
 /* ---- multi.c ---- */
+bool multi_is_start(const struct request *request);
+/* Caching clients wrap each read in MULTI and EXEC. If all of that has arrived, it can run *inline*,
+ * as part of a longer turn. Returns its number of requests, or 0 if it cannot. */
+size_t multi_inline_count(const struct session_state *state, const struct request *first);
 bool multi_is_exec(const struct request *request);
 void multi_prefetch(struct tx *tx, const struct session_state *state);
 /* After a turn. If it saw a watched key that was absent, EXEC fails even once that is absent again. */

@@ -57,7 +57,7 @@ void multi_clear(struct session_state *state)
 int64_t session_multi_count(const struct session *session)
 {
     const struct multi *multi = &((const struct session_state *)session)->multi;
-    return multi->open ? (int64_t)multi->queue.count : -1;
+    return multi->open || multi->inline_first != NULL ? (int64_t)multi->queue.count : -1;
 }
 
 size_t session_multi_bytes(const struct session *session)
@@ -72,7 +72,7 @@ static void run_multi(struct call *call)
         reply_error(call->reply, "ERR MULTI calls can not be nested");
         return;
     }
-    state_of(call)->multi.open = true;
+    state_of(call)->multi.open = state_of(call)->multi.inline_first == NULL;
     reply_ok(call->reply);
 }
 
@@ -171,27 +171,70 @@ static bool watches_hold(struct tx *tx, const struct multi *multi)
     return !multi->watch_touched;
 }
 
+/* The commands end with their list, or before an EXEC. */
+static void run_commands(struct call *call, const struct request *first)
+{
+    size_t count = 0;
+    for (const struct request *at = first; at != NULL && !multi_is_exec(at); at = at->next) {
+        fiber_work(FIBER_ITEM_WORK);
+        count++;
+    }
+    struct call nested = *call;
+    nested.nested = true;
+    nested.block = NULL;
+    reply_array(call->reply, count);
+    for (const struct request *at = first; at != NULL && !multi_is_exec(at); at = at->next) {
+        fiber_work(FIBER_ITEM_WORK);
+        bind_request(&nested, at);
+        command_run(&nested);
+    }
+    call->db = nested.db;
+}
+
 static void run_exec(struct call *call)
 {
     const struct multi *multi = &state_of(call)->multi;
-    if (!multi->open) {
+    if (multi->inline_first != NULL) {
+        run_commands(call, multi->inline_first);
+    } else if (!multi->open) {
         reply_error(call->reply, "ERR EXEC without MULTI");
     } else if (multi->refused) {
         reply_error(call->reply, "EXECABORT Transaction discarded because of previous errors.");
     } else if (!watches_hold(call->tx, multi)) {
         reply_null_array(call->reply);
     } else {
-        struct call nested = *call;
-        nested.nested = true;
-        nested.block = NULL;
-        reply_array(call->reply, multi->queue.count);
-        for (const struct request *request = multi->queue.first; request; request = request->next) {
-            fiber_work(FIBER_ITEM_WORK);
-            bind_request(&nested, request);
-            command_run(&nested);
-        }
-        call->db = nested.db;
+        run_commands(call, multi->queue.first);
     }
+}
+
+bool multi_is_start(const struct request *request)
+{
+    return request->command != NULL && request->command->run == run_multi;
+}
+
+size_t multi_inline_count(const struct session_state *state, const struct request *first)
+{
+    enum {
+        REQUESTS_MAX = 64,
+        REQUEST_BYTES_MAX = 8 * 1024,
+        EXCLUDED = COMMAND_ALONE | COMMAND_NO_QUEUE | COMMAND_NO_MULTI | COMMAND_BLOCKING,
+    };
+    if (state->session.tracker == NULL || state->multi.watches != NULL || !multi_is_start(first)) {
+        return 0;
+    }
+    const struct request *at = first->next;
+    for (size_t count = 2;
+         count <= REQUESTS_MAX && at != NULL && at->command != NULL && !at->aborted && !at->skipped;
+         count++, at = at->next) {
+        if (multi_is_exec(at)) {
+            return count;
+        }
+        if ((at->command->flags & (COMMAND_READONLY | EXCLUDED)) != COMMAND_READONLY ||
+            at->memory_bytes > REQUEST_BYTES_MAX) {
+            break;
+        }
+    }
+    return 0;
 }
 
 bool multi_is_exec(const struct request *request)

@@ -116,7 +116,8 @@ static void add_request(struct session_state *state, const struct request *reque
     struct turn *turn = &state->turn;
     turn->bytes += request->memory_bytes;
     turn->writes |= (command->flags & (COMMAND_WRITE | COMMAND_MAY_WRITE)) != 0;
-    turn->alone |= (command->flags & COMMAND_ALONE) != 0;
+    turn->alone |= (command->flags & COMMAND_ALONE) != 0 &&
+                   (request == state->queue.first || !multi_is_start(request));
     turn->blind =
         turn->blind && command->is_blind != NULL && command->is_blind(request->argc, request->argv);
     command_visit_keys(command, request->argc, request->argv, add_key, state);
@@ -137,14 +138,20 @@ static size_t request_limit(const struct store *store)
 static void extend_turn(struct session_state *state)
 {
     size_t limit = request_limit(state->session.store);
-    for (const struct request *next = state->queue.first->next;
-         next != NULL && next->command != NULL && !next->aborted &&
-         (next->command->flags & (COMMAND_ALONE | COMMAND_NO_QUEUE | COMMAND_BLOCKING)) == 0 &&
-         state->turn.request_count < limit && state->keys.count < BATCH_REQUESTS_MAX &&
-         state->turn.bytes + next->memory_bytes <= BATCH_BYTES_MAX;
-         next = next->next) {
-        add_request(state, next);
-        state->turn.request_count++;
+    const struct request *next = state->queue.first->next;
+    while (next != NULL && next->command != NULL && !next->aborted &&
+           state->keys.count < BATCH_REQUESTS_MAX &&
+           state->turn.bytes + next->memory_bytes <= BATCH_BYTES_MAX) {
+        bool is_plain =
+            (next->command->flags & (COMMAND_ALONE | COMMAND_NO_QUEUE | COMMAND_BLOCKING)) == 0;
+        size_t count = is_plain ? 1 : multi_inline_count(state, next);
+        if (count == 0 || state->turn.request_count + count > limit) {
+            return;
+        }
+        state->turn.request_count += count;
+        for (; count > 0; count--, next = next->next) {
+            add_request(state, next);
+        }
     }
 }
 

@@ -81,6 +81,7 @@ bool session_reserve(struct session *session, size_t size)
 void session__end_run(void *context, bool committed)
 {
     struct session_state *state = context;
+    state->multi.inline_first = NULL;
     if (!committed) {
         buffer_free(state->reply.buf.data, state->reply.buf.size);
         buf_init(&state->reply.buf);

@@ -277,8 +277,7 @@ static void run_trackinginfo(struct call *call)
 }
 
 const struct command tracking_commands[] = {
-    /* If it failed together with other commands, the next read would not be tracked. */
-    {"client|caching", run_caching, 3, .flags = COMMAND_ALONE | COMMAND_NO_SCRIPT},
+    {"client|caching", run_caching, 3, .flags = COMMAND_NO_SCRIPT},
     {"client|getredir", run_getredir, 2, .flags = COMMAND_NO_SCRIPT},
     {"client|tracking", run_tracking, -3, COMMAND_ALONE | COMMAND_NO_SCRIPT,
      .difference = "See [client-side caching](../guide/redis-client-caching.md)."},

@@ -39,6 +39,17 @@ class Tracking(TrackingCase):
                 self.assertEqual(client.read(), invalidation(key))
                 self.assertEqual(self.connect(self.near)("HLEN", key), left)
 
+    def test_pipelined_caching_reads_share_their_rows(self):
+        client, writer = self.track("OPTIN"), self.connect(self.near)
+        read = [("CLIENT", "CACHING", "YES"), ("MULTI",), ("PTTL", "opted"), ("GET", "opted"), ("EXEC",), ("GET", "plain")]
+        before = self.near.metric("row_read_total")
+        self.assertEqual(client.pipeline(read * 100), ["OK", "OK", "QUEUED", "QUEUED", [-2, None], None] * 100)
+        self.assertLess(self.near.metric("row_read_total") - before, 100)
+        failing = [("PING",), ("MULTI",), ("GET", "k" * 5000), ("EXEC",), ("PING",), ("MULTI",), ("EXEC",), ("EXEC",)]
+        self.assertEqual(client.pipeline(failing), [writer(*command) for command in failing])
+        writer("MSET", "plain", 1, "opted", 1)
+        self.assertEqual([client.read(), client("PING")], [invalidation("opted"), "PONG"])
+
     def test_flush(self):
         for server, expected in ((self.far, invalidation("flushed")), (self.near, EVERYTHING)):
             client = self.track()
