@@ -35,6 +35,27 @@ class Faults(TrackingCase):
         self.connect(self.far)("SET", "cut", 1)
         self.assertIn(client.read(), (invalidation("cut"), EVERYTHING))
 
+    def test_lost_changes_invalidate_everything(self):
+        """The gateway is stopped during the outage, so only the watch can report the gap."""
+        gateway = self.enterContext(Gateway(self.cluster))
+        client, members = self.track(server=gateway), [(group, number) for group in (1, 2) for number in (1, 2, 3)]
+        client("GET", "lost")
+        gateway.process.send_signal(signal.SIGSTOP)
+        try:
+            for key in ("lost", "later"):
+                for group, number in members:
+                    process = self.cluster.processes[f"g{group}r{number}"]
+                    process.terminate()
+                    process.wait()
+                for member in members:
+                    self.cluster.start_member(*member)
+                self.cluster.leader(1)
+                self.cluster.leader(2)
+                self.assertEqual(self.connect(self.far)("SET", key, 1), "OK")
+        finally:
+            gateway.process.send_signal(signal.SIGCONT)
+        self.assertEqual(client.read(), EVERYTHING)
+
     def test_restore(self):
         directory, writer = self.enterContext(tempfile.TemporaryDirectory()), self.connect(self.far)
         writer("SET", "restored", "old")
