@@ -8,6 +8,9 @@
 
 #include "base/assert.h"
 
+#include <endian.h>
+#include <string.h>
+
 #define VARINT_BYTES_MAX  10
 #define VARINT_GROUP_BITS 7
 static_assert(VARINT_BYTES_MAX * VARINT_GROUP_BITS >= 64, "a varint holds any uint64_t");
@@ -167,34 +170,28 @@ struct bytes get_sized(struct reader *reader, size_t size_max)
 
 void store_u32(uint8_t *at, uint32_t value)
 {
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        at[i] = (uint8_t)(value >> (8 * i));
-    }
+    value = htole32(value);
+    memcpy(at, &value, sizeof(value));
 }
 
 void store_u64(uint8_t *at, uint64_t value)
 {
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        at[i] = (uint8_t)(value >> (8 * i));
-    }
+    value = htole64(value);
+    memcpy(at, &value, sizeof(value));
 }
 
 uint32_t load_u32(const uint8_t *at)
 {
     uint32_t value = 0;
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        value |= (uint32_t)at[i] << (8 * i);
-    }
-    return value;
+    memcpy(&value, at, sizeof(value));
+    return le32toh(value);
 }
 
 uint64_t load_u64(const uint8_t *at)
 {
     uint64_t value = 0;
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        value |= (uint64_t)at[i] << (8 * i);
-    }
-    return value;
+    memcpy(&value, at, sizeof(value));
+    return le64toh(value);
 }
 
 void store_u16_be(uint8_t *at, uint16_t value)
@@ -205,16 +202,14 @@ void store_u16_be(uint8_t *at, uint16_t value)
 
 void store_u32_be(uint8_t *at, uint32_t value)
 {
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        at[i] = (uint8_t)(value >> (8 * (sizeof(value) - 1 - i)));
-    }
+    value = htobe32(value);
+    memcpy(at, &value, sizeof(value));
 }
 
 void store_u64_be(uint8_t *at, uint64_t value)
 {
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        at[i] = (uint8_t)(value >> (8 * (sizeof(value) - 1 - i)));
-    }
+    value = htobe64(value);
+    memcpy(at, &value, sizeof(value));
 }
 
 uint16_t load_u16_be(const uint8_t *at)
@@ -225,17 +220,13 @@ uint16_t load_u16_be(const uint8_t *at)
 uint32_t load_u32_be(const uint8_t *at)
 {
     uint32_t value = 0;
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        value = (value << 8) | at[i];
-    }
-    return value;
+    memcpy(&value, at, sizeof(value));
+    return be32toh(value);
 }
 
 uint64_t load_u64_be(const uint8_t *at)
 {
     uint64_t value = 0;
-    for (unsigned i = 0; i < sizeof(value); i++) {
-        value = (value << 8) | at[i];
-    }
-    return value;
+    memcpy(&value, at, sizeof(value));
+    return be64toh(value);
 }

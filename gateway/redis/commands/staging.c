@@ -9,10 +9,12 @@
 #include <endian.h>
 
 enum { FIRST_CAPACITY = 32, INSERTION_SORT_MAX = 16, RECORDS_PER_YIELD = 1024 };
+enum { BLOCK_BYTES_MAX = 4096 };
 
-uint8_t *staging_add(struct staging *staging, size_t key_size, size_t value_size)
+/* Prepares for a record of this size. Small records share a block, which grows with their number. */
+__attribute__((noinline)) static void reserve(struct staging *staging, size_t size)
 {
-    if (key_size + value_size > TREE_ENTRY_BYTES_MAX) { /* before a copy that cannot yield */
+    if (size > TREE_ENTRY_BYTES_MAX) { /* before a copy that cannot yield */
         tx_abort(staging->tx, "ERR the element is too large: the limit is about %d MB",
                  TREE_ENTRY_BYTES_MAX / 1000000);
     }
@@ -22,8 +24,23 @@ uint8_t *staging_add(struct staging *staging, size_t key_size, size_t value_size
         staging->records = tx_scratch(staging->tx, staging->capacity, sizeof(*staging->records));
         staging_copy((uint8_t *)staging->records, old);
     }
-    fiber_work(key_size + value_size);
-    uint8_t *data = tx_alloc(staging->tx, key_size + value_size);
+    if (size > staging->free_bytes || staging->free_at == NULL) {
+        size_t count = min_of(BLOCK_BYTES_MAX / (size + 1), staging->count / 2);
+        staging->free_bytes = size * max_of(count, 1);
+        fiber_work(staging->free_bytes);
+        staging->free_at = tx_alloc(staging->tx, staging->free_bytes);
+    }
+}
+
+uint8_t *staging_add(struct staging *staging, size_t key_size, size_t value_size)
+{
+    size_t size = key_size + value_size;
+    if (size > staging->free_bytes || staging->count == staging->capacity) {
+        reserve(staging, size);
+    }
+    uint8_t *data = staging->free_at;
+    staging->free_at += size;
+    staging->free_bytes -= size;
     staging->records[staging->count++] =
         (struct tree_record){data, (uint32_t)key_size, (uint32_t)value_size};
     return data;
@@ -36,18 +53,20 @@ static void yield_sometimes(size_t index)
     }
 }
 
-static uint64_t prefix_of(const struct tree_record *record)
+static inline uint64_t prefix_of(const struct tree_record *record)
 {
     uint64_t prefix = 0;
     if (record->key_size >= sizeof(prefix)) {
         memcpy(&prefix, record->data, sizeof(prefix));
-    } else {
-        memcpy(&prefix, record->data, record->key_size);
+        return be64toh(prefix);
     }
-    return be64toh(prefix);
+    for (size_t i = 0; i < sizeof(prefix); i++) {
+        prefix = prefix << 8 | (i < record->key_size ? record->data[i] : 0);
+    }
+    return prefix;
 }
 
-static int compare_keys(const void *a, const void *b)
+static inline int compare_keys(const void *a, const void *b)
 {
     if (prefix_of(a) != prefix_of(b)) {
         return prefix_of(a) < prefix_of(b) ? -1 : 1;
@@ -79,14 +98,21 @@ static bool sort_bucket(struct tx *tx, struct tree_record *records, size_t count
 {
     if (count > INSERTION_SORT_MAX) {
         merge_sort(tx, records, count, sizeof(*records), compare_keys);
-    } else {
-        for (size_t i = 1; i < count; i++) {
-            for (size_t at = i; at > 0 && compare_keys(&records[at - 1], &records[at]) > 0; at--) {
-                swap(&records[at - 1], &records[at]);
+        return is_ordered(records, count, 1);
+    }
+    for (size_t i = 1; i < count; i++) {
+        for (size_t at = i; at > 0; at--) {
+            int order = compare_keys(&records[at - 1], &records[at]);
+            if (order == 0) {
+                return false;
             }
+            if (order < 0) {
+                break;
+            }
+            swap(&records[at - 1], &records[at]);
         }
     }
-    return is_ordered(records, count, 1);
+    return true;
 }
 
 /* Groups the records into as many buckets as there are records, and returns where each bucket ends. */
@@ -142,7 +168,8 @@ bool staging_sort(struct staging *staging)
     const uint32_t *ends = distribute(staging);
     for (size_t i = 0, start = 0; i < count; start = ends[i++]) {
         yield_sometimes(i);
-        if (!sort_bucket(staging->tx, staging->records + start, ends[i] - start)) {
+        if (ends[i] - start > 1 &&
+            !sort_bucket(staging->tx, staging->records + start, ends[i] - start)) {
             return false;
         }
     }

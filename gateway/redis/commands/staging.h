@@ -13,6 +13,8 @@ struct staging {
     struct tree_record *records;
     size_t count;
     size_t capacity;
+    uint8_t *free_at; /* in the newest block of data */
+    size_t free_bytes;
 };
 
 /* The caller writes the key and then the value to the returned address. */

@@ -26,7 +26,7 @@ enum {
 static const uint8_t listpack_widths[] = {2, 3, 4, 8};
 static const uint8_t ziplist_widths[] = {2, 4, 8, 3};
 
-static void check(const struct packed *packed, bool valid)
+static inline void check(const struct packed *packed, bool valid)
 {
     static const char *const faults[] = {[PACKING_LISTPACK] = "a listpack is invalid",
                                          [PACKING_ZIPLIST] = "a ziplist is invalid",
@@ -34,7 +34,7 @@ static void check(const struct packed *packed, bool valid)
     rdb__require(packed->input, valid, faults[packed->packing]);
 }
 
-static const uint8_t *take(struct packed *packed, size_t size)
+static inline const uint8_t *take(struct packed *packed, size_t size)
 {
     check(packed, size <= (size_t)(packed->end - packed->at));
     packed->at += size;
@@ -98,15 +98,10 @@ static size_t encode_trailer(size_t size, bool pads, uint8_t out[TRAILER_BYTES_M
     return count;
 }
 
+/* For the kinds that next_item does not decode. */
 static struct packed_item listpack_contents(struct packed *packed)
 {
     size_t tag = *take(packed, 1);
-    if (tag < LISTPACK_TEXT_6) {
-        return (struct packed_item){.integer = (int64_t)tag};
-    }
-    if (tag < LISTPACK_INT_13) {
-        return take_text(packed, tag - LISTPACK_TEXT_6);
-    }
     if (tag < LISTPACK_TEXT_12) {
         int64_t bits = (int64_t)((tag - LISTPACK_INT_13) << 8 | *take(packed, 1));
         return (struct packed_item){.integer = bits < 1 << 12 ? bits : bits - (1 << 13)};
@@ -166,11 +161,8 @@ static struct packed_item ziplist_item(struct packed *packed)
     return item;
 }
 
-struct packed_item packed_next(struct packed *packed)
+__attribute__((noinline)) static struct packed_item other_item(struct packed *packed)
 {
-    if (++packed->read_count % ITEMS_PER_WORK == 0) {
-        rdb__work(packed->input, FIBER_ITEM_WORK);
-    }
     if (packed->packing != PACKING_INTSET) {
         return packed->packing == PACKING_LISTPACK ? listpack_item(packed) : ziplist_item(packed);
     }
@@ -180,15 +172,37 @@ struct packed_item packed_next(struct packed *packed)
     return item;
 }
 
+/* Most items are a listpack's small integers and short strings. */
+__attribute__((always_inline)) static inline struct packed_item next_item(struct packed *packed)
+{
+    if (++packed->read_count % ITEMS_PER_WORK == 0) {
+        rdb__work(packed->input, FIBER_ITEM_WORK);
+    }
+    const uint8_t *at = packed->at;
+    if (packed->packing != PACKING_LISTPACK || *at >= LISTPACK_INT_13) { /* or the end marker */
+        return other_item(packed);
+    }
+    bool is_text = *at >= LISTPACK_TEXT_6;
+    size_t size = is_text ? (size_t)*at - LISTPACK_TEXT_6 : 0;
+    check(packed, take(packed, size + 2)[size + 1] == size + 1);
+    return is_text ? (struct packed_item){.text = bytes_of(at + 1, size)}
+                   : (struct packed_item){.integer = *at};
+}
+
+struct packed_item packed_next(struct packed *packed)
+{
+    return next_item(packed);
+}
+
 struct bytes packed_text(struct packed *packed, struct packed_digits *digits)
 {
-    struct packed_item item = packed_next(packed);
+    struct packed_item item = next_item(packed);
     return item.text.data != NULL ? item.text : counter_format(item.integer, digits->bytes);
 }
 
 int64_t packed_integer(struct packed *packed)
 {
-    struct packed_item item = packed_next(packed);
+    struct packed_item item = next_item(packed);
     check(packed, item.text.data == NULL || text_to_integer(item.text, &item.integer));
     return item.integer;
 }

@@ -104,9 +104,10 @@ static void read_node(struct stream_decoder *decoder)
         shared.items[i] = packed_text(&node, &shared.digits[i]);
     }
     rdb__require(input, packed_integer(&node) == 0, invalid_node);
+    struct stream_id base_id = stream_id_decode(base.data);
+    struct rdb_element element = {.kind = RDB_STREAM_ENTRY};
     while (packed_has_more(&node)) {
-        struct rdb_element element = {.kind = RDB_STREAM_ENTRY};
-        if (!read_entry(&node, stream_id_decode(base.data), shared, &element.entry)) {
+        if (!read_entry(&node, base_id, shared, &element.entry)) {
             deleted_count--; /* after XSETID, its ID may be above those of later entries */
             continue;
         }
