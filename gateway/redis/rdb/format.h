@@ -24,6 +24,7 @@ enum {
     RDB_HASH = 4,
     RDB_ZSET = 5,
     RDB_MODULE = 7,
+    RDB_HASH_ZIPMAP = 9,
     RDB_LIST_ZIPLIST = 10,
     RDB_SET_INTSET = 11,
     RDB_ZSET_ZIPLIST = 12,

@@ -21,6 +21,7 @@ enum {
     ERROR_BYTES = 512,
     SHOWN_KEY_BYTES = 80,
     ELEMENT_OVERHEAD_BYTES = 8,
+    FIRST_VERSION_WITHOUT_ZIPMAPS = 4,
     FIRST_VERSION_WITH_CHECKSUM = 5,
     MODULE_NAME_BYTES = 9,
     /* `redis-cli --rdb -` leaves the 40 hex digits that end a transfer, and shells add line breaks. */
@@ -232,6 +233,7 @@ bool rdb_reader_payload(struct rdb_reader *reader, size_t size_max, struct bytes
     const uint8_t *start = reader->window.data + (reader->payload_offset - reader->window_offset);
     reader->payload_offset = 0;
     buf_clear(&reader->payload);
+    reader->has_unread_value |= reader->decoded_bytes == 0; /* RESTORE would refuse it */
     if (valid && reader->has_unread_value) {
         reader->input.at = start;
     } else if (valid) {
@@ -276,10 +278,11 @@ static void read_signature(struct rdb_reader *reader)
         refuse(reader, "not an RDB file: %s", rdb__signature_advice(rdb_reader_rest(reader)));
     }
     if (!rdb__knows_version(version)) {
-        refuse(reader,
-               "RDB version %u is not supported; use a source that writes version %d or older "
-               "(Redis 7.4) or %d (Valkey 9)",
-               version, RDB_VERSION_REDIS_7_4, RDB_VERSION_VALKEY_9);
+        refuse(
+            reader,
+            "RDB version %u is not supported, only those up to %d (Redis 7.4) and %d (Valkey 9); "
+            "import from a running server with --from and --scan",
+            version, RDB_VERSION_REDIS_7_4, RDB_VERSION_VALKEY_9);
     }
     reader->input.version = version;
     reader->input.at += RDB_SIGNATURE_BYTES;
@@ -330,6 +333,10 @@ static void read_key(struct rdb_reader *reader, uint8_t encoding)
         refuse(reader,
                "the RDB file was saved during a slot migration, so some slots are incomplete; "
                "try again after the migration");
+    }
+    if (encoding == RDB_HASH_ZIPMAP && input->version < FIRST_VERSION_WITHOUT_ZIPMAPS) {
+        refuse(reader, "the RDB file has a hash in the format of Redis 2.4; load the file into "
+                       "Redis 6 to 7.4, and save a new one");
     }
     reader->encoding = encoding;
     reader->record.type = rdb__type(encoding, input->version);

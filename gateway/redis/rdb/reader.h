@@ -49,7 +49,8 @@ const char *rdb_reader_error(const struct rdb_reader *reader);
 /* First validates and skips the previous key's value, if that has not been read. */
 bool rdb_reader_next(struct rdb_reader *reader, struct rdb_record *record);
 /* After RDB_KEY, reads the value as a payload for RESTORE, which is valid as long as the record. If the
- * value exceeds about `size_max`, encoded or decoded, `payload` is empty and the value remains unread. */
+ * value exceeds about `size_max`, encoded or decoded, `payload` is empty and the value remains unread.
+ * The same holds for a collection without elements, which stands for no key. */
 bool rdb_reader_payload(struct rdb_reader *reader, size_t size_max, struct bytes *payload);
 /* After RDB_KEY, reads the value element by element. It may fail after some visits. */
 bool rdb_reader_elements(struct rdb_reader *reader, rdb_visit_fn visit, void *context);

@@ -4,7 +4,8 @@
 
 #include "base/bytes.h"
 
-#define RDB_ADVICE_FOR_AOF "start Redis on the append-only files, and use that server or its SAVE"
+#define RDB_ADVICE_FOR_AOF                                                                         \
+    "start Redis with the append-only files, and import from that server with --from"
 
 enum { RDB_SIGNATURE_BYTES = 9 };
 

@@ -129,9 +129,10 @@ static void read_plain_item(struct value_decoder *decoder)
 static void read_packed_items(struct value_decoder *decoder)
 {
     struct packed packed = packed_open(decoder->input, encodings[decoder->encoding].packing);
+    struct packed_digits digits[2];
+    struct rdb_element element = {.kind = RDB_ITEM};
     while (packed_has_more(&packed)) {
-        struct packed_digits digits[2];
-        struct rdb_element element = {RDB_ITEM, .item.name = packed_text(&packed, &digits[0])};
+        element.item.name = packed_text(&packed, &digits[0]);
         if (decoder->type == OBJECT_HASH) {
             element.item.value = packed_text(&packed, &digits[1]);
         } else if (decoder->type == OBJECT_ZSET) {
@@ -184,5 +185,6 @@ void rdb__decode_value(struct rdb_input *input, uint8_t encoding)
     for (uint64_t left = has_part_count(encoding) ? rdb__length(input) : 1; left > 0; left--) {
         read_part(&decoder);
     }
-    rdb__require(input, decoder.has_items, "a collection is empty");
+    /* Redis skips an empty collection in a file, but refuses it in a payload. */
+    rdb__require(input, decoder.has_items || input->refill != NULL, "a collection is empty");
 }

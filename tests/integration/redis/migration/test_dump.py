@@ -90,6 +90,20 @@ class DumpTest(unittest.TestCase):
             replies = self.ours.pipeline([["MULTI"], ["SET", "k", "old"], ["RESTORE", "k", 0, seal(body), "REPLACE"], ["GET", "k"], ["EXEC"]])
             self.assertEqual(replies[-1], ["OK", Error("ERR Bad data format"), b"old"], name)
 
+    def test_streams_with_extreme_counters_stay_usable(self):
+        commands = ["XINFO STREAM k FULL", "XINFO GROUPS k", "XINFO CONSUMERS k g", "XPENDING k g", "XPENDING k g IDLE 1 - + 9",
+                    "XADD k 9 f v", "XREADGROUP GROUP g c STREAMS k 0", "XREADGROUP GROUP g d STREAMS k >", "XCLAIM k g e 0 1 0",
+                    "XAUTOCLAIM k g c 0 0", "XACK k g 0 1", "XGROUP DELCONSUMER k g c", "XTRIM k MAXLEN 0"]
+        for number in (2**63 - 1, 2**63, 2**64 - 1):
+            time, ids = struct.pack("<Q", number), [raw_id(0), raw_id(1), raw_id(9), b"\xff" * 16]
+            extreme = b"".join([fields(b"g", 0, 0, number, len(ids)), *(each + time + fields(number) for each in ids),
+                                fields(1, b"c"), time, fields(len(ids)), *ids])
+            payload = seal(stream(extreme, added=number))
+            for command in commands:
+                restored, reply, payload = self.ours.pipeline([["RESTORE", "k", 0, payload, "REPLACE"], command.split(), ["DUMP", "k"]])
+                self.assertEqual(restored, "OK", command)
+                self.assertNotIsInstance(reply, Error, command)
+
     def test_decompression_counts_towards_the_budget(self):
         for body in (fields(0) + compressed_run(80 << 20), fields(1, 80) + compressed_run(1 << 20) * 80):
             self.assertRegex(self.ours("RESTORE", "bomb", 0, seal(body)).text, "^OOM")

@@ -7,6 +7,7 @@ from pathlib import Path
 from cluster import wait_until
 from dataset import EXPIRY_MS, run_all, write_all_types
 from following import LIBRARY, FollowTest, random_writes, writing
+from rdb_bytes import fields
 
 
 class Following(FollowTest):
@@ -117,6 +118,14 @@ class SingleRuns(FollowTest):
         self.target("XGROUP", "CREATE", "events", "own", 0)
         self.assertIn('"events": the values differ', self.run_import(1, "--passes=0"))
         self.assertIn("refuses to replicate", self.run_import(1, "--follow", "--replace"))
+
+    def test_empty_collections_in_a_file_are_skipped(self):
+        self.start_source()
+        file = Path(self.redis.work, "empty.rdb")
+        file.write_bytes(b"REDIS0009" + fields(5, b"zset", 0, 14, b"list", 0, 0, b"string", b"") + b"\xff" + bytes(8))
+        self.target("SET", "zset", "old")
+        self.run_import(0, "--replace", source=f"--from-rdb={file}")
+        self.assertEqual(self.target("KEYS", "*"), [b"string"])
 
     def test_a_file_is_validated_before_it_replaces_anything(self):
         self.start_source()

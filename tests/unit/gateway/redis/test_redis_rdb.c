@@ -91,6 +91,8 @@ static void test_errors_name_the_cause(void **state)
     assert_refused(LITERAL("\x1f\x8b\x08"), "gzip");
     assert_refused(LITERAL("\xff\xfeR\0E\0"), "binary mode");
     assert_refused(LITERAL("REDIS0013" END), "version 13");
+    assert_refused(LITERAL("VALKEY081" END), "--scan");
+    assert_refused(LITERAL("REDIS0003\11"), "Redis 2.4");
     assert_refused(LITERAL("*2\r\n$6\r\nSELECT\r\n"), "append-only");
     assert_refused(LITERAL(START "\372\10aof-base\300\1" END), "append-only");
     assert_refused(LITERAL(START "\372\14aof-preamble\300\1" END), "append-only");
