@@ -18,6 +18,7 @@
 static struct endpoint from;
 static const char *format = "auto";
 static const char *prefix;
+static bool own_functions;
 static uint64_t timeout_ns = 120 * NS_PER_S;
 
 static const struct flag flags[] = {
@@ -25,6 +26,8 @@ static const struct flag flags[] = {
     {"format", FLAG_STRING, &format, 0, 0, false, NULL, "NAME", EXPORT_FORMATS},
     {"prefix", FLAG_STRING, &prefix, 0, 0, false, NULL, "TEXT",
      "export only the Redis keys that start with this text"},
+    {"own-functions", FLAG_BOOL, &own_functions, 0, 0, false, NULL, NULL,
+     "export only the function libraries that this user can call"},
     {"timeout", FLAG_DURATION, &timeout_ns, NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
      "how long to wait for the connection or for more data"},
     {"from-user", FLAG_STRING, &from.user_option, 0, 0, false, "SHARDKV_EXPORT_FROM_USER", "NAME",
@@ -61,7 +64,10 @@ static int fail_to_write(const char *path, const char *reason)
 static int receive(struct remote *gateway, const char *path)
 {
     size_t size = 0;
-    remote_send(gateway, "REPLCONF export %s prefix %s", format, prefix != NULL ? prefix : "");
+    remote_send(gateway,
+                own_functions ? "REPLCONF export %s prefix %s functions own"
+                              : "REPLCONF export %s prefix %s",
+                format, prefix != NULL ? prefix : "");
     const redisReply *reply = remote_read(gateway);
     if (remote_is_error(reply, "ERR unknown command") ||
         remote_is_error(reply, "ERR Unrecognized")) {

@@ -5,6 +5,7 @@
 #include "base/min_max.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/collections/hash.h"
+#include "gateway/redis/export/library_names.h"
 #include "gateway/redis/export/snapshot.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/rdb/writer.h"
@@ -34,14 +35,15 @@ static const struct {
 
 /* What a slice changes. If its transaction runs again, it starts from the same values. */
 struct progress {
-    size_t index; /* in the batch's heads, or in the list of libraries */
+    size_t index; /* in the batch's heads */
+    size_t library_index;
     struct rdb_cursor cursor;
     bool has_selected_db;
     bool has_all_libraries;
     uint64_t key_count;
     uint64_t field_ttl_count;  /* of hashes that have any */
     uint64_t unportable_count; /* of streams; see struct rdb_cursor */
-    uint64_t foreign_count;    /* of other users' catalogs */
+    uint64_t foreign_count;    /* of libraries that only other users can call */
 };
 
 struct exporter;
@@ -54,6 +56,7 @@ struct exporter {
     uint32_t databases; /* a bit for each that the user may read */
     bool reads_scope[SCOPE_COUNT];
     bool reads_all_functions;
+    struct library_names library_names;
     enum rdb_dialect dialect;
     uint32_t db;
     visit_fn visit;
@@ -135,7 +138,8 @@ static void visit_some(struct tx *tx, void *context)
         *index += object->type == OBJECT_NONE || exporter->visit(tx, exporter, object);
         tx_scratch_release(tx, 0);
     } while (*index < exporter->snapshot.heads.count && exporter->out.size < SLICE_BYTES &&
-             !tx_is_full(tx));
+             !tx_is_full(tx) &&
+             exporter->db != LAYOUT_FUNCTIONS); /* duplicates use memory without output */
 }
 
 static bool walk(struct exporter *exporter, uint32_t db, struct bytes prefix, visit_fn visit)
@@ -205,40 +209,65 @@ static bool write_object(struct tx *tx, struct exporter *exporter, struct object
 
 /* ---- functions ---- */
 
-static void write_some_libraries(struct tx *tx, void *context)
+/* False: it needs another call for the same scopes. */
+static bool write_some_libraries(struct exporter *exporter, struct scopes scopes, bool is_foreign)
+{
+    struct progress *progress = &exporter->progress;
+    const struct library *library = catalog_list(&scopes);
+    size_t index = 0;
+    for (size_t size = 0; library != NULL && size < SLICE_BYTES; library = library->next) {
+        if (index++ < progress->library_index) {
+            continue;
+        }
+        struct bytes code = catalog_code(scopes.tx, library);
+        size += code.size;
+        if (library_names_add(scopes.tx, &exporter->library_names, library, code)) {
+            rdb_put_function(&exporter->out, code);
+            progress->foreign_count += is_foreign;
+        }
+    }
+    progress->library_index = library != NULL ? index : 0;
+    return library == NULL;
+}
+
+static void write_own_scopes(struct tx *tx, void *context)
 {
     struct exporter *exporter = context;
     begin_slice(tx, exporter);
     struct scopes scopes =
         scopes_open_readable(tx, exporter->request->session->user, exporter->reads_scope);
-    const struct library *library = catalog_list(&scopes);
-    for (size_t i = 0; library != NULL && exporter->out.size < SLICE_BYTES; i++) {
-        if (i == exporter->progress.index) {
-            rdb_put_function(&exporter->out, catalog_code(tx, library));
-            exporter->progress.index++;
-        }
-        library = library->next;
+    if (exporter->reads_all_functions) { /* it follows with the others, and must hide nothing */
+        scopes.catalogs[SCOPE_PRIVATE] = NULL;
     }
-    exporter->progress.has_all_libraries = library == NULL;
+    exporter->progress.has_all_libraries = write_some_libraries(exporter, scopes, false);
 }
 
-static bool count_foreign_catalog(struct tx *tx, struct exporter *exporter, struct object *object)
+static bool write_private_catalog(struct tx *tx, struct exporter *exporter, struct object *object)
 {
     struct bytes own = scope_key(tx, exporter->request->session->user, SCOPE_PRIVATE);
-    exporter->progress.foreign_count += !bytes_equal(object->key, own);
-    return true;
+    struct scopes scopes = {.tx = tx, .catalogs[SCOPE_PRIVATE] = object};
+    return object->key.size != SCOPE_PRIVATE_KEY_BYTES ||
+           write_some_libraries(exporter, scopes, !bytes_equal(object->key, own));
 }
 
 static bool write_libraries(struct exporter *exporter)
 {
     bool is_ok = send_output(exporter);
-    exporter->progress.index = 0;
     while (is_ok && !exporter->progress.has_all_libraries) {
-        is_ok = run_slice(exporter, write_some_libraries);
+        is_ok = run_slice(exporter, write_own_scopes);
     }
     return is_ok && (!exporter->reads_all_functions ||
                      walk(exporter, LAYOUT_FUNCTIONS, bytes_of_string(SCOPE_PRIVATE_PREFIX),
-                          count_foreign_catalog));
+                          write_private_catalog));
+}
+
+/* SYNC can report a conflict only before the file's first byte. */
+static bool check_libraries(struct exporter *exporter)
+{
+    exporter->only_measures = true;
+    bool is_ok = !exporter->reads_all_functions || write_libraries(exporter);
+    exporter->only_measures = false;
+    return is_ok;
 }
 
 /* ---- warnings ---- */
@@ -275,8 +304,8 @@ static void write_warnings(struct exporter *exporter)
     }
     if (progress->foreign_count > 0) {
         warn(exporter,
-             "the file lacks the private functions of other users (%" PRIu64
-             "); each can copy its own with FUNCTION DUMP",
+             "the file has private libraries of other users (%" PRIu64
+             "), which become shared when it is loaded; see --own-functions",
              progress->foreign_count);
     }
     if (progress->unportable_count > 0) {
@@ -320,6 +349,7 @@ static void check_access(struct tx *tx, void *context)
     const struct export_request *request = exporter->request;
     tx_require_upgrade(tx, "exports");
     exporter->reads_all_functions =
+        !request->own_functions &&
         may_read(tx, exporter, LAYOUT_FUNCTIONS, bytes_of_string(SCOPE_PRIVATE_PREFIX));
     for (enum scope scope = 0; scope < SCOPE_COUNT; scope++) {
         struct bytes key = scope_key(tx, request->session->user, scope);
@@ -345,6 +375,7 @@ static bool write_contents(struct exporter *exporter)
 {
     exporter->progress = (struct progress){0};
     exporter->checksum = 0;
+    exporter->size = 0;
     rdb_put_header(&exporter->out, exporter->dialect);
     if (!write_libraries(exporter) || !walk_databases(exporter, write_object)) {
         return false;
@@ -362,6 +393,7 @@ static bool write_file(struct exporter *exporter)
         return fail(exporter, result.error);
     }
     if (!export_snapshot_open(&exporter->snapshot, buf_view(&exporter->key)) ||
+        !check_libraries(exporter) ||
         (exporter->request->format == EXPORT_AUTO && !walk_databases(exporter, choose_dialect))) {
         return false;
     }
@@ -381,11 +413,14 @@ bool export_run(const struct export_request *request, uint64_t *key_count,
 {
     struct exporter exporter = {.request = request,
                                 .snapshot.store = request->session->store,
+                                .library_names.charge =
+                                    accounting_charge_of(request->session->store),
                                 .dialect = formats[request->format].dialect};
     bool is_complete = write_file(&exporter);
     *key_count = exporter.progress.key_count;
     memcpy(error, exporter.snapshot.error, STORE_ERROR_BYTES);
     export_snapshot_close(&exporter.snapshot);
+    library_names_deinit(&exporter.library_names);
     buf_deinit(&exporter.key);
     buf_deinit(&exporter.out);
     return is_complete;

@@ -20,6 +20,7 @@ struct export_request {
     enum export_format format;
     struct bytes prefix; /* of the keys */
     bool only_functions;
+    bool own_functions; /* only the libraries that the user can call */
 
     /* May suspend. Empty `bytes` are a sign of life. False: the client no longer reads. */
     bool (*send)(void *context, struct bytes bytes);

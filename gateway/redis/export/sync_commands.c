@@ -3,8 +3,8 @@
  * SYNC uses Redis's: "$" SIZE CRLF and the file, or if the client can read that, "$EOF:" MARK CRLF, the
  * file and MARK. After the first line, only an early end can report a failure.
  *
- * `shardkv-redis export` therefore sends REPLCONF export FORMAT prefix TEXT. It gets the file as bulk
- * strings, warnings as simple strings, and finally the number of keys or an error. */
+ * `shardkv-redis export` therefore sends REPLCONF export FORMAT prefix TEXT [functions own]. It gets the
+ * file as bulk strings, warnings as simple strings, and finally the number of keys or an error. */
 #include "base/log.h"
 #include "base/min_max.h"
 #include "base/rng.h"
@@ -153,10 +153,14 @@ static void run_sync(struct call *call)
 
 static void run_export(struct call *call)
 {
-    struct export_request request = {.prefix = call->argv[call->argc - 1]};
-    if (call->argc != 5 || !argument_is(call->argv[3], "prefix")) {
+    bool is_own = call->argc == 7 && argument_is(call->argv[5], "functions") &&
+                  argument_is(call->argv[6], "own");
+    if ((call->argc != 5 && !is_own) || !argument_is(call->argv[3], "prefix")) {
         reply_error(call->reply, ERROR_SYNTAX);
-    } else if (!export_format_parse(call->argv[2], &request.format)) {
+        return;
+    }
+    struct export_request request = {.prefix = call->argv[4], .own_functions = is_own};
+    if (!export_format_parse(call->argv[2], &request.format)) {
         reply_error(call->reply, "ERR the format must be " EXPORT_FORMATS);
     } else if (!layout_key_fits(request.prefix)) {
         reply_error(call->reply, "ERR the prefix is longer than any key");

@@ -37,8 +37,8 @@ static bool exists(const struct object *catalog)
 static void check_format(struct tx *tx, bool is_valid)
 {
     if (!is_valid) {
-        tx_abort(tx,
-                 "ERR the stored functions are corrupt; run FUNCTION FLUSH, and load them again");
+        tx_abort(tx, "ERR the stored functions are corrupt; their owner must run FUNCTION FLUSH, "
+                     "and load them again");
     }
 }
 
@@ -168,6 +168,25 @@ struct bytes catalog_code(struct tx *tx, const struct library *library)
     struct bytes code = BYTES_EMPTY;
     check_format(tx, tree_get(object_index(library->catalog), library->name, &code));
     return code;
+}
+
+static uint64_t bytes_of_tree(struct tree *tree)
+{
+    uint64_t bytes = 0;
+    tree_prefetch_range(tree, 0, tree_count(tree));
+    for (uint64_t rank = 0; rank < tree_count(tree); rank++) {
+        struct tree_entry entry = tree_at(tree, rank);
+        fiber_work(FIBER_ITEM_WORK);
+        bytes += entry.key.size + entry.value.size;
+    }
+    return bytes;
+}
+
+uint64_t catalog_bytes(struct object *catalog)
+{
+    return exists(catalog)
+               ? bytes_of_tree(object_tree(catalog)) + bytes_of_tree(object_index(catalog))
+               : 0;
 }
 
 /* ---- changing ---- */

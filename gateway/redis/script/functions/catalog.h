@@ -23,6 +23,8 @@ struct library *catalog_find_function(const struct scopes *scopes, struct bytes 
 struct library *catalog_get_function(struct tx *tx, struct object *catalog, struct bytes name);
 struct bytes catalog_code(struct tx *tx, const struct library *library);
 struct bytes catalog_lowercase(struct tx *tx, struct bytes name); /* in the run's memory */
+/* Reads the whole catalog. */
+uint64_t catalog_bytes(struct object *catalog);
 
 /* The catalog must have neither the library nor its functions. */
 void catalog_add(struct tx *tx, struct object *catalog, const struct library *library);

@@ -4,6 +4,9 @@
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/storage/layout.h"
 
+/* A quota on the user's database does not cover its catalog. */
+enum { PRIVATE_BYTES_MAX = 8 * 1024 * 1024 };
+
 struct claimed_name {
     struct bytes name;
     const struct library *owner;
@@ -114,6 +117,11 @@ bool install_libraries(struct call *call, const struct scopes *scopes, struct li
     }
     for (const struct library *at = libraries; at != NULL; at = at->next) {
         catalog_add(tx, target, at);
+    }
+    if (target == scopes->catalogs[SCOPE_PRIVATE] && catalog_bytes(target) > PRIVATE_BYTES_MAX) {
+        tx_abort(tx,
+                 "OOM this user's libraries would exceed %d MiB; remove some with FUNCTION DELETE",
+                 PRIVATE_BYTES_MAX >> 20);
     }
     return true;
 }

@@ -29,7 +29,7 @@ struct bytes scope_key(struct tx *tx, uint64_t user, enum scope scope)
     if (user == 0) {
         return BYTES_EMPTY;
     }
-    char key[sizeof(SCOPE_PRIVATE_PREFIX) + 16];
+    char key[SCOPE_PRIVATE_KEY_BYTES + 1];
     (void)snprintf(key, sizeof(key), SCOPE_PRIVATE_PREFIX "%016" PRIx64, user);
     return tx_copy(tx, bytes_of_string(key));
 }

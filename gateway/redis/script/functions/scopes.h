@@ -11,6 +11,8 @@
 #define SCOPE_SHARED_KEY     "shared"
 #define SCOPE_PRIVATE_PREFIX "user:" /* followed by session.user in hexadecimal */
 
+enum { SCOPE_PRIVATE_KEY_BYTES = sizeof(SCOPE_PRIVATE_PREFIX) - 1 + 16 };
+
 enum scope { SCOPE_PRIVATE, SCOPE_SHARED, SCOPE_COUNT };
 
 struct scopes {

@@ -49,6 +49,14 @@ def load(body, name="lib", function="f", top=""):
     return "FUNCTION", "LOAD", "REPLACE", f"#!lua name={name}\n{top} redis.register_function('{function}', function(keys) {body} end)"
 
 
+def export(name, *flags):
+    path = directory / "dump.rdb"
+    path.unlink(missing_ok=True)
+    result = subprocess.run([gateways[0].command[0], "export", f"--from={tokens[name]}@127.0.0.1:{gateways[0].port}", *flags, path],
+                            capture_output=True, text=True, check=False)
+    return result.stderr, path.exists() and set(re.findall(rb"of_([a-z]{3})", path.read_bytes()))
+
+
 class Functions(unittest.TestCase):
     def setUp(self):
         self.root, self.ann, self.bob, self.old = (self.connect(name) for name in tokens)
@@ -142,19 +150,46 @@ class Functions(unittest.TestCase):
         self.assertEqual(self.connect("ann", 1)("FCALL", "f", 0), 100_000)
 
     def test_an_export_has_what_its_user_may_read_and_names_the_rest(self):
-        def export(name, *flags):
-            path = directory / f"{name}.rdb"
-            result = subprocess.run([gateways[0].command[0], "export", f"--from={tokens[name]}@127.0.0.1:{gateways[0].port}", *flags, path],
-                                    capture_output=True, text=True, check=False)
-            return result.stderr, path.exists() and set(re.findall(rb"of_([a-z]{3})", path.read_bytes()))
-
         self.root.pipeline([load("", "of_all"), ("MSET", "ann:1", "of_ann", "b", "of_bob"), ("SELECT", 1), ("SET", "a", "of_one")])
         self.ann(*load("", "of_own", "g"))
-        for arguments, message, contents in ((["root"], r"other users \(1\)", b"all ann bob one"), (["bob"], "in full: 0\n", b"all ann bob"),
+        for arguments, message, contents in ((["root"], r"other users \(1\)", b"all ann bob one own"),
+                                             (["root", "--own-functions"], "^$", b"all ann bob one"), (["bob"], "in full: 0\n", b"all ann bob"),
                                              (["ann"], "NOPERM.*--prefix", b""), (["ann", "--prefix=ann:"], "in full: 0\n", b"all ann own")):
             errors, found = export(*arguments)
             self.assertRegex(errors, message)
             self.assertEqual(found, set(contents.split()) or False)
+
+    def test_an_administrator_exports_each_private_library_once(self):
+        for client, names in ((self.ann, "abc"), (self.bob, "bcd"), (self.root, "c")):
+            for name in names:
+                client(*load(f"return '{name}'", name, name, " " * 600_000))
+        self.assertIn("other users (3)", export("root")[0])
+        with Redis("--dir", str(directory)) as redis, redis.client() as client:
+            await_value(lambda: client("PING"), "PONG", 0.02)
+            self.assertEqual([client("FCALL", name, 0) for name in "abcd"], [b"a", b"b", b"c", b"d"])
+        expected = (directory / "dump.rdb").read_bytes()
+        self.root.send("SYNC")
+        self.assertEqual(self.root.file.read().lstrip(), b"$%d\r\n%s" % (len(expected), expected))
+
+    def test_conflicting_names_fail_an_export_before_its_first_byte(self):
+        self.ann(*load("return 1"))
+        for client, names, conflict in ((self.bob, ("other", "F"), "function 'f'"), (self.root, ("lib", "g"), "library 'lib'")):
+            client(*load("return 2", *names))
+            errors, found = export("root")
+            self.assertRegex(errors, f"{conflict}.*--own-functions")
+            self.assertIs(found, False)
+            result = subprocess.run(["redis-cli", "-h", "127.0.0.1", "-p", str(gateways[0].port), "-a", tokens["root"], "--rdb", "-"],
+                                    capture_output=True, check=False)
+            self.assertEqual((result.returncode, result.stdout), (1, b""))
+            self.assertIn(conflict, result.stderr.decode())
+            self.assertEqual(export("root", "--own-functions")[0], "")
+            client("FUNCTION", "FLUSH")
+
+    def test_private_libraries_are_bounded(self):
+        first, second = (load("return 1", name, name, " " * 4_200_000) for name in "ab")
+        self.assertEqual([self.ann(*first), self.ann(*first)], [b"a"] * 2)
+        self.assertRegex(self.ann(*second).text, "^OOM .* 8 MiB")
+        self.assertEqual([self.ann("FCALL", name, 0) for name in "ab"], [1, NOT_FOUND])
 
 
 if __name__ == "__main__":
