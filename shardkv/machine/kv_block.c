@@ -246,8 +246,9 @@ static int run(struct kv_machine *machine, const struct op *op, struct op_result
         *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
         return 0;
     }
-    if (op->kind != OP_TXN && op->kind != OP_TXN_PART) {
-        int error = kv__remove_if_ended(machine, op->shard, op->key);
+    if (machine->keeps_changes && op->kind != OP_TXN && op->kind != OP_TXN_PART) {
+        const struct kv_row_change write = {.shard = op->shard, .key = op->key};
+        int error = kv__remove_if_ended(machine, &write);
         if (error != 0) {
             return error;
         }

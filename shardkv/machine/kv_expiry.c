@@ -143,54 +143,60 @@ static bool gather_ended(void *context, uint64_t end_ms, struct bytes key)
     return true;
 }
 
-/* For watchers. Empty if the row was written in this batch. */
-static struct bytes former_value(const struct kv_row_view *view)
+/* For watchers. It is a copy, because the deletion frees a row that this batch has written. */
+static struct bytes former_value(struct kv_machine *machine, const struct kv_row_change *change,
+                                 struct bytes stored, uint8_t copy[REDIS_EXPIRED_VALUE_BYTES])
 {
-    struct data_row row;
-    if (view->pinned.bytes.size == 0 || data_row_decode(view->pinned.bytes, &row) != 0) {
+    if (!machine->keeps_changes || machine->stamp.time_us == 0) {
+        return BYTES_EMPTY; /* after a migration, a server of 0.3 would send it to every watcher */
+    }
+    const struct overlay_row *written = overlay_find(&machine->overlay, change->shard, change->key);
+    struct data_row row = {0};
+    if (written != NULL) {
+        row.value = written->value;
+    } else if (data_row_decode(stored, &row) != 0) {
         return BYTES_EMPTY;
     }
-    return bytes_of(row.value.data, min_of(row.value.size, REDIS_EXPIRED_VALUE_BYTES));
+    size_t size = min_of(row.value.size, REDIS_EXPIRED_VALUE_BYTES);
+    return size > 0 ? bytes_of(memcpy(copy, row.value.data, size), size) : BYTES_EMPTY;
 }
 
-/* `bytes`: how much was read for it. */
-static int remove_ended(struct kv_machine *machine, uint32_t shard, struct bytes key,
-                        uint64_t end_ms, uint64_t *bytes)
+/* `change` has the row and its filed end. `bytes`: how much was read for it. */
+static int remove_ended(struct kv_machine *machine, struct kv_row_change change, uint64_t *bytes)
 {
     struct kv_row_view row;
-    int error = kv__row_get(machine, shard, key, &row);
+    uint8_t value[REDIS_EXPIRED_VALUE_BYTES];
+    int error = kv__row_get(machine, change.shard, change.key, &row);
     if (error != 0) {
         return error;
     }
-    if (row.filed_ms == end_ms || MUTANT(old_ttl_deletes_new_value)) {
-        (void)kv__change_row(machine, &(struct kv_row_change){.kind = KV_ROW_DELETE,
-                                                              .shard = shard,
-                                                              .key = key,
-                                                              .value = former_value(&row),
-                                                              .filed_ms = end_ms,
-                                                              .ended = true});
+    if (row.filed_ms == change.filed_ms || MUTANT(old_ttl_deletes_new_value)) {
+        change.kind = KV_ROW_DELETE;
+        change.ended = true;
+        change.value = former_value(machine, &change, row.pinned.bytes, value);
+        (void)kv__change_row(machine, &change);
         metric_add(&key_expired_count, 1);
-    } else {
-        kv__file_end(machine, shard, key, end_ms, 0); /* it was put anew since */
+    } else { /* it has been overwritten */
+        kv__file_end(machine, change.shard, change.key, change.filed_ms, 0);
     }
     *bytes += row.pinned.bytes.size;
     kv__row_release(machine, &row);
     return 0;
 }
 
-int kv__remove_if_ended(struct kv_machine *machine, uint32_t shard, struct bytes key)
+int kv__remove_if_ended(struct kv_machine *machine, const struct kv_row_change *write)
 {
     if (!machine->keeps_changes || !machine->block_is_v0_4 ||
-        !kv__has_ended(machine, shard, machine->shards[shard].first_end_ms)) {
+        !kv__has_ended(machine, write->shard, machine->shards[write->shard].first_end_ms)) {
         return 0;
     }
-    uint64_t end_ms = 0;
+    struct kv_row_change change = *write;
     uint64_t bytes = 0;
-    int error = kv__filed_end(machine, shard, key, &end_ms);
-    if (error != 0 || !kv__has_ended(machine, shard, end_ms)) {
+    int error = kv__filed_end(machine, change.shard, change.key, &change.filed_ms);
+    if (error != 0 || !kv__has_ended(machine, change.shard, change.filed_ms)) {
         return error;
     }
-    return remove_ended(machine, shard, key, end_ms, &bytes);
+    return remove_ended(machine, change, &bytes);
 }
 
 int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *command,
@@ -223,7 +229,8 @@ int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *
             next_ms = end_ms;
             break;
         }
-        error = remove_ended(machine, command->shard, key, end_ms, &bytes);
+        struct kv_row_change change = {.shard = command->shard, .key = key, .filed_ms = end_ms};
+        error = remove_ended(machine, change, &bytes);
     }
     record->first_end_ms = locked_ms != 0 ? locked_ms : next_ms;
     *answer = locked_ms != 0 ? ERR_BUSY : 0;

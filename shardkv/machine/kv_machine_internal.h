@@ -294,8 +294,9 @@ void kv__file_end(struct kv_machine *machine, uint32_t shard, struct bytes key, 
                   uint64_t to_ms);
 /* The end that the row of `key` has. Reads nothing in a shard where no row has one. */
 int kv__filed_end(struct kv_machine *machine, uint32_t shard, struct bytes key, uint64_t *end_ms);
-/* Before a write: removes an expired row, so that watchers do not miss its expiry. */
-int kv__remove_if_ended(struct kv_machine *machine, uint32_t shard, struct bytes key);
+/* Before a write: removes an expired row, so that watchers do not miss its expiry. `write` has only the row and the
+ * transaction. The expiry belongs to that transaction, because a restore assumes that nothing else changes a locked key. */
+int kv__remove_if_ended(struct kv_machine *machine, const struct kv_row_change *write);
 int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *command,
                            int *answer);
 int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *command, int *answer);

@@ -408,7 +408,11 @@ static int make_changes(struct txn_run *run, struct op_result *result)
     int error = count_evicted(run);
     for (uint32_t i = 0; i < run->count && error == 0; i++) {
         if (txn_step_writes(&run->steps[i])) {
-            error = kv__remove_if_ended(run->machine, run->shards[i], run->steps[i].key);
+            const struct kv_row_change write = {.shard = run->shards[i],
+                                                .key = run->steps[i].key,
+                                                .txn = run->txn,
+                                                .locked_ms = run->locked_ms};
+            error = kv__remove_if_ended(run->machine, &write);
         }
     }
     for (uint32_t i = 0; i < run->count && error == 0; i++) {

@@ -125,7 +125,7 @@ static bool pack_change(const struct kept_change *change, const struct kv_histor
     put_varint(out, change->txn);
     put_varint(out, change->locked_ms);
     put_sized(out, change->key);
-    put_sized(out, change->kind == KEY_PUT ? change->value : BYTES_EMPTY); /* as 0.3 expects */
+    put_sized(out, change->value);
     return true;
 }
 

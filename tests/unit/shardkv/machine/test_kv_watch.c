@@ -141,7 +141,7 @@ static void test_kv_watch_tells_what_has_expired(void **state)
     assert_int_equal(kv_single_run(&single, &(struct kv_command){.kind = KV_COMMAND_TIME}), 0);
     assert_int_equal(kv_single_run(&single, &(struct kv_command){.kind = KV_COMMAND_REMOVE_ENDED}),
                      0);
-    assert_string_equal(kept(single.replica.machine, 0), "put k=v 1 at 4 for 5, expired k=v 2, ");
+    assert_string_equal(kept(single.replica.machine, 0), "put k=v 1 at 4 for 5, expired k= 2, ");
     kv_single_close(&single);
 }
 
@@ -163,6 +163,36 @@ static void test_kv_watch_reports_an_expiry_before_an_overwrite(void **state)
                                     : "put k=v 1 at 4 for 5, put k=w 2, ");
         kv_single_close(&single);
     }
+}
+
+/* To a restore, a foreign change of a locked key means that two transactions share an ID. */
+static void test_kv_watch_attributes_an_expiry_to_the_transaction(void **state)
+{
+    (void)state;
+    struct kv_single single = {0};
+    open_group(&single);
+    single.log.is_v0_4 = true;
+    keep(&single, true);
+    struct buf packed = {0};
+    txn_put(
+        &packed,
+        &(struct txn_step){.kind = TXN_PUT_TTL, .key = KEY("k"), .value = KEY("v"), .ttl_ms = 5},
+        1);
+    uint32_t shard = shard_of_key(KEY("k"), SHARDS);
+    const struct op txn = {
+        .kind = OP_TXN, .shard = shard, .key = KEY("k"), .value = buf_view(&packed)};
+    assert_int_equal(kv_single_op(&single, 0, &txn).error, 0);
+    kv_log_entry(&single.log, 10);
+    assert_int_equal(kv_single_op(&single, 0, &txn).error, 0);
+    struct change_piece *piece = mem_calloc(1, sizeof(*piece));
+    change_log_export(kv_machine_changes(single.replica.machine), shard, 1, piece);
+    assert_int_equal(piece->count, 2);
+    assert_int_equal(piece->changes[0].kind, KEY_EXPIRED);
+    assert_int_equal(piece->changes[0].txn, piece->changes[1].txn);
+    change_piece_release(piece);
+    free(piece);
+    buf_deinit(&packed);
+    kv_single_close(&single);
 }
 
 /* A repeated command is executed once, and told once; one that was executed and is applied again after a crash, too. */
@@ -190,6 +220,7 @@ int main(void)
         cmocka_unit_test(test_kv_watch_keeps_the_changes_of_a_transaction),
         cmocka_unit_test(test_kv_watch_tells_what_has_expired),
         cmocka_unit_test(test_kv_watch_reports_an_expiry_before_an_overwrite),
+        cmocka_unit_test(test_kv_watch_attributes_an_expiry_to_the_transaction),
         cmocka_unit_test(test_kv_watch_is_kept_by_a_replica_that_starts_anew),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
