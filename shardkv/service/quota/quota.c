@@ -5,6 +5,7 @@
 #include "shardkv/service/quota/quota.h"
 
 #include "base/assert.h"
+#include "proto/keys/redis_event_keys.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 #include "shardkv/service/quota/bucket.h"
@@ -19,6 +20,9 @@
 /* So much of a rate is shared by what is asked of each group, if that is more than the rate has; the
  * rest by the shards, so that a group finds something when clients turn to it. */
 static const double SHARED_BY_USE = 0.9;
+
+/* Redis gateways poll a setting with their users' credentials. So many of those reads are free. */
+enum { FREE_POLLS_PER_S = 16 };
 
 enum { COUNT_WAIT_MS = 100 }; /* the retry delay of a chunk that waits for a count */
 #define TURN_NS (500 * NS_PER_MS) /* after its count, for the waiting transaction to come back */
@@ -36,6 +40,7 @@ struct entry {
 
     double part; /* of the rate, which is this group's */
     struct bucket bucket;
+    struct bucket polls;
     uint64_t asked; /* since the last report */
     uint64_t done;
     uint64_t asked_per_s; /* as last reported */
@@ -144,6 +149,7 @@ static struct entry *find(const struct quota_gate *gate, const struct quota *quo
 static void set_rate(struct entry *entry, double part)
 {
     entry->part = part;
+    bucket_set_rate(&entry->polls, FREE_POLLS_PER_S);
     if (entry->quota.operations == 0) {
         entry->bucket = (struct bucket){0};
     } else {
@@ -520,6 +526,26 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
     }
 }
 
+/* False: the operation counts like any other. */
+static bool admit_poll(struct quota_gate *gate, const struct op *op, const struct touched *touched,
+                       const struct judged *judged)
+{
+    if (op->kind != OP_GET || redis_setting_database(op->key).size == 0) {
+        return false;
+    }
+    for (uint32_t i = 0; i < gate->count; i++) {
+        struct entry *entry = &gate->entries[i];
+        uint64_t grows;
+        if (entry->quota.operations > 0 && concerns(entry, judged->user, touched, &grows)) {
+            if (!bucket_has_token(&entry->polls, judged->now_ns)) {
+                return false;
+            }
+            bucket_take(&entry->polls, judged->now_ns);
+        }
+    }
+    return true;
+}
+
 uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *caller,
                           struct bytes block, uint64_t now_ns, struct quota_refusal *refusals,
                           char text[RPC_ERROR_TEXT_BYTES_MAX])
@@ -540,11 +566,11 @@ uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *call
         if (refusals[i].error == 0) {
             struct touched touched;
             touched_init(&touched, &op);
-            if (measure(gate, &touched, &judged)) {
-                judge(gate, &touched, &judged, &refusals[i]);
-            } else {
+            if (!measure(gate, &touched, &judged)) {
                 refusals[i] = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
                 judged.count++;
+            } else if (!admit_poll(gate, &op, &touched, &judged)) {
+                judge(gate, &touched, &judged, &refusals[i]);
             }
             touched_deinit(&touched);
         }

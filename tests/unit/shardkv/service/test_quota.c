@@ -1,7 +1,8 @@
 /* Quotas at groups' leaders: whom they concern, what is refused and how, how groups share a rate,
  * and when bytes are counted. By a clock of the test's own. */
-#include "support/keywords.h"
+#include "proto/keys/redis_event_keys.h"
 #include "support/base_test.h"
+#include "support/keywords.h"
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
@@ -570,10 +571,24 @@ static void test_uses_that_are_none_are_refused(void **state)
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
+static void test_quota_exempts_a_few_reads_of_a_redis_setting(void **state)
+{
+    static const char key[] = "redis:0:" REDIS_SETTING_SUFFIX;
+    struct fixture *fixture = *state;
+    struct op op = {.kind = OP_GET, .key = bytes_of(key, sizeof(key) - 1)};
+    set_quota(fixture, "", "redis:", 1, 0);
+    assert_int_equal(ask(fixture, 0, NULL, op, 10), 0);
+    op.kind = OP_PUT;
+    assert_int_equal(ask(fixture, 0, NULL, op, 2), 1);
+    op.kind = OP_GET;
+    assert_int_equal(ask(fixture, 0, NULL, op, 10), 4);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(test_a_rate_bounds_its_prefix_alone_and_says_when_to_come_back),
+        TEST(test_quota_exempts_a_few_reads_of_a_redis_setting),
         TEST(test_group_transaction_counts_once_for_each_write),
         TEST(test_group_transaction_as_parts_counts_once_for_each_shard),
         TEST(test_a_transaction_is_bounded_by_each_of_its_keys_until_it_is_decided),
