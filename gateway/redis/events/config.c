@@ -1,6 +1,7 @@
 #include "gateway/redis/events/config.h"
 
 #include "base/min_max.h"
+#include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
@@ -10,10 +11,14 @@
 
 #include <string.h>
 
-enum { CLOCK_MARGIN_MS = 20 }; /* for clocks that run at different rates */
+enum {
+    CLOCK_MARGIN_MS = 20,     /* for clocks that run at different rates */
+    PATTERN_TIMEOUT_MS = 500, /* then CONFIG GET * returns the last known value */
+};
 
-/* Reads the row into `text`, or writes it from there. False: the user lacks the permission. */
-static bool access_row(struct tx *tx, enum skv_op op, uint32_t db, struct bytes *text)
+/* Reads the row into `text`, or writes it from there. Returns a skv_code. */
+static int try_row(struct tx *tx, enum skv_op op, uint32_t db, struct bytes *text,
+                   uint32_t timeout_ms)
 {
     char *read_text = tx_scratch(tx, EVENT_LETTERS_MAX, 1);
     uint64_t started_ms = loop_monotonic_ms();
@@ -23,7 +28,8 @@ static bool access_row(struct tx *tx, enum skv_op op, uint32_t db, struct bytes 
                                         .key = key.data,
                                         .key_size = key.size,
                                         .value = text->data,
-                                        .value_size = text->size};
+                                        .value_size = text->size,
+                                        .timeout_ms = timeout_ms};
     struct skv_result result;
     int code = store_run(tx_store(tx), &command, 1, &result);
     uint64_t version = op == SKV_DELETE ? 0 : result.version;
@@ -35,17 +41,42 @@ static bool access_row(struct tx *tx, enum skv_op op, uint32_t db, struct bytes 
     buf_deinit(&key);
     if (code == SKV_OK) {
         event_setting_learn(db, *text, version, started_ms);
-    } else if (code != SKV_DENIED) {
+    }
+    return code;
+}
+
+/* False: the user lacks the permission. */
+static bool access_row(struct tx *tx, enum skv_op op, uint32_t db, struct bytes *text)
+{
+    int code = try_row(tx, op, db, text, 0);
+    if (code != SKV_OK && code != SKV_DENIED) {
         tx_fail(tx, SKV_NOT_DONE, code); /* the client may safely repeat it */
     }
     return code == SKV_OK;
+}
+
+/* A client that asks by name may write the value back, so it must not get an outdated one. */
+static bool read_setting(struct call *call, uint32_t db, struct bytes *text)
+{
+    for (size_t i = 2; i < call->argc; i++) {
+        fiber_work(FIBER_ITEM_WORK);
+        if (argument_is(call->argv[i], "notify-keyspace-events")) {
+            return access_row(call->tx, SKV_GET, db, text);
+        }
+    }
+    int code = try_row(call->tx, SKV_GET, db, text, PATTERN_TIMEOUT_MS);
+    if (code != SKV_OK && code != SKV_DENIED) {
+        *text = event_flags_format(event_setting_of(db)->flags,
+                                   tx_scratch(call->tx, EVENT_LETTERS_MAX, 1));
+    }
+    return code != SKV_DENIED;
 }
 
 struct bytes events_config_get(struct call *call)
 {
     struct bytes text = BYTES_EMPTY;
     for (uint32_t i = 0; i < LAYOUT_DATABASES && cluster_feature_level() >= NODE_LEVEL_V0_4; i++) {
-        if (access_row(call->tx, SKV_GET, (call->db + i) % LAYOUT_DATABASES, &text)) {
+        if (read_setting(call, (call->db + i) % LAYOUT_DATABASES, &text)) {
             break;
         }
     }

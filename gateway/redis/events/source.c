@@ -140,7 +140,7 @@ static void on_row_event(void *context, const struct row_event *event)
 
 static void start_watching(struct event_source *source)
 {
-    source->restart_ms = loop_monotonic_ms() + RESTART_MS;
+    source->restart_ms = loop_monotonic_ms() + RETRY_MS;
     if (source->listener == NULL && cluster_feature_level() >= NODE_LEVEL_V0_4) {
         source->error[0] = '\0';
         source->listener = row_watch_add_filtered(source->store, bytes_of_string(layout_prefix()),

@@ -11,8 +11,8 @@
 #include "proto/node_level.h"
 
 enum {
-    RENEWAL_MS = 200,            /* before the lease expires */
-    READ_TIMEOUT_MS = 60 * 1000, /* in an outage, writers wait briefly for each new read */
+    RENEWAL_MS = 200, /* before the lease expires */
+    READ_TIMEOUT_MS = 60 * 1000,
     FAILURE_PAUSE_MS = 500,
     CLASSES_OF_A = 0x3ff << 2,
 };
@@ -24,6 +24,7 @@ struct setting_read {
     uint32_t db;
     uint64_t started_ms;
     int code; /* SKV_OK until it fails */
+    bool is_wanted; /* by a caller since its latest attempt began */
 };
 
 static struct event_setting settings[LAYOUT_DATABASES];
@@ -103,11 +104,20 @@ static void run_read(void *context)
     event_setting_key(&key, read->db);
     const struct skv_command get = {
         .op = SKV_GET, .key = key.data, .key_size = key.size, .timeout_ms = READ_TIMEOUT_MS};
-    struct skv_result result;
-    read->code = store_run(read->store, &get, 1, &result);
+    struct skv_result result = {0};
+    uint64_t sent_ms = 0;
+    int code = SKV_OK;
+    do { /* one read spans an outage, because writers wait briefly for each new one */
+        skv_result_free(&result);
+        read->is_wanted = false;
+        sent_ms = loop_monotonic_ms();
+        code = store_run(read->store, &get, 1, &result);
+    } while (store_is_outage(code) && read->is_wanted &&
+             loop_monotonic_ms() > sent_ms + FAILURE_PAUSE_MS);
+    read->code = code;
     if (read->code == SKV_OK) {
         event_setting_learn(read->db, bytes_of(result.value, result.value_size), result.version,
-                            read->started_ms);
+                            sent_ms);
     }
     skv_result_free(&result);
     buf_deinit(&key);
@@ -134,10 +144,11 @@ static const struct setting_read *find_or_start_read(struct store *store, uint32
     struct setting_read *read = hash_table_find(&reads, (uintptr_t)store, is_same_read, &wanted);
     if (read == NULL) {
         read = mem_alloc(sizeof(*read));
-        *read = (struct setting_read){store_ref(store), db, loop_monotonic_ms(), SKV_OK};
+        *read = (struct setting_read){store_ref(store), db, loop_monotonic_ms(), SKV_OK, false};
         hash_table_add(&reads, (uintptr_t)store, read);
         fiber_start(run_read, read);
     }
+    read->is_wanted = true;
     return read;
 }
 

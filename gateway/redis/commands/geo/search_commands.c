@@ -5,6 +5,7 @@
 #include "gateway/redis/commands/geo/query.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
@@ -129,6 +130,9 @@ static void search(struct call *call, enum geo_syntax syntax)
     struct geo_query query;
     if (!geo_query_parse(call, syntax, &query)) {
         return;
+    }
+    if ((call->command->flags & COMMAND_WRITE) != 0) {
+        notify_if_missing(query.zset);
     }
     struct matches matches =
         query.zset->type != OBJECT_NONE ? find_matches(call->tx, &query) : (struct matches){0};

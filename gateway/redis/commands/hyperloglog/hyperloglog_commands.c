@@ -134,6 +134,9 @@ static void run_pfmerge(struct call *call)
     if (string == NULL) {
         return;
     }
+    for (size_t i = 1; i < call->argc; i++) {
+        notify_if_missing(tx_get(call->tx, call->db, call->argv[i]));
+    }
     if (all->has_dense) {
         sketch_make_dense(sketch);
     }

@@ -10,6 +10,7 @@ bool call_group(struct call *call, struct redis_stream *stream, struct stream_gr
     if (stream_group_find(stream, call->argv[2], out)) {
         return true;
     }
+    notify_if_missing(stream->object);
     reply_error(call->reply, ERROR_NO_GROUP, ARGUMENT_TEXT(call->argv[1]),
                 ARGUMENT_TEXT(call->argv[2]));
     return false;

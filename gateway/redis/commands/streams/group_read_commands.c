@@ -5,6 +5,7 @@
 #include "gateway/redis/commands/streams/group_calls.h"
 #include "gateway/redis/commands/streams/xread.h"
 #include "gateway/redis/dispatch/consumer_lines.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/storage/shortage.h"
 
 enum {
@@ -40,6 +41,7 @@ static bool check_source(struct call *call, const struct xread_options *options,
     struct stream_group group;
     if (!stream_group_find(&source->stream, name, &group)) {
         if (is_new) {
+            notify_if_missing(source->stream.object);
             reply_error(call->reply, ERROR_NO_GROUP " in XREADGROUP with GROUP option",
                         ARGUMENT_TEXT(key), ARGUMENT_TEXT(name));
         } else {

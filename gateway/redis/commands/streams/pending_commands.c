@@ -2,6 +2,7 @@
 #include "base/min_max.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/streams/group_calls.h"
+#include "gateway/redis/events/notify.h"
 
 static void run_xack(struct call *call)
 {
@@ -11,6 +12,7 @@ static void run_xack(struct call *call)
         return;
     }
     if (!stream_group_find(&stream, call->argv[2], &group)) {
+        notify_if_missing(stream.object);
         reply_integer(call->reply, 0);
         return;
     }

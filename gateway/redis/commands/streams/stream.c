@@ -3,6 +3,7 @@
 #include "base/codec.h"
 #include "base/rng.h"
 #include "gateway/redis/commands/staging.h"
+#include "gateway/redis/events/notify.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/transaction/head.h"
@@ -183,6 +184,9 @@ bool call_existing_stream(struct call *call, size_t index, struct redis_stream *
         return false;
     }
     if (out->object->type == OBJECT_NONE) {
+        if ((call->command->flags & COMMAND_READONLY) != 0) {
+            notify_if_missing(out->object);
+        }
         reply_error(call->reply, "ERR no such key");
         return false;
     }

@@ -31,8 +31,10 @@ void sweeper__skip_grace_period(void);
 
 /* Suspends. Purges a hash once, and tracks its next deadline. Returns a skv_code. */
 int sweeper__purge(struct store *store, struct bytes head);
-/* Suspends. For a hash that a sweep has read. */
+/* Suspends. For a hash that a sweep has read. The purge also deletes an overdue key of any type. */
 void sweeper__found_fields(const struct sweep *sweep, struct bytes head, int64_t first_ms);
+/* Suspends. `rows` has a sized key and a varint TTL for each row. */
+void sweeper__check_deadlines(const struct sweep *sweep, struct bytes rows, uint64_t listed_ms);
 
 bool sweeper__is_offered(const struct store *store);
 

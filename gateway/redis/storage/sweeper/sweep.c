@@ -175,6 +175,9 @@ static void sweep_chunk(struct sweep *sweep, struct candidates *key, struct chun
 {
     uint64_t started_ms = loop_monotonic_ms();
     fiber_offload(read_chunk, chunk);
+    if (sweep->throttled) {
+        sweeper__check_deadlines(sweep, buf_view(&chunk->rows), started_ms);
+    }
     for (struct reader rows = reader_of(buf_view(&chunk->rows)); reader_left(&rows) > 0;) {
         struct bytes row_key = get_sized(&rows, SIZE_MAX);
         visit_row(sweep, key, row_key, get_varint(&rows));

@@ -132,7 +132,8 @@ static struct tx_list select_events(struct tx *tx, const struct selection *selec
         struct tx_entry *entry = event->entry;
         struct selection selection = selections[entry->object.db];
         fiber_work(FIBER_ITEM_WORK);
-        if (entry->was_absent && event->exists && event->class != 'n' && selects(selection, 'n')) {
+        if (entry->was_absent && event->exists && event->class != 0 && event->class != 'n' &&
+            selects(selection, 'n')) {
             push_event(tx, &selected, (struct tx_event){entry, "new", 'n', true});
         }
         entry->was_absent = !event->exists;

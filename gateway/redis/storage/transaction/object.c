@@ -315,6 +315,8 @@ void object_swap(struct object *one, struct object *other)
     struct tx_entry former = *(struct tx_entry *)one;
     object_copy(one, other);
     object_copy(other, &former.object);
+    object_add_event(one, 0, NULL); /* a swap has no events, but decides whether `new` follows */
+    object_add_event(other, 0, NULL);
 }
 
 void object_expire_at(struct object *object, int64_t unix_ms)

@@ -118,6 +118,40 @@ class Notifications(unittest.TestCase):
             self.assertEqual([self.client(*command) for command in commands], client.pipeline(commands))
             self.assertEqual(take(ours, 12), take(theirs, 12))
 
+    def test_misses_and_new_keys_of_further_commands(self):
+        lines = ("PFCOUNT {n}a", "PFMERGE {n}b {n}a", "DUMP {n}c", "GEOPOS {n}d x", "GEORADIUS {n}e 0 0 1 m", "XACK {n}f g 1",
+                 "GEOSEARCHSTORE {n}b {n}g FROMLONLAT 0 0 BYRADIUS 1 m", "XPENDING {n}h g", "XCLAIM {n}i g c 0 1", "XAUTOCLAIM {n}j g c 0 0",
+                 "XREADGROUP GROUP g c STREAMS {n}k >", "XINFO STREAM {n}l", "XSETID {n}m 1", "XGROUP CREATE {n}s g 0 MKSTREAM",
+                 "XREADGROUP GROUP g c STREAMS {n}s >", "GEOADD {n}t 1 1 a", "GEORADIUS {n}t 1 1 1 km STORE {n}u", "FCALL add 1 {n}v",
+                 "MULTI", "SWAPDB 8 9", "SET {n}t 1", "SELECT 9", "SET {n}u 1", "EXEC")
+        cluster.ctl("user add admin --role=admin")
+        tokens["admin"] = cluster.ctl("user token admin")
+        cluster.await_rules()
+
+        def events(client, subscriber):
+            client("FUNCTION", "LOAD", "#!lua name=n\nredis.register_function('add', function(k) redis.call('PFADD', k[1], 1) end)")
+            client.pipeline([("CONFIG", "SET", SETTING, "KAmn"), ("SELECT", 8)])
+            subscriber("PSUBSCRIBE", "__keyspace@[89]__:*")
+            for line in lines:
+                client(*line.split())
+            for key in "{n}u", "{n}end":
+                client("RESTORE", key, 0, client("DUMP", "{n}t"), "REPLACE")
+            return list(iter(lambda: take(subscriber, 1)[0], ("{n}end", "restore")))
+
+        admin = self.connect("admin")
+        self.addCleanup(admin, "CONFIG", "SET", SETTING, "")
+        with Redis() as redis, redis.client() as client, redis.client() as theirs:
+            self.assertEqual(events(admin, self.connect("admin", far)), events(client, theirs))
+
+    def test_a_key_expires_although_its_row_has_lost_time(self):
+        subscriber = self.subscribe("zero", "__keyspace@0__:restored*")
+        for name, deadline_ms in ("restored1", 1), ("restored2", int(time.time() * 1000) + 1000):
+            head = b"\x11" + deadline_ms.to_bytes(8, "little") + b"\x011"
+            cluster.ctl(f"put --hex --ttl=1h {f'redis:0:{name}'.encode().hex()} {head.hex()}")
+        with Gateway(settings, "--sweep-interval=100ms") as sweeping:
+            self.connect("zero", sweeping)
+            self.assertCountEqual(take(subscriber, 2), [("restored1", "expired"), ("restored2", "expired")])
+
     def test_a_transaction_keeps_its_order_across_groups(self):
         subscriber = self.subscribe("zero", "__keyspace@0__:order*")
         for count in 40, 1500:

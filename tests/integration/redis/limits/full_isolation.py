@@ -202,6 +202,9 @@ class Outage(secured.SecurityTest):
         self.assert_error(spanning.read(), "^TRYAGAIN")
         self.assert_error(mixed.read(), "^TRYAGAIN")
         self.assertEqual(mixed.read(), 1)
+        for database in range(8):  # the failed group has some of their settings
+            replies = healthy.pipeline([("SELECT", database), ("CONFIG", "GET", "notify*"), ("SET", "{session}b", 1)])
+            self.assertEqual(replies, ["OK", [b"notify-keyspace-events", b""], "OK"])
 
 
 class SlowElections(Cluster):

@@ -57,7 +57,12 @@ class Upgrade(unittest.TestCase):
             self.check_unfinished(client)
             with Gateway(cluster) as restarted, restarted.client() as other:
                 self.assertFalse(writes_deltas(cluster, other))
-            await_value(lambda: cluster.ctl("upgrade", "finish").returncode, 0)
+                other("SUBSCRIBE", "__keyevent@0__:del")
+                await_value(lambda: cluster.ctl("upgrade", "finish").returncode, 0)
+                with Gateway(cluster) as newest, newest.client() as operator:
+                    await_value(lambda: operator("CONFIG", "SET", "notify-keyspace-events", "Eg"), "OK")
+                client("DEL", "small")
+                self.assertEqual(other.read()[2], b"small")
             await_value(lambda: writes_deltas(cluster, client), True)
             self.assertEqual(client(*mset(KEYS, "new")), "OK")
             self.assertEqual(client("MGET", *KEYS), [b"new"] * len(KEYS))
