@@ -23,7 +23,7 @@ struct setting_read {
     struct store *store;
     uint32_t db;
     uint64_t started_ms;
-    int code; /* SKV_OK until it fails */
+    int code;       /* SKV_OK until it fails */
     bool is_wanted; /* by a caller since its latest attempt began */
 };
 
