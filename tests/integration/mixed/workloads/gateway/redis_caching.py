@@ -30,12 +30,18 @@ class RedisCaching(RedisWorkload):
             reply = connection.read()
         return reply
 
+    def fetch(self, connection: Connection, key: str) -> None:
+        self.caches[connection][key] = int(self.call(connection, "GET", key) or 0)
+
     def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
         for connection in {one, other} - self.caches.keys():
             mode = rng.choice(((), (), ("BCAST", "PREFIX", "cached:")))
             connection.pipeline([("HELLO", 3), ("CLIENT", "TRACKING", "ON", *mode)])
             self.caches[connection] = {}
         key = key_in(rng.randrange(SHARD_WITHOUT_TTLS), "cached:", 0)
+        for connection in (one, other):
+            if key not in self.caches[connection]:  # a short run may make only one step
+                self.fetch(connection, key)
         value = self.call(one, "INCR", key)
         deadline = now() + PATIENCE_S
         for connection in (one, other):
@@ -43,5 +49,5 @@ class RedisCaching(RedisWorkload):
             while self.call(connection, "PING") and cache.get(key, value) < value:
                 expect(connection is other and now() < deadline, f"{connection.gateway} has not invalidated {key} = {cache[key]}")
                 time.sleep(0.02)
-            cache[key] = int(self.call(connection, "GET", key))
+            self.fetch(connection, key)
         return True

@@ -38,7 +38,10 @@ class RedisExport(RedisWorkload):
                 self.transfer(rng, one)
             while not isinstance(reply := exporter.read(), int):
                 chunks += [reply] * isinstance(reply, bytes)
-        redis = redis_gateway.Redis()
+        # In a namespace, a port that is free now may belong to a killed gateway or to the next restored cluster.
+        port = self.cluster.network.new_address(None).partition(":")[2]
+        redis = redis_gateway.Redis("--port", port)
+        redis.port = int(port)
         Path(redis.work, "dump.rdb").write_bytes(b"".join(chunks))
         with redis, redis.client() as client:
             expect(wait_until(lambda: client("PING") == "PONG", PATIENCE_S), "Redis does not finish loading the export")

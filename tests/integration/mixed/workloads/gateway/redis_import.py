@@ -7,6 +7,7 @@ from cluster import expect
 from gateways import Connection
 from keys import key_in
 from redis_workload import RedisWorkload
+from workload import Image
 
 
 def batch(*commands: tuple[str, ...]) -> bytes:
@@ -36,3 +37,9 @@ class RedisImport(RedisWorkload):
         found = [*other("MGET", *self.KEYS), one("IMPORT", "STATE")]
         expect(found == [b"%d" % self.applied] * 3, f"after {self.applied} batches, the counters and the checkpoint are {found}")
         return True
+
+    def audit(self, connection: Connection, window: Image) -> None:
+        """A delayed batch can commit between the reads."""
+        before, counters, after = connection.pipeline([("IMPORT", "STATE"), ("MGET", *self.KEYS), ("IMPORT", "STATE")])
+        expect(counters[0] == counters[1] and int(before or 0) <= int(counters[0] or 0) <= int(after or 0),
+               f"the counters are {counters} between the checkpoints {before!r} and {after!r}")
