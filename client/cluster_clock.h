@@ -5,7 +5,7 @@
 
 #include "client/shardkv.h"
 
-#include <stdbool.h>
+#include <stdint.h>
 
 /* Bounds on that Unix time minus this machine's monotonic clock. They differ by about a round trip.
  * With an even number of answers, they include both middle clocks. */
@@ -14,9 +14,10 @@ struct clock_offset {
     int64_t high_ns;
 };
 
-/* Blocks until all controllers have answered, or for `timeout_ms`. False: no majority has reported
- * its time, which controllers before version 0.4 never do. `level` gets their enum node_level. */
-bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out,
-                       uint32_t *level);
+/* Blocks until all controllers have answered, or for `timeout_ms`. `level` gets their enum node_level.
+ * If no majority has reported its time, it returns SKV_UNAVAILABLE, or SKV_UNSUPPORTED if a controller
+ * is older than version 0.4. */
+int client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out,
+                      uint32_t *level);
 
 #endif

@@ -19,6 +19,7 @@ struct poll {
     uint32_t member_count;
     uint32_t level; /* the lowest */
     uint32_t count;
+    bool has_old_member;
     uint64_t replica_ids[CONTROLLER_ENDPOINTS_MAX];
     int64_t lows_ns[CONTROLLER_ENDPOINTS_MAX];
     int64_t highs_ns[CONTROLLER_ENDPOINTS_MAX];
@@ -54,6 +55,7 @@ static void on_status(void *context, const struct rpc_result *result)
             poll->member_count = status->member_count;
         }
     }
+    poll->has_old_member |= decoded && status->header.error == 0 && status->unix_time_ns == 0;
     poll->pending--;
     pthread_cond_signal(&poll->changed);
     pthread_mutex_unlock(&poll->mutex);
@@ -88,8 +90,8 @@ static int compare_offsets(const void *left, const void *right)
     return (a > b) - (a < b);
 }
 
-bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out,
-                       uint32_t *level)
+int client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clock_offset *out,
+                      uint32_t *level)
 {
     struct poll poll = {.clock = client->clock, .sent_ns = clock_now_ns(client->clock)};
     int error = pthread_mutex_init(&poll.mutex, NULL) | pthread_cond_init(&poll.changed, NULL);
@@ -103,11 +105,11 @@ bool client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct cl
     pthread_cond_destroy(&poll.changed);
     pthread_mutex_destroy(&poll.mutex);
     if (poll.count <= poll.member_count / 2) {
-        return false;
+        return poll.has_old_member ? SKV_UNSUPPORTED : SKV_UNAVAILABLE;
     }
     qsort(poll.lows_ns, poll.count, sizeof(*poll.lows_ns), compare_offsets);
     qsort(poll.highs_ns, poll.count, sizeof(*poll.highs_ns), compare_offsets);
     *out = (struct clock_offset){poll.lows_ns[(poll.count - 1) / 2], poll.highs_ns[poll.count / 2]};
     *level = poll.level;
-    return true;
+    return SKV_OK;
 }

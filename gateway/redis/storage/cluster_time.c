@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 enum { TIMEOUT_MS = 1000, TOLERATED_MS = 1000, WARNING_INTERVAL_MS = 10 * 60 * 1000 };
+enum { STARTUP_PATIENCE_MS = 10 * 1000, RETRY_MS = 200, RETRY_TIMEOUT_MS = 4000 };
 
 static bool synchronized;
 static uint32_t feature_level;
@@ -46,7 +47,8 @@ uint32_t cluster_feature_level(void)
 
 struct reading {
     struct skv_client *client;
-    bool succeeded;
+    uint32_t timeout_ms;
+    int code;
     uint32_t level;
     struct clock_offset bounds;
     int64_t own_ns; /* the offset of this machine's wall clock */
@@ -56,9 +58,28 @@ struct reading {
 static void read_clocks(void *context)
 {
     struct reading *reading = context;
-    reading->succeeded =
-        client_read_clock(reading->client, TIMEOUT_MS, &reading->bounds, &reading->level);
+    reading->code =
+        client_read_clock(reading->client, reading->timeout_ms, &reading->bounds, &reading->level);
     reading->own_ns = wall_ns() - monotonic_ns();
+}
+
+/* Without a first reading, the gateway would treat the cluster as version 0.3: it would refuse newer
+ * commands, and report no keyspace events. */
+static struct reading take_reading(struct skv_client *client)
+{
+    static uint64_t patient_until_ms;
+    if (patient_until_ms == 0) {
+        patient_until_ms = loop_monotonic_ms() + STARTUP_PATIENCE_MS;
+    }
+    struct reading reading = {.client = client, .timeout_ms = TIMEOUT_MS};
+    for (;; fiber_sleep_ms(RETRY_MS)) {
+        fiber_offload(read_clocks, &reading);
+        if (reading.code != SKV_UNAVAILABLE || synchronized ||
+            loop_monotonic_ms() >= patient_until_ms) {
+            return reading;
+        }
+        reading.timeout_ms = RETRY_TIMEOUT_MS;
+    }
 }
 
 static int64_t clamp(int64_t value_ns, struct clock_offset bounds)
@@ -72,9 +93,8 @@ static int64_t clamp(int64_t value_ns, struct clock_offset bounds)
 /* A slow reply gives wide bounds, so the offset moves only as far as they require. */
 void cluster_time_synchronize(struct skv_client *client)
 {
-    struct reading reading = {.client = client};
-    fiber_offload(read_clocks, &reading);
-    if (!reading.succeeded) {
+    struct reading reading = take_reading(client);
+    if (reading.code != SKV_OK) {
         return;
     }
     offset_ns = clamp(synchronized ? offset_ns : reading.own_ns, reading.bounds);

@@ -14,7 +14,8 @@ int64_t cluster_time_ms(void);
 bool cluster_time_is_synchronized(void);
 /* The controllers' enum node_level, which they report with their time. 0 until then. */
 uint32_t cluster_feature_level(void);
-/* Suspends for up to a second. Call it before the first command, and then every few seconds. */
+/* Suspends for up to a second, or 15 at startup. Call it before the first command, and then every
+ * few seconds. */
 void cluster_time_synchronize(struct skv_client *client);
 
 #endif
