@@ -18,6 +18,9 @@ class RedisNotifications(RedisWorkload):
     def set_up(self) -> None:
         self.is_enabled = False
 
+    def is_covered(self) -> bool:
+        return self.progress >= 2  # the rest after the slow first step would outlast the faults
+
     def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
         if not self.is_enabled:
             one("CONFIG", "SET", "notify-keyspace-events", "Klx")
