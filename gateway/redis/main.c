@@ -7,6 +7,7 @@
 #include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/export/client.h"
 #include "gateway/redis/import/import.h"
+#include "gateway/redis/import/target/release.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/script/script.h"
 #include "gateway/redis/server/gateway.h"
@@ -35,6 +36,7 @@ static int serve(const struct gateway_options *options)
     tx_limit_total_memory(options->all_clients_bytes_max);
     script_configure(options->script_timeout_ns / NS_PER_MS, options->script_bytes_max);
     sweeper_purge_with(hash_purge);
+    sweeper_visit_with(release_database);
     sweeper_start(options->sweep_interval_ns / NS_PER_MS);
     int exit_code = redis_gateway_run();
     log_stderr_flush();

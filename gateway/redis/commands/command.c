@@ -8,6 +8,7 @@
 #include "gateway/redis/commands/removals.h"
 #include "gateway/redis/events/misses.h"
 #include "gateway/redis/runtime/fiber.h"
+#include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/tracking/tracking.h"
 
 #include <ctype.h>
@@ -175,6 +176,9 @@ static void run_tracked(struct call *call)
 void command_run(struct call *call)
 {
     fiber_work(FIBER_ITEM_WORK);
+    if ((call->command->flags & COMMAND_WRITE) != 0) {
+        tx_require_writable(call->tx, call->db);
+    }
     size_t mark = tx_scratch_mark(call->tx);
     if (call->argc > 2) { /* otherwise it has at most one key */
         command_prefetch(call);

@@ -6,6 +6,7 @@
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
+#include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
 #include "proto/node_level.h"
 
@@ -100,6 +101,25 @@ const char *events_config_check(struct call *call, struct bytes value)
     return NULL;
 }
 
+/* Keeps the mark of an import. */
+static bool replace_letters(struct tx *tx, uint32_t db, struct bytes stored, struct bytes letters)
+{
+    enum import_mark mark = import_mark_of(stored);
+    uint8_t row[EVENT_LETTERS_MAX + 1];
+    if (letters.size > 0) {
+        memcpy(row, letters.data, letters.size);
+    }
+    row[letters.size] = (uint8_t)mark;
+    struct bytes wanted = mark != IMPORT_MARK_NONE ? bytes_of(row, letters.size + 1) : letters;
+    if (bytes_equal(stored, wanted)) {
+        return true;
+    }
+    if (mark == IMPORT_MARK_READ_ONLY) {
+        tx_abort(tx, ERROR_IMPORTING); /* the write could restore the mark after the cut-over */
+    }
+    return access_row(tx, wanted.size > 0 ? SKV_PUT : SKV_DELETE, db, &wanted);
+}
+
 void events_config_set(struct call *call, struct bytes value)
 {
     if (cluster_feature_level() < NODE_LEVEL_V0_4) {
@@ -113,8 +133,7 @@ void events_config_set(struct call *call, struct bytes value)
     for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
         struct bytes stored = BYTES_EMPTY;
         if (access_row(call->tx, SKV_GET, db, &stored) &&
-            (bytes_equal(stored, wanted) ||
-             access_row(call->tx, flags != 0 ? SKV_PUT : SKV_DELETE, db, &wanted))) {
+            replace_letters(call->tx, db, stored, wanted)) {
             settled_ms = max_of(settled_ms,
                                 event_setting_of(db)->seen_ms + EVENT_LEASE_MS + CLOCK_MARGIN_MS);
         }

@@ -277,11 +277,7 @@ void import__cancel_replication(struct import *import)
     remote_send(import->target, "IMPORT STATE");
     const redisReply *state = remote_read(import->target);
     if (state->type == REDIS_REPLY_STRING && state->len > 0) {
-        remote_send(import->target, "IMPORT CLAIM canceling");
-        remote_send(import->target, "IMPORT APPLY 0 canceling canceled %s NORMAL %s", "", "");
-        remote_send(import->target, "IMPORT RELEASE canceled NOW");
-        remote_read_as(import->target, REDIS_REPLY_STRING);
-        remote_read_as(import->target, REDIS_REPLY_STATUS);
+        remote_send(import->target, "IMPORT RESET");
         remote_read_as(import->target, REDIS_REPLY_STATUS);
     }
 }

@@ -6,6 +6,7 @@
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/runtime/wait_queue.h"
 #include "gateway/redis/storage/cluster_time.h"
+#include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
 #include "proto/keys/redis_event_keys.h"
 #include "proto/node_level.h"
@@ -92,6 +93,7 @@ void event_setting_learn(uint32_t db, struct bytes text, uint64_t version, uint6
     }
     if (started_ms + EVENT_LEASE_MS >= setting->expires_ms) {
         setting->flags = flags;
+        setting->is_read_only = import_mark_of(text) == IMPORT_MARK_READ_ONLY;
         setting->version = version;
         setting->expires_ms = started_ms + EVENT_LEASE_MS;
     }

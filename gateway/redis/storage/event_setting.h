@@ -23,6 +23,7 @@ void event_setting_key(struct buf *out, uint32_t db); /* appends */
 
 struct event_setting {
     uint32_t flags;
+    bool is_read_only; /* import_mark.h */
     uint64_t version;
     uint64_t expires_ms; /* of the lease */
     uint64_t seen_ms;    /* when this gateway first saw this version */

@@ -17,6 +17,9 @@
 /* Removes a limited number of a hash's expired fields. */
 typedef void (*sweeper_purge_fn)(struct tx *tx, struct object *hash);
 void sweeper_purge_with(sweeper_purge_fn purge);
+/* Each pass calls it for each database, as a user who may write all of it. It may suspend. */
+typedef void (*sweeper_visit_fn)(struct store *store, uint32_t db);
+void sweeper_visit_with(sweeper_visit_fn visit);
 
 /* Starts a throttled pass over all keys every `interval_ms`. It finds what expiry, overwrites and
  * crashed gateways have left. */

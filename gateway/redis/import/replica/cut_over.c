@@ -66,7 +66,7 @@ static void check_key_counts(struct follower *follower)
         if (count > expected || (count < expected && !may_be_fewer &&
                                  (found[db].exists || !writer_has_keys(writer, db)))) {
             import_checkpoint_decode(&writer->checkpoint, BYTES_EMPTY);
-            writer_finish(writer);
+            writer_commit(writer, NULL);
             follower->import->is_hopeless = true;
             remote_throw("db %u has %" PRIu64 " keys without a TTL in the source, but %" PRIu64
                          " in the target; stop the clients that write to the target, and rerun "
@@ -87,15 +87,17 @@ void follower_cut_over(struct follower *follower)
     if (is_quiet && import->loss_count == 0) {
         check_key_counts(follower);
     }
-    bool is_final = is_quiet && import->follows;
-    checkpoint->positions = is_final ? 0 : writer_positions(&follower->writer);
-    if (checkpoint->positions == 0) {
-        import_checkpoint_decode(checkpoint, BYTES_EMPTY);
+    if (!import->follows) {
+        checkpoint->positions = writer_positions(&follower->writer);
+        writer_commit(&follower->writer, NULL);
+        writer_release(&follower->writer, checkpoint->positions != 0 ? "LATER" : "NOW");
+    } else if (is_quiet) {
+        writer_release(&follower->writer, "FINAL");
     }
-    writer_finish(&follower->writer);
     if (!is_quiet) {
-        fprintf(stderr, IMPORT_PROGRAM ": clients still write to the source; stop them, and rerun "
-                                       "with --replace\n");
+        fprintf(stderr,
+                IMPORT_PROGRAM ": clients still write to the source; stop them, and rerun %s\n",
+                import->follows ? "the same command" : "with --replace");
     }
     follower->is_complete = import__summarize_losses(import) && is_quiet;
     if (follower->is_complete) {

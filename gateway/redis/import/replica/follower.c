@@ -6,11 +6,11 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-enum { SNAPSHOT_WAIT_MS = 100 };
+enum { SNAPSHOT_WAIT_MS = 100, UPTIME_ERROR_MS = 2000 };
 
 /* ---- taking over the target ---- */
 
-/* A run that exited has recorded the positions. An interrupted --follow still owns the target. */
+/* A run without --follow has recorded the positions. An unfinished --follow still owns the target. */
 static bool can_resume(struct follower *follower)
 {
     const struct import_checkpoint *checkpoint = &follower->writer.checkpoint;
@@ -29,6 +29,7 @@ static void take_over(struct follower *follower)
     struct import *import = follower->import;
     struct import_checkpoint *checkpoint = &follower->writer.checkpoint;
     follower->origin = XXH3_64bits(import->seed.address, strlen(import->seed.address));
+    follower->has_replace_flag = import->replaces;
     writer_open(&follower->writer, import);
     if (!import->replaces && !can_resume(follower)) {
         import__require_subset(import);
@@ -70,6 +71,22 @@ static void match_streams(struct follower *follower)
     }
 }
 
+/* A Redis without persistence restarts empty. The target then has the only copy of its data. */
+static void refuse_restarted_source(const struct upstream *upstream)
+{
+    struct follower *follower = upstream->follower;
+    const char *id = upstream->progress->position.id;
+    if ((!follower->has_replace_flag || follower->has_started) && id[0] != '\0' &&
+        strcmp(id, upstream->start.position.id) != 0 &&
+        strcmp(id, upstream->status.previous_id) != 0 &&
+        upstream->status.started_ms + UPTIME_ERROR_MS > upstream->progress->current_at_ms) {
+        follower->import->is_hopeless = true;
+        remote_throw("source %s has restarted and may have lost data; to keep the target's data, "
+                     "run IMPORT STOP on the target; to overwrite it, use --replace",
+                     upstream->source->endpoint.address);
+    }
+}
+
 /* Returns how many of them send a snapshot. */
 static size_t open_upstreams(struct follower *follower)
 {
@@ -90,7 +107,9 @@ static size_t open_upstreams(struct follower *follower)
     for (size_t i = 0; i < follower->upstreams.count; i++) {
         struct upstream *upstream = &follower->upstreams.items[i];
         upstream->start = sync_link_await_start(upstream->link);
+        upstream_refresh(upstream);
         if (upstream->start.has_snapshot) {
+            refuse_restarted_source(upstream);
             snapshot_count++;
             upstream->progress->position = (struct stream_position){0};
             upstream->progress->current_at_ms = asked_ms;
@@ -98,9 +117,6 @@ static size_t open_upstreams(struct follower *follower)
             printf("resuming from %s at offset %" PRIu64 "\n", upstream->source->endpoint.address,
                    upstream->start.position.offset);
         }
-    }
-    for (size_t i = 0; i < follower->upstreams.count; i++) {
-        upstream_refresh(&follower->upstreams.items[i]);
     }
     return snapshot_count;
 }
@@ -170,6 +186,9 @@ static void run_attempt(void *context)
                          "--replace overwrites or deletes all keys that differ");
         }
         import__free_losses(import);
+    }
+    if (!follower->has_started) {
+        writer_begin(&follower->writer);
     }
     follower->may_load = true;
     follower->has_started = true;

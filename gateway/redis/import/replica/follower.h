@@ -19,6 +19,8 @@ struct source_status {
     uint64_t change_count; /* by clients, so without expiry */
     uint64_t persistent_counts[LAYOUT_DATABASES];
     bool has_field_ttls;
+    int64_t started_ms;
+    char previous_id[REPLICATION_ID_BYTES + 1];
 };
 
 /* One source during an attempt. */
@@ -56,6 +58,7 @@ struct follower {
     uint64_t origin; /* a hash of --from */
     int arrival_fd;
     bool may_load; /* a snapshot may overwrite the target */
+    bool has_replace_flag;
     bool has_started;
     bool libraries_changed;
     bool is_complete;

@@ -49,6 +49,11 @@ static void read_status(void *context)
         status.persistent_counts[db] = line.persistent_count;
         status.has_field_ttls |= line.has_field_ttls;
     }
+    struct bytes previous_id = info_field(info, "\nmaster_replid2:");
+    (void)snprintf(status.previous_id, sizeof(status.previous_id), "%.*s", (int)previous_id.size,
+                   (const char *)previous_id.data);
+    status.started_ms = writer_now_ms(&upstream->follower->writer) -
+                        (uint32_t)info_number(info, "\nuptime_in_seconds:") * 1000LL;
     upstream->status = status;
     upstream->predates_redis_7 = info_number(info, "\nredis_version:") < 7;
     ARRAY_PUSH(&upstream->samples, (struct offset_sample){status.offset, asked_ms});

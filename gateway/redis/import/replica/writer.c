@@ -3,8 +3,10 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/rng.h"
+#include "base/threads/thread.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/event_setting.h"
 
 enum {
     BATCH_UNITS = SKV_STEPS_MAX * 7 / 8,
@@ -324,6 +326,17 @@ int64_t writer_now_ms(const struct import_writer *writer)
     return (int64_t)(clock_wall_ns(clock_system()) / NS_PER_MS) + writer->clock_offset_ms;
 }
 
+static void adopt_state(struct import_writer *writer, const redisReply *state)
+{
+    struct bytes stored = bytes_of(state->str, state->len);
+    import_checkpoint_decode(&writer->checkpoint, stored);
+    if (writer->import->follows && bytes_equal(stored, WORD(IMPORT_FINISHED)) &&
+        !writer_is_empty(writer)) {
+        remote_throw("the target has already been cut over and may have newer data, so nothing was "
+                     "copied; to import again, run IMPORT RESET on the target");
+    }
+}
+
 void writer_open(struct import_writer *writer, struct import *import)
 {
     *writer = (struct import_writer){.import = import, .owner = rng_seed_from_system()};
@@ -331,7 +344,7 @@ void writer_open(struct import_writer *writer, struct import *import)
         writer->lanes[i].writer = writer;
     }
     const redisReply *state = writer_call(writer, REDIS_REPLY_STRING, "IMPORT STATE");
-    import_checkpoint_decode(&writer->checkpoint, bytes_of(state->str, state->len));
+    adopt_state(writer, state);
     writer->clock_offset_ms = remote_now_ms(writer->lanes[0].remote) - writer_now_ms(writer);
 }
 
@@ -339,16 +352,24 @@ void writer_claim(struct import_writer *writer)
 {
     const redisReply *state =
         writer_call(writer, REDIS_REPLY_STRING, "IMPORT CLAIM " STAMP, STAMP_OF(writer, 0));
-    import_checkpoint_decode(&writer->checkpoint, bytes_of(state->str, state->len));
+    adopt_state(writer, state);
     writer->is_claimed = true;
 }
 
-void writer_finish(struct import_writer *writer)
+void writer_begin(struct import_writer *writer)
 {
-    writer_commit(writer, NULL);
+    bool follows = writer->import->follows;
+    writer_call(writer, REDIS_REPLY_STATUS, "IMPORT BEGIN " STAMP " %s",
+                STAMP_OF(writer, writer->lanes[0].stamp), follows ? "READONLY" : "WRITABLE");
+    if (follows && writer->checkpoint.follower_of == 0) {
+        thread_sleep_ns(EVENT_LEASE_MS * NS_PER_MS);
+    }
+}
+
+void writer_release(struct import_writer *writer, const char *mode)
+{
     writer_call(writer, REDIS_REPLY_STATUS, "IMPORT RELEASE " STAMP " %s",
-                STAMP_OF(writer, writer->lanes[0].stamp),
-                writer->checkpoint.streams.count > 0 ? "LATER" : "NOW");
+                STAMP_OF(writer, writer->lanes[0].stamp), mode);
 }
 
 static void free_batch(struct import_batch *batch)

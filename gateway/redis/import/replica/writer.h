@@ -64,8 +64,9 @@ void writer_commit(struct import_writer *writer, struct stream_progress *stream)
 /* Sends `batch` without waiting. Each unit is a RESTORE of another key. */
 void writer_submit(struct import_writer *writer);
 void writer_drain(struct import_writer *writer);
-/* Commits the checkpoint for the last time. If it has no streams, the target releases its holds. */
-void writer_finish(struct import_writer *writer);
+/* Before the first batch. With --follow, the target then refuses the writes of other clients. */
+void writer_begin(struct import_writer *writer);
+void writer_release(struct import_writer *writer, const char *mode); /* as in target/protocol.h */
 
 /* ---- target_state.c ---- */
 

@@ -10,6 +10,7 @@
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/hold.h"
+#include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <stdio.h>
@@ -31,20 +32,39 @@ static void require_upgrade(struct tx *tx)
     tx_require_upgrade(tx, "imports of snapshots");
 }
 
+static void require_importer(struct tx *tx)
+{
+    require_upgrade(tx);
+    int code = store_check_permission(tx_store(tx), bytes_of_string(layout_prefix()), true);
+    if (code == SKV_DENIED) {
+        tx_abort(
+            tx, "NOPERM an import covers all databases, so it needs a token with readwrite on '%s'",
+            layout_prefix());
+    }
+    if (code != SKV_OK) {
+        tx_fail(tx, SKV_NOT_DONE, code);
+    }
+}
+
 static void run_state(struct call *call)
 {
-    require_upgrade(call->tx);
+    require_importer(call->tx);
     reply_bulk(call->reply, stored_lane_get(call->tx, 0).checkpoint);
+}
+
+static void stamp_lanes(struct tx *tx, struct bytes stamp)
+{
+    for (unsigned number = 0; number < IMPORT_LANES; number++) {
+        struct stored_lane lane = stored_lane_get(tx, number);
+        lane.stamp = stamp;
+        stored_lane_put(&lane);
+    }
 }
 
 static void run_claim(struct call *call)
 {
     run_state(call);
-    for (unsigned number = 0; number < IMPORT_LANES; number++) {
-        struct stored_lane lane = stored_lane_get(call->tx, number);
-        lane.stamp = call->argv[2];
-        stored_lane_put(&lane);
-    }
+    stamp_lanes(call->tx, call->argv[2]);
 }
 
 /* ---- APPLY ---- */
@@ -189,7 +209,7 @@ static void run_pending(struct call *call)
     struct pending_entry entry = {0};
     int64_t count = 0;
     if (call_stream_id(call, call->argv[5], 0, &entry.id) &&
-        call_integer(call, 6, &entry.delivered_ms) &&
+        call_integer_between(call, 6, 0, INT64_MAX, NULL, &entry.delivered_ms) &&
         call_integer_between(call, 7, 0, INT64_MAX, NULL, &count) &&
         call_existing_stream(call, 2, &stream) && subcommand_group(call, &stream, &group)) {
         entry.owner = call_touch_consumer(call, &group, call->argv[4]);
@@ -200,34 +220,76 @@ static void run_pending(struct call *call)
     }
 }
 
-static void run_release(struct call *call)
+/* Aborts unless the first argument is its stamp. */
+static struct stored_lane call_own_lane(struct call *call)
 {
-    bool waits = false;
-    if (!call_choice(call, 3, "later", "now", &waits)) {
-        return;
-    }
-    struct store *store = tx_store(call->tx);
-    int code = store_check_permission(store, bytes_of_string(layout_prefix()), true);
-    if (code != SKV_OK) {
-        tx_fail(call->tx, SKV_NOT_DONE, code);
-    }
+    require_importer(call->tx);
     struct stored_lane lane = stored_lane_get(call->tx, 0);
     stored_lane_require(&lane, call->argv[2]);
-    release_start(store, lane.stamp, waits);
+    return lane;
+}
+
+static void run_begin(struct call *call)
+{
+    bool protects = false;
+    if (call_choice(call, 3, "readonly", "writable", &protects)) {
+        struct stored_lane lane = call_own_lane(call);
+        stored_lane_put(&lane);
+        tx_set_import_marks(call->tx, protects ? IMPORT_MARK_READ_ONLY : IMPORT_MARK_NONE);
+        reply_ok(call->reply);
+    }
+}
+
+static void release_if_committed(void *store, bool committed)
+{
+    if (committed) {
+        release_start(store);
+    }
+}
+
+static void end_import(struct call *call, bool is_final)
+{
+    struct stored_lane lane = stored_lane_get(call->tx, 0);
+    lane.checkpoint = bytes_of_string(is_final ? IMPORT_FINISHED : "");
+    stored_lane_put(&lane);
+    tx_set_import_marks(call->tx, IMPORT_MARK_RELEASING);
+    tx_cleanup(call->tx, release_if_committed, tx_store(call->tx));
     reply_ok(call->reply);
+}
+
+static void run_release(struct call *call)
+{
+    struct stored_lane lane = call_own_lane(call);
+    bool is_final = false;
+    if (argument_is(call->argv[3], "later")) {
+        release_after_write(tx_store(call->tx), lane.stamp);
+        reply_ok(call->reply);
+    } else if (call_choice(call, 3, "final", "now", &is_final)) {
+        end_import(call, is_final);
+    }
+}
+
+static void run_stop_or_reset(struct call *call)
+{
+    require_importer(call->tx);
+    stamp_lanes(call->tx, bytes_of_string("stopped"));
+    end_import(call, argument_is(call->argv[1], "stop"));
 }
 
 enum { INTERNAL = COMMAND_ALONE | COMMAND_NO_SCRIPT | COMMAND_NO_MULTI };
 
 const struct command import_commands[] = {
     {"import", NULL, -2,
-     .difference = "Redis has no such command. It is internal to `shardkv-redis import`."},
+     .difference = "Redis has no such command. It controls `shardkv-redis import`."},
     {"import|apply", run_apply, 8, .flags = INTERNAL | COMMAND_MAY_WRITE},
+    {"import|begin", run_begin, 4, .flags = INTERNAL},
     {"import|claim", run_claim, 3, .flags = INTERNAL | COMMAND_MAY_WRITE},
     {"import|help", call_list_subcommands, .arity = 2},
     {"import|keys", run_keys, 4, .flags = INTERNAL},
     {"import|pending", run_pending, 8, COMMAND_WRITE, .keys = {2, 2, 1, 0}},
     {"import|release", run_release, 4, .flags = INTERNAL},
+    {"import|reset", run_stop_or_reset, 2, .flags = INTERNAL},
     {"import|state", run_state, 2, .flags = INTERNAL},
+    {"import|stop", run_stop_or_reset, 2, .flags = INTERNAL},
     {0},
 };

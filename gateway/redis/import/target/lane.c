@@ -37,6 +37,7 @@ void stored_lane_put(const struct stored_lane *lane)
 void stored_lane_require(const struct stored_lane *lane, struct bytes stamp)
 {
     if (stamp.size == 0 || !bytes_equal(lane->stamp, stamp)) {
-        tx_abort(lane->tx, IMPORT_FENCED "another import or a restore has taken over the target");
+        tx_abort(lane->tx, IMPORT_FENCED
+                 "another import, IMPORT STOP or a restore has taken over the target");
     }
 }

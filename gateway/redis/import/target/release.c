@@ -6,24 +6,29 @@
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/hold.h"
+#include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/key_counts.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <stdlib.h>
 
-enum { PAGE_ROWS = 400, POLL_MS = 1000, FAILURES_MAX = 600 };
+enum { PAGE_ROWS = 400, POLL_MS = 1000, FAILURES_MAX = 10 };
 
 struct release {
-    struct store *store;
-    struct buf stamp;
-    uint64_t positions; /* to wait for a change of; 0: none */
     uint32_t db;
     size_t page_rows;
+    bool is_marked;
     struct key_position position;
     struct key_listing listing; /* of the current run */
 };
 
-static const struct release *current;
+struct waiter {
+    struct store *store;
+    struct buf stamp;
+    uint64_t positions; /* to wait for a change of; 0: none */
+};
+
+static const struct waiter *current;
 
 /* 0: they are unknown. */
 static uint64_t sum_positions(struct store *store)
@@ -40,6 +45,14 @@ static uint64_t sum_positions(struct store *store)
     return sum;
 }
 
+static void read_mark(struct tx *tx, void *context)
+{
+    struct release *release = context;
+    release->is_marked = tx_read_import_mark(tx, release->db) == IMPORT_MARK_RELEASING;
+}
+
+/* A new import replaces the mark before it writes. So if the mark is still there after the heads have
+ * been read, none of their holds is that import's. */
 static void release_page(struct tx *tx, void *context)
 {
     struct release *release = context;
@@ -55,36 +68,40 @@ static void release_page(struct tx *tx, void *context)
             tx_prefetch(tx, listing->db, listing->keys[i].key);
         }
     }
-    struct stored_lane lane = stored_lane_get(tx, 0);
-    stored_lane_require(&lane, buf_view(&release->stamp));
     for (size_t i = 0; i < listing->count; i++) {
         if (listing->keys[i].has_ttl) {
             tx_release_hold(tx, listing->db, listing->keys[i].key);
         }
     }
-    if (tx_changed_count(tx) > 0) {
-        stored_lane_put(&lane);
+    read_mark(tx, release);
+    if (!release->is_marked) {
+        tx_abort(tx, "ERR the release has ended");
     }
 }
 
-static void release_all(struct release *release)
+static void remove_mark(struct tx *tx, void *db)
 {
-    unsigned failure_count = 0;
-    while (release == current && release->db < LAYOUT_DATABASES) {
+    tx_finish_release(tx, *(uint32_t *)db);
+}
+
+void release_database(struct store *store, uint32_t db)
+{
+    struct release release = {.db = db};
+    struct tx_result result;
+    tx_run(store, read_mark, &release, &result);
+    for (unsigned failure_count = 0; release.is_marked;) {
         uint64_t started_ms = loop_monotonic_ms();
-        struct tx_result result;
-        release->page_rows = PAGE_ROWS / (1 + failure_count) + 1;
-        tx_run(release->store, release_page, release, &result);
-        if (result.code == SKV_OK) {
-            bool finished = release->listing.finished;
-            failure_count = 0;
-            release->db += finished;
-            release->position = finished ? (struct key_position){0} : release->listing.position;
-            fiber_sleep_ms(loop_monotonic_ms() -
-                           started_ms); /* the applications have just started */
-        } else if (bytes_has_prefix(bytes_of_string(result.error),
-                                    bytes_of_string(IMPORT_FENCED))) {
+        release.page_rows = ((size_t)PAGE_ROWS >> failure_count) + 1;
+        tx_run(store, release_page, &release, &result);
+        if (result.code == SKV_OK && release.listing.finished) {
+            tx_run(store, remove_mark, &db, &result);
+            log_event(LOG_INFO, "redis.import_released", "db=%u", db);
             return;
+        }
+        if (result.code == SKV_OK) {
+            failure_count = 0;
+            release.position = release.listing.position;
+            fiber_sleep_ms(loop_monotonic_ms() - started_ms); /* yields to the applications */
         } else if (result.code == SKV_DENIED || ++failure_count == FAILURES_MAX) {
             log_event(LOG_WARN, "redis.import_release_failed", "why=\"%s\"",
                       skv_code_text(result.code));
@@ -93,33 +110,60 @@ static void release_all(struct release *release)
             fiber_sleep_ms(POLL_MS);
         }
     }
-    if (release == current) {
-        log_event(LOG_INFO, "redis.import_released", "databases=%u", release->db);
-    }
 }
 
-static void run_release(void *context)
+static void release_all(void *store)
 {
-    struct release *release = context;
-    for (unsigned i = 0; i < HOLD_MS / POLL_MS && release == current && release->positions != 0 &&
-                         sum_positions(release->store) == release->positions;
-         i++) {
+    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+        release_database(store, db);
+    }
+    store_unref(store);
+}
+
+void release_start(struct store *store)
+{
+    fiber_start_for(store_account(store), release_all, store_ref(store));
+}
+
+static void set_marks(struct tx *tx, void *context)
+{
+    const struct waiter *waiter = context;
+    struct stored_lane lane = stored_lane_get(tx, 0);
+    stored_lane_require(&lane, buf_view(&waiter->stamp));
+    lane.checkpoint = BYTES_EMPTY;
+    stored_lane_put(&lane);
+    tx_set_import_marks(tx, IMPORT_MARK_RELEASING);
+}
+
+static void await_write(void *context)
+{
+    struct waiter *waiter = context;
+    struct tx_result result = {.code = SKV_TIMEOUT};
+    for (unsigned i = 0; i < HOLD_MS / POLL_MS && waiter == current; i++) {
+        if (waiter->positions == 0 || sum_positions(waiter->store) != waiter->positions) {
+            tx_run(waiter->store, set_marks, waiter, &result);
+        }
+        if (!store_is_outage(result.code)) {
+            break;
+        }
         fiber_sleep_ms(POLL_MS);
     }
-    release_all(release);
-    current = current == release ? NULL : current;
-    store_unref(release->store);
-    buf_deinit(&release->stamp);
-    free(release);
+    if (result.code == SKV_OK) {
+        release_start(waiter->store);
+    }
+    current = current == waiter ? NULL : current;
+    store_unref(waiter->store);
+    buf_deinit(&waiter->stamp);
+    free(waiter);
 }
 
-void release_start(struct store *store, struct bytes stamp, bool waits)
+void release_after_write(struct store *store, struct bytes stamp)
 {
-    uint64_t positions = waits ? sum_positions(store) : 0;
-    struct release *release = mem_calloc(1, sizeof(*release));
-    release->store = store_ref(store);
-    release->positions = positions;
-    buf_append_bytes(&release->stamp, stamp);
-    current = release;
-    fiber_start_for(store_account(store), run_release, release);
+    uint64_t positions = sum_positions(store);
+    struct waiter *waiter = mem_calloc(1, sizeof(*waiter));
+    waiter->store = store_ref(store);
+    waiter->positions = positions;
+    buf_append_bytes(&waiter->stamp, stamp);
+    current = waiter;
+    fiber_start_for(store_account(store), await_write, waiter);
 }

@@ -1,12 +1,16 @@
-/* Ends the holds of storage/hold.h in the background, so that imported keys free their space and
- * report their expiry on time. It stops when lane 0 gets another stamp. */
+/* Ends the holds of storage/hold.h in the databases that have IMPORT_MARK_RELEASING, so that imported
+ * keys free their space and report their expiry on time. */
 #ifndef REDIS_IMPORT_TARGET_RELEASE_H
 #define REDIS_IMPORT_TARGET_RELEASE_H
 
 #include "gateway/redis/storage/store.h"
 
-/* Suspends. Replaces the previous release. If it `waits`, it begins only after the next write to any
- * database, because a later import can resume until then. */
-void release_start(struct store *store, struct bytes stamp, bool waits);
+/* Suspends. The sweeper calls it too, in case the gateway that began the release has exited. */
+void release_database(struct store *store, uint32_t db);
+/* Releases all databases in the background. */
+void release_start(struct store *store);
+/* Suspends. The same after the next write to any database, because a later import can resume until
+ * then. It sets the marks itself, unless lane 0 has another stamp by then. */
+void release_after_write(struct store *store, struct bytes stamp);
 
 #endif

@@ -25,6 +25,12 @@ struct offer {
 
 static struct hash_table offers; /* by store */
 static uint64_t pass_interval_ms;
+static sweeper_visit_fn visit_database;
+
+void sweeper_visit_with(sweeper_visit_fn visit)
+{
+    visit_database = visit;
+}
 
 static bool offers_store(const void *offer, const void *store)
 {
@@ -102,6 +108,11 @@ static int sweep_scope(uint32_t scope)
         }
         struct store *store = store_ref(offer->store);
         code = sweep_scope_as(store, buf_view(&prefix));
+        for (uint32_t db = 0; db < LAYOUT_DATABASES && code == SKV_OK; db++) {
+            if (visit_database != NULL && (scope == WHOLE_PREFIX || scope == db)) {
+                visit_database(store, db);
+            }
+        }
         offer = find_offer(store); /* it may have been removed meanwhile */
         if (offer != NULL && code == SKV_DENIED) {
             offer->denied_scopes |= 1U << scope;

@@ -114,7 +114,8 @@ class FollowTest(unittest.TestCase):
         cls.cluster = cls.enterClassContext(Cluster(BIN_DIR))
 
     def setUp(self):
-        self.gateway = self.enterContext(Gateway(self.cluster, f"--key-prefix={random.getrandbits(48):x}:"))
+        self.prefix = f"{random.getrandbits(48):x}:"
+        self.gateway = self.enterContext(Gateway(self.cluster, f"--key-prefix={self.prefix}"))
         self.target = self.enterContext(self.gateway.client())
 
     def start_source(self, *flags, version=None):
@@ -129,6 +130,10 @@ class FollowTest(unittest.TestCase):
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300, check=False)
         self.assertEqual(done.returncode, code, done.stdout)
         return done.stdout
+
+    def put_row(self, name, value):
+        """Writes around the gateway."""
+        self.cluster.ctl("put", "--hex", (self.prefix + name).encode().hex(), value.hex()).check_returncode()
 
     def sync(self):
         self.assertEqual(self.source.pipeline([("PUBLISH", "sync", ""), ("WAIT", 1, 80_000)]), [0, 1])

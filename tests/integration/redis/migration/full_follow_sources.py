@@ -27,6 +27,7 @@ class Versions(FollowTest):
             with self.subTest(version):
                 self.start_source(version=version)
                 self.source.pipeline(random_writes(random.Random(1), 500))
+                self.target("IMPORT", "RESET")
                 follower = self.follow("--replace")
                 self.source.pipeline([*random_writes(random.Random(2), 3000), ("HSET", "lag", "a", 1, "b", 1), ("HEXPIRE", "lag", 4, "FIELDS", 1, "a")])
                 self.sync()
@@ -148,6 +149,8 @@ class SecureNodes(NodeGatewayTest):
         with writing(redis):
             follower = self.enterContext(Follower(f"--from=mover:secret@{address(redis)}", f"--to={tls}", f"--to-tls-ca={ca}",
                                                   f"--to-password-file={password}")).await_text("following")
+            shop = self.log_in(self.add_user("shop", "redis:0:shop:"))
+            wait_until(lambda: "READONLY" in str(shop("DEL", "shop:a")), "a limited user is refused")
             for number in (1, 2, 3):
                 cluster[number].kill()
                 cluster[number].start()
@@ -157,7 +160,7 @@ class SecureNodes(NodeGatewayTest):
         self.assertEqual(differing_keys(expected, contents(self.log_in(token))), [])
 
         tenant = self.log_in(self.add_user("tenant", "redis:0:"))
-        for command in ("STATE", "CLAIM a", "KEYS 1 a", "RELEASE a NOW"):
+        for command in ("STATE", "CLAIM a", "KEYS 1 a", "RELEASE a NOW", "BEGIN a READONLY", "STOP", "RESET"):
             self.assertRegex(tenant("IMPORT", *command.split()).text, "^NOPERM")
 
         back = Redis(version="7.4")

@@ -8,6 +8,9 @@ from cluster import wait_until
 from dataset import EXPIRY_MS, run_all, write_all_types
 from following import LIBRARY, FollowTest, random_writes, writing
 from rdb_bytes import fields
+from redis_gateway import Gateway
+
+STRING_HEAD = b"\x01\x011"
 
 
 class Following(FollowTest):
@@ -66,7 +69,7 @@ class Following(FollowTest):
     def test_a_failed_command_is_named_and_remembered(self):
         self.start_source()
         follower = self.follow()
-        self.target("SET", "list", "foreign")
+        self.put_row("0:list", STRING_HEAD)
         self.source.pipeline([("MULTI",), ("INCR", "a"), ("RPUSH", "list", 1), ("INCR", "a"), ("EXEC",)])
         self.sync()
         follower.await_text('"list": not copied: RPUSH failed: WRONGTYPE').kill()
@@ -87,11 +90,67 @@ class Following(FollowTest):
     def test_a_foreign_key_fails_the_cut_over(self):
         self.start_source()
         follower = self.follow()
-        self.assertEqual(self.target.pipeline([("SET", "foreign", 1), ("DBSIZE",)]), ["OK", 1])
+        self.put_row("0:foreign", STRING_HEAD)
+        self.assertEqual(self.target("DBSIZE"), 1)
         self.assertIn("but 1 in the target", follower.cut_over(1))
 
 
+class Protection(FollowTest):
+    def test_clients_write_only_after_the_cut_over_and_a_rerun_keeps_their_data(self):
+        self.start_source()
+        self.source("SET", "a", 1)
+        other = self.enterContext(self.enterContext(Gateway(self.cluster, f"--key-prefix={self.prefix}")).client())
+        other("CONFIG", "SET", "notify-keyspace-events", "Eg")
+        self.follow("--replace").kill()
+        wait_until(lambda: other("DEL", "none") != 0, "the other gateway reads the mark")
+        for command in ("SET a 2", "FLUSHALL", "EVAL redis.call('incr','a') 0", "CONFIG SET notify-keyspace-events KA"):
+            self.assertRegex(other(*command.split()).text, "^READONLY")
+        self.assertIn("READONLY", other.pipeline([("MULTI",), ("INCR", "a"), ("EXEC",)])[2].text)
+        self.assertEqual(other.pipeline([("GET", "a"), ("DEL", "a"), ("GET", "a")])[::2], [b"1", b"1"])
+        self.follow().cut_over()
+        self.assertEqual([other("INCR", "a"), other("CONFIG", "GET", "notify-keyspace-events")[1]], [2, b"gE"])
+        self.assertIn("already been cut over", self.run_import(1, "--follow", "--replace"))
+        self.assertEqual([other("INCR", "a"), other("IMPORT", "RESET")], [3, "OK"])
+        self.follow("--replace").kill()
+        self.run_import(0, "--replace")
+        self.assertEqual(other("INCR", "a"), 2)
+
+    def test_a_source_that_restarts_empty_deletes_nothing(self):
+        self.start_source()
+        self.source("SET", "a", 1)
+        follower = self.follow("--replace")
+        self.redis.kill()
+        self.redis.start()
+        self.assertIn("has restarted", follower.cut_over(1))
+        self.assertIn("has restarted", self.run_import(1, "--follow"))
+        self.assertEqual([self.target("IMPORT", "STOP"), self.target("INCR", "a")], ["OK", 2])
+        self.assertIn("already been cut over", self.run_import(1, "--follow", "--replace"))
+
+    def test_the_sweeper_finishes_the_release_of_a_gateway_that_has_exited(self):
+        self.start_source()
+        follower = self.follow()
+        self.source("SET", "session", 1, "EX", 3)
+        self.sync()
+        follower.kill()
+        self.gateway.kill()
+        self.put_row("0:\0\2notify-keyspace-events", b"~")  # as the cut-over does
+        with Gateway(self.cluster, f"--key-prefix={self.prefix}", "--sweep-interval=200ms"):
+            wait_until(lambda: self.cluster.ctl("ttl", f"{self.prefix}0:session").returncode == 4, "the row expires")
+
+
 class SingleRuns(FollowTest):
+    def test_a_full_quota_stops_only_an_import_that_adds_data(self):
+        self.start_source()
+        value = random.randbytes(5000)
+        self.source("SET", "a", value)
+        self.target("MSET", "a", value, "own", 1)
+        self.cluster.ctl("quota", "set", f"--prefix={self.prefix}", "--bytes=1KiB").check_returncode()
+        wait_until(lambda: "quota" in str(self.target("APPEND", "own", 1)), "the quota is full")
+        self.run_import(0, "--replace")
+        self.source("SET", "b", value)
+        self.assertIn("quota", self.run_import(1))
+        self.assertEqual(self.target("MGET", "a", "b", "own"), [value, None, None])
+
     def test_a_second_run_resumes_unless_the_target_was_written(self):
         self.start_source()
         self.source("SET", "a", 1, "EX", 9000)

@@ -1,11 +1,12 @@
 """A new gateway on servers of 0.3.0, which SHARDKV_OLD_BIN_DIR has, and through their upgrade."""
 import os
+import subprocess
 import sys
 import unittest
 
 from cluster import Cluster
 from page_rows import await_value, count_root_pages
-from redis_gateway import BIN_DIR, Gateway
+from redis_gateway import BIN_DIR, Gateway, Redis
 
 OLD_BIN_DIR = os.environ["SHARDKV_OLD_BIN_DIR"]
 KEYS = [f"key:{i}" for i in range(1500)]
@@ -37,11 +38,22 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(client("DBSIZE"), len(KEYS) + 1)
         self.assertRegex(client("INFO", "keyspace"), rb"^# Keyspace\r\n(# Incomplete|db0:keys=1501,|db0:.*\n# Approximate db0)")
 
+    def check_import_scans(self, cluster):
+        with Redis() as redis, redis.client() as source, Gateway(cluster, f"--key-prefix={redis.port}:") as gateway:
+            source.pipeline([("SET", "a", 1, "EX", 1000), ("XADD", "events", "*", "a", 1)])
+            command = [gateway.command[0], "import", f"--from=127.0.0.1:{redis.port}", f"--to=127.0.0.1:{gateway.port}"]
+            self.assertEqual(subprocess.run([*command, "--follow"], capture_output=True, timeout=120, check=False).returncode, 1)
+            self.assertIn(b"keys verified: 2", subprocess.check_output(command, timeout=120))
+            source("XGROUP", "CREATE", "events", "g", 0)
+            done = subprocess.run(command, capture_output=True, timeout=120, check=False)
+            self.assertEqual((done.returncode, b"consumer groups" in done.stderr), (1, True), done)
+
     def test_large_commits_are_refused_until_the_upgrade_is_finalized(self):
         with Cluster(OLD_BIN_DIR) as cluster, Gateway(cluster) as gateway, gateway.client() as client:
             for at in range(0, len(KEYS), 500):
                 self.assertEqual(client(*mset(KEYS[at:at + 500], "old")), "OK")
             self.check_unfinished(client)
+            self.check_import_scans(cluster)
             overdue = b"\x11" + (1).to_bytes(8, "little") + b"\x011"
             cluster.ctl("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue.hex()).check_returncode()
             self.assertIsNone(client("GET", "overdue"))
@@ -55,6 +67,7 @@ class Upgrade(unittest.TestCase):
                 cluster.start_replica(number)
             await_value(lambda: client("EXISTS", "small"), 1)
             self.check_unfinished(client)
+            self.check_import_scans(cluster)
             with Gateway(cluster) as restarted, restarted.client() as other:
                 self.assertFalse(writes_deltas(cluster, other))
                 other("SUBSCRIBE", "__keyevent@0__:del")

@@ -1,0 +1,29 @@
+/* What an import requires of all gateways (docs/internals/redis-import.md). A database's *mark* is the
+ * last byte of its row in event_setting.h, because its users already read that row before they write. */
+#ifndef REDIS_STORAGE_IMPORT_MARK_H
+#define REDIS_STORAGE_IMPORT_MARK_H
+
+#include "gateway/redis/storage/tx.h"
+
+/* These numbers are stored. */
+enum import_mark {
+    IMPORT_MARK_NONE = 0,
+    IMPORT_MARK_READ_ONLY = '!',
+    IMPORT_MARK_RELEASING = '~', /* no import needs the holds of hold.h */
+};
+
+#define ERROR_IMPORTING                                                                            \
+    "READONLY 'shardkv-redis import --follow' has not cut over; to abandon it, run IMPORT STOP"
+
+enum import_mark import_mark_of(struct bytes row);
+
+/* The commit does not depend on it. */
+enum import_mark tx_read_import_mark(struct tx *tx, uint32_t db);
+/* The commit marks all databases. The run must also change a key. */
+void tx_set_import_marks(struct tx *tx, enum import_mark mark);
+/* Removes IMPORT_MARK_RELEASING at once, if the cluster allows it. */
+void tx_finish_release(struct tx *tx, uint32_t db);
+/* Aborts if the database is known to be read-only. */
+void tx_require_writable(struct tx *tx, uint32_t db);
+
+#endif

@@ -1,0 +1,115 @@
+#include "gateway/redis/storage/import_mark.h"
+
+#include "base/codec.h"
+#include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/event_setting.h"
+#include "gateway/redis/storage/transaction/internal.h"
+
+enum { PATIENCE_MS = 200 }; /* an outage of the row's shard must not stop all writes */
+
+struct marked_row {
+    uint32_t db;
+    struct bytes key;
+    struct bytes value;
+    uint64_t version;
+};
+
+enum import_mark import_mark_of(struct bytes row)
+{
+    int last = row.size > 0 ? row.data[row.size - 1] : 0;
+    return last == IMPORT_MARK_READ_ONLY || last == IMPORT_MARK_RELEASING ? (enum import_mark)last
+                                                                          : IMPORT_MARK_NONE;
+}
+
+static void read_rows(struct tx *tx, struct marked_row *rows, size_t count)
+{
+    struct skv_command gets[LAYOUT_DATABASES];
+    for (size_t i = 0; i < count; i++) {
+        struct buf *key = tx__buffer();
+        event_setting_key(key, rows[i].db);
+        rows[i].key = tx_copy(tx, buf_view(key));
+        gets[i] = tx__command(SKV_GET, rows[i].key);
+    }
+    uint64_t started_ms = loop_monotonic_ms();
+    const struct skv_result *results = tx__read(tx, gets, count, NULL);
+    for (size_t i = 0; i < count; i++) {
+        rows[i].value = bytes_of(results[i].value, results[i].value_size);
+        rows[i].version = results[i].version;
+        event_setting_learn(rows[i].db, rows[i].value, rows[i].version, started_ms);
+    }
+}
+
+static void read_row(struct tx *tx, void *row)
+{
+    read_rows(tx, row, 1);
+}
+
+/* Returns two steps. */
+static struct txn_step *replace_mark(struct tx *tx, struct marked_row row, enum import_mark mark)
+{
+    struct txn_step *steps = tx_alloc(tx, 2 * sizeof(*steps));
+    struct buf *value = tx__buffer();
+    row.value.size -= import_mark_of(row.value) != IMPORT_MARK_NONE;
+    buf_append_bytes(value, row.value);
+    if (mark != IMPORT_MARK_NONE) {
+        put_u8(value, (uint8_t)mark);
+    }
+    steps[0] = (struct txn_step){.kind = TXN_IF_VERSION, .key = row.key, .version = row.version};
+    steps[1] = (struct txn_step){.kind = TXN_DELETE, .key = row.key};
+    if (value->size > 0) {
+        steps[1].kind = TXN_PUT;
+        steps[1].value = tx_copy(tx, buf_view(value));
+    }
+    return steps;
+}
+
+enum import_mark tx_read_import_mark(struct tx *tx, uint32_t db)
+{
+    struct marked_row row = {.db = db};
+    read_row(tx, &row);
+    return import_mark_of(row.value);
+}
+
+void tx_set_import_marks(struct tx *tx, enum import_mark mark)
+{
+    struct marked_row rows[LAYOUT_DATABASES];
+    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+        rows[db].db = db;
+    }
+    read_rows(tx, rows, LAYOUT_DATABASES);
+    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+        if (import_mark_of(rows[db].value) != mark) {
+            struct txn_step *steps = replace_mark(tx, rows[db], mark);
+            tx__push(tx, &tx->events.steps, &steps[0]);
+            tx__push(tx, &tx->events.steps, &steps[1]);
+        }
+    }
+}
+
+void tx_finish_release(struct tx *tx, uint32_t db)
+{
+    struct marked_row row = {.db = db};
+    read_row(tx, &row);
+    if (import_mark_of(row.value) == IMPORT_MARK_RELEASING) {
+        struct skv_command command = tx__pack(tx, replace_mark(tx, row, IMPORT_MARK_NONE), 2);
+        struct skv_result result;
+        (void)store_run(tx->store, &command, 1, &result);
+        skv_result_free(&result);
+    }
+}
+
+/* A refusal does not rely on the lease, so that clients can write right after the cut-over. */
+void tx_require_writable(struct tx *tx, uint32_t db)
+{
+    if (event_setting_await(tx->store, db, tx->started_ms, PATIENCE_MS) == SKV_DENIED ||
+        !event_setting_of(db)->is_read_only) {
+        return;
+    }
+    struct marked_row row = {.db = db};
+    if (!tx_try(tx, read_row, &row) && (tx->retry || tx->result->code != SKV_DENIED)) {
+        tx_rethrow(tx);
+    }
+    if (import_mark_of(row.value) == IMPORT_MARK_READ_ONLY) {
+        tx_abort(tx, ERROR_IMPORTING);
+    }
+}
