@@ -26,6 +26,7 @@ static bool await_quiet(struct follower *follower, uint64_t quiet_ns)
         struct upstream *upstream = &follower->upstreams.items[i];
         upstream_refresh(upstream);
         upstream->stopped = upstream->status;
+        buf_clear(&upstream->last_key);
     }
     uint64_t end_ns = clock_now_ns(clock_system()) + quiet_ns;
     catch_up(follower);
@@ -76,6 +77,18 @@ static void check_key_counts(struct follower *follower)
     }
 }
 
+static void name_written_keys(struct follower *follower)
+{
+    for (size_t i = 0; i < follower->upstreams.count; i++) {
+        const struct upstream *upstream = &follower->upstreams.items[i];
+        if (upstream->last_key.size > 0) {
+            follower->import->db = upstream->last_key_db;
+            import__report_key(follower->import, buf_view(&upstream->last_key),
+                               "it keeps changing");
+        }
+    }
+}
+
 void follower_cut_over(struct follower *follower)
 {
     struct import *import = follower->import;
@@ -95,6 +108,7 @@ void follower_cut_over(struct follower *follower)
         writer_release(&follower->writer, "FINAL");
     }
     if (!is_quiet) {
+        name_written_keys(follower);
         fprintf(stderr,
                 IMPORT_PROGRAM ": clients still write to the source; stop them, and rerun %s\n",
                 import->follows ? "the same command" : "with --replace");

@@ -217,6 +217,7 @@ static void end_attempt(struct follower *follower)
         free(upstream->request);
         buf_deinit(&upstream->input);
         buf_deinit(&upstream->unit);
+        buf_deinit(&upstream->last_key);
         buf_deinit(&upstream->retimed);
         ARRAY_DEINIT(&upstream->samples);
     }

@@ -137,6 +137,18 @@ static void handle_write(struct upstream *upstream)
     }
 }
 
+static void note_write(struct upstream *upstream)
+{
+    const struct request *request = upstream->request;
+    upstream->last_write_offset = upstream->parsed_offset;
+    if (request->argc > 1 && upstream->parsed_offset > upstream->stopped.offset &&
+        !request_has(request, 0, " function flushdb flushall swapdb xgroup bitop msetex ")) {
+        buf_clear(&upstream->last_key);
+        buf_append_bytes(&upstream->last_key, request->argv[1]);
+        upstream->last_key_db = upstream->parsed_db;
+    }
+}
+
 static void handle_request(struct upstream *upstream)
 {
     const struct request *request = upstream->request;
@@ -150,7 +162,7 @@ static void handle_request(struct upstream *upstream)
         if (request_has(request, 0, " del unlink hdel ")) { /* expiry sends these too */
             upstream->last_deletion_offset = upstream->parsed_offset;
         } else if (!request_has(request, 0, " pfcount ")) {
-            upstream->last_write_offset = upstream->parsed_offset;
+            note_write(upstream);
         }
         handle_write(upstream);
     }

@@ -60,7 +60,7 @@ class Versions(FollowTest):
     def test_expiry_does_not_prevent_the_cut_over_but_writes_do(self):
         self.start_source(version="7.4")
         with writing(self.redis):
-            self.assertIn("still write", self.follow("--passes=2").cut_over(1))
+            self.assertRegex(self.follow("--passes=2").cut_over(1), "key .*: it keeps changing\n.*still write")
         follower = self.follow()
         for ms in range(50, 30_000, 50):
             self.source.pipeline([("SET", ms, 1, "PX", ms), ("HSET", "brief", ms, 1), ("HPEXPIRE", "brief", ms, "FIELDS", 1, ms)])
