@@ -42,6 +42,7 @@ struct upstream {
     struct buf unit;    /* the commands of the unfinished unit */
     struct buf retimed; /* a batch of PTTLs for the keys whose deadline must be read */
     size_t retimed_end; /* of those that belong to finished units */
+
     struct buf last_key; /* that a client has written since `stopped`; empty: unknown */
     uint32_t last_key_db;
     uint64_t last_write_offset;
