@@ -14,7 +14,6 @@ enum {
     ARGUMENTS_MAX = 256,
     ARGUMENT_BYTES_MAX = 4096,
     WAITING_BYTES_MAX = 32 * 1024 * 1024,
-    ALWAYS_KEPT_BYTES = 1024, /* of each client, even while others have used up that limit */
     MONITORS_PER_TOKEN = 32,
     RECHECK_MS = 1000,
 };
@@ -28,7 +27,7 @@ struct command_monitor {
 };
 
 static ARRAY(struct command_monitor *) monitors;
-static size_t waiting_bytes;
+static struct budget waiting = BUDGET_INITIALIZER(0); /* for the lines of running transactions */
 
 static bool receives(const struct command_monitor *monitor, const struct session *from,
                      uint64_t sender, uint32_t scopes)
@@ -86,14 +85,14 @@ void monitor_record(struct monitor_lines *lines, const struct call *call, uint64
     visibility_display(call, (struct display_limits){ARGUMENTS_MAX, ARGUMENT_BYTES_MAX}, quote,
                        &line);
     buf_append(&line, "\r\n", 2);
-    size_t before = lines->records.size;
-    if (before + line.size > ALWAYS_KEPT_BYTES &&
-        waiting_bytes + line.size > accounting_cache_bytes(WAITING_BYTES_MAX)) {
+    budget_set_limit(&waiting, accounting_cache_bytes(WAITING_BYTES_MAX));
+    lines->charge.budget = &waiting;
+    lines->charge.account = sender + 1; /* account 0 has no limit */
+    if (!charge_set(&lines->charge, lines->records.size + line.size)) {
         lines->lost_scopes |= visibility_scopes(call);
     } else {
         put_u32(&lines->records, visibility_scopes(call));
         put_sized(&lines->records, buf_view(&line));
-        waiting_bytes += lines->records.size - before;
     }
     fiber_work(line.size);
 }
@@ -129,7 +128,7 @@ void monitor_deliver(const struct monitor_lines *lines, const struct session *fr
 
 void monitor_discard(struct monitor_lines *lines)
 {
-    waiting_bytes -= lines->records.size;
+    charge_release(&lines->charge);
     buf_deinit(&lines->records);
     lines->lost_scopes = 0;
 }

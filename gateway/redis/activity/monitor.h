@@ -3,11 +3,13 @@
 #ifndef REDIS_ACTIVITY_MONITOR_H
 #define REDIS_ACTIVITY_MONITOR_H
 
+#include "base/limits/budget.h"
 #include "gateway/redis/commands/command.h"
 
 /* The lines of one client in one run. Zeroed, it is empty. */
 struct monitor_lines {
     struct buf records;   /* { u32 scopes, sized line } */
+    struct charge charge;
     uint32_t lost_scopes; /* of the lines for which there was no memory */
 };
 
