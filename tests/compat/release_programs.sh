@@ -6,7 +6,11 @@
 set -euo pipefail
 release=${RELEASE_COMMIT:-6cb13a0}
 source=$1 build=$2 launcher=${3:-}
-[ -x "$build/bin/shardkv" ] && exit 0
+programs=(shardctl shardctrler shardkv)
+if git -C "$source" cat-file -e "$release:gateway/redis" 2>/dev/null; then
+    programs+=(shardkv-redis)
+fi
+[ -x "$build/bin/${programs[-1]}" ] && exit 0
 git -C "$source" cat-file -e "$release^{commit}" 2>/dev/null || {
     echo "SKIP: commit $release is not in the git history"
     exit 77
@@ -16,7 +20,7 @@ mkdir -p "$build/source"
 git -C "$source" archive "$release" | tar x -C "$build/source"
 cmake -G Ninja -S "$build/source" -B "$build" -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_FLAGS_RELEASE="${RELEASE_CFLAGS:--O1}" \
     -DBUILD_TESTING=OFF -DCMAKE_C_COMPILER=gcc -DCMAKE_C_COMPILER_LAUNCHER="$launcher" >"$build/log" 2>&1 &&
-    ninja -C "$build" shardctl-bin shardctrler-bin shardkv-bin >>"$build/log" 2>&1 || {
+    ninja -C "$build" "${programs[@]/%/-bin}" >>"$build/log" 2>&1 || {
     tail -n 30 "$build/log"
     exit 1
 }
