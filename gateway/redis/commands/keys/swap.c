@@ -1,7 +1,9 @@
-/* SWAPDB. A row's key contains its database, so the command rewrites every key of both. */
+/* SWAPDB. A row's key contains its database, so the command rewrites every key of both. It would
+ * miss a key that is created meanwhile, so only an import, which is the only writer, may run it. */
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/listing.h"
+#include "gateway/redis/storage/hold.h"
 #include "gateway/redis/storage/layout.h"
 
 enum { BATCH_ROWS = 2048 };
@@ -38,25 +40,9 @@ static struct pair *read_pairs(struct tx *tx, const uint32_t dbs[2], size_t side
     return pairs;
 }
 
-static size_t count_pairs(const struct pair *pair)
-{
-    size_t count = 0;
-    for (; pair != NULL; pair = pair->next) {
-        count++;
-    }
-    return count;
-}
-
 static void swap_databases(struct tx *tx, const uint32_t dbs[2])
 {
-    /* A listing is no snapshot. The second one finds the keys that were created before the last read,
-     * so that the swap does not split another client's writes. It misses later keys, even if their
-     * transactions have read values from before the swap. */
-    size_t count = count_pairs(read_pairs(tx, dbs, 1, read_pairs(tx, dbs, 0, NULL)));
     struct pair *pairs = read_pairs(tx, dbs, 1, read_pairs(tx, dbs, 0, NULL));
-    if (count_pairs(pairs) != count) {
-        tx_retry(tx);
-    }
     for (; pairs != NULL; pairs = pairs->next) {
         object_swap(pairs->listed, pairs->other);
     }
@@ -64,6 +50,10 @@ static void swap_databases(struct tx *tx, const uint32_t dbs[2])
 
 static void run_swapdb(struct call *call)
 {
+    if (!tx_is_replaying(call->tx)) {
+        reply_error(call->reply, "ERR SWAPDB is not supported; use RENAME or MOVE in MULTI");
+        return;
+    }
     int64_t first = 0;
     int64_t second = 0;
     if (!call_integer_between(call, 1, INT32_MIN, INT32_MAX, "ERR invalid first DB index",
@@ -83,10 +73,6 @@ static void run_swapdb(struct call *call)
 }
 
 const struct command swap_commands[] = {
-    {"swapdb", run_swapdb, 3, COMMAND_WRITE | COMMAND_ALONE,
-     .difference =
-         "It copies both databases in one transaction, within the memory limit of one "
-         "command. Concurrent writes restart it until `--timeout`. A key that is created "
-         "meanwhile may stay in its database, which is not serializable; pause writers first."},
+    {"swapdb", run_swapdb, 3, .flags = COMMAND_WRITE | COMMAND_ALONE},
     {0},
 };

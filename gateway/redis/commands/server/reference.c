@@ -57,7 +57,7 @@ static const struct reference_row limits[] = {
 static const struct reference_row unsupported[] = {
     {"Modules", "`MODULE LOAD`"},
     {"HyperLogLog", "`PFSELFTEST`"},
-    {"Moving data", "`MIGRATE`"},
+    {"Moving data", "`MIGRATE`, `SWAPDB`"},
     {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `SAVE`"},
     {"Replication", "`FAILOVER`, `PSYNC`"},
     {"Redis Cluster", "`ASKING`, `CLUSTER`, `READONLY`, `READWRITE`"},

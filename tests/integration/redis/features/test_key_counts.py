@@ -1,4 +1,4 @@
-"""DBSIZE, INFO keyspace, INFO positions and SWAPDB, in a secured cluster of two groups."""
+"""DBSIZE, INFO keyspace and INFO positions, in a secured cluster of two groups."""
 import contextlib
 import re
 import tempfile
@@ -101,7 +101,6 @@ class KeyCounts(unittest.TestCase):
         self.assertRegex(shop("INFO", "keyspace", "positions"), rb"^# Keyspace\r\n(# Incomplete\r\n)?\r\n# Positions\r\n$")
         for client in shop, db1:
             self.assertRegex(client("DBSIZE").text, "^NOPERM")
-            self.assertRegex(client("SWAPDB", 1, 0).text, "^NOPERM")
         self.assertEqual(db1.pipeline([("SELECT", 1), ["DBSIZE"]]), ["OK", 1])
 
     def test_the_position_changes_only_with_the_keys_of_its_database(self):
@@ -175,21 +174,8 @@ class KeyCounts(unittest.TestCase):
             client("SET", "k", 1)
             self.assertEqual(info(client, "keyspace"), {"db0": "keys=1,expires=0,avg_ttl=0"})
 
-    def test_swapdb_exchanges_values_wakes_clients_and_fails_watches(self):
-        members, other, watcher = [b"%0100d" % number for number in range(500)], *(self.enterContext(gateway.client()) for _ in range(2))
-        self.create("k", 1100)
-        self.client.pipeline([("RPUSH", "both", *members), ("EXPIREAT", "both", 2**32), ("RPUSH", "jobs", "job")])
-        other.pipeline([("SELECT", 1), ("SADD", "both", *members), ("SET", "only", 1)])
-        other.send("BLPOP", "jobs", 0)
-        watcher("WATCH", "only")
-        eventually(lambda: b"blocked_clients:1" in self.client("INFO", "clients"))
-        self.assertEqual(self.client("SWAPDB", 0, 1), "OK")
-        self.assertEqual(other.read(), [b"jobs", b"job"])
-        self.assertIsNone(watcher.pipeline([["MULTI"], ["PING"], ["EXEC"]])[-1])
-        self.assertEqual(other.pipeline([("LRANGE", "both", 0, -1), ("EXPIRETIME", "both"), ["DBSIZE"]]), [members, 2**32, 1101])
-        self.assertCountEqual(self.client("SMEMBERS", "both"), members)
-        self.assertEqual(self.client.pipeline([["MULTI"], ("SWAPDB", 0, 2), ("SET", "both", 1), ("SWAPDB", 2, 0), ("SCARD", "both"),
-                                               ("TTL", "both"), ["DBSIZE"], ["EXEC"]])[-1][3:], [500, -1, 2])
+    def test_only_an_import_can_swap_databases(self):
+        self.assertIn("not supported", self.client("SWAPDB", 0, 1).text)
 
 
 if __name__ == "__main__":

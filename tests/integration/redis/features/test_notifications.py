@@ -123,7 +123,7 @@ class Notifications(unittest.TestCase):
                  "GEOSEARCHSTORE {n}b {n}g FROMLONLAT 0 0 BYRADIUS 1 m", "XPENDING {n}h g", "XCLAIM {n}i g c 0 1", "XAUTOCLAIM {n}j g c 0 0",
                  "XREADGROUP GROUP g c STREAMS {n}k >", "XINFO STREAM {n}l", "XSETID {n}m 1", "XGROUP CREATE {n}s g 0 MKSTREAM",
                  "XREADGROUP GROUP g c STREAMS {n}s >", "GEOADD {n}t 1 1 a", "GEORADIUS {n}t 1 1 1 km STORE {n}u", "FCALL add 1 {n}v",
-                 "MULTI", "SWAPDB 8 9", "SET {n}t 1", "SELECT 9", "SET {n}u 1", "EXEC")
+                 "MULTI", "SET {n}t 1", "SELECT 9", "SET {n}t 1", "SET {n}u 1", "EXEC")
         cluster.ctl("user add admin --role=admin")
         tokens["admin"] = cluster.ctl("user token admin")
         cluster.await_rules()

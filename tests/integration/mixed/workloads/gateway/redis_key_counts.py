@@ -1,4 +1,4 @@
-"""A Redis client that counts and swaps two databases of its own."""
+"""A Redis client that counts two databases of its own."""
 from __future__ import annotations
 
 import random
@@ -25,8 +25,6 @@ class RedisKeyCounts(RedisWorkload):
     def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
         db = rng.choice(self.DATABASES)
         changes = [rng.choice([("SET", key, 1), ("SET", key, 1, "EX", 86400), ("DEL", key)]) for key in rng.sample(self.KEYS, 6)]
-        if self.progress % 10 == 1:
-            changes.append(("SWAPDB", *self.DATABASES))
         *_, expected, inside, _, serial = one.pipeline([("MULTI",), ("SELECT", db), *changes, ("EXISTS", *self.KEYS), ("DBSIZE",),
                                                         ("SELECT", 0), ("INCR", self.SERIAL), ("EXEC",)])[-1]
         expect(inside == expected, f"DBSIZE in MULTI returned {inside} for {expected} keys")
