@@ -102,7 +102,8 @@ struct skv_command client__part_command(struct bytes key, struct bytes part, uin
                                 .timeout_ms = timeout_ms};
 }
 
-/* The library does not know its user's name, so the key keeps the IDs of different users apart. */
+/* The library does not know its user's name, so the key keeps the IDs of different users apart. A
+ * transaction uses its smallest key, so that it cannot execute again with reordered steps. */
 static int hash_request_id(const struct skv_command *command, struct bytes text,
                            struct request_id *out)
 {
@@ -110,7 +111,20 @@ static int hash_request_id(const struct skv_command *command, struct bytes text,
         text.size > REQUEST_TEXT_BYTES_MAX) {
         return ERR_INVALID;
     }
-    *out = request_id_of(bytes_of(command->key, command->key_size), text, UINT32_MAX);
+    struct bytes key = bytes_of(command->key, command->key_size);
+    struct txn_step *steps = NULL;
+    uint32_t count = 0;
+    if (command->op == SKV_TXN && command->value != NULL) {
+        int error = txn_read_large(bytes_of(command->value, command->value_size), &steps, &count);
+        if (error != 0) {
+            return error;
+        }
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        key = bytes_compare(steps[i].key, key) < 0 ? steps[i].key : key;
+    }
+    free(steps);
+    *out = request_id_of(key, text, UINT32_MAX);
     return 0;
 }
 

@@ -106,6 +106,8 @@ class Blocking(unittest.TestCase):
         keys = [f"once{i}" for i in range(8)]
         for request_id in "first", b"first", "second":
             self.db.txn(*map(shardkv.then_incr, keys), request_id=request_id)
+        with self.assertRaises(shardkv.NotDone):
+            self.db.txn(*map(shardkv.then_incr, reversed(keys)), request_id="first")
         for request_id in "", "x" * 65:
             with self.assertRaisesRegex(ValueError, "request_id"):
                 self.db.txn(shardkv.then_incr(keys[0]), request_id=request_id)
