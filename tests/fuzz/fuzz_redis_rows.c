@@ -235,7 +235,11 @@ static void seed_head(bool is_intent, struct buf *out)
 {
     const struct bytes text = bytes_of_string("twelve bytes");
     struct buf head = {0};
-    head_encode(&head, &(struct head){OBJECT_STREAM, true, 5000, text, {text, text}, BYTES_EMPTY});
+    head_encode(&head, &(struct head){.type = OBJECT_STREAM,
+                                      .has_pages = true,
+                                      .expire_at_ms = 5000,
+                                      .data = text,
+                                      .roots = {text, text}});
     put_u8(out, INPUT_HEAD);
     if (is_intent) {
         put_u8(out, 0x0f);

@@ -19,9 +19,6 @@ class RedisKeyCounts(RedisWorkload):
     KEYS = tuple(key_in(number % SHARD_WITHOUT_TTLS, "counted:", number) for number in range(20))
     SERIAL = key_in(0, "counted-serial:", "")
 
-    def is_covered(self) -> bool:
-        return self.progress >= 2  # the second step swaps
-
     def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
         db = rng.choice(self.DATABASES)
         changes = [rng.choice([("SET", key, 1), ("SET", key, 1, "EX", 86400), ("DEL", key)]) for key in rng.sample(self.KEYS, 6)]
