@@ -10,6 +10,7 @@
 #include "gateway/redis/runtime/loop.h"
 #include "proto/access.h"
 #include "proto/command.h"
+#include "proto/keys/redis_event_keys.h"
 
 #include <stdlib.h>
 
@@ -24,7 +25,8 @@ enum {
 
 static_assert((int)LOCK_WAIT_SHORT_MS == ROUTER_LOCK_WAIT_MS, "the router ends the wait");
 
-METRIC(redis_row_read_count, COUNTER, "rows that the gateway read from the cluster")
+METRIC(redis_row_read_count, COUNTER, "rows that the gateway read, except settings")
+METRIC(redis_setting_read_count, COUNTER, "reads of a database's notification setting")
 METRIC(redis_cluster_write_count, COUNTER, "writes and transactions that the gateway sent")
 
 struct store {
@@ -322,16 +324,21 @@ static void run_window(struct store *store, const struct skv_command *commands, 
     struct window window = {
         .fiber = fiber_current(), .left = count + 1, .empty_charge = accounting_charge_of(store)};
     uint32_t read_count = 0;
+    uint32_t setting_count = 0;
     for (uint32_t i = 0; i < count; i++) {
         copies[i] = commands[i];
         copies[i].timeout_ms = copies[i].timeout_ms != 0 ? copies[i].timeout_ms : store->timeout_ms;
         operations[i] = (struct operation){&window, &results[i], spans != NULL ? &spans[i] : NULL,
                                            commands[i].op == SKV_GET};
         contexts[i] = &operations[i];
+        setting_count +=
+            copies[i].op == SKV_GET &&
+            redis_setting_database(bytes_of(copies[i].key, copies[i].key_size)).size > 0;
         read_count +=
             copies[i].op == SKV_GET || copies[i].op == SKV_GET_EX || copies[i].op == SKV_TTL;
     }
-    metric_add(&redis_row_read_count, read_count);
+    metric_add(&redis_row_read_count, read_count - setting_count);
+    metric_add(&redis_setting_read_count, setting_count);
     metric_add(&redis_cluster_write_count, count - read_count);
     start_all(store, copies, count, contexts, manner_of(wait));
     await_window(&window);
