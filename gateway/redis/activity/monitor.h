@@ -8,7 +8,7 @@
 
 /* The lines of one client in one run. Zeroed, it is empty. */
 struct monitor_lines {
-    struct buf records;   /* { u32 scopes, sized line } */
+    struct buf records; /* { u32 scopes, sized line } */
     struct charge charge;
     uint32_t lost_scopes; /* of the lines for which there was no memory */
 };

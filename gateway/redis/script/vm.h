@@ -28,8 +28,8 @@ struct vm {
     bool tainted;            /* a script has changed a setting, so the state must not be reused */
 
     /* The current script. */
-    struct call call;   /* for its commands; `call.tx` is NULL between scripts */
-    struct reply reply; /* of its latest command */
+    struct call call;                 /* for its commands; `call.tx` is NULL between scripts */
+    struct reply reply;               /* of its latest command */
     const struct call *function_call; /* its FCALL command, or NULL */
     struct registrar *registrar;      /* while the top level of a library runs */
     int64_t load_limit_ns;            /* of `used_ns`, in FUNCTION LOAD; 0: none */

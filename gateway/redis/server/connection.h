@@ -28,8 +28,8 @@ struct redis_connection {
     enum connection_state state;
     struct client_socket socket;
     struct session *session;
-    struct login *login; /* NULL without AUTH */
-    bool login_failed;   /* the last AUTH */
+    struct login *login;  /* NULL without AUTH */
+    bool login_failed;    /* the last AUTH */
     uint8_t sync_options; /* from REPLCONF */
     struct {
         char *name; /* each is allocated, or NULL */

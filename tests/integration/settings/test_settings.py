@@ -23,7 +23,16 @@ sys.path.append(str(ROOT / "tests/support/python"))
 
 import grpc  # noqa: E402
 import node_package  # noqa: E402
-from cases import CASES, LOCAL, PROFILE, RECORDER, REMOTE, SECURE, TLS, Case  # noqa: E402
+from cases import (  # noqa: E402
+    CASES,
+    LOCAL,
+    PROFILE,
+    RECORDER,
+    REMOTE,
+    SECURE,
+    TLS,
+    Case,
+)
 from nodes import Nodes, wait_for  # noqa: E402
 
 PATIENT_MS, BRIEF_MS = 60_000, 500

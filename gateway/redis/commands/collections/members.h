@@ -32,7 +32,7 @@ struct member {
         double score;         /* 1 in a set */
         int64_t expire_at_ms; /* of a hash field; 0: no TTL */
     };
-    int64_t order;      /* a sort key; initially a hash field's sequence number */
+    int64_t order; /* a sort key; initially a hash field's sequence number */
 };
 
 struct members {
