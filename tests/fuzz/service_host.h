@@ -12,7 +12,7 @@
 #include "raft/runtime/node.h"
 #include "base/rpc/rpc.h"
 
-enum { SERVICE_METHODS_MAX = 32 };
+enum { SERVICE_METHODS_MAX = 48 };
 
 struct service_method {
     const char *name;
