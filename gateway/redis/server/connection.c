@@ -270,7 +270,7 @@ static void submit_requests(struct redis_connection *connection)
 
 static bool is_waiting(const struct session *session)
 {
-    return session->is_paused || session_is_blocked(session);
+    return session != NULL && (session->is_paused || session_is_blocked(session));
 }
 
 static void finish_requests(struct redis_connection *connection)
