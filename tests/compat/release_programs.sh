@@ -7,7 +7,7 @@ set -euo pipefail
 release=${RELEASE_COMMIT:-6cb13a0}
 source=$1 build=$2 launcher=${3:-}
 programs=(shardctl shardctrler shardkv)
-if git -C "$source" cat-file -e "$release:gateway/redis" 2>/dev/null; then
+if git -C "$source" grep -q "NAME shardkv-redis" "$release" -- "*CMakeLists.txt" 2>/dev/null; then
     programs+=(shardkv-redis)
 fi
 [ -x "$build/bin/${programs[-1]}" ] && exit 0
