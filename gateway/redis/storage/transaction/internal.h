@@ -48,12 +48,12 @@ struct tx_entry {
     struct head head; /* what `stored` holds, until object_reset */
     struct tree *trees[HEAD_TREES];
     struct bytes claims;
-    bool ttl_set;     /* the commit sets or removes the TTL instead of keeping it */
     int64_t ttl_ms;   /* if ttl_set; 0: none */
+    bool ttl_set;     /* the commit sets or removes the TTL instead of keeping it */
     bool needs_sweep; /* it has dropped pages without listing them */
 
-    struct bytes encoded; /* the new head; empty: delete it */
     bool has_new_pages;
+    struct bytes encoded; /* the new head; empty: delete it */
     uint64_t last_edit;
 };
 
