@@ -180,7 +180,8 @@ class Walk:
             yield path, functools.partial(self.run_rpc, path)
         yield "/connections", functools.partial(self.run_connections, with_load=False)
         yield "/connections, unread replies and uploads", functools.partial(self.run_connections, with_load=True)
-        missing = redis_inputs.supported(self.cluster.bin) ^ {name for name, _ in redis_inputs.pipelines()}
+        covered = {name for title, _ in redis_inputs.pipelines() for name in (title, title.split()[0])}
+        missing = redis_inputs.supported(self.cluster.bin) ^ covered
         assert not missing, f"add or remove the inputs of {missing}"
         for _, templates in redis_inputs.pipelines():
             yield templates[-1], functools.partial(self.run_redis, templates)

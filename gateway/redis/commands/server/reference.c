@@ -89,7 +89,7 @@ static void print_names(FILE *out, const char *group)
 {
     size_t column = 0;
     for (const struct catalog_entry *entry = command_catalog(); entry->command != NULL; entry++) {
-        if (strcmp(entry->group, group) != 0 || entry->command->run == NULL) {
+        if (strcmp(entry->group, group) != 0) {
             continue;
         }
         size_t width = strlen(entry->title) + strlen("``, ");
