@@ -2,6 +2,8 @@
  * them, and nobody is ended who reads in the end. Who never does is. */
 #include "base/log.h"
 #include "support/rpc/world.h"
+#include <dlfcn.h>
+#include <grpc/grpc.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -111,6 +113,21 @@ static void on_closed(void *context, struct rpc_stream *stream, int error, const
 }
 
 /* ---- the clients ---- */
+
+/* gRPC enlarges a client's window by the bandwidth and delay that it measures. A window above
+ * LARGE_BYTES would take the answers that must stay unread, so these clients do not measure. */
+grpc_channel *grpc_channel_create(const char *target, grpc_channel_credentials *creds,
+                                  const grpc_channel_args *args)
+{
+    static char name[] = GRPC_ARG_HTTP2_BDP_PROBE;
+    grpc_arg all[32] = {{.type = GRPC_ARG_INTEGER, .key = name, .value.integer = 0}};
+    assert_true(args->num_args < sizeof(all) / sizeof(all[0]));
+    memcpy(all + 1, args->args, args->num_args * sizeof(all[0]));
+    grpc_channel *(*create)(const char *, grpc_channel_credentials *, const grpc_channel_args *);
+    void *symbol = dlsym(RTLD_NEXT, __func__);
+    memcpy(&create, &symbol, sizeof(create));
+    return create(target, creds, &(grpc_channel_args){args->num_args + 1, all});
+}
 
 static bool on_answer(void *context, struct rpc_stream *stream, struct bytes message,
                       struct blob *owner)
