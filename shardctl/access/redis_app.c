@@ -17,6 +17,7 @@ enum {
     NAME_BYTES_MAX = 200,
     GATEWAY_PREFIX_BYTES_MAX = 64,
     PERMISSIONS_MAX = 8,
+    CODE_QUOTA_BYTES = 64 * 1024 * 1024,
     READ_WRITE = RIGHT_READ | RIGHT_WRITE,
 };
 
@@ -31,6 +32,7 @@ struct application {
     bool read_only;
     bool share_keys;
     bool update;
+    bool code_quotas;
     uint64_t ttl_ns;
 
     struct roles_role role; /* as it should be */
@@ -38,6 +40,8 @@ struct application {
     bool has_long_prefix;
     struct bytes key_rows;
     struct bytes channel_rows;
+    struct bytes script_rows;
+    struct bytes function_rows;
 };
 
 static struct bytes prefix_of(const struct roles_permission *permission)
@@ -77,8 +81,8 @@ static void plan_role(struct application *app)
     app->role.permissions = app->permissions;
     app->key_rows = permit(app, rights, "%" PRIu64 ":%s", app->db, app->key_prefix);
     permit(app, READ_WRITE, "cursor:%" PRIu64 ":user:%016" PRIx64 ":", app->db, owner);
-    permit(app, READ_WRITE, "script:user:%016" PRIx64 ":", owner);
-    permit(app, rights, "{function}:user:%016" PRIx64, owner);
+    app->script_rows = permit(app, READ_WRITE, "script:user:%016" PRIx64 ":", owner);
+    app->function_rows = permit(app, rights, "{function}:user:%016" PRIx64, owner);
     permit(app, RIGHT_READ, "{function}:shared");
     if (app->no_channels) {
         return;
@@ -148,6 +152,32 @@ static int save_role(struct ctl *ctl, const struct roles *roles, const struct ro
     int code = actual->name[0] == '\0' ? ctl_change_roles(ctl, &add) : CTL_DONE;
     code = code == CTL_DONE ? change_difference(ctl, ROLES_ROLE_GRANT, wanted, actual) : code;
     return code == CTL_DONE ? change_difference(ctl, ROLES_ROLE_REVOKE, actual, wanted) : code;
+}
+
+/* A quota on the database does not cover scripts and functions. Existing limits stay as they are. */
+static int save_code_quotas(struct ctl *ctl, const struct roles *roles,
+                            const struct application *app)
+{
+    const struct bytes prefixes[] = {app->script_rows, app->function_rows};
+    size_t count = app->read_only ? 1 : 2;
+    size_t total = roles->quotas.count;
+    for (size_t i = 0; i < count; i++) {
+        total += quotas_find(&roles->quotas, "", prefixes[i]) == NULL;
+    }
+    if (total > QUOTAS_MAX) {
+        return ctl_fail(
+            ctl, CTL_NOT_DONE,
+            "the cluster would have more than %d quotas; remove some, or add --no-code-quotas",
+            QUOTAS_MAX);
+    }
+    int code = CTL_DONE;
+    for (size_t i = 0; i < count && code == CTL_DONE; i++) {
+        const struct quota *quota = quotas_find(&roles->quotas, "", prefixes[i]);
+        struct roles_change change = {
+            .kind = ROLES_QUOTA_SET, .prefix = prefixes[i], .bytes = CODE_QUOTA_BYTES};
+        code = quota == NULL || quota->bytes == 0 ? ctl_change_roles(ctl, &change) : CTL_DONE;
+    }
+    return code;
 }
 
 /* ---- other users ---- */
@@ -368,6 +398,7 @@ static int add_application(struct ctl *ctl, struct application *app)
     code = ctl_connect(ctl);
     code = code == CTL_DONE ? ctl_fetch_roles(ctl, &roles, NULL, NULL) : code;
     code = code == CTL_DONE ? check_conflicts(ctl, &roles, app) : code;
+    code = code == CTL_DONE && app->code_quotas ? save_code_quotas(ctl, &roles, app) : code;
     code = code == CTL_DONE ? save_role(ctl, &roles, &app->role) : code;
     code = code == CTL_DONE ? save_user(ctl, &roles, app) : code;
     if (code == CTL_DONE) {
@@ -379,7 +410,8 @@ static int add_application(struct ctl *ctl, struct application *app)
 
 int ctl_redis(struct ctl *ctl, int argc, char **argv)
 {
-    struct application app = {.key_prefix = "", .channel_prefix = "", .gateway_prefix = "redis:"};
+    struct application app = {
+        .key_prefix = "", .channel_prefix = "", .gateway_prefix = "redis:", .code_quotas = true};
     const struct flag rows[] = {
         {"db", FLAG_UINT, &app.db, 0, DATABASES - 1, true, NULL, "N",
          "The database, from 0 to 15."},
@@ -396,6 +428,8 @@ int ctl_redis(struct ctl *ctl, int argc, char **argv)
          "Continue even if another application has access to these keys."},
         {"update", FLAG_BOOL, &app.update, 0, 0, false, NULL, NULL,
          "If the user exists, replace the permissions of its role redis-NAME."},
+        {"code-quotas", FLAG_BOOL, &app.code_quotas, 0, 0, false, NULL, NULL,
+         "Set quotas of 64MiB each on its stored scripts and its functions."},
         {"ttl", FLAG_DURATION, &app.ttl_ns, NS_PER_S, 36500 * 86400ULL * NS_PER_S, false, NULL,
          "TIME", "The lifetime of a new token, such as 90d. By default it never expires."},
         {"gateway-prefix", FLAG_STRING, &app.gateway_prefix, 0, 0, false, NULL, "PREFIX",

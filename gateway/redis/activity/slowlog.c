@@ -150,15 +150,6 @@ static uint64_t caller_of(const struct call *call)
     return store_serial(tx_store(call->tx));
 }
 
-static uint32_t permitted(struct call *call, bool writes, uint32_t scopes)
-{
-    int code = visibility_keep_permitted(tx_store(call->tx), writes, &scopes);
-    if (code != SKV_OK) {
-        tx_fail(call->tx, SKV_NOT_DONE, code);
-    }
-    return scopes;
-}
-
 /* Asks only for the scopes that matter, because the cluster logs each denial. */
 static uint32_t readable_scopes(struct call *call)
 {
@@ -167,7 +158,7 @@ static uint32_t readable_scopes(struct call *call)
          at = TAILQ_NEXT(at, link)) {
         scopes |= at->sender != caller_of(call) ? at->scopes : 0;
     }
-    return permitted(call, false, scopes);
+    return visibility_permitted(call, false, scopes);
 }
 
 /* Returns their number. `out` may be NULL. */
@@ -207,7 +198,7 @@ static void run_len(struct call *call)
 
 static void run_reset(struct call *call)
 {
-    bool resets_all = permitted(call, true, SCOPE_ALL_DATA) != 0;
+    bool resets_all = visibility_permitted(call, true, SCOPE_ALL_DATA) != 0;
     trim(log_of(caller_of(call)), 0);
     for (size_t i = 0; resets_all && i < hash_table_count(&logs); i++) {
         trim(hash_table_at(&logs, i), 0);
@@ -219,7 +210,7 @@ static void change(struct call *call, enum setting setting, struct bytes text)
 {
     int64_t value = 0;
     text_to_integer(text, &value);
-    if (permitted(call, true, SCOPE_ALL_DATA) == 0) {
+    if (visibility_permitted(call, true, SCOPE_ALL_DATA) == 0) {
         log_of(caller_of(call))->settings[setting] = value;
         return;
     }

@@ -49,6 +49,15 @@ int visibility_keep_permitted(struct store *store, bool writes, uint32_t *scopes
     return SKV_OK;
 }
 
+uint32_t visibility_permitted(struct call *call, bool writes, uint32_t scopes)
+{
+    int code = visibility_keep_permitted(tx_store(call->tx), writes, &scopes);
+    if (code != SKV_OK) {
+        tx_fail(call->tx, SKV_NOT_DONE, code);
+    }
+    return scopes;
+}
+
 /* The gateway refuses these parameters, but tools that configure Redis send them. */
 static size_t first_secret_setting(const struct call *call, size_t count)
 {

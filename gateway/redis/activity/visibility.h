@@ -16,6 +16,8 @@ uint32_t visibility_scopes(const struct call *call);
 /* Suspends. Removes the scopes that the user may not read, or write. Returns SKV_OK, or why the
  * cluster has not answered. */
 int visibility_keep_permitted(struct store *store, bool writes, uint32_t *scopes);
+/* The same, but it returns the remaining scopes, or aborts. */
+uint32_t visibility_permitted(struct call *call, bool writes, uint32_t scopes);
 
 struct display_limits {
     size_t argument_count;

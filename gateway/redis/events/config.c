@@ -1,9 +1,12 @@
 #include "gateway/redis/events/config.h"
 
+#include "base/containers/hash_table.h"
 #include "base/min_max.h"
 #include "gateway/redis/commands/arguments.h"
+#include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/import_mark.h"
@@ -56,21 +59,56 @@ static bool access_row(struct tx *tx, enum skv_op op, uint32_t db, struct bytes 
     return code == SKV_OK;
 }
 
+/* What the cluster last answered to a user. Only the cluster can check a permission, so
+ * during an outage a user must not get a value that the gateway has read for another. */
+struct answers {
+    uint64_t user;
+    struct answer {
+        bool is_known;
+        bool is_permitted;
+        uint32_t flags;
+    } of_db[LAYOUT_DATABASES];
+};
+
+static bool has_user(const void *answers, const void *user)
+{
+    return ((const struct answers *)answers)->user == *(const uint64_t *)user;
+}
+
+static struct answer *last_answer(const struct call *call, uint32_t db)
+{
+    static struct hash_table all; /* never shrinks */
+    uint64_t user = call->session->user;
+    struct answers *own = hash_table_find(&all, user, has_user, &user);
+    if (own == NULL) {
+        own = mem_dup(&(struct answers){.user = user}, sizeof(*own));
+        hash_table_add(&all, user, own);
+    }
+    if (!logins_are_supported()) {
+        own->of_db[db] = (struct answer){true, true, event_setting_of(db)->flags};
+    }
+    return &own->of_db[db];
+}
+
 /* A client that asks by name may write the value back, so it must not get an outdated one. */
 static bool read_setting(struct call *call, uint32_t db, struct bytes *text)
 {
+    struct answer *last = last_answer(call, db);
+    bool may_repeat = last->is_known;
     for (size_t i = 2; i < call->argc; i++) {
         fiber_work(FIBER_ITEM_WORK);
-        if (argument_is(call->argv[i], "notify-keyspace-events")) {
-            return access_row(call->tx, SKV_GET, db, text);
-        }
+        may_repeat &= !argument_is(call->argv[i], "notify-keyspace-events");
     }
-    int code = try_row(call->tx, SKV_GET, db, text, PATTERN_TIMEOUT_MS);
-    if (code != SKV_OK && code != SKV_DENIED) {
-        *text = event_flags_format(event_setting_of(db)->flags,
-                                   tx_scratch(call->tx, EVENT_LETTERS_MAX, 1));
+    int code = try_row(call->tx, SKV_GET, db, text, may_repeat ? PATTERN_TIMEOUT_MS : 0);
+    if (code == SKV_OK || code == SKV_DENIED) {
+        *last = (struct answer){.is_known = true, .is_permitted = code == SKV_OK};
+        (void)event_flags_parse(*text, &last->flags);
+    } else if (!may_repeat) {
+        tx_fail(call->tx, SKV_NOT_DONE, code);
+    } else if (last->is_permitted) {
+        *text = event_flags_format(last->flags, tx_scratch(call->tx, EVENT_LETTERS_MAX, 1));
     }
-    return code != SKV_DENIED;
+    return last->is_permitted;
 }
 
 struct bytes events_config_get(struct call *call)
@@ -134,6 +172,7 @@ void events_config_set(struct call *call, struct bytes value)
         struct bytes stored = BYTES_EMPTY;
         if (access_row(call->tx, SKV_GET, db, &stored) &&
             replace_letters(call->tx, db, stored, wanted)) {
+            *last_answer(call, db) = (struct answer){true, true, flags};
             settled_ms = max_of(settled_ms,
                                 event_setting_of(db)->seen_ms + EVENT_LEASE_MS + CLOCK_MARGIN_MS);
         }

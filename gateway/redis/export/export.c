@@ -12,6 +12,7 @@
 #include "gateway/redis/script/functions/catalog.h"
 #include "gateway/redis/storage/layout.h"
 
+#include <ctype.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -19,6 +20,8 @@ enum {
     SLICE_BYTES = 1024 * 1024,
     SEND_BYTES = 64 * 1024,
     WARNING_BYTES = 256,
+    NAMED_CONFLICTS_MAX = 64,
+    CONFLICT_BYTES = 112,
     ALL_DATABASES = (1 << LAYOUT_DATABASES) - 1,
 };
 
@@ -44,6 +47,7 @@ struct progress {
     uint64_t field_ttl_count;  /* of hashes that have any */
     uint64_t unportable_count; /* of streams; see struct rdb_cursor */
     uint64_t foreign_count;    /* of libraries that only other users can call */
+    uint64_t conflict_count;   /* of libraries that were left out */
 };
 
 struct exporter;
@@ -57,6 +61,7 @@ struct exporter {
     bool reads_scope[SCOPE_COUNT];
     bool reads_all_functions;
     struct library_names library_names;
+    char conflicts[NAMED_CONFLICTS_MAX][CONFLICT_BYTES];
     enum rdb_dialect dialect;
     uint32_t db;
     visit_fn visit;
@@ -209,6 +214,22 @@ static bool write_object(struct tx *tx, struct exporter *exporter, struct object
 
 /* ---- functions ---- */
 
+static void note_conflict(struct exporter *exporter, const struct library *library)
+{
+    uint64_t index = exporter->progress.conflict_count++;
+    if (index >= NAMED_CONFLICTS_MAX) {
+        return;
+    }
+    char *text = exporter->conflicts[index];
+    (void)snprintf(text, CONFLICT_BYTES, "%.*s, library '%.*s'",
+                   ARGUMENT_TEXT(library->catalog->key), ARGUMENT_TEXT(library->name));
+    for (; *text != '\0'; text++) { /* with the native API, a user can store any name */
+        if (!isprint((unsigned char)*text) || *text == '"') {
+            *text = '?';
+        }
+    }
+}
+
 /* False: it needs another call for the same scopes. */
 static bool write_some_libraries(struct exporter *exporter, struct scopes scopes, bool is_foreign)
 {
@@ -221,7 +242,11 @@ static bool write_some_libraries(struct exporter *exporter, struct scopes scopes
         }
         struct bytes code = catalog_code(scopes.tx, library);
         size += code.size;
-        if (library_names_add(scopes.tx, &exporter->library_names, library, code)) {
+        enum library_claim claim =
+            library_names_add(scopes.tx, &exporter->library_names, library, code);
+        if (claim == LIBRARY_CONFLICT) {
+            note_conflict(exporter, library);
+        } else if (claim == LIBRARY_CLAIMED) {
             rdb_put_function(&exporter->out, code);
             progress->foreign_count += is_foreign;
         }
@@ -261,15 +286,6 @@ static bool write_libraries(struct exporter *exporter)
                           write_private_catalog));
 }
 
-/* SYNC can report a conflict only before the file's first byte. */
-static bool check_libraries(struct exporter *exporter)
-{
-    exporter->only_measures = true;
-    bool is_ok = !exporter->reads_all_functions || write_libraries(exporter);
-    exporter->only_measures = false;
-    return is_ok;
-}
-
 /* ---- warnings ---- */
 
 /* redis-cli cannot show it, but Redis logs a field whose name starts with % when it loads the file. */
@@ -307,6 +323,16 @@ static void write_warnings(struct exporter *exporter)
              "the file has private libraries of other users (%" PRIu64
              "), which become shared when it is loaded; see --own-functions",
              progress->foreign_count);
+    }
+    if (progress->conflict_count > 0) {
+        warn(exporter,
+             "the file lacks private libraries (%" PRIu64
+             "), because other code in it has the same library or function name; their owners can "
+             "copy them with FUNCTION DUMP",
+             progress->conflict_count);
+    }
+    for (size_t i = 0; i < min_of(progress->conflict_count, NAMED_CONFLICTS_MAX); i++) {
+        warn(exporter, "left out: %s", exporter->conflicts[i]);
     }
     if (progress->unportable_count > 0) {
         warn(exporter,
@@ -393,7 +419,6 @@ static bool write_file(struct exporter *exporter)
         return fail(exporter, result.error);
     }
     if (!export_snapshot_open(&exporter->snapshot, buf_view(&exporter->key)) ||
-        !check_libraries(exporter) ||
         (exporter->request->format == EXPORT_AUTO && !walk_databases(exporter, choose_dialect))) {
         return false;
     }

@@ -44,28 +44,34 @@ static const struct origin *add_name(struct tx *tx, struct library_names *names,
         memcpy(entry->name, name.data, name.size);
         hash_table_add(table, layout_hash(0, name), entry);
     }
-    if (strcmp(entry->origin.code.hex, origin->code.hex) != 0) {
-        tx_abort(tx,
-                 "ERR " LAYOUT_FUNCTIONS_TAG ":%s and " LAYOUT_FUNCTIONS_TAG
-                 ":%s have different code for the %s '%.*s', but Redis can load only one; rename "
-                 "it, or use 'shardkv-redis export --own-functions'",
-                 entry->origin.catalog, origin->catalog,
-                 table == &names->libraries ? "library" : "function", ARGUMENT_TEXT(name));
-    }
     return &entry->origin;
 }
 
-bool library_names_add(struct tx *tx, struct library_names *names, const struct library *library,
-                       struct bytes code)
+static bool is_taken(const struct hash_table *table, struct bytes name, const struct origin *origin)
+{
+    fiber_work(FIBER_ITEM_WORK + name.size);
+    const struct entry *entry = hash_table_find(table, layout_hash(0, name), has_name, &name);
+    return entry != NULL && strcmp(entry->origin.code.hex, origin->code.hex) != 0;
+}
+
+enum library_claim library_names_add(struct tx *tx, struct library_names *names,
+                                     const struct library *library, struct bytes code)
 {
     struct origin origin = {.code = script_id_of(code)}; /* a user can forge the stored ID */
     (void)snprintf(origin.catalog, sizeof(origin.catalog), "%.*s",
                    ARGUMENT_TEXT(library->catalog->key));
+    bool conflicts = is_taken(&names->libraries, library->name, &origin);
+    for (const struct function *at = library->functions; at != NULL && !conflicts; at = at->next) {
+        conflicts = is_taken(&names->functions, catalog_lowercase(tx, at->name), &origin);
+    }
+    if (conflicts) {
+        return LIBRARY_CONFLICT;
+    }
     const struct origin *first = add_name(tx, names, &names->libraries, library->name, &origin);
     for (const struct function *at = library->functions; at != NULL; at = at->next) {
         add_name(tx, names, &names->functions, catalog_lowercase(tx, at->name), &origin);
     }
-    return strcmp(first->catalog, origin.catalog) == 0;
+    return strcmp(first->catalog, origin.catalog) == 0 ? LIBRARY_CLAIMED : LIBRARY_DUPLICATE;
 }
 
 static void free_table(struct hash_table *table)

@@ -13,10 +13,14 @@ struct library_names {
     struct hash_table functions;
 };
 
-/* Records a stored library, and aborts if different code has one of its names. False: another catalog
- * has supplied the same library. A repeated call has the same result. */
-bool library_names_add(struct tx *tx, struct library_names *names, const struct library *library,
-                       struct bytes code);
+enum library_claim {
+    LIBRARY_CLAIMED,
+    LIBRARY_DUPLICATE, /* another catalog has supplied the same library */
+    LIBRARY_CONFLICT,  /* different code has one of its names */
+};
+/* Records all names of a stored library, or none. A repeated call has the same result. */
+enum library_claim library_names_add(struct tx *tx, struct library_names *names,
+                                     const struct library *library, struct bytes code);
 void library_names_deinit(struct library_names *names); /* may yield */
 
 #endif

@@ -82,8 +82,9 @@ void invoke_and_reply(struct vm *vm, const char *name, int argument_count, struc
     lua_State *lua = vm->lua;
     lua_pushstring(lua, name);
     lua_pushcclosure(lua, describe_error, 1);
-    lua_insert(lua, 1);
-    int status = lua_pcall(lua, argument_count, 1, 1);
+    int handler = lua_gettop(lua) - argument_count - 1;
+    lua_insert(lua, handler);
+    int status = lua_pcall(lua, argument_count, 1, handler);
     vm_leave_lua(vm);
     if (status != 0 && lua_isstring(lua, -1)) { /* the handler could not run */
         reply_error(reply, "ERR Error running script %s, %.100s", name, lua_tostring(lua, -1));

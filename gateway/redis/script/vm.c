@@ -24,6 +24,7 @@ enum {
     ATTACHED_BLOCK_BYTES_MAX = 1024 * 1024,
     ATTACHED_STATE_BYTES_MAX = 64 * 1024 * 1024, /* above it, each command changes threads twice */
     IDLE_BYTES_MAX = 4 * 1024 * 1024, /* of a state in the pool; this bounds its compiled scripts */
+    IDLE_WITH_LIBRARIES_BYTES_MAX = 64 * 1024 * 1024,
     IDLE_BUFFER_BYTES_MAX = 64 * 1024,
     HOOK_INSTRUCTIONS_MIN = 4,
     HOOK_INSTRUCTIONS_MAX = 200,
@@ -38,8 +39,9 @@ METRIC(redis_script_wait_count, COUNTER, "commands of scripts that waited for th
 static uint64_t limit_ms = 5000;
 static uint64_t limit_bytes = 256 * 1024 * 1024;
 static struct permits states = {.budget = BUDGET_INITIALIZER(STATES_MAX)};
-static LIST_HEAD(, vm) running;
-static LIST_HEAD(, vm) idle;
+TAILQ_HEAD(vm_list, vm);
+static struct vm_list running = TAILQ_HEAD_INITIALIZER(running);
+static struct vm_list idle = TAILQ_HEAD_INITIALIZER(idle); /* the most recently used first */
 static uint64_t idle_bytes;
 static struct rng seeds;
 
@@ -154,9 +156,9 @@ static bool is_killable(const struct vm *vm, const struct store *store, bool fun
 
 const struct vm *vm_slow_function(const struct store *store)
 {
-    const struct vm *vm = LIST_FIRST(&running);
+    const struct vm *vm = TAILQ_FIRST(&running);
     while (vm != NULL && !is_killable(vm, store, true)) {
-        vm = LIST_NEXT(vm, link);
+        vm = TAILQ_NEXT(vm, link);
     }
     return vm;
 }
@@ -164,7 +166,7 @@ const struct vm *vm_slow_function(const struct store *store)
 bool vm_kill(const struct store *store, bool functions)
 {
     bool found = false;
-    for (struct vm *vm = LIST_FIRST(&running); vm != NULL; vm = LIST_NEXT(vm, link)) {
+    for (struct vm *vm = TAILQ_FIRST(&running); vm != NULL; vm = TAILQ_NEXT(vm, link)) {
         if (is_killable(vm, store, functions)) {
             vm->killed = true;
             found = true;
@@ -315,9 +317,12 @@ static struct vm *acquire(void)
     uint64_t affordable = budget_limit(budget_client_memory()) / MEMORY_BYTES_PER_STATE;
     budget_set_limit(&states.budget, min_of(affordable, STATES_MAX));
     permits_acquire(&states);
-    struct vm *vm = LIST_FIRST(&idle);
+    struct vm *vm = TAILQ_FIRST(&idle);
+    while (vm != NULL && vm->has_libraries && vm->memory.account != fiber_account()) {
+        vm = TAILQ_NEXT(vm, link);
+    }
     if (vm != NULL) {
-        LIST_REMOVE(vm, link);
+        TAILQ_REMOVE(&idle, vm, link);
         idle_bytes -= vm->memory.amount;
     } else {
         vm = mem_calloc(1, sizeof(*vm));
@@ -330,43 +335,61 @@ static struct vm *acquire(void)
     return vm;
 }
 
+static uint64_t pool_bytes_max(void)
+{
+    return min_of(budget_limit(budget_client_memory()) / POOL_MEMORY_DIVISOR, POOL_BYTES_MAX);
+}
+
 static void clean(struct vm *vm)
 {
     vm->call.tx = NULL;
     if (!vm->tainted) {
         lua_settop(vm->lua, 0);
-        if (vm->bytes > IDLE_BYTES_MAX) {
+        if (vm->bytes > max_of(IDLE_BYTES_MAX, 2 * vm->live_bytes)) {
             fiber_detach();
             vm_collect(vm->lua);
             fiber_attach();
-            vm->tainted = vm->bytes > IDLE_BYTES_MAX / 2;
+            vm->live_bytes = vm->bytes;
+            vm->tainted = vm->bytes >
+                          (vm->has_libraries ? IDLE_WITH_LIBRARIES_BYTES_MAX : IDLE_BYTES_MAX) / 2;
         }
     }
-    uint64_t pool_bytes =
-        min_of(budget_limit(vm->memory.budget) / POOL_MEMORY_DIVISOR, POOL_BYTES_MAX);
-    vm->tainted |= idle_bytes + vm->bytes > pool_bytes;
+    vm->tainted |= vm->bytes > pool_bytes_max() / 2;
     if (vm->tainted || vm->buffer.capacity + vm->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX) {
         buf_deinit(&vm->buffer);
         buf_deinit(&vm->reply.buf);
     }
 }
 
+static void destroy(struct vm *vm)
+{
+    if (vm->bytes > IDLE_BYTES_MAX) {
+        fiber_detach();
+    }
+    lua_close(vm->lua);
+    fiber_attach();
+    buf_deinit(&vm->buffer);
+    buf_deinit(&vm->reply.buf);
+    charge_release(&vm->memory);
+    free(vm);
+}
+
 static void release(struct vm *vm)
 {
     clean(vm);
     if (vm->tainted) {
-        if (vm->bytes > IDLE_BYTES_MAX) {
-            fiber_detach();
-        }
-        lua_close(vm->lua);
-        fiber_attach();
-        charge_release(&vm->memory);
-        free(vm);
+        destroy(vm);
     } else {
         charge_force(&vm->memory,
                      charge_for(vm->bytes + vm->buffer.capacity + vm->reply.buf.capacity));
         idle_bytes += vm->memory.amount;
-        LIST_INSERT_HEAD(&idle, vm, link);
+        TAILQ_INSERT_HEAD(&idle, vm, link);
+    }
+    while (idle_bytes > pool_bytes_max()) {
+        struct vm *oldest = TAILQ_LAST(&idle, vm_list);
+        TAILQ_REMOVE(&idle, oldest, link);
+        idle_bytes -= oldest->memory.amount;
+        destroy(oldest);
     }
     permits_release(&states);
 }
@@ -425,11 +448,11 @@ void vm_run(struct call *call, void (*body)(struct vm *vm, void *context), void 
     struct vm *vm = acquire();
     prepare(vm, call);
     vm->outer_guard = outer;
-    LIST_INSERT_HEAD(&running, vm, link);
+    TAILQ_INSERT_HEAD(&running, vm, link);
     fiber_swap_guard((struct fiber_guard){check_limits, vm});
     bool returned = tx_try(call->tx, run_attempt, &(struct attempt){vm, body, context});
     fiber_swap_guard((struct fiber_guard){0});
-    LIST_REMOVE(vm, link);
+    TAILQ_REMOVE(&running, vm, link);
     if (!returned || !tx_uses_cluster(call->tx)) {
         script_rate_count(tx_store(call->tx));
     }

@@ -19,13 +19,15 @@
 #include <sys/queue.h>
 
 struct vm {
-    LIST_ENTRY(vm) link;
+    TAILQ_ENTRY(vm) link;
     lua_State *lua;
     struct charge memory;    /* to its latest user */
     size_t bytes;            /* that Lua has allocated */
+    size_t live_bytes;       /* after the latest collection between scripts */
     size_t string_bytes_max; /* no string in the state is longer */
     struct buf buffer;       /* for a library function that calls no Lua code */
     bool tainted;            /* a script has changed a setting, so the state must not be reused */
+    bool has_libraries;      /* loaded ones, so only the account that pays for them may use it */
 
     /* The current script. */
     struct call call;                 /* for its commands; `call.tx` is NULL between scripts */

@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/server/config_commands.h"
 
 #include "base/clock.h"
+#include "base/containers/hash_table.h"
 #include "gateway/redis/activity/slowlog.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
@@ -141,6 +142,34 @@ int64_t config_hll_sparse_max_bytes(void)
     return find_parameter(bytes_of_string("hll-sparse-max-bytes"))->number;
 }
 
+struct user_numbers {
+    uint64_t user;
+    int64_t numbers[NAME_COUNT / 2];
+};
+
+static bool has_user(const void *numbers, const void *user)
+{
+    return ((const struct user_numbers *)numbers)->user == *(const uint64_t *)user;
+}
+
+/* In a cluster with users, each user changes its own copy. */
+static int64_t *number_of(const struct call *call, const struct parameter *parameter, bool changes)
+{
+    static struct hash_table copies;
+    uint64_t user = call->session->user;
+    struct user_numbers *own = hash_table_find(&copies, user, has_user, &user);
+    if (own == NULL && changes && logins_are_supported()) {
+        own = mem_alloc(sizeof(*own));
+        own->user = user;
+        for (size_t i = 0; i < NAME_COUNT / 2; i++) {
+            own->numbers[i] = parameters[i].number;
+        }
+        hash_table_add(&copies, user, own);
+    }
+    ptrdiff_t index = parameter - parameters;
+    return own != NULL ? &own->numbers[index] : &parameters[index].number;
+}
+
 static struct bytes value_of(struct call *call, const struct parameter *parameter)
 {
     if (parameter->get != NULL) {
@@ -150,7 +179,7 @@ static struct bytes value_of(struct call *call, const struct parameter *paramete
         return bytes_of_string(parameter->text);
     }
     return text_of_integer(call->tx, parameter->read != NULL ? (int64_t)parameter->read()
-                                                             : parameter->number);
+                                                             : *number_of(call, parameter, false));
 }
 
 static void run_get(struct call *call)
@@ -253,7 +282,7 @@ static void run_set(struct call *call)
         if (parameter->set != NULL) {
             parameter->set(call, call->argv[i + 1]);
         } else if (parameter->max != 0) {
-            text_to_integer(call->argv[i + 1], &parameter->number);
+            text_to_integer(call->argv[i + 1], number_of(call, parameter, true));
         }
     }
     reply_ok(call->reply);

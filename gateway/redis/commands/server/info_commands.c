@@ -6,6 +6,7 @@
 #include "base/min_max.h"
 #include "base/rng.h"
 #include "gateway/redis/activity/statistics.h"
+#include "gateway/redis/activity/visibility.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/common.h"
@@ -294,11 +295,14 @@ static void run_info(struct call *call)
     call_reply_text_buffer(call, text);
 }
 
+/* Version 0.3 replied OK to every user. */
 static void run_resetstat(struct call *call)
 {
-    reset_connections = connections_totals();
-    reset_sessions = session_totals();
-    statistics_reset();
+    if (visibility_permitted(call, true, SCOPE_ALL_DATA) != 0) {
+        reset_connections = connections_totals();
+        reset_sessions = session_totals();
+        statistics_reset();
+    }
     reply_ok(call->reply);
 }
 
@@ -311,7 +315,8 @@ static void run_time(struct call *call)
 }
 
 const struct command info_commands[] = {
-    {"config|resetstat", run_resetstat, 2, .flags = COMMAND_ALONE | COMMAND_NO_SCRIPT},
+    {"config|resetstat", run_resetstat, 2, COMMAND_ALONE | COMMAND_NO_SCRIPT,
+     .difference = "Has no effect unless the user may write all of `redis:`."},
     {"info", run_info, -1, COMMAND_ALONE,
      .difference =
          "Except for `keyspace`, it describes this gateway. `keyspace` omits uncommitted changes, "

@@ -1,6 +1,7 @@
 #include "gateway/redis/script/functions/call.h"
 
 #include "gateway/redis/script/functions/catalog.h"
+#include "gateway/redis/script/functions/variables.h"
 #include "gateway/redis/script/invoke.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/storage/layout.h"
@@ -11,6 +12,36 @@ struct invocation {
     size_t key_count;
 };
 
+/* The stack has only the instance. Any abort closes the state, so no later call sees a change. */
+static void call_instance(struct vm *vm, const struct invocation *invocation)
+{
+    enum { AT_INSTANCE = 1, AT_COPIES, AT_CALLBACKS, AT_NAME, AT_CALLBACK };
+    lua_State *lua = vm->lua;
+    lua_rawgeti(lua, AT_INSTANCE, INSTANCE_COPIES);
+    lua_rawgeti(lua, AT_INSTANCE, INSTANCE_CALLBACKS);
+    vm_push_bytes(lua, invocation->library->functions->name);
+    lua_pushvalue(lua, AT_NAME);
+    lua_rawget(lua, AT_CALLBACKS);
+    bool is_checked = lua_istable(lua, AT_COPIES);
+    vm_enter_lua(vm);
+    if (is_checked) {
+        variables_record(lua, AT_COPIES, AT_CALLBACK);
+    }
+    lua_pushvalue(lua, AT_CALLBACK);
+    invoke_push_arguments(lua, invocation->call, invocation->key_count);
+    invoke_and_reply(vm, lua_tostring(lua, AT_NAME), 2, invocation->call->reply);
+    lua_settop(lua, AT_CALLBACK);
+    vm_enter_lua(vm);
+    bool is_valid = !is_checked || variables_are_unchanged(lua, AT_COPIES, AT_CALLBACK);
+    vm_leave_lua(vm);
+    if (!is_valid) {
+        tx_abort(vm->call.tx,
+                 "ERR the function had no effect: it changed a variable of its library, which "
+                 "gateways cannot share. Keep state in keys. If the variable is only a cache, add "
+                 "the line '" LIBRARY_UNSHARED_LINE "' to the library");
+    }
+}
+
 static void execute(struct vm *vm, void *context)
 {
     const struct invocation *invocation = context;
@@ -19,21 +50,18 @@ static void execute(struct vm *vm, void *context)
     lua_State *lua = vm->lua;
     vm->function_call = call;
     vm->read_only = (library->functions->flags & SCRIPT_NO_WRITES) != 0;
-    if (!library_is_compiled(vm, library)) {
-        library->code = catalog_code(call->tx, library);
-    }
     /* These may still hold the arguments of another user's EVAL. */
     lua_pushnil(lua);
     sandbox_set_global(lua, "KEYS");
     lua_pushnil(lua);
     sandbox_set_global(lua, "ARGV");
-    vm_push_bytes(lua, library->functions->name);
-    const char *name = lua_tostring(lua, -1);
-    if (library_push_callback(vm, library, library->functions->name, call->reply)) {
-        vm_enter_lua(vm);
-        invoke_push_arguments(lua, call, invocation->key_count);
-        invoke_and_reply(vm, name, 2, call->reply);
+    if (!library_find_instance(vm, library)) {
+        library->code = catalog_code(call->tx, library);
+        if (!library_create_instance(vm, library, call->reply)) {
+            return;
+        }
     }
+    call_instance(vm, invocation);
 }
 
 /* NULL: it has replied with an error. */

@@ -1,8 +1,10 @@
 #include "gateway/redis/script/functions/catalog.h"
 
 #include "base/codec.h"
+#include "gateway/redis/storage/layout.h"
 
 #include <ctype.h>
+#include <string.h>
 
 enum { TAG_FUNCTION = 'f', TAG_LIBRARY = 'l' };
 
@@ -112,6 +114,34 @@ static bool is_hidden(const struct scopes *scopes, struct bytes shared_name)
     return function != NULL || get_library(tx, own, shared_name) != NULL;
 }
 
+/* is_hidden looks up each function of the library, which is too slow for every FCALL. */
+static bool is_hidden_cached(const struct scopes *scopes, const struct library *shared)
+{
+    enum { SLOTS = 1021 };
+    static struct {
+        uint64_t owner;
+        uint64_t version; /* of the owner's catalog */
+        struct script_id id;
+    } visible[SLOTS];
+    struct object *own = scopes->catalogs[SCOPE_PRIVATE];
+    uint64_t version = exists(own) ? object_version(own) : 0;
+    if (version == 0 || version == UINT64_MAX) {
+        return is_hidden(scopes, shared->name);
+    }
+    uint64_t owner = layout_hash(0, own->key);
+    size_t slot = (owner ^ layout_hash(0, shared->name)) % SLOTS;
+    if (visible[slot].owner != owner || visible[slot].version != version ||
+        strcmp(visible[slot].id.hex, shared->id.hex) != 0) {
+        if (is_hidden(scopes, shared->name)) {
+            return true;
+        }
+        visible[slot].owner = owner;
+        visible[slot].version = version;
+        visible[slot].id = shared->id;
+    }
+    return false;
+}
+
 typedef struct library *(*lookup_fn)(struct tx *tx, struct object *catalog, struct bytes name);
 
 static struct library *find_visible(const struct scopes *scopes, lookup_fn get, struct bytes name)
@@ -121,7 +151,7 @@ static struct library *find_visible(const struct scopes *scopes, lookup_fn get, 
         return library;
     }
     library = get(scopes->tx, scopes->catalogs[SCOPE_SHARED], name);
-    return library != NULL && !is_hidden(scopes, library->name) ? library : NULL;
+    return library != NULL && !is_hidden_cached(scopes, library) ? library : NULL;
 }
 
 struct library *catalog_find(const struct scopes *scopes, struct bytes name)

@@ -291,7 +291,8 @@ enum { MANAGING = COMMAND_NO_SCRIPT | COMMAND_ALONE, CHANGING = MANAGING | COMMA
 
 const struct command function_commands[] = {
     {"fcall", function_call, -3, COMMAND_NO_SCRIPT | COMMAND_MAY_WRITE, .keys = {.count_at = 2},
-     .difference = "See EVAL. A library's local variables are reset for each call."},
+     .difference = "See EVAL. A call that changes its library's variables "
+                   "[fails](../guide/redis-functions.md)."},
     {"fcall_ro", function_call, -3, COMMAND_NO_SCRIPT | COMMAND_READONLY, .keys = {.count_at = 2}},
     {"function", NULL, .arity = -2},
     {"function|delete", run_delete, 3, .flags = CHANGING},

@@ -91,34 +91,8 @@ struct library *library_parse(struct call *call, struct bytes code)
 
 /* ---- the code ---- */
 
-/* A user can write any ID into its own catalog, so users do not share compiled code. */
-static void push_cache_key(struct vm *vm, const struct library *library)
-{
-    char key[sizeof(uint64_t) + SCRIPT_ID_DIGITS];
-    memcpy(key, &vm->call.session->user, sizeof(uint64_t));
-    memcpy(key + sizeof(uint64_t), library->id.hex, SCRIPT_ID_DIGITS);
-    lua_pushlstring(vm->lua, key, sizeof(key));
-}
-
-static bool push_cached(struct vm *vm, const struct library *library)
-{
-    push_cache_key(vm, library);
-    lua_rawget(vm->lua, LUA_REGISTRYINDEX);
-    return !lua_isnil(vm->lua, -1);
-}
-
-bool library_is_compiled(struct vm *vm, const struct library *library)
-{
-    bool is_cached = push_cached(vm, library);
-    lua_pop(vm->lua, 1);
-    return is_cached;
-}
-
 static bool push_compiled(struct vm *vm, const struct library *library, struct reply *errors)
 {
-    if (push_cached(vm, library)) {
-        return true;
-    }
     struct bytes code = library->code;
     while (code.size > 0 && code.data[0] != '\n') { /* that stays, for the line numbers */
         code = skip(code, 1);
@@ -129,12 +103,8 @@ static bool push_compiled(struct vm *vm, const struct library *library, struct r
     vm_leave_lua(vm);
     if (!is_valid) {
         reply_error(errors, "ERR Error compiling function: %s", lua_tostring(vm->lua, -1));
-        return false;
     }
-    push_cache_key(vm, library);
-    lua_pushvalue(vm->lua, -2);
-    lua_rawset(vm->lua, LUA_REGISTRYINDEX);
-    return true;
+    return is_valid;
 }
 
 static bool run_top_level(struct vm *vm, struct registrar registrar, struct reply *errors)
@@ -176,14 +146,51 @@ bool library_load(struct call *call, struct library *library)
     return loading.is_valid;
 }
 
-bool library_push_callback(struct vm *vm, const struct library *library, struct bytes name,
-                           struct reply *errors)
+/* ---- instances ---- */
+
+/* The key in the registry. */
+static void push_instance_key(struct vm *vm, const struct library *library)
 {
-    if (!push_compiled(vm, library, errors) ||
-        !run_top_level(vm, (struct registrar){.wanted = name}, errors)) {
+    lua_pushliteral(vm->lua, "library:");
+    vm_push_bytes(vm->lua, bytes_of(&vm->call.session->user, sizeof(vm->call.session->user)));
+    vm_push_bytes(vm->lua, library->name);
+    lua_concat(vm->lua, 3);
+}
+
+bool library_find_instance(struct vm *vm, const struct library *library)
+{
+    lua_State *lua = vm->lua;
+    push_instance_key(vm, library);
+    lua_rawget(lua, LUA_REGISTRYINDEX);
+    if (lua_isnil(lua, -1)) {
+        lua_pop(lua, 1);
         return false;
     }
-    vm_push_bytes(vm->lua, name);
-    lua_rawget(vm->lua, -2);
+    lua_rawgeti(lua, -1, INSTANCE_ID);
+    bool is_current = strcmp(lua_tostring(lua, -1), library->id.hex) == 0;
+    lua_pop(lua, is_current ? 1 : 2);
+    return is_current;
+}
+
+bool library_create_instance(struct vm *vm, const struct library *library, struct reply *errors)
+{
+    static const char line[] = "\n" LIBRARY_UNSHARED_LINE;
+    lua_State *lua = vm->lua;
+    lua_createtable(lua, INSTANCE_COPIES, 0);
+    if (!push_compiled(vm, library, errors) || !run_top_level(vm, (struct registrar){0}, errors)) {
+        return false;
+    }
+    lua_rawseti(lua, -2, INSTANCE_CALLBACKS);
+    lua_pushstring(lua, library->id.hex);
+    lua_rawseti(lua, -2, INSTANCE_ID);
+    if (library->code.size == 0 ||
+        memmem(library->code.data, library->code.size, line, strlen(line)) == NULL) {
+        lua_newtable(lua);
+        lua_rawseti(lua, -2, INSTANCE_COPIES);
+    }
+    push_instance_key(vm, library);
+    lua_pushvalue(lua, -2);
+    lua_rawset(lua, LUA_REGISTRYINDEX);
+    vm->has_libraries = true;
     return true;
 }

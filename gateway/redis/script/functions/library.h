@@ -1,12 +1,15 @@
 /* A library's code, and the functions that it registers.
  *
- * A Lua state caches only the compiled code. Each FCALL runs the library's top level again, and so gets
- * fresh upvalues: nothing passes from one user to another, or from a discarded run to its repetition. */
+ * A Lua state keeps an instance of a library for each user: the callbacks from one run of its top level.
+ * Concurrent calls and other gateways use other instances, and a transaction can repeat a call. So a call
+ * that changes the library's variables fails, unless the code has the line LIBRARY_UNSHARED_LINE. */
 #ifndef REDIS_SCRIPT_FUNCTIONS_LIBRARY_H
 #define REDIS_SCRIPT_FUNCTIONS_LIBRARY_H
 
 #include "gateway/redis/script/sources.h"
 #include "gateway/redis/script/vm.h"
+
+#define LIBRARY_UNSHARED_LINE "-- shardkv: unshared-variables"
 
 struct function {
     struct function *next;
@@ -33,11 +36,13 @@ struct library *library_parse(struct call *call, struct bytes code);
 /* Runs the top level, and sets `functions`. */
 bool library_load(struct call *call, struct library *library);
 
-/* Whether this state has compiled the library for the current user. If not, `code` must be set. */
-bool library_is_compiled(struct vm *vm, const struct library *library);
-/* Pushes the callback of the function with exactly this name. */
-bool library_push_callback(struct vm *vm, const struct library *library, struct bytes name,
-                           struct reply *errors);
+/* An instance is an array: the code's ID, the callbacks by name, and the copies of variables.h, or nil
+ * if the variables may change. */
+enum { INSTANCE_ID = 1, INSTANCE_CALLBACKS, INSTANCE_COPIES };
+/* Pushes the current user's instance. False, without a reply: this state has none. */
+bool library_find_instance(struct vm *vm, const struct library *library);
+/* Pushes a new one, which replaces that of older code. `code` must be set. */
+bool library_create_instance(struct vm *vm, const struct library *library, struct reply *errors);
 
 /* ---- registration.c ---- */
 
@@ -45,7 +50,6 @@ bool library_push_callback(struct vm *vm, const struct library *library, struct 
 struct registrar {
     struct library *library;
     struct function *last;
-    struct bytes wanted; /* otherwise it ignores the functions with another name */
 };
 /* Replaces the compiled code on the stack with a table of its callbacks by name. False: with an error. */
 bool library__register(struct vm *vm, struct registrar *registrar);

@@ -146,8 +146,7 @@ static const char *try_register(lua_State *lua, const struct registrar *registra
         return error;
     }
     if (registrar->library == NULL) {
-        return bytes_equal(vm_check_bytes(lua, AT_NAME), registrar->wanted) ? keep_callback(lua)
-                                                                            : NULL;
+        return keep_callback(lua);
     }
     struct function function;
     error = describe(lua, &function);

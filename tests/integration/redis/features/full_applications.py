@@ -111,6 +111,19 @@ class Applications(unittest.TestCase):
         wait_for(lambda: stranger("PUBLISH", "jobs", "shared") == 1, "the publisher has switched")
         self.assertEqual(subscriber.read()[2], b"shared")
 
+    def test_stored_code_has_quotas(self):
+        app = self.add("coder --db=8")
+        one, other = self.connect(app), self.connect(app, 2)
+        for prefix in (entry["prefix"] for entry in self.permissions("redis-coder")):
+            if prefix.startswith(("redis:script:", "redis:{function}:user:")):
+                self.assertIn(prefix, self.cluster.ctl("quota", "list", "--json"))
+                self.cluster.ctl("quota", "set", f"--prefix={prefix}", "--bytes=1")
+        self.add("coder --db=8")  # keeps the lower limits
+        sizes = iter(range(100, 100_000, 100))
+        wait_for(lambda: "OOM" in str(one("FUNCTION", "LOAD", "REPLACE", LIBRARY % ("x" * next(sizes)))), "libraries are refused")
+        wait_for(lambda: other("SCRIPT", "EXISTS", one("SCRIPT", "LOAD", f"return {next(sizes)}")) == [0], "scripts are not stored")
+        self.assertEqual([one("SET", "a", 1), one("FUNCTION", "FLUSH"), one("SCRIPT", "FLUSH")], ["OK"] * 3)
+
     def test_repetitions_and_mistakes(self):
         for command in ("role add redis-blog", "role grant-permission redis-blog readwrite redis:9:"):  # an interrupted run
             self.cluster.ctl(*command.split())

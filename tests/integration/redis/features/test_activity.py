@@ -1,6 +1,7 @@
 """INFO's statistics, SLOWLOG and MONITOR: equal to Redis's, and within each user's permissions."""
 import contextlib
 import re
+import signal
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -20,12 +21,13 @@ COMMANDS = [("SET", "text", b"\0\xff\"\\\n\t ~"), ("GET", "text"), ("MGET", "tex
 
 
 def setUpModule():
-    global cluster, gateway, second, redis, tokens
+    global cluster, gateway, second, redis, replica, tokens
     directory = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
     cluster = unittest.enterModuleContext(contextlib.closing(Cluster(directory, Path(BIN_DIR).resolve(), probe="")))
     cluster.controllers = cluster.new_group(0, 1)
     cluster.controllers[0].start()
-    cluster.join(cluster.new_group(1, 1))
+    [replica] = cluster.new_group(1, 1)
+    cluster.join([replica])
     cluster.ctl("user add root --role=admin")
     cluster.ctl("auth enable")
     for name, grant in GRANTS.items():
@@ -140,6 +142,25 @@ class ActivityTest(unittest.TestCase):
         operator("ECHO", "after")
         self.assertEqual(logged(shop), [])
         self.assertEqual(logged(operator)[:2], [[b"ECHO", b"after"], [b"ECHO", b"before"]])
+
+    def test_a_user_changes_no_shared_statistics_or_thresholds(self):
+        operator, name = self.connect(), "set-max-intset-entries"
+        operator("LOLWUT")
+        for user in ("blog", "auditor"):
+            replies = self.connect(user).pipeline([("CONFIG", "RESETSTAT"), ("LATENCY", "RESET"), ("CONFIG", "SET", name, 1), ("CONFIG", "GET", name)])
+            self.assertEqual(replies, ["OK", 0, "OK", [name.encode(), b"1"]])
+        self.assertIn(b"cmdstat_lolwut", operator("INFO", "commandstats"))
+        self.assertEqual(operator("CONFIG", "GET", name)[1], b"512")
+
+    def test_an_outage_reveals_no_setting(self):
+        operator, blog = self.connect(), self.connect("blog")
+        self.assertEqual(operator("CONFIG", "SET", "notify-keyspace-events", "lK"), "OK")
+        self.addCleanup(operator, "CONFIG", "SET", "notify-keyspace-events", "")
+        self.assertEqual(blog("CONFIG", "SET", "notify-keyspace-events", "sK"), "OK")
+        self.assertEqual([client("CONFIG", "GET", "notify*")[1] for client in (operator, blog)], [b"lK", b"sK"])
+        replica.process.send_signal(signal.SIGSTOP)
+        self.addCleanup(replica.process.send_signal, signal.SIGCONT)
+        self.assertEqual([client("CONFIG", "GET", "notify*")[1] for client in (operator, blog)], [b"lK", b"sK"])
 
     def test_a_monitor_ends_with_its_permission(self):
         switched, writer, leaver = self.monitor(), self.connect(), self.monitor("leaver")

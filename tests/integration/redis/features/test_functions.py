@@ -123,11 +123,29 @@ class Functions(unittest.TestCase):
         self.assertEqual([self.old("FUNCTION", "LIST"), self.old("FUNCTION", "FLUSH")], [[], "OK"])
         self.assertIn("needs read permission", self.old("FCALL", "f", 0).text)
 
-    def test_nothing_passes_between_calls(self):
-        self.root(*load("count = count + 1 return {count, type(rawget(_G, 'ARGV'))}", top="local count = 0"))
-        for client in (self.ann, self.ann, self.bob):
-            self.root("EVAL", "", 0, "secret")
-            self.assertEqual(client("FCALL", "f", 0), [1, b"nil"])
+    def test_nothing_passes_between_users(self):
+        self.root(*load("count = count + 1 return {count, type(rawget(_G, 'ARGV'))}", top="-- shardkv: unshared-variables\nlocal count = 0"))
+        for client, count in ((self.ann, 1), (self.ann, 2), (self.bob, 1), (self.ann, 3)):
+            client("EVAL", "", 0, "secret")
+            self.assertEqual(client("FCALL", "f", 0), [count, b"nil"])
+
+    def test_a_call_that_changes_its_library_has_no_effect(self):
+        top = "local n, t, word, r = 0, {2, 1, nan = 0/0, {}}, ('ab'):gmatch('.'), redis t.t = t local function add() n = n + 1 end"
+        for change in ("n = 1", "add()", "t.x = 1", "t.nan = nil", "t[3] = {}", "t[3][t] = 1", "table.remove(t)", "setmetatable(t, {})",
+                       "word()", "n = 1 error('x')"):
+            self.ann(*load(f"if keys[1] then redis.call('SET', keys[1], 1) {change} end return {{n, #t, r.LOG_DEBUG}}", top=top))
+            self.assertEqual(self.ann("FCALL", "f", 0), [0, 3, 0])
+            refusal, *rest = self.ann.pipeline([("FCALL", "f", 1, "ann:changed"), ("FCALL", "f", 0), ("GET", "ann:changed")])
+            self.assertIn("changed a variable", str(refusal), change)
+            self.assertEqual(rest, [[0, 3, 0], None])
+
+    def test_a_large_library_stays_loaded(self):
+        self.root(*load("return tostring(t)", top="local t = {('x'):rep(5e6)}"))
+        self.ann(*load("", "own", "g"))
+        first = [client("FCALL", "f", 0) for client in (self.ann, self.bob)]
+        self.assertEqual([client("FCALL", "f", 0) for client in (self.ann, self.bob) * 3], first * 3)
+        self.ann(*load("", "lib", "h"))
+        self.assertEqual(self.ann("FCALL", "f", 0), NOT_FOUND)
 
     def test_only_its_user_sees_and_kills_a_running_function(self):
         self.root(*load("redis.call('SET', keys[1], 1) while true do end"))
@@ -171,19 +189,18 @@ class Functions(unittest.TestCase):
         self.root.send("SYNC")
         self.assertEqual(self.root.file.read().lstrip(), b"$%d\r\n%s" % (len(expected), expected))
 
-    def test_conflicting_names_fail_an_export_before_its_first_byte(self):
-        self.ann(*load("return 1"))
-        for client, names, conflict in ((self.bob, ("other", "F"), "function 'f'"), (self.root, ("lib", "g"), "library 'lib'")):
-            client(*load("return 2", *names))
-            errors, found = export("root")
-            self.assertRegex(errors, f"{conflict}.*--own-functions")
-            self.assertIs(found, False)
-            result = subprocess.run(["redis-cli", "-h", "127.0.0.1", "-p", str(gateways[0].port), "-a", tokens["root"], "--rdb", "-"],
-                                    capture_output=True, check=False)
-            self.assertEqual((result.returncode, result.stdout), (1, b""))
-            self.assertIn(conflict, result.stderr.decode())
-            self.assertEqual(export("root", "--own-functions")[0], "")
-            client("FUNCTION", "FLUSH")
+    def test_an_export_names_the_conflicting_libraries_that_it_leaves_out(self):
+        self.ann(*load("return 1", "lib", "g"))
+        self.bob(*load("return 2", "other", "F"))
+        self.bob(*load("return 3", "third", "g"))
+        self.root(*load("return 4"))
+        self.assertCountEqual(re.findall(r"left out: user:\w+, library '(.*)'", export("root")[0]), ["lib", "other"])
+        with Redis("--dir", str(directory)) as redis, redis.client() as client:
+            await_value(lambda: client("PING"), "PONG", 0.02)
+            self.assertEqual([client("FCALL", name, 0) for name in "fg"], [4, 3])
+        expected = (directory / "dump.rdb").read_bytes()
+        self.root.send("SYNC")
+        self.assertEqual(self.root.file.read().lstrip(), b"$%d\r\n%s" % (len(expected), expected))
 
     def test_private_libraries_are_bounded(self):
         first, second = (load("return 1", name, name, " " * 4_200_000) for name in "ab")

@@ -22,13 +22,15 @@ class RedisFunctions(RedisWorkload):
         redis.register_function('compare', function(keys, args)
             calls = calls + 1
             if args[1] then redis.call('INCR', keys[1] .. args[1]) end
-            return {%d - redis.call('GET', keys[1]), calls}
+            local result = {%d - redis.call('GET', keys[1]), calls}
+            calls = calls - 1
+            return result
         end)"""
 
     def compare(self, connection: Connection, *arguments: str) -> None:
         difference, calls = connection("FCALL", "compare", 1, self.KEY, *arguments)
         expect(difference == 0, "a function and a key that were written together disagree")
-        expect(calls == 1, "a function saw the variables of an earlier run")
+        expect(calls == 1, "a function saw the variables of a concurrent or aborted run")
 
     def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
         number = rng.getrandbits(30)
