@@ -296,9 +296,11 @@ static void plan_collection(struct vm *vm)
 static void on_hook(lua_State *lua, lua_Debug *event)
 {
     struct vm *vm = vm_of(lua);
-    (void)event;
     if (vm->call.tx == NULL) {
         return;
+    }
+    if (event->event == LUA_HOOKCALL && vm->on_call != NULL) {
+        vm->on_call(lua, event);
     }
     if (lua != vm->lua) {
         set_hook(lua, SIZE_MAX); /* `allocate` cannot reach a coroutine's hook */

@@ -36,6 +36,7 @@ struct vm {
     struct registrar *registrar;      /* while the top level of a library runs */
     int64_t load_limit_ns;            /* of `used_ns`, in FUNCTION LOAD; 0: none */
     bool is_muted;                    /* redis.log does nothing */
+    lua_Hook on_call;                 /* sees each call of a Lua or C function; may be NULL */
     bool read_only;
     bool killed;
     bool defer_abort; /* library code holds memory that a longjmp would leak */

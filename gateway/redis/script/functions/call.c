@@ -25,14 +25,14 @@ static void call_instance(struct vm *vm, const struct invocation *invocation)
     bool is_checked = lua_istable(lua, AT_COPIES);
     vm_enter_lua(vm);
     if (is_checked) {
-        variables_record(lua, AT_COPIES, AT_CALLBACK);
+        variables_watch(lua, AT_COPIES, AT_CALLBACK);
     }
     lua_pushvalue(lua, AT_CALLBACK);
     invoke_push_arguments(lua, invocation->call, invocation->key_count);
     invoke_and_reply(vm, lua_tostring(lua, AT_NAME), 2, invocation->call->reply);
     lua_settop(lua, AT_CALLBACK);
     vm_enter_lua(vm);
-    bool is_valid = !is_checked || variables_are_unchanged(lua, AT_COPIES, AT_CALLBACK);
+    bool is_valid = !is_checked || variables_are_unchanged(lua, AT_COPIES);
     vm_leave_lua(vm);
     if (!is_valid) {
         tx_abort(vm->call.tx,

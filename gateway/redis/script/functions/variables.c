@@ -2,6 +2,9 @@
 
 #include <math.h>
 
+/* Keys in the registry, during a call: `copies`, and the set of its functions that have run. */
+enum { REGISTRY_COPIES = -1, REGISTRY_CALLED = -2 };
+
 /* A breadth-first search. All numbers but `count` are stack indexes. */
 struct walk {
     lua_State *lua;
@@ -35,8 +38,10 @@ static bool holds_variables(lua_State *lua, int index)
 static void enqueue(struct walk *walk, int index)
 {
     lua_State *lua = walk->lua;
-    if (!holds_variables(lua, index) || has_key(lua, walk->queue, index) ||
-        (walk->is_recording && has_key(lua, walk->copies, index))) {
+    bool is_wanted = walk->is_recording
+                         ? holds_variables(lua, index) && !has_key(lua, walk->copies, index)
+                         : lua_istable(lua, index);
+    if (!is_wanted || has_key(lua, walk->queue, index)) {
         return;
     }
     lua_pushvalue(lua, index);
@@ -105,14 +110,12 @@ static bool visit_table(struct walk *walk)
     return visit_pair(walk) && has_same_size;
 }
 
-static bool walk_from(struct walk walk, int callback)
+/* Pops the queue. */
+static bool visit_queue(struct walk walk)
 {
     lua_State *lua = walk.lua;
-    lua_newtable(lua);
-    walk.queue = lua_gettop(lua);
     walk.object = walk.queue + 1;
     walk.copy = walk.queue + 2;
-    enqueue(&walk, callback);
     bool is_same = true;
     for (int i = 1; is_same && i <= walk.count; i++) {
         lua_rawgeti(lua, walk.queue, i);
@@ -131,12 +134,45 @@ static bool walk_from(struct walk walk, int callback)
     return is_same;
 }
 
-void variables_record(lua_State *lua, int copies, int callback)
+static void note_call(lua_State *lua, lua_Debug *event)
 {
-    (void)walk_from((struct walk){.lua = lua, .copies = copies, .is_recording = true}, callback);
+    int top = lua_gettop(lua);
+    lua_rawgeti(lua, LUA_REGISTRYINDEX, REGISTRY_COPIES);
+    lua_getinfo(lua, "f", event);
+    if (has_key(lua, top + 1, top + 2)) {
+        lua_rawgeti(lua, LUA_REGISTRYINDEX, REGISTRY_CALLED);
+        lua_insert(lua, -2);
+        lua_pushboolean(lua, true);
+        lua_rawset(lua, -3);
+    }
+    lua_settop(lua, top);
 }
 
-bool variables_are_unchanged(lua_State *lua, int copies, int callback)
+void variables_watch(lua_State *lua, int copies, int callback)
 {
-    return walk_from((struct walk){.lua = lua, .copies = copies}, callback);
+    lua_newtable(lua);
+    struct walk walk = {
+        .lua = lua, .copies = copies, .queue = lua_gettop(lua), .is_recording = true};
+    enqueue(&walk, callback);
+    (void)visit_queue(walk);
+    lua_pushvalue(lua, copies);
+    lua_rawseti(lua, LUA_REGISTRYINDEX, REGISTRY_COPIES);
+    lua_newtable(lua);
+    lua_rawseti(lua, LUA_REGISTRYINDEX, REGISTRY_CALLED);
+    vm_of(lua)->on_call = note_call;
+}
+
+bool variables_are_unchanged(lua_State *lua, int copies)
+{
+    vm_of(lua)->on_call = NULL;
+    lua_newtable(lua);
+    struct walk walk = {.lua = lua, .copies = copies, .queue = lua_gettop(lua)};
+    lua_rawgeti(lua, LUA_REGISTRYINDEX, REGISTRY_CALLED);
+    for (lua_pushnil(lua); lua_next(lua, walk.queue + 1) != 0; lua_pop(lua, 1)) {
+        fiber_work(FIBER_ITEM_WORK);
+        lua_pushvalue(lua, -2);
+        lua_rawseti(lua, walk.queue, ++walk.count);
+    }
+    lua_pop(lua, 1);
+    return visit_queue(walk);
 }

@@ -130,9 +130,9 @@ class Functions(unittest.TestCase):
             self.assertEqual(client("FCALL", "f", 0), [count, b"nil"])
 
     def test_a_call_that_changes_its_library_has_no_effect(self):
-        top = "local n, t, word, r = 0, {2, 1, nan = 0/0, {}}, ('ab'):gmatch('.'), redis t.t = t local function add() n = n + 1 end"
-        for change in ("n = 1", "add()", "t.x = 1", "t.nan = nil", "t[3] = {}", "t[3][t] = 1", "table.remove(t)", "setmetatable(t, {})",
-                       "word()", "n = 1 error('x')"):
+        top = "local n, t, word, r = 0, {2, 1, nan = 0/0, {}}, ('ab'):gmatch('.'), redis t.t = t local m = 0 function t.add() m = m + 1 end"
+        for change in ("n = 1", "t.add()", "t.x = 1", "t.nan = nil", "t[3] = {}", "t[3][t] = 1", "table.remove(t)", "setmetatable(t, {})",
+                       "word()", "return t.add()", "coroutine.wrap(t.add)()", "xpcall(error, t.add)", "n = 1 error('x')"):
             self.ann(*load(f"if keys[1] then redis.call('SET', keys[1], 1) {change} end return {{n, #t, r.LOG_DEBUG}}", top=top))
             self.assertEqual(self.ann("FCALL", "f", 0), [0, 3, 0])
             refusal, *rest = self.ann.pipeline([("FCALL", "f", 1, "ann:changed"), ("FCALL", "f", 0), ("GET", "ann:changed")])
