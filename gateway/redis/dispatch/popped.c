@@ -87,7 +87,15 @@ void popped_move(struct popped **list, struct popped **popped)
 struct push {
     const struct popped *popped;
     struct reply reply;
+    enum undo_result result;
 };
+
+void call_reply_undone(struct call *call, enum undo_result result)
+{
+    struct push *push = (void *)((char *)call->reply - offsetof(struct push, reply));
+    push->result = result;
+    reply_ok(call->reply);
+}
 
 /* A pop that empties a key deletes it with its TTL, so the push restores that too. */
 static void run_push(struct tx *tx, void *context)
@@ -137,10 +145,12 @@ static void push_patiently(const struct popped *popped)
         }
     }
     buf_deinit(&push.reply.buf);
-    if (result.outcome == SKV_DONE) {
-        metric_add(&redis_returned_pop_count, 1);
+    if (result.outcome == SKV_DONE && push.result != UNDO_LOST) {
+        metric_add(&redis_returned_pop_count, push.result == UNDO_DONE);
     } else {
-        log_event(LOG_ERROR, "redis.pop_lost", "db=%u why=\"%s\"", popped->db, result.error);
+        log_event(LOG_ERROR, "redis.pop_lost", "db=%u why=\"%s\"", popped->db,
+                  result.outcome == SKV_DONE ? "it used NOACK, and its group has read on"
+                                             : result.error);
     }
 }
 

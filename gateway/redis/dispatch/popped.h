@@ -12,6 +12,13 @@ struct popped;
 /* As call_undo_with, for a command that clients cannot send. The caller also passes the key. After a
  * repeated call, it adds arguments to the same command. */
 bool call_undo_with_unlisted(struct call *call, const struct command *command);
+/* Such a command replies with the worst result among its keys. */
+enum undo_result {
+    UNDO_DONE,
+    UNDO_SKIPPED, /* later commands have superseded the pop, or its elements can be recovered */
+    UNDO_LOST,
+};
+void call_reply_undone(struct call *call, enum undo_result result);
 
 /* Moves *popped, if there is one, to the front of a list, so that the pops are undone in reverse order.
  * The functions below also take such a list. */

@@ -11,7 +11,7 @@ void delivery_apply(struct delivery *delivery, struct stream_group *group)
     struct rank_range entries = delivery->entries;
     tree_prefetch_range(object_tree(stream->object), entries.first, entries.count);
     delivery->time_ms = tx_now_ms(stream->tx);
-    delivery->group_number = group->number;
+    delivery->group_epoch = group->epoch;
     delivery->previous_id = group->last_id;
     delivery->previous_read_count = group->read_count;
     delivery->first_id = redis_stream_id_at(stream, entries.first);
@@ -47,35 +47,44 @@ static bool remove_pending(const struct delivery *delivery, const struct stream_
     return true;
 }
 
-static void undo(const struct delivery *delivery, struct redis_stream stream, struct bytes name)
+static enum undo_result undo(const struct delivery *delivery, struct redis_stream stream,
+                             struct bytes name)
 {
     struct stream_group group;
-    if (!stream_group_find(&stream, name, &group) || group.number != delivery->group_number ||
-        stream_id_less(group.last_id, delivery->last_id) ||
-        stream_id_less(delivery->last_id, group.last_id) ||
-        (delivery->owner != NO_CONSUMER && !remove_pending(delivery, &group))) {
-        return;
+    if (!stream_group_find(&stream, name, &group) || group.epoch != delivery->group_epoch) {
+        return UNDO_SKIPPED;
+    }
+    if (stream_id_less(group.last_id, delivery->last_id) ||
+        stream_id_less(delivery->last_id, group.last_id)) {
+        return delivery->owner == NO_CONSUMER ? UNDO_LOST : UNDO_SKIPPED;
+    }
+    if (delivery->owner != NO_CONSUMER && !remove_pending(delivery, &group)) {
+        return UNDO_SKIPPED;
     }
     group.last_id = delivery->previous_id;
     group.read_count = delivery->previous_read_count;
     stream_group_update(&group);
     redis_stream_wake_groups(&stream);
     redis_stream_save(&stream);
+    return UNDO_DONE;
 }
 
 /* Its arguments are { key, group, struct delivery }. They never leave this process. */
 static void run_undo(struct call *call)
 {
+    enum undo_result worst = UNDO_DONE;
     for (size_t end = call->argc; end > 1; end -= 3) {
         const struct bytes *words = call->argv + end - 3;
         struct object *object = tx_get(call->tx, call->db, words[0]);
         struct delivery delivery;
         memcpy(&delivery, words[2].data, sizeof(delivery));
-        if (object->type == OBJECT_STREAM) {
-            undo(&delivery, redis_stream_open(call->tx, object), words[1]);
-        }
+        enum undo_result result =
+            object->type == OBJECT_STREAM
+                ? undo(&delivery, redis_stream_open(call->tx, object), words[1])
+                : UNDO_SKIPPED;
+        worst = result > worst ? result : worst;
     }
-    reply_ok(call->reply);
+    call_reply_undone(call, worst);
 }
 
 void delivery_undo_if_lost(struct call *call, const struct delivery *delivery,

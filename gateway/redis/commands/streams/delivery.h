@@ -9,7 +9,7 @@ struct delivery {
     uint64_t owner;            /* NO_CONSUMER: they need no acknowledgement */
     /* The fields below are set by delivery_apply. */
     int64_t time_ms;
-    uint64_t group_number;
+    uint64_t group_epoch;
     struct stream_id first_id;
     struct stream_id last_id;
     struct stream_id previous_id; /* the group's */
@@ -18,7 +18,8 @@ struct delivery {
 
 void delivery_apply(struct delivery *delivery, struct stream_group *group);
 /* If the client does not receive the reply, the group moves back. It cannot after the group has read
- * on, or has used one of the entries again. They then stay pending, as after a crash of the client. */
+ * on, was repositioned, or has used one of the entries again. As after a crash of the client, they then
+ * stay pending, or with NOACK are lost. */
 void delivery_undo_if_lost(struct call *call, const struct delivery *delivery,
                            const struct stream_group *group);
 

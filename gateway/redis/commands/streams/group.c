@@ -2,6 +2,7 @@
 
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "base/rng.h"
 #include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
@@ -153,6 +154,7 @@ static struct stream_group decode_group(struct redis_stream *stream, struct byte
     struct stream_group group = {.stream = stream, .name = name, .number = get_varint(&reader)};
     struct bytes id = get_bytes(&reader, STREAM_ID_BYTES);
     group.read_count = (int64_t)(get_varint(&reader) - 1);
+    group.epoch = reader_left(&reader) > 0 ? get_varint(&reader) : 0;
     redis_stream_require(stream, reader_done(&reader) && group.number != DIRECTORY);
     group.last_id = stream_id_decode(id.data);
     return group;
@@ -194,8 +196,15 @@ bool stream_group_create(struct stream_group *group)
         redis_stream_wake_groups(stream); /* the key may have had other groups before this run */
     }
     group->number = ++stream->last_number;
-    stream_group_update(group);
+    stream_group_reposition(group);
     return true;
+}
+
+void stream_group_reposition(struct stream_group *group)
+{
+    group->epoch =
+        rng_seed_from_system() | 1ULL << 63; /* a constant size, for SETID at a full quota */
+    stream_group_update(group);
 }
 
 void stream_group_update(const struct stream_group *group)
@@ -204,6 +213,7 @@ void stream_group_update(const struct stream_group *group)
     add_number(&value, group->number);
     add_id(&value, group->last_id);
     add_number(&value, (uint64_t)group->read_count + 1);
+    add_number(&value, group->epoch);
     tree_put(index_of(group), named_key(group->stream, DIRECTORY, group->name), view(&value));
 }
 

@@ -5,7 +5,7 @@
  * pending entry does not depend on their names. All numbers are varints.
  *
  *   key          value
- *   0 0 name     a group: G, the last delivered ID, entries read + 1
+ *   0 0 name     a group: G, the last delivered ID, entries read + 1, [its epoch]
  *   G 0 name     a consumer: C, when it was last seen
  *   G 1 C        that consumer's name
  *   G 2 ID       a pending entry: the owner's C, the time of its last delivery, deliveries
@@ -26,6 +26,7 @@ struct stream_group {
     uint64_t number;
     struct stream_id last_id; /* the last one delivered */
     int64_t read_count;       /* "entries-read", or READ_COUNT_UNKNOWN */
+    uint64_t epoch;           /* random; changes when it is created or repositioned */
 };
 
 struct stream_consumer {
@@ -46,9 +47,10 @@ struct pending_entry {
 uint64_t stream_group_count(const struct redis_stream *stream); /* their ranks start at 0 */
 struct stream_group stream_group_at(struct redis_stream *stream, uint64_t rank);
 bool stream_group_find(struct redis_stream *stream, struct bytes name, struct stream_group *out);
-/* Sets its number; the caller sets the rest. Creates a missing key. False: the name is in use. */
+/* Sets its number and epoch; the caller sets the rest. Creates a missing key. False: the name is in use. */
 bool stream_group_create(struct stream_group *group);
 void stream_group_update(const struct stream_group *group);
+void stream_group_reposition(struct stream_group *group); /* the same, with a new epoch */
 void stream_group_destroy(const struct stream_group *group);
 
 /* ---- consumers, in the order of their names ---- */

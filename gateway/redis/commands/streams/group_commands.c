@@ -89,7 +89,7 @@ static void run_setid(struct call *call)
         redis_stream_wake_groups(&stream);
     }
     group.read_count = read_count;
-    stream_group_update(&group);
+    stream_group_reposition(&group);
     redis_stream_save(&stream);
     notify(stream.object, NOTIFY_STREAM, "xgroup-setid");
     reply_ok(call->reply);

@@ -4,6 +4,7 @@ import os
 import signal
 import socket
 import struct
+import time
 import unittest
 from pathlib import Path
 from unittest import mock
@@ -102,6 +103,33 @@ class AbandonedPops(unittest.TestCase):
             self.await_returns(number)
             self.assertEqual(self.client("XREADGROUP", "GROUP", "g", "next", "NOACK", "STREAMS", *keys, ">", ">"), expected)
             self.assertEqual(self.client("XINFO", "GROUPS", keys[1])[0][5::2], [0, b"%d-0" % number, number, 0])
+
+    def abandon_read(self, other, commands):
+        """Runs the commands between the commit of an abandoned NOACK read and its undo. The gateway then exits."""
+        for _ in range(10):  # the gateway may be paused before it has sent the commit
+            self.start("--stop-grace=60s")
+            other.pipeline([("DEL", "s"), ("XADD", "s", 1, "f", "v"), ("XADD", "s", 2, "f", "v"), ("XGROUP", "CREATE", "s", "g", 0)])
+            with self.commit_in_flight("XREADGROUP GROUP g gone COUNT 1 BLOCK 0 NOACK STREAMS s >") as client:
+                reset(client)
+                self.assertEqual(self.client("PING"), "PONG")
+                self.pause_gateway()
+            if any(other("XINFO", "GROUPS", "s")[0][7] == b"1-0" or time.sleep(0.05) for _ in range(40)):
+                other.pipeline([command.split() for command in commands])
+                self.gateway.process.send_signal(signal.SIGCONT)
+                self.gateway.process.terminate()
+                self.assertEqual(self.gateway.process.wait(90), 0)
+                return
+            self.gateway.kill()
+        self.fail("the read never committed")
+
+    def test_an_undo_respects_later_commands(self):
+        other = self.enterContext(self.enterContext(Gateway(self.cluster)).client())
+        for commands, last_id in (([], b"0-0"), (["XGROUP SETID s g 1"], b"1-0"), (["XGROUP DESTROY s g", "XGROUP CREATE s g 1"], b"1-0"),
+                                  (["DEL s", "XGROUP CREATE s g 1 MKSTREAM"], b"1-0"), (["XREADGROUP GROUP g next STREAMS s >"], b"2-0")):
+            with self.subTest(commands):
+                self.abandon_read(other, commands)
+                self.assertEqual(other("XINFO", "GROUPS", "s")[0][7], last_id)
+                self.assertEqual("redis.pop_lost" in self.gateway.log(), last_id == b"2-0")
 
     def test_a_client_that_leaves_at_once_loses_nothing(self):
         self.start()
