@@ -12,6 +12,7 @@
 #include "gateway/redis/runtime/wait_queue.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
+#include "gateway/redis/storage/expiry_watch.h"
 #include "gateway/redis/storage/layout.h"
 #include "proto/node_level.h"
 
@@ -28,6 +29,7 @@ struct event_source {
     struct store *store;
     struct event_sink sink;
     struct row_listener *listener; /* NULL: the upgrade is not finalized, or the watch has failed */
+    struct expiry_watch *expiry_watch;
     uint64_t restart_ms;
     bool is_open;
     bool is_closed;
@@ -234,6 +236,7 @@ struct event_source *event_source_open(struct store *store, struct event_sink si
     struct event_source *source = mem_calloc(1, sizeof(*source));
     source->store = store_ref(store);
     source->sink = sink;
+    source->expiry_watch = expiry_watch_open(store, NULL);
     source->charge = accounting_charge_of(store);
     sequencer_init(&source->sequencer);
     start_watching(source);
@@ -244,6 +247,7 @@ struct event_source *event_source_open(struct store *store, struct event_sink si
 void event_source_close(struct event_source *source)
 {
     stop_watching(source);
+    expiry_watch_close(source->expiry_watch);
     source->is_closed = true;
     wait_queue_wake_all(&source->waiters);
 }

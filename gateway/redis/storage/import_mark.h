@@ -10,6 +10,8 @@ enum import_mark {
     IMPORT_MARK_NONE = 0,
     IMPORT_MARK_READ_ONLY = '!',
     IMPORT_MARK_RELEASING = '~', /* no import needs the holds of hold.h */
+    /* The import has exited. Another may resume, unless a key is written or released first. */
+    IMPORT_MARK_RESUMABLE = '=',
 };
 
 #define ERROR_IMPORTING                                                                            \
@@ -19,9 +21,17 @@ enum import_mark import_mark_of(struct bytes row);
 
 /* The commit does not depend on it. */
 enum import_mark tx_read_import_mark(struct tx *tx, uint32_t db);
+/* The same. Returns the version of a mark that allows ending holds, or 0. */
+uint64_t tx_read_release_mark(struct tx *tx, uint32_t db);
 /* The commit marks all databases. The run must also change a key. */
 void tx_set_import_marks(struct tx *tx, enum import_mark mark);
-/* Removes IMPORT_MARK_RELEASING at once, if the cluster allows it. */
+/* The same, but it only removes IMPORT_MARK_RESUMABLE. */
+void tx_reclaim_holds(struct tx *tx);
+/* Whether the mark allows ending holds. If the run has changed a key, the commit depends on it. */
+bool tx_may_release(struct tx *tx, uint32_t db);
+/* Whether a client of this gateway has tried to write since the last known mark was set. */
+bool import_mark_has_seen_write(uint32_t db);
+/* Removes a mark that allows ending holds at once, if the cluster allows it. */
 void tx_finish_release(struct tx *tx, uint32_t db);
 /* Aborts if the database is known to be read-only. */
 void tx_require_writable(struct tx *tx, uint32_t db);

@@ -58,6 +58,7 @@ struct tracking_table {
     struct hash_table broadcasters;
     struct topic_table prefixes; /* counts the broadcasters of each */
     struct tracked_keys *keys;
+    struct expiry_watch *expiry_watch; /* while there are broadcasters */
     uint64_t reset_at;
     uint64_t scope_failed_at;
     size_t flush_count; /* flushes in progress; they skip deletions, and reset the table instead */

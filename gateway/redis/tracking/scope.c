@@ -4,7 +4,9 @@
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/server/warning.h"
+#include "gateway/redis/storage/expiry_watch.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/readable_prefix.h"
 #include "gateway/redis/storage/row_watch.h"
 
 enum { PROBE_PAUSE_MS = 10 * 1000 }; /* after a failure, so that few reads wait for a probe */
@@ -137,6 +139,9 @@ static bool check_scope(struct tracking_scope *scope)
     if (scope->opened_at == 0) {
         return scope->code == SKV_OK || close_scope(scope);
     }
+    if (scope->table->expiry_watch != NULL) {
+        expiry_watch_hint(scope->table->expiry_watch, scope->db, scope->prefix);
+    }
     scope->late_checks = row_watch_is_current(scope->listener) ? 0 : scope->late_checks + 1;
     if (scope->late_checks == TRACKING_LATE_CHECKS_MAX + 1) {
         warn("changes_late");
@@ -156,47 +161,16 @@ void tracking_scopes_close(struct tracking_table *table)
 
 /* ---- opening ---- */
 
-/* Suspends. A user who may read a key may read all that start with it. The probed key may be in a group
- * that is down, so this cannot wait as long as store_check_permission. */
-static int probe(struct store *store, uint32_t db, struct bytes prefix, uint32_t timeout_ms)
-{
-    struct buf head = {0};
-    layout_head(&head, db, prefix);
-    const struct skv_command command = {
-        .op = SKV_TTL, .key = head.data, .key_size = head.size, .timeout_ms = timeout_ms};
-    struct skv_result result;
-    int code = store_run(store, &command, 1, &result);
-    skv_result_free(&result);
-    buf_deinit(&head);
-    return code;
-}
-
-/* Suspends. Shortens the prefix as far as the user may read. Only administrators can list permissions. */
-static int widen(struct store *store, uint32_t db, struct bytes *prefix, uint32_t timeout_ms)
-{
-    if (!logins_are_supported()) {
-        prefix->size = 0;
-        return SKV_OK;
-    }
-    int code = probe(store, db, *prefix, timeout_ms);
-    for (size_t size_min = 0; code == SKV_OK && size_min < prefix->size;) {
-        size_t size = size_min == 0 ? 0 : (size_min + prefix->size) / 2;
-        code = probe(store, db, bytes_of(prefix->data, size), timeout_ms);
-        if (code == SKV_DENIED) {
-            size_min = size + 1;
-            code = SKV_OK;
-        } else {
-            prefix->size = size;
-        }
-    }
-    return code;
-}
-
 static int open_scope(struct tracking_table *table, uint32_t db, struct bytes prefix,
                       uint32_t timeout_ms)
 {
     table->is_probing = true;
-    int code = widen(table->store, db, &prefix, timeout_ms);
+    int code = SKV_OK;
+    if (logins_are_supported()) {
+        code = readable_prefix_widen(table->store, db, &prefix, timeout_ms);
+    } else {
+        prefix.size = 0;
+    }
     table->is_probing = false;
     wait_queue_wake_all(&table->scope_waiters);
     if (code != SKV_OK) {

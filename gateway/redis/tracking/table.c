@@ -7,6 +7,7 @@
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/expiry_watch.h"
 
 enum {
     UNUSED_MS = 5000,
@@ -52,8 +53,28 @@ void tracking_table_reset(struct tracking_table *table, bool notifies_all)
     }
 }
 
+static void broadcast_expiry(const struct store *store, uint32_t db, struct bytes key)
+{
+    struct tracking_table *table = tracking_table_find(store);
+    if (table != NULL) {
+        tracking_table_broadcast(table, &(struct key_change){.db = db, .key = key});
+    }
+}
+
+/* A broadcaster may have read through another gateway, so the table lacks those deadlines. */
+static void watch_expiry(struct tracking_table *table)
+{
+    if (hash_table_count(&table->broadcasters) == 0) {
+        expiry_watch_close(table->expiry_watch);
+        table->expiry_watch = NULL;
+    } else if (table->expiry_watch == NULL) {
+        table->expiry_watch = expiry_watch_open(table->store, broadcast_expiry);
+    }
+}
+
 static void check(struct tracking_table *table)
 {
+    watch_expiry(table);
     table->skipped_age += table->skipped_age > 0;
     if (!tracking_scopes_check(table) || table->skipped_age > TRACKING_LATE_CHECKS_MAX) {
         tracking_table_reset(table, false);
@@ -79,6 +100,7 @@ static void maintain(void *context)
         (void)wait_queue_wait(&table->maintainer, now_ms + min_of(delay_ms, check_ms - now_ms));
     }
     hash_table_remove(&tables, (uintptr_t)table->store, table);
+    expiry_watch_close(table->expiry_watch);
     tracking_scopes_close(table);
     tracked_keys_destroy(table->keys);
     hash_table_deinit(&table->trackers);

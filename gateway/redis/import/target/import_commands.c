@@ -65,6 +65,7 @@ static void run_claim(struct call *call)
 {
     run_state(call);
     stamp_lanes(call->tx, call->argv[2]);
+    tx_reclaim_holds(call->tx);
 }
 
 /* ---- APPLY ---- */

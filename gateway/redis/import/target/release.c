@@ -25,7 +25,8 @@ struct release {
 struct waiter {
     struct store *store;
     struct buf stamp;
-    uint64_t positions; /* to wait for a change of; 0: none */
+    struct fiber *caller; /* waits for the first marks */
+    uint64_t positions;   /* to wait for a change of; 0: none */
 };
 
 static const struct waiter *current;
@@ -48,7 +49,9 @@ static uint64_t sum_positions(struct store *store)
 static void read_mark(struct tx *tx, void *context)
 {
     struct release *release = context;
-    release->is_marked = tx_read_import_mark(tx, release->db) == IMPORT_MARK_RELEASING;
+    enum import_mark mark = tx_read_import_mark(tx, release->db);
+    release->is_marked = mark == IMPORT_MARK_RELEASING ||
+                         (mark == IMPORT_MARK_RESUMABLE && import_mark_has_seen_write(release->db));
 }
 
 /* A new import replaces the mark before it writes. So if the mark is still there after the heads have
@@ -73,7 +76,7 @@ static void release_page(struct tx *tx, void *context)
             tx_release_hold(tx, listing->db, listing->keys[i].key);
         }
     }
-    read_mark(tx, release);
+    release->is_marked = tx_may_release(tx, release->db);
     if (!release->is_marked) {
         tx_abort(tx, "ERR the release has ended");
     }
@@ -135,10 +138,25 @@ static void set_marks(struct tx *tx, void *context)
     tx_set_import_marks(tx, IMPORT_MARK_RELEASING);
 }
 
+static void set_resumable(struct tx *tx, void *context)
+{
+    const struct waiter *waiter = context;
+    struct stored_lane lane = stored_lane_get(tx, 0);
+    stored_lane_require(&lane, buf_view(&waiter->stamp));
+    if (tx_read_import_mark(tx, 0) != IMPORT_MARK_RESUMABLE) { /* the caller may run again */
+        stored_lane_put(&lane);
+        tx_set_import_marks(tx, IMPORT_MARK_RESUMABLE);
+    }
+}
+
 static void await_write(void *context)
 {
     struct waiter *waiter = context;
-    struct tx_result result = {.code = SKV_TIMEOUT};
+    struct tx_result result;
+    tx_run(waiter->store, set_resumable, waiter,
+           &result); /* a full quota must not fail the import */
+    fiber_wake(waiter->caller);
+    result.code = SKV_TIMEOUT;
     for (unsigned i = 0; i < HOLD_MS / POLL_MS && waiter == current; i++) {
         if (waiter->positions == 0 || sum_positions(waiter->store) != waiter->positions) {
             tx_run(waiter->store, set_marks, waiter, &result);
@@ -164,6 +182,8 @@ void release_after_write(struct store *store, struct bytes stamp)
     waiter->store = store_ref(store);
     waiter->positions = positions;
     buf_append_bytes(&waiter->stamp, stamp);
+    waiter->caller = fiber_current();
     current = waiter;
     fiber_start_for(store_account(store), await_write, waiter);
+    fiber_suspend();
 }

@@ -63,6 +63,22 @@ void sweeper_remove_store(struct store *store)
     }
 }
 
+struct store *sweeper__find_writer(struct bytes row_key)
+{
+    static size_t last_found;
+    for (size_t i = 0, first = last_found; i < hash_table_count(&offers); i++) {
+        size_t index = (first + i) % hash_table_count(&offers);
+        struct store *store = store_ref(((struct offer *)hash_table_at(&offers, index))->store);
+        if (store_check_permission(store, row_key, true) == SKV_OK &&
+            store_check_permission(store, row_key, false) == SKV_OK) {
+            last_found = index;
+            return store;
+        }
+        store_unref(store);
+    }
+    return NULL;
+}
+
 /* Tests the permission on a row that never exists: no head or auxiliary row ends with 00. */
 static int probe_deletion(struct store *store, struct bytes prefix)
 {

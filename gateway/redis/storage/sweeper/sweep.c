@@ -171,6 +171,45 @@ static void read_chunk(void *context)
     }
 }
 
+static struct chunk open_scan(struct store *store, struct bytes prefix)
+{
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = prefix.data,
+                                             .prefix_size = prefix.size,
+                                             .bytes_max = SCAN_BUFFER_BYTES,
+                                             .keys_only = 1};
+    struct chunk chunk = {.timeout_ms = store_timeout_ms(store)};
+    char why[SKV_ERROR_TEXT_BYTES];
+    chunk.code = skv_scan_open(store_client(store), &options, &chunk.scan, why, sizeof(why));
+    return chunk;
+}
+
+static void throttle(uint64_t started_ms)
+{
+    uint64_t pause_ms = (loop_monotonic_ms() - started_ms + 1) * PAUSE_FACTOR;
+    fiber_sleep_ms(pause_ms < PAUSE_MS_MAX ? pause_ms : PAUSE_MS_MAX);
+}
+
+int sweeper__list(struct store *store, struct bytes prefix,
+                  bool (*take)(void *context, struct bytes rows), void *context)
+{
+    struct chunk chunk = open_scan(store, prefix);
+    for (bool continues = chunk.code == SKV_OK; continues;) {
+        uint64_t started_ms = loop_monotonic_ms();
+        fiber_offload(read_chunk, &chunk);
+        bool retries = store_is_outage(chunk.code) || chunk.code == SKV_SLOW_DOWN;
+        continues = take(context, buf_view(&chunk.rows)) && (chunk.code == SKV_OK || retries);
+        if (retries) {
+            fiber_sleep_ms(PAUSE_MS_MAX);
+        } else if (continues) {
+            throttle(started_ms);
+        }
+    }
+    skv_scan_close(chunk.scan);
+    buf_deinit(&chunk.rows);
+    return chunk.code == SKV_NOT_FOUND ? SKV_OK : chunk.code;
+}
+
 static void sweep_chunk(struct sweep *sweep, struct candidates *key, struct chunk *chunk)
 {
     uint64_t started_ms = loop_monotonic_ms();
@@ -183,22 +222,14 @@ static void sweep_chunk(struct sweep *sweep, struct candidates *key, struct chun
         visit_row(sweep, key, row_key, get_varint(&rows));
     }
     if (sweep->throttled && chunk->code == SKV_OK) {
-        uint64_t pause_ms = (loop_monotonic_ms() - started_ms + 1) * PAUSE_FACTOR;
-        fiber_sleep_ms(pause_ms < PAUSE_MS_MAX ? pause_ms : PAUSE_MS_MAX);
+        throttle(started_ms);
     }
 }
 
 bool sweeper__sweep(struct sweep *sweep, struct bytes prefix)
 {
-    const struct skv_scan_options options = {.size = sizeof(options),
-                                             .prefix = prefix.data,
-                                             .prefix_size = prefix.size,
-                                             .bytes_max = SCAN_BUFFER_BYTES,
-                                             .keys_only = 1};
     struct candidates key = {0};
-    struct chunk chunk = {.timeout_ms = store_timeout_ms(sweep->store)};
-    char why[SKV_ERROR_TEXT_BYTES];
-    chunk.code = skv_scan_open(store_client(sweep->store), &options, &chunk.scan, why, sizeof(why));
+    struct chunk chunk = open_scan(sweep->store, prefix);
     while (chunk.code == SKV_OK) {
         sweep_chunk(sweep, &key, &chunk);
     }

@@ -1,7 +1,7 @@
 #include "gateway/redis/storage/transaction/head.h"
 
 #include "base/codec.h"
-#include "proto/redis/head_row.h"
+#include "proto/redis/late_head.h"
 
 enum {
     TAG_INTENT = REDIS_TAG_INTENT,
@@ -9,7 +9,7 @@ enum {
     TAG_HELD = 0x08,
     TAG_ROOTS = 0x20,
     TAG_PAGES = 0x40,
-    TAG_FIELDS = 0x80
+    TAG_FIELDS = REDIS_TAG_FIELD_TTLS
 };
 
 void head_encode(struct buf *out, const struct head *head)

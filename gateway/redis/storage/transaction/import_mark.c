@@ -14,11 +14,18 @@ struct marked_row {
     uint64_t version;
 };
 
+static uint64_t written_versions[LAYOUT_DATABASES]; /* of the rows, at the last write */
+
+static bool allows_release(int mark)
+{
+    return mark == IMPORT_MARK_RELEASING || mark == IMPORT_MARK_RESUMABLE;
+}
+
 enum import_mark import_mark_of(struct bytes row)
 {
     int last = row.size > 0 ? row.data[row.size - 1] : 0;
-    return last == IMPORT_MARK_READ_ONLY || last == IMPORT_MARK_RELEASING ? (enum import_mark)last
-                                                                          : IMPORT_MARK_NONE;
+    return last == IMPORT_MARK_READ_ONLY || allows_release(last) ? (enum import_mark)last
+                                                                 : IMPORT_MARK_NONE;
 }
 
 static void read_rows(struct tx *tx, struct marked_row *rows, size_t count)
@@ -70,7 +77,14 @@ enum import_mark tx_read_import_mark(struct tx *tx, uint32_t db)
     return import_mark_of(row.value);
 }
 
-void tx_set_import_marks(struct tx *tx, enum import_mark mark)
+uint64_t tx_read_release_mark(struct tx *tx, uint32_t db)
+{
+    struct marked_row row = {.db = db};
+    read_row(tx, &row);
+    return allows_release((int)import_mark_of(row.value)) ? row.version : 0;
+}
+
+static void replace_marks(struct tx *tx, enum import_mark mark, bool only_resumable)
 {
     struct marked_row rows[LAYOUT_DATABASES];
     for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
@@ -78,7 +92,8 @@ void tx_set_import_marks(struct tx *tx, enum import_mark mark)
     }
     read_rows(tx, rows, LAYOUT_DATABASES);
     for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
-        if (import_mark_of(rows[db].value) != mark) {
+        enum import_mark old = import_mark_of(rows[db].value);
+        if (old != mark && (!only_resumable || old == IMPORT_MARK_RESUMABLE)) {
             struct txn_step *steps = replace_mark(tx, rows[db], mark);
             tx__push(tx, &tx->events.steps, &steps[0]);
             tx__push(tx, &tx->events.steps, &steps[1]);
@@ -86,11 +101,38 @@ void tx_set_import_marks(struct tx *tx, enum import_mark mark)
     }
 }
 
+void tx_set_import_marks(struct tx *tx, enum import_mark mark)
+{
+    replace_marks(tx, mark, false);
+}
+
+void tx_reclaim_holds(struct tx *tx)
+{
+    replace_marks(tx, IMPORT_MARK_NONE, true);
+}
+
+bool tx_may_release(struct tx *tx, uint32_t db)
+{
+    struct marked_row row = {.db = db};
+    read_row(tx, &row);
+    if (tx_changed_count(tx) > 0) {
+        struct txn_step *check = tx_alloc(tx, sizeof(*check));
+        *check = (struct txn_step){.kind = TXN_IF_VERSION, .key = row.key, .version = row.version};
+        tx__push(tx, &tx->events.steps, check);
+    }
+    return allows_release((int)import_mark_of(row.value));
+}
+
+bool import_mark_has_seen_write(uint32_t db)
+{
+    return written_versions[db] == event_setting_of(db)->version;
+}
+
 void tx_finish_release(struct tx *tx, uint32_t db)
 {
     struct marked_row row = {.db = db};
     read_row(tx, &row);
-    if (import_mark_of(row.value) == IMPORT_MARK_RELEASING) {
+    if (allows_release((int)import_mark_of(row.value))) {
         struct skv_command command = tx__pack(tx, replace_mark(tx, row, IMPORT_MARK_NONE), 2);
         struct skv_result result;
         (void)store_run(tx->store, &command, 1, &result);
@@ -103,6 +145,7 @@ void tx_require_writable(struct tx *tx, uint32_t db)
 {
     if (event_setting_await(tx->store, db, tx->started_ms, PATIENCE_MS) == SKV_DENIED ||
         !event_setting_of(db)->is_read_only) {
+        written_versions[db] = event_setting_of(db)->version;
         return;
     }
     struct marked_row row = {.db = db};

@@ -162,6 +162,14 @@ class SingleRuns(FollowTest):
         self.assertIn("snapshot", self.run_import(0, "--replace"))
         self.assert_copied()
 
+    def test_the_holds_end_although_the_gateway_has_exited(self):
+        self.start_source()
+        self.source("SET", "session", 1, "EX", 9000)
+        self.run_import(0)
+        self.gateway.kill()
+        with Gateway(self.cluster, f"--key-prefix={self.prefix}", "--sweep-interval=200ms") as other, other.client() as client:
+            wait_until(lambda: client("INCR", "own") and "redis.import_released" in other.log(), "the release")
+
     def test_everything_that_is_left_out_is_named(self):
         self.start_source("--databases", "17")
         run_all(self.source, [("MSET", "fine", 1, "k" * 5000, 1), ("RPUSH", "huge", 1, b"x" * 9_000_000), ("SELECT", 16), ("SET", "far", 1)])
