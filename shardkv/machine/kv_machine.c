@@ -220,6 +220,7 @@ static int write_row(struct kv_machine *machine, const struct overlay_row *row)
     if (error == 0 && kv__is_sampled(machine, row->hash)) {
         error = kv__sample_write(machine, row, store_key_view(&key));
     }
+    error = error != 0 ? error : key_index_write(&machine->key_index, &machine->store, row);
     if (error != 0) {
         return error;
     }

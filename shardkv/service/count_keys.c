@@ -14,12 +14,12 @@
 enum {
     BUILD_MS_MAX = 200, /* the client then gets a partial result, and asks again */
     COUNT_BYTES = 48 * 1024,
-    BYTES_PER_EXCLUDED_BYTE = 8,
+    BYTES_PER_EXCLUDED_BYTE = 12,
 };
 
 struct count_call {
     struct kv_service *service;
-    struct rpc_call *call;
+    struct rpc_call *call;            /* NULL after the reply */
     struct msg_count_request request; /* points into `owner` */
     struct blob *owner;
     struct charge memory;
@@ -28,8 +28,7 @@ struct count_call {
     struct msg_count_response response;
 };
 
-/* takes `call` */
-static void finish(struct count_call *call, int error, const char *text)
+static void send_reply(struct count_call *call, int error, const char *text)
 {
     struct kv_service *service = call->service;
     struct msg_count_response *response = &call->response;
@@ -47,6 +46,15 @@ static void finish(struct count_call *call, int error, const char *text)
     rpc_call_outcome(call->call, error);
     rpc_call_reply(call->call, &reply);
     buf_deinit(&reply);
+    call->call = NULL;
+}
+
+/* takes `call` */
+static void finish(struct count_call *call, int error, const char *text)
+{
+    if (call->call != NULL) {
+        send_reply(call, error, text);
+    }
     kv_count_destroy(call->count);
     charge_release(&call->memory);
     blob_unref(call->owner);
@@ -85,12 +93,14 @@ static int begin(struct count_call *call)
                     COUNT_BYTES + BYTES_PER_EXCLUDED_BYTE * call->request.query.excluded.size)) {
         return ERR_BUSY;
     }
+    const struct clock *clock = service->options.clock;
     const struct kv_count_options options = {
         .request = &call->request,
         .readable = readable_databases(call),
         .account = rpc_call_account(call->call),
         .random = rng_seed_from_system(),
         .log_time_ms = node_log_time(service->options.node),
+        .unix_ms = clock != NULL ? clock_wall_ns(clock) / NS_PER_MS : 0,
         .index_bytes_max = budget_limit(budget_client_memory()) / 2,
     };
     call->count = kv_count_create(service->options.machine, &options);
@@ -98,10 +108,25 @@ static int begin(struct count_call *call)
     return 0;
 }
 
+/* After the reply. True: it has freed the call. */
+static bool refresh_slice(struct count_call *call, bool stopping)
+{
+    bool is_done = false;
+    if (stopping || store_failure_stop(kv_count_refresh(call->count, &is_done), "count") != 0 ||
+        is_done) {
+        finish(call, 0, NULL);
+        return true;
+    }
+    return false;
+}
+
 /* worker_job_fn */
 static bool count_slice(void *context, bool stopping)
 {
     struct count_call *call = context;
+    if (call->call == NULL) {
+        return refresh_slice(call, stopping);
+    }
     int error = stopping ? ERR_SHUTDOWN : service__check_call(call->call, 0);
     bool is_first = call->count == NULL; /* that step builds nothing yet */
     if (error == 0 && is_first) {
@@ -114,8 +139,8 @@ static bool count_slice(void *context, bool stopping)
         (is_first || node_log_time(call->service->options.node) < call->reply_ms)) {
         return false;
     }
-    finish(call, error, NULL);
-    return true;
+    send_reply(call, error, NULL);
+    return refresh_slice(call, error != 0);
 }
 
 /* Apply thread. */

@@ -1,17 +1,22 @@
 #include "shardkv/machine/count/key_index.h"
 
 #include "base/assert.h"
+#include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "shardkv/machine/data_row.h"
+#include "shardkv/machine/keys.h"
 
 #include <xxhash.h>
 
 enum {
     EXPIRY_INTERVAL_MS = 10 * 1000,
     WARNING_INTERVAL_MS = 10 * 60 * 1000,
-    HALVED_KEYS_MIN = 64,
-    SAMPLE_KEYS_MIN = 8,
+    CLOCK_STEP_MS = 5000, /* the times of concurrent counts differ by less */
+    JOURNAL_BYTES_MAX = 4 * 1024 * 1024,
+    TAG_AND_DEADLINE_BYTES = 9,
+    REHASHED_KEYS_MAX = 1024,
     BYTES_PER_KEY_MAX = 32,
 };
 
@@ -21,7 +26,7 @@ METRIC(key_index_bytes, GAUGE, "memory of the index that counts Redis keys")
 
 static size_t shard_bytes(const struct indexed_shard *shard)
 {
-    return sizeof(*shard) + key_set_bytes(&shard->keys) + key_set_bytes(&shard->deleted) +
+    return sizeof(*shard) + key_tally_bytes(&shard->tally) + key_tally_bytes(&shard->next) +
            shard->cursor.capacity;
 }
 
@@ -61,8 +66,8 @@ static void drop_shard(struct key_index *index, struct indexed_database *databas
     database->shards.items[number] = NULL;
     if (shard != &index->empty) {
         add_bytes(index, database, -shard_bytes(shard));
-        key_set_deinit(&shard->keys);
-        key_set_deinit(&shard->deleted);
+        key_tally_deinit(&shard->tally);
+        key_tally_deinit(&shard->next);
         buf_deinit(&shard->cursor);
         free(shard);
     }
@@ -89,26 +94,34 @@ static void drop_prefix(struct key_index *index, size_t at)
     ARRAY_REMOVE(&index->prefixes, at);
 }
 
-/* Halves the largest shard's sample. False: all are too small for that. */
+static struct key_tally *larger_tally(struct indexed_shard *shard)
+{
+    return key_tally_bytes(&shard->next) > key_tally_bytes(&shard->tally) ? &shard->next
+                                                                          : &shard->tally;
+}
+
+/* Shrinks the largest tally. False: it is minimal. */
 static bool shrink_database(struct key_index *index, struct indexed_database *database)
 {
-    struct indexed_shard *largest = &index->empty;
+    struct indexed_shard *largest = NULL;
+    size_t old_bytes = 0;
     for (uint32_t i = 0; i < database->shards.count; i++) {
         struct indexed_shard *shard = find_shard(database, i);
-        if (shard != NULL && shard->keys.totals.count > largest->keys.totals.count) {
+        if (shard != NULL && key_tally_bytes(larger_tally(shard)) > old_bytes) {
             largest = shard;
+            old_bytes = key_tally_bytes(larger_tally(shard));
         }
     }
-    if (largest->keys.totals.count < HALVED_KEYS_MIN) {
+    if (largest == NULL) {
         return false;
     }
-    size_t old_bytes = shard_bytes(largest);
-    key_set_halve_sample(&largest->keys);
-    if (largest->build_step != 0) {
-        key_set_halve_sample(&largest->deleted);
+    struct key_tally *tally = larger_tally(largest);
+    if (largest->is_new && !tally->is_compact) { /* open journals lack the old deadlines */
+        largest->build_step = ++index->last_build_step;
     }
-    add_bytes(index, database, shard_bytes(largest) - old_bytes);
-    return true;
+    bool has_shrunk = key_tally_shrink(tally, database->unix_ms);
+    add_bytes(index, database, key_tally_bytes(tally) - old_bytes);
+    return has_shrunk;
 }
 
 /* The largest database goes first, so that it cannot displace those of other applications. */
@@ -172,28 +185,93 @@ uint64_t key_index_hash(const struct key_index *index, struct bytes row_key)
     return max_of(XXH3_64bits_withSeed(row_key.data, row_key.size, index->seed), 1);
 }
 
-static void note_head(struct key_index *index, struct indexed_database *database,
-                      const struct overlay_row *row)
+int key_index_read_deadline(const struct store *store, uint32_t shard, struct bytes row_key,
+                            uint64_t *out)
+{
+    struct store_key key;
+    key_of_data(shard, row_key, &key);
+    struct store_value stored;
+    struct data_row row;
+    int error = store_get_head(store, store_key_view(&key), &stored);
+    if (error == 0 && stored.omitted_bytes > 0 && data_row_decode(stored.bytes, &row) == 0 &&
+        row.value.size < TAG_AND_DEADLINE_BYTES) {
+        store->ops->value_release(store->store, &stored);
+        stored = (struct store_value){0};
+        error = store->ops->get(store->store, NULL, store_key_view(&key), &stored);
+    }
+    *out = KEY_ABSENT;
+    if (error != 0) {
+        return error == ERR_NOT_FOUND ? 0 : error;
+    }
+    error = data_row_decode(stored.bytes, &row);
+    if (error == 0) {
+        *out = redis_head_deadline(row.value);
+    }
+    store->ops->value_release(store->store, &stored);
+    return error;
+}
+
+static void write_to_build(struct key_index *index, struct indexed_shard *shard, struct bytes key,
+                           struct head_change change)
+{
+    if (bytes_compare(key, buf_view(&shard->cursor)) < 0) {
+        key_tally_apply(&shard->next, change);
+        return;
+    }
+    for (struct key_index_page *page = index->open_pages; page != NULL; page = page->next) {
+        if (page->journal.size > JOURNAL_BYTES_MAX) {
+            page->build_step = 0;
+        } else if (page->build_step == shard->build_step) {
+            put_sized(&page->journal, key);
+            put_u64(&page->journal, change.old_ms);
+            put_u64(&page->journal, change.new_ms);
+        }
+    }
+}
+
+static int write_head(struct key_index *index, struct indexed_database *database,
+                      const struct store *store, const struct overlay_row *row)
 {
     struct indexed_shard *shard = find_shard(database, row->shard);
     if (shard == NULL) {
-        return;
+        return 0;
     }
     if (shard == &index->empty) {
         shard = add_shard(index, database, row->shard);
     }
-    size_t old_bytes = shard_bytes(shard);
-    uint64_t hash = key_index_hash(index, row->key);
-    if (!row->deleted) {
-        key_set_put(&shard->keys, (struct key_slot){hash, redis_head_deadline(row->value)});
-    } else {
-        key_set_remove(&shard->keys, hash);
-        if (shard->build_step != 0) {
-            key_set_put(&shard->deleted, (struct key_slot){hash, REDIS_NO_DEADLINE});
+    struct head_change change = {.hash = key_index_hash(index, row->key),
+                                 .new_ms =
+                                     row->deleted ? KEY_ABSENT : redis_head_deadline(row->value)};
+    if (shard->tally.is_compact || shard->next.is_compact) {
+        int error = key_index_read_deadline(store, row->shard, row->key, &change.old_ms);
+        if (error != 0 || change.old_ms == change.new_ms) {
+            return error;
         }
+    }
+    size_t old_bytes = shard_bytes(shard);
+    if (!shard->is_new) {
+        key_tally_apply(&shard->tally, change);
+    }
+    if (shard->build_step != 0) {
+        write_to_build(index, shard, row->key, change);
     }
     add_bytes(index, database, shard_bytes(shard) - old_bytes);
     enforce_limit(index);
+    return 0;
+}
+
+int key_index_write(struct key_index *index, const struct store *store,
+                    const struct overlay_row *row)
+{
+    int error = 0;
+    for (size_t i = 0; i < index->prefixes.count && error == 0; i++) {
+        struct indexed_prefix *prefix = index->prefixes.items[i];
+        uint32_t db = 0;
+        if (redis_head_database(row->key, buf_view(&prefix->prefix), &db)) {
+            error = write_head(index, &prefix->databases[db], store, row);
+        }
+    }
+    return error;
 }
 
 void key_index_note(struct key_index *index, const struct overlay_row *row, bool has_expired)
@@ -203,7 +281,6 @@ void key_index_note(struct key_index *index, const struct overlay_row *row, bool
         uint32_t db = 0;
         if (redis_head_database(row->key, buf_view(&prefix->prefix), &db)) {
             prefix->databases[db].position += !has_expired;
-            note_head(index, &prefix->databases[db], row);
         }
     }
 }
@@ -249,18 +326,23 @@ struct indexed_prefix *key_index_use(struct key_index *index, struct bytes prefi
     return added;
 }
 
-void key_index_review_sample(struct key_index *index, struct indexed_database *database,
-                             uint32_t number)
+void key_index_review(struct key_index *index, struct indexed_database *database, uint32_t number)
 {
-    const struct indexed_shard *shard = find_shard(database, number);
-    if (shard == NULL || shard->build_step != 0 || shard->keys.sample_bits == 0) {
+    struct indexed_shard *shard = find_shard(database, number);
+    if (shard == NULL || !shard->tally.is_compact) {
         return;
     }
-    size_t count = shard->keys.totals.count;
-    size_t full_bytes = (count << shard->keys.sample_bits) * BYTES_PER_KEY_MAX;
+    const struct key_tally *tally = &shard->tally;
+    size_t count = tally->keys.totals.count + tally->overdue_count;
     /* The margin keeps a database near the limit from being rebuilt repeatedly. */
-    if (count < SAMPLE_KEYS_MIN || index->bytes + full_bytes <= index->bytes_max / 4 * 3) {
+    bool is_small = count <= REHASHED_KEYS_MAX &&
+                    index->bytes + count * BYTES_PER_KEY_MAX <= index->bytes_max / 2;
+    if (is_small || tally->floor_ms > database->unix_ms + CLOCK_STEP_MS) {
         drop_shard(index, database, number);
+    } else if (shard->build_step == 0 &&
+               database->unix_ms > (tally->floor_ms + tally->horizon_ms) / 2) {
+        shard->next = key_tally_compact(database->unix_ms);
+        shard->build_step = ++index->last_build_step;
     }
 }
 
@@ -269,16 +351,17 @@ struct indexed_shard *key_index_shard(struct key_index *index, struct indexed_da
 {
     database->used_ms = index->now_ms;
     if (find_shard(database, shard) == NULL && index->now_ms >= database->retry_ms) {
-        add_shard(index, database, shard)->build_step = ++index->last_build_step;
+        struct indexed_shard *added = add_shard(index, database, shard);
+        added->is_new = true;
+        added->build_step = ++index->last_build_step;
         enforce_limit(index);
     }
     return find_shard(database, shard);
 }
 
-void key_index_add_page(struct key_index *index, struct indexed_database *database,
-                        const struct key_index_page *page)
+static void add_page(struct key_index *index, struct indexed_database *database,
+                     const struct key_index_page *page)
 {
-    ASSERT(page->build_step != 0);
     struct indexed_shard *shard = find_shard(database, page->shard);
     if (shard == NULL || shard->build_step != page->build_step) {
         return;
@@ -286,23 +369,52 @@ void key_index_add_page(struct key_index *index, struct indexed_database *databa
     size_t old_bytes = shard_bytes(shard);
     for (size_t i = 0; i < page->keys.count; i++) {
         struct key_slot key = page->keys.items[i];
-        if (key_set_find(&shard->keys, key.hash) == NULL &&
-            key_set_find(&shard->deleted, key.hash) == NULL) {
-            key_set_put(&shard->keys, key);
+        key_tally_apply(&shard->next, (struct head_change){key.hash, KEY_ABSENT, key.deadline_ms});
+    }
+    for (struct reader reader = reader_of(buf_view(&page->journal)); reader_left(&reader) > 0;) {
+        struct bytes key = get_sized(&reader, KEY_BYTES_MAX);
+        struct head_change change = {.hash = key_index_hash(index, key)};
+        change.old_ms = get_u64(&reader);
+        change.new_ms = get_u64(&reader);
+        if (bytes_compare(key, buf_view(&page->cursor)) < 0) {
+            key_tally_apply(&shard->next, change);
         }
     }
     buf_deinit(&shard->cursor);
     if (page->is_last) {
-        key_set_deinit(&shard->deleted);
-        shard->build_step = 0;
+        key_tally_deinit(&shard->tally);
+        *shard = (struct indexed_shard){.tally = shard->next};
     } else {
         buf_append_bytes(&shard->cursor, buf_view(&page->cursor));
         shard->build_step = ++index->last_build_step;
     }
     add_bytes(index, database, shard_bytes(shard) - old_bytes);
-    if (page->is_last && shard->keys.totals.count == 0 && shard->keys.sample_bits == 0) {
+    if (page->is_last && shard->tally.keys.totals.count == 0 && !shard->tally.is_compact) {
         drop_shard(index, database, page->shard);
         database->shards.items[page->shard] = &index->empty;
     }
     enforce_limit(index);
+}
+
+void key_index_open_page(struct key_index *index, struct key_index_page *page)
+{
+    page->next = index->open_pages;
+    index->open_pages = page;
+}
+
+void key_index_close_page(struct key_index *index, struct key_index_page *page)
+{
+    struct key_index_page **link = &index->open_pages;
+    while (*link != page) {
+        link = &(*link)->next;
+    }
+    *link = page->next;
+    /* The step is unique, so it matches under at most one prefix. */
+    for (size_t i = 0; i < index->prefixes.count && page->build_step != 0; i++) {
+        add_page(index, &index->prefixes.items[i]->databases[page->db], page);
+    }
+    ARRAY_DEINIT(&page->keys);
+    buf_deinit(&page->cursor);
+    buf_deinit(&page->journal);
+    *page = (struct key_index_page){0};
 }

@@ -25,23 +25,13 @@ size_t key_set_bytes(const struct key_set *set)
     return set->capacity * sizeof(*set->slots) + block_count(set) * sizeof(*set->earliest_ms);
 }
 
-static void add_to(struct key_totals *totals, uint64_t deadline_ms)
+void key_totals_add(struct key_totals *totals, uint64_t deadline_ms, int64_t delta)
 {
-    totals->count++;
-    totals->intent_count += deadline_ms == REDIS_INTENT_DEADLINE;
+    totals->count += (size_t)delta;
+    totals->intent_count += deadline_ms == REDIS_INTENT_DEADLINE ? (size_t)delta : 0;
     if (deadline_ms <= INT64_MAX) {
-        totals->expiring_count++;
-        totals->deadline_sum_ms += deadline_ms;
-    }
-}
-
-static void subtract_from(struct key_totals *totals, uint64_t deadline_ms)
-{
-    totals->count--;
-    totals->intent_count -= deadline_ms == REDIS_INTENT_DEADLINE;
-    if (deadline_ms <= INT64_MAX) {
-        totals->expiring_count--;
-        totals->deadline_sum_ms -= deadline_ms;
+        totals->expiring_count += (size_t)delta;
+        totals->deadline_sum_ms += (__uint128_t)delta * deadline_ms;
     }
 }
 
@@ -95,38 +85,17 @@ const struct key_slot *key_set_find(const struct key_set *set, uint64_t hash)
     return slot != NULL && slot->hash != 0 ? slot : NULL;
 }
 
-static bool is_in_sample(const struct key_set *set, uint64_t hash)
-{
-    return (hash & ((UINT64_C(1) << set->sample_bits) - 1)) == 0;
-}
-
-void key_set_halve_sample(struct key_set *set)
-{
-    set->sample_bits++;
-    for (size_t i = 0; i < set->capacity; i++) {
-        struct key_slot *slot = &set->slots[i];
-        if (slot->hash != 0 && !is_in_sample(set, slot->hash)) {
-            subtract_from(&set->totals, slot->deadline_ms);
-            slot->hash = 0;
-        }
-    }
-    resize(set);
-}
-
 void key_set_put(struct key_set *set, struct key_slot key)
 {
     ASSERT(key.hash != 0);
-    if (!is_in_sample(set, key.hash)) {
-        return;
-    }
     if (set->totals.count >= set->capacity * 4 / 5) {
         resize(set);
     }
     size_t index = probe(set, key.hash);
     if (set->slots[index].hash != 0) {
-        subtract_from(&set->totals, set->slots[index].deadline_ms);
+        key_totals_add(&set->totals, set->slots[index].deadline_ms, -1);
     }
-    add_to(&set->totals, key.deadline_ms);
+    key_totals_add(&set->totals, key.deadline_ms, 1);
     place(set, index, key);
 }
 
@@ -136,7 +105,7 @@ void key_set_remove(struct key_set *set, uint64_t hash)
     if (slot == NULL) {
         return;
     }
-    subtract_from(&set->totals, slot->deadline_ms);
+    key_totals_add(&set->totals, slot->deadline_ms, -1);
     size_t gap = (size_t)(slot - set->slots);
     for (size_t i = next_of(set, gap); set->slots[i].hash != 0; i = next_of(set, i)) {
         /* Unsigned differences order the distances correctly across the end of the table. */
@@ -151,11 +120,9 @@ void key_set_remove(struct key_set *set, uint64_t hash)
     }
 }
 
-size_t key_set_count(struct key_set *set, uint64_t unix_ms, struct key_count *out)
+size_t key_set_subtract_overdue(struct key_set *set, uint64_t unix_ms, struct key_totals *live)
 {
-    ASSERT(unix_ms <= INT64_MAX);
-    struct key_totals live = set->totals;
-    size_t blocks = live.expiring_count > 0 ? block_count(set) : 0;
+    size_t blocks = set->totals.expiring_count > 0 ? block_count(set) : 0;
     size_t work = blocks;
     for (size_t block = 0; block < blocks; block++) {
         if (set->earliest_ms[block] > unix_ms) {
@@ -168,18 +135,11 @@ size_t key_set_count(struct key_set *set, uint64_t unix_ms, struct key_count *ou
             uint64_t deadline_ms = slot->hash != 0 ? slot->deadline_ms : REDIS_NO_DEADLINE;
             earliest_ms = min_of(earliest_ms, deadline_ms);
             if (deadline_ms <= unix_ms) {
-                subtract_from(&live, deadline_ms);
+                key_totals_add(live, deadline_ms, -1);
             }
         }
         set->earliest_ms[block] = earliest_ms;
         work += 2 * BLOCK_SLOTS;
     }
-    uint64_t scale = UINT64_C(1) << set->sample_bits;
-    out->is_approximate |= scale > 1 || live.intent_count > 0;
-    out->keys += scale * live.count;
-    out->expiring += scale * live.expiring_count;
-    out->overdue += scale * (set->totals.count - live.count);
-    out->ttl_sum_ms +=
-        (double)scale * (double)(live.deadline_sum_ms - (__uint128_t)unix_ms * live.expiring_count);
     return work;
 }

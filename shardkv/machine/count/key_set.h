@@ -17,12 +17,13 @@ struct key_totals {
     size_t intent_count;
 };
 
+void key_totals_add(struct key_totals *totals, uint64_t deadline_ms, int64_t delta);
+
 struct key_set {
     struct key_totals totals;
     struct key_slot *slots; /* linear probing */
     uint64_t *earliest_ms;  /* for each block of slots, a lower bound on its deadlines */
     size_t capacity;
-    uint32_t sample_bits; /* it ignores a hash unless this many of its low bits are 0 */
 };
 
 void key_set_deinit(struct key_set *set);
@@ -32,11 +33,8 @@ size_t key_set_bytes(const struct key_set *set);
 const struct key_slot *key_set_find(const struct key_set *set, uint64_t hash);
 void key_set_put(struct key_set *set, struct key_slot key);
 void key_set_remove(struct key_set *set, uint64_t hash);
-/* Halves the share of the keys that the set keeps. Its counts are then estimates. */
-void key_set_halve_sample(struct key_set *set);
 
-/* Adds the keys as of `unix_ms`, at most INT64_MAX, to `out`. It reads only the blocks in which a
- * deadline has passed, and returns the number of words read. */
-size_t key_set_count(struct key_set *set, uint64_t unix_ms, struct key_count *out);
+/* Reads only the blocks in which a deadline has passed, and returns the number of words read. */
+size_t key_set_subtract_overdue(struct key_set *set, uint64_t unix_ms, struct key_totals *live);
 
 #endif

@@ -2,9 +2,9 @@
 #include "shardkv/machine/count/kv_count.h"
 
 #include "base/codec.h"
-#include "base/metrics.h"
 #include "base/min_max.h"
 #include "proto/shard_hash.h"
+#include "shardkv/machine/count/key_page.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
@@ -14,16 +14,14 @@ enum {
     /* The unit of work is about a nanosecond. */
     STEP_WORK = 250 * 1000,
     ITEM_WORK = 32,
-    PAGE_ROWS = 2048,
-    SKIPPED_ROWS_MAX = 128, /* after so many auxiliary rows of one key, a seek is cheaper */
+    READ_WORK = 4000,
+    SHARD_READS_MAX = 1024, /* of excluded keys; they block writes */
 };
-
-METRIC(key_index_scanned_count, COUNTER, "rows read to build the index that counts Redis keys")
 
 struct excluded_key {
     uint32_t shard;
     uint32_t db;
-    uint64_t hash;
+    struct bytes row_key;
 };
 
 struct kv_count {
@@ -39,10 +37,10 @@ struct kv_count {
     struct key_counts counts;
     uint8_t counted[SHARD_COUNT_MAX / 8];
 
-    struct key_index_page page; /* with a `build_step`, it is being read for this database: */
-    uint32_t page_db;
-    size_t page_rows;
-    size_t skipped_rows;
+    struct key_index_page page; /* with a `build_step`, the next step reads it */
+    bool is_refresher;          /* it has set key_index.is_refreshing */
+    uint32_t refreshed_count;   /* of shards */
+    int error;
 };
 
 static int compare_shards(const void *a, const void *b)
@@ -68,7 +66,7 @@ struct kv_count *kv_count_create(struct kv_machine *machine, const struct kv_cou
         struct excluded_key key = {0};
         if (redis_head_database(row_key, count->query->prefix, &key.db)) {
             key.shard = shard_of_key(row_key, count->shard_count);
-            key.hash = key_index_hash(&machine->key_index, row_key);
+            key.row_key = row_key;
             ARRAY_PUSH(&count->excluded, key);
         }
     }
@@ -82,8 +80,12 @@ struct kv_count *kv_count_create(struct kv_machine *machine, const struct kv_cou
 void kv_count_destroy(struct kv_count *count)
 {
     if (count != NULL) {
+        if (count->is_refresher) {
+            kv__apply_lock(count->machine);
+            count->machine->key_index.is_refreshing = false;
+            kv__apply_unlock(count->machine);
+        }
         ARRAY_DEINIT(&count->excluded);
-        ARRAY_DEINIT(&count->page.keys);
         buf_deinit(&count->page.cursor);
         free(count);
     }
@@ -94,73 +96,39 @@ static bool is_wanted(const struct kv_count *count, uint32_t db)
     return (count->counts.known >> db & 1) != 0;
 }
 
-/* ---- building, without the apply lock ---- */
+/* ---- with the apply lock ---- */
 
-/* kv_row_fn */
-static bool take_row(void *context, struct bytes key, uint64_t version, struct bytes value,
-                     uint64_t end_ms)
+static void plan_page(struct kv_count *count, uint32_t number, uint32_t db,
+                      const struct indexed_shard *shard)
 {
-    struct kv_count *count = context;
-    (void)version;
-    (void)end_ms;
-    if (count->page_rows == PAGE_ROWS || count->skipped_rows == SKIPPED_ROWS_MAX) {
-        return false;
-    }
-    count->page_rows++;
-    count->skipped_rows++;
-    buf_clear(&count->page.cursor);
-    buf_append_bytes(&count->page.cursor, key);
-    uint32_t db = 0;
-    if (redis_head_database(key, count->query->prefix, &db)) {
-        uint64_t hash = key_index_hash(&count->machine->key_index, key);
-        ARRAY_PUSH(&count->page.keys, (struct key_slot){hash, redis_head_deadline(value)});
-        count->skipped_rows = 0;
-    }
-    return true;
+    count->page =
+        (struct key_index_page){.shard = number, .db = db, .build_step = shard->build_step};
+    buf_append_bytes(&count->page.cursor, buf_view(&shard->cursor));
 }
 
-static int read_page(struct kv_count *count)
-{
-    struct key_index_page *page = &count->page;
-    struct buf prefix = {0};
-    struct buf after = {0};
-    redis_database_prefix(&prefix, count->query->prefix, count->page_db);
-    buf_append_bytes(&after, buf_view(&page->cursor));
-    const struct kv_range range = {.prefix = buf_view(&prefix),
-                                   .after_key = buf_view(&after),
-                                   .ignores_locks = true,
-                                   .rows = PAGE_ROWS};
-    page->keys.count = count->page_rows = count->skipped_rows = 0;
-    uint64_t until_ms = 0;
-    int error = kv_machine_scan(count->machine, page->shard, &range, take_row, count,
-                                &page->is_last, &until_ms);
-    redis_skip_auxiliary_rows(&page->cursor);
-    metric_add(&key_index_scanned_count, count->page_rows);
-    buf_deinit(&after);
-    buf_deinit(&prefix);
-    return error;
-}
-
-/* ---- counting, with the apply lock ---- */
-
-/* False: the shard's index is complete. */
-static bool plan_page(struct kv_count *count, struct indexed_prefix *prefix)
+/* True: it has planned a page that the count of the current shard must wait for. */
+static bool awaits_build(struct kv_count *count, struct indexed_prefix *prefix)
 {
     struct key_index *index = &count->machine->key_index;
     for (uint32_t db = 0; db < REDIS_DATABASES && !count->query->positions_only; db++) {
         if (!is_wanted(count, db)) {
             continue;
         }
-        key_index_review_sample(index, &prefix->databases[db], count->shard);
-        const struct indexed_shard *shard =
-            key_index_shard(index, &prefix->databases[db], count->shard);
-        if (shard != NULL && shard->build_step != 0) {
-            count->page_db = db;
-            count->page.shard = count->shard;
-            count->page.build_step = shard->build_step;
-            buf_clear(&count->page.cursor);
-            buf_append_bytes(&count->page.cursor, buf_view(&shard->cursor));
+        /* One wrong clock must not make keys overdue for other clients. */
+        struct indexed_database *database = &prefix->databases[db];
+        database->unix_ms =
+            min_of(max_of(database->unix_ms, count->query->unix_ms), count->options.unix_ms);
+        key_index_review(index, database, count->shard);
+        const struct indexed_shard *shard = key_index_shard(index, database, count->shard);
+        if (shard == NULL || shard->build_step == 0) {
+            continue;
+        }
+        if (shard->is_new || !key_tally_reaches(&shard->tally, count->query->unix_ms)) {
+            plan_page(count, count->shard, db, shard);
             return true;
+        }
+        if (!index->is_refreshing) {
+            index->is_refreshing = count->is_refresher = true;
         }
     }
     return false;
@@ -203,18 +171,31 @@ static bool awaits_transaction(struct kv_count *count)
 
 static void subtract_excluded(struct kv_count *count, const struct indexed_prefix *prefix)
 {
-    for (; count->next_excluded < count->excluded.count; count->next_excluded++) {
+    size_t read_count = 0;
+    for (; count->error == 0 && count->next_excluded < count->excluded.count;
+         count->next_excluded++) {
         const struct excluded_key *key = &count->excluded.items[count->next_excluded];
         if (key->shard > count->shard) {
             break;
         }
-        if (key->shard == count->shard && is_wanted(count, key->db)) {
-            const struct indexed_shard *shard = prefix->databases[key->db].shards.items[key->shard];
-            const struct key_slot *slot = key_set_find(&shard->keys, key->hash);
-            count->counts.databases[key->db].keys -=
-                slot != NULL && slot->deadline_ms > count->query->unix_ms;
-            count->work += ITEM_WORK;
+        if (key->shard < count->shard || !is_wanted(count, key->db)) {
+            continue;
         }
+        const struct key_tally *tally = &prefix->databases[key->db].shards.items[key->shard]->tally;
+        uint64_t deadline_ms = KEY_ABSENT;
+        if (!tally->is_compact) {
+            uint64_t hash = key_index_hash(&count->machine->key_index, key->row_key);
+            const struct key_slot *slot = key_set_find(&tally->keys, hash);
+            deadline_ms = slot != NULL ? slot->deadline_ms : KEY_ABSENT;
+        } else if (read_count++ < SHARD_READS_MAX) {
+            count->error = key_index_read_deadline(&count->machine->store, key->shard, key->row_key,
+                                                   &deadline_ms);
+        } else {
+            count->counts.known &= ~(1U << key->db);
+        }
+        count->counts.databases[key->db].keys -=
+            deadline_ms > max_of(count->query->unix_ms, tally->floor_ms);
+        count->work += tally->is_compact ? READ_WORK : ITEM_WORK;
     }
 }
 
@@ -229,12 +210,12 @@ static void add_database(struct kv_count *count, struct indexed_database *databa
     }
     struct indexed_shard *shard =
         key_index_shard(&count->machine->key_index, database, count->shard);
-    if (shard == NULL) {
+    if (shard == NULL || !key_tally_reaches(&shard->tally, count->query->unix_ms)) {
         count->counts.known &= ~(1U << db);
         return;
     }
-    ASSERT(shard->build_step == 0);
-    count->work += key_set_count(&shard->keys, count->query->unix_ms, sum);
+    ASSERT(!shard->is_new);
+    count->work += key_tally_count(&shard->tally, count->query->unix_ms, sum);
 }
 
 static void add_shard(struct kv_count *count, struct indexed_prefix *prefix)
@@ -261,7 +242,7 @@ static void count_shards(struct kv_count *count, struct indexed_prefix *prefix)
             kv__serves(machine, record) != 0) {
             continue;
         }
-        if (plan_page(count, prefix)) {
+        if (awaits_build(count, prefix)) {
             return;
         }
         if (!awaits_transaction(count)) {
@@ -286,21 +267,61 @@ static void advance(struct kv_count *count)
         count->counts.known = 0;
         return;
     }
-    if (count->page.build_step != 0) {
-        key_index_add_page(index, &prefix->databases[count->page_db], &count->page);
-        count->page.build_step = 0;
-    }
     count_shards(count, prefix);
+}
+
+/* Plans the next page of any rebuild in the count's databases. */
+static void advance_refresh(struct kv_count *count)
+{
+    const struct key_index_user user = {.account = count->options.account,
+                                        .random = count->options.random};
+    struct indexed_prefix *prefix =
+        key_index_use(&count->machine->key_index, count->query->prefix, user);
+    for (; prefix != NULL && count->refreshed_count < count->shard_count;
+         count->refreshed_count++) {
+        uint32_t number = count->refreshed_count;
+        for (uint32_t db = 0; db < REDIS_DATABASES; db++) {
+            const struct indexed_database *database = &prefix->databases[db];
+            const struct indexed_shard *shard =
+                number < database->shards.count ? database->shards.items[number] : NULL;
+            if (is_wanted(count, db) && shard != NULL && shard->build_step != 0 && !shard->is_new) {
+                plan_page(count, number, db, shard);
+                return;
+            }
+        }
+    }
+}
+
+/* ---- steps ---- */
+
+static int run_step(struct kv_count *count, void (*locked_part)(struct kv_count *count))
+{
+    int error = kv__gate_enter(count->machine);
+    if (error != 0) {
+        return error;
+    }
+    if (count->page.build_step != 0) {
+        count->error = key_page_build(count->machine, count->query->prefix, &count->page);
+    }
+    if (count->error == 0 && count->counts.known != 0) {
+        kv__apply_lock(count->machine);
+        locked_part(count);
+        kv__apply_unlock(count->machine);
+    }
+    kv__gate_leave(count->machine);
+    return count->error;
+}
+
+int kv_count_refresh(struct kv_count *count, bool *is_done)
+{
+    int error = count->is_refresher ? run_step(count, advance_refresh) : 0;
+    *is_done = !count->is_refresher || count->page.build_step == 0;
+    return error;
 }
 
 int kv_count_step(struct kv_count *count, struct msg_count_response *out)
 {
-    int error = count->page.build_step != 0 ? read_page(count) : 0;
-    if (error == 0 && count->counts.known != 0) {
-        kv__apply_lock(count->machine);
-        advance(count);
-        kv__apply_unlock(count->machine);
-    }
+    int error = run_step(count, advance);
     out->counts = count->counts;
     out->shards = bytes_of(count->counted, ((size_t)count->shard_count + 7) / 8);
     out->started_ms = count->started_ms;

@@ -14,6 +14,7 @@ struct kv_count_options {
     uint64_t account;
     uint64_t random;
     uint64_t log_time_ms;
+    uint64_t unix_ms; /* by this server's clock */
     size_t index_bytes_max;
 };
 struct kv_count *kv_count_create(struct kv_machine *machine,
@@ -23,5 +24,9 @@ void kv_count_destroy(struct kv_count *count);                            /* NUL
 /* Does about a millisecond of work. *out is the response so far, without its header, and is complete
  * unless `is_building` is set. It points into the count. Returns the errors of kv_machine_scan. */
 int kv_count_step(struct kv_count *count, struct msg_count_response *out) MUST_USE;
+
+/* Call after the response is sent, until *is_done or an error. Each call does a step of the rebuilds
+ * that the count has begun without waiting for them, unless another count is already doing that. */
+int kv_count_refresh(struct kv_count *count, bool *is_done) MUST_USE;
 
 #endif

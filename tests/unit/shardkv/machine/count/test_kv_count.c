@@ -7,12 +7,13 @@
 
 #include <stdio.h>
 
-enum { KEYS = 9000, NOW_MS = 500 };
+enum { KEYS = 9000, TIGHT_BYTES = 32768, NOW_MS = 500 };
 
 struct asker {
     struct kv_single *group;
     struct msg_count_request request;
     struct kv_count_options options;
+    bool refreshes;
     bool has_counted; /* shard 0, in the last response */
 };
 
@@ -33,6 +34,9 @@ static struct msg_count_response run_steps(struct asker *asker, size_t steps_max
         assert_int_equal(kv_count_step(count, &response), 0);
     }
     asker->has_counted = msg_scan_has_shard(response.shards, 0);
+    for (bool is_done = !asker->refreshes; !is_done;) {
+        assert_int_equal(kv_count_refresh(count, &is_done), 0);
+    }
     kv_count_destroy(count);
     return response;
 }
@@ -69,15 +73,17 @@ static void assert_counts(struct asker *asker, const uint64_t *deadlines, uint64
     }
     asker->request.query.unix_ms = now_ms;
     const struct key_count count = ask(asker).databases[0];
+    assert_false(count.is_approximate);
     assert_int_equal(count.keys, expected.keys);
     assert_int_equal(count.expiring, expected.expiring);
     assert_int_equal((uint64_t)count.ttl_sum_ms, (uint64_t)expected.ttl_sum_ms);
 }
 
-static void test_counts_follow_writes_during_and_after_the_build(void **state)
+static void follow_writes(void **state, size_t index_bytes_max)
 {
     static uint64_t deadlines[KEYS];
     struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    asker.options.index_bytes_max = index_bytes_max;
     struct rng rng;
     rng_init(&rng, 1);
     all_to_a(*state);
@@ -100,28 +106,50 @@ static void test_counts_follow_writes_during_and_after_the_build(void **state)
     assert_false(run_steps(&asker, 1).is_building);
 }
 
-static void test_a_page_does_not_undo_newer_writes(void **state)
+static void test_counts_follow_writes_during_and_after_the_build(void **state)
 {
-    (void)state;
-    struct key_index index = {.bytes_max = SIZE_MAX};
-    struct indexed_database *database =
-        key_index_use(&index, KEY("r:"), (struct key_index_user){0})->databases;
-    struct key_index_page page = {.build_step = key_index_shard(&index, database, 0)->build_step,
-                                  .is_last = true};
-    ARRAY_PUSH(&page.keys, (struct key_slot){key_index_hash(&index, KEY("r:0:deleted")), 1});
-    ARRAY_PUSH(&page.keys, (struct key_slot){key_index_hash(&index, KEY("r:0:persisted")), 1});
-    key_index_note(&index, &(struct overlay_row){.key = KEY("r:0:deleted"), .deleted = true},
-                   false);
-    key_index_note(&index, &(struct overlay_row){.key = KEY("r:0:persisted"), .value = KEY("\1")},
-                   false);
-    for (size_t i = 0; i < 2; i++) {
-        key_index_add_page(&index, database, &page);
-        assert_int_equal(key_index_shard(&index, database, 0)->keys.totals.count, 1);
-        assert_int_equal(key_index_shard(&index, database, 0)->keys.totals.expiring_count, 0);
+    follow_writes(state, SIZE_MAX);
+}
+
+static void test_counts_stay_exact_when_the_hashes_do_not_fit(void **state)
+{
+    follow_writes(state, 2 * TIGHT_BYTES);
+}
+
+static void test_a_page_gets_the_writes_in_its_range_once(void **state)
+{
+    struct kv_single *group = &((struct fixture *)*state)->a;
+    all_to_a(*state);
+    write_key(group, 1, 7);
+    write_key(group, 2, 7);
+    const struct overlay_row rows[] = {{.key = KEY("r:0:1"), .deleted = true},
+                                       {.key = KEY("r:0:2"), .value = KEY("\1")},
+                                       {.key = KEY("r:0:3"), .value = KEY("\1")}};
+    for (int is_compact = 0; is_compact < 2; is_compact++) {
+        struct key_index index = {.bytes_max = SIZE_MAX};
+        struct indexed_prefix *prefix =
+            key_index_use(&index, KEY("r:"), (struct key_index_user){0});
+        struct indexed_shard *shard = key_index_shard(&index, prefix->databases, 0);
+        shard->next = is_compact ? key_tally_compact(0) : shard->next;
+        struct key_index_page pages[2];
+        for (size_t i = 0; i < 2; i++) {
+            pages[i] = (struct key_index_page){.build_step = shard->build_step};
+            key_index_open_page(&index, &pages[i]);
+            ARRAY_PUSH(&pages[i].keys, (struct key_slot){key_index_hash(&index, rows[0].key), 7});
+            ARRAY_PUSH(&pages[i].keys, (struct key_slot){key_index_hash(&index, rows[1].key), 7});
+            buf_append_bytes(&pages[i].cursor, rows[2].key);
+        }
+        for (size_t i = 0; i < 3; i++) {
+            assert_int_equal(key_index_write(&index, &group->replica.store, &rows[i]), 0);
+        }
+        for (size_t i = 0; i < 2; i++) {
+            key_index_close_page(&index, &pages[i]);
+            assert_int_equal(shard->next.keys.totals.count, 1);
+            assert_int_equal(shard->next.keys.totals.expiring_count, 0);
+        }
+        key_index_clear(&index);
+        assert_int_equal(index.bytes, 0);
     }
-    ARRAY_DEINIT(&page.keys);
-    key_index_clear(&index);
-    assert_int_equal(index.bytes, 0);
 }
 
 /* The key needs a tag of shard 0. */
@@ -175,41 +203,66 @@ static void test_only_the_serving_group_counts_a_shard(void **state)
     assert_int_equal(ask(&destination).databases[0].keys, 1);
 }
 
-static void test_the_largest_database_is_sampled_while_it_does_not_fit(void **state)
+static void test_counts_do_not_wait_when_the_deadlines_do_not_fit(void **state)
 {
+    enum { SPAN_MS = 100 * KEYS };
+    static uint64_t deadlines[KEYS];
     struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    asker.options.index_bytes_max = TIGHT_BYTES;
+    struct rng rng;
+    rng_init(&rng, 1);
     all_to_a(*state);
-    (void)kv_single_put(asker.group, 0, "r:1:small", "\1");
-    asker.options.index_bytes_max = 32768;
-    for (size_t written = 1; written <= KEYS; written++) {
-        write_key(asker.group, written, NOW_MS + 7);
-        if (written % (KEYS / 3) == 0) { /* the limit is reached in a build, and then by writes */
-            const struct key_counts counts = ask(&asker);
-            assert_int_equal(counts.known, 3);
-            assert_true(counts.databases[0].is_approximate);
-            assert_in_range(counts.databases[0].keys, written * 8 / 10, written * 12 / 10);
-            assert_int_equal((uint64_t)counts.databases[0].ttl_sum_ms,
-                             7 * counts.databases[0].keys);
-            assert_false(counts.databases[1].is_approximate);
-            assert_false(run_steps(&asker, 1).is_building);
+    (void)ask(&asker);
+    for (size_t i = 0; i < KEYS; i++) {
+        write_key(asker.group, i,
+                  deadlines[i] = i % 3 == 0 ? SPAN_MS / 4 : 1 + rng_below(&rng, SPAN_MS));
+    }
+    for (uint64_t now_ms = 0; now_ms < SPAN_MS / 2; now_ms += SPAN_MS / 200) {
+        asker.request.query.unix_ms = asker.options.unix_ms = now_ms;
+        asker.refreshes = !asker.refreshes;
+        assert_false(run_steps(&asker, 1).is_building);
+        for (size_t i = 0; i < 20; i++) {
+            size_t number = rng_below(&rng, KEYS);
+            write_key(asker.group, number, deadlines[number] = rng_below(&rng, SPAN_MS));
         }
+        assert_counts(&asker, deadlines, now_ms);
     }
-    for (size_t i = KEYS; i > 301; i--) {
-        write_key(asker.group, i, 0);
-    }
-    assert_int_equal(ask(&asker).databases[0].keys, 301);
-    assert_false(ask(&asker).databases[0].is_approximate);
+    asker.request.query.unix_ms = INT64_MAX; /* a wrong clock affects only its own count */
+    assert_int_equal(ask(&asker).known, 2);
+    assert_counts(&asker, deadlines, SPAN_MS / 2);
+    assert_counts(&asker, deadlines, asker.options.unix_ms = SPAN_MS - 1000); /* both clocks jump */
+    assert_counts(&asker, deadlines, asker.options.unix_ms = 1000);
 }
 
-static void test_a_database_is_dropped_if_no_sample_fits(void **state)
+static void test_a_compact_tally_subtracts_expired_rows_and_excluded_keys(void **state)
+{
+    struct asker asker = asker_of(&((struct fixture *)*state)->a);
+    asker.options.index_bytes_max = TIGHT_BYTES;
+    all_to_a(*state);
+    const struct op op = {.kind = OP_PUT_TTL, .key = KEY("r:0:x"), .value = KEY("\1"), .ttl_ms = 1};
+    assert_int_equal(kv_single_op(asker.group, 0, &op).error, 0);
+    asker.group->log.time_ms += 10;
+    for (size_t i = 0; i < KEYS; i++) {
+        write_key(asker.group, i, i > 0 ? REDIS_NO_DEADLINE : NOW_MS);
+    }
+    (void)ask(&asker);
+    assert_int_equal(verb(asker.group, KV_COMMAND_REMOVE_ENDED, 0, 0, 0), 0);
+    assert_int_equal(ask(&asker).databases[0].keys, KEYS - 1);
+    write_key(asker.group, 1, 0);
+    (void)kv_single_put(asker.group, 0, "r:0:{1}a", "\1");
+    asker.request.query.excluded = KEY("\10r:0:{1}a\10r:0:{1}b");
+    assert_int_equal(ask(&asker).databases[0].keys, KEYS - 2);
+}
+
+static void test_a_database_is_dropped_if_no_histogram_fits(void **state)
 {
     struct asker asker = asker_of(&((struct fixture *)*state)->a);
     all_to_a(*state);
-    asker.options.index_bytes_max = 1024;
+    asker.options.index_bytes_max = 2048;
     (void)kv_single_put(asker.group, 0, "r:1:small", "\1");
     assert_int_equal(ask(&asker).known, 3);
     for (size_t i = 0; i < 1000; i++) {
-        write_key(asker.group, i, REDIS_NO_DEADLINE);
+        write_key(asker.group, i, NOW_MS + 1);
     }
     asker.options.index_bytes_max = SIZE_MAX;
     assert_int_equal(ask(&asker).known, 2);
@@ -241,11 +294,13 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SCENARIO(test_counts_follow_writes_during_and_after_the_build),
-        cmocka_unit_test(test_a_page_does_not_undo_newer_writes),
+        SCENARIO(test_counts_stay_exact_when_the_hashes_do_not_fit),
+        SCENARIO(test_a_page_gets_the_writes_in_its_range_once),
         SCENARIO(test_a_count_waits_only_for_earlier_transactions_on_its_keys),
         SCENARIO(test_only_the_serving_group_counts_a_shard),
-        SCENARIO(test_the_largest_database_is_sampled_while_it_does_not_fit),
-        SCENARIO(test_a_database_is_dropped_if_no_sample_fits),
+        SCENARIO(test_counts_do_not_wait_when_the_deadlines_do_not_fit),
+        SCENARIO(test_a_compact_tally_subtracts_expired_rows_and_excluded_keys),
+        SCENARIO(test_a_database_is_dropped_if_no_histogram_fits),
         SCENARIO(test_an_account_gets_few_prefixes_until_they_are_unused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
