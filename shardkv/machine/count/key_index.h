@@ -22,7 +22,7 @@ struct indexed_shard {
     struct key_tally next; /* of the heads before the cursor */
     bool is_new;           /* it has no `tally` yet */
     struct buf cursor;
-    uint64_t build_step;    /* unique for each cursor; 0: the build is complete */
+    uint64_t build_step; /* unique for each cursor; 0: the build is complete */
 };
 
 struct indexed_database {
