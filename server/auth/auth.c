@@ -8,6 +8,7 @@
 #include "base/mutant.h"
 #include "cluster/policy/backup_user.h"
 #include "proto/keys/redis_event_keys.h"
+#include "proto/keys/redis_guard_keys.h"
 #include "server/auth/audit.h"
 #include "server/auth/connection/slot.h"
 #include "server/auth/forwarded.h"
@@ -665,14 +666,16 @@ static bool only_counts(const struct rules *rules, const struct who *who, const 
            who->user != NULL && has_right(rules, who, METHOD_FOR_USER);
 }
 
-/* Each user of a Redis database must know which keyspace events its commands have to report. */
+/* Each user of a Redis database must know which keyspace events its commands have to report, and
+ * whether an import forbids its writes. */
 static bool reads_redis_setting(const struct rules *rules, const struct who *who,
                                 const struct op *op)
 {
     struct bytes database = redis_setting_database(op->key);
-    return op->kind == OP_GET && database.size > 0 &&
-           (roles_may_use_part(&rules->roles, who->user, database) ||
-            roles_may_key(&rules->roles, who->user, RIGHT_WRITE, database));
+    struct bytes scope = database.size > 0 ? database : redis_guard_prefix(op->key);
+    return op->kind == OP_GET && scope.size > 0 &&
+           (roles_may_use_part(&rules->roles, who->user, scope) ||
+            roles_may_key(&rules->roles, who->user, RIGHT_WRITE, scope));
 }
 
 uint32_t auth_judge_block(struct auth *auth, const struct rpc_caller *caller, struct bytes block,

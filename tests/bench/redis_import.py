@@ -39,8 +39,8 @@ def fill(redis, kind, key_count, length):
 def import_rate(cluster, redis, key_count):
     """In keys per second, for the load alone."""
     with Gateway(cluster, f"--key-prefix={redis.port}:") as gateway:
-        output = subprocess.check_output([gateway.command[0], "import", f"--from=127.0.0.1:{redis.port}", f"--to=127.0.0.1:{gateway.port}"],
-                                         text=True, timeout=300)
+        output = subprocess.check_output([gateway.command[0], "import", "--replicate", f"--from=127.0.0.1:{redis.port}",
+                                          f"--to=127.0.0.1:{gateway.port}"], text=True, timeout=300)
     return key_count / float(output.split(f"keys loaded: {key_count} in ")[1].split()[0])
 
 

@@ -105,6 +105,7 @@ size_t import__compare(struct import *import, const struct key_batch *batch,
             targets[i].is_done = true;
         }
     }
+    value_drop_empty(sources, count);
     read_values(sources, count);
     read_values(targets, count);
     if (import->target_is_current) {

@@ -10,7 +10,8 @@
 enum {
     UNSENT_BYTES_MAX = 4 * 1024 * 1024,
     PENDING_COMMANDS_MAX = 4096,
-    DUMP_BYTES_MAX = 256 * 1024
+    DUMP_BYTES_MAX = 256 * 1024,
+    DUMP_KEYS_MIN = 8, /* fewer keys gain little from sharing a transaction */
 };
 
 struct copier {
@@ -237,8 +238,9 @@ void import__copy(struct import *import, const struct key_batch *batch)
     struct copier copier = {.import = import};
     struct value_reader values[IMPORT_BATCH_KEYS];
     import__read_headers(import, import->source, batch, values);
-    const size_t count =
-        import->uses_dump ? restore_small(import, values, batch->count) : batch->count;
+    const size_t count = import->uses_dump && batch->count >= DUMP_KEYS_MIN
+                             ? restore_small(import, values, batch->count)
+                             : batch->count;
     for (size_t i = 0; i < count; i++) {
         if (!values[i].is_done) {
             value_request_chunk(&values[i]);

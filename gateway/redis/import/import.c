@@ -9,12 +9,16 @@
 #include <signal.h>
 #include <unistd.h>
 
+/* Scanning fewer keys takes less time than Redis waits before it sends a snapshot. */
+enum { REPLICATED_KEYS_MIN = 10 * 1000 };
+
 static struct endpoint from;
 static struct endpoint to;
 static const char *files;
 static const char *spool_directory = "/var/tmp";
 static bool follow;
 static bool scan;
+static bool replicate;
 static bool replace;
 static uint64_t passes_max = 5;
 static uint64_t timeout_ns = 120 * NS_PER_S;
@@ -28,7 +32,9 @@ static const struct flag flags[] = {
     {"follow", FLAG_BOOL, &follow, 0, 0, false, NULL, NULL,
      "keep replicating and print the lag, until SIGUSR1 requests the cut-over"},
     {"scan", FLAG_BOOL, &scan, 0, 0, false, NULL, NULL,
-     "copy and compare with read commands only, instead of replicating"},
+     "copy and compare with read commands only; the default below 10,000 keys"},
+    {"replicate", FLAG_BOOL, &replicate, 0, 0, false, NULL, NULL,
+     "copy as a replica, and then compare; the default for more keys or a Redis Cluster"},
     {"replace", FLAG_BOOL, &replace, 0, 0, false, NULL, NULL,
      "overwrite the target's keys that differ, and delete those that the source does not have"},
     {"passes", FLAG_UINT, &passes_max, 0, 1000, false, NULL, "N",
@@ -95,10 +101,14 @@ static const char *find_conflict(void)
     if (extension != NULL && strcmp(extension, ".rdb") == 0 && access(from.url, F_OK) == 0) {
         return "--from names a file; use --from-rdb";
     }
-    if (files != NULL && (follow || scan || passes_max == 0 || strstr(files, "://") != NULL)) {
-        return "a URL, --follow, --scan and --passes=0 need --from instead of --from-rdb";
+    if (files != NULL &&
+        (follow || replicate || scan || passes_max == 0 || strstr(files, "://") != NULL)) {
+        return "a URL, --follow, --replicate, --scan and --passes=0 need --from instead of "
+               "--from-rdb";
     }
-    return follow && (scan || passes_max == 0) ? "--follow excludes --scan and --passes=0" : NULL;
+    return (follow || replicate) && (scan || passes_max == 0)
+               ? "--follow and --replicate exclude --scan and --passes=0"
+               : NULL;
 }
 
 /* ERR_EXISTS: --help was given. For other errors, the message is printed. */
@@ -140,7 +150,10 @@ static bool copy_server(struct import *import)
     if (passes_max > 0 && !replace && !follow) {
         import__require_subset(import);
     }
-    if (scan || passes_max == 0 || (!follow && !import->target_is_current)) {
+    bool prefers_replication =
+        replicate || import->is_cluster || import->seed_key_count >= REPLICATED_KEYS_MIN;
+    if (!follow &&
+        (scan || passes_max == 0 || !prefers_replication || !import->target_is_current)) {
         return import__run_passes(import);
     }
     bool is_complete = false;
@@ -177,6 +190,7 @@ static int run(void)
                             .passes_max = passes_max,
                             .timeout_ms = (int)(timeout_ns / NS_PER_MS),
                             .follows = follow,
+                            .keeps_libraries = !replace && !follow && passes_max > 0,
                             .replaces = replace,
                             .seed = from};
     bool is_complete = files != NULL ? copy_files(&import) : copy_server(&import);

@@ -28,7 +28,8 @@ struct import {
     uint64_t passes_max;
     int timeout_ms;
     bool follows;
-    bool replaces; /* also set once the target is known to have no data of its own */
+    bool keeps_libraries; /* of the target, if the source has no library */
+    bool replaces;        /* also set once the target is known to have no data of its own */
 
     /* sources.c. The seed is the node that is asked for the others; at first it is --from. */
     struct endpoint seed;
@@ -45,6 +46,7 @@ struct import {
     bool is_hopeless; /* a retry would fail too */
 
     bool is_cluster;
+    uint64_t seed_key_count;
     bool source_uses_pttl;
     bool source_has_field_ttls; /* the commands */
     bool target_is_current;     /* it has all features of version 0.4 */
@@ -75,8 +77,9 @@ void import__check_topology(const struct import *import, const struct source *so
 struct bytes info_field(const char *info, const char *name);
 uint64_t info_number(const char *info, const char *name);
 struct keyspace_line {
-    bool exists;
+    bool is_exact; /* a gateway may estimate or omit a count */
     bool has_field_ttls;
+    uint64_t count;
     uint64_t persistent_count; /* of the keys without a TTL */
 };
 struct keyspace_line info_keyspace(const char *info, unsigned db);
@@ -149,6 +152,9 @@ void import__free_losses(struct import *import);
 void import__require_subset(struct import *import);
 /* Returns whether the target equals the source at the end. */
 bool import__run_passes(struct import *import);
+/* Only compares, and names some differences. `keys` has a table of struct bytes for each database, or
+ * is NULL for all keys. */
+bool import__verify(struct import *import, const struct hash_table *keys, uint64_t *equal_count);
 
 /* retry.c */
 void import__listen_for_cut_over(void);

@@ -52,6 +52,9 @@ struct library_differences import__compare_libraries(const struct import *import
                                                      const redisReply *list, struct buf *commands)
 {
     struct library_differences found = {0};
+    if (import->keeps_libraries && import->libraries.size == 0) {
+        return found;
+    }
     struct buf present = {0};
     for (size_t i = 0; i < list->elements; i++) {
         struct bytes code = remote_text_of(list->element[i], "library_code");

@@ -94,6 +94,20 @@ static bool has_stopped(const struct pass *pass)
     return pass->stops_at_difference && pass->different_count > 0;
 }
 
+static void reconcile_listed(struct pass *pass, const struct hash_table *keys)
+{
+    for (size_t i = 0; i < hash_table_count(keys) && !has_stopped(pass);) {
+        struct key_batch batch = {0};
+        for (; i < hash_table_count(keys) && batch.count < IMPORT_BATCH_KEYS; i++) {
+            const struct bytes *key = hash_table_at(keys, i);
+            if (import__admit_key(pass->import, *key)) {
+                batch.keys[batch.count++] = *key;
+            }
+        }
+        handle_by_source(pass, &batch, reconcile);
+    }
+}
+
 static void scan(struct pass *pass, struct remote *remote, batch_fn handle)
 {
     unsigned long long cursor = 0;
@@ -134,17 +148,39 @@ void import__require_subset(struct import *import)
     import->replaces = true;
 }
 
+static void reconcile_database(struct pass *pass, unsigned db)
+{
+    struct import *import = pass->import;
+    import__select(import, db);
+    scan(pass, import->target, reconcile_surplus);
+    for (size_t i = 0; i < import->sources.count && !import->source_lacks_db; i++) {
+        scan(pass, import->sources.items[i].remote, reconcile);
+    }
+}
+
 static struct pass run_pass(struct import *import, bool copies)
 {
     struct pass pass = {.import = import, .copies = copies};
     for (unsigned db = 0; db < LAYOUT_DATABASES; db++) {
-        import__select(import, db);
-        scan(&pass, import->target, reconcile_surplus);
-        for (size_t i = 0; i < import->sources.count && !import->source_lacks_db; i++) {
-            scan(&pass, import->sources.items[i].remote, reconcile);
-        }
+        reconcile_database(&pass, db);
     }
     return pass;
+}
+
+bool import__verify(struct import *import, const struct hash_table *keys, uint64_t *equal_count)
+{
+    struct pass pass = {.import = import, .stops_at_difference = true};
+    for (unsigned db = 0; db < LAYOUT_DATABASES && !has_stopped(&pass); db++) {
+        if (keys == NULL) {
+            reconcile_database(&pass, db);
+        } else if (hash_table_count(&keys[db]) > 0) {
+            import__select(import, db);
+            reconcile_listed(&pass, &keys[db]);
+        }
+    }
+    import__recheck_source(import);
+    *equal_count = pass.equal_count;
+    return pass.different_count == 0;
 }
 
 static bool reconcile_libraries(struct import *import)

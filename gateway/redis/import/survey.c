@@ -22,14 +22,13 @@ struct keyspace_line info_keyspace(const char *info, unsigned db)
 {
     char text[256];
     snprintf(text, sizeof(text), "\n# Approximate db%u\r", db);
-    if (strstr(info, text) != NULL) { /* a gateway's estimate must not fail a comparison */
-        return (struct keyspace_line){0};
-    }
+    bool is_estimate = strstr(info, text) != NULL;
     snprintf(text, sizeof(text), "\ndb%u:", db);
     struct bytes line = info_field(info, text);
     snprintf(text, sizeof(text), "%.*s", (int)line.size, (const char *)line.data);
     return (struct keyspace_line){
-        .exists = line.size > 0,
+        .is_exact = line.size > 0 ? !is_estimate : strstr(info, "\n# Incomplete") == NULL,
+        .count = info_number(text, "keys="),
         .has_field_ttls =
             info_number(text, "subexpiry=") + info_number(text, "volatile_items=") > 0,
         .persistent_count = info_number(text, "keys=") - info_number(text, "expires=")};
@@ -120,6 +119,9 @@ void import__survey(struct import *import)
     import->is_cluster = info_number(source, "\ncluster_enabled:") != 0;
     if (!import->is_cluster) {
         import__check_replication(import->source, source);
+    }
+    for (unsigned db = 0; db < LAYOUT_DATABASES; db++) {
+        import->seed_key_count += info_keyspace(source, db).count;
     }
     check_clocks(import);
     import->source_uses_pttl = !has_command(import->source, "PEXPIRETIME" PROBE);

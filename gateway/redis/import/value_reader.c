@@ -84,6 +84,29 @@ void value_request_chunk(const struct value_reader *reader)
     }
 }
 
+static bool is_unread_collection(const struct value_reader *reader)
+{
+    return reader->is_done &&
+           (reader->kind == VALUE_LIST || reader->kind == VALUE_ZSET || is_scanned(reader));
+}
+
+void value_drop_empty(struct value_reader *readers, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (is_unread_collection(&readers[i])) {
+            remote_send(readers[i].remote, kinds[readers[i].kind].length_command,
+                        BINARY(readers[i].key));
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        const redisReply *length =
+            is_unread_collection(&readers[i]) ? remote_read(readers[i].remote) : NULL;
+        if (length != NULL && length->type == REDIS_REPLY_INTEGER && length->integer == 0) {
+            readers[i].kind = VALUE_ABSENT;
+        }
+    }
+}
+
 /* ---- streams ---- */
 
 static struct entry_id entry_id_at(const struct remote *remote, const redisReply *array,

@@ -60,6 +60,8 @@ struct value_chunk { /* valid until the next read from the connection */
 
 void value_request_header(const struct value_reader *reader);
 void value_receive_header(struct value_reader *reader);
+/* After the headers: marks each collection without elements as absent, if `is_done` is set. */
+void value_drop_empty(struct value_reader *readers, size_t count);
 /* Only while `is_done` is false. */
 void value_request_chunk(const struct value_reader *reader);
 struct value_chunk value_receive_chunk(struct value_reader *reader);

@@ -45,7 +45,7 @@ void rdb__work(const struct rdb_input *input, size_t amount)
 void rdb__emit(struct rdb_input *input, const struct rdb_element *element)
 {
     rdb__work(input, FIBER_ITEM_WORK);
-    if (input->visit != NULL) {
+    if (input->visit != NULL && !input->has_skipped) {
         input->visit(input->context, element);
     }
 }
@@ -145,14 +145,23 @@ int64_t rdb__deadline(struct rdb_input *input)
 
 /* ---- strings ---- */
 
-static void check_string_size(struct rdb_input *input, uint64_t size)
+static struct bytes skip_oversized(struct rdb_input *input, uint64_t stored_size)
 {
-    rdb__require(input, size <= STRING_BYTES_MAX, "a string exceeds the limit of 512 MiB");
+    rdb__require(input, input->skips_oversized, "a string exceeds the limit of 512 MiB");
+    input->has_skipped = true;
+    while (stored_size > 0) {
+        size_t part = min_of(stored_size, max_of((size_t)(input->end - input->at), 1));
+        (void)rdb__take(input, part);
+        stored_size -= part;
+    }
+    return bytes_of("", 0);
 }
 
 static struct bytes plain_string(struct rdb_input *input, uint64_t size, enum rdb_buffer name)
 {
-    check_string_size(input, size);
+    if (size > STRING_BYTES_MAX) {
+        return skip_oversized(input, size);
+    }
     if (input->refill == NULL || size == 0) {
         return bytes_of(size > 0 ? rdb__take(input, size) : (const uint8_t *)"", size);
     }
@@ -182,7 +191,10 @@ static struct bytes compressed_string(struct rdb_input *input, enum rdb_buffer n
     static const char fault[] = "a compressed string is invalid";
     uint64_t stored_size = rdb__length(input);
     uint64_t size = rdb__length(input);
-    check_string_size(input, size);
+    if (max_of(size, stored_size) > STRING_BYTES_MAX) {
+        rdb__require(input, size / LZF_RATIO_MAX <= stored_size, fault);
+        return skip_oversized(input, stored_size);
+    }
     struct decompression job = {.from = plain_string(input, stored_size, RDB_BUFFER_COMPRESSED),
                                 .size = (unsigned)size};
     rdb__require(input, size > 0 && size <= stored_size * LZF_RATIO_MAX, fault);
@@ -255,7 +267,7 @@ static void grow_table(struct rdb_input *input, struct buf *table)
 
 bool rdb__is_new_name(struct rdb_input *input, struct bytes name, uint64_t scope)
 {
-    if (input->skips_duplicate_check) {
+    if (input->skips_duplicate_check || input->has_skipped) {
         return true;
     }
     rdb__work(input, name.size);

@@ -29,6 +29,9 @@ struct rdb_input {
     struct tx *tx; /* provides scratch memory; NULL: the heap does */
     uint16_t version;
     bool skips_duplicate_check;
+    /* A string above the limit then reads as empty, and the rest of its value is not visited. */
+    bool skips_oversized;
+    bool has_skipped;
     rdb_visit_fn visit; /* or NULL */
     void *context;
 

@@ -55,6 +55,9 @@ struct packed packed_open(struct rdb_input *input, enum packing packing)
 {
     struct bytes all = rdb__string(input, RDB_BUFFER_VALUE);
     struct packed packed = {input, packing, all.data, .end = all.data + all.size};
+    if (input->has_skipped) {
+        return packed; /* the caller must not read it */
+    }
     uint32_t size = load_u32(take(&packed, 4));
     rdb__work(input, FIBER_ITEM_WORK);
     if (packing == PACKING_INTSET) {

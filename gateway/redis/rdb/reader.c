@@ -202,6 +202,8 @@ static void read_value(struct rdb_input *input)
 {
     struct rdb_reader *reader = owner_of(input);
     ASSERT(reader->has_unread_value);
+    input->skips_oversized = true;
+    input->has_skipped = false;
     rdb__decode_value(input, reader->encoding);
     reader->has_unread_value = false;
 }
@@ -209,6 +211,11 @@ static void read_value(struct rdb_input *input)
 bool rdb_reader_elements(struct rdb_reader *reader, rdb_visit_fn visit, void *context)
 {
     return run_step(reader, read_value, visit, context);
+}
+
+bool rdb_reader_has_skipped(const struct rdb_reader *reader)
+{
+    return reader->input.has_skipped;
 }
 
 static void measure_element(void *context, const struct rdb_element *element)
@@ -233,7 +240,8 @@ bool rdb_reader_payload(struct rdb_reader *reader, size_t size_max, struct bytes
     const uint8_t *start = reader->window.data + (reader->payload_offset - reader->window_offset);
     reader->payload_offset = 0;
     buf_clear(&reader->payload);
-    reader->has_unread_value |= reader->decoded_bytes == 0; /* RESTORE would refuse it */
+    /* RESTORE would refuse these. */
+    reader->has_unread_value |= reader->decoded_bytes == 0 || reader->input.has_skipped;
     if (valid && reader->has_unread_value) {
         reader->input.at = start;
     } else if (valid) {
@@ -251,6 +259,7 @@ static void skip_module_data(struct rdb_reader *reader)
     static const char letters[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     struct rdb_input *input = &reader->input;
+    input->skips_oversized = true;
     uint64_t id = rdb__length(input);
     for (size_t i = 0; i < MODULE_NAME_BYTES; i++, id <<= 6) {
         reader->module_name[i] = letters[id >> (64 - 6)];
@@ -421,6 +430,7 @@ static void advance(struct rdb_input *input)
     } else if (record->kind == RDB_END) {
         return;
     }
+    input->skips_oversized = false;
     *record = (struct rdb_record){.offset = rdb_reader_offset(reader), .db = record->db};
     uint8_t tag = rdb__byte(input);
     while (read_attribute(input, tag, record)) {

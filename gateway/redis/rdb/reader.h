@@ -54,6 +54,8 @@ bool rdb_reader_next(struct rdb_reader *reader, struct rdb_record *record);
 bool rdb_reader_payload(struct rdb_reader *reader, size_t size_max, struct bytes *payload);
 /* After RDB_KEY, reads the value element by element. It may fail after some visits. */
 bool rdb_reader_elements(struct rdb_reader *reader, rdb_visit_fn visit, void *context);
+/* After that: whether the visits ended at a string above 512 MiB. Such a value has no payload. */
+bool rdb_reader_has_skipped(const struct rdb_reader *reader);
 
 uint64_t rdb_reader_offset(const struct rdb_reader *reader);
 /* After RDB_END: what the reader has taken from the source beyond the file. */

@@ -96,6 +96,9 @@ static void read_node(struct stream_decoder *decoder)
     struct bytes base = rdb__string(input, RDB_BUFFER_NAME);
     rdb__require(input, base.size == STREAM_ID_BYTES, invalid_node);
     struct packed node = packed_open(input, PACKING_LISTPACK);
+    if (input->has_skipped) {
+        return;
+    }
     uint64_t expected_length = decoder->length + (uint64_t)packed_integer(&node);
     uint64_t deleted_count = (uint64_t)packed_integer(&node);
     struct word_array shared =
@@ -126,7 +129,7 @@ static void read_info(struct stream_decoder *decoder)
 {
     struct rdb_input *input = decoder->input;
     struct rdb_stream_info *info = &decoder->info;
-    rdb__require(input, rdb__length(input) == decoder->length,
+    rdb__require(input, rdb__length(input) == decoder->length || input->has_skipped,
                  "a stream's length differs from the number of its entries");
     *info = (struct rdb_stream_info){.last_id = read_id(input), .added_count = decoder->length};
     rdb__require(input, !stream_id_less(info->last_id, decoder->newest_id),

@@ -131,7 +131,7 @@ static void read_packed_items(struct value_decoder *decoder)
     struct packed packed = packed_open(decoder->input, encodings[decoder->encoding].packing);
     struct packed_digits digits[2];
     struct rdb_element element = {.kind = RDB_ITEM};
-    while (packed_has_more(&packed)) {
+    while (!decoder->input->has_skipped && packed_has_more(&packed)) {
         element.item.name = packed_text(&packed, &digits[0]);
         if (decoder->type == OBJECT_HASH) {
             element.item.value = packed_text(&packed, &digits[1]);

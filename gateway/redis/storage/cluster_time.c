@@ -12,6 +12,7 @@ enum { TIMEOUT_MS = 1000, TOLERATED_MS = 1000, WARNING_INTERVAL_MS = 10 * 60 * 1
 enum { STARTUP_PATIENCE_MS = 10 * 1000, RETRY_MS = 200, RETRY_TIMEOUT_MS = 4000 };
 
 static bool synchronized;
+static bool is_unreached;
 static uint32_t feature_level;
 static int64_t offset_ns; /* from the monotonic clock, so a step of the wall clock has no effect */
 
@@ -38,6 +39,11 @@ int64_t cluster_time_ms(void)
 bool cluster_time_is_synchronized(void)
 {
     return synchronized;
+}
+
+bool cluster_is_unreached(void)
+{
+    return is_unreached;
 }
 
 uint32_t cluster_feature_level(void)
@@ -94,6 +100,7 @@ static int64_t clamp(int64_t value_ns, struct clock_offset bounds)
 void cluster_time_synchronize(struct skv_client *client)
 {
     struct reading reading = take_reading(client);
+    is_unreached = !synchronized && reading.code == SKV_UNAVAILABLE;
     if (reading.code != SKV_OK) {
         return;
     }

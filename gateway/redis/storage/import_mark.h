@@ -1,5 +1,6 @@
 /* What an import requires of all gateways (docs/internals/redis-import.md). A database's *mark* is the
- * last byte of its row in event_setting.h, because its users already read that row before they write. */
+ * last byte of its row in event_setting.h, because its users already read that row before they write.
+ * While the marks are read-only, every shard also has a *guard* row (proto/keys/redis_guard_keys.h). */
 #ifndef REDIS_STORAGE_IMPORT_MARK_H
 #define REDIS_STORAGE_IMPORT_MARK_H
 
@@ -35,5 +36,8 @@ bool import_mark_has_seen_write(uint32_t db);
 void tx_finish_release(struct tx *tx, uint32_t db);
 /* Aborts if the database is known to be read-only. */
 void tx_require_writable(struct tx *tx, uint32_t db);
+/* Before the run writes this head: unless those databases are known to be writable, it reads the guard
+ * in the head's shard, and aborts if that exists. */
+void tx_check_import_guard(struct tx *tx, struct bytes head);
 
 #endif

@@ -1,4 +1,4 @@
-"""`shardkv-redis import --scan`, from a real Redis without DUMP. migration/ has the tests of replication."""
+"""`shardkv-redis import`, from a real Redis that is small enough for a scan. migration/ has the tests of replication."""
 import contextlib
 import os
 import select
@@ -23,7 +23,7 @@ def setUpModule():
     global cluster, gateway, redis
     cluster = unittest.enterModuleContext(Cluster(BIN_DIR))
     gateway = unittest.enterModuleContext(Gateway(cluster))
-    redis = unittest.enterModuleContext(Redis("--databases", "20", "--rename-command", "DUMP", ""))
+    redis = unittest.enterModuleContext(Redis("--databases", "20"))
 
 
 def address(server):
@@ -53,11 +53,10 @@ def proxy(server, on_request=bytes, on_reply=bytes):
 class ImportTest(unittest.TestCase):
     def setUp(self):
         self.source, self.target = self.enterContext(redis.client()), self.enterContext(gateway.client())
-        self.target("FUNCTION", "FLUSH")
         self.assertEqual([self.source("FUNCTION", "FLUSH"), self.source("FLUSHALL"), self.target("FLUSHALL")], ["OK"] * 3)
 
-    def run_import(self, code, *flags, source=None, target=None, method="--scan", **variables):
-        done = subprocess.run([gateway.command[0], "import", "--from", source or address(redis), "--to", target or address(gateway), method, *flags],
+    def run_import(self, code, *flags, source=None, target=None, **variables):
+        done = subprocess.run([gateway.command[0], "import", "--from", source or address(redis), "--to", target or address(gateway), *flags],
                               env=os.environ | variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300, check=False)
         self.assertEqual(done.returncode, code, done.stdout)
         self.assertNotIn(SECRET, done.stdout)
@@ -250,7 +249,7 @@ class Connecting(ImportTest):
         self.assertRegex(self.run_import(1, *flags, source=f"rediss://localhost:{port}"), "source.*mismatch")
         self.assertIn("rediss://", self.run_import(1, source=f"127.0.0.1:{port}"))
         self.enterContext(old.client())("CONFIG", "SET", "repl-diskless-sync-delay", 0)
-        self.assertIn("keys loaded: 6", self.run_import(0, *flags, f"--to-tls-ca={ca}", method="--replace", **urls))
+        self.assertIn("keys loaded: 6", self.run_import(0, *flags, f"--to-tls-ca={ca}", "--replicate", **urls))
         self.run_import(0, *flags, f"--to-tls-ca={ca}", **urls)
         self.assertEqual(differing_keys(dump(old), dump(gateway)), [])
 

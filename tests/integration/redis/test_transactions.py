@@ -228,12 +228,16 @@ class Outcomes(unittest.TestCase):
         with Cluster(BIN_DIR) as cluster, Gateway(cluster, "--timeout=2s") as gateway:
             reader, writer = self.enterContext(gateway.client()), self.enterContext(gateway.client())
             wait_until(lambda: reader("GET", "counter") is None, "the group serves")
-            with cluster.stopped_group():
-                writer.socket.sendall(encode("SET", "key", 1) + encode("SELECT", 0) + encode("SET", "later", 1))
-                selected, refused = reader.pipeline([("SELECT", 0), ("INCR", "counter")])
-                self.assertEqual(selected, "OK")
-                self.assertRegex(refused.text, "^TRYAGAIN .*not executed")
-                self.assertRaises(ConnectionError, writer.read)
+            with self.assertRaises(ConnectionError):
+                for _ in range(5):  # without a lease on the import's mark, the gateway refuses the writes instead of sending them
+                    await_value(lambda: writer("DEL", "key"), 0)
+                    with cluster.stopped_group():
+                        writer.socket.sendall(encode("SET", "key", 1) + encode("SELECT", 0) + encode("SET", "later", 1))
+                        selected, refused = reader.pipeline([("SELECT", 0), ("INCR", "counter")])
+                        self.assertEqual(selected, "OK")
+                        self.assertRegex(refused.text, "^TRYAGAIN .*not executed")
+                        for reply in [writer.read() for _ in range(3)][::2]:
+                            self.assertRegex(reply.text, "^TRYAGAIN .*not executed")
             wait_until(lambda: not isinstance(reader("GET", "counter"), Error), "the group serves again")
             self.assertEqual(reader("MGET", "counter", "later"), [None, None])
 

@@ -3,6 +3,7 @@
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/listing.h"
+#include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/sweeper.h"
 
@@ -45,6 +46,9 @@ static void delete_now(struct tx *tx, struct flush *flush, const struct key_list
         size_t size = flush->head.size;
         void *key = memcpy(tx_scratch(tx, size, 1), flush->head.data, size);
         commands[i] = (struct skv_command){.op = SKV_DELETE, .key = key, .key_size = size};
+    }
+    if (listing->count > 0) {
+        tx_check_import_guard(tx, buf_view(&flush->head));
     }
     flush->code = store_run(tx_store(tx), commands, listing->count, results);
     for (size_t i = 0; i < listing->count; i++) {

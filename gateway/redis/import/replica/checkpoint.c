@@ -2,7 +2,7 @@
 
 #include "base/codec.h"
 
-enum { FORMAT = 1 };
+enum { FORMAT = 2 };
 
 void import_checkpoint_encode(const struct import_checkpoint *checkpoint, struct buf *out)
 {
@@ -11,6 +11,8 @@ void import_checkpoint_encode(const struct import_checkpoint *checkpoint, struct
     put_u64(out, checkpoint->positions);
     put_varint(out, (uint64_t)checkpoint->saved_at_ms);
     put_u8(out, checkpoint->has_losses);
+    put_u8(out, checkpoint->is_verified);
+    put_varint(out, checkpoint->empty_count);
     for (size_t i = 0; i < checkpoint->streams.count; i++) {
         const struct stream_progress *stream = &checkpoint->streams.items[i];
         put_u64(out, stream->slots_hash);
@@ -29,6 +31,8 @@ void import_checkpoint_decode(struct import_checkpoint *checkpoint, struct bytes
     checkpoint->positions = get_u64(&reader);
     checkpoint->saved_at_ms = (int64_t)get_varint(&reader);
     checkpoint->has_losses = get_u8(&reader) != 0;
+    checkpoint->is_verified = get_u8(&reader) != 0;
+    checkpoint->empty_count = get_varint(&reader);
     checkpoint->streams.count = 0;
     while (reader_left(&reader) > 0) {
         struct stream_progress stream = {.slots_hash = get_u64(&reader)};

@@ -18,6 +18,8 @@ struct import_checkpoint {
     uint64_t positions;   /* a hash of the target's INFO positions when the run exited, or 0 */
     int64_t saved_at_ms;
     bool has_losses;
+    bool is_verified;     /* the target equaled the source at `positions` */
+    uint64_t empty_count; /* collections without elements, which only the source counts as keys */
     ARRAY(struct stream_progress) streams;
 };
 

@@ -1,4 +1,4 @@
-/* Ends the replication. No step depends on the size of the data. */
+/* Ends the replication. With --follow, no step depends on the size of the data. */
 #include "gateway/redis/import/replica/follower.h"
 
 #include "base/clock.h"
@@ -7,6 +7,8 @@
 
 #define QUIET_NS             (200 * NS_PER_MS)
 #define QUIET_AFTER_WRITE_NS NS_PER_S
+
+enum { COUNT_ATTEMPTS = 3 }; /* the gateway waits up to a second for each */
 
 static void catch_up(struct follower *follower)
 {
@@ -46,26 +48,50 @@ static bool await_quiet(struct follower *follower, uint64_t quiet_ns)
     return true;
 }
 
-/* Only keys without a TTL can be counted on both sides at different times. The gateway also leaves out
- * a hash whose fields all have one. */
+static void read_key_counts(struct import_writer *writer, struct keyspace_line *found)
+{
+    bool is_exact = false;
+    for (unsigned attempt = 0; attempt < COUNT_ATTEMPTS && !is_exact; attempt++) {
+        const char *info = writer_call(writer, REDIS_REPLY_STRING, "INFO keyspace")->str;
+        is_exact = true;
+        for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
+            found[db] = info_keyspace(info, db);
+            is_exact &= found[db].is_exact;
+        }
+    }
+}
+
+static void report_unchecked(uint32_t db, const char *reason)
+{
+    fprintf(stderr,
+            IMPORT_PROGRAM ": db %u: the number of keys was not checked, because %s; to compare "
+                           "all data, run the import with --passes=0\n",
+            db, reason);
+}
+
+/* Only keys without a TTL can be counted on both sides at different times. */
 static void check_key_counts(struct follower *follower)
 {
     struct import_writer *writer = &follower->writer;
     struct keyspace_line found[LAYOUT_DATABASES];
-    const char *info = writer_call(writer, REDIS_REPLY_STRING, "INFO")->str;
-    for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
-        found[db] = info_keyspace(info, db);
-    }
+    read_key_counts(writer, found);
     for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
         uint64_t expected = 0;
-        bool may_be_fewer = false;
+        bool has_field_ttls = false;
         for (size_t i = 0; i < follower->upstreams.count; i++) {
             expected += follower->upstreams.items[i].status.persistent_counts[db];
-            may_be_fewer |= follower->upstreams.items[i].status.has_field_ttls;
+            has_field_ttls |= follower->upstreams.items[i].status.has_field_ttls[db];
         }
-        uint64_t count = found[db].persistent_count;
-        if (count > expected || (count < expected && !may_be_fewer &&
-                                 (found[db].exists || !writer_has_keys(writer, db)))) {
+        uint64_t count = found[db].is_exact ? found[db].persistent_count : 0;
+        if (!found[db].is_exact && writer_has_keys(writer, db)) {
+            report_unchecked(db, "the target has no exact count");
+        } else if (count != expected && follower->import->loss_count > 0) {
+            report_unchecked(db, "some items were not copied");
+        } else if (count < expected && has_field_ttls) {
+            report_unchecked(db, "the servers count hashes with field TTLs differently");
+        } else if (count < expected && expected - count <= writer->checkpoint.empty_count) {
+            report_unchecked(db, "the source counts empty collections as keys");
+        } else if (count != expected) {
             import_checkpoint_decode(&writer->checkpoint, BYTES_EMPTY);
             writer_commit(writer, NULL);
             follower->import->is_hopeless = true;
@@ -97,14 +123,16 @@ void follower_cut_over(struct follower *follower)
     for (uint64_t pass = 1; !is_quiet && pass < import->passes_max; pass++) {
         is_quiet = await_quiet(follower, QUIET_AFTER_WRITE_NS);
     }
-    if (is_quiet && import->loss_count == 0) {
-        check_key_counts(follower);
-    }
     if (!import->follows) {
         checkpoint->positions = writer_positions(&follower->writer);
+        if (is_quiet) {
+            follower_verify(follower);
+        }
+        checkpoint->is_verified = is_quiet;
         writer_commit(&follower->writer, NULL);
         writer_release(&follower->writer, checkpoint->positions != 0 ? "LATER" : "NOW");
     } else if (is_quiet) {
+        check_key_counts(follower);
         writer_release(&follower->writer, "FINAL");
     }
     if (!is_quiet) {

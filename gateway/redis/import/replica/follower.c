@@ -42,6 +42,8 @@ static void take_over(struct follower *follower)
         import__report_server_loss(import, "an earlier run has named items that it could not copy");
     }
     follower->may_load = import->replaces || checkpoint->follower_of == follower->origin;
+    follower->changed.is_complete = checkpoint->is_verified && !import->follows;
+    checkpoint->is_verified = false;
     checkpoint->positions = 0;
 }
 
@@ -142,6 +144,7 @@ static void load_snapshots(struct follower *follower)
 {
     struct snapshot_load *load = &follower->load;
     writer_commit(&follower->writer, NULL); /* the old positions are void from here on */
+    follower->changed.is_complete = false;
     load_begin(load, &follower->writer);
     for (size_t i = 0; i < follower->upstreams.count; i++) {
         struct upstream *upstream = &follower->upstreams.items[i];
@@ -186,6 +189,7 @@ static void run_attempt(void *context)
                          "--replace overwrites or deletes all keys that differ");
         }
         import__free_losses(import);
+        follower->writer.checkpoint.empty_count = 0;
     }
     if (!follower->has_started) {
         writer_begin(&follower->writer);
@@ -248,6 +252,7 @@ bool import__replicate(struct import *import, bool *is_complete, char error[REMO
                                 .arrival_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};
     bool has_finished = remote_try(run_attempts, &follower, error);
     end_attempt(&follower);
+    changed_keys_deinit(&follower.changed);
     writer_close(&follower.writer);
     close(follower.arrival_fd);
     *is_complete = follower.is_complete;

@@ -18,7 +18,7 @@ struct source_status {
     uint64_t offset;
     uint64_t change_count; /* by clients, so without expiry */
     uint64_t persistent_counts[LAYOUT_DATABASES];
-    bool has_field_ttls;
+    bool has_field_ttls[LAYOUT_DATABASES];
     int64_t started_ms;
     char previous_id[REPLICATION_ID_BYTES + 1];
 };
@@ -53,10 +53,18 @@ struct upstream {
     ARRAY(struct offset_sample) samples; /* that the target has not reached */
 };
 
+/* Since the target was last verified. */
+struct changed_keys {
+    bool is_complete;                         /* otherwise any key may have changed */
+    struct hash_table keys[LAYOUT_DATABASES]; /* of struct bytes */
+    size_t size;
+};
+
 struct follower {
     struct import *import;
     struct import_writer writer;
     struct snapshot_load load;
+    struct changed_keys changed;
     ARRAY(struct upstream) upstreams;
     uint64_t origin; /* a hash of --from */
     int arrival_fd;
@@ -90,6 +98,11 @@ bool follower_is_recent(const struct follower *follower, int64_t unix_ms);
 /* Replays or waits for a moment, and prints the lag when that is due. */
 void follower_step(struct follower *follower);
 void follower_copy_libraries(struct follower *follower);
+
+/* verify.c */
+void upstream_note_keys(struct upstream *upstream); /* of `request` */
+void follower_verify(struct follower *follower);    /* throws at a difference */
+void changed_keys_deinit(struct changed_keys *changed);
 
 /* cut_over.c. Sets `is_complete`. */
 void follower_cut_over(struct follower *follower);

@@ -47,7 +47,7 @@ static void read_status(void *context)
     for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
         struct keyspace_line line = info_keyspace(info, db);
         status.persistent_counts[db] = line.persistent_count;
-        status.has_field_ttls |= line.has_field_ttls;
+        status.has_field_ttls[db] = line.has_field_ttls;
     }
     struct bytes previous_id = info_field(info, "\nmaster_replid2:");
     (void)snprintf(status.previous_id, sizeof(status.previous_id), "%.*s", (int)previous_id.size,

@@ -90,6 +90,13 @@ static bool load_key(struct snapshot_load *load, const struct rdb_record *record
     if (!rdb_reader_elements(load->reader, pieces_add, &load->pieces)) {
         return false;
     }
+    if (rdb_reader_has_skipped(load->reader)) {
+        load->writer->import->db = record->db;
+        import__report_loss(load->writer->import, record->key, IMPORT_LOSS_TOTAL,
+                            "a string exceeds the limit of 512 MiB");
+    } else if (!load->pieces.has_elements) {
+        load->writer->checkpoint.empty_count++;
+    }
     pieces_end(&load->pieces);
     return true;
 }

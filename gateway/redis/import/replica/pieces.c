@@ -153,6 +153,7 @@ void pieces_add(void *context, const struct rdb_element *element)
 {
     struct value_pieces *pieces = context;
     const struct bytes key = pieces->record.key;
+    pieces->has_elements = true;
     if (has_failed(pieces)) {
         return;
     }

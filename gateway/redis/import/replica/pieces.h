@@ -10,8 +10,11 @@ struct buffered_item {
     size_t offset;     /* in `run` */
 };
 
-/* Zeroed, it is idle. The fields are private. */
+/* Zeroed, it is idle. */
 struct value_pieces {
+    bool has_elements;
+
+    /* Private. */
     struct import_writer *writer;
     struct rdb_record record;
     struct buf

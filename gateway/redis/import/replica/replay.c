@@ -164,6 +164,7 @@ static void handle_request(struct upstream *upstream)
         } else if (!request_has(request, 0, " pfcount ")) {
             note_write(upstream);
         }
+        upstream_note_keys(upstream);
         handle_write(upstream);
     }
 }

@@ -8,6 +8,7 @@
 #include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/sweeper.h"
 
 enum {
@@ -269,6 +270,9 @@ void tx__commit(struct tx *tx)
         tx__validate(tx);
         tx__publish_misses(tx);
         return;
+    }
+    if (tx->changes.count > 0) {
+        tx_check_import_guard(tx, ((const struct tx_entry *)tx->changes.items[0])->row_key);
     }
     tx__validate_catalogs(tx);
     tx__respect_claims(tx);

@@ -1,11 +1,17 @@
 #include "gateway/redis/storage/import_mark.h"
 
 #include "base/codec.h"
+#include "base/min_max.h"
+#include "client/batching.h"
+#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
+#include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/transaction/internal.h"
+#include "proto/keys/redis_guard_keys.h"
+#include "proto/shard_hash.h"
 
-enum { PATIENCE_MS = 200 }; /* an outage of the row's shard must not stop all writes */
+enum { PATIENCE_MS = 200 }; /* then the guard decides, so the row's shard cannot stop all writes */
 
 struct marked_row {
     uint32_t db;
@@ -15,6 +21,71 @@ struct marked_row {
 };
 
 static uint64_t written_versions[LAYOUT_DATABASES]; /* of the rows, at the last write */
+
+/* ---- guards: a shard's guard has the lowest number that falls into it ---- */
+
+/* The key is in tx__buffer. */
+static struct bytes guard_key(uint32_t number)
+{
+    fiber_work(FIBER_ITEM_WORK);
+    struct buf *key = tx__buffer();
+    buf_append_bytes(key, bytes_of_string(layout_prefix()));
+    buf_append(key, REDIS_GUARD_INFIX, sizeof(REDIS_GUARD_INFIX) - 1);
+    put_u32(key, number);
+    return buf_view(key);
+}
+
+/* The run must have read a row, so that its client knows the number of shards. */
+static void write_guards(struct tx *tx, enum txn_step_kind kind)
+{
+    uint32_t shard_count = client_shard_count(store_client(tx->store));
+    bool *has_guard = memset(tx_alloc(tx, shard_count), 0, shard_count);
+    struct bytes value = kind == TXN_PUT ? bytes_of_string("!") : BYTES_EMPTY;
+    for (uint32_t number = 0, left = shard_count; left > 0; number++) {
+        struct bytes key = guard_key(number);
+        uint32_t shard = shard_of_key(key, shard_count);
+        if (!has_guard[shard]) {
+            has_guard[shard] = true;
+            left--;
+            tx__push(tx, &tx->events.steps, tx__step(tx, kind, tx_copy(tx, key), value, 0));
+        }
+    }
+}
+
+static void read_guard(struct tx *tx, struct bytes head)
+{
+    uint32_t shard_count = (uint32_t)max_of(client_shard_count(store_client(tx->store)), 1);
+    uint32_t shard = shard_of_key(head, shard_count);
+    uint32_t number = 0;
+    while (shard_of_key(guard_key(number), shard_count) != shard) {
+        number++;
+    }
+    struct skv_command get = tx__command(SKV_GET, tx_copy(tx, guard_key(number)));
+    struct skv_result result;
+    int code = tx__run_commands(tx, &get, 1, &result);
+    bool exists = result.value_size > 0;
+    skv_result_free(&result);
+    if (code != SKV_OK && code != SKV_DENIED) { /* a denied user may not write the head either */
+        tx_fail(tx, SKV_NOT_DONE, code);
+    }
+    if (exists) {
+        tx_abort(tx, ERROR_IMPORTING);
+    }
+}
+
+void tx_check_import_guard(struct tx *tx, struct bytes head)
+{
+    for (uint32_t db = 0; tx->guarded_databases >> db != 0; db++) {
+        if ((tx->guarded_databases >> db & 1) != 0 &&
+            (cluster_is_unreached() || event_setting_of(db)->is_read_only ||
+             !event_setting_is_valid(tx->store, db, tx->started_ms))) {
+            read_guard(tx, head);
+            return;
+        }
+    }
+}
+
+/* ---- marks ---- */
 
 static bool allows_release(int mark)
 {
@@ -91,13 +162,18 @@ static void replace_marks(struct tx *tx, enum import_mark mark, bool only_resuma
         rows[db].db = db;
     }
     read_rows(tx, rows, LAYOUT_DATABASES);
+    bool had_guards = false;
     for (uint32_t db = 0; db < LAYOUT_DATABASES; db++) {
         enum import_mark old = import_mark_of(rows[db].value);
         if (old != mark && (!only_resumable || old == IMPORT_MARK_RESUMABLE)) {
+            had_guards |= old == IMPORT_MARK_READ_ONLY;
             struct txn_step *steps = replace_mark(tx, rows[db], mark);
             tx__push(tx, &tx->events.steps, &steps[0]);
             tx__push(tx, &tx->events.steps, &steps[1]);
         }
+    }
+    if (had_guards || mark == IMPORT_MARK_READ_ONLY) {
+        write_guards(tx, mark == IMPORT_MARK_READ_ONLY ? TXN_PUT : TXN_DELETE);
     }
 }
 
@@ -143,7 +219,8 @@ void tx_finish_release(struct tx *tx, uint32_t db)
 /* A refusal does not rely on the lease, so that clients can write right after the cut-over. */
 void tx_require_writable(struct tx *tx, uint32_t db)
 {
-    if (event_setting_await(tx->store, db, tx->started_ms, PATIENCE_MS) == SKV_DENIED ||
+    tx->guarded_databases |= 1U << db;
+    if (event_setting_await(tx->store, db, tx->started_ms, PATIENCE_MS) != SKV_OK ||
         !event_setting_of(db)->is_read_only) {
         written_versions[db] = event_setting_of(db)->version;
         return;

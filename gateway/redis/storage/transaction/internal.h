@@ -104,6 +104,7 @@ struct tx {
     bool is_replaying;
     bool tracks_outcome;
     bool is_committing;
+    uint32_t guarded_databases; /* a bit for each call of tx_require_writable */
     struct shortage shortage;
     uint64_t started_ms;
     int64_t now_ms;

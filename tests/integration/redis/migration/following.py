@@ -2,7 +2,10 @@
 import contextlib
 import os
 import random
+import select
 import signal
+import socket
+import socketserver
 import subprocess
 import tempfile
 import threading
@@ -32,6 +35,24 @@ MSETEX 2 plain# # plain# # EX 9000; DELIFEQ plain# #; HINCRBY hash# f# 1""".repl
 
 def address(server):
     return f"127.0.0.1:{server.port}"
+
+
+@contextlib.contextmanager
+def rewriting(server, old, new):
+    """Yields the address of a proxy that replaces these bytes in both directions."""
+    def relay(client, *_):
+        with socket.create_connection(("127.0.0.1", server.port)) as upstream, contextlib.suppress(ConnectionError):
+            peers = {client: upstream, upstream: client}
+            while (ready := select.select(list(peers), [], [], 120)[0]) and (data := ready[0].recv(1 << 20)):
+                peers[ready[0]].sendall(data.replace(old, new))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), relay) as listener:
+        listener.daemon_threads = True
+        threading.Thread(target=listener.serve_forever, args=[0.02]).start()
+        try:
+            yield f"127.0.0.1:{listener.server_address[1]}"
+        finally:
+            listener.shutdown()
 
 
 def random_writes(rng, count):

@@ -6,9 +6,17 @@ from pathlib import Path
 
 from cluster import wait_until
 from dataset import EXPIRY_MS, run_all, write_all_types
-from following import LIBRARY, FollowTest, random_writes, writing
-from rdb_bytes import fields
-from redis_gateway import Gateway
+from following import (
+    LIBRARY,
+    Follower,
+    FollowTest,
+    address,
+    random_writes,
+    rewriting,
+    writing,
+)
+from rdb_bytes import compressed_run, fields
+from redis_gateway import Gateway, encode
 
 STRING_HEAD = b"\x01\x011"
 
@@ -94,6 +102,25 @@ class Following(FollowTest):
         self.assertEqual(self.target("DBSIZE"), 1)
         self.assertIn("but 1 in the target", follower.cut_over(1))
 
+    def test_a_count_that_cannot_be_checked_is_named(self):
+        self.start_source()
+        self.source("SET", "a", 1)
+        line = b"db0:keys=1,expires=0,avg_ttl=0"
+        for caveat in (b"db0:keys=12\r\n# Approximate db0", b"# Incomplete"):
+            self.target("IMPORT", "RESET")
+            with rewriting(self.gateway, line, caveat.ljust(len(line))) as to, Follower(f"--from={address(self.redis)}", f"--to={to}") as follower:
+                self.assertIn("db 0: the number of keys was not checked", follower.await_text("following").cut_over())
+
+    def test_an_empty_collection_in_the_source_is_no_difference(self):
+        """Only bugs of Redis create one, so a proxy pretends it."""
+        self.start_source("--rdbchecksum", "no")
+        run_all(self.source, [("SADD", "empty", "x"), ("SET", "a", 1)])
+        with rewriting(self.redis, fields(b"empty", 1, b"x"), fields(b"empty", 0)) as source:
+            self.enterContext(Follower(f"--from={source}", f"--to={address(self.gateway)}")).await_text("following").kill()
+        self.assertIn("empty collections", self.follow().cut_over())
+        with rewriting(self.redis, encode("SCARD", "empty"), encode("SCARD", "none")) as source:
+            self.run_import(0, "--passes=0", source=f"--from={source}")
+
 
 class Protection(FollowTest):
     def test_clients_write_only_after_the_cut_over_and_a_rerun_keeps_their_data(self):
@@ -146,41 +173,70 @@ class SingleRuns(FollowTest):
         self.target("MSET", "a", value, "own", 1)
         self.cluster.ctl("quota", "set", f"--prefix={self.prefix}", "--bytes=1KiB").check_returncode()
         wait_until(lambda: "quota" in str(self.target("APPEND", "own", 1)), "the quota is full")
-        self.run_import(0, "--replace")
+        self.run_import(0, "--replicate", "--replace")
         self.source("SET", "b", value)
-        self.assertIn("quota", self.run_import(1))
+        self.assertIn("quota", self.run_import(1, "--replicate"))
         self.assertEqual(self.target("MGET", "a", "b", "own"), [value, None, None])
 
     def test_a_second_run_resumes_unless_the_target_was_written(self):
         self.start_source()
         self.source("SET", "a", 1, "EX", 9000)
-        self.run_import(0)
+        self.run_import(0, "--replicate")
         self.source("INCR", "a")
-        self.assertIn("nothing was copied", self.run_import(1))
-        self.assertIn("resuming", self.run_import(0, "--replace"))
+        self.assertIn("nothing was copied", self.run_import(1, "--replicate"))
+        self.assertIn("resuming", self.run_import(0, "--replicate", "--replace"))
         self.assertEqual(self.target("INCR", "a"), 3)
-        self.assertIn("snapshot", self.run_import(0, "--replace"))
+        self.assertIn("snapshot", self.run_import(0, "--replicate", "--replace"))
         self.assert_copied()
 
     def test_the_holds_end_although_the_gateway_has_exited(self):
         self.start_source()
         self.source("SET", "session", 1, "EX", 9000)
-        self.run_import(0)
+        self.run_import(0, "--replicate")
         self.gateway.kill()
         with Gateway(self.cluster, f"--key-prefix={self.prefix}", "--sweep-interval=200ms") as other, other.client() as client:
             wait_until(lambda: client("INCR", "own") and "redis.import_released" in other.log(), "the release")
 
+    def test_replicated_data_is_compared(self):
+        self.start_source("--rdbchecksum", "no")
+        self.source("SET", "same", 1)
+        for key, encoding in ((b"loaded", fields), (b"replayed", lambda *words: encode("SET", *words))):
+            self.source("SET", key, "right")
+            with rewriting(self.redis, encoding(key, b"right"), encoding(key, b"wrong")) as source:
+                self.assertIn("the values differ", self.run_import(0, "--replicate", "--replace", source=f"--from={source}"))
+            self.assert_copied()
+            self.run_import(0, "--replicate")
+        self.source.pipeline([("INCR", "count")] * 2)
+        self.assertIn("keys verified: 1;", self.run_import(0, "--replicate", "--replace"))
+        self.source("MOVE", "count", 1)
+        self.assertIn("keys verified: 4\n", self.run_import(0, "--replicate", "--replace"))
+
+    def test_a_string_above_the_limit_affects_only_its_key(self):
+        self.start_source()
+        path, size = Path(self.redis.work, "huge.rdb"), 513 << 20
+        huge = compressed_run(size)
+        with path.open("wb") as file:
+            file.write(b"REDIS0009" + fields(0, b"packed") + huge + fields(2, b"set", 3, b"") + huge + fields(b"last"))
+            file.write(fields(15, b"stream", 1, bytes(16)) + huge + fields(1, 1, 1, 0) + fields(0, b"plain", size))
+            file.seek(size, 1)
+            file.write(fields(0, b"fine", b"1") + b"\xff" + bytes(8))
+        self.target("SET", "plain", "old")
+        output = self.run_import(1, "--replace", source=f"--from-rdb={path}")
+        for key in ("packed", "set", "stream", "plain"):
+            self.assertIn(f'"{key}": not copied: a string exceeds', output)
+        self.assertEqual(self.target("KEYS", "*"), [b"fine"])
+
     def test_everything_that_is_left_out_is_named(self):
         self.start_source("--databases", "17")
         run_all(self.source, [("MSET", "fine", 1, "k" * 5000, 1), ("RPUSH", "huge", 1, b"x" * 9_000_000), ("SELECT", 16), ("SET", "far", 1)])
-        self.assertIn("completely: 3 ", self.run_import(1))
+        self.assertIn("completely: 3 ", self.run_import(1, "--replicate"))
         self.assertEqual(self.target("KEYS", "*"), [b"fine"])
 
     def test_a_source_without_psync_is_scanned(self):
         for hidden in ("SYNC", "DUMP"):
             self.start_source("--rename-command", "PSYNC", "", "--rename-command", hidden, "")
             self.source.pipeline([*random_writes(random.Random(hidden), 300), ("FUNCTION", "LOAD", LIBRARY.format(hidden))])
-            self.assertIn("keys verified", self.run_import(0, "--replace"))
+            self.assertIn("keys verified", self.run_import(0, "--replicate", "--replace"))
             self.assert_copied()
         self.target("XGROUP", "CREATE", "events", "own", 0)
         self.assertIn('"events": the values differ', self.run_import(1, "--passes=0"))
