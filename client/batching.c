@@ -36,6 +36,14 @@ uint32_t client_shard_count(struct skv_client *client)
     return count;
 }
 
+const struct shard_map *client_shard_map(struct skv_client *client)
+{
+    pthread_mutex_lock(&client->mutex);
+    const struct shard_map *map = shard_map_ref(router_map(client->router));
+    pthread_mutex_unlock(&client->mutex);
+    return map;
+}
+
 void client_shard_groups(struct skv_client *client, uint64_t *group_ids, uint32_t count)
 {
     pthread_mutex_lock(&client->mutex);

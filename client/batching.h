@@ -4,6 +4,7 @@
 
 #include "client/router/read_span.h"
 #include "client/shardkv.h"
+#include "proto/ranges/shard_map.h"
 
 /* As skv_start for the first *started of the commands, but they may stay queued until client_flush.
  * A transaction may run as a group transaction, so its key and value must stay valid until `done`.
@@ -23,6 +24,8 @@ void client_flush(struct skv_client *client);
 struct read_span client_read_span(void);
 
 uint32_t client_shard_count(struct skv_client *client);
+/* gives a reference to the newest known map. */
+const struct shard_map *client_shard_map(struct skv_client *client);
 /* The ID of the group that serves each of the first `count` shards, as far as is known; 0: none. */
 void client_shard_groups(struct skv_client *client, uint64_t *group_ids, uint32_t count);
 /* How often a rate limit has delayed a command of this client. */

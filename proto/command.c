@@ -276,15 +276,17 @@ int block_next(struct block_reader *block, struct op *out)
 
 /* What a well-formed operation must be to stand at its place in its block. */
 static int check_op(const struct op *op, const struct block_header *header, bool reads,
-                    uint32_t shard_count, uint64_t sequence_before)
+                    uint32_t hash_count, uint64_t sequence_before)
 {
     if (op_reads(op->kind) != reads) {
         return ERR_PROTOCOL;
     }
-    if (op->shard >= shard_count) {
+    bool is_hashed = op->shard != OP_SHARD_ORDERED;
+    if (is_hashed && op->shard >= hash_count) {
         return ERR_SHARD_RANGE;
     }
-    if (op->shard != shard_of_key(op->key, shard_count) && !MUTANT(key_in_wrong_shard_accepted)) {
+    if (is_hashed && op->shard != shard_of_key(op->key, hash_count) &&
+        !MUTANT(key_in_wrong_shard_accepted)) {
         return ERR_PROTOCOL;
     }
     bool counted = !reads && header->client_id != 0;
@@ -295,9 +297,9 @@ static int check_op(const struct op *op, const struct block_header *header, bool
     return sequence_right ? 0 : ERR_PROTOCOL;
 }
 
-int block_check(struct bytes block, bool reads, uint32_t shard_count, struct block_header *header)
+int block_check(struct bytes block, bool reads, uint32_t hash_count, struct block_header *header)
 {
-    ASSERT_CMP(shard_count, >, 0);
+    ASSERT_CMP(hash_count, >, 0);
     struct block_reader reader;
     int error = block_open(block, &reader);
     if (error != 0) {
@@ -306,12 +308,13 @@ int block_check(struct bytes block, bool reads, uint32_t shard_count, struct blo
     struct op op;
     uint64_t sequence_before = 0;
     while ((error = block_next(&reader, &op)) == 0) {
-        error = check_op(&op, &reader.header, reads, shard_count, sequence_before);
+        error = check_op(&op, &reader.header, reads, hash_count, sequence_before);
         if (error != 0) {
             return error;
         }
         sequence_before = op.sequence;
-        uint32_t level = op_level_with(op.kind, wire_options(&op));
+        uint32_t level = op.shard == OP_SHARD_ORDERED ? NODE_LEVEL_V0_4
+                                                      : op_level_with(op.kind, wire_options(&op));
         reader.header.level = level > reader.header.level ? level : reader.header.level;
     }
     if (error != ERR_NOT_FOUND) {

@@ -31,6 +31,7 @@
 #include "base/error.h"
 #include "proto/limits.h"
 #include "proto/operations.h"
+#include "proto/ranges/shard_map.h"
 #include "proto/request/request_id.h"
 
 /* Options need NODE_LEVEL_V0_3. An older leader takes the kind for an unknown one and refuses the
@@ -47,6 +48,15 @@ enum {
     OP_OPTION_AS_PARTS = 128, /* with GROUP_TXN, from NODE_LEVEL_V0_4; becomes op.as_parts */
     OP_OPTION_TTL_SHIFT = 8,  /* PUT, CAS, INCR: the bits from here on are the TTL to set */
     RESULT_TTL_BYTES = 8,
+};
+
+enum {
+    /* op.shard for a key of an ordered prefix; needs NODE_LEVEL_V0_4. The group finds the shard by the key,
+     * so the operation and its fingerprint stay the same across splits and merges. */
+    OP_SHARD_ORDERED = 0xffff,
+    /* The version that comes with UNSUPPORTED if an operation for a hash shard has a key of an ordered
+     * prefix. No attempt has executed there, and none will. */
+    RESULT_ORDERED_KEY = 2,
 };
 
 struct op {
@@ -104,6 +114,17 @@ static inline size_t op_value_bytes_max(uint64_t options)
     return (options & OP_OPTION_LARGE_TXN) != 0 ? TXN_CHUNK_BYTES_MAX : VALUE_BYTES_MAX;
 }
 
+/* The shard that executes `op`. It stays OP_SHARD_ORDERED, which no group serves, if `map` is NULL or does
+ * not have the key's prefix yet. */
+static inline uint32_t op_shard(const struct op *op, const struct shard_map *map)
+{
+    if (op->shard != OP_SHARD_ORDERED || map == NULL) {
+        return op->shard;
+    }
+    uint32_t shard = shard_map_find(map, op->key);
+    return shard_map_is_range(map, shard) ? shard : OP_SHARD_ORDERED;
+}
+
 void block_put_header(struct buf *out, const struct block_header *header);
 void block_put_op(struct buf *out, const struct op *op);
 /* Bytes block_put_op would add, for packing up to a limit. */
@@ -121,11 +142,11 @@ int block_open(struct bytes block, struct block_reader *out) MUST_USE;
  * over its limit, ERR_INVALID for an empty key or a time to live out of its range, ERR_NOT_FOUND
  * after the last one (then all bytes were used). */
 int block_next(struct block_reader *block, struct op *out) MUST_USE;
-/* Checks a whole block, as a server does before it proposes it: format, limits, shard ==
- * shard_of_key(key, shard_count), the kind of block, and the order of sequences. Errors as of
- * block_open and block_next; ERR_SHARD_RANGE for a shard not below shard_count; ERR_PROTOCOL for a
+/* Checks a whole block, as a server does before it proposes it: format, limits, the kind of block, the
+ * order of sequences, and that each shard is OP_SHARD_ORDERED or the key's hash shard. Errors as of
+ * block_open and block_next; ERR_SHARD_RANGE for a shard not below hash_count; ERR_PROTOCOL for a
  * key that is not of its shard. `reads`: the block must be reads. */
-int block_check(struct bytes block, bool reads, uint32_t shard_count,
+int block_check(struct bytes block, bool reads, uint32_t hash_count,
                 struct block_header *header) MUST_USE;
 
 void results_put_count(struct buf *out, uint32_t count);

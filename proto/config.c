@@ -31,10 +31,26 @@ struct config *config_create(uint64_t number, uint32_t shard_count)
     ASSERT_CMP(shard_count, <=, SHARD_COUNT_MAX);
     struct config *config = mem_calloc(1, sizeof(*config));
     config->number = number;
+    config->map = shard_map_create(shard_count);
     config->shard_count = shard_count;
     config->owners = mem_calloc(shard_count, sizeof(*config->owners));
     config->sources = mem_calloc(shard_count, sizeof(*config->sources));
     return config;
+}
+
+void config_set_map(struct config *config, const struct shard_map *map)
+{
+    ASSERT_CMP(map->shard_count, <=, SHARD_COUNT_MAX);
+    config->owners = mem_realloc(config->owners, map->shard_count * sizeof(*config->owners));
+    config->sources = mem_realloc(config->sources, map->shard_count * sizeof(*config->sources));
+    for (uint32_t shard = config->shard_count; shard < map->shard_count; shard++) {
+        config->owners[shard] = 0;
+        config->sources[shard] = 0;
+    }
+    const struct shard_map *former = config->map;
+    config->map = shard_map_ref(map);
+    config->shard_count = map->shard_count;
+    shard_map_unref(former);
 }
 
 void config_copy_group(struct config_group *to, const struct config_group *from)
@@ -48,6 +64,7 @@ struct config *config_clone(const struct config *config)
 {
     struct config *clone = mem_calloc(1, sizeof(*clone));
     *clone = *config;
+    clone->map = shard_map_ref(config->map);
     clone->owners = mem_dup(config->owners, config->shard_count * sizeof(*config->owners));
     clone->sources = mem_dup(config->sources, config->shard_count * sizeof(*config->sources));
     clone->groups = NULL;
@@ -67,6 +84,7 @@ void config_free(struct config *config)
     if (config == NULL) {
         return;
     }
+    shard_map_unref(config->map);
     free(config->owners);
     free(config->sources);
     free(config->groups);
@@ -85,6 +103,14 @@ const char *config_job_why_name(enum config_job_why why)
         return "move";
     case CONFIG_JOB_BALANCE:
         return "balance";
+    case CONFIG_JOB_SPLIT_SIZE:
+        return "split-size";
+    case CONFIG_JOB_SPLIT_LOAD:
+        return "split-load";
+    case CONFIG_JOB_SPLIT_AHEAD:
+        return "split-ahead";
+    case CONFIG_JOB_MERGE:
+        return "merge";
     }
     return "unknown";
 }

@@ -5,6 +5,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/limits.h"
+#include "proto/ranges/shard_map.h"
 
 /* A shard's life in one group, from replicated state alone.
  *
@@ -52,7 +53,17 @@ enum { CONFIG_GROUP_LEVEL_JOBS = 5 };
 
 /* A shard that is copied to `to`, while its owner goes on serving it. When the copy is nearly whole, a
  * config gives the shard over; whoever changes its owner ends the job. */
-enum config_job_why { CONFIG_JOB_JOIN = 1, CONFIG_JOB_LEAVE, CONFIG_JOB_MOVE, CONFIG_JOB_BALANCE };
+enum config_job_why {
+    CONFIG_JOB_JOIN = 1,
+    CONFIG_JOB_LEAVE,
+    CONFIG_JOB_MOVE,
+    CONFIG_JOB_BALANCE,
+    /* Only for range shards, because older clients refuse other reasons for a hash shard. */
+    CONFIG_JOB_SPLIT_SIZE,
+    CONFIG_JOB_SPLIT_LOAD,
+    CONFIG_JOB_SPLIT_AHEAD,
+    CONFIG_JOB_MERGE,
+};
 const char *config_job_why_name(enum config_job_why why); /* "join" */
 struct config_job {
     uint64_t number; /* from 1; never used again */
@@ -67,7 +78,8 @@ struct config {
     uint64_t number; /* 0: the empty config before the first join */
     /* Of the controllers that made it; numbers are only comparable under one. 0: not known (yet). */
     uint64_t foundation;
-    uint32_t shard_count;
+    const struct shard_map *map; /* one reference */
+    uint32_t shard_count;        /* that of `map`; ordered prefixes make it grow */
     uint64_t *owners; /* [shard_count]; 0: none */
     /* [shard_count] The group that had the shard's data before this config; 0: nobody ever had any.
      * A config that only lists other replicas of a group moves nothing, and repeats the sources of
@@ -87,6 +99,8 @@ struct config {
 /* A fresh, private, mutable config; freed by config_free. Share one by const pointer and own it in
  * one place, or wrap it in config_share. */
 struct config *config_create(uint64_t number, uint32_t shard_count);
+/* References `map`, which has at most SHARD_COUNT_MAX shards. Additional shards get no owner or source. */
+void config_set_map(struct config *config, const struct shard_map *map);
 struct config *config_clone(const struct config *config);
 void config_free(struct config *config);
 /* Touches no more of the 2 KiB than there are replicas: of a thousand groups that makes the difference. */

@@ -83,6 +83,7 @@ struct config *transition_make(const struct config *config, const uint64_t *owne
                                const struct config_group *groups, size_t group_count)
 {
     struct config *next = config_create(config->number + 1, config->shard_count);
+    config_set_map(next, config->map);
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
         next->owners[shard] = owners[shard];
         next->sources[shard] = config->owners[shard] != 0 || MUTANT(shard_source_forgotten)

@@ -91,6 +91,7 @@ void router_destroy(struct router *router)
     free(router->picked);
     free(router->groups);
     free(router->shards);
+    shard_map_unref(router->map);
     free(router);
 }
 

@@ -104,6 +104,8 @@ uint64_t router_group_instance(struct router *router, uint64_t group_id);
 
 /* 0 before the first config. */
 uint32_t router_shard_count(const struct router *router);
+/* The newest known map, until the next input; NULL before the first config. */
+const struct shard_map *router_map(const struct router *router);
 uint64_t router_next_batch_id(const struct router *router); /* see read_span.h */
 /* Who serves a shard, as far as is known, for questions that do not go through the router: the group's id,
  * and its replicas' addresses, "host:port,host:port" and a NUL, appended. 0: nobody. */

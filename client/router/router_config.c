@@ -295,6 +295,8 @@ int router_config(struct router *router, const struct config *config, uint64_t n
     } else if (!take_foundation(router, config)) {
         return 0;
     }
+    shard_map_unref(router->map);
+    router->map = shard_map_ref(config->map);
     router->config_number = config->number;
     router->query_delay_ns = ROUTER_QUERY_MIN_NS;
     take_groups(router, config);
@@ -333,6 +335,11 @@ int router_config(struct router *router, const struct config *config, uint64_t n
 uint32_t router_shard_count(const struct router *router)
 {
     return router->shard_count;
+}
+
+const struct shard_map *router_map(const struct router *router)
+{
+    return router->map;
 }
 
 void router_server_declined(struct router *router, uint32_t shard, uint64_t group_id, int error,

@@ -223,6 +223,7 @@ struct router {
     uint64_t foundation;   /* of the controllers whose config that is; 0: not known */
     uint64_t replacements; /* see struct router_identity */
     uint32_t shard_count;  /* 0: no config yet */
+    const struct shard_map *map;
     struct shard *shards;
     struct group **groups; /* by ascending id */
     uint32_t group_count, group_capacity;

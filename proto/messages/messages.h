@@ -35,6 +35,7 @@ struct msg_request_header {
     uint64_t acked_below;
     uint64_t age_ms;
     uint64_t config_number; /* 0: none */
+    uint64_t map_version;   /* for shard_map_check */
 };
 
 struct msg_route {

@@ -16,6 +16,7 @@ void msg__load_request_header(const shardkv_v1_RequestHeader *pb, struct msg_req
     out->sequence = pb->sequence;
     out->acked_below = pb->acked_below;
     out->age_ms = pb->age_ms;
+    out->map_version = pb->map_version;
     out->config_number = pb->config_number;
 }
 
@@ -27,9 +28,10 @@ void msg__put_request_header(bool *has, shardkv_v1_RequestHeader *pb,
     pb->sequence = message->sequence;
     pb->acked_below = message->acked_below;
     pb->age_ms = message->age_ms;
+    pb->map_version = message->map_version;
     pb->config_number = message->config_number;
     *has = (message->cluster_id | message->client_id | message->sequence | message->acked_below |
-            message->age_ms | message->config_number) != 0;
+            message->age_ms | message->config_number | message->map_version) != 0;
 }
 
 void msg_request_header_encode(const struct msg_request_header *message, struct buf *out)

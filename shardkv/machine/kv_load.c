@@ -54,6 +54,7 @@ static int load_config(struct kv_machine *machine)
         return error;
     }
     machine->config = config_share_create(config);
+    machine->map = config->map;
     machine->shard_count = config->shard_count;
     machine->shards = mem_calloc(machine->shard_count, sizeof(*machine->shards));
     machine->shard_dirty = mem_calloc(machine->shard_count, sizeof(*machine->shard_dirty));
@@ -200,4 +201,5 @@ void kv__unload(struct kv_machine *machine)
     machine->dirty_shard_count = 0;
     machine->shard_count = 0;
     machine->config = NULL;
+    machine->map = NULL;
 }

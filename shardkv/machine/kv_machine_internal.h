@@ -90,6 +90,7 @@ struct kv_machine {
 
     /* ---- apply thread only ---- */
     struct config_share *config; /* NULL: none yet */
+    const struct shard_map *map; /* that of `config`, or NULL */
     /* No shard is served before this config: the newest there was when the first one was taken. A
      * group goes through the configs in order, and those before tell of its past; one that had a
      * past, left, was wiped and joined again must not take the shards it owned then for its own. */

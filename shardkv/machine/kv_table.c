@@ -26,6 +26,7 @@ struct kv_table *kv_table_create(uint64_t group_id, struct config_share *config,
     table->group_id = group_id;
     if (config != NULL) {
         table->config = config_share_ref(config);
+        table->map = config_share_get(config)->map;
         table->config_number = config_share_get(config)->number;
         table->shard_count = config_share_get(config)->shard_count;
         table->shards = mem_alloc(table->shard_count * sizeof(*table->shards));

@@ -11,6 +11,7 @@
 struct kv_table {
     uint64_t group_id;
     struct config_share *config; /* NULL before the first */
+    const struct shard_map *map; /* that of `config`, or NULL */
     uint64_t config_number;      /* 0 before the first */
     uint64_t serves_from;  /* no shard is served before this config; see kv_machine_internal.h */
     bool deletes_numbered; /* since KV_COMMAND_NUMBER_DELETES */

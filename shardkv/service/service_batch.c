@@ -506,7 +506,7 @@ static int check_block(struct kv_service *service, const struct kv_table *table,
     if (table->shard_count == 0) {
         return ERR_WRONG_GROUP; /* no config yet: nothing is ours */
     }
-    error = block_check(request->operations, request->reads, table->shard_count, &header);
+    error = block_check(request->operations, request->reads, table->map->hash_count, &header);
     error = error != 0 ? error : service__check_level(service, header.level);
     if (error == 0 && !request->reads && header.client_id != 0 &&
         header.age_ms > COMMAND_AGE_MS_MAX) {

@@ -224,6 +224,7 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
     }
     config_share_unref(machine->config);
     machine->config = config_share_create(config);
+    machine->map = config->map;
     machine->store.ops->batch_put(machine->batch, key_config(), command->config);
     machine->batch_meta = true;
     machine->table_dirty = true;
