@@ -3,7 +3,6 @@
 #include "client/batching.h"
 #include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
-#include "proto/shard_hash.h"
 
 enum { CACHE_SLOTS = 251, REFRESH_MS = 100, GROUP_BITS = 64 };
 
@@ -11,7 +10,7 @@ struct placement {
     uint64_t account;
     uint64_t expiry_ms;
     uint64_t *groups; /* for each shard */
-    uint32_t shard_count;
+    const struct shard_map *map;
     bool has_several_groups;
 };
 
@@ -31,11 +30,13 @@ static uint64_t bit_of(uint64_t group_id)
 
 static void refresh(struct placement *placement, struct skv_client *client)
 {
-    placement->shard_count = client_shard_count(client);
-    placement->groups = mem_realloc(placement->groups, placement->shard_count * sizeof(uint64_t));
-    client_shard_groups(client, placement->groups, placement->shard_count);
+    shard_map_unref(placement->map);
+    placement->map = client_shard_map(client);
+    uint32_t shard_count = placement->map != NULL ? placement->map->shard_count : 0;
+    placement->groups = mem_realloc(placement->groups, shard_count * sizeof(uint64_t));
+    client_shard_groups(client, placement->groups, shard_count);
     placement->has_several_groups = false;
-    for (uint32_t shard = 0; shard < placement->shard_count; shard++) {
+    for (uint32_t shard = 0; shard < shard_count; shard++) {
         placement->groups[shard] = bit_of(placement->groups[shard]);
         placement->has_several_groups |= placement->groups[shard] != placement->groups[0];
     }
@@ -59,7 +60,7 @@ const struct placement *placement_of(const struct store *store)
 
 uint64_t placement_row_group(const struct placement *placement, struct bytes row_key)
 {
-    return placement != NULL ? placement->groups[shard_of_key(row_key, placement->shard_count)] : 0;
+    return placement != NULL ? placement->groups[shard_map_find(placement->map, row_key)] : 0;
 }
 
 uint64_t placement_key_group(const struct placement *placement, uint32_t db, struct bytes key)

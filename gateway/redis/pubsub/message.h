@@ -13,8 +13,9 @@
 #include "gateway/redis/pubsub/topic.h"
 #include "gateway/redis/storage/row_watch.h"
 #include "gateway/redis/storage/tx.h"
+#include "proto/keys/redis_split_keys.h"
 
-#define CHANNELS_TAG         "{channels}"
+#define CHANNELS_TAG         REDIS_CHANNELS_TAG
 #define ERROR_TOPIC_TOO_LONG "ERR a channel name or pattern must not exceed 4000 bytes"
 
 /* The longest time for which a change of subscriptions waits for an optional step. Clients such as

@@ -17,8 +17,13 @@ size_t event_row_key(struct buf *out, const struct store *store, struct bytes he
     if (shard_hash_tag(buf_view(out)).size < out->size) {
         return out->size;
     }
-    uint32_t shard_count = client_shard_count(store_client(store));
-    uint32_t shard = shard_of_key(head, shard_count);
+    const struct shard_map *map = client_shard_map(store_client(store));
+    uint32_t shard_count = map->hash_count;
+    uint32_t shard = shard_map_find(map, head);
+    shard_map_unref(map);
+    if (shard >= shard_count) { /* in a range shard, the row is next to its head */
+        return out->size;
+    }
     uint32_t attempt = 1;
     for (; shard_of_key(buf_view(out), shard_count) != shard &&
            attempt < ATTEMPTS_PER_SHARD * shard_count;

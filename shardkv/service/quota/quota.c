@@ -6,10 +6,10 @@
 
 #include "base/assert.h"
 #include "proto/keys/redis_event_keys.h"
-#include "proto/shard_hash.h"
 #include "proto/transaction.h"
 #include "shardkv/service/quota/bucket.h"
 #include "shardkv/service/quota/excess.h"
+#include "shardkv/service/quota/served_part.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -71,7 +71,7 @@ struct quota_gate {
     uint32_t known;        /* the number that `entries` are of */
     uint32_t count;
     struct entry *entries;
-    uint32_t shard_count; /* of the cluster; an upper bound until the first report */
+    const struct shard_map *map; /* until the first report, one with the most shards */
     bool has_users;
     bool has_learned; /* what all groups see; until then a rate is shared by shards */
     bool counting;
@@ -215,7 +215,7 @@ struct quota_gate *quota_gate_create(struct auth *auth)
 {
     struct quota_gate *gate = mem_calloc(1, sizeof(*gate));
     gate->auth = auth;
-    gate->shard_count = SHARD_COUNT_MAX;
+    gate->map = shard_map_create(SHARD_COUNT_MAX);
     gate->number = auth_quotas_number(auth);
     pthread_mutex_init(&gate->mutex, NULL);
     return gate;
@@ -230,6 +230,7 @@ void quota_gate_destroy(struct quota_gate *gate)
 {
     if (gate != NULL) {
         entries_free(gate->entries, gate->count);
+        shard_map_unref(gate->map);
         pthread_mutex_destroy(&gate->mutex);
         free(gate);
     }
@@ -419,12 +420,12 @@ static uint32_t count_writes(const struct entry *entry, const struct touched *to
 }
 
 static uint32_t count_shards(const struct entry *entry, const struct touched *touched,
-                             uint32_t shard_count)
+                             const struct shard_map *map)
 {
     uint8_t seen[SHARD_COUNT_MAX / 8] = {0};
     uint32_t count = 0;
     for (uint32_t i = 0; i < touched->count; i++) {
-        uint32_t shard = shard_of_key(touched->keys[i].key, shard_count);
+        uint32_t shard = shard_map_find(map, touched->keys[i].key);
         uint8_t bit = (uint8_t)(1U << shard % 8);
         if ((seen[shard / 8] & bit) == 0 && covers(entry, touched->keys[i].key)) {
             seen[shard / 8] |= bit;
@@ -438,8 +439,8 @@ static uint32_t count_shards(const struct entry *entry, const struct touched *to
 static void charge_group_txn(const struct quota_gate *gate, struct entry *entry,
                              const struct touched *touched, uint64_t now_ns)
 {
-    uint32_t count = touched->as_parts ? count_shards(entry, touched, gate->shard_count)
-                                       : count_writes(entry, touched);
+    uint32_t count =
+        touched->as_parts ? count_shards(entry, touched, gate->map) : count_writes(entry, touched);
     if (count > 1) {
         entry->asked += count - 1;
         entry->done += count - 1;
@@ -656,30 +657,15 @@ bool quota_gate_count_snapshot(struct quota_gate *gate, const struct rpc_caller 
 
 /* ---- the other groups ---- */
 
-/* The part of a quota's keys that this group serves, as shards tell it. */
-static double part_by_shards(const struct kv_table *table, const struct quota *quota)
-{
-    struct bytes prefix = quota_prefix(quota);
-    if (table->shard_count == 0) {
-        return 0;
-    }
-    if (prefix.size > 0 &&
-        shard_hash_tag(prefix).size != prefix.size) { /* one {tag}, and so one shard */
-        return kv_table_serves(table, shard_of_key(prefix, table->shard_count)) == 0 ? 1 : 0;
-    }
-    uint32_t served = 0;
-    for (uint32_t i = 0; i < table->shard_count; i++) {
-        served += kv_table_serves(table, i) == 0;
-    }
-    return (double)served / table->shard_count;
-}
-
 void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, uint64_t now_ns,
                        struct quota_uses *out)
 {
     *out = (struct quota_uses){0};
     pthread_mutex_lock(&gate->mutex);
-    gate->shard_count = table->shard_count != 0 ? table->shard_count : gate->shard_count;
+    if (table->map != NULL) {
+        shard_map_unref(gate->map);
+        gate->map = shard_map_ref(table->map);
+    }
     refresh(gate);
     double seconds = (double)(now_ns - gate->reported_ns) / (double)NS_PER_S;
     bool is_first = gate->reported_ns == 0 || seconds <= 0;
@@ -693,7 +679,7 @@ void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, ui
         entry->done = 0;
         entry->told_bytes = own_bytes(entry) + entry->prepared;
         if (!gate->has_learned) {
-            set_rate(entry, part_by_shards(table, &entry->quota));
+            set_rate(entry, served_part(table, quota_prefix(&entry->quota)));
         }
         out->all[out->count++] = (struct quota_use){
             .of = entry->quota,
@@ -735,7 +721,8 @@ void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
         entry->others_bytes =
             silent == 0 || others > entry->others_bytes ? others : entry->others_bytes;
         if (believed && entry->quota.operations > 0) {
-            set_rate(entry, share(entry, (double)use->asked, part_by_shards(table, &entry->quota)));
+            set_rate(entry, share(entry, (double)use->asked,
+                                  served_part(table, quota_prefix(&entry->quota))));
         }
     }
     gate->has_learned = gate->has_learned || believed;

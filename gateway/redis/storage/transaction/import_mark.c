@@ -1,7 +1,6 @@
 #include "gateway/redis/storage/import_mark.h"
 
 #include "base/codec.h"
-#include "base/min_max.h"
 #include "client/batching.h"
 #include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/runtime/loop.h"
@@ -35,10 +34,19 @@ static struct bytes guard_key(uint32_t number)
     return buf_view(key);
 }
 
+/* Range shards change, so an ordered head uses the guard that its hash selects. */
+static uint32_t guard_count(const struct tx *tx)
+{
+    const struct shard_map *map = client_shard_map(store_client(tx->store));
+    uint32_t count = map != NULL ? map->hash_count : 1;
+    shard_map_unref(map);
+    return count;
+}
+
 /* The run must have read a row, so that its client knows the number of shards. */
 static void write_guards(struct tx *tx, enum txn_step_kind kind)
 {
-    uint32_t shard_count = client_shard_count(store_client(tx->store));
+    uint32_t shard_count = guard_count(tx);
     bool *has_guard = memset(tx_alloc(tx, shard_count), 0, shard_count);
     struct bytes value = kind == TXN_PUT ? bytes_of_string("!") : BYTES_EMPTY;
     for (uint32_t number = 0, left = shard_count; left > 0; number++) {
@@ -54,7 +62,7 @@ static void write_guards(struct tx *tx, enum txn_step_kind kind)
 
 static void read_guard(struct tx *tx, struct bytes head)
 {
-    uint32_t shard_count = (uint32_t)max_of(client_shard_count(store_client(tx->store)), 1);
+    uint32_t shard_count = guard_count(tx);
     uint32_t shard = shard_of_key(head, shard_count);
     uint32_t number = 0;
     while (shard_of_key(guard_key(number), shard_count) != shard) {
