@@ -4,7 +4,10 @@
  *            and, sized, a config without shards when they differ from those before, else a byte 0.
  *            The config is transition_make() of the one before
  *   MEMBERS  one group, as a config without shards: transition_make_members() of the one before
- *   JOBS     sized, one of the two above, then how its jobs differ from what that leaves: jobs_codec.h */
+ *   JOBS     sized, one of the two above, then how its jobs differ from what that leaves: jobs_codec.h
+ *   MAP      the sized changes of the shard map; sized, one of the three above, which applies to the
+ *            previous config with that map; then { varint shard, varint source } for each source that
+ *            differs from what that leaves */
 #include "shardctrler/history.h"
 
 #include "base/assert.h"
@@ -15,7 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { RECORD_FULL = 1, RECORD_DELTA = 2, RECORD_MEMBERS = 3, RECORD_JOBS = 4 };
+enum { RECORD_FULL = 1, RECORD_DELTA = 2, RECORD_MEMBERS = 3, RECORD_JOBS = 4, RECORD_MAP = 5 };
 #define RECORD_BYTES_MAX (16u * 1024 * 1024)
 static_assert(HISTORY_CONFIGS_JOBS_MAX + SHARD_COUNT_MAX < HISTORY_CONFIGS_MAX,
               "every job that is begun can be done");
@@ -231,12 +234,79 @@ static void encode_difference(const struct config *before, const struct config *
 
 static int decode_record(struct bytes record, const struct config *before, struct config **out);
 
+/* Appends nothing if the config does not follow from `before`. */
+static void encode_map(const struct config *before, const struct config *config, struct buf *out)
+{
+    struct config *grown = config_clone(before);
+    struct config *left = NULL;
+    struct buf map = {0};
+    struct buf rest = {0};
+    config_set_map(grown, config->map);
+    shard_map_encode(config->map, before->map->version, &map);
+    encode_difference(grown, config, &rest);
+    if (decode_record(buf_view(&rest), grown, &left) == 0) {
+        put_u8(out, RECORD_MAP);
+        put_sized(out, buf_view(&map));
+        put_sized(out, buf_view(&rest));
+        for (uint32_t shard = 0; shard < config->shard_count; shard++) {
+            if (left->sources[shard] != config->sources[shard]) {
+                put_varint(out, shard);
+                put_varint(out, config->sources[shard]);
+            }
+        }
+    }
+    buf_deinit(&rest);
+    buf_deinit(&map);
+    config_free(left);
+    config_free(grown);
+}
+
+static bool decode_sources(struct reader *reader, struct config *config)
+{
+    while (reader_left(reader) > 0) {
+        uint64_t shard = get_varint(reader);
+        uint64_t source = get_varint(reader);
+        if (reader->failed || shard >= config->shard_count ||
+            (source != 0 && config_find_group(config, source) == NULL)) {
+            return false;
+        }
+        config->sources[shard] = source;
+    }
+    return true;
+}
+
+static int decode_map(struct bytes bytes, const struct config *before, struct config **out)
+{
+    struct reader reader = reader_of(bytes);
+    struct bytes changes = get_sized(&reader, RECORD_BYTES_MAX);
+    struct bytes rest = get_sized(&reader, RECORD_BYTES_MAX);
+    const struct shard_map *map = NULL;
+    if (reader.failed || rest.size == 0 || rest.data[0] == RECORD_MAP ||
+        shard_map_decode(before->map, changes, &map) != 0 ||
+        map->shard_count < before->shard_count || map->shard_count > SHARD_COUNT_MAX) {
+        shard_map_unref(map);
+        return ERR_CORRUPT;
+    }
+    struct config *grown = config_clone(before);
+    struct config *config = NULL;
+    config_set_map(grown, map);
+    shard_map_unref(map);
+    bool is_valid = decode_record(rest, grown, &config) == 0 && decode_sources(&reader, config);
+    config_free(grown);
+    if (!is_valid) {
+        config_free(config);
+        return ERR_CORRUPT;
+    }
+    *out = config;
+    return 0;
+}
+
 static int decode_jobs(struct bytes bytes, const struct config *before, struct config **out)
 {
     struct reader reader = reader_of(bytes);
     struct config *config = NULL;
     struct bytes tables = get_sized(&reader, RECORD_BYTES_MAX);
-    if (reader.failed || tables.size == 0 || tables.data[0] == RECORD_JOBS ||
+    if (reader.failed || tables.size == 0 || tables.data[0] >= RECORD_JOBS ||
         decode_record(tables, before, &config) != 0) {
         return ERR_CORRUPT;
     }
@@ -274,6 +344,9 @@ static int decode_record(struct bytes record, const struct config *before, struc
     }
     if (before == NULL) {
         return ERR_CORRUPT;
+    }
+    if (kind == RECORD_MAP) {
+        return decode_map(get_bytes(&reader, reader_left(&reader)), before, out);
     }
     if (kind == RECORD_JOBS) {
         return decode_jobs(get_bytes(&reader, reader_left(&reader)), before, out);
@@ -359,11 +432,17 @@ bool history_is_full(const struct history *history)
     return history->count >= HISTORY_CONFIGS_MAX;
 }
 
+static void append_any(struct history *history, struct config *config);
+
 int history_append(struct history *history, struct config *config)
 {
     ASSERT(config->number == history->latest->number + 1);
     if (history_is_full(history)) {
         return ERR_TABLE_FULL;
+    }
+    if (config->map->version != SHARD_MAP_FIRST_VERSION) {
+        append_any(history, config);
+        return 0;
     }
     struct buf record;
     buf_init(&record);
@@ -401,7 +480,12 @@ static void append_any(struct history *history, struct config *config)
     struct config *again = NULL;
     buf_init(&record);
     if (config->number % HISTORY_FULL_INTERVAL != 0) {
-        encode_difference(history->latest, config, &record);
+        if (config->map->version != history->latest->map->version ||
+            config->shard_count != history->latest->shard_count) {
+            encode_map(history->latest, config, &record);
+        } else {
+            encode_difference(history->latest, config, &record);
+        }
         if (decode_record(buf_view(&record), history->latest, &again) != 0) {
             again = NULL;
         }
@@ -442,6 +526,12 @@ static void repeat_latest(struct history *history)
     add_record(history, &record);
 }
 
+static bool has_shards_of(const struct config *config, const struct config *before)
+{
+    return config->map->hash_count == before->map->hash_count &&
+           config->shard_count >= before->shard_count;
+}
+
 static int restore_one(struct history *history, struct bytes bytes, char *why, size_t why_size)
 {
     struct config *config = NULL;
@@ -459,7 +549,7 @@ static int restore_one(struct history *history, struct bytes bytes, char *why, s
         snprintf(why, why_size, "config %llu: the history is limited to %d configs",
                  (unsigned long long)config->number, HISTORY_CONFIGS_MAX);
         error = ERR_TABLE_FULL;
-    } else if (config->shard_count != history->latest->shard_count) {
+    } else if (!has_shards_of(config, history->latest)) {
         snprintf(why, why_size, "config %llu has %u shards, but earlier configs have %u",
                  (unsigned long long)config->number, config->shard_count,
                  history->latest->shard_count);
@@ -489,7 +579,7 @@ int history_restore(const struct bytes *configs, size_t count, struct history **
         snprintf(why, why_size, count == 0 ? "no config was given" : "the first config is corrupt");
         return ERR_INVALID;
     }
-    struct history *history = history_create(first->shard_count);
+    struct history *history = history_create(first->map->hash_count);
     config_free(first);
     int error = 0;
     for (size_t i = 0; error == 0 && i < count; i++) {
@@ -552,7 +642,7 @@ int history_decode(struct reader *reader, struct history **out)
         }
         good = (config->number == i || MUTANT(misnumbered_history_loaded)) &&
                config->group_count <= GROUPS_MAX &&
-               (history->latest == NULL || config->shard_count == history->latest->shard_count);
+               (history->latest == NULL || has_shards_of(config, history->latest));
         if (history->latest != NULL) {
             config_free(history->latest);
         }

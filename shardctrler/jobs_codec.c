@@ -72,7 +72,8 @@ static bool decode_job(struct reader *reader, const struct config *config, struc
     const struct config_group *to = config_find_group(config, job->to);
     return !reader->failed && to != NULL && !to->departed && config->owners[shard] != 0 &&
            config->owners[shard] != job->to && job->since > 0 && job->since <= config->number &&
-           why >= CONFIG_JOB_JOIN && why <= CONFIG_JOB_BALANCE;
+           why >= CONFIG_JOB_JOIN &&
+           why <= (shard < config->map->hash_count ? CONFIG_JOB_BALANCE : CONFIG_JOB_MERGE);
 }
 
 int jobs_decode_difference(struct reader *reader, struct config *config)
