@@ -271,8 +271,9 @@ struct msg_watch_keys_request {
     struct bytes progress; /* see WatchKeysRequest.progress */
     uint64_t reader_id;
     uint32_t filter; /* enum watch_filter */
+    bool follows_ranges;
 };
-enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3 };
+enum key_change_kind { KEY_PUT = 1, KEY_DELETE = 2, KEY_EXPIRED = 3, KEY_MARKER = 4 };
 /* KeyChange.txn: any other value, up to CHANGE_TXN_MAX, identifies a transaction. */
 enum { CHANGE_TXN_UNKNOWN = 0, CHANGE_TXN_NONE = 1 };
 #define CHANGE_TXN_MAX ((1ull << 61) - 1)
@@ -316,6 +317,10 @@ struct msg_watch_keys_response {
     bool positions;
     uint64_t time_ms;
     bool prepared;
+    uint64_t newest;
+    struct key_interval range; /* an empty start: none */
+    uint64_t prefix_version;
+    uint32_t shard_count;
 };
 
 void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message, struct buf *out);

@@ -5,6 +5,7 @@
 
 #include "base/assert.h"
 #include "proto/keys/redis_event_keys.h"
+#include "proto/ranges/change_marker.h"
 #include <stdlib.h>
 
 static_assert((int)WATCH_KEY == (int)shardkv_v1_WatchKeysRequest_What_KEY &&
@@ -13,7 +14,8 @@ static_assert((int)WATCH_KEY == (int)shardkv_v1_WatchKeysRequest_What_KEY &&
               "the same numbers");
 static_assert((int)KEY_PUT == (int)shardkv_v1_KeyChange_Kind_PUT &&
                   (int)KEY_DELETE == (int)shardkv_v1_KeyChange_Kind_DELETE &&
-                  (int)KEY_EXPIRED == (int)shardkv_v1_KeyChange_Kind_EXPIRED,
+                  (int)KEY_EXPIRED == (int)shardkv_v1_KeyChange_Kind_EXPIRED &&
+                  (int)KEY_MARKER == (int)shardkv_v1_KeyChange_Kind_MARKER,
               "the same numbers");
 
 enum { PROGRESS_BYTES_MAX = SHARD_COUNT_MAX * (3 + 10) }; /* two varints for each shard */
@@ -32,6 +34,7 @@ void msg_watch_keys_request_encode(const struct msg_watch_keys_request *message,
     pb.cancel = message->cancel;
     pb.positions = message->positions;
     wire_put_bytes(&pb.progress, &message->progress);
+    pb.follows_ranges = message->follows_ranges;
     pb.reader_id = message->reader_id;
     pb.filter = (shardkv_v1_WatchKeysRequest_Filter)message->filter;
     wire_encode(shardkv_v1_WatchKeysRequest_fields, &pb, out);
@@ -67,6 +70,7 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
                                            .positions = pb.positions,
                                            .progress = progress.view,
                                            .filter = (uint32_t)pb.filter,
+                                           .follows_ranges = pb.follows_ranges,
                                            .reader_id = pb.reader_id};
     return 0;
 }
@@ -119,6 +123,11 @@ void msg_watch_keys_response_encode(const struct msg_watch_keys_response *messag
     pb.positions = message->positions;
     pb.time_ms = message->time_ms;
     pb.prepared = message->prepared;
+    pb.newest = message->newest;
+    wire_put_bytes(&pb.range_start, &message->range.start);
+    wire_put_bytes(&pb.range_end, &message->range.end);
+    pb.prefix_version = message->prefix_version;
+    pb.shard_count = message->shard_count;
     wire_put_parts(&pb.changes, &changes, message->change_count, put_change, message);
     wire_put_parts(&pb.told, &told, message->told_count, put_told, message);
     wire_encode(shardkv_v1_WatchKeysResponse_fields, &pb, out);
@@ -148,7 +157,11 @@ static int take_change(void *context, struct bytes element)
     wire_bind_bytes(&pb.value, &value, &decoder, VALUE_BYTES_MAX);
     error = wire_decode(&decoder, shardkv_v1_KeyChange_fields, &pb);
     unsigned kind = (unsigned)pb.kind;
-    if (error == 0 && (key.view.size == 0 || kind < KEY_PUT || kind > KEY_EXPIRED)) {
+    struct change_marker marker;
+    bool is_known = kind == KEY_MARKER
+                        ? change_marker_decode(pb.number, key.view, value.view, &marker)
+                        : kind >= KEY_PUT && kind <= KEY_EXPIRED;
+    if (error == 0 && (key.view.size == 0 || !is_known)) {
         error = ERR_INVALID;
     }
     if (error != 0) {
@@ -203,6 +216,10 @@ int msg_watch_keys_response_decode(struct bytes bytes, struct msg_watch_keys_res
     struct told_in told_in = {0};
     struct wire_list changes;
     struct wire_list told;
+    struct wire_bytes start;
+    struct wire_bytes end;
+    wire_bind_bytes(&pb.range_start, &start, &decoder, KEY_BYTES_MAX);
+    wire_bind_bytes(&pb.range_end, &end, &decoder, KEY_BYTES_MAX);
     msg__bind_response_header(&pb.header, &header, &decoder, &out->header);
     wire_bind_list(&pb.changes, &changes, &decoder, take_change, &changes_in);
     wire_bind_list(&pb.told, &told, &decoder, take_told, &told_in);
@@ -215,6 +232,11 @@ int msg_watch_keys_response_decode(struct bytes bytes, struct msg_watch_keys_res
     out->positions = pb.positions;
     out->time_ms = pb.time_ms;
     out->prepared = pb.prepared;
+    out->newest = pb.newest;
+    out->range = (struct key_interval){start.view, end.view};
+    out->prefix_version = pb.prefix_version;
+    out->shard_count = pb.shard_count;
+    error = error == 0 && pb.shard_count > SHARD_COUNT_MAX ? ERR_INVALID : error;
     out->change_count = changes_in.count;
     out->changes = changes_in.items;
     out->told_count = told_in.count;

@@ -29,8 +29,9 @@ int shard_map_add_prefix(const struct shard_map *map, uint64_t first_row_version
     struct shard_range *prefixes = extend(map->prefixes, map->prefix_count);
     struct shard_range *ranges = extend(map->ranges, map->shard_count - map->hash_count);
     struct shard_map draft = *map;
-    const struct shard_range added = {map->fence, ++draft.version};
-    prefixes[draft.prefix_count++] = added;
+    const struct shard_range added = {.keys = map->fence, .version = ++draft.version};
+    prefixes[draft.prefix_count] = added;
+    prefixes[draft.prefix_count++].first_shard = map->shard_count;
     ranges[draft.shard_count++ - map->hash_count] = added;
     draft.prefixes = prefixes;
     draft.ranges = ranges;
@@ -84,8 +85,10 @@ int shard_map_transfer(const struct shard_map *map, const struct key_transfer *t
     draft.version++;
     draft.shard_count += transfer->to == map->shard_count;
     draft.ranges = ranges;
-    ranges[transfer->from - map->hash_count] = (struct shard_range){from, draft.version};
-    ranges[transfer->to - map->hash_count] = (struct shard_range){to, draft.version};
+    ranges[transfer->from - map->hash_count] =
+        (struct shard_range){.keys = from, .version = draft.version};
+    ranges[transfer->to - map->hash_count] =
+        (struct shard_range){.keys = to, .version = draft.version};
     int error = shard_map_build(&draft, out);
     free(ranges);
     return error;

@@ -227,7 +227,8 @@ static bool is_valid(const struct shard_map *map)
                  (is_prefix(map->fence) && map->version > SHARD_MAP_FIRST_VERSION);
     for (uint32_t i = 0; i < map->prefix_count && valid; i++) {
         const struct shard_range *prefix = &map->prefixes[i];
-        valid = is_prefix(prefix->keys) && !key_interval_overlaps(prefix->keys, map->fence) &&
+        valid = is_prefix(prefix->keys) && prefix->first_shard < map->shard_count &&
+                !key_interval_overlaps(prefix->keys, map->fence) &&
                 (i == 0 || map->prefixes[i - 1].version <= prefix->version) &&
                 claim_ranges(map, prefix->keys, claimed);
     }

@@ -3,7 +3,8 @@
  *     varint known version (0: none), version, hash shards, first row version; the fence's keys;
  *     the list of prefixes; the list of ranges
  *
- *     list   varint length, then for each changed item: varint version, varint index, keys; then varint 0
+ *     list   varint length, then for each changed item: varint version, varint index, keys, varint first shard;
+ *            then varint 0
  *     keys   sized start, sized end */
 #include "proto/ranges/shard_map.h"
 
@@ -37,6 +38,7 @@ static void put_list(struct buf *out, struct list list, uint64_t known_version)
             put_varint(out, list.items[i].version);
             put_varint(out, i);
             key_interval_put(out, list.items[i].keys);
+            put_varint(out, list.items[i].first_shard);
         }
     }
     put_varint(out, 0);
@@ -73,7 +75,8 @@ static struct shard_range *get_list(struct reader *reader, struct list known, ui
             reader->failed = true;
             break;
         }
-        items[index] = (struct shard_range){key_interval_get(reader), version};
+        items[index] = (struct shard_range){.keys = key_interval_get(reader), .version = version};
+        items[index].first_shard = (uint32_t)get_varint(reader);
     }
     return items;
 }
