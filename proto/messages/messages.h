@@ -533,6 +533,9 @@ struct msg_status_request {
     bool with_hash;
     bool without_sizes;
     bool with_operations;
+    bool with_ranges;
+    bool with_range_stats;
+    uint64_t split_bytes;
 };
 struct msg_member {
     uint64_t id;
@@ -561,6 +564,7 @@ struct msg_shard_status {
     uint64_t operations; /* that this replica answered from its rows */
     uint64_t waiting_ms; /* FROZEN for another group: since when commands wait */
     uint32_t delays;     /* bits of enum msg_delay; later versions may have more */
+    bool transferable;
 };
 struct msg_operation_times {
     uint64_t total_ns;
@@ -631,7 +635,8 @@ struct msg_status_response {
     struct msg_member members[GROUP_REPLICAS_MAX];
     uint32_t shard_count; /* up to SHARD_COUNT_MAX */
     struct msg_shard_status *shards;
-    uint32_t cluster_shards; /* how many the cluster has; 0: not known yet */
+    struct buf range_stats;  /* proto/ranges/range_stats.h; deinit frees it */
+    uint32_t cluster_shards; /* its hash shards; 0: not known yet */
     uint64_t roles_version;  /* by which it judges who may do what; 0: none */
     uint64_t state_hash;
     uint64_t state_hash_applied;

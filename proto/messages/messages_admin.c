@@ -16,6 +16,9 @@ void msg_status_request_encode(const struct msg_status_request *message, struct 
     pb.with_hash = message->with_hash;
     pb.without_sizes = message->without_sizes;
     pb.with_operations = message->with_operations;
+    pb.with_ranges = message->with_ranges;
+    pb.with_range_stats = message->with_range_stats;
+    pb.split_bytes = message->split_bytes;
     wire_encode(shardkv_v1_StatusRequest_fields, &pb, out);
 }
 
@@ -31,6 +34,9 @@ int msg_status_request_decode(struct bytes bytes, struct msg_status_request *out
     out->with_hash = pb.with_hash;
     out->without_sizes = pb.without_sizes;
     out->with_operations = pb.with_operations;
+    out->with_ranges = pb.with_ranges;
+    out->with_range_stats = pb.with_range_stats;
+    out->split_bytes = pb.split_bytes;
     return 0;
 }
 
@@ -67,6 +73,7 @@ static bool status_put_shard(pb_ostream_t *stream, const pb_field_t *field, cons
     pb.operations = shard->operations;
     pb.waiting_ms = shard->waiting_ms;
     pb.delays = shard->delays;
+    pb.transferable = shard->transferable;
     return wire_put_message(stream, field, shardkv_v1_ShardStatus_fields, &pb);
 }
 
@@ -212,6 +219,8 @@ void msg_status_response_encode(const struct msg_status_response *message, struc
     msg__put_text(&pb.duplicate_host, &duplicate_host, message->duplicate_host,
                   sizeof(message->duplicate_host));
     wire_put_bytes(&pb.leader_address, &leader_address);
+    struct bytes range_stats = buf_view(&message->range_stats);
+    wire_put_bytes(&pb.range_stats, &range_stats);
     status_put_scrub(&pb, &differences, &message->scrub);
     status_put_operations(&pb, counts, &message->operations);
     wire_put_parts(&pb.members, &members, message->member_count, status_put_member, message);
@@ -273,6 +282,7 @@ static int shard_status_decode(struct bytes bytes, struct msg_shard_status *out)
     out->operations = pb.operations;
     out->waiting_ms = pb.waiting_ms;
     out->delays = pb.delays;
+    out->transferable = pb.transferable;
     return 0;
 }
 
@@ -454,6 +464,7 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
     struct wire_list slow_calls;
     struct wire_numbers reads;
     struct wire_numbers writes;
+    struct wire_bytes range_stats;
     *out = (struct msg_status_response){0};
     msg__bind_response_header(&pb.header, &header, &decoder, &out->header);
     wire_bind_text(&pb.version, &version, &decoder, WIRE_TEXT, out->version, sizeof(out->version));
@@ -467,6 +478,7 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
                    sizeof(out->duplicate_host));
     wire_bind_list(&pb.scrub.differences, &differences, &decoder, status_take_difference,
                    &out->scrub);
+    wire_bind_bytes(&pb.range_stats, &range_stats, &decoder, MESSAGE_BYTES_MAX);
     wire_bind_list(&pb.members, &members, &decoder, status_take_member, out);
     wire_bind_list(&pb.shards, &shards, &decoder, status_take_shard, &shards_in);
     wire_bind_list(&pb.hot_keys, &hot_keys, &decoder, status_take_hot_key, out);
@@ -487,11 +499,13 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
     status_load_numbers(&pb, out);
     out->shard_count = shards_in.count;
     out->shards = shards_in.items;
+    buf_append_bytes(&out->range_stats, range_stats.view);
     return 0;
 }
 
 void msg_status_response_deinit(struct msg_status_response *message)
 {
+    buf_deinit(&message->range_stats);
     free(message->shards);
     message->shards = NULL;
     message->shard_count = 0;

@@ -248,6 +248,7 @@ static void poll_group(struct observer *observer, struct watched_group *group, u
         struct buf request = {0};
         msg_status_request_encode(&(struct msg_status_request){.cluster_id = observer->cluster_id,
                                                                .without_sizes = !sizes,
+                                                               .with_ranges = true,
                                                                .with_operations = group->id != 0},
                                   &request);
         group->sizes_ns = sizes ? now_ns : group->sizes_ns;

@@ -44,7 +44,7 @@ static void status_finish(struct status_call *status, int error)
     rpc_call_outcome(status->call, error);
     rpc_call_reply(status->call, &bytes);
     buf_deinit(&bytes);
-    free(status->response->shards);
+    msg_status_response_deinit(status->response);
     free(status->response);
     charge_release(&status->memory);
     free(status);
@@ -77,7 +77,7 @@ static bool hash_job(void *context, bool stopping)
 static void run_on(struct worker *worker, worker_job_fn job, struct status_call *status)
 {
     size_t bytes = sizeof(*status->response) +
-                   status->response->cluster_shards * sizeof(*status->response->shards);
+                   status->response->shard_count * sizeof(*status->response->shards);
     int error = charge_set(&status->memory, bytes)
                     ? worker_add_for(worker, status->memory.account, job, status)
                     : ERR_BUSY;
@@ -152,13 +152,14 @@ static bool size_shards(void *context, bool stopping)
     return true;
 }
 
-static void fill_shards(const struct kv_table *table, uint64_t now_ms,
+static void fill_shards(const struct kv_table *table, uint64_t now_ms, bool with_ranges,
                         struct msg_status_response *response)
 {
     response->config_number = table->config_number;
-    response->cluster_shards = table->shard_count;
-    response->shards = mem_calloc(table->shard_count + 1, sizeof(*response->shards));
-    for (uint32_t i = 0; i < table->shard_count; i++) {
+    response->cluster_shards = table->map != NULL ? table->map->hash_count : 0;
+    uint32_t count = with_ranges ? table->shard_count : response->cluster_shards;
+    response->shards = mem_calloc(count + 1, sizeof(*response->shards));
+    for (uint32_t i = 0; i < count; i++) {
         const struct shard_record *record = &table->shards[i];
         if (record->state == SHARD_ABSENT) {
             continue;
@@ -175,6 +176,8 @@ static void fill_shards(const struct kv_table *table, uint64_t now_ms,
         };
         response->shard_count++;
     }
+    response->shards =
+        mem_realloc(response->shards, (response->shard_count + 1) * sizeof(*response->shards));
 }
 
 void kv_service_set_delay(struct kv_service *service, uint32_t shard, uint64_t number,
@@ -294,7 +297,7 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     snprintf(status->response->version, sizeof(status->response->version), "%s",
              service->options.version);
     struct kv_table *table = kv_machine_table(service->options.machine);
-    fill_shards(table, node_log_time(service->options.node), status->response);
+    fill_shards(table, node_log_time(service->options.node), message.with_ranges, status->response);
     fill_delays(service, table, status->response);
     fill_scrub(table, &status->response->scrub);
     kv_table_unref(table);

@@ -75,6 +75,9 @@ struct store_table {
 /* The next row, none of them deleted, by strictly ascending keys; good until the next call. False: no more. */
 typedef bool (*store_next_row_fn)(void *context, struct store_row *row);
 
+/* A row of a sample, which stands for `bytes` of keys and values. Its value may be cut short. */
+typedef void (*store_sampled_fn)(void *context, const struct store_row *row, uint64_t bytes);
+
 struct store_ops {
     struct store_batch *(*batch_create)(void *store); /* reusable: write clears it */
     void (*batch_destroy)(struct store_batch *batch);
@@ -178,6 +181,9 @@ struct store_ops {
      * finishes the job. */
     int (*replace)(void *store, const char *dir);
     uint64_t (*approximate_bytes)(void *store, struct bytes from, struct bytes to);
+    /* Samples the rows that approximate_bytes omits because they are only in memory. `take` must not
+     * use the store. Any thread. NULL: it omits none. */
+    void (*sample_unflushed)(void *store, store_sampled_fn take, void *context);
     /* Everything in [from, to) was deleted: gives its disk space back in the background. Does not
      * wait. A store so small that it has never merged keeps it until it does. */
     void (*reclaim)(void *store, struct bytes from, struct bytes to);

@@ -386,7 +386,13 @@ static void seed_rest(const char *method, struct buf *out)
         .to_group = OTHER,
     };
     if (IS(METHOD_ADMIN_STATUS)) {
-        msg_status_request_encode(&(struct msg_status_request){CLUSTER, true, false, true}, out);
+        msg_status_request_encode(&(struct msg_status_request){.cluster_id = CLUSTER,
+                                                               .with_hash = true,
+                                                               .with_operations = true,
+                                                               .with_ranges = true,
+                                                               .with_range_stats = true,
+                                                               .split_bytes = 1},
+                                  out);
     } else if (IS(METHOD_SHARD_MOVE_READ)) {
         msg_peer_read_request_encode(
             &(struct msg_peer_read_request){.move = move, .bytes_max = 1000}, out);

@@ -589,6 +589,9 @@ static void fill_status_request(void *message, struct rng *rng)
     request->with_hash = flag(rng);
     request->without_sizes = flag(rng);
     request->with_operations = flag(rng);
+    request->with_ranges = flag(rng);
+    request->with_range_stats = flag(rng);
+    request->split_bytes = number(rng);
 }
 
 static void fill_shard_status(struct msg_shard_status *shard, struct rng *rng)

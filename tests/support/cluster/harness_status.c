@@ -38,7 +38,7 @@ bool process_status(struct cluster *cluster, const struct process *process, bool
     if (process->pid == 0) {
         return false;
     }
-    struct msg_status_request message = {.with_hash = with_hash};
+    struct msg_status_request message = {.with_hash = with_hash, .with_ranges = true};
     struct buf request, reply;
     buf_init(&request);
     buf_init(&reply);
