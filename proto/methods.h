@@ -99,6 +99,8 @@ enum method_for {
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_NODE)                            \
     METHOD(CONTROLLER_CHANGE_JOBS, change_jobs, "/shardkv.v1.Controller/ChangeJobs",               \
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_STAFF)                           \
+    METHOD(CONTROLLER_CHANGE_RANGES, change_ranges, "/shardkv.v1.Controller/ChangeRanges",         \
+           METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                           \
     METHOD(CONTROLLER_RESTORE, restore, "/shardkv.v1.Controller/Restore",                          \
            METHOD_BY_CONTROLLERS, METHOD_NEEDS_LEADER, METHOD_FOR_ADMIN)                           \
     METHOD(CONTROLLER_CHANGE_ROLES, change_roles, "/shardkv.v1.Controller/ChangeRoles",            \

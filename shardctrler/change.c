@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/crc32c.h"
 #include "shardctrler/jobs.h"
+#include "shardctrler/ordered/range_state.h"
 #include "shardctrler/transition.h"
 #include <stdlib.h>
 #include <string.h>
@@ -34,6 +35,9 @@ static int change_decode(enum config_command kind, struct bytes body, struct cha
     case CONFIG_COMMAND_CHANGE_JOBS:
         *header = &out->jobs.header;
         return msg_change_jobs_request_decode(body, &out->jobs);
+    case CONFIG_COMMAND_CHANGE_RANGES:
+        *header = &out->ranges.header;
+        return msg_change_ranges_request_decode(body, &out->ranges);
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
     case CONFIG_COMMAND_CREATE:
@@ -149,6 +153,7 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         msg_update_members_request_encode(&change->update, &bytes);
         break;
     case CONFIG_COMMAND_RESTORE:
+        change->restore.keeps_ranges = false; /* unknown to older replicas */
         msg_restore_request_encode(&change->restore, &bytes);
         break;
     case CONFIG_COMMAND_CHANGE_ROLES:
@@ -163,6 +168,9 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         break;
     case CONFIG_COMMAND_CHANGE_JOBS:
         msg_change_jobs_request_encode(&change->jobs, &bytes);
+        break;
+    case CONFIG_COMMAND_CHANGE_RANGES:
+        msg_change_ranges_request_encode(&change->ranges, &bytes);
         break;
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
@@ -205,6 +213,7 @@ static int make_at_once(const struct change *change, enum config_level level,
         return jobs_change(config, &change->jobs, out, why, why_size);
     case CONFIG_COMMAND_RESTORE:
     case CONFIG_COMMAND_CHANGE_ROLES:
+    case CONFIG_COMMAND_CHANGE_RANGES:
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
     case CONFIG_COMMAND_CREATE:
@@ -252,6 +261,13 @@ int change_make(const struct change *change, enum config_level level, const stru
     struct config *next = NULL;
     struct config *done = jobs_done(config);
     int error = make_at_once(change, level, done, &next, why, why_size);
+    if (error == 0 && change->kind == CONFIG_COMMAND_JOIN &&
+        (config->map->prefix_count > 0 || !key_interval_is_empty(config->map->fence))) {
+        for (uint32_t i = 0; i < change->join.group_count && error == 0; i++) {
+            error = range_check_levels(config_find_group(next, change->join.groups[i].id), 1, why,
+                                       why_size);
+        }
+    }
     if (error == 0) {
         *out =
             jobs_defer(config, next, job_why_of(change),
@@ -270,7 +286,8 @@ enum config_level change_level(uint8_t kind)
 static bool kind_is_known(uint8_t kind)
 {
     return kind <= CONFIG_COMMAND_UPDATE_MEMBERS || kind == CONFIG_COMMAND_RESTORE ||
-           kind == CONFIG_COMMAND_CHANGE_ROLES || kind == CONFIG_COMMAND_CHANGE_JOBS;
+           kind == CONFIG_COMMAND_CHANGE_ROLES || kind == CONFIG_COMMAND_CHANGE_JOBS ||
+           kind == CONFIG_COMMAND_CHANGE_RANGES;
 }
 
 int change_read(enum config_level level, uint8_t kind, struct bytes body, struct change *out,

@@ -3,7 +3,7 @@
 #define SHARDCTRLER_CHANGE_H
 
 #include "base/error.h"
-#include "proto/messages/messages.h"
+#include "proto/ranges/messages_ranges.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/history.h"
 
@@ -18,6 +18,7 @@ struct change {
         struct msg_restore_request restore;
         struct msg_change_roles_request roles;
         struct msg_change_jobs_request jobs;
+        struct msg_change_ranges_request ranges;
     };
 };
 
@@ -34,7 +35,8 @@ enum config_level change_level(uint8_t kind);
  * Leaves the change as it was. */
 uint32_t change_fingerprint(struct change *change, struct msg_request_header *header);
 
-/* What the change makes of the newest config; not for RESTORE. gives *out; NULL: done, and nothing changes. */
+/* What the change makes of the newest config; not for RESTORE or CHANGE_RANGES.
+ * gives *out; NULL: done, and nothing changes. */
 int change_make(const struct change *change, enum config_level level, const struct history *history,
                 struct config **out, char *why, size_t why_size) MUST_USE;
 

@@ -330,8 +330,9 @@ enum config_level config_machine_level(struct config_machine *machine)
 uint32_t config_machine_shard_count(struct config_machine *machine)
 {
     pthread_mutex_lock(&machine->mutex);
-    uint32_t count =
-        machine->state.history != NULL ? history_latest(machine->state.history)->shard_count : 0;
+    uint32_t count = machine->state.history != NULL
+                         ? history_latest(machine->state.history)->map->hash_count
+                         : 0;
     pthread_mutex_unlock(&machine->mutex);
     return count;
 }
@@ -381,6 +382,18 @@ uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved *
     }
     pthread_mutex_unlock(&machine->mutex);
     return count;
+}
+
+bool config_machine_ranges(struct config_machine *machine, struct range_info *out)
+{
+    range_info_init(out);
+    pthread_mutex_lock(&machine->mutex);
+    bool is_used = machine->state.ranges != NULL;
+    if (is_used) {
+        *out = machine->state.ranges->info;
+    }
+    pthread_mutex_unlock(&machine->mutex);
+    return is_used;
 }
 
 bool config_machine_balances(struct config_machine *machine)

@@ -8,6 +8,7 @@
  *   RAISE   varint level                      from here on that level's rules hold (config_level)
  *   RESTORE, CHANGE_JOBS                      the request message's bytes
  *   CHANGE_ROLES                              a ChangeRolesRequest: the client's, with who asks
+ *   CHANGE_RANGES                             the request message's bytes; needs NODE_LEVEL_V0_4
  *   SET_TOPOLOGY  varint version, topology    replaces the topology if it still has that version;
  *                                             only once the controllers are at NODE_LEVEL_V0_3
  * Results: the bytes of a ChangeResponse (none for CREATE and RAISE).
@@ -32,6 +33,7 @@ enum config_command {
     CONFIG_COMMAND_CHANGE_JOBS = 16,
     CONFIG_COMMAND_CHANGE_ROLES = 32,
     CONFIG_COMMAND_SET_TOPOLOGY = 48,
+    CONFIG_COMMAND_CHANGE_RANGES = 56,
 };
 
 /* All replicas must make the same of the same log. What a version does in another way than the ones
@@ -54,6 +56,7 @@ enum {
 };
 
 struct config_machine;
+struct range_info;
 struct msg_moved; /* proto/messages/messages.h */
 
 /* Opens the state in `dir` (made when missing). ERR_CORRUPT, ERR_IO with `why`. gives *out. */
@@ -75,7 +78,7 @@ void config_machine_stamp(struct config_machine *machine, config_machine_foundat
                           void *context); /* before the node starts */
 
 enum config_level config_machine_level(struct config_machine *machine);
-/* 0 until CREATE is applied. */
+/* Of hash shards; 0 until CREATE is applied. */
 uint32_t config_machine_shard_count(struct config_machine *machine);
 uint64_t config_machine_latest_number(struct config_machine *machine);
 /* gives a copy. ERR_CONFIG_UNKNOWN; ERR_BUSY before CREATE. */
@@ -91,6 +94,8 @@ uint64_t config_machine_roles_version(struct config_machine *machine);
 uint64_t config_machine_topology(struct config_machine *machine, struct buf *out);
 /* gives *out, with room for MSG_MOVED_MAX: how the last shards were given over, oldest first. */
 uint32_t config_machine_moved(struct config_machine *machine, struct msg_moved **out);
+/* False if *out has only the defaults, because ChangeRanges was never used. */
+bool config_machine_ranges(struct config_machine *machine, struct range_info *out);
 bool config_machine_balances(struct config_machine *machine); /* groups, by itself */
 /* The config that a JOIN, LEAVE or MOVE with these bytes would make as the log's next command, by the
  * rules of `level` if the log has not come to it yet. Nothing changes. gives *out; what that command

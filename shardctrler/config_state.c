@@ -5,7 +5,8 @@
  * that of CONFIG_LEVEL_V0_1. Version 3 has u8 level after the version, and after the sessions: the
  * sized roles, u8 balances, varint count, count x { varint shard, varint config_number,
  * varint waited_ms, u8 taken_back }. Version 4 is written once a node has joined, and adds the
- * topology's version as a varint and the sized topology. */
+ * topology's version as a varint and the sized topology. Version 5 has those two in any case, and then
+ * the range_state. */
 #include "shardctrler/config_state.h"
 
 #include "base/assert.h"
@@ -19,7 +20,12 @@
 #include <string.h>
 
 #define STATE_MAGIC 0x43564b53u /* "SKVC" */
-enum { STATE_VERSION_FIRST = 2, STATE_VERSION_LEVELS = 3, STATE_VERSION_TOPOLOGY = 4 };
+enum {
+    STATE_VERSION_FIRST = 2,
+    STATE_VERSION_LEVELS = 3,
+    STATE_VERSION_TOPOLOGY = 4,
+    STATE_VERSION_RANGES = 5
+};
 
 enum { SESSION_ENCODED_BYTES_MAX = 1024 * 1024 };
 
@@ -37,6 +43,7 @@ void config_state_deinit(struct config_state *state)
     }
     free(state->sessions);
     free(state->moved);
+    range_state_destroy(state->ranges);
     buf_deinit(&state->topology);
     memset(state, 0, sizeof(*state));
 }
@@ -140,6 +147,32 @@ static int next_config(const struct config_state *state, const struct change *ch
     return error;
 }
 
+/* takes `next`. The history is not full. */
+static void append(struct config_state *state, struct config *next)
+{
+    if (state->ranges != NULL) {
+        range_state_note(state->ranges, history_latest(state->history), next);
+    }
+    int error = history_append(state->history, next);
+    ASSERT(error == 0);
+}
+
+static int change_ranges(struct config_state *state,
+                         const struct msg_change_ranges_request *request, bool *made, char *why,
+                         size_t why_size)
+{
+    state->ranges = state->ranges != NULL ? state->ranges : range_state_create();
+    struct range_change change = {
+        .state = state->ranges, .config = history_latest(state->history), .request = request};
+    int error = history_is_full(state->history) ? ERR_TABLE_FULL : range_change_apply(&change);
+    snprintf(why, why_size, "%s", change.why);
+    *made = change.next != NULL;
+    if (*made) {
+        append(state, change.next);
+    }
+    return error;
+}
+
 /* The next config, made and kept. *made: there was something to change. */
 static int advance(struct config_state *state, const struct change *change, bool *made, char *why,
                    size_t why_size)
@@ -147,8 +180,7 @@ static int advance(struct config_state *state, const struct change *change, bool
     struct config *next;
     int error = next_config(state, change, state->level, &next, why, why_size);
     if (error == 0 && next != NULL) {
-        error = history_append(state->history, next);
-        ASSERT(error == 0); /* there was room */
+        append(state, next);
         *made = true;
     }
     return error;
@@ -176,8 +208,17 @@ static int restore(struct config_state *state, const struct msg_restore_request 
         history_destroy(history);
         return ERR_EXISTS;
     }
+    if (error == 0 && history_latest(history)->map->prefix_count <
+                          history_latest(state->history)->map->prefix_count) {
+        snprintf(
+            why, why_size,
+            "these configs lack an ordered prefix of the cluster; use shardctl 0.4.0 or later");
+        history_destroy(history);
+        return ERR_UNSUPPORTED;
+    }
     if (error == 0) {
         history_destroy(state->history);
+        range_state_forget(state->ranges);
         state->history = history;
     }
     return error;
@@ -240,6 +281,8 @@ static bool execute(struct config_state *state, const struct change *change, str
     } else if (change->kind == CONFIG_COMMAND_CHANGE_ROLES) {
         error = roles_change(&state->roles, &change->roles.change, why, sizeof(why));
         made = error == 0;
+    } else if (change->kind == CONFIG_COMMAND_CHANGE_RANGES) {
+        error = change_ranges(state, &change->ranges, &made, why, sizeof(why));
     } else if (change->kind == CONFIG_COMMAND_CHANGE_JOBS) {
         made = change_jobs(state, change, &error, why, sizeof(why));
     } else {
@@ -419,7 +462,9 @@ void config_state_encode(const struct config_state *state, struct buf *out)
     if (state->level == CONFIG_LEVEL_V0_1) {
         put_u8(out, STATE_VERSION_FIRST);
     } else {
-        put_u8(out, state->topology_version != 0 ? STATE_VERSION_TOPOLOGY : STATE_VERSION_LEVELS);
+        put_u8(out, state->ranges != NULL          ? STATE_VERSION_RANGES
+                    : state->topology_version != 0 ? STATE_VERSION_TOPOLOGY
+                                                   : STATE_VERSION_LEVELS);
         put_u8(out, (uint8_t)state->level);
     }
     put_u64(out, state->applied.index);
@@ -444,9 +489,12 @@ void config_state_encode(const struct config_state *state, struct buf *out)
         put_sized(out, buf_view(&session));
         encode_moved(state, out);
     }
-    if (state->topology_version != 0) {
+    if (state->topology_version != 0 || state->ranges != NULL) {
         put_varint(out, state->topology_version);
         put_sized(out, buf_view(&state->topology));
+    }
+    if (state->ranges != NULL) {
+        range_state_encode(state->ranges, out);
     }
     buf_deinit(&session);
     put_u32(out, crc32c_extend(0, out->data + start, out->size - start));
@@ -492,11 +540,9 @@ static int decode_moved(struct reader *reader, struct config_state *state)
 }
 
 /* Whether this version reads the state, whose level goes to *level. */
-static bool read_version(struct reader *reader, enum config_level *level, bool *has_topology)
+static bool read_version(struct reader *reader, enum config_level *level, uint8_t version)
 {
-    uint8_t version = get_u8(reader);
-    *has_topology = version == STATE_VERSION_TOPOLOGY;
-    bool has_level = version == STATE_VERSION_LEVELS || *has_topology;
+    bool has_level = version >= STATE_VERSION_LEVELS && version <= STATE_VERSION_RANGES;
     uint8_t number = has_level ? get_u8(reader) : CONFIG_LEVEL_V0_1;
     *level = (enum config_level)number;
     return version == STATE_VERSION_FIRST || (has_level && is_raised_level(number));
@@ -516,8 +562,8 @@ int config_state_decode(struct bytes bytes, struct config_state *state)
     config_state_init(&decoded);
     struct reader reader = reader_of(bytes_of(bytes.data, body_size));
     bool known = get_u32(&reader) == STATE_MAGIC;
-    bool has_topology = false;
-    bool readable = read_version(&reader, &decoded.level, &has_topology);
+    uint8_t version = get_u8(&reader);
+    bool readable = read_version(&reader, &decoded.level, version);
     if (known && !reader.failed && !readable) {
         config_state_deinit(&decoded);
         return ERR_UNSUPPORTED;
@@ -538,9 +584,13 @@ int config_state_decode(struct bytes bytes, struct config_state *state)
         error = roles_decode(get_sized(&reader, ROLES_BYTES_MAX), &decoded.roles);
         error = error != 0 ? error : decode_moved(&reader, &decoded);
     }
-    if (error == 0 && has_topology) {
+    if (error == 0 && version >= STATE_VERSION_TOPOLOGY) {
         decoded.topology_version = get_varint(&reader);
         buf_append_bytes(&decoded.topology, get_sized(&reader, body_size));
+    }
+    if (error == 0 && version >= STATE_VERSION_RANGES) {
+        decoded.ranges = range_state_create();
+        error = range_state_decode(&reader, decoded.ranges);
     }
     if (error != 0 || !reader_done(&reader)) {
         config_state_deinit(&decoded);

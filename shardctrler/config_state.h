@@ -4,13 +4,14 @@
 #define SHARDCTRLER_CONFIG_STATE_H
 
 #include "base/error.h"
-#include "proto/messages/messages.h"
 #include "cluster/policy/roles.h"
+#include "proto/messages/messages.h"
 #include "raft/core/types.h"
 #include "raft/replica/session.h"
 #include "raft/replica/state_machine.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/history.h"
+#include "shardctrler/ordered/range_state.h"
 
 /* Where a controller stores the encoded state, in its data directory. */
 #define CONFIG_STATE_DIR       "config"
@@ -36,6 +37,7 @@ struct config_state {
     struct msg_moved *moved; /* [MSG_MOVED_MAX], oldest first; NULL: there is none */
     uint64_t topology_version;
     struct buf topology; /* encoded */
+    struct range_state *ranges; /* NULL until the first CHANGE_RANGES */
 };
 
 void config_state_init(struct config_state *state);

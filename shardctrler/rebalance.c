@@ -147,3 +147,32 @@ void rebalance(enum rebalance_rules rules, uint64_t *owners, const uint64_t *sou
     free(returnable);
     free(loads);
 }
+
+void rebalance_orphans(uint64_t *owners, const uint64_t *sources, uint32_t shard_count,
+                       const uint64_t *groups, size_t group_count)
+{
+    struct load *loads = mem_calloc(group_count + 1, sizeof(*loads));
+    for (size_t i = 0; i < group_count; i++) {
+        loads[i].group = groups[i];
+    }
+    for (uint32_t shard = 0; shard < shard_count; shard++) {
+        struct load *load =
+            find_load(loads, group_count, owners[shard] != 0 ? owners[shard] : sources[shard]);
+        owners[shard] = load != NULL ? load->group : 0;
+        if (load != NULL) {
+            load->count++;
+        }
+    }
+    for (uint32_t shard = 0; shard < shard_count && group_count > 0; shard++) {
+        if (owners[shard] != 0) {
+            continue;
+        }
+        struct load *least = loads;
+        for (size_t i = 1; i < group_count; i++) {
+            least = loads[i].count < least->count ? &loads[i] : least;
+        }
+        owners[shard] = least->group;
+        least->count++;
+    }
+    free(loads);
+}

@@ -22,5 +22,9 @@ enum rebalance_rules {
  * owner becomes 0. */
 void rebalance(enum rebalance_rules rules, uint64_t *owners, const uint64_t *sources,
                uint32_t shard_count, const uint64_t *groups, size_t group_count);
+/* For range shards, whose sizes differ too much to balance them by count. Only shards whose owner is
+ * not in `groups` change: each returns to its source as above, or goes to the group with the fewest. */
+void rebalance_orphans(uint64_t *owners, const uint64_t *sources, uint32_t shard_count,
+                       const uint64_t *groups, size_t group_count);
 
 #endif

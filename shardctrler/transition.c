@@ -122,6 +122,15 @@ struct config *transition_make(const struct config *config, const uint64_t *owne
     return next;
 }
 
+struct config *transition_repeat(const struct config *config)
+{
+    size_t count;
+    struct config_group *active = copy_active(config, 0, &count);
+    struct config *next = transition_make(config, config->owners, active, count);
+    free(active);
+    return next;
+}
+
 struct config *transition_make_members(const struct config *config,
                                        const struct config_group *members)
 {
@@ -154,7 +163,10 @@ static struct config *make_rebalanced(enum rebalance_rules rules, const struct c
         ids[i] = groups[i].id;
     }
     uint64_t *owners = mem_dup(config->owners, config->shard_count * sizeof(*owners));
-    rebalance(rules, owners, config->sources, config->shard_count, ids, group_count);
+    uint32_t hash_count = config->map->hash_count;
+    rebalance(rules, owners, config->sources, hash_count, ids, group_count);
+    rebalance_orphans(owners + hash_count, config->sources + hash_count,
+                      config->shard_count - hash_count, ids, group_count);
     struct config *next = transition_make(config, owners, groups, group_count);
     free(owners);
     free(ids);

@@ -33,7 +33,9 @@ int transition_update_members(const struct config *config, const struct config_g
  * `config`, and so do jobs: one stays unless its shard's owner changes or its target is not active. gives. */
 struct config *transition_make(const struct config *config, const uint64_t *owners,
                                const struct config_group *groups, size_t group_count);
-/* The same for the fourth: one group has other replicas, or is listed again as one that has left
+/* The config after `config` in which nothing moves. gives. */
+struct config *transition_repeat(const struct config *config);
+/* As transition_make, for the fourth: one group has other replicas, or is listed again as one that has left
  * (there is room for it); all else stays. gives. */
 struct config *transition_make_members(const struct config *config,
                                        const struct config_group *members);

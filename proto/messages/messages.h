@@ -406,6 +406,7 @@ struct msg_update_members_request {
 struct msg_restore_request {
     struct msg_request_header header;
     uint64_t replaces;
+    bool keeps_ranges;
     uint32_t config_count;
     /* Each as config_encode writes it: many decoded ones would take a hundred times the room.
      * Decoder: an array that deinit frees, of views into the input, which nobody has judged. */
@@ -430,6 +431,7 @@ struct msg_query_response {
     struct msg_moved *moved; /* as `config`; up to MSG_MOVED_MAX, oldest first */
     bool balances;
     bool has_nodes;
+    struct range_info *ranges; /* as `config`; only with_moved. NULL: range_info_init applies */
 };
 struct msg_watch_request {
     uint64_t cluster_id;
@@ -531,6 +533,7 @@ int msg_share_quotas_response_decode(struct bytes bytes,
 struct msg_status_request {
     uint64_t cluster_id;
     bool with_hash;
+    bool with_map;
     bool without_sizes;
     bool with_operations;
     bool with_ranges;
@@ -638,6 +641,7 @@ struct msg_status_response {
     struct buf range_stats;  /* proto/ranges/range_stats.h; deinit frees it */
     uint32_t cluster_shards; /* its hash shards; 0: not known yet */
     uint64_t roles_version;  /* by which it judges who may do what; 0: none */
+    const struct shard_map *map; /* one reference; NULL: not requested, or never changed */
     uint64_t state_hash;
     uint64_t state_hash_applied;
     uint64_t foundation;            /* 0: belongs to no group yet */

@@ -14,6 +14,7 @@ void msg_status_request_encode(const struct msg_status_request *message, struct 
     shardkv_v1_StatusRequest pb = shardkv_v1_StatusRequest_init_zero;
     pb.cluster_id = message->cluster_id;
     pb.with_hash = message->with_hash;
+    pb.with_map = message->with_map;
     pb.without_sizes = message->without_sizes;
     pb.with_operations = message->with_operations;
     pb.with_ranges = message->with_ranges;
@@ -32,6 +33,7 @@ int msg_status_request_decode(struct bytes bytes, struct msg_status_request *out
     }
     out->cluster_id = pb.cluster_id;
     out->with_hash = pb.with_hash;
+    out->with_map = pb.with_map;
     out->without_sizes = pb.without_sizes;
     out->with_operations = pb.with_operations;
     out->with_ranges = pb.with_ranges;
@@ -228,7 +230,14 @@ void msg_status_response_encode(const struct msg_status_response *message, struc
     wire_put_parts(&pb.hot_keys, &hot_keys, message->hot_key_count, status_put_hot_key, message);
     wire_put_parts(&pb.slow_calls, &slow_calls, message->slow_call_count, status_put_slow_call,
                    message);
+    struct buf map = {0};
+    if (message->map != NULL) {
+        shard_map_encode(message->map, 0, &map);
+    }
+    const struct bytes map_bytes = buf_view(&map);
+    wire_put_bytes(&pb.shard_map, &map_bytes);
     wire_encode(shardkv_v1_StatusResponse_fields, &pb, out);
+    buf_deinit(&map);
 }
 
 /* ---- status: response, in ---- */
@@ -485,7 +494,12 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
     wire_bind_list(&pb.slow_calls, &slow_calls, &decoder, status_take_slow_call, out);
     wire_bind_numbers(&pb.operations.reads.counts, &reads, &decoder, OPERATION_TIMES_COUNT);
     wire_bind_numbers(&pb.operations.writes.counts, &writes, &decoder, OPERATION_TIMES_COUNT);
+    struct wire_bytes map;
+    wire_bind_bytes(&pb.shard_map, &map, &decoder, MESSAGE_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_StatusResponse_fields, &pb);
+    if (error == 0 && map.view.size > 0 && shard_map_decode(NULL, map.view, &out->map) != 0) {
+        error = ERR_PROTOCOL;
+    }
     if (error == 0) {
         status_load_operations(&pb.operations, &reads, &writes, &out->operations);
     }
@@ -509,6 +523,8 @@ void msg_status_response_deinit(struct msg_status_response *message)
     free(message->shards);
     message->shards = NULL;
     message->shard_count = 0;
+    shard_map_unref(message->map);
+    message->map = NULL;
 }
 
 /* ---- scrub, transfer, membership ---- */

@@ -4,6 +4,7 @@
 #include "proto/messages/messages_parts.h"
 
 #include "base/assert.h"
+#include "proto/ranges/range_info.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -275,6 +276,7 @@ void msg_restore_request_encode(const struct msg_restore_request *message, struc
     msg__put_request_header(&pb.has_header, &pb.header, &message->header);
     wire_put_parts(&pb.configs, &configs, message->config_count, restore_put_config, message);
     pb.replaces = message->replaces;
+    pb.keeps_ranges = message->keeps_ranges;
     wire_encode(shardkv_v1_RestoreRequest_fields, &pb, out);
 }
 
@@ -313,6 +315,7 @@ int msg_restore_request_decode(struct bytes bytes, struct msg_restore_request *o
     }
     msg__load_request_header(&pb.header, &out->header);
     out->replaces = pb.replaces;
+    out->keeps_ranges = pb.keeps_ranges;
     return 0;
 }
 
@@ -446,7 +449,14 @@ void msg_query_response_encode(const struct msg_query_response *message, struct 
     pb.balances = message->balances;
     pb.has_nodes = message->has_nodes;
     wire_put_parts(&pb.moved, &moved, message->moved_count, put_moved, message);
+    struct buf ranges = {0};
+    if (message->ranges != NULL) {
+        range_info_encode(message->ranges, &ranges);
+    }
+    const struct bytes ranges_view = buf_view(&ranges);
+    wire_put_bytes(&pb.range_info, &ranges_view);
     wire_encode(shardkv_v1_QueryResponse_fields, &pb, out);
+    buf_deinit(&ranges);
     buf_deinit(&config);
 }
 
@@ -463,7 +473,14 @@ int msg_query_response_decode(struct bytes bytes, struct msg_query_response *out
     msg__bind_response_header(&pb.header, &header, &decoder, &out->header);
     wire_bind_bytes(&pb.config, &config, &decoder, MESSAGE_BYTES_MAX);
     wire_bind_list(&pb.moved, &moved, &decoder, take_moved, out);
+    struct wire_bytes ranges;
+    out->ranges = NULL;
+    wire_bind_bytes(&pb.range_info, &ranges, &decoder, MESSAGE_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_QueryResponse_fields, &pb);
+    if (error == 0 && ranges.view.size > 0) {
+        out->ranges = mem_alloc(sizeof(*out->ranges));
+        error = range_info_decode(ranges.view, out->ranges);
+    }
     if (error == 0) {
         msg__load_response_header(&pb.header, &out->header);
         out->roles_version = pb.roles_version;
@@ -481,6 +498,8 @@ void msg_query_response_deinit(struct msg_query_response *message)
 {
     config_free((struct config *)message->config);
     free(message->moved);
+    free(message->ranges);
+    message->ranges = NULL;
     message->config = NULL;
     message->moved = NULL;
     message->moved_count = 0;

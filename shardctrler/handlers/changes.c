@@ -82,6 +82,13 @@ static const char NOT_ALL_READ[] =
     "the controllers cannot do this before their upgrade is finished: upgrade all servers, then "
     "run `shardctl upgrade finish`";
 
+static void refuse_level(struct service *service, struct rpc_call *call)
+{
+    bool leads = node_is_leader(service->node); /* another may just not have heard the level yet */
+    reply_change(service, call, leads ? ERR_UNSUPPORTED : ERR_NOT_LEADER,
+                 leads ? NOT_ALL_READ : NULL);
+}
+
 static void propose_change(struct service *service, struct rpc_call *call, enum config_command kind,
                            const struct msg_request_header *header, struct bytes request)
 {
@@ -99,10 +106,7 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
     enum config_level needed = change_level((uint8_t)kind);
     if (handlers__members_level(service) < needed &&
         config_machine_level(service->machine) < needed) {
-        bool leads =
-            node_is_leader(service->node); /* another may just not have heard the level yet */
-        reply_change(service, call, leads ? ERR_UNSUPPORTED : ERR_NOT_LEADER,
-                     leads ? NOT_ALL_READ : NULL);
+        refuse_level(service, call);
         return;
     }
     struct buf payload;
@@ -185,6 +189,22 @@ void handlers__handle_change_jobs(void *context, struct rpc_call *call, struct b
     }
     propose_change(context, call, CONFIG_COMMAND_CHANGE_JOBS, &message.header, request);
     msg_change_jobs_request_deinit(&message);
+}
+
+void handlers__handle_change_ranges(void *context, struct rpc_call *call, struct bytes request,
+                                    struct blob *owner)
+{
+    (void)owner;
+    struct service *service = context;
+    struct msg_change_ranges_request message;
+    int error = msg_change_ranges_request_decode(request, &message);
+    if (error != 0) {
+        reply_change(service, call, error, NULL);
+    } else if (node_members_level(service->node) < NODE_LEVEL_V0_4) {
+        refuse_level(service, call);
+    } else {
+        propose_change(service, call, CONFIG_COMMAND_CHANGE_RANGES, &message.header, request);
+    }
 }
 
 void handlers__handle_restore(void *context, struct rpc_call *call, struct bytes request,

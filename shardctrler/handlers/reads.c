@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/threads/worker.h"
+#include "proto/ranges/range_info.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/watch.h"
 
@@ -58,7 +59,9 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
         .roles_version = config_machine_roles_version(service->machine),
         .balances = config_machine_balances(service->machine),
         .has_nodes = config_machine_topology(service->machine, NULL) != 0};
+    struct range_info ranges;
     if (with_moved) {
+        response.ranges = config_machine_ranges(service->machine, &ranges) ? &ranges : NULL;
         response.moved_count = config_machine_moved(service->machine, &response.moved);
     }
     handlers__fill_header(service, &response.header, error, why);

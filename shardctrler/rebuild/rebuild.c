@@ -156,6 +156,7 @@ int rebuild_controller(struct rebuild *rebuild)
         error != 0 ? error : rebuild__topology(rebuild, history_latest(state.history), &topology);
     if (error == 0) {
         state.level = CONFIG_LEVEL;
+        range_state_forget(state.ranges);
         state.balances |= state.topology_version == 0; /* as in a new cluster */
         state.applied.index++;
         state.applied.term++;

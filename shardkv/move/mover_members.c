@@ -73,6 +73,10 @@ static bool find_news(const struct mover *mover, struct config_group *out)
         listed->level < CONFIG_GROUP_LEVEL_JOBS) {
         return true;
     }
+    if (listed != NULL && !listed->departed && mover->level >= NODE_LEVEL_V0_4 &&
+        listed->level < NODE_LEVEL_V0_4) {
+        return true; /* ordered prefixes need it */
+    }
     /* Controllers that were founded anew, and have no config yet, are not to begin with one that knows
      * nothing but us. */
     if (listed == NULL && mover->table->config != NULL &&
