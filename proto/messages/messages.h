@@ -556,6 +556,7 @@ enum msg_delay {
     MSG_DELAY_UNCONFIRMED = 16,
     MSG_DELAY_SUSPECT = 32,
 };
+enum msg_fence { MSG_FENCE_UNKNOWN, MSG_FENCE_CLEAR, MSG_FENCE_HAS_KEYS };
 struct msg_shard_status {
     uint32_t shard;
     enum shard_state state;
@@ -567,6 +568,9 @@ struct msg_shard_status {
     uint64_t operations; /* that this replica answered from its rows */
     uint64_t waiting_ms; /* FROZEN for another group: since when commands wait */
     uint32_t delays;     /* bits of enum msg_delay; later versions may have more */
+    uint32_t fence;      /* enum msg_fence; see shardkv.proto for these three */
+    uint64_t version;
+    uint64_t ttl_clock_ms;
     bool transferable;
 };
 struct msg_operation_times {

@@ -75,6 +75,9 @@ static bool status_put_shard(pb_ostream_t *stream, const pb_field_t *field, cons
     pb.operations = shard->operations;
     pb.waiting_ms = shard->waiting_ms;
     pb.delays = shard->delays;
+    pb.fence = shard->fence;
+    pb.version = shard->version;
+    pb.ttl_clock_ms = shard->ttl_clock_ms;
     pb.transferable = shard->transferable;
     return wire_put_message(stream, field, shardkv_v1_ShardStatus_fields, &pb);
 }
@@ -291,6 +294,9 @@ static int shard_status_decode(struct bytes bytes, struct msg_shard_status *out)
     out->operations = pb.operations;
     out->waiting_ms = pb.waiting_ms;
     out->delays = pb.delays;
+    out->fence = pb.fence;
+    out->version = pb.version;
+    out->ttl_clock_ms = pb.ttl_clock_ms;
     out->transferable = pb.transferable;
     return 0;
 }

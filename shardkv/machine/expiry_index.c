@@ -92,6 +92,7 @@ static bool has_index(const struct shard_record *record)
 struct search_step {
     const struct store *store;
     uint32_t shard;
+    uint32_t data_shard;
     struct expiry_search *search;
     uint32_t entry_count;
     uint64_t read_bytes;
@@ -113,7 +114,7 @@ static bool check_entry(void *context, uint64_t end_ms, struct bytes key)
     const struct store *store = step->store;
     struct store_value value;
     struct data_row row = {0};
-    key_of_data(step->shard, key, &store_key);
+    key_of_data(step->data_shard, key, &store_key);
     int error = store->ops->get(store->store, NULL, store_key_view(&store_key), &value);
     if (error == 0) {
         step->read_bytes += value.bytes.size;
@@ -151,7 +152,10 @@ int expiry_index_find_stale(struct kv_machine *machine, uint32_t shard,
     }
     kv__apply_unlock(machine);
     buf_clear(&search->next);
-    struct search_step step = {.store = &machine->store, .shard = shard, .search = search};
+    struct search_step step = {.store = &machine->store,
+                               .shard = shard,
+                               .data_shard = kv__data_shard(machine, shard),
+                               .search = search};
     if (searches) {
         error = visit_range(machine, &walk, &range,
                             &(struct visit){.call = check_entry, .context = &step});

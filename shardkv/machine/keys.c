@@ -68,7 +68,7 @@ void key_of_agreed(uint32_t shard, struct store_key *out)
 
 static void put_prefix(uint8_t space, uint32_t shard, struct store_key *out)
 {
-    ASSERT(shard < SHARD_COUNT_MAX);
+    ASSERT(shard < SHARD_COUNT_MAX || (shard == KEY_SHARD_RANGES && space == KEY_SPACE_DATA));
     out->data[0] = space;
     store_u16_be(out->data + 1, (uint16_t)shard);
     out->size = KEY_PREFIX_BYTES;
@@ -158,6 +158,32 @@ void key_range(enum key_space space, uint32_t shard, struct store_key *from, str
     } else {
         to->data[0] = (uint8_t)space + 1;
         to->size = 1;
+    }
+}
+
+void key_range_clip(struct key_interval keys, struct store_key *from, struct store_key *to)
+{
+    if (bytes_compare(store_key_view(from), store_key_view(to)) >= 0) {
+        return;
+    }
+    struct store_key bound;
+    memcpy(bound.data, from->data, KEY_PREFIX_BYTES);
+    if (keys.start.size > 0) {
+        memcpy(bound.data + KEY_PREFIX_BYTES, keys.start.data, keys.start.size);
+        bound.size = KEY_PREFIX_BYTES + keys.start.size;
+        if (bytes_compare(store_key_view(&bound), store_key_view(from)) > 0) {
+            store_key_set(from, store_key_view(&bound));
+        }
+    }
+    if (keys.end.size > 0) {
+        memcpy(bound.data + KEY_PREFIX_BYTES, keys.end.data, keys.end.size);
+        bound.size = KEY_PREFIX_BYTES + keys.end.size;
+        if (bytes_compare(store_key_view(&bound), store_key_view(to)) < 0) {
+            store_key_set(to, store_key_view(&bound));
+        }
+    }
+    if (bytes_compare(store_key_view(from), store_key_view(to)) > 0) {
+        store_key_set(from, store_key_view(to));
     }
 }
 

@@ -14,7 +14,7 @@
  *     m w                              empty; there: changes of keys are kept for those who watch (kv_watch.c)
  *     h <shard u16>                    shard record (shard_record.h); none: ABSENT
  *     s <shard u16> <client u64>       session (raft/replica/session.h)
- *     d <shard u16> <key>              data_row.h
+ *     d <shard u16> <key>              data_row.h. All range shards use KEY_SHARD_RANGES as their number here
  *     e <shard u16> <end u64> <key>    empty: the key expires then (kv_expiry.c)
  *     c <shard u16> <number u64>       a key that this change was made to, while its shard moves (kv_live.c)
  *     q <shard u16> <number u64>       the result of a write with a request ID (kv_requests.h)
@@ -39,9 +39,11 @@
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "proto/limits.h"
+#include "proto/ranges/key_interval.h"
 
 enum {
     KEY_PREFIX_BYTES = 3, /* space and shard */
+    KEY_SHARD_RANGES = 0xfffe,
     END_BYTES = 8,
     STORE_KEY_BYTES_MAX = KEY_PREFIX_BYTES + END_BYTES + KEY_BYTES_MAX,
     SESSION_KEY_BYTES = KEY_PREFIX_BYTES + 8,
@@ -50,7 +52,7 @@ enum {
     TXN_KEY_BYTES = KEY_PREFIX_BYTES + 1 + 16,
     TXN_CHUNK_KEY_BYTES = TXN_KEY_BYTES + 4,
 };
-static_assert(SHARD_COUNT_MAX <= 65536, "a shard fits the two bytes of a key");
+static_assert((int)SHARD_COUNT_MAX <= (int)KEY_SHARD_RANGES, "a shard fits the two bytes of a key");
 static_assert((int)STORE_KEY_BYTES_MAX <= (int)MOVE_ROW_KEY_BYTES_MAX, "every row key may travel");
 
 enum key_space {
@@ -96,6 +98,7 @@ void key_of_change(uint32_t shard, uint64_t number, struct store_key *out);
 void key_of_txn(uint32_t shard, uint8_t role, const uint64_t id[2], struct store_key *out);
 void key_of_request(uint32_t shard, uint64_t number, struct store_key *out);
 void key_of_request_id(uint32_t shard, const uint64_t id[2], struct store_key *out);
+/* For data rows, every function here takes a hash shard or KEY_SHARD_RANGES: see kv__data_shard. */
 void key_of_data(uint32_t shard, struct bytes key, struct store_key *out);
 /* An empty `key`: before all that end then. */
 void key_of_end(uint32_t shard, uint64_t end_ms, struct bytes key, struct store_key *out);
@@ -103,6 +106,8 @@ void key_of_end(uint32_t shard, uint64_t end_ms, struct bytes key, struct store_
 /* The keys of one space and shard are [from, to). META: pass shard 0; pending drops are [from, to)
  * of key_range_pending. */
 void key_range(enum key_space space, uint32_t shard, struct store_key *from, struct store_key *to);
+/* Narrows [from, to), which lies in the data of one shard, to `keys`. It may become empty. */
+void key_range_clip(struct key_interval keys, struct store_key *from, struct store_key *to);
 void key_range_pending(struct store_key *from, struct store_key *to);
 void key_range_all_shards(struct store_key *from, struct store_key *to); /* of `h` */
 void key_range_all_txns(struct store_key *from, struct store_key *to);   /* of `t` */

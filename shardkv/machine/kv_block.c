@@ -427,6 +427,7 @@ static void read_ops(const struct block_run *block, struct block_reader *reader,
             ops[i].fingerprint = MUTANT(fingerprint_omits_value)
                                      ? crc32c_extend(0, ops[i].op.key.data, ops[i].op.key.size)
                                      : fingerprint_of(&ops[i].op, start, reader->reader.at);
+            ops[i].op.shard = op_shard(&ops[i].op, machine->map);
         }
         if (ops[i].error == 0 && ops[i].op.shard < machine->shard_count) {
             shards[shard_count++] = ops[i].op.shard;
@@ -609,7 +610,7 @@ static void expect_rows(struct kv_machine *machine, const struct coming_op *ops,
     size_t key_count = 0;
     for (uint32_t i = 0; i < count; i++) {
         if (ops[i].error == 0) {
-            key_of_data(ops[i].op.shard, ops[i].op.key, &keys[key_count]);
+            key_of_data(kv__data_shard(machine, ops[i].op.shard), ops[i].op.key, &keys[key_count]);
             views[key_count] = store_key_view(&keys[key_count]);
             key_count++;
         }
@@ -623,6 +624,9 @@ static void read_gets(struct kv_machine *machine, struct block_reader *reader,
     for (uint32_t i = 0; i < count; i++) {
         ops[i] = (struct coming_op){.op.kind = OP_GET};
         ops[i].error = block_next(reader, &ops[i].op);
+        if (ops[i].error == 0) {
+            ops[i].op.shard = op_shard(&ops[i].op, machine->map);
+        }
         if (ops[i].error == 0 && ops[i].op.shard < machine->shard_count) {
             __builtin_prefetch(&machine->shards[ops[i].op.shard]);
         }

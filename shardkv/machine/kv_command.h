@@ -116,6 +116,8 @@ enum kv_command_kind {
     KV_COMMAND_RECOVERY_BEGIN = 0xeb, /* as RECOVERED, and all copies become suspect */
     /* shard 0, number: the controllers' newest config, rows: struct kv_verdict, repeated */
     KV_COMMAND_RECOVERY_VERDICTS = 0xec,
+    /* ranges/kv_inherit.c. shard: the receiver of a transfer, number: its config */
+    KV_COMMAND_INHERIT = 0xb1,
 };
 
 /* From NODE_LEVEL_V0_3 on, this byte and a varint `clock_us` may precede a config command. */

@@ -79,8 +79,8 @@ static struct store_iterator *open_span(struct kv_machine *machine, const struct
 {
     struct store_key from;
     struct store_key to;
-    key_of_data(rows->shard, rows->first_key, &from);
-    key_of_data(rows->shard, rows->last_key, &to);
+    key_of_data(kv__data_shard(machine, rows->shard), rows->first_key, &from);
+    key_of_data(kv__data_shard(machine, rows->shard), rows->last_key, &to);
     if (!MUTANT(ingest_overwrites_last_key)) {
         to.data[to.size++] = 0;
     }
@@ -99,7 +99,7 @@ static int check_empty(struct kv_machine *machine, const struct fill_rows *rows)
 
 struct table_rows {
     struct reader reader;
-    uint32_t shard;
+    uint32_t data_shard;
     uint64_t version; /* of the row before */
     struct store_key key;
     struct buf value;
@@ -113,7 +113,7 @@ static bool next_row(void *context, struct store_row *out)
     if (!fill_rows_next(&rows->reader, &row)) {
         return false;
     }
-    key_of_data(rows->shard, row.key, &rows->key);
+    key_of_data(rows->data_shard, row.key, &rows->key);
     buf_clear(&rows->value);
     data_row_encode((struct data_row){.version = ++rows->version, .value = row.value},
                     &rows->value);
@@ -133,7 +133,7 @@ static struct sample_sums sample_rows(const struct kv_machine *machine,
         version++;
         if (kv__is_sampled(machine, overlay_key_hash(rows->shard, row.key))) {
             struct store_key key;
-            key_of_data(rows->shard, row.key, &key);
+            key_of_data(kv__data_shard(machine, rows->shard), row.key, &key);
             buf_clear(&stored);
             data_row_encode((struct data_row){.version = version, .value = row.value}, &stored);
             sample_sums_add(&sums, kv__sample_of_row(machine, rows->shard, store_key_view(&key),
@@ -167,8 +167,9 @@ static int make_command(struct kv_machine *machine, const struct fill_rows *rows
         command.sample =
             (struct key_sample){KEY_SAMPLE_TRACKED, sample_rows(machine, rows, command.until)};
     }
-    struct table_rows table = {
-        .reader = reader_of(rows->packed), .shard = rows->shard, .version = command.until};
+    struct table_rows table = {.reader = reader_of(rows->packed),
+                               .data_shard = kv__data_shard(machine, rows->shard),
+                               .version = command.until};
     kv_command_encode(&command, out); /* the table is its end */
     error = machine->store.ops->table_make(machine->store.store, next_row, &table, out);
     buf_deinit(&table.value);

@@ -7,22 +7,25 @@
 
 void kv__reclaim_later(struct kv_machine *machine, uint32_t shard)
 {
-    struct store_key from;
-    struct store_key to;
-    key_range(KEY_SPACE_DATA, shard, &from, &to);
-    (void)atomic_fetch_add(&machine->reclaim_bytes,
-                           machine->store.ops->approximate_bytes(
-                               machine->store.store, store_key_view(&from), store_key_view(&to)));
-    pthread_mutex_lock(&machine->state_mutex);
-    if (machine->reclaim_count == machine->reclaim_capacity) {
-        machine->reclaim_capacity =
-            machine->reclaim_capacity == 0 ? 16 : machine->reclaim_capacity * 2;
-        machine->reclaim =
-            mem_realloc(machine->reclaim, machine->reclaim_capacity * sizeof(*machine->reclaim));
+    const enum key_space spaces[] = {KEY_SPACE_DATA, KEY_SPACE_END,     KEY_SPACE_SESSION,
+                                     KEY_SPACE_TXN,  KEY_SPACE_REQUEST, KEY_SPACE_REQUEST_ID};
+    for (size_t i = 0; i < sizeof(spaces) / sizeof(spaces[0]); i++) {
+        struct key_span span;
+        shard_copy_range(kv__copy(machine, shard), spaces[i], &span.from, &span.to);
+        struct bytes from = store_key_view(&span.from);
+        struct bytes to = store_key_view(&span.to);
+        if (bytes_equal(from, to)) {
+            continue; /* the data of a spare */
+        }
+        if (spaces[i] == KEY_SPACE_DATA) {
+            (void)atomic_fetch_add(&machine->reclaim_bytes, machine->store.ops->approximate_bytes(
+                                                                machine->store.store, from, to));
+        }
+        pthread_mutex_lock(&machine->state_mutex);
+        put_sized(&machine->reclaim, from);
+        put_sized(&machine->reclaim, to);
+        pthread_mutex_unlock(&machine->state_mutex);
     }
-    machine->reclaim[machine->reclaim_count] = shard;
-    machine->reclaim_count++;
-    pthread_mutex_unlock(&machine->state_mutex);
 }
 
 uint64_t kv__freed_bytes(void *sm)
@@ -33,18 +36,12 @@ uint64_t kv__freed_bytes(void *sm)
 
 /* Deleted rows lie on the disk until their tables are compacted, which need not come by itself; and
  * it does nothing before the deletions are in tables too, so it is asked for after a flush. */
-static void reclaim(struct kv_machine *machine, const uint32_t *shards, uint32_t count)
+static void reclaim(struct kv_machine *machine, struct bytes ranges)
 {
-    const enum key_space spaces[] = {KEY_SPACE_DATA, KEY_SPACE_END, KEY_SPACE_SESSION,
-                                     KEY_SPACE_TXN, KEY_SPACE_REQUEST, KEY_SPACE_REQUEST_ID};
-    for (uint32_t i = 0; i < count; i++) {
-        for (size_t j = 0; j < sizeof(spaces) / sizeof(spaces[0]); j++) {
-            struct store_key from;
-            struct store_key to;
-            key_range(spaces[j], shards[i], &from, &to);
-            machine->store.ops->reclaim(machine->store.store, store_key_view(&from),
-                                        store_key_view(&to));
-        }
+    for (struct reader reader = reader_of(ranges); reader_left(&reader) > 0;) {
+        struct bytes from = get_sized(&reader, STORE_KEY_BYTES_MAX);
+        machine->store.ops->reclaim(machine->store.store, from,
+                                    get_sized(&reader, STORE_KEY_BYTES_MAX));
     }
 }
 
@@ -56,11 +53,8 @@ int kv__flush(void *sm)
     int error = MUTANT(flush_omits_deferred_state) ? 0 : kv__settle(machine);
     pthread_mutex_lock(&machine->state_mutex);
     struct raft_position position = machine->applied;
-    uint32_t *dropped = machine->reclaim;
-    uint32_t dropped_count = machine->reclaim_count;
-    machine->reclaim = NULL;
-    machine->reclaim_count = 0;
-    machine->reclaim_capacity = 0;
+    struct buf dropped = machine->reclaim;
+    machine->reclaim = (struct buf){0};
     atomic_store(&machine->reclaim_bytes, 0);
     pthread_mutex_unlock(&machine->state_mutex);
     kv__apply_unlock(machine);
@@ -71,9 +65,9 @@ int kv__flush(void *sm)
             machine->durable = position;
         }
         pthread_mutex_unlock(&machine->state_mutex);
-        reclaim(machine, dropped, dropped_count);
+        reclaim(machine, buf_view(&dropped));
     }
-    free(dropped);
+    buf_deinit(&dropped);
     kv__gate_leave(machine);
     return error;
 }

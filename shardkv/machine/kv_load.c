@@ -55,10 +55,7 @@ static int load_config(struct kv_machine *machine)
     }
     machine->config = config_share_create(config);
     machine->map = config->map;
-    machine->shard_count = config->shard_count;
-    machine->shards = mem_calloc(machine->shard_count, sizeof(*machine->shards));
-    machine->shard_dirty = mem_calloc(machine->shard_count, sizeof(*machine->shard_dirty));
-    machine->dirty_shards = mem_calloc(machine->shard_count, sizeof(*machine->dirty_shards));
+    kv__grow(machine, config->map);
     return 0;
 }
 

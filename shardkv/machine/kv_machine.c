@@ -116,6 +116,21 @@ static struct raft_position get_durable(void *sm)
 
 /* ---- shard records and pending drops --------------------------------------------------------- */
 
+void kv__grow(struct kv_machine *machine, const struct shard_map *map)
+{
+    uint32_t count = map->shard_count;
+    ASSERT_CMP(count, >=, machine->shard_count);
+    atomic_store(&machine->hash_count, map->hash_count);
+    machine->shards = mem_realloc(machine->shards, count * sizeof(*machine->shards));
+    machine->shard_dirty = mem_realloc(machine->shard_dirty, count * sizeof(*machine->shard_dirty));
+    machine->dirty_shards =
+        mem_realloc(machine->dirty_shards, count * sizeof(*machine->dirty_shards));
+    for (; machine->shard_count < count; machine->shard_count++) {
+        machine->shards[machine->shard_count] = (struct shard_record){0};
+        machine->shard_dirty[machine->shard_count] = false;
+    }
+}
+
 struct shard_record *kv__shard(struct kv_machine *machine, uint32_t shard)
 {
     return shard < machine->shard_count ? &machine->shards[shard] : NULL;
@@ -214,13 +229,15 @@ struct kv_table *kv_machine_table(struct kv_machine *machine)
 static int write_row(struct kv_machine *machine, const struct overlay_row *row)
 {
     struct store_key key;
-    key_of_data(row->shard, row->key, &key);
+    key_of_data(kv__data_shard(machine, row->shard), row->key, &key);
     bool summed = shard_record_keeps_sums(&machine->shards[row->shard]);
     int error = summed ? kv__unsum_row(machine, row->shard, &key) : 0;
     if (error == 0 && kv__is_sampled(machine, row->hash)) {
         error = kv__sample_write(machine, row, store_key_view(&key));
     }
-    error = error != 0 ? error : key_index_write(&machine->key_index, &machine->store, row);
+    error = error != 0 ? error
+                       : key_index_write(&machine->key_index, &machine->store,
+                                         kv__data_shard(machine, row->shard), row);
     if (error != 0) {
         return error;
     }
@@ -261,6 +278,12 @@ static int write_overlay(struct kv_machine *machine)
     overlay_clear(&machine->requests);
     txn_table_sweep(&machine->txns);
     return error;
+}
+
+int kv__write_overlay(struct kv_machine *machine)
+{
+    machine->batch_rows = true;
+    return write_overlay(machine);
 }
 
 static void write_shards(struct kv_machine *machine)
@@ -367,7 +390,9 @@ struct store_view *kv__view_of_shard(struct kv_machine *machine, uint32_t shard,
     ASSERT_CMP(prefixes.count, <=, STORE_PREFIXES_MAX);
     for (size_t i = 0; i < prefixes.count; i++) {
         prefixes.items[i][0] = (uint8_t)spaces[i];
-        store_u16_be(prefixes.items[i] + 1, (uint16_t)shard);
+        store_u16_be(
+            prefixes.items[i] + 1,
+            (uint16_t)(spaces[i] == KEY_SPACE_DATA ? kv__data_shard(machine, shard) : shard));
     }
     return store->ops->view_open_prefixes(store->store, &prefixes);
 }
@@ -408,6 +433,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_FORGET:
     case KV_COMMAND_PRUNE_ENDS:
     case KV_COMMAND_EXPIRE_REQUESTS:
+    case KV_COMMAND_INHERIT:
     case KV_COMMAND_EXPIRE: /* scan rows, or write them directly after others */
     case KV_COMMAND_REMOVE_ENDED:
         return !MUTANT(scan_command_skips_barrier) &&
@@ -553,6 +579,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     case KV_COMMAND_SAMPLE_MISMATCH:
     case KV_COMMAND_SAMPLE_RESET:
         return kv__apply_sample(machine, command, answer);
+    case KV_COMMAND_INHERIT:
     case KV_COMMAND_BLOCK:
         break;
     }
@@ -725,7 +752,7 @@ void kv_machine_destroy(struct kv_machine *machine)
     buf_deinit(&machine->scratch);
     buf_deinit(&machine->ended);
     kv__reads_deinit(machine);
-    free(machine->reclaim);
+    buf_deinit(&machine->reclaim);
     free(machine->notes);
     pthread_rwlock_destroy(&machine->gate);
     pthread_mutex_destroy(&machine->barriers.mutex);

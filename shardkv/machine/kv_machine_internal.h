@@ -46,6 +46,7 @@ struct held_view {       /* under state_mutex */
 struct kv_mark {
     uint64_t index;
     uint32_t shard;
+    struct blob *bounds;  /* of the record in the view; one reference */
     bool live;            /* of a shard that is copied while it is served: only keys are counted */
     bool held;            /* for a reader; such a mark is live, too */
     struct kv_mark *next; /* of live ones */
@@ -87,6 +88,9 @@ struct barrier_set {
 struct kv_machine {
     struct kv_machine_options options;
     struct store store;
+
+    /* That of `map`, for any thread. It never changes once there is a config. */
+    _Atomic uint32_t hash_count;
 
     /* ---- apply thread only ---- */
     struct config_share *config; /* NULL: none yet */
@@ -186,17 +190,42 @@ struct kv_machine {
     uint64_t holds_ms;      /* log time when one was made or looked for */
     uint64_t holds_due_ms;  /* no hold expires before this log time */
     atomic_uint hold_count; /* in the list: the apply thread need not take the mutex for none */
-    struct heard *heard;    /* [shard_count] kv_notes.c; NULL: nobody copies */
+    ARRAY(struct heard) heard;          /* by shard: kv_notes.c */
     struct piece_reader *piece_readers; /* kv_pieces.c */
     atomic_uint piece_reader_count;     /* as hold_count */
     uint64_t pieces_ms;                 /* log time when they were looked through last */
-    uint32_t *reclaim;                  /* shards dropped since the last flush */
-    uint32_t reclaim_count;
-    uint32_t reclaim_capacity;
+    struct buf reclaim;             /* the key ranges of the shards dropped since the last flush */
     _Atomic uint64_t reclaim_bytes; /* that they still have on the disk */
 };
 
+/* ranges/kv_bounds.c: where a shard's rows are stored. Any thread. */
+/* The shard number in the keys of its data rows. `shard` may be OP_SHARD_ORDERED. */
+static inline uint32_t kv__data_shard(const struct kv_machine *machine, uint32_t shard)
+{
+    return shard < atomic_load_explicit(&machine->hash_count, memory_order_relaxed)
+               ? shard
+               : KEY_SHARD_RANGES;
+}
+/* One copy of a shard. It borrows the bounds of a record or mark. */
+struct shard_copy {
+    uint32_t shard;
+    uint32_t data_shard;
+    struct key_interval keys; /* all for a hash shard */
+};
+struct shard_copy kv__copy_of(const struct kv_machine *machine, uint32_t shard,
+                              const struct blob *bounds);
+/* The current copy, which may have no keys. Valid while apply stays locked. */
+struct shard_copy kv__copy(const struct kv_machine *machine, uint32_t shard);
+/* As key_range and key_of_row, within the copy's bounds. */
+void shard_copy_range(struct shard_copy copy, enum key_space space, struct store_key *from,
+                      struct store_key *to);
+bool shard_copy_row(struct shard_copy copy, struct bytes row_key, struct store_key *out);
+
 /* kv_machine.c */
+/* Extends the arrays to the shards of `map`. */
+void kv__grow(struct kv_machine *machine, const struct shard_map *map);
+/* Moves the overlay into the batch. The next command that reads rows gets a barrier. */
+int kv__write_overlay(struct kv_machine *machine);
 struct shard_record *kv__shard(struct kv_machine *machine, uint32_t shard); /* NULL: out of range */
 void kv__shard_touch(struct kv_machine *machine, uint32_t shard);
 /* Writes everything unwritten now, with the note that `count` commands of entry `index` are in, and
@@ -372,8 +401,8 @@ void kv__drop_shard(struct kv_machine *machine, uint32_t shard); /* unfenced */
 int kv__apply_step(struct kv_machine *machine, const struct kv_command *command, int *answer);
 /* Of a shard whose rows are deleted in steps: [from, to) is what is left of that space; false: nothing is. Deleted keys
  * leave tombstones, and whoever began before `from` would read all of them. */
-bool kv__not_deleted(const struct shard_record *record, uint32_t shard, enum key_space space,
-                     struct store_key *from, struct store_key *to);
+bool kv__not_deleted(const struct shard_record *record, struct shard_copy copy,
+                     enum key_space space, struct store_key *from, struct store_key *to);
 int kv__apply_drop_confirmed(struct kv_machine *machine, const struct kv_command *command,
                              int *answer);
 int kv__apply_expire(struct kv_machine *machine, const struct kv_command *command, uint64_t time_ms,
@@ -462,6 +491,8 @@ void kv__sample_fill(struct kv_machine *machine, const struct kv_command *comman
 /* For a shard that has no rows, so that it needs no baseline. Version 0 proves that. */
 void kv__sample_start_empty(struct kv_machine *machine, uint32_t shard);
 void kv__sample_start_if_unwritten(struct kv_machine *machine, uint32_t shard);
+/* Keys have passed between two shards, so both need a new baseline. */
+void kv__sample_transfer(struct kv_machine *machine, uint32_t from, uint32_t to);
 void kv__sample_mark(struct kv_machine *machine, uint32_t shard);
 void kv__sample_judge(struct kv_machine *machine, uint32_t shard, const struct key_sample *result);
 /* What a view opened now must contain. The overlay must have been written. */
@@ -481,7 +512,8 @@ void kv__mark_unref(struct kv_machine *machine, struct kv_mark *mark);
 /* No view of the store is left. With the gate held for writing, or nobody else inside. */
 void kv__marks_drop(struct kv_machine *machine);
 /* Who has mark->counting set: which store keys are to be counted next, and one of them into `sums`. */
-void kv__mark_next(const struct kv_mark *mark, struct store_key *from, struct store_key *to);
+void kv__mark_next(const struct kv_machine *machine, const struct kv_mark *mark,
+                   struct store_key *from, struct store_key *to);
 int kv__mark_count_row(const struct kv_machine *machine, const struct kv_mark *mark,
                        struct kv_mark_sums *sums, struct bytes store_key, struct bytes value);
 

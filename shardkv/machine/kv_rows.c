@@ -53,7 +53,7 @@ static int get_row(struct kv_machine *machine, uint32_t shard, struct bytes key,
         return 0;
     }
     struct store_key store_key;
-    key_of_data(shard, key, &store_key);
+    key_of_data(kv__data_shard(machine, shard), key, &store_key);
     const struct store *store = &machine->store;
     int error = header_only
                     ? store_get_head(store, store_key_view(&store_key), &out->pinned)

@@ -21,7 +21,14 @@ enum extension_tag {
     TAG_REQUESTS_REPLACED,
     TAG_REQUESTS_DUE_MS,
     TAG_SUSPECT,
+    TAG_OTHER_BOUNDS,
+    TAG_INHERIT_PARTNER,
+    TAG_INHERIT_PHASE,
+    TAG_INHERIT_LAST_REQUEST,
     TAG_COUNT,
+    /* These are followed by sized bytes. */
+    TAG_BOUNDS = 0x80,
+    TAG_INHERIT_CURSOR,
 };
 
 static void extensions_from_record(const struct shard_record *record, uint64_t values[TAG_COUNT])
@@ -34,6 +41,10 @@ static void extensions_from_record(const struct shard_record *record, uint64_t v
     values[TAG_REQUESTS_REPLACED] = record->requests.replaced;
     values[TAG_REQUESTS_DUE_MS] = record->requests.due_ms;
     values[TAG_SUSPECT] = record->is_suspect;
+    values[TAG_OTHER_BOUNDS] = record->has_other_bounds;
+    values[TAG_INHERIT_PARTNER] = record->inheritance.partner;
+    values[TAG_INHERIT_PHASE] = record->inheritance.phase;
+    values[TAG_INHERIT_LAST_REQUEST] = record->inheritance.last_request;
 }
 
 /* False if a value is out of range. */
@@ -47,7 +58,13 @@ static bool extensions_to_record(const uint64_t values[TAG_COUNT], struct shard_
     record->requests.replaced = values[TAG_REQUESTS_REPLACED];
     record->requests.due_ms = values[TAG_REQUESTS_DUE_MS];
     record->is_suspect = values[TAG_SUSPECT] != 0;
-    return values[TAG_SAMPLE_STATE] <= KEY_SAMPLE_MISMATCH;
+    record->has_other_bounds = values[TAG_OTHER_BOUNDS] != 0;
+    record->inheritance.partner = (uint32_t)values[TAG_INHERIT_PARTNER];
+    record->inheritance.phase = (enum inherit_phase)values[TAG_INHERIT_PHASE];
+    record->inheritance.last_request = values[TAG_INHERIT_LAST_REQUEST];
+    return values[TAG_SAMPLE_STATE] <= KEY_SAMPLE_MISMATCH &&
+           values[TAG_INHERIT_PARTNER] < SHARD_COUNT_MAX &&
+           values[TAG_INHERIT_PHASE] <= INHERIT_REQUESTS;
 }
 
 static bool has_extensions(const uint64_t values[TAG_COUNT])
@@ -69,15 +86,36 @@ static void put_extensions(const uint64_t values[TAG_COUNT], struct buf *out)
     }
 }
 
+static void put_blob_extension(enum extension_tag tag, const struct blob *value, struct buf *out)
+{
+    if (value != NULL) {
+        put_u8(out, (uint8_t)tag);
+        put_sized(out, blob_view(value));
+    }
+}
+
+static struct blob *get_bounds(struct reader *reader)
+{
+    struct reader packed = reader_of(get_sized(reader, reader_left(reader)));
+    struct key_interval keys = key_interval_get(&packed);
+    reader->failed = reader->failed || !reader_done(&packed);
+    return shard_bounds_create(keys);
+}
+
 static bool get_extensions(struct reader *reader, struct shard_record *out)
 {
     uint64_t values[TAG_COUNT] = {0};
     while (!reader->failed && reader_left(reader) > 0) {
         uint8_t tag = get_u8(reader);
-        if (tag >= TAG_COUNT) {
+        if (tag < TAG_COUNT) {
+            values[tag] = get_varint(reader);
+        } else if (tag == TAG_BOUNDS && out->bounds == NULL) {
+            out->bounds = get_bounds(reader);
+        } else if (tag == TAG_INHERIT_CURSOR && out->inheritance.cursor == NULL) {
+            out->inheritance.cursor = blob_copy(get_sized(reader, STORE_KEY_BYTES_MAX));
+        } else {
             return false;
         }
-        values[tag] = get_varint(reader);
     }
     return extensions_to_record(values, out);
 }
@@ -101,7 +139,7 @@ void shard_record_encode(const struct shard_record *record, struct buf *out)
     put_sized(out, shard_record_last_row(record));
     uint64_t extensions[TAG_COUNT];
     extensions_from_record(record, extensions);
-    bool ahead = record->ahead_number != 0 || has_extensions(extensions);
+    bool ahead = record->ahead_number != 0 || has_extensions(extensions) || record->bounds != NULL;
     bool expires = ahead || record->clock_ahead_ms != 0 || record->first_end_ms != 0;
     if (record->noted_from != 0 || record->live || record->noted_to != 0 ||
         expires) { /* else as the first release has it */
@@ -118,6 +156,8 @@ void shard_record_encode(const struct shard_record *record, struct buf *out)
         put_varint(out, record->ahead_group);
     }
     put_extensions(extensions, out);
+    put_blob_extension(TAG_BOUNDS, record->bounds, out);
+    put_blob_extension(TAG_INHERIT_CURSOR, record->inheritance.cursor, out);
 }
 
 int shard_record_decode(struct bytes bytes, struct shard_record *out)
@@ -156,7 +196,7 @@ int shard_record_decode(struct bytes bytes, struct shard_record *out)
     reader.failed = !get_extensions(&reader, out) || reader.failed;
     if (!reader_done(&reader) || version != RECORD_VERSION || state > SHARD_DROPPING ||
         clearing > 1 || complete > 1 || live > 1) {
-        *out = (struct shard_record){0};
+        shard_record_clear(out);
         return ERR_CORRUPT;
     }
     out->clearing = clearing == 1;
@@ -170,11 +210,15 @@ void shard_record_copy(struct shard_record *to, const struct shard_record *from)
 {
     *to = *from;
     to->last_row = blob_ref(from->last_row);
+    to->bounds = blob_ref(from->bounds);
+    to->inheritance.cursor = blob_ref(from->inheritance.cursor);
 }
 
 void shard_record_clear(struct shard_record *record)
 {
     blob_unref(record->last_row);
+    blob_unref(record->bounds);
+    blob_unref(record->inheritance.cursor);
     *record = (struct shard_record){0};
 }
 
@@ -242,7 +286,7 @@ int shard_record_serves(const struct shard_record *record)
 {
     switch (record->state) {
     case SHARD_SERVING:
-        return record->is_suspect ? ERR_SHARD_MOVING : 0;
+        return record->is_suspect || record->has_other_bounds ? ERR_SHARD_MOVING : 0;
     case SHARD_PULLING:
         if (MUTANT(serves_before_install)) {
             return 0;

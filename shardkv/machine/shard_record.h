@@ -7,6 +7,7 @@
 #include "base/error.h"
 #include "proto/config.h"
 #include "proto/keys/key_sample.h"
+#include "shardkv/machine/ranges/shard_bounds.h"
 
 /* Where verbs of a move name a config, those of a copy that is made ahead of it name the job by this: no
  * config has such a number. */
@@ -22,6 +23,16 @@ struct request_queue {
     uint64_t last;
     uint64_t replaced; /* a record up to this number may share its ID with a newer one */
     uint64_t due_ms;   /* log time of the next expiry step */
+};
+
+/* What a range shard still has to take over after a transfer, in this order: ranges/kv_inherit.c. */
+enum inherit_phase { INHERIT_NONE, INHERIT_EXPIRIES, INHERIT_SESSIONS, INHERIT_REQUESTS };
+struct inheritance {
+    uint32_t partner; /* the other shard of the transfer; 0, which is a hash shard: none */
+    /* The rest is set only in the receiver. */
+    enum inherit_phase phase;
+    uint64_t last_request; /* the donor's newest record at the transfer */
+    struct blob *cursor;   /* the donor's next store key; NULL: the phase begins */
 };
 
 struct shard_record {
@@ -74,10 +85,16 @@ struct shard_record {
     struct request_queue requests;
     /* SERVING, FROZEN: another group may have a newer copy (kv_recovery.c). NODE_LEVEL_V0_4. */
     bool is_suspect;
+
+    /* Range shards only; NODE_LEVEL_V0_4. */
+    struct blob *bounds; /* of this copy, whatever the config says; one reference */
+    /* The config gives the shard other keys than this copy has, so it is not served. */
+    bool has_other_bounds;
+    struct inheritance inheritance;
 };
 
 void shard_record_encode(const struct shard_record *record, struct buf *out);
-/* gives the reference in out->last_row. ERR_CORRUPT. */
+/* gives the references in *out. ERR_CORRUPT. */
 int shard_record_decode(struct bytes bytes, struct shard_record *out) MUST_USE;
 /* The copy has a reference of its own. */
 void shard_record_copy(struct shard_record *to, const struct shard_record *from);
@@ -183,6 +200,12 @@ static inline bool shard_record_source_may_serve(const struct shard_record *reco
     return record->state == SHARD_PULLING && !shard_record_is_ahead(record) &&
            record->peer_group != 0 && !record->complete &&
            bytes_compare(shard_record_last_row(record), served) <= 0;
+}
+/* Whether a range shard can take part in a split or merge, or start to migrate at once. */
+static inline bool shard_record_is_transferable(const struct shard_record *record)
+{
+    return record->bounds != NULL && shard_record_serves(record) == 0 && record->peer_group == 0 &&
+           record->generation == 0 && record->ahead_number == 0 && record->inheritance.partner == 0;
 }
 /* Nothing of this config is left to do for it, so the next config may be taken. */
 bool shard_record_is_settled(const struct shard_record *record);

@@ -16,7 +16,7 @@ void kv__read_count_begin(struct kv_machine *machine, struct kv_mark *mark, stru
     if (!free) {
         return;
     }
-    kv__mark_next(mark, &next, &to);
+    kv__mark_next(machine, mark, &next, &to);
     int order = bytes_compare(from, store_key_view(&next));
     if (order > 0) { /* rows before it are not counted yet */
         pthread_mutex_lock(&machine->state_mutex);

@@ -77,6 +77,7 @@ void kv__mark_unref(struct kv_machine *machine, struct kv_mark *mark)
     if (last) {
         close_view(machine, view);
         buf_deinit(&mark->after);
+        blob_unref(mark->bounds);
         free(mark);
     }
 }
@@ -134,6 +135,7 @@ void kv__mark_hold(struct kv_machine *machine, uint64_t index, uint32_t shard, b
     *mark = (struct kv_mark){
         .index = index, .shard = shard, .live = live, .references = 1, .space = KEY_SPACE_DATA};
     mark->view = kv__read_ahead(machine, kv__view_of_shard(machine, shard, live ? "d" : "dhqrs"));
+    mark->bounds = blob_ref(machine->shards[shard].bounds);
     mark->expected = kv__sample_expected(machine, shard);
     pthread_mutex_lock(&machine->state_mutex);
     if (live) {
@@ -242,9 +244,10 @@ int kv__mark_count_row(const struct kv_machine *machine, const struct kv_mark *m
     return 0;
 }
 
-void kv__mark_next(const struct kv_mark *mark, struct store_key *from, struct store_key *to)
+void kv__mark_next(const struct kv_machine *machine, const struct kv_mark *mark,
+                   struct store_key *from, struct store_key *to)
 {
-    key_range(mark->space, mark->shard, from, to);
+    shard_copy_range(kv__copy_of(machine, mark->shard, mark->bounds), mark->space, from, to);
     if (mark->after.size > 0) {
         memcpy(from->data, mark->after.data, mark->after.size);
         from->size = mark->after.size;
@@ -300,7 +303,7 @@ static int count_space(struct kv_machine *machine, struct kv_mark *mark, uint64_
     struct store_key from;
     struct store_key to;
     struct buf bound = {0};
-    kv__mark_next(mark, &from, &to);
+    kv__mark_next(machine, mark, &from, &to);
     int error = 0;
     bool shorter = true;
     while (error == 0 && shorter && *bytes < bytes_max) {

@@ -7,6 +7,7 @@
  *   COUNTING -> TRACKED    the replicas agree on the mark       kv__sample_judge
  *   TRACKED <-> MISMATCH   a majority has checked its store     kv__sample_judge
  *   TRACKED  -> MISMATCH   a backup has found a mismatch        KV_COMMAND_SAMPLE_MISMATCH
+ *   any      -> OFF        a split or merge, unless MISMATCH    kv__sample_transfer
  *   MISMATCH -> OFF        the operator accepts the loss        KV_COMMAND_SAMPLE_RESET
  *
  * Every sample is OFF before KV_COMMAND_SAMPLE_ENABLE, so that older versions can read the records.
@@ -113,6 +114,17 @@ void kv__sample_fill(struct kv_machine *machine, const struct kv_command *comman
     } else { /* built before samples were enabled: the shard needs a new baseline */
         set_sample(machine, command->shard, (struct key_sample){0});
     }
+}
+
+/* A known loss may be in either part, and stays reported until the operator accepts it. */
+void kv__sample_transfer(struct kv_machine *machine, uint32_t from, uint32_t to)
+{
+    struct key_sample sample = {0};
+    if (has_mismatch(&machine->shards[from]) || has_mismatch(&machine->shards[to])) {
+        sample = (struct key_sample){KEY_SAMPLE_MISMATCH, {.checksum = 1}}; /* matches no store */
+    }
+    set_sample(machine, from, sample);
+    set_sample(machine, to, sample);
 }
 
 void kv__sample_mark(struct kv_machine *machine, uint32_t shard)

@@ -185,11 +185,11 @@ uint64_t key_index_hash(const struct key_index *index, struct bytes row_key)
     return max_of(XXH3_64bits_withSeed(row_key.data, row_key.size, index->seed), 1);
 }
 
-int key_index_read_deadline(const struct store *store, uint32_t shard, struct bytes row_key,
+int key_index_read_deadline(const struct store *store, uint32_t data_shard, struct bytes row_key,
                             uint64_t *out)
 {
     struct store_key key;
-    key_of_data(shard, row_key, &key);
+    key_of_data(data_shard, row_key, &key);
     struct store_value stored;
     struct data_row row;
     int error = store_get_head(store, store_key_view(&key), &stored);
@@ -230,7 +230,7 @@ static void write_to_build(struct key_index *index, struct indexed_shard *shard,
 }
 
 static int write_head(struct key_index *index, struct indexed_database *database,
-                      const struct store *store, const struct overlay_row *row)
+                      const struct store *store, uint32_t data_shard, const struct overlay_row *row)
 {
     struct indexed_shard *shard = find_shard(database, row->shard);
     if (shard == NULL) {
@@ -243,7 +243,7 @@ static int write_head(struct key_index *index, struct indexed_database *database
                                  .new_ms =
                                      row->deleted ? KEY_ABSENT : redis_head_deadline(row->value)};
     if (shard->tally.is_compact || shard->next.is_compact) {
-        int error = key_index_read_deadline(store, row->shard, row->key, &change.old_ms);
+        int error = key_index_read_deadline(store, data_shard, row->key, &change.old_ms);
         if (error != 0 || change.old_ms == change.new_ms) {
             return error;
         }
@@ -260,7 +260,7 @@ static int write_head(struct key_index *index, struct indexed_database *database
     return 0;
 }
 
-int key_index_write(struct key_index *index, const struct store *store,
+int key_index_write(struct key_index *index, const struct store *store, uint32_t data_shard,
                     const struct overlay_row *row)
 {
     int error = 0;
@@ -268,7 +268,7 @@ int key_index_write(struct key_index *index, const struct store *store,
         struct indexed_prefix *prefix = index->prefixes.items[i];
         uint32_t db = 0;
         if (redis_head_database(row->key, buf_view(&prefix->prefix), &db)) {
-            error = write_head(index, &prefix->databases[db], store, row);
+            error = write_head(index, &prefix->databases[db], store, data_shard, row);
         }
     }
     return error;

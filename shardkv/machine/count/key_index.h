@@ -62,7 +62,7 @@ void key_index_clear(struct key_index *index);
 /* Advances the position. `has_expired`: the row was deleted because of its TTL. */
 void key_index_note(struct key_index *index, const struct overlay_row *row, bool has_expired);
 /* Call while the store still has the old row. An error is the store's. */
-int key_index_write(struct key_index *index, const struct store *store,
+int key_index_write(struct key_index *index, const struct store *store, uint32_t data_shard,
                     const struct overlay_row *row) MUST_USE;
 /* The shard has arrived or left, or its rows have changed without key_index_write. */
 void key_index_reset_shard(struct key_index *index, uint32_t shard);
@@ -81,7 +81,7 @@ struct indexed_prefix *key_index_use(struct key_index *index, struct bytes prefi
 /* Any thread. */
 uint64_t key_index_hash(const struct key_index *index, struct bytes row_key);
 /* The stored head's redis_head_deadline, or KEY_ABSENT. An error is the store's. */
-int key_index_read_deadline(const struct store *store, uint32_t shard, struct bytes row_key,
+int key_index_read_deadline(const struct store *store, uint32_t data_shard, struct bytes row_key,
                             uint64_t *out) MUST_USE;
 /* Drops a compact tally that has few keys left. Begins to rebuild one that nears its horizon. */
 void key_index_review(struct key_index *index, struct indexed_database *database, uint32_t number);

@@ -31,16 +31,21 @@ static void plan_span(struct kv_machine *machine, struct bytes prefix, struct ke
 {
     struct buf bound = {0};
     redis_database_prefix(&bound, prefix, page->db);
-    key_of_data(page->shard, buf_view(&bound), &span->from);
+    key_of_data(kv__data_shard(machine, page->shard), buf_view(&bound), &span->from);
     bound.data[bound.size - 1]++;
-    key_of_data(page->shard, buf_view(&bound), &span->to);
+    key_of_data(kv__data_shard(machine, page->shard), buf_view(&bound), &span->to);
     if (page->cursor.size > 0) { /* it may be longer than a valid key */
         memcpy(span->from.data + KEY_PREFIX_BYTES, page->cursor.data, page->cursor.size);
         span->from.size = KEY_PREFIX_BYTES + page->cursor.size;
     }
+    kv__apply_lock(machine); /* a transfer after this discards the page */
+    key_range_clip(kv__copy(machine, page->shard).keys, &span->from, &span->to);
+    kv__apply_unlock(machine);
+    buf_clear(&bound);
+    buf_append_bytes(&bound, row_key_in(store_key_view(&span->to)));
     kv__shorten(machine, NULL, span, PAGE_ROWS, false);
     set_cursor(page, store_key_view(&span->to));
-    page->is_last = bytes_equal(buf_view(&page->cursor), buf_view(&bound));
+    page->is_last = bytes_compare(buf_view(&page->cursor), buf_view(&bound)) >= 0;
     buf_deinit(&bound);
 }
 

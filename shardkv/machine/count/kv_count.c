@@ -188,8 +188,9 @@ static void subtract_excluded(struct kv_count *count, const struct indexed_prefi
             const struct key_slot *slot = key_set_find(&tally->keys, hash);
             deadline_ms = slot != NULL ? slot->deadline_ms : KEY_ABSENT;
         } else if (read_count++ < SHARD_READS_MAX) {
-            count->error = key_index_read_deadline(&count->machine->store, key->shard, key->row_key,
-                                                   &deadline_ms);
+            count->error = key_index_read_deadline(&count->machine->store,
+                                                   kv__data_shard(count->machine, key->shard),
+                                                   key->row_key, &deadline_ms);
         } else {
             count->counts.known &= ~(1U << key->db);
         }

@@ -20,7 +20,7 @@ static void add_row(struct kv_command *totals, struct bytes key, struct bytes va
 }
 
 /* Validates the rows of `command`, and collects their totals and expiry times. */
-static int summarize(struct kv_command *command, struct buf *expiries)
+static int summarize(struct shard_copy copy, struct kv_command *command, struct buf *expiries)
 {
     struct reader reader = reader_of(command->rows);
     struct bytes last = command->after_row;
@@ -31,7 +31,7 @@ static int summarize(struct kv_command *command, struct buf *expiries)
         struct store_key store_key;
         struct data_row row;
         if (key.data[0] != KEY_SPACE_DATA || bytes_compare(key, last) <= 0 ||
-            !key_of_row(command->shard, key, &store_key) || data_row_decode(value, &row) != 0) {
+            !shard_copy_row(copy, key, &store_key) || data_row_decode(value, &row) != 0) {
             return ERR_PROTOCOL;
         }
         if (row.end_ms != 0) {
@@ -47,7 +47,7 @@ static int summarize(struct kv_command *command, struct buf *expiries)
 
 struct chunk_rows {
     struct reader reader;
-    uint32_t shard;
+    uint32_t data_shard;
     struct store_key key;
 };
 
@@ -60,7 +60,7 @@ static bool next_row(void *context, struct store_row *out)
     if (move_row_next(&rows->reader, &key, &value) != 0) {
         return false;
     }
-    bool valid = key_of_row(rows->shard, key, &rows->key);
+    bool valid = key_of_row(rows->data_shard, key, &rows->key);
     ASSERT(valid);
     *out = (struct store_row){.key = store_key_view(&rows->key), .value = value};
     return true;
@@ -71,10 +71,14 @@ int kv_ingest_make(struct kv_machine *machine, const struct kv_command *chunk, s
     ASSERT(chunk->kind == KV_COMMAND_CHUNK);
     struct kv_command command = *chunk;
     struct buf expiries = {0};
-    int error = summarize(&command, &expiries);
+    struct kv_table *table = kv_machine_table(machine);
+    int error = summarize(kv__copy_of(machine, chunk->shard, table->shards[chunk->shard].bounds),
+                          &command, &expiries);
+    kv_table_unref(table);
     error = error != 0 ? error : kv__gate_enter(machine);
     if (error == 0) {
-        struct chunk_rows rows = {.reader = reader_of(chunk->rows), .shard = chunk->shard};
+        struct chunk_rows rows = {.reader = reader_of(chunk->rows),
+                                  .data_shard = kv__data_shard(machine, chunk->shard)};
         command.kind = KV_COMMAND_CHUNK_SST;
         command.expiries = buf_view(&expiries);
         command.rows = BYTES_EMPTY; /* the file is appended in place */
@@ -109,9 +113,12 @@ int kv_ingest_verify(struct kv_machine *machine, const struct kv_command *comman
     const struct store_ops *ops = machine->store.ops;
     struct store_key from;
     struct store_key to;
-    key_range(KEY_SPACE_DATA, command->shard, &from, &to);
-    key_after(command->shard, command->after_row, &from);
-    key_after(command->shard, command->last_row, &to);
+    struct kv_table *table = kv_machine_table(machine);
+    shard_copy_range(kv__copy_of(machine, command->shard, table->shards[command->shard].bounds),
+                     KEY_SPACE_DATA, &from, &to);
+    kv_table_unref(table);
+    key_after(kv__data_shard(machine, command->shard), command->after_row, &from);
+    key_after(kv__data_shard(machine, command->shard), command->last_row, &to);
     int error = kv__gate_enter(machine);
     if (error != 0) {
         return error;

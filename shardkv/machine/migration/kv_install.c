@@ -59,20 +59,21 @@ static bool version_row_read(struct bytes key, struct bytes value, struct chunk_
     return key.size == 1 && reader_done(&reader);
 }
 
-static bool row_judge(uint32_t shard, struct bytes key, struct bytes value, struct chunk_sum *sum)
+static bool row_judge(struct shard_copy copy, struct bytes key, struct bytes value,
+                      struct chunk_sum *sum)
 {
     struct store_key store_key;
     switch (key.data[0]) {
     case KEY_SPACE_DATA:
-        return key_of_row(shard, key, &store_key) && data_row_is_valid(value, sum->rows_end);
+        return shard_copy_row(copy, key, &store_key) && data_row_is_valid(value, sum->rows_end);
     case KEY_SPACE_SESSION:
         if (request_row_number(key) != 0) {
             return kv__request_row_is_valid(value);
         }
         sum->sessions++;
-        return key_of_row(shard, key, &store_key) && session_row_is_valid(value);
+        return shard_copy_row(copy, key, &store_key) && session_row_is_valid(value);
     case KEY_SPACE_TXN:
-        return key_of_row(shard, key, &store_key) &&
+        return shard_copy_row(copy, key, &store_key) &&
                txn_row_is_valid(store_key_view(&store_key), value);
     case ROW_SPACE_VERSION:
         return version_row_read(key, value, sum);
@@ -83,16 +84,17 @@ static bool row_judge(uint32_t shard, struct bytes key, struct bytes value, stru
 
 /* Everything that could be wrong with the rows, before any is put. `keys_only`: a piece of a live copy, whose
  * last one may be empty. */
-static int chunk_judge(const struct kv_command *command, bool keys_only, bool rows_end,
-                       struct chunk_sum *sum)
+static int chunk_judge(const struct kv_machine *machine, const struct kv_command *command,
+                       bool keys_only, struct chunk_sum *sum)
 {
-    *sum = (struct chunk_sum){.last_row = command->after_row, .rows_end = rows_end};
+    const struct shard_copy copy = kv__copy(machine, command->shard);
+    *sum = (struct chunk_sum){.last_row = command->after_row, .rows_end = machine->rows_end};
     struct reader reader = reader_of(command->rows);
     struct bytes key;
     struct bytes value;
     int error = 0;
     while ((error = move_row_next(&reader, &key, &value)) == 0) {
-        if (bytes_compare(key, sum->last_row) <= 0 || !row_judge(command->shard, key, value, sum)) {
+        if (bytes_compare(key, sum->last_row) <= 0 || !row_judge(copy, key, value, sum)) {
             return ERR_PROTOCOL;
         }
         sum->last_row = key;
@@ -141,6 +143,7 @@ static void chunk_put(struct kv_machine *machine, const struct kv_command *comma
     struct reader reader = reader_of(command->rows);
     struct bytes key;
     struct bytes value;
+    const struct shard_copy copy = kv__copy(machine, command->shard);
     while (move_row_next(&reader, &key, &value) == 0) {
         struct store_key store_key;
         if (request_row_number(key) != 0) {
@@ -148,7 +151,7 @@ static void chunk_put(struct kv_machine *machine, const struct kv_command *comma
                                (struct store_row){.key = key, .value = value}, time_ms);
             continue;
         }
-        if (!key_of_row(command->shard, key, &store_key)) {
+        if (!shard_copy_row(copy, key, &store_key)) {
             continue; /* the counter's row: in the record */
         }
         if (key.data[0] == KEY_SPACE_SESSION) {
@@ -202,7 +205,7 @@ int kv__apply_chunk(struct kv_machine *machine, const struct kv_command *command
     }
     bool keys_only = record->live && !shard_record_has_all_keys(record);
     struct chunk_sum sum;
-    *answer = chunk_judge(command, keys_only, machine->rows_end, &sum);
+    *answer = chunk_judge(machine, command, keys_only, &sum);
     if (*answer != 0) {
         return 0;
     }
@@ -347,6 +350,7 @@ int kv__apply_install(struct kv_machine *machine, const struct kv_command *comma
         .version = MUTANT(versions_restart_after_migration) ? 0 : record->version,
         .session_count = record->session_count,
         .requests = record->requests,
+        .bounds = blob_ref(record->bounds),
         .clock_ahead_ms = record->clock_ahead_ms,
         .first_end_ms = record->first_end_ms,
         /* The source's sample, not one of the rows received: a loss at the source stays visible. */

@@ -197,11 +197,8 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
         config_free(config);
         return 0;
     }
+    kv__grow(machine, config->map);
     if (machine->config == NULL) {
-        machine->shard_count = config->shard_count;
-        machine->shards = mem_calloc(config->shard_count, sizeof(*machine->shards));
-        machine->shard_dirty = mem_calloc(config->shard_count, sizeof(*machine->shard_dirty));
-        machine->dirty_shards = mem_calloc(config->shard_count, sizeof(*machine->dirty_shards));
         machine->serves_from =
             command->number > config->number && !MUTANT(wiped_group_serves_old_config)
                 ? command->number
@@ -310,8 +307,8 @@ static int step_finish(struct kv_machine *machine, uint32_t shard)
         key_of_agreed(shard, &agreed);
         machine->store.ops->batch_delete(machine->batch, store_key_view(&agreed));
         machine->batch_meta = true;
-        shard_record_clear(record);
         kv__reclaim_later(machine, shard);
+        shard_record_clear(record);
         metric_add(&shard_dropped_count, 1);
         trace(machine, shard, "shard.absent");
     } else {
@@ -340,13 +337,13 @@ static void spend(struct step_budget *budget, uint64_t row_bytes)
     budget->rows = budget->bytes > 0 ? budget->rows - 1 : 0;
 }
 
-bool kv__not_deleted(const struct shard_record *record, uint32_t shard, enum key_space space,
-                     struct store_key *from, struct store_key *to)
+bool kv__not_deleted(const struct shard_record *record, struct shard_copy copy,
+                     enum key_space space, struct store_key *from, struct store_key *to)
 {
-    key_range(space, shard, from, to);
+    shard_copy_range(copy, space, from, to);
     struct bytes cursor = shard_record_last_row(record);
     if (cursor.size > 0 && cursor.data[0] == (uint8_t)space) {
-        bool valid = key_of_row(shard, cursor, from);
+        bool valid = shard_copy_row(copy, cursor, from);
         ASSERT(valid);
         from->data[from->size++] = 0; /* the first key that sorts after it */
     }
@@ -360,7 +357,7 @@ static int delete_rows(struct kv_machine *machine, enum key_space space, uint32_
     const struct store_ops *ops = machine->store.ops;
     struct store_key from;
     struct store_key to;
-    if (!kv__not_deleted(&machine->shards[shard], shard, space, &from, &to)) {
+    if (!kv__not_deleted(&machine->shards[shard], kv__copy(machine, shard), space, &from, &to)) {
         return 0;
     }
     struct store_iterator *iterator = ops->iterator_create(

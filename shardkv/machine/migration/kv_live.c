@@ -249,17 +249,18 @@ int kv__apply_pull_live(struct kv_machine *machine, const struct kv_command *com
     return 0;
 }
 
-static int change_judge(uint32_t shard, struct bytes key, struct bytes value, bool rows_end)
+static int change_judge(struct shard_copy copy, struct bytes key, struct bytes value, bool rows_end)
 {
     struct store_key store_key;
     struct data_row row = {0};
-    bool valid = key.data[0] == KEY_SPACE_DATA && key_of_row(shard, key, &store_key) &&
+    bool valid = key.data[0] == KEY_SPACE_DATA && shard_copy_row(copy, key, &store_key) &&
                  (value.size == 0 || data_row_decode(value, &row) == 0) &&
                  (row.end_ms == 0 || rows_end);
     return valid ? 0 : ERR_PROTOCOL;
 }
 
-static int changes_judge(const struct kv_command *command, bool rows_end, uint32_t *count)
+static int changes_judge(const struct kv_machine *machine, const struct kv_command *command,
+                         uint32_t *count)
 {
     struct reader reader = reader_of(command->rows);
     struct bytes key;
@@ -267,7 +268,7 @@ static int changes_judge(const struct kv_command *command, bool rows_end, uint32
     int error = 0;
     *count = 0;
     while ((error = move_row_next(&reader, &key, &value)) == 0) {
-        error = change_judge(command->shard, key, value, rows_end);
+        error = change_judge(kv__copy(machine, command->shard), key, value, machine->rows_end);
         if (error != 0) {
             return error;
         }
@@ -315,7 +316,7 @@ int kv__apply_changes(struct kv_machine *machine, const struct kv_command *comma
         return 0;
     }
     uint32_t count = 0;
-    *answer = changes_judge(command, machine->rows_end, &count);
+    *answer = changes_judge(machine, command, &count);
     if (*answer != 0) {
         return 0;
     }
@@ -390,7 +391,7 @@ static int put_change(struct kv_machine *machine, const struct store_view *view,
     struct store_key row_key;
     struct store_value value;
     struct data_row row;
-    key_of_data(shard, key, &store_key);
+    key_of_data(kv__data_shard(machine, shard), key, &store_key);
     row_key_of(store_key_view(&store_key), &row_key);
     int error = ops->get(machine->store.store, view, store_key_view(&store_key), &value);
     if (error == ERR_NOT_FOUND) {

@@ -83,6 +83,11 @@ static int cursor_load_record(struct row_cursor *cursor)
     return error;
 }
 
+static struct shard_copy cursor_copy(const struct row_cursor *cursor)
+{
+    return kv__copy_of(cursor->machine, cursor->shard, cursor->record.bounds);
+}
+
 /* Makes the iterator of `space`, just after store key `after` when it is not empty. */
 static void cursor_enter(struct row_cursor *cursor, enum key_space space,
                          const struct store_key *after)
@@ -96,7 +101,7 @@ static void cursor_enter(struct row_cursor *cursor, enum key_space space,
     if (space == ROW_SPACE_VERSION) {
         return;
     }
-    key_range(space, cursor->shard, &from, &to);
+    shard_copy_range(cursor_copy(cursor), space, &from, &to);
     if (after != NULL) {
         from = *after;
         from.data[from.size] = 0;
@@ -132,7 +137,7 @@ static int cursor_seek(struct row_cursor *cursor, struct bytes after_row)
     } else if (request_rows_follow(after_row)) {
         cursor_leave_data(cursor, request_row_number(after_row));
     } else if ((after_row.data[0] == KEY_SPACE_DATA || after_row.data[0] >= KEY_SPACE_SESSION) &&
-               key_of_row(cursor->shard, after_row, &after)) {
+               shard_copy_row(cursor_copy(cursor), after_row, &after)) {
         cursor_enter(cursor, (enum key_space)after_row.data[0], &after);
     } else {
         return ERR_INVALID;
@@ -344,14 +349,16 @@ uint64_t kv_machine_written_bytes(struct kv_machine *machine)
 static bool find_keys(struct kv_machine *machine, uint32_t shard, struct store_key *from,
                       struct store_key *to)
 {
-    key_range(KEY_SPACE_DATA, shard, from, to);
     struct kv_table *table = kv_machine_table(machine);
     const struct shard_record *record = shard < table->shard_count ? &table->shards[shard] : NULL;
+    const struct shard_copy copy =
+        kv__copy_of(machine, shard, record != NULL ? record->bounds : NULL);
+    shard_copy_range(copy, KEY_SPACE_DATA, from, to);
     bool deleting = record != NULL && (record->state == SHARD_DROPPING ||
                                        (record->state == SHARD_PULLING && record->clearing));
-    bool any = !deleting || kv__not_deleted(record, shard, KEY_SPACE_DATA, from, to);
+    bool any = !deleting || kv__not_deleted(record, copy, KEY_SPACE_DATA, from, to);
     kv_table_unref(table);
-    return any;
+    return any && !bytes_equal(store_key_view(from), store_key_view(to));
 }
 
 int kv_machine_shard_size(struct kv_machine *machine, uint32_t shard, uint32_t rows_max,

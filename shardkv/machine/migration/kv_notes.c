@@ -35,11 +35,11 @@ struct heard {
 /* With state_mutex held. NULL: there is no such shard. */
 static struct heard *heard_of(struct kv_machine *machine, uint32_t shard)
 {
-    uint32_t count = machine->table->shard_count; /* it never changes, once there is one */
-    if (machine->heard == NULL && count > 0) {
-        machine->heard = mem_calloc(count, sizeof(*machine->heard));
+    uint32_t count = machine->table->shard_count;
+    while (machine->heard.count < count) {
+        ARRAY_PUSH(&machine->heard, (struct heard){0});
     }
-    return shard < count ? &machine->heard[shard] : NULL;
+    return shard < count ? &machine->heard.items[shard] : NULL;
 }
 
 void kv__heard(struct kv_machine *machine, uint32_t shard, uint64_t change, bool further)
@@ -85,8 +85,7 @@ uint64_t kv_live_steps(struct kv_machine *machine, uint32_t shard)
 void kv__heard_drop(struct kv_machine *machine)
 {
     pthread_mutex_lock(&machine->state_mutex);
-    free(machine->heard);
-    machine->heard = NULL;
+    ARRAY_DEINIT(&machine->heard);
     pthread_mutex_unlock(&machine->state_mutex);
 }
 
@@ -167,8 +166,8 @@ static int delete_notes(struct kv_machine *machine, uint32_t shard, uint64_t unt
     ops->iterator_destroy(iterator);
     metric_add(&move_notes_given_up_count, count);
     pthread_mutex_lock(&machine->state_mutex);
-    if (machine->heard != NULL && count < KV_STEP_ROWS_MAX) {
-        machine->heard[shard].looked_to = until;
+    if (shard < machine->heard.count && count < KV_STEP_ROWS_MAX) {
+        machine->heard.items[shard].looked_to = until;
     }
     pthread_mutex_unlock(&machine->state_mutex);
     return error;

@@ -132,22 +132,29 @@ static int check_noted(const struct kv_machine *machine, uint32_t shard, uint64_
     return error;
 }
 
+static int find_rest(struct shard_copy copy, struct bytes after_row, struct store_key *from,
+                     struct store_key *to)
+{
+    shard_copy_range(copy, KEY_SPACE_DATA, from, to);
+    if (after_row.size > 0) {
+        if (after_row.data[0] != KEY_SPACE_DATA || !shard_copy_row(copy, after_row, from)) {
+            return ERR_INVALID;
+        }
+        from->data[from->size++] = 0; /* the first key that sorts after it */
+    }
+    return 0;
+}
+
 static int reader_open(struct kv_machine *machine, struct piece_reader *reader,
                        struct bytes after_row)
 {
     const struct store_ops *ops = machine->store.ops;
     struct store_key from;
     struct store_key to;
-    key_range(KEY_SPACE_DATA, reader->shard, &from, &to);
-    if (after_row.size > 0) {
-        if (after_row.data[0] != KEY_SPACE_DATA || !key_of_row(reader->shard, after_row, &from)) {
-            return ERR_INVALID;
-        }
-        from.data[from.size++] = 0; /* the first key that sorts after it */
-    }
     kv__apply_lock(machine);
     reader->until_ms = machine->time_ms + KV_PIECES_UNUSED_MS;
     int error = check_noted(machine, reader->shard, reader->number, reader->to_group);
+    error = error != 0 ? error : find_rest(kv__copy(machine, reader->shard), after_row, &from, &to);
     error = error != 0 ? error : kv__write_deferred(machine);
     if (error == 0) {
         reader->view = kv__read_ahead(machine, kv__view_of_shard(machine, reader->shard, "d"));

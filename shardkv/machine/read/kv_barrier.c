@@ -536,7 +536,7 @@ static int fetch_rows(struct kv_machine *machine, const struct msg_snapshot_requ
         struct bytes key = request->keys.items[i];
         struct store_key store_key;
         struct kv_row_view row = {0};
-        key_of_data(shard_of_key(key, table->shard_count), key, &store_key);
+        key_of_data(kv__data_shard(machine, shard_map_find(table->map, key)), key, &store_key);
         error = machine->store.ops->get(machine->store.store, NULL, store_key_view(&store_key),
                                         &row.pinned);
         row.found = error == 0;

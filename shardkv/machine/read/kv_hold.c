@@ -141,6 +141,7 @@ static void hold_shard(struct kv_machine *machine, uint32_t shard, const struct 
     struct kv_mark *hold = mem_calloc(1, sizeof(*hold));
     *hold = (struct kv_mark){.index = of->position.index,
                              .shard = shard,
+                             .bounds = blob_ref(machine->shards[shard].bounds),
                              .live = true,
                              .held = true,
                              .references = 1,

@@ -19,8 +19,9 @@ static struct row_lookup *add_lookup(struct gathered_reads *reads)
 }
 
 /* One lookup for each operation that kv_machine_read will find in it, in the same order. */
-static void add_lookups(struct gathered_reads *reads, struct bytes block)
+static void add_lookups(struct kv_machine *machine, struct bytes block)
 {
+    struct gathered_reads *reads = &machine->reads;
     struct block_reader reader;
     if (block_open(block, &reader) != 0) {
         return;
@@ -28,7 +29,8 @@ static void add_lookups(struct gathered_reads *reads, struct bytes block)
     for (uint32_t i = 0; i < reader.header.count && reads->lookup_count < ROW_LOOKUPS_MAX; i++) {
         struct op op;
         if (block_next(&reader, &op) == 0) {
-            *add_lookup(reads) = (struct row_lookup){.shard = op.shard, .key = op.key};
+            *add_lookup(reads) =
+                (struct row_lookup){.shard = kv__data_shard(machine, op.shard), .key = op.key};
         }
     }
 }
@@ -79,7 +81,7 @@ void kv_machine_read_soon(struct kv_machine *machine, struct bytes block, kv_rea
         reads->reads = mem_realloc(reads->reads, reads->capacity * sizeof(reads->reads[0]));
     }
     size_t before = reads->lookup_count;
-    add_lookups(reads, block);
+    add_lookups(machine, block);
     reads->reads[reads->count++] = (struct gathered_read){
         .serve = serve, .context = context, .lookup_count = reads->lookup_count - before};
     if (reads->lookup_count == ROW_LOOKUPS_MAX) {

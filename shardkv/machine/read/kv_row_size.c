@@ -13,7 +13,7 @@ int kv_machine_row_size(struct kv_machine *machine, uint32_t shard, struct bytes
     const struct store *store = &machine->store;
     struct store_key store_key;
     struct store_value value = {0};
-    key_of_data(shard, key, &store_key);
+    key_of_data(kv__data_shard(machine, shard), key, &store_key);
     error = store_get_head(store, store_key_view(&store_key), &value);
     if (error == 0) {
         struct data_row row = {0};

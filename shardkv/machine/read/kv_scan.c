@@ -21,10 +21,11 @@ static void turn_into_end(struct store_key *key)
 }
 
 /* As keys of the store: [from, to). */
-static void find_bounds(uint32_t shard, const struct kv_range *range, struct store_key *from,
-                        struct store_key *to)
+static void find_bounds(struct shard_copy copy, const struct kv_range *range,
+                        struct store_key *from, struct store_key *to)
 {
     struct store_key other;
+    uint32_t shard = copy.data_shard;
     key_range(KEY_SPACE_DATA, shard, from, to);
     if (range->after_key.size > 0) {
         key_of_data(shard, range->after_key, from);
@@ -46,6 +47,7 @@ static void find_bounds(uint32_t shard, const struct kv_range *range, struct sto
     if (bytes_compare(store_key_view(from), store_key_view(to)) > 0) {
         *from = *to;
     }
+    key_range_clip(copy.keys, from, to);
 }
 
 struct kv_range kv_range_until_stop(const struct kv_range *range)
@@ -315,14 +317,19 @@ int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_
         return ERR_NOT_FOUND;
     }
     const struct kv_range stopped = kv_range_until_stop(range);
-    find_bounds(shard, range, &whole.from, &whole.to);
-    find_bounds(shard, &stopped, &left.from, &left.to);
+    if (scan.held == NULL) {
+        kv__apply_lock(machine);
+    }
+    const struct shard_copy copy = scan.held != NULL
+                                       ? kv__copy_of(machine, shard, scan.held->bounds)
+                                       : kv__copy(machine, shard);
+    find_bounds(copy, range, &whole.from, &whole.to);
+    find_bounds(copy, &stopped, &left.from, &left.to);
     bool all = range->prefix.size == 0 && stopped.before_key.size == 0 && !range->backward;
     if (scan.held != NULL && all) {
         kv__read_count_begin(machine, scan.held, store_key_view(&left.from), &scan.count);
     }
     if (scan.held == NULL) {
-        kv__apply_lock(machine);
         gap_walk_begin(&walk, machine->gaps, &left, range->backward);
         kv__apply_unlock(machine);
     }

@@ -59,7 +59,7 @@ static int view_get(struct kv_machine *machine, const struct view *view, struct 
     if (!view->shards[shard].held) {
         return ERR_NOT_FOUND;
     }
-    key_of_data(shard, key, &store_key);
+    key_of_data(kv__data_shard(machine, shard), key, &store_key);
     int error = machine->store.ops->get(machine->store.store, view->hold->view,
                                         store_key_view(&store_key), pinned);
     if (error != 0) {

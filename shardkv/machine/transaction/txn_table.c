@@ -597,11 +597,12 @@ enum txn_lock txn_table_lock_of_others(const struct txn_table *table, uint32_t s
 }
 
 /* The index of a large entry's first lock that is not below a key of the store. */
-static uint32_t seek_store_key(const struct txn_entry *entry, struct bytes store_key)
+static uint32_t seek_store_key(const struct txn_entry *entry, uint32_t data_shard,
+                               struct bytes store_key)
 {
     struct store_key first;
     struct store_key end;
-    key_range(KEY_SPACE_DATA, entry->shard, &first, &end);
+    key_range(KEY_SPACE_DATA, data_shard, &first, &end);
     if (bytes_has_prefix(store_key, store_key_view(&first))) {
         return txn_chunks_seek(entry->chunks,
                                bytes_of(store_key.data + first.size, store_key.size - first.size));
@@ -612,6 +613,7 @@ static uint32_t seek_store_key(const struct txn_entry *entry, struct bytes store
 bool txn_table_first_lock(const struct txn_table *table, uint32_t shard, struct bytes from,
                           struct bytes to, bool backward, struct bytes *key)
 {
+    uint32_t data_shard = load_u16_be(from.data + 1) == KEY_SHARD_RANGES ? KEY_SHARD_RANGES : shard;
     struct store_key at;
     bool found = false;
     const struct txn_entry *entry =
@@ -620,13 +622,13 @@ bool txn_table_first_lock(const struct txn_table *table, uint32_t shard, struct 
         uint32_t first = 0;
         uint32_t end = entry->step_count;
         if (entry->chunks != NULL) { /* only one of its sorted locks can be the first */
-            uint32_t next = seek_store_key(entry, backward ? to : from);
+            uint32_t next = seek_store_key(entry, data_shard, backward ? to : from);
             first = backward && next > 0 ? next - 1 : next;
             end = first < end ? first + 1 : end;
         }
         for (uint32_t i = first; i < end; i++) {
             struct bytes locked = entry->steps[i].key;
-            key_of_data(shard, locked, &at);
+            key_of_data(data_shard, locked, &at);
             int order = found ? bytes_compare(locked, *key) : 0;
             if (bytes_compare(store_key_view(&at), from) >= 0 &&
                 bytes_compare(store_key_view(&at), to) < 0 &&

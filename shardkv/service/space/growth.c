@@ -127,7 +127,7 @@ bool touched_measure(struct touched *touched, struct kv_machine *machine, uint64
     int error = 0;
     for (uint32_t at = 0; at < touched->count && error == 0 && !touched->will_fail;) {
         struct bytes key = touched->keys[at].key;
-        uint32_t shard = table->shard_count > 0 ? shard_of_key(key, table->shard_count) : 0;
+        uint32_t shard = table->shard_count > 0 ? shard_map_find(table->map, key) : 0;
         struct kv_row_size row = {0}; /* without a lookup, the row counts as new */
         touched->will_fail = kv_table_serves(table, shard) != 0;
         if (!touched->will_fail && *cost < cost_max) {

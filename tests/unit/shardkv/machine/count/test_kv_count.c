@@ -140,7 +140,8 @@ static void test_a_page_gets_the_writes_in_its_range_once(void **state)
             buf_append_bytes(&pages[i].cursor, rows[2].key);
         }
         for (size_t i = 0; i < 3; i++) {
-            assert_int_equal(key_index_write(&index, &group->replica.store, &rows[i]), 0);
+            assert_int_equal(
+                key_index_write(&index, &group->replica.store, rows[i].shard, &rows[i]), 0);
         }
         for (size_t i = 0; i < 2; i++) {
             key_index_close_page(&index, &pages[i]);
