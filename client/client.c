@@ -184,7 +184,7 @@ static bool collect(struct skv_client *client, bool deliver, bool send, struct r
            router_next_completion(client->router, &round->completions[round->completion_count])) {
         round->completion_count++;
     }
-    if (round->completion_count > 0 && client->room_waiters > 0) {
+    if ((round->completion_count > 0 && client->room_waiters > 0) || client->map_waiters > 0) {
         pthread_cond_broadcast(&client->changed);
     }
     /* Taken even when it cannot be followed now; the router will want it again. */
@@ -211,6 +211,14 @@ static void send_batches(struct skv_client *client, struct round *round)
     }
 }
 
+static int completion_code(const struct router_completion *completion)
+{
+    bool replans = completion->error == ERR_SHARD_RANGE &&
+                   completion->outcome == OUTCOME_NOT_DONE &&
+                   (completion->kind == OP_TXN || completion->kind == OP_TXN_PART);
+    return replans ? CLIENT_SHARD_RANGE : client__code(completion->error);
+}
+
 static void deliver_completions(struct skv_client *client, struct round *round)
 {
     if (round->completion_count == 0) {
@@ -224,7 +232,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
         struct started *started = completion->context;
         struct skv_result result = {
             .outcome = (enum skv_outcome)completion->outcome,
-            .code = client__code(completion->error),
+            .code = completion_code(completion),
             .version = completion->version,
             .value = completion->value.data,
             .value_size = completion->value.size,
@@ -251,9 +259,19 @@ static void config_changed(void *context, const struct config *config)
 {
     struct skv_client *client = context;
     pthread_mutex_lock(&client->mutex);
-    /* A config with another number of shards is not of this cluster; what we have stays. */
+    /* A config with another number of hash shards is not of this cluster; what we have stays. */
     int ignored = router_config(client->router, config, clock_now_ns(client->clock));
     (void)ignored;
+    pthread_mutex_unlock(&client->mutex);
+    client__pump(client);
+}
+
+static void config_updated(void *context, struct bytes update)
+{
+    struct skv_client *client = context;
+    pthread_mutex_lock(&client->mutex);
+    /* After an error, the router queries the controllers. */
+    (void)!router_update(client->router, update, clock_now_ns(client->clock));
     pthread_mutex_unlock(&client->mutex);
     client__pump(client);
 }
@@ -263,8 +281,11 @@ static void query_done(void *context, int error, const char *text, struct bytes 
     struct skv_client *client = context;
     struct msg_query_response response = {0};
     (void)text;
-    if (error == 0 && msg_query_response_decode(reply, &response) == 0 && response.config != NULL) {
+    error = error != 0 ? error : msg_query_response_decode(reply, &response);
+    if (error == 0 && response.config != NULL) {
         config_changed(client, response.config);
+    } else if (error == 0 && response.update.size > 0) {
+        config_updated(client, response.update);
     }
     msg_query_response_deinit(&response);
     pthread_mutex_lock(&client->mutex);
@@ -273,9 +294,15 @@ static void query_done(void *context, int error, const char *text, struct bytes 
     client__pump(client);
 }
 
-static void encode_query(const struct skv_client *client, struct buf *request)
+static void encode_query(struct skv_client *client, struct buf *request)
 {
     struct msg_query_request query = {.header = {.cluster_id = client->cluster_id}, .latest = true};
+    struct router_stats stats;
+    pthread_mutex_lock(&client->mutex);
+    router_stats(client->router, &stats);
+    query.known =
+        (struct msg_known_config){stats.config_number, router_identity(client->router).instance_id};
+    pthread_mutex_unlock(&client->mutex);
     buf_init(request);
     msg_query_request_encode(&query, request);
 }
@@ -650,6 +677,7 @@ static int learn_config(struct skv_client *client, uint64_t deadline_ns, char *w
         if (error == 0) {
             char silent[ADDRESS_BYTES_MAX];
             controller_client_silent_address(client->controllers, silent);
+            controller_client_want_updates(client->controllers, response.config, config_updated);
             pthread_mutex_lock(&client->mutex);
             error = router_config(client->router, response.config, clock_now_ns(client->clock));
             router_avoid_host(client->router, silent);

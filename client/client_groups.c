@@ -4,9 +4,12 @@
 
 #include "base/assert.h"
 #include "base/rng.h"
+#include "base/threads/condition.h"
 
 #include <stdlib.h>
 #include <string.h>
+
+#define MAP_WAIT_NS (20 * NS_PER_MS)
 
 static void group_destroy(struct asked_group *group)
 {
@@ -89,7 +92,8 @@ int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_
 {
     struct buf addresses = {0};
     pthread_mutex_lock(&client->mutex);
-    uint64_t id = router_shard_count(client->router) == shard_count
+    const struct shard_map *map = router_map(client->router);
+    uint64_t id = map != NULL && map->hash_count <= shard_count && shard_count <= map->shard_count
                       ? router_server(client->router, shard, &addresses)
                       : 0;
     int error = use_and_unlock(client, id, (const char *)addresses.data, out);
@@ -108,6 +112,42 @@ int client__group_use_by_id(struct skv_client *client, uint64_t id, const char *
     return error;
 }
 
+/* Mutex held. The timer's thread sends the requests. */
+static void want_map(struct skv_client *client, uint64_t group_id)
+{
+    if (!client->closing) {
+        router_want_map(client->router, group_id);
+        client->timer_ns = 0;
+        rpc_timer_set(client->timer, 0);
+    }
+}
+
+void client__want_map(struct skv_client *client, uint32_t shard)
+{
+    pthread_mutex_lock(&client->mutex);
+    want_map(client, router_server_id(client->router, shard));
+    pthread_mutex_unlock(&client->mutex);
+}
+
+const struct shard_map *client__await_map(struct skv_client *client, uint32_t shard,
+                                          uint64_t known_version)
+{
+    uint64_t deadline_ns = clock_now_ns(client->clock) + MAP_WAIT_NS;
+    pthread_mutex_lock(&client->mutex);
+    if (router_map(client->router)->version == known_version) {
+        want_map(client, router_server_id(client->router, shard));
+    }
+    client->map_waiters++;
+    while (router_map(client->router)->version == known_version &&
+           clock_now_ns(client->clock) < deadline_ns) {
+        (void)condition_wait_until(&client->changed, &client->mutex, deadline_ns);
+    }
+    client->map_waiters--;
+    const struct shard_map *map = shard_map_ref(router_map(client->router));
+    pthread_mutex_unlock(&client->mutex);
+    return map;
+}
+
 void client__group_release(struct skv_client *client, struct asked_group *group, uint32_t shard,
                            int error, const struct msg_route *route)
 {
@@ -115,6 +155,9 @@ void client__group_release(struct skv_client *client, struct asked_group *group,
     if (error == ERR_WRONG_GROUP || error == ERR_SHARD_MOVING || error == ERR_UNAVAILABLE ||
         error == ERR_TIMEOUT) {
         router_server_declined(client->router, shard, group->id, error, route);
+    }
+    if (error == ERR_SHARD_RANGE) {
+        want_map(client, group->id);
     }
     ASSERT(group->users > 0);
     group->users--;

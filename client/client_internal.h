@@ -75,6 +75,7 @@ struct skv_client {
     uint64_t undelivered; /* commands taken whose `done` has not returned */
     uint32_t large_txn_count; /* running; each also counts as undelivered */
     uint32_t room_waiters;
+    uint32_t map_waiters;  /* in client__await_map */
     uint32_t users_inside; /* threads sending what they started */
     bool querying;
     bool query_starting;
@@ -93,16 +94,22 @@ void client__connections_cancel_all(struct skv_client *client);
 void client__connections_close_idle(struct skv_client *client, uint64_t now_ns);
 
 /* ---- client_groups.c ---- */
-/* Who serves a shard; gives a use of it. ERR_UNAVAILABLE: it has none, or the cluster has not
- * `shard_count` shards any more. */
+/* Who serves a shard; gives a use of it. ERR_UNAVAILABLE: it has none, or `shard_count` is not
+ * that of the client's map or of an earlier one. */
 int client__group_use(struct skv_client *client, uint32_t shard, uint32_t shard_count,
                       struct asked_group **out) MUST_USE;
 /* A group that need not serve anything: at its addresses in the config, or else at these. */
 int client__group_use_by_id(struct skv_client *client, uint64_t id, const char *addresses,
                             struct asked_group **out) MUST_USE;
-/* takes the use; `error`: what it has answered about the shard */
+/* takes the use; `error`: what it has answered about the shard. ERR_SHARD_RANGE implies client__want_map. */
 void client__group_release(struct skv_client *client, struct asked_group *group, uint32_t shard,
                            int error, const struct msg_route *route);
+/* After SHARD_RANGE about `shard`: fetches the map's changes from its group and from the controllers. Does
+ * not block. The group may be the one that lags, so retry after a pause even if no newer map comes. */
+void client__want_map(struct skv_client *client, uint32_t shard);
+/* The same, but waits up to 20 ms for a map with another version. gives the newest known one. */
+const struct shard_map *client__await_map(struct skv_client *client, uint32_t shard,
+                                          uint64_t known_version);
 /* Cancels what is asked. Nobody asks any more. */
 void client__groups_close(struct skv_client *client);
 
@@ -121,6 +128,8 @@ void client__locks_close(struct skv_client *client);
 void client__pump(struct skv_client *client);
 /* The errors of the house in the words of shardkv.h. */
 int client__code(int error);
+/* skv_result.code of a transaction command that must be planned again (router.h). Not for applications. */
+enum { CLIENT_SHARD_RANGE = -ERR_SHARD_RANGE };
 /* Completes `routed`, a field-by-field copy of `command`, with its operation and options. If the
  * arguments are invalid it clears the key, so that router_submit returns ERR_INVALID. */
 void client__translate(const struct skv_command *command, struct router_command *routed);

@@ -110,6 +110,11 @@ int controller_client_watch(struct controller_client *client, uint64_t from_numb
  * controllers gave it, founded anew (config->foundation), whose numbers are their own. */
 int controller_client_watch_latest(struct controller_client *client, controller_config_fn changed,
                                    void *context) MUST_USE;
+/* Before controller_client_watch_latest: an encoded route_update may come in place of a config. The first
+ * builds on `known`, if that is not NULL. Runs as `changed` does. */
+typedef void (*controller_update_fn)(void *context, struct bytes update);
+void controller_client_want_updates(struct controller_client *client, const struct config *known,
+                                    controller_update_fn updated);
 /* Before the watch: users and roles are told, too, now and whenever they change, as roles_encode
  * writes them. For servers of the cluster; others are not given any. Runs as `changed` does,
  * with the watch's context. */

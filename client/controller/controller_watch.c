@@ -17,6 +17,7 @@
 #include "client/client_rpc.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
+#include "proto/ranges/route_update.h"
 #include <stdio.h>
 
 #define UNCONFIRMED_POLL_NS (20 * NS_PER_MS)
@@ -35,32 +36,42 @@ static void wait_and_reopen(struct controller_client *client)
 
 /* Of controllers that were founded anew since the last config came: their numbers say nothing about
  * ours. */
-static bool is_of_others(const struct controller_watch *watch, const struct config *config)
+static bool is_of_others(const struct controller_watch *watch, struct msg_known_config config)
 {
-    return watch->foundation != 0 && config->foundation != 0 &&
-           watch->foundation != config->foundation;
+    return watch->foundation != 0 && config.instance_id != 0 &&
+           watch->foundation != config.instance_id;
 }
 
 /* Takes note of a config; true when it is to be told. */
-static bool accept_config(struct controller_client *client, const struct config *config)
+static bool accept_config(struct controller_client *client, struct msg_known_config config)
 {
     struct controller_watch *watch = &client->watch;
     bool wanted;
     pthread_mutex_lock(&client->mutex);
     if (watch->latest_only) {
-        wanted = config->number >= watch->next || is_of_others(watch, config);
+        wanted = config.number >= watch->next || is_of_others(watch, config);
     } else {
-        wanted = config->number == watch->next;
+        wanted = config.number == watch->next;
     }
     wanted = wanted && !client->closing;
     if (wanted) {
-        watch->next = config->number + 1;
-        watch->foundation = config->foundation != 0 ? config->foundation : watch->foundation;
+        watch->next = config.number + 1;
+        watch->foundation = config.instance_id != 0 ? config.instance_id : watch->foundation;
         watch->progressed = true;
         watch->failures = 0;
     }
     pthread_mutex_unlock(&client->mutex);
     return wanted;
+}
+
+static void take_update(struct controller_client *client, struct bytes bytes)
+{
+    struct route_update update;
+    if (route_update_decode(bytes, &update) == 0 &&
+        accept_config(client, (struct msg_known_config){update.number, update.instance_id})) {
+        client->watch.updated(client->watch.context, bytes);
+    }
+    route_update_deinit(&update);
 }
 
 /* The same for users and roles. */
@@ -108,8 +119,12 @@ static bool stream_message(void *context, struct rpc_stream *stream, struct byte
     if (error != 0 || response.header.error != 0 || skipped) {
         LOG_DBG("watch.refused", "error=%s", err_name(error != 0 ? error : response.header.error));
         rpc_stream_cancel(stream);
-    } else if (response.config != NULL && accept_config(client, response.config)) {
+    } else if (response.config != NULL &&
+               accept_config(client, (struct msg_known_config){response.config->number,
+                                                               response.config->foundation})) {
         watch->changed(watch->context, response.config);
+    } else if (response.update.size > 0 && watch->updated != NULL) {
+        take_update(client, response.update);
     } else if (response.roles.size > 0 && accept_roles(client, response.roles)) {
         watch->roles_changed(watch->context, response.roles);
     }
@@ -201,6 +216,12 @@ static void open_stream(struct controller_client *client)
                                         .with_credentials = watch->roles_changed != NULL,
                                         .with_rotations = watch->roles_changed != NULL,
                                         .with_quotas = watch->roles_changed != NULL};
+    if (watch->updated != NULL) {
+        request.with_updates = true;
+        request.known = watch->next > 0
+                            ? (struct msg_known_config){watch->next - 1, watch->foundation}
+                            : (struct msg_known_config){watch->first_number, watch->foundation};
+    }
     struct buf message;
     buf_init(&message);
     msg_watch_request_encode(&request, &message);
@@ -316,6 +337,18 @@ void controller__watch_close(struct controller_client *client)
         rpc_stream_cancel(watch->stream);
         break;
     }
+}
+
+void controller_client_want_updates(struct controller_client *client, const struct config *known,
+                                    controller_update_fn updated)
+{
+    pthread_mutex_lock(&client->mutex);
+    client->watch.updated = updated;
+    if (known != NULL) {
+        client->watch.first_number = known->number;
+        client->watch.foundation = known->foundation;
+    }
+    pthread_mutex_unlock(&client->mutex);
 }
 
 void controller_client_want_roles(struct controller_client *client, controller_roles_fn changed)

@@ -5,7 +5,6 @@
 #include "base/backoff.h"
 #include "base/min_max.h"
 #include "base/mutant.h"
-#include "proto/shard_hash.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -92,6 +91,7 @@ void router_destroy(struct router *router)
     free(router->groups);
     free(router->shards);
     shard_map_unref(router->map);
+    config_free(router->base);
     free(router);
 }
 
@@ -143,29 +143,29 @@ void router__list_remove(struct command_list *list, struct command *command)
     list->bytes -= router__command_bytes(command);
 }
 
-void router__shard_append(struct shard *shard, struct command *command)
+void router__window_append(struct write_window *window, struct command *command)
 {
-    command->ordinal = shard->issued++;
-    command->shard_prev = shard->last;
-    if (shard->last != NULL) {
-        shard->last->shard_next = command;
+    command->ordinal = window->issued++;
+    command->window_prev = window->last;
+    if (window->last != NULL) {
+        window->last->window_next = command;
     } else {
-        shard->first = command;
+        window->first = command;
     }
-    shard->last = command;
+    window->last = command;
 }
 
-static void shard_remove(struct shard *shard, struct command *command)
+void router__window_remove(struct write_window *window, struct command *command)
 {
-    if (command->shard_prev != NULL) {
-        command->shard_prev->shard_next = command->shard_next;
+    if (command->window_prev != NULL) {
+        command->window_prev->window_next = command->window_next;
     } else {
-        shard->first = command->shard_next;
+        window->first = command->window_next;
     }
-    if (command->shard_next != NULL) {
-        command->shard_next->shard_prev = command->shard_prev;
+    if (command->window_next != NULL) {
+        command->window_next->window_prev = command->window_prev;
     } else {
-        shard->last = command->shard_prev;
+        window->last = command->window_prev;
     }
 }
 
@@ -215,12 +215,12 @@ int router_submit(struct router *router, const struct router_command *command, u
     if (!is_unlimited && !has_capacity(router, bytes)) {
         return ERR_BUSY;
     }
-    uint32_t shard_index = shard_of_key(command->key, router->shard_count);
-    struct shard *shard = &router->shards[shard_index];
+    uint32_t shard = shard_map_find(router->map, command->key);
+    bool is_ordered = shard_map_is_range(router->map, shard);
+    struct write_window *window =
+        is_ordered ? &router->ordered_writes : &router->shards[shard].writes;
     bool write = !op_reads(command->kind);
-    /* The server keeps a result for each of them, and refuses more. */
-    if (write && shard->first != NULL &&
-        shard->issued - shard->first->ordinal >= SESSION_OUTSTANDING_MAX) {
+    if (write && router__window_is_full(window)) {
         return ERR_BUSY;
     }
     size_t tag_bytes = write && command->request != NULL ? REQUEST_TAG_BYTES : 0;
@@ -228,7 +228,8 @@ int router_submit(struct router *router, const struct router_command *command, u
     *taken = (struct command){
         .timer = {.kind = TIMER_COMMAND},
         .kind = command->kind,
-        .shard = shard_index,
+        .shard = shard,
+        .is_ordered = is_ordered,
         .key_size = (uint32_t)command->key.size,
         .value_size = (uint32_t)command->value.size,
         .sequence = write ? router->next_sequence++ : 0,
@@ -254,7 +255,7 @@ int router_submit(struct router *router, const struct router_command *command, u
         memcpy(taken->bytes + bytes, command->request->bytes, tag_bytes);
     }
     if (write) {
-        router__shard_append(shard, taken);
+        router__window_append(window, taken);
     }
     router->outstanding++;
     router->unlimited_count += taken->is_unlimited;
@@ -270,7 +271,7 @@ void router__end(struct router *router, struct command *command, enum err_outcom
 {
     timers_clear(&router->timers, &command->timer);
     if (command->sequence != 0) {
-        shard_remove(&router->shards[command->shard], command);
+        router__window_remove(router__window(router, command), command);
     }
     ASSERT_CMP(router->outstanding, >, 0);
     router->outstanding--;

@@ -16,7 +16,11 @@
  *
  * acked_below of a block is the lowest sequence still outstanding among the shards the block
  * touches. Sessions are kept per (shard, client) by the servers, so a command that hangs in one
- * shard does not pin the results of the others. */
+ * shard does not pin the results of the others. All range shards count as one shard here, because
+ * their sessions split and merge.
+ *
+ * A transaction command ends with NOT_DONE and ERR_SHARD_RANGE if its keys have changed shards. The
+ * refusal also brings the group's map. Other commands follow their keys. */
 #ifndef CLIENT_ROUTER_H
 #define CLIENT_ROUTER_H
 
@@ -88,8 +92,12 @@ int router_submit(struct router *router, const struct router_command *command,
 
 /* Older ones than it has are ignored, unless other controllers made them (config->foundation): then
  * numbers are not comparable, and everything is learned anew; but what is known stays until those
- * controllers list a known group, or a new one at a known group's addresses. ERR_PROTOCOL: another shard count than before. Borrows. */
+ * controllers list a known group, or a new one at a known group's addresses. ERR_PROTOCOL: another number of hash shards than before. Borrows. */
 int router_config(struct router *router, const struct config *config, uint64_t now_ns) MUST_USE;
+/* The same for an encoded route_update. ERR_CONFIG_BEHIND: it builds on something that the router lacks. */
+int router_update(struct router *router, struct bytes update, uint64_t now_ns) MUST_USE;
+/* The router's map may be outdated: it asks that group, if it knows it, and the controllers. */
+void router_want_map(struct router *router, uint64_t group_id);
 
 /* For a client that learns the cluster ID from its controllers. Before the first command. */
 void router_set_cluster(struct router *router, uint64_t cluster_id);
@@ -102,7 +110,7 @@ struct router_identity router_identity(const struct router *router);
 /* The instance ID that requests to this group must name; 0: not known. */
 uint64_t router_group_instance(struct router *router, uint64_t group_id);
 
-/* 0 before the first config. */
+/* Of both kinds, so it may grow; 0 before the first config. */
 uint32_t router_shard_count(const struct router *router);
 /* The newest known map, until the next input; NULL before the first config. */
 const struct shard_map *router_map(const struct router *router);

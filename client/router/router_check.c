@@ -51,23 +51,33 @@ static void check_is_kept(const struct router *router, const struct group *group
     ASSERT(kept);
 }
 
-static uint32_t check_shards(const struct router *router)
+static uint32_t check_window(const struct router *router, const struct write_window *window,
+                             uint32_t shard)
 {
     uint32_t writes = 0;
+    const struct command *before = NULL;
+    for (const struct command *at = window->first; at != NULL; at = at->window_next) {
+        struct op op = router__command_op(at);
+        ASSERT(at->window_prev == before);
+        ASSERT_CMP(op.shard, ==, shard);
+        ASSERT(!at->is_ordered || at->shard == shard_map_find(router->map, op.key));
+        ASSERT(before == NULL || before->sequence < at->sequence);
+        ASSERT_CMP(at->sequence, <, router->next_sequence);
+        before = at;
+        writes++;
+    }
+    ASSERT(window->last == before);
+    return writes;
+}
+
+static uint32_t check_shards(const struct router *router)
+{
+    uint32_t writes = check_window(router, &router->ordered_writes, OP_SHARD_ORDERED);
     for (uint32_t i = 0; i < router->shard_count; i++) {
         check_is_kept(router, router->shards[i].owner);
         check_is_kept(router, router->shards[i].source);
         check_is_kept(router, router->shards[i].next_source);
-        const struct command *before = NULL;
-        for (const struct command *at = router->shards[i].first; at != NULL; at = at->shard_next) {
-            ASSERT(at->shard_prev == before);
-            ASSERT_CMP(at->shard, ==, i);
-            ASSERT(before == NULL || before->sequence < at->sequence);
-            ASSERT_CMP(at->sequence, <, router->next_sequence);
-            before = at;
-            writes++;
-        }
-        ASSERT(router->shards[i].last == before);
+        writes += check_window(router, &router->shards[i].writes, i);
     }
     return writes;
 }

@@ -130,11 +130,11 @@ static void learn_source(struct router *router, struct shard *shard, const struc
 void router__learn_route(struct router *router, const struct msg_route *route,
                          const struct group *refuser)
 {
-    if (route->shard >= router->shard_count) {
-        return;
-    }
     if (route->config_number > router->config_number) {
         router__want_config(router);
+    }
+    if (route->shard >= router->shard_count) {
+        return;
     }
     struct shard *shard = &router->shards[route->shard];
     if (route->config_number == 0 && refuser != NULL && route->group_id != 0 &&
@@ -190,6 +190,21 @@ void router__rehome(struct router *router, uint64_t now_ns)
     }
 }
 
+void router__learn_group(struct router *router, uint64_t number, const struct config_group *from)
+{
+    struct group *group = router__group_get(router, from->id);
+    const char *addresses[GROUP_REPLICAS_MAX];
+    for (uint32_t k = 0; k < from->replica_count; k++) {
+        addresses[k] = from->replicas[k].address;
+    }
+    group->listed = true;
+    group->departed = from->departed;
+    if (number >= group->number) {
+        group->instance_id = from->foundation; /* also 0: the ID may have been reused */
+    }
+    router__group_addresses(router, group, number, addresses, from->replica_count);
+}
+
 static void take_groups(struct router *router, const struct config *config)
 {
     for (uint32_t i = 0; i < router->group_count; i++) {
@@ -197,18 +212,23 @@ static void take_groups(struct router *router, const struct config *config)
         router->groups[i]->listed = router->groups[i]->number > config->number;
     }
     for (uint32_t i = 0; i < config->group_count; i++) {
-        const struct config_group *from = &config->groups[i];
-        struct group *group = router__group_get(router, from->id);
-        const char *addresses[GROUP_REPLICAS_MAX];
-        for (uint32_t k = 0; k < from->replica_count; k++) {
-            addresses[k] = from->replicas[k].address;
-        }
-        group->listed = true;
-        group->departed = from->departed;
-        if (config->number >= group->number) {
-            group->instance_id = from->foundation; /* also 0: the ID may have been reused */
-        }
-        router__group_addresses(router, group, config->number, addresses, from->replica_count);
+        router__learn_group(router, config->number, &config->groups[i]);
+    }
+}
+
+void router__learn_place(struct router *router, uint64_t number, struct shard_place place)
+{
+    struct shard *shard = place.shard < router->shard_count ? &router->shards[place.shard] : NULL;
+    if (shard == NULL || (shard->number > number && !MUTANT(stale_config_accepted))) {
+        return;
+    }
+    struct group *owner = place.owner != 0 ? router__group_find(router, place.owner) : NULL;
+    struct group *source = place.source != 0 ? router__group_find(router, place.source) : NULL;
+    shard->number = number;
+    if (source == NULL) { /* nobody had it */
+        set_places(router, shard, owner, (struct group *const[2]){NULL, NULL}, false);
+    } else {
+        give_to(router, shard, owner, source, NULL, shard->detour || source == shard->owner);
     }
 }
 
@@ -271,10 +291,10 @@ static void reshard(struct router *router, uint32_t shard_count)
     for (uint32_t i = 0; i < count; i++) {
         struct command *command = commands[i];
         command->shard = shard_of_key(bytes_of(command->bytes, command->key_size), shard_count);
-        command->shard_next = NULL;
-        command->shard_prev = NULL;
+        command->window_next = NULL;
+        command->window_prev = NULL;
         if (command->sequence != 0) {
-            router__shard_append(&router->shards[command->shard], command);
+            router__window_append(router__window(router, command), command);
         }
     }
     free(commands);
@@ -282,39 +302,30 @@ static void reshard(struct router *router, uint32_t shard_count)
 
 int router_config(struct router *router, const struct config *config, uint64_t now_ns)
 {
-    if (router->shard_count != 0 && config->shard_count != router->shard_count) {
+    if (router->map != NULL && config->map->hash_count != router->map->hash_count) {
         if (router->config_number != 0 || router->group_count != 0) {
             return ERR_PROTOCOL;
         }
-        reshard(router, config->shard_count);
+        reshard(router, config->map->hash_count);
+        router__set_map(router, config->map);
     }
-    if (router->shard_count == 0) {
-        router->shard_count = config->shard_count;
-        router->shards = mem_calloc(config->shard_count, sizeof(struct shard));
+    if (router->map == NULL) {
         router->foundation = config->foundation;
     } else if (!take_foundation(router, config)) {
         return 0;
     }
-    shard_map_unref(router->map);
-    router->map = shard_map_ref(config->map);
+    /* The number is 0 if the controllers are new, and their map versions are their own. */
+    if (router->config_number == 0 || config->map->version > router->map->version) {
+        router__set_map(router, config->map);
+    }
+    config_free(router->base);
+    router->base = route_update_builds_on(config) ? config_clone(config) : NULL;
     router->config_number = config->number;
     router->query_delay_ns = ROUTER_QUERY_MIN_NS;
     take_groups(router, config);
-    for (uint32_t i = 0; i < router->shard_count; i++) {
-        struct shard *shard = &router->shards[i];
-        if (shard->number <= config->number || MUTANT(stale_config_accepted)) {
-            struct group *owner =
-                config->owners[i] != 0 ? router__group_find(router, config->owners[i]) : NULL;
-            struct group *source =
-                config->sources[i] != 0 ? router__group_find(router, config->sources[i]) : NULL;
-            shard->number = config->number;
-            if (source == NULL) { /* nobody had it */
-                set_places(router, shard, owner, (struct group *const[2]){NULL, NULL}, false);
-            } else {
-                give_to(router, shard, owner, source, NULL,
-                        shard->detour || source == shard->owner);
-            }
-        }
+    for (uint32_t i = 0; i < config->shard_count; i++) {
+        router__learn_place(router, config->number,
+                            (struct shard_place){i, config->owners[i], config->sources[i]});
     }
     router__rehome(router, now_ns);
     /* What waits may have a place to go now; once around, since some of it is held again. */
@@ -349,7 +360,8 @@ void router_server_declined(struct router *router, uint32_t shard, uint64_t grou
     if (shard >= router->shard_count || group == NULL) {
         return;
     }
-    if (route != NULL && route->config_number == 0 && route->shard == shard) {
+    if (route != NULL && route->shard == shard &&
+        (route->config_number == 0 || shard_map_is_range(router->map, shard))) {
         router__learn_route(router, route, group);
     }
     (void)router__shard_declined(router, &router->shards[shard], group, error);
@@ -367,17 +379,21 @@ static bool put_addresses(const struct group *group, struct buf *addresses)
     return true;
 }
 
+/* A caller's map may be newer than the router's. */
+static const struct group *server_of(const struct router *router, uint32_t shard)
+{
+    return shard < router->shard_count ? router__shard_server(&router->shards[shard]) : NULL;
+}
+
 uint64_t router_server(const struct router *router, uint32_t shard, struct buf *addresses)
 {
-    ASSERT_CMP(shard, <, router->shard_count);
-    const struct group *group = router__shard_server(&router->shards[shard]);
+    const struct group *group = server_of(router, shard);
     return put_addresses(group, addresses) ? group->id : 0;
 }
 
 uint64_t router_server_id(const struct router *router, uint32_t shard)
 {
-    ASSERT_CMP(shard, <, router->shard_count);
-    const struct group *group = router__shard_server(&router->shards[shard]);
+    const struct group *group = server_of(router, shard);
     return group != NULL ? group->id : 0;
 }
 

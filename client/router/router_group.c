@@ -332,7 +332,7 @@ struct op router__command_op(const struct command *command)
     return (struct op){
         .kind = command->kind,
         .sequence = command->sequence,
-        .shard = command->shard,
+        .shard = command->is_ordered ? OP_SHARD_ORDERED : command->shard,
         .expected_version = command->expected_version,
         .options = command->options,
         .key = bytes_of(command->bytes, command->key_size),
@@ -463,7 +463,7 @@ static void pack(struct router *router, uint32_t kind, uint32_t count, uint64_t 
         if (kind == ROUTER_WRITES) {
             uint64_t lowest = MUTANT(unreceived_result_acknowledged)
                                   ? router->next_sequence
-                                  : router->shards[command->shard].first->sequence;
+                                  : router__window(router, command)->first->sequence;
             header.acked_below = lowest < header.acked_below ? lowest : header.acked_below;
         }
     }
@@ -574,6 +574,33 @@ static struct batch *launch(struct router *router, struct group *group, uint32_t
     return batch;
 }
 
+/* router->block holds its operations. */
+static void encode_batch(const struct router *router, const struct batch *batch,
+                         struct router_batch *out)
+{
+    struct msg_batch_request request = {
+        .batch_id = batch->id,
+        .cluster_id = router->options.cluster_id,
+        .instance_id = MUTANT(batch_without_instance_id) ? 0 : batch->group->instance_id,
+        .config_number = router->config_number,
+        .map_version = router->map->version,
+        .reads = batch->kind == ROUTER_READS,
+        .wants_notices = batch->kind == ROUTER_READS,
+        .follower_read = batch->replica != NULL && batch->staleness_ms == 0,
+        .max_staleness_ms = batch->staleness_ms,
+        .alone = batch->endpoint->in_step == ROUTER_IN_STEP_MIN,
+        .operations = buf_view(&router->block),
+    };
+    out->id = batch->id;
+    out->connection = batch->endpoint->connection;
+    out->reads = request.reads;
+    out->count = batch->count;
+    memcpy(out->address, batch->endpoint->address, sizeof(out->address));
+    buf_init(&out->message);
+    (void)buf_reserve(&out->message, router->block.size + 64);
+    msg_batch_request_encode(&request, &out->message);
+}
+
 static bool send_block(struct router *router, struct group *group, uint32_t queue_index,
                        uint64_t now_ns, struct router_batch *out)
 {
@@ -594,26 +621,20 @@ static bool send_block(struct router *router, struct group *group, uint32_t queu
     if (router->block.size >= BATCH_LARGE_BYTES) {
         router__batch_transfers(router, batch, router->block.size, now_ns);
     }
-    struct msg_batch_request request = {
-        .batch_id = batch->id,
-        .cluster_id = router->options.cluster_id,
-        .instance_id = MUTANT(batch_without_instance_id) ? 0 : group->instance_id,
-        .config_number = router->config_number,
-        .reads = kind == ROUTER_READS,
-        .wants_notices = kind == ROUTER_READS,
-        .follower_read = replica != NULL && batch->staleness_ms == 0,
-        .max_staleness_ms = batch->staleness_ms,
-        .alone = batch->endpoint->in_step == ROUTER_IN_STEP_MIN,
-        .operations = buf_view(&router->block),
-    };
-    out->id = batch->id;
-    out->connection = batch->endpoint->connection;
-    out->reads = request.reads;
-    out->count = count;
-    memcpy(out->address, batch->endpoint->address, sizeof(out->address));
-    buf_init(&out->message);
-    (void)buf_reserve(&out->message, router->block.size + 64);
-    msg_batch_request_encode(&request, &out->message);
+    encode_batch(router, batch, out);
+    return true;
+}
+
+static bool ask_for_map(struct router *router, struct group *group, uint64_t now_ns,
+                        struct router_batch *out)
+{
+    if (!group->wants_map || group->leader == NULL || group->resting ||
+        group->flying[ROUTER_READS] >= router->options.batches_in_flight_max) {
+        return false;
+    }
+    group->wants_map = false;
+    buf_clear(&router->block);
+    encode_batch(router, launch(router, group, ROUTER_READS, NULL, 0, now_ns), out);
     return true;
 }
 
@@ -631,6 +652,9 @@ bool router_next_batch(struct router *router, uint64_t now_ns, struct router_bat
                 router__group_ready(router, group); /* there may be more */
                 return true;
             }
+        }
+        if (ask_for_map(router, group, now_ns, out)) {
+            return true;
         }
     }
     return false;

@@ -2,6 +2,7 @@
  *
  *   router.c        commands: submit, time, completion
  *   router_config.c configs and routes: which group owns a shard
+ *   router_map.c    changes of the shard map: which shard has a command's key
  *   router_group.c  groups: which replica leads, when to rest · blocks: what leaves next
  *   router_reply.c  answers, lost connections: what becomes of each command
  *   router_locks.c  commands that meet or release a lock
@@ -17,9 +18,9 @@
  *
  * Invariants (router_check):
  *   1. a command is in exactly one place: one group's queue, the held list, one batch, or the ended list
- *   2. a shard's list holds its outstanding writes by ascending sequence
+ *   2. a window holds its outstanding writes by ascending sequence
  *   3. group->flying[kind] counts the batches sent to its present leader that are neither answered nor lost
- *   4. maybe_executed of a write is set once an attempt ended without an answer, and never cleared */
+ *   4. maybe_executed of a write is set once an attempt ended without an answer, and is cleared only with a new sequence */
 #ifndef CLIENT_ROUTER_INTERNAL_H
 #define CLIENT_ROUTER_INTERNAL_H
 
@@ -28,6 +29,7 @@
 #include "client/router/router.h"
 #include "client/timers.h"
 #include "proto/messages/messages.h"
+#include "proto/ranges/route_update.h"
 
 enum { ROUTER_WRITES = 0, ROUTER_READS = 1, ROUTER_KINDS = 2 };
 /* A group has a queue for each kind, and one for stale reads. */
@@ -70,16 +72,16 @@ enum command_state { COMMAND_QUEUED = 1, COMMAND_HELD, COMMAND_FLYING, COMMAND_E
 
 struct command {
     struct command *next, *prev; /* in its queue, the held list or the ended list */
-    struct command *shard_next, *shard_prev;
+    struct command *window_next, *window_prev;
     struct timer_node timer; /* the deadline, or before it the end of a hold */
     enum command_state state;
     enum op_kind kind;
-    uint32_t shard;
+    uint32_t shard; /* if it is ordered, by the newest map */
     uint32_t key_size;
     uint32_t value_size;
     uint32_t staleness_ms;
     uint64_t sequence; /* 0: a get */
-    uint64_t ordinal;  /* how many writes its shard had before it */
+    uint64_t ordinal;  /* how many writes its window had before it */
     uint64_t expected_version;
     uint64_t options;
     uint64_t submitted_ns;
@@ -95,6 +97,7 @@ struct command {
     uint32_t holds;
     uint32_t timeouts; /* attempts that nothing ended but time: a connection that broke says nothing
                           about load */
+    bool is_ordered;   /* it is sent with OP_SHARD_ORDERED */
     bool is_out_of_order;
     bool limits_lock_wait;
     bool is_cleanup;
@@ -191,7 +194,14 @@ struct group {
     uint32_t stale_batch_count;
     struct group *ready_next;
     bool ready;
+    bool wants_map; /* a batch without commands is due, which asks for the changes of the map */
     bool stale; /* a shard left it: its queues may hold what belongs elsewhere */
+};
+
+/* The outstanding writes of one session: that of a hash shard, or that of all range shards. */
+struct write_window {
+    struct command *first, *last;
+    uint64_t issued;
 };
 
 struct shard {
@@ -202,8 +212,7 @@ struct shard {
     /* sources that did not answer either: then only the owner's word sends us there */
     uint32_t silences;
     uint64_t number;              /* of the config or route that says so */
-    struct command *first, *last; /* outstanding writes */
-    uint64_t issued;
+    struct write_window writes;   /* of a hash shard */
     uint64_t unlocked_batch_id; /* the first batch after the client last released locks here */
     bool has_blocked_read;      /* since then */
 };
@@ -223,7 +232,9 @@ struct router {
     uint64_t foundation;   /* of the controllers whose config that is; 0: not known */
     uint64_t replacements; /* see struct router_identity */
     uint32_t shard_count;  /* 0: no config yet */
-    const struct shard_map *map;
+    const struct shard_map *map; /* may be newer than the config */
+    struct config *base;         /* a copy of the config, if updates can build on it */
+    struct write_window ordered_writes;
     struct shard *shards;
     struct group **groups; /* by ascending id */
     uint32_t group_count, group_capacity;
@@ -252,8 +263,19 @@ struct router {
 void router__list_append(struct command_list *list, struct command *command);
 void router__list_prepend(struct command_list *list, struct command *command);
 void router__list_remove(struct command_list *list, struct command *command);
-/* A write, the newest of its shard. */
-void router__shard_append(struct shard *shard, struct command *command);
+static inline struct write_window *router__window(struct router *router,
+                                                  const struct command *command)
+{
+    return command->is_ordered ? &router->ordered_writes : &router->shards[command->shard].writes;
+}
+/* The server keeps a result for each write of a window, and refuses more. */
+static inline bool router__window_is_full(const struct write_window *window)
+{
+    return window->first != NULL &&
+           window->issued - window->first->ordinal >= SESSION_OUTSTANDING_MAX;
+}
+void router__window_append(struct write_window *window, struct command *command);
+void router__window_remove(struct write_window *window, struct command *command);
 /* Ends a command that is in no list and no batch. */
 void router__end(struct router *router, struct command *command, enum err_outcome outcome,
                  int error);
@@ -285,6 +307,16 @@ static inline struct group *router__shard_server(const struct shard *shard)
 bool router__shard_declined(struct router *router, struct shard *shard, const struct group *group,
                             int error);
 void router__want_config(struct router *router);
+/* Both take a part of the config with that number, unless they know better. */
+void router__learn_group(struct router *router, uint64_t number, const struct config_group *from);
+void router__learn_place(struct router *router, uint64_t number, struct shard_place place);
+
+/* ---- router_map.c ---- */
+/* Ordered commands get their new shards. Then router__rehome. */
+void router__set_map(struct router *router, const struct shard_map *map);
+/* Turns a command that is in no list into an ordered one, after RESULT_ORDERED_KEY. False: the window
+ * is full. */
+bool router__make_ordered(struct router *router, struct command *command);
 
 /* ---- router_group.c ---- */
 struct group *router__group_find(struct router *router, uint64_t id);

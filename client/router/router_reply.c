@@ -35,7 +35,7 @@ static void again(struct router *router, struct command *command, int error, uin
 {
     command->batch = NULL;
     command->last_error = error;
-    if (MUTANT(retry_gets_new_sequence) && command->sequence != 0 && command->shard_next == NULL) {
+    if (MUTANT(retry_gets_new_sequence) && command->sequence != 0 && command->window_next == NULL) {
         command->sequence = router->next_sequence++;
     }
     router__route(router, command, true, now_ns);
@@ -196,6 +196,7 @@ static void batch_refused(struct router *router, struct batch *batch, int error,
     case ERR_NO_QUORUM:
     case ERR_WRONG_CLUSTER:
     case ERR_WRONG_REPLICA:
+        group->wants_map |= batch->count == 0 && hint[0] != '\0';
         router->stats.reroutes++;
         router__group_declined(router, group, epoch, hint, now_ns);
         all_again(router, batch, error, false, now_ns);
@@ -313,6 +314,48 @@ static void settle_busy(struct router *router, struct settlement *settlement,
     router->picked[settlement->again_count++] = command;
 }
 
+/* False: the result does not say that the command's keys are in other shards. */
+static bool settle_remapped(struct router *router, struct settlement *settlement,
+                            struct command *command, const struct op_result *result)
+{
+    bool became_ordered = result->error == ERR_UNSUPPORTED &&
+                          result->version == RESULT_ORDERED_KEY && !command->is_ordered;
+    bool is_txn = command->kind == OP_TXN || command->kind == OP_TXN_PART;
+    if (is_txn && (became_ordered || result->error == ERR_SHARD_RANGE)) {
+        router__end(router, command, OUTCOME_NOT_DONE, ERR_SHARD_RANGE);
+        return true;
+    }
+    if (became_ordered && router__make_ordered(router, command)) {
+        router->stats.reroutes++;
+        router->picked[settlement->again_count++] = command;
+    } else if (became_ordered) {
+        place_refused(router, command, settlement->batch, ERR_BUSY, settlement->jitter,
+                      settlement->now_ns);
+    }
+    return became_ordered;
+}
+
+static void settle_no_space(struct router *router, struct settlement *settlement,
+                            struct command *command, const struct op_result *result)
+{
+    enum err_outcome outcome = command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE;
+    router->stats.no_space++;
+    if (result->version == RESULT_QUOTA_FULL) {
+        command->version = RESULT_QUOTA_FULL; /* distinguishes it from a missing permission */
+        router__end(router, command, outcome, ERR_DENIED);
+        return;
+    }
+    /* A large transaction's own chunks may fill the disk, and others wait for that space. A
+     * write that may have executed keeps asking, because only an admitted retry finds out. */
+    if ((command->options & OP_OPTION_LARGE_TXN) != 0 ||
+        (result->version == RESULT_DISK_FULL && !command->maybe_executed)) {
+        router__end(router, command, outcome, ERR_NO_SPACE);
+        return;
+    }
+    place_refused(router, command, settlement->batch, ERR_NO_SPACE, settlement->jitter,
+                  settlement->now_ns);
+}
+
 static void settle_one(struct router *router, struct settlement *settlement,
                        struct command *command, const struct op_result *result)
 {
@@ -343,22 +386,8 @@ static void settle_one(struct router *router, struct settlement *settlement,
         settle_busy(router, settlement, command, result);
         break;
     case ERR_NO_SPACE:
-        router->stats.no_space++;
-        if (result->version == RESULT_QUOTA_FULL) {
-            command->version = RESULT_QUOTA_FULL; /* distinguishes it from a missing permission */
-            router__end(router, command,
-                        command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_DENIED);
-            break;
-        }
-        /* A large transaction's own chunks may fill the disk, and others wait for that space. A
-         * write that may have executed keeps asking, because only an admitted retry finds out. */
-        if ((command->options & OP_OPTION_LARGE_TXN) != 0 ||
-            (result->version == RESULT_DISK_FULL && !command->maybe_executed)) {
-            router__end(router, command,
-                        command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE, ERR_NO_SPACE);
-            break;
-        }
-        __attribute__((fallthrough));
+        settle_no_space(router, settlement, command, result);
+        break;
     case ERR_WRONG_GROUP:
     case ERR_SHARD_MOVING:
     case ERR_CONFIG_BEHIND:
@@ -387,8 +416,11 @@ static void settle_one(struct router *router, struct settlement *settlement,
         router__end(router, command, OUTCOME_UNKNOWN, ERR_SESSION_EXPIRED);
         break;
     default:
-        router__end(router, command, command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE,
-                    result->error);
+        if (!settle_remapped(router, settlement, command, result)) {
+            router__end(router, command,
+                        command->maybe_executed ? OUTCOME_UNKNOWN : OUTCOME_NOT_DONE,
+                        result->error);
+        }
         break;
     }
 }
@@ -507,6 +539,9 @@ static void learn_from_leader(struct router *router, const struct batch *batch,
                               const struct msg_batch_response *response, bool denied,
                               uint64_t now_ns)
 {
+    if (response->update.size > 0) { /* first, because the routes name the shards of its map */
+        (void)!router_update(router, response->update, now_ns);
+    }
     learn_routes(router, batch->group, response);
     if (response->header.message[0] != '\0' && denied) {
         router_note_denied(router, response->header.message);

@@ -131,6 +131,7 @@ struct msg_batch_request {
     uint64_t cluster_id;
     uint64_t instance_id; /* instance_id.h */
     uint64_t config_number;
+    uint64_t map_version;
     bool reads;
     bool alone;         /* nothing follows before the answer */
     bool wants_notices; /* see next_bytes */
@@ -145,6 +146,7 @@ struct msg_batch_response {
     struct bytes results;
     uint64_t applied_index; /* these two: see shardkv.proto */
     struct bytes change_ages;
+    struct bytes update;  /* ranges/route_update.h */
     uint32_t route_count; /* up to BATCH_ROUTES_MAX */
     struct msg_route *routes;
 };
@@ -167,6 +169,7 @@ struct msg_scan_request {
     struct msg_request_header header;
     uint32_t shard;
     struct bytes after_key; /* empty: from the first */
+    struct bytes start_key; /* inclusive; not together with after_key */
     uint32_t rows_max;      /* 0: SCAN_ROWS_MAX */
     uint32_t bytes_max;     /* 0: SCAN_BYTES_MAX */
     bool keys_only;
@@ -416,16 +419,23 @@ struct msg_change_response {
     struct msg_response_header header;
     uint64_t config_number;
 };
+/* The config that a client has. */
+struct msg_known_config {
+    uint64_t number;      /* 0: none */
+    uint64_t instance_id; /* of its controllers */
+};
 struct msg_query_request {
     struct msg_request_header header;
     uint64_t number;
     bool latest;
     bool with_moved;
+    struct msg_known_config known;
 };
 struct msg_query_response {
     struct msg_response_header header;
     /* NULL: none. Encoder: borrowed. Decoder: given, freed by deinit */
     const struct config *config;
+    struct bytes update; /* in place of `config`: ranges/route_update.h */
     uint64_t roles_version;
     uint32_t moved_count;
     struct msg_moved *moved; /* as `config`; up to MSG_MOVED_MAX, oldest first */
@@ -442,10 +452,13 @@ struct msg_watch_request {
     bool with_quotas;
     bool with_credentials;
     bool with_rotations;
+    bool with_updates;
+    struct msg_known_config known;
 };
 struct msg_watch_response {
     struct msg_response_header header;
     const struct config *config; /* as in msg_query_response */
+    struct bytes update;         /* likewise */
     struct bytes roles;          /* roles_encode's; empty: it is about a config */
 };
 

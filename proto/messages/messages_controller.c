@@ -386,6 +386,8 @@ void msg_query_request_encode(const struct msg_query_request *message, struct bu
     pb.number = message->number;
     pb.latest = message->latest;
     pb.with_moved = message->with_moved;
+    pb.known_number = message->known.number;
+    pb.known_instance_id = message->known.instance_id;
     wire_encode(shardkv_v1_QueryRequest_fields, &pb, out);
 }
 
@@ -401,6 +403,7 @@ int msg_query_request_decode(struct bytes bytes, struct msg_query_request *out)
     out->number = pb.number;
     out->latest = pb.latest;
     out->with_moved = pb.with_moved;
+    out->known = (struct msg_known_config){pb.known_number, pb.known_instance_id};
     return 0;
 }
 
@@ -445,6 +448,7 @@ void msg_query_response_encode(const struct msg_query_response *message, struct 
     struct wire_parts moved;
     msg__put_response_header(&pb.has_header, &pb.header, &header, &message->header);
     put_config(&pb.config, &config, &config_view, message->config);
+    wire_put_bytes(&pb.update, &message->update);
     pb.roles_version = message->roles_version;
     pb.balances = message->balances;
     pb.has_nodes = message->has_nodes;
@@ -472,6 +476,8 @@ int msg_query_response_decode(struct bytes bytes, struct msg_query_response *out
     out->moved_count = 0;
     msg__bind_response_header(&pb.header, &header, &decoder, &out->header);
     wire_bind_bytes(&pb.config, &config, &decoder, MESSAGE_BYTES_MAX);
+    struct wire_bytes update;
+    wire_bind_bytes(&pb.update, &update, &decoder, MESSAGE_BYTES_MAX);
     wire_bind_list(&pb.moved, &moved, &decoder, take_moved, out);
     struct wire_bytes ranges;
     out->ranges = NULL;
@@ -483,6 +489,7 @@ int msg_query_response_decode(struct bytes bytes, struct msg_query_response *out
     }
     if (error == 0) {
         msg__load_response_header(&pb.header, &out->header);
+        out->update = update.view;
         out->roles_version = pb.roles_version;
         out->balances = pb.balances;
         out->has_nodes = pb.has_nodes;
@@ -518,6 +525,9 @@ void msg_watch_request_encode(const struct msg_watch_request *message, struct bu
     pb.with_quotas = message->with_quotas;
     pb.with_credentials = message->with_credentials;
     pb.with_rotations = message->with_rotations;
+    pb.with_updates = message->with_updates;
+    pb.known_number = message->known.number;
+    pb.known_instance_id = message->known.instance_id;
     wire_encode(shardkv_v1_WatchRequest_fields, &pb, out);
 }
 
@@ -537,6 +547,8 @@ int msg_watch_request_decode(struct bytes bytes, struct msg_watch_request *out)
     out->with_quotas = pb.with_quotas;
     out->with_credentials = pb.with_credentials;
     out->with_rotations = pb.with_rotations;
+    out->with_updates = pb.with_updates;
+    out->known = (struct msg_known_config){pb.known_number, pb.known_instance_id};
     return 0;
 }
 
@@ -548,6 +560,7 @@ void msg_watch_response_encode(const struct msg_watch_response *message, struct 
     struct bytes config_view;
     msg__put_response_header(&pb.has_header, &pb.header, &header, &message->header);
     put_config(&pb.config, &config, &config_view, message->config);
+    wire_put_bytes(&pb.update, &message->update);
     wire_put_bytes(&pb.roles, &message->roles);
     wire_encode(shardkv_v1_WatchResponse_fields, &pb, out);
     buf_deinit(&config);
@@ -563,12 +576,15 @@ int msg_watch_response_decode(struct bytes bytes, struct msg_watch_response *out
     out->config = NULL;
     msg__bind_response_header(&pb.header, &header, &decoder, &out->header);
     wire_bind_bytes(&pb.config, &config, &decoder, MESSAGE_BYTES_MAX);
+    struct wire_bytes update;
+    wire_bind_bytes(&pb.update, &update, &decoder, MESSAGE_BYTES_MAX);
     wire_bind_bytes(&pb.roles, &roles, &decoder, ROLES_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_WatchResponse_fields, &pb);
     if (error != 0) {
         return error;
     }
     msg__load_response_header(&pb.header, &out->header);
+    out->update = update.view;
     out->roles = roles.view;
     return load_config(&config, &out->config);
 }

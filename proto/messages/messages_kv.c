@@ -212,6 +212,7 @@ void msg_batch_request_encode(const struct msg_batch_request *message, struct bu
     pb.cluster_id = message->cluster_id;
     pb.instance_id = message->instance_id;
     pb.config_number = message->config_number;
+    pb.map_version = message->map_version;
     pb.reads = message->reads;
     pb.alone = message->alone;
     pb.wants_notices = message->wants_notices;
@@ -235,6 +236,7 @@ int msg_batch_request_decode(struct bytes bytes, struct msg_batch_request *out)
     out->cluster_id = pb.cluster_id;
     out->instance_id = pb.instance_id;
     out->config_number = pb.config_number;
+    out->map_version = pb.map_version;
     out->reads = pb.reads;
     out->alone = pb.alone;
     out->wants_notices = pb.wants_notices;
@@ -267,6 +269,7 @@ void msg_batch_response_encode(const struct msg_batch_response *message, struct 
     wire_put_bytes(&pb.results, &message->results);
     pb.applied_index = message->applied_index;
     wire_put_bytes(&pb.change_ages, &message->change_ages);
+    wire_put_bytes(&pb.update, &message->update);
     wire_put_parts(&pb.routes, &routes, message->route_count, batch_put_route, message);
     wire_encode(shardkv_v1_BatchResponse_fields, &pb, out);
 }
@@ -343,6 +346,8 @@ int msg_batch_response_decode(struct bytes bytes, struct msg_batch_response *out
     wire_bind_bytes(&pb.results, &results, &decoder, RESULTS_BYTES_MAX);
     wire_bind_bytes(&pb.change_ages, &change_ages, &decoder, RESULTS_BYTES_MAX);
     wire_bind_list(&pb.routes, &routes, &decoder, batch_take_route, &routes_in);
+    struct wire_bytes update;
+    wire_bind_bytes(&pb.update, &update, &decoder, MESSAGE_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_BatchResponse_fields, &pb);
     if (error != 0) {
         free(routes_in.items);
@@ -354,6 +359,7 @@ int msg_batch_response_decode(struct bytes bytes, struct msg_batch_response *out
     out->results = results.view;
     out->applied_index = pb.applied_index;
     out->change_ages = change_ages.view;
+    out->update = update.view;
     out->route_count = routes_in.count;
     out->routes = routes_in.items;
     return 0;

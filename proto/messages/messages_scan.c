@@ -18,6 +18,7 @@ void msg_scan_request_encode(const struct msg_scan_request *message, struct buf 
     pb.bytes_max = message->bytes_max;
     pb.keys_only = message->keys_only;
     wire_put_bytes(&pb.after_key, &message->after_key);
+    wire_put_bytes(&pb.start_key, &message->start_key);
     wire_put_bytes(&pb.before_key, &message->before_key);
     wire_put_bytes(&pb.prefix, &message->prefix);
     pb.backward = message->backward;
@@ -32,11 +33,13 @@ int msg_scan_request_decode(struct bytes bytes, struct msg_scan_request *out)
     shardkv_v1_ScanRequest pb = shardkv_v1_ScanRequest_init_zero;
     struct wire_decoder decoder = {.input = bytes};
     struct wire_bytes after_key;
+    struct wire_bytes start_key;
     struct wire_bytes before_key;
     struct wire_bytes prefix;
     struct wire_bytes shards;
     wire_bind_bytes(&pb.shards, &shards, &decoder, SHARD_COUNT_MAX / 8);
     wire_bind_bytes(&pb.after_key, &after_key, &decoder, KEY_BYTES_MAX);
+    wire_bind_bytes(&pb.start_key, &start_key, &decoder, KEY_BYTES_MAX);
     wire_bind_bytes(&pb.before_key, &before_key, &decoder, KEY_BYTES_MAX);
     wire_bind_bytes(&pb.prefix, &prefix, &decoder, KEY_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_ScanRequest_fields, &pb);
@@ -46,6 +49,7 @@ int msg_scan_request_decode(struct bytes bytes, struct msg_scan_request *out)
     msg__load_request_header(&pb.header, &out->header);
     out->shard = pb.shard;
     out->after_key = after_key.view;
+    out->start_key = start_key.view;
     out->rows_max = pb.rows_max;
     out->bytes_max = pb.bytes_max;
     out->keys_only = pb.keys_only;

@@ -119,6 +119,11 @@ typedef bool (*kv_row_fn)(void *context, struct bytes key, uint64_t version, str
                           uint64_t end_ms);
 struct kv_range { /* of a shard's keys; what is empty says nothing */
     struct bytes after_key, before_key, prefix;
+    struct bytes start_key; /* inclusive */
+    /* A client's request, which fails as shard_map_check does. Otherwise, and for a range shard at a
+     * `moment`, the range is clipped to the shard's bounds. */
+    bool checks_map;
+    uint64_t map_version;
     /* A key in the range that replaces its far bound. The scan cache may read on to that bound. */
     struct bytes stop_key;
     bool backward;      /* from the last one down */

@@ -69,14 +69,15 @@ static uint32_t judge_rights(struct kv_service *service, const struct rpc_caller
     return refused;
 }
 
-static bool is_braked(struct kv_service *service, const struct op *op)
+static bool is_braked(struct kv_service *service, const struct shard_map *map, const struct op *op)
 {
     /* A migrating shard declines a group transaction, and throttles the two-phase commit that follows. */
     return brakes_are_on(service->brakes) && op->options != OP_OPTION_GROUP_TXN &&
            quota_op_grows(op) &&
-           !brakes_let_through(service->brakes,
-                               (struct shard_bytes){op->shard, op->key.size + op->value.size},
-                               node_log_time(service->options.node));
+           !brakes_let_through(
+               service->brakes,
+               (struct shard_bytes){op_shard(op, map), op->key.size + op->value.size},
+               node_log_time(service->options.node));
 }
 
 static bool paces_finish(struct kv_service *service)
@@ -123,6 +124,7 @@ static void refuse_writes(struct kv_service *service, const struct rpc_caller *c
                               .account = is_full ? auth_account(service->options.auth, caller) : 0,
                               .now_ms = time.now_ms,
                               .age_ms = time.age_ms};
+    struct kv_table *table = kv_machine_table(service->options.machine);
     struct op op;
     for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
         struct quota_refusal *refusal = &refusals->refused[i];
@@ -134,7 +136,7 @@ static void refuse_writes(struct kv_service *service, const struct rpc_caller *c
         if (pauses && is_paused(service, &op, time)) {
             *refusal = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
             text = paused_text;
-        } else if (is_braked(service, &op)) {
+        } else if (is_braked(service, table->map, &op)) {
             refusal->error = ERR_BUSY;
             text = braked_text;
         } else if (is_full) {
@@ -144,6 +146,7 @@ static void refuse_writes(struct kv_service *service, const struct rpc_caller *c
             snprintf(refusals->text, sizeof(refusals->text), "%s", text);
         }
     }
+    kv_table_unref(table);
 }
 
 /* The block that is counted when it is answered no longer contains these. */

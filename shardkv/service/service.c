@@ -248,10 +248,12 @@ void service__note_slow(const struct kv_service *service, struct bytes block, ui
     if (block_open(block, &reader) != 0 || block_next(&reader, &op) != 0) {
         return;
     }
+    struct kv_table *table = kv_machine_table(service->options.machine);
     struct msg_slow_call call = {.took_ms = took_ns / NS_PER_MS,
                                  .operation_count = reader.header.count,
-                                 .shard = op.shard,
+                                 .shard = op_shard(&op, table->map),
                                  .has_parts = entry_was_slow};
+    kv_table_unref(table);
     if (entry_was_slow) {
         uint64_t entry_ms = node_slow_parts(&call.parts);
         call.took_ms = entry_ms > call.took_ms ? entry_ms : call.took_ms;
@@ -394,7 +396,7 @@ static uint64_t server_before(const struct kv_table *table, uint32_t shard,
     bool here = (record->state == SHARD_PULLING && !shard_record_is_ahead(record)) ||
                 record->state == SHARD_SERVING;
     if (here || config->number == newest->number || config->owners[shard] == table->group_id ||
-        config->owners[shard] == newest->owners[shard]) {
+        shard >= newest->shard_count || config->owners[shard] == newest->owners[shard]) {
         return 0;
     }
     return config->owners[shard]; /* it has the shard until we get to the newest, or longer */

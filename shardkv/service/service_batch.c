@@ -7,6 +7,7 @@
  *
  * A block counts from `message` until its answer was taken by the stream, or the stream is closed.
  * A client may say that it asks no more; then the stream ends behind the last answer. */
+#include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -50,6 +51,7 @@ struct batch_stream {
 struct block_call {
     struct batch_stream *stream;
     uint64_t batch_id;
+    uint64_t map_version;     /* the client's */
     struct charge memory;     /* of the message */
     const char *refusal_text; /* NULL: the error's own */
     bool reads;
@@ -157,53 +159,12 @@ static void stream_writable(void *context, struct rpc_stream *handle)
     }
 }
 
-static struct msg_route *add_route(struct msg_batch_response *response)
-{
-    response->routes =
-        mem_realloc(response->routes, (response->route_count + 1) * sizeof(struct msg_route));
-    struct msg_route *route = &response->routes[response->route_count++];
-    *route = (struct msg_route){0};
-    return route;
-}
-
-/* Routes for the shards that were refused, each once, up to BATCH_ROUTES_MAX. */
-static void add_routes(struct kv_service *service, const struct block_call *call,
-                       struct bytes results, struct msg_batch_response *response)
-{
-    struct block_reader block;
-    struct reader reader;
-    uint32_t count = 0;
-    if (block_open(call->block, &block) != 0 || results_open(results, &reader, &count) != 0) {
-        return;
-    }
-    struct kv_table *table = kv_machine_table(service->options.machine);
-    for (uint32_t i = 0; i < count && response->route_count < BATCH_ROUTES_MAX; i++) {
-        struct op op;
-        struct op_result result;
-        if (block_next(&block, &op) != 0 || results_next(&reader, op.kind, &result) != 0) {
-            break;
-        }
-        bool refused = result.error == ERR_WRONG_GROUP || result.error == ERR_SHARD_MOVING;
-        for (uint32_t j = 0; j < response->route_count && refused; j++) {
-            refused = response->routes[j].shard != op.shard;
-        }
-        if (refused) {
-            service__fill_route(service, table, op.shard, false, add_route(response));
-            struct msg_route source;
-            if (response->route_count < BATCH_ROUTES_MAX &&
-                service__fill_source(service, table, op.shard, &source)) {
-                *add_route(response) = source;
-            }
-        }
-    }
-    kv_table_unref(table);
-}
-
-static uint32_t first_shard(struct bytes block)
+static uint32_t first_shard(struct bytes block, const struct shard_map *map)
 {
     struct block_reader reader;
     struct op op;
-    return block_open(block, &reader) == 0 && block_next(&reader, &op) == 0 ? op.shard : 0;
+    bool is_valid = block_open(block, &reader) == 0 && block_next(&reader, &op) == 0;
+    return is_valid ? op_shard(&op, map) : 0;
 }
 
 /* Without it, the client cannot tell a long transfer from a silent server. */
@@ -243,54 +204,11 @@ static void call_count(const struct block_call *call, int error, struct bytes re
     /* The leader counts the gets that fall back to it. */
     if (call->begun_ns != 0 && (error == 0 || !call->replica.allowed)) {
         took_ns = service__took_ns(service, call->begun_ns);
-        op_metrics_add_block(service->operations, call->block, error, results, took_ns);
+        struct kv_table *table = kv_machine_table(service->options.machine);
+        op_metrics_add_block(service->operations, table->map, call->block, error, results, took_ns);
+        kv_table_unref(table);
     }
     service__note_slow(service, call->block, took_ns);
-}
-
-/* Ends the call: takes `call`, sends the answer. */
-static void call_finish(struct block_call *call, int error, struct bytes answer)
-{
-    struct kv_service *service = call->stream->service;
-    struct msg_batch_response *response = mem_calloc(1, sizeof(*response));
-    uint8_t flags = 0;
-    response->batch_id = call->batch_id;
-    response->applied_index = call->write_index;
-    if (error == 0 && !service__split_result(answer, &flags, &response->results)) {
-        error = ERR_PROTOCOL;
-    }
-    call_count(call, error, response->results);
-    if (error == 0 && (flags & KV_RESULT_REFUSED) != 0) {
-        add_routes(service, call, response->results, response);
-    }
-    if (error == 0 && !call->reads && auth_is_on(service->guard)) {
-        auth_block_answered(service->options.auth, call->caller, call->block, response->results);
-    }
-    struct buf merged = {0};
-    if (error == 0 && call->refusals != NULL) {
-        bool right = service__answer_refused(call->refusals, call->reads, response->results,
-                                             &merged, response->header.message);
-        call->refusals = NULL;
-        response->results = buf_view(&merged);
-        error = right ? 0 : ERR_PROTOCOL;
-    }
-    if (error != 0) {
-        service__fill_header(service, first_shard(call->block), error, call->refusal_text,
-                             &response->header);
-    }
-    struct buf bytes = {0};
-    msg_batch_response_encode(response, &bytes);
-    free(response->routes);
-    free(response);
-    buf_deinit(&merged);
-    call_answer(call, &bytes);
-}
-
-static void write_done(void *context, int error, struct raft_position position, struct bytes result)
-{
-    struct block_call *call = context;
-    call->write_index = error == 0 ? position.index : 0;
-    call_finish(call, error, result);
 }
 
 /* A small question may have a large answer, so a client that asks and does not read is told BUSY;
@@ -305,6 +223,60 @@ static int check_answers_read(struct batch_stream *stream)
     return closed ? ERR_CANCELED : bytes < STREAM_BYTES_MAX ? 0 : ERR_BUSY;
 }
 
+/* Ends the call: takes `call`, sends the answer. */
+static void call_finish(struct block_call *call, int error, struct bytes answer)
+{
+    struct kv_service *service = call->stream->service;
+    struct msg_batch_response *response = mem_calloc(1, sizeof(*response));
+    uint8_t flags = 0;
+    response->batch_id = call->batch_id;
+    response->applied_index = call->write_index;
+    if (error == 0 && !service__split_result(answer, &flags, &response->results)) {
+        error = ERR_PROTOCOL;
+    }
+    call_count(call, error, response->results);
+    struct kv_table *table = kv_machine_table(service->options.machine);
+    const struct answered_batch batch = {call->caller, call->map_version, call->block,
+                                         (flags & KV_RESULT_REFUSED) != 0};
+    struct buf update = {0};
+    bool needs_map = error == 0 ? service__add_routes(service, table, &batch, response)
+                                : error == ERR_SHARD_RANGE;
+    if (needs_map && check_answers_read(call->stream) == 0) {
+        service__encode_update(service, table, &batch, &update);
+        response->update = buf_view(&update);
+    }
+    if (error == 0 && !call->reads && auth_is_on(service->guard)) {
+        auth_block_answered(service->options.auth, call->caller, call->block, response->results);
+    }
+    struct buf merged = {0};
+    if (error == 0 && call->refusals != NULL) {
+        bool right = service__answer_refused(call->refusals, call->reads, response->results,
+                                             &merged, response->header.message);
+        call->refusals = NULL;
+        response->results = buf_view(&merged);
+        error = right ? 0 : ERR_PROTOCOL;
+    }
+    if (error != 0) {
+        service__fill_header(service, first_shard(call->block, table->map), error,
+                             call->refusal_text, &response->header);
+    }
+    struct buf bytes = {0};
+    msg_batch_response_encode(response, &bytes);
+    free(response->routes);
+    free(response);
+    buf_deinit(&merged);
+    buf_deinit(&update);
+    kv_table_unref(table);
+    call_answer(call, &bytes);
+}
+
+static void write_done(void *context, int error, struct raft_position position, struct bytes result)
+{
+    struct block_call *call = context;
+    call->write_index = error == 0 ? position.index : 0;
+    call_finish(call, error, result);
+}
+
 /* True when this group serves at least one of the block's shards. Otherwise `answer` becomes what
  * every operation is refused with, and nothing goes into the log. */
 static bool serves_any(const struct kv_table *table, struct bytes block, struct buf *answer)
@@ -316,7 +288,7 @@ static bool serves_any(const struct kv_table *table, struct bytes block, struct 
     put_u8(answer, KV_RESULT_REFUSED);
     results_put_count(answer, reader.header.count);
     while (block_next(&reader, &op) == 0) {
-        struct op_result result = {.error = kv_table_serves(table, op.shard)};
+        struct op_result result = {.error = kv_table_serves(table, op_shard(&op, table->map))};
         if (result.error == 0) {
             return true;
         }
@@ -506,6 +478,9 @@ static int check_block(struct kv_service *service, const struct kv_table *table,
     if (table->shard_count == 0) {
         return ERR_WRONG_GROUP; /* no config yet: nothing is ours */
     }
+    if (request->operations.size == 0 && request->map_version != 0) {
+        return ERR_SHARD_RANGE; /* the client only wants the update that comes with it */
+    }
     error = block_check(request->operations, request->reads, table->map->hash_count, &header);
     error = error != 0 ? error : service__check_level(service, header.level);
     if (error == 0 && !request->reads && header.client_id != 0 &&
@@ -569,6 +544,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
     *call = (struct block_call){
         .stream = stream,
         .batch_id = request.batch_id,
+        .map_version = request.map_version,
         .memory = charge_for_memory(rpc_stream_account(handle)),
         .reads = request.reads,
         .wants_notices = request.wants_notices,

@@ -1,5 +1,6 @@
 /* Kv's unary methods, one for each row of proto/operations.h. Each call is a block of one operation
  * and goes the way of all blocks. */
+#include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -88,7 +89,8 @@ static void finish(struct unary *unary, int error, struct bytes answer)
             result = (struct op_result){.error = ERR_PROTOCOL};
         }
     }
-    reply(unary, &result, NULL);
+    bool is_ordered = result.error == ERR_UNSUPPORTED && result.version == RESULT_ORDERED_KEY;
+    reply(unary, &result, is_ordered ? service_ordered_keys_text : NULL);
     unary_destroy(unary);
 }
 
@@ -248,6 +250,20 @@ static struct blob *make_block(const struct msg_request_header *header, const st
     return blob_take_buf(&block);
 }
 
+/* The op.shard that the client's own map implies. A retry must reach the session of its first attempt, even
+ * if the key has become ordered since. */
+static uint32_t shard_for_client(const struct shard_map *map, struct bytes key,
+                                 const struct msg_request_header *header)
+{
+    uint32_t shard = shard_map_find(map, key);
+    if (!shard_map_is_range(map, shard)) {
+        return shard;
+    }
+    const struct shard_range *prefix = shard_map_prefix(map, shard_map_keys(map, shard));
+    return prefix->version <= header->map_version ? OP_SHARD_ORDERED
+                                                  : shard_of_key(key, map->hash_count);
+}
+
 /* The key and the value's size were checked by the decoder. */
 static void start(struct unary *asked, const struct msg_request_header *header, struct op *op)
 {
@@ -264,8 +280,9 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
     }
     if (error == 0) {
         struct kv_table *table = kv_machine_table(service->options.machine);
-        op->shard = table->shard_count == 0 ? 0 : shard_of_key(op->key, table->shard_count);
-        error = kv_table_serves(table, op->shard);
+        op->shard = table->map != NULL ? shard_for_client(table->map, op->key, header) : 0;
+        asked->shard = op_shard(op, table->map);
+        error = kv_table_serves(table, asked->shard);
         kv_table_unref(table);
     }
     /* A follower may be behind in configs: where the leader is helps more than what this one
@@ -274,7 +291,6 @@ static void start(struct unary *asked, const struct msg_request_header *header, 
         !node_is_leader(service->options.node)) {
         error = ERR_NOT_LEADER;
     }
-    asked->shard = op->shard;
     if (error != 0) {
         refuse(asked, error, text);
         return;

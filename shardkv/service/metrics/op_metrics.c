@@ -169,6 +169,7 @@ void op_metrics_add(struct op_metrics *metrics, enum op_kind kind, uint32_t shar
 /* Operations that follow each other and ended alike are added together. */
 struct run {
     struct op_metrics *metrics;
+    const struct shard_map *map;
     uint64_t ns; /* that each of them took */
     uint64_t count;
     enum op_kind kind;
@@ -188,8 +189,9 @@ static void run_end(struct run *run)
 
 static inline void run_add(struct run *run, const struct answered_op *op)
 {
-    if (is_answer(op->error) && op->shard < SHARD_COUNT_MAX) {
-        tally_add(run->metrics, &run->tally, op->shard);
+    uint32_t shard = op_shard(&(struct op){.shard = op->shard, .key = op->key}, run->map);
+    if (is_answer(op->error) && shard < SHARD_COUNT_MAX) {
+        tally_add(run->metrics, &run->tally, shard);
     }
     if (run->came++ == run->picked) {
         hot_keys_take(run->metrics->hot_keys, op->key);
@@ -202,8 +204,8 @@ static inline void run_add(struct run *run, const struct answered_op *op)
     run->count++;
 }
 
-void op_metrics_add_block(struct op_metrics *metrics, struct bytes block, int error,
-                          struct bytes results, uint64_t ns)
+void op_metrics_add_block(struct op_metrics *metrics, const struct shard_map *map,
+                          struct bytes block, int error, struct bytes results, uint64_t ns)
 {
     struct block_reader operations;
     struct reader reader = {0};
@@ -215,6 +217,7 @@ void op_metrics_add_block(struct op_metrics *metrics, struct bytes block, int er
     }
     struct run run;
     run.metrics = metrics;
+    run.map = map;
     run.ns = ns;
     run.count = 0;
     run.kind = 0;

@@ -32,9 +32,9 @@ void op_metrics_add_refused(struct op_metrics *metrics, enum op_kind kind, int e
 /* The key of a lone operation, for the sample of hot ones. */
 void op_metrics_see_key(struct op_metrics *metrics, struct bytes key);
 /* A block that was answered: with `error`, or with `results`, which are empty when all of it ended
- * well. What of it cannot be read is not counted. */
-void op_metrics_add_block(struct op_metrics *metrics, struct bytes block, int error,
-                          struct bytes results, uint64_t ns);
+ * well. What of it cannot be read is not counted. `map` may be NULL. */
+void op_metrics_add_block(struct op_metrics *metrics, const struct shard_map *map,
+                          struct bytes block, int error, struct bytes results, uint64_t ns);
 
 /* Operations that read or wrote the shard's rows, or found that there was nothing to do. */
 uint64_t op_metrics_of_shard(const struct op_metrics *metrics, uint32_t shard);

@@ -49,7 +49,7 @@ static void test_op_metrics_block_counts_each_operation(void **state)
         put_op(&block, rows[i].kind, rows[i].shard);
         results_put(&results, rows[i].kind, &(struct op_result){.error = rows[i].error});
     }
-    op_metrics_add_block(metrics, buf_view(&block), 0, buf_view(&results), 1000);
+    op_metrics_add_block(metrics, NULL, buf_view(&block), 0, buf_view(&results), 1000);
     assert_told(metrics, TOTAL "\"put\",outcome=\"OK\"} 3\n");
     assert_told(metrics, TOTAL "\"put\",outcome=\"SHARD_MOVING\"} 1\n");
     assert_told(metrics, TOTAL "\"delete\",outcome=\"OK\"} 1\n");
@@ -60,23 +60,23 @@ static void test_op_metrics_block_counts_each_operation(void **state)
     assert_int_equal(op_metrics_of_shard(metrics, 5), 2);
 
     /* All of it ended well. */
-    op_metrics_add_block(metrics, buf_view(&block), 0, BYTES_EMPTY, 1000);
+    op_metrics_add_block(metrics, NULL, buf_view(&block), 0, BYTES_EMPTY, 1000);
     assert_told(metrics, TOTAL "\"put\",outcome=\"OK\"} 7\n");
     assert_told(metrics, TOTAL "\"cas\",outcome=\"OK\"} 1\n");
     assert_int_equal(op_metrics_of_shard(metrics, 4), 1);
 
     /* The whole block was refused. */
-    op_metrics_add_block(metrics, buf_view(&block), ERR_NOT_LEADER, BYTES_EMPTY, 1000);
+    op_metrics_add_block(metrics, NULL, buf_view(&block), ERR_NOT_LEADER, BYTES_EMPTY, 1000);
     assert_told(metrics, TOTAL "\"put\",outcome=\"NOT_LEADER\"} 4\n");
     assert_int_equal(op_metrics_of_shard(metrics, 3), 6);
 
     assert_told(metrics, "shardkv_operations_failed_total 0\n");
-    op_metrics_add_block(metrics, buf_view(&block), ERR_BUSY, BYTES_EMPTY, 1000);
+    op_metrics_add_block(metrics, NULL, buf_view(&block), ERR_BUSY, BYTES_EMPTY, 1000);
     assert_told(metrics, "shardkv_operations_failed_total 6\n");
 
     /* What is no block, or has fewer results, is counted as far as it goes. */
-    op_metrics_add_block(metrics, bytes_of("\xff\xff", 2), ERR_PROTOCOL, BYTES_EMPTY, 1000);
-    op_metrics_add_block(metrics, buf_view(&block), 0, bytes_of("\xff", 1), 1000);
+    op_metrics_add_block(metrics, NULL, bytes_of("\xff\xff", 2), ERR_PROTOCOL, BYTES_EMPTY, 1000);
+    op_metrics_add_block(metrics, NULL, buf_view(&block), 0, bytes_of("\xff", 1), 1000);
     assert_told(metrics, TOTAL "\"put\",outcome=\"OK\"} 7\n");
     buf_deinit(&results);
     buf_deinit(&block);
@@ -171,7 +171,7 @@ static void ask(struct op_metrics *metrics, uint32_t blocks)
             block_put_op(&block, &(struct op){.kind = OP_GET, .key = bytes_of_string(hot)});
             results_put(&results, OP_GET, &(struct op_result){0});
         }
-        op_metrics_add_block(metrics, buf_view(&block), 0, buf_view(&results), 1000);
+        op_metrics_add_block(metrics, NULL, buf_view(&block), 0, buf_view(&results), 1000);
         buf_deinit(&results);
         buf_deinit(&block);
     }
