@@ -49,6 +49,11 @@ static void handle_probe(void *context, struct rpc_call *call, struct bytes requ
     json_t *body = json_pack("{s:b, s:s, s:s, s:I, s:o}", "member", agent->is_member, "seed",
                              agent__seed(agent), "address", agent->address, "run",
                              (json_int_t)agent->run_id, "nonces", nonces);
+    if (!agent->is_member) {
+        (void)json_object_set_new(body, "cores", json_integer(agent->cores));
+        (void)json_object_set_new(body, "memory_bytes",
+                                  json_integer((json_int_t)agent->settings.memory_bytes));
+    }
     pthread_mutex_unlock(&agent->mutex);
     discovery_answer(agent, request, body);
     json_reply(call, &(struct json_reply){.body = body});

@@ -37,6 +37,8 @@ static int read_answer(struct probe *probe, struct bytes reply)
     }
     json_t *body = json_loadb((const char *)response.json.data, response.json.size, 0, NULL);
     probe->is_member = json_flag(body, "member");
+    probe->cores = (uint16_t)json_uint(body, "cores");
+    probe->memory_bytes = json_uint(body, "memory_bytes");
     probe->run_id = json_uint(body, "run");
     read_search_answer(probe, body);
     const json_t *nonces = json_object_get(body, "nonces");

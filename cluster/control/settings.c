@@ -47,3 +47,13 @@ json_t *settings_json(const struct topology_settings *settings)
                      (json_int_t)settings->certificate_ttl_ms, "paused", settings->paused, "adopts",
                      settings->adopts);
 }
+
+uint32_t settings_shard_count(uint64_t weight)
+{
+    enum { SHARDS_PER_GROUP = 16, SHARDS_MAX = 1024 };
+    uint32_t count = SETTINGS_SHARDS_DEFAULT;
+    while (count < weight * SHARDS_PER_GROUP && count < SHARDS_MAX) {
+        count *= 2;
+    }
+    return count;
+}

@@ -21,9 +21,10 @@
  *   5. A node receives at most PLAN_COPIES_MAX replicas at a time, and sends as many. Repairs come
  *      before balancing. Jobs that are paused alone, or whose group has lost its majority, do not
  *      count, and may exceed the limit when they resume.
- *   6. The number of groups follows the sum of the nodes' weights. It is at most a quarter of the
- *      shards. A dead node keeps its weight until it is removed, so a death only copies its replicas.
- *      Groups are retired only when there are more than 5 % too many.
+ *   6. The number of groups follows the sum of the nodes' weights. Above a quarter of the shards,
+ *      it grows only to half of the hash shards and then to all, so that groups stay equal, and only
+ *      from a sum of 8. A dead node keeps its weight until it is removed, so a death only copies its
+ *      replicas. Groups are retired only when there are more than 5 % too many.
  *   7. Replicas and leaders move only if that lowers the sum of count * count / weight over the
  *      nodes, so balancing ends.
  *   8. A node is unfit once a signal of fitness.h has lasted, and until all have been absent for a
@@ -86,7 +87,10 @@ struct group_view {
 struct cluster_view {
     uint64_t now_ms;      /* Unix time */
     uint64_t instance_id; /* of the controllers; `recover` changes it */
-    uint32_t shard_count;
+    uint32_t shard_count; /* hash shards */
+    uint32_t range_count;
+    /* A controller of 0.3 may lead next. It would retire groups beyond its own limits. */
+    bool is_upgrading;
     const struct node_view *nodes; /* parallel to topology.nodes */
     /* By ascending id: the controllers, each joined group, and each group with replicas in the
      * topology. */

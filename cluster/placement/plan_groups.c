@@ -2,14 +2,16 @@
 #include "cluster/placement/plan_internal.h"
 
 #include "base/assert.h"
+#include "base/min_max.h"
 
 enum {
-    SHARDS_PER_GROUP_MIN = 4,
+    SHARDS_PER_GROUP_MIN = 4, /* lets the balancer even out the groups */
+    LARGE_WEIGHT = 8,         /* from this sum on, using all machines matters more */
     SURPLUS_PERCENT_MAX = 5,
     GROUPS_RESERVE = 24, /* a config also lists groups that have left */
 };
 
-static uint32_t groups_wanted(const struct round *round, bool with_dead)
+static uint32_t total_weight(const struct round *round, bool with_dead)
 {
     uint32_t sum = 0;
     for (size_t i = 0; i < round->topology->nodes.count; i++) {
@@ -18,10 +20,30 @@ static uint32_t groups_wanted(const struct round *round, bool with_dead)
             sum += node->weight;
         }
     }
-    uint32_t most = round->view->shard_count / SHARDS_PER_GROUP_MIN;
-    most = most < GROUPS_MAX - GROUPS_RESERVE ? most : GROUPS_MAX - GROUPS_RESERVE;
-    sum = sum < most ? sum : most;
-    return sum > 0 ? sum : 1;
+    return (uint32_t)min_of(sum, GROUPS_MAX - GROUPS_RESERVE);
+}
+
+static uint32_t groups_wanted(const struct round *round)
+{
+    const struct cluster_view *view = round->view;
+    uint32_t weight = total_weight(round, false);
+    uint64_t wanted =
+        min_of(weight, (view->shard_count + view->range_count) / SHARDS_PER_GROUP_MIN);
+    uint32_t half = (view->shard_count + 1) / 2;
+    if (weight >= LARGE_WEIGHT && weight >= half && !view->is_upgrading) {
+        wanted = max_of(wanted, weight >= view->shard_count ? view->shard_count : half);
+    }
+    return (uint32_t)max_of(wanted, 1);
+}
+
+/* It has no steps, so the removal of one node retires only that node's share of the groups. */
+static uint32_t groups_kept(const struct round *round)
+{
+    const struct cluster_view *view = round->view;
+    uint32_t weight = total_weight(round, true);
+    uint32_t shards = view->shard_count + view->range_count;
+    uint32_t most = weight >= LARGE_WEIGHT ? shards : shards / SHARDS_PER_GROUP_MIN;
+    return (uint32_t)max_of(min_of(weight, most), 1);
 }
 
 static bool stays(const struct group_state *group)
@@ -85,7 +107,7 @@ void plan__retire_groups(struct round *round)
         return;
     }
     /* A removed node is often replaced soon, and its group would be retired and created again. */
-    uint32_t wanted = groups_wanted(round, true);
+    uint32_t wanted = groups_kept(round);
     if (count <= wanted + wanted * SURPLUS_PERCENT_MAX / 100) {
         return;
     }
@@ -156,7 +178,7 @@ void plan__create_groups(struct round *round)
         const struct group_state *group = &round->groups[i];
         count += stays(group) || group->is_creating;
     }
-    uint32_t wanted = groups_wanted(round, false);
+    uint32_t wanted = groups_wanted(round);
     /* Missing nodes are reported even during a repair, because the operator must start them. */
     if (count >= wanted || !nodes_have_arrived(round, count == 0) || round->is_repairing) {
         return;

@@ -8,7 +8,11 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { WEIGHT_MAX = 4, CORES_PER_WEIGHT = 4 };
+enum {
+    CORES_PER_WEIGHT = 4,
+    /* One port is left for a controller, and some for replicas that await deletion. */
+    DATA_REPLICAS_MAX = TOPOLOGY_NODE_REPLICAS_MAX - 8,
+};
 #define MEMORY_PER_WEIGHT ((uint64_t)4 << 30)
 
 void topology_init(struct topology *topology)
@@ -167,22 +171,22 @@ bool topology_replica_runs(const struct topology *topology, const struct topolog
     return true;
 }
 
-uint32_t topology_node_weight(const struct topology_node *node)
+uint32_t topology_node_weight(const struct topology_node *node, uint32_t replicas)
 {
+    /* In the smallest cluster that can repair itself, the survivors must have ports for all groups. */
+    uint32_t most = DATA_REPLICAS_MAX / (replicas + 1);
     uint64_t weight = node->memory_bytes / MEMORY_PER_WEIGHT;
     weight = weight < node->cores / CORES_PER_WEIGHT ? weight : node->cores / CORES_PER_WEIGHT;
-    return weight < 1 ? 1 : weight > WEIGHT_MAX ? WEIGHT_MAX : (uint32_t)weight;
+    return weight < 1 ? 1 : weight > most ? most : (uint32_t)weight;
 }
 
 uint32_t topology_node_capacity(const struct topology_node *node)
 {
-    /* One port is left for a controller, and some for replicas that await deletion. */
-    const uint64_t most = TOPOLOGY_NODE_REPLICAS_MAX - 8;
     if (node->memory_bytes < TOPOLOGY_NODE_OVERHEAD_BYTES) {
         return 0;
     }
     uint64_t fit = (node->memory_bytes - TOPOLOGY_NODE_OVERHEAD_BYTES) / TOPOLOGY_REPLICA_BYTES_MIN;
-    return (uint32_t)(fit < most ? fit : most);
+    return (uint32_t)(fit < DATA_REPLICAS_MAX ? fit : DATA_REPLICAS_MAX);
 }
 
 void topology_address(const char *node_address, uint32_t offset, char out[ADDRESS_BYTES_MAX])

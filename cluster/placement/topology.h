@@ -208,8 +208,9 @@ bool topology_job_runs(const struct topology *topology, const struct topology_jo
 bool topology_replica_runs(const struct topology *topology, const struct topology_replica *replica,
                            bool *bootstraps);
 
-/* The number of groups that a node should lead: one for every 4 cores and 4 GiB, from 1 to 4. */
-uint32_t topology_node_weight(const struct topology_node *node);
+/* The number of groups that a node should lead: one for every 4 cores and 4 GiB, and at least one.
+ * Its ports limit that to 10 if groups have three replicas. */
+uint32_t topology_node_weight(const struct topology_node *node, uint32_t replicas);
 /* The number of data replicas that fit in its memory and ports. */
 uint32_t topology_node_capacity(const struct topology_node *node);
 /* "host:port" with `offset` added to the port. */

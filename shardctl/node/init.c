@@ -59,14 +59,32 @@ static int parse_addresses(struct init *init, const char *list)
     return CTL_DONE;
 }
 
+/* Nodes that have not answered yet count as average ones. */
+static uint64_t shard_count(const struct init *init)
+{
+    uint64_t weight = 0;
+    size_t answer_count = 0;
+    for (size_t i = 0; i < init->probe_count; i++) {
+        const struct probe *probe = &init->probes[i];
+        const struct topology_node node = {.cores = probe->cores,
+                                           .memory_bytes = probe->memory_bytes};
+        if (probe->error == 0) {
+            weight += topology_node_weight(&node, (uint32_t)init->replicas);
+            answer_count++;
+        }
+    }
+    return settings_shard_count(answer_count > 0 ? weight * init->probe_count / answer_count : 0);
+}
+
 static json_t *request_body(const struct init *init)
 {
     const char *cluster = init->ctl->cluster;
     return json_pack("{s:s, s:I, s:I, s:I, s:I}", "cluster",
                      cluster != NULL ? cluster : SETTINGS_CLUSTER_DEFAULT, "shards",
-                     (json_int_t)init->shards, "replicas", (json_int_t)init->replicas,
-                     "repair_after_ms", (json_int_t)(init->repair_after_ns / NS_PER_MS),
-                     "token_ttl_ms", (json_int_t)(init->token_ttl_ns / NS_PER_MS));
+                     (json_int_t)(init->shards != 0 ? init->shards : shard_count(init)), "replicas",
+                     (json_int_t)init->replicas, "repair_after_ms",
+                     (json_int_t)(init->repair_after_ns / NS_PER_MS), "token_ttl_ms",
+                     (json_int_t)(init->token_ttl_ns / NS_PER_MS));
 }
 
 static int prepare(struct init *init)
@@ -315,7 +333,6 @@ int ctl_init(struct ctl *ctl, int argc, char **argv)
     topology_init(&defaults);
     struct init init = {.ctl = ctl,
                         .replicas = defaults.settings.replicas,
-                        .shards = SETTINGS_SHARDS_DEFAULT,
                         .repair_after_ns = defaults.settings.repair_after_ms * NS_PER_MS,
                         .token_ttl_ns = ISSUER_DAY_MS * NS_PER_MS,
                         .wait_timeout_ns = 120 * NS_PER_S};
@@ -331,7 +348,8 @@ int ctl_init(struct ctl *ctl, int argc, char **argv)
         {"replicas", FLAG_UINT, &init.replicas, 0, 0, false, NULL, "N",
          "The replication factor: 1, 3 or 5."},
         {"shards", FLAG_UINT, &init.shards, 1, SHARD_COUNT_MAX, false, NULL, "N",
-         "The number of shards, which cannot be changed. A group needs four or more."},
+         "The number of hash shards, which cannot be changed. Defaults to 64 to 1024, by the "
+         "nodes' size."},
         {"repair-after", FLAG_DURATION, &init.repair_after_ns, 0, 0, false, NULL, "TIME",
          "How long a node may be silent before its replicas are re-created."},
         {"wait-timeout", FLAG_DURATION, &init.wait_timeout_ns, 0, 0, false, NULL, "TIME",

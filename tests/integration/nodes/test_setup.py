@@ -31,6 +31,14 @@ class Setup(NodesTest):
             self.assertEqual(cluster[1].stop(), 0)
             self.assertEqual(next(changes), NOT_SERVING)
 
+    def test_InitSizesTheShardCount(self):
+        with self.cluster() as cluster:
+            flags = ["--join=" + ",".join(cluster[number].host for number in range(1, 6)), f"--token={cluster.token}"]
+            for number in range(1, 6):
+                cluster[number].start(*flags)
+            cluster.ctl("init", *flags, "--replicas=1")
+            self.assertEqual(len(json.loads(cluster.ctl("query", "--json"))["owners"]), 128)
+
     def test_InitKeepsTheName(self):
         with self.cluster() as cluster:
             cluster[1].start(f"--listen={cluster[1].host}")

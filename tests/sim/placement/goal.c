@@ -109,9 +109,12 @@ static void check_goal(const struct world *world)
         }
     }
     uint32_t most = world->shard_count / 4 < 1000 ? world->shard_count / 4 : 1000;
-    REQUIRE(world,
-            groups >= (live_weight < most ? live_weight : most) &&
-                groups * 100 <= all_weight * 105 && groups <= most,
+    uint32_t least = live_weight < most ? live_weight : most;
+    for (uint32_t step = world->shard_count / 2; step <= world->shard_count; step *= 2) {
+        least = live_weight >= 8 && live_weight >= step ? step : least;
+    }
+    most = all_weight >= 8 && most < 1000 ? world->shard_count : most;
+    REQUIRE(world, groups >= least && groups * 100 <= all_weight * 105 && groups <= most,
             "rule 6: %u groups for a weight of %u", groups, live_weight);
     REQUIRE(world, world->plan.waiting[0] == '\0', "it still waits: %s", world->plan.waiting);
 }

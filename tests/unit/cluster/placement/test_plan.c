@@ -225,6 +225,50 @@ static void test_groups_follow_the_weight_of_the_nodes(void **state)
     assert_int_equal(plan_jobs(JOB_CREATE), 4);
 }
 
+static size_t groups_on_large_nodes(uint32_t shard_count)
+{
+    add_nodes("abc");
+    add_group("123");
+    for (size_t i = 0; i < 3; i++) {
+        scene.topology.nodes.items[i].cores = 64;
+        scene.topology.nodes.items[i].memory_bytes = UINT64_C(128) << 30;
+    }
+    scene.view.shard_count = shard_count;
+    return plan_jobs(JOB_CREATE);
+}
+
+static void test_large_nodes_lead_ten_groups_each(void **state)
+{
+    (void)state;
+    assert_int_equal(groups_on_large_nodes(512), 30);
+}
+
+static void test_groups_grow_to_one_for_each_shard(void **state)
+{
+    (void)state;
+    assert_int_equal(groups_on_large_nodes(24), 24);
+}
+
+static void test_groups_of_few_shards_stay_equal(void **state)
+{
+    (void)state;
+    assert_int_equal(groups_on_large_nodes(32), 16);
+}
+
+static void test_ranges_allow_more_groups_than_hash_shards(void **state)
+{
+    (void)state;
+    scene.view.range_count = 76;
+    assert_int_equal(groups_on_large_nodes(4), 20);
+}
+
+static void test_upgrade_keeps_the_former_limits(void **state)
+{
+    (void)state;
+    scene.view.is_upgrading = true;
+    assert_int_equal(groups_on_large_nodes(64), 12);
+}
+
 static void test_group_is_not_created_without_a_port_for_each_replica(void **state)
 {
     (void)state;
@@ -431,6 +475,11 @@ int main(void)
         CASE(test_zone_outage_holds_repairs_and_restarts_the_wait),
         CASE(test_node_receives_a_limited_number_of_replicas),
         CASE(test_groups_follow_the_weight_of_the_nodes),
+        CASE(test_large_nodes_lead_ten_groups_each),
+        CASE(test_groups_grow_to_one_for_each_shard),
+        CASE(test_groups_of_few_shards_stay_equal),
+        CASE(test_ranges_allow_more_groups_than_hash_shards),
+        CASE(test_upgrade_keeps_the_former_limits),
         CASE(test_group_is_not_created_without_a_port_for_each_replica),
         CASE(test_balancing_leaves_a_difference_of_one),
         CASE(test_paused_drain_acts_only_on_a_single_step),
