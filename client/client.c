@@ -535,12 +535,12 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
             return error;
         }
         struct txn_across *across = NULL;
-        error = client__across_create(client, command, done, context, &across);
+        error = client__across_create(client, command, id, &across);
         if (error == ERR_TOO_LARGE) {
             return client__large_txn_start(client, command, id, manner, done, context);
         }
         if (error != 0 || across != NULL) {
-            return error != 0 ? error : client__across_start(across, id, manner);
+            return error != 0 ? error : client__across_start(across, manner, done, context);
         }
     }
     struct router_command routed =

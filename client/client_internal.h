@@ -60,6 +60,7 @@ struct skv_client {
     struct lock_scheduler *locks; /* lock/scheduler.c; NULL: there was no lock yet */
     /* [shard]: epochs of homes (proto/transaction.h) + 1; 0: not known. NULL: none is */
     uint64_t *txn_epochs;
+    uint32_t txn_epoch_count;
     uint64_t group_txns_resume_ns;  /* until then, group_txn.c uses two-phase commit */
     uint64_t group_txns_throttled;  /* the router's count when it last looked */
     bool has_seen_v0_4;             /* a group has accepted a command of that cluster version */
@@ -142,6 +143,7 @@ enum {                          /* how to start a command; any of these, or 0 */
        CLIENT_OUT_OF_ORDER = 8192, /* router_command.is_out_of_order */
        CLIENT_SHORT_WAIT = 16384,  /* router_command.limits_lock_wait */
        CLIENT_UNLIMITED = 65536,   /* router_command.is_unlimited */
+       CLIENT_ONE_COMMAND = 512,   /* send a transaction as it is */
        CLIENT_OVERDRAFT = 256,     /* OP_OPTION_OVERDRAFT */
        CLIENT_GIVES_WAY = 2        /* router_command.gives_way */
 };
@@ -167,14 +169,20 @@ int client__take_steps(const struct skv_step *given, size_t count, size_t step_s
 /* An OP_TXN_PART for the shard of `key`. It borrows both. */
 struct skv_command client__part_command(struct bytes key, struct bytes part, uint32_t timeout_ms);
 
+/* ---- txn_start.c ---- */
+/* As client__start_once for SKV_TXN: chooses the protocol. */
+int client__txn_start(struct skv_client *client, const struct skv_command *command,
+                      struct request_id id, uint32_t manner, skv_done_fn done, void *context);
+
 /* ---- txn_across.c ---- */
 struct txn_across;
-/* For a command SKV_TXN. gives *out when its keys lie in several shards; else it is NULL, and the command one like any
+/* For a command SKV_TXN. gives *out when it needs two-phase commit; else it is NULL, and the command one like any
  * other. ERR_TOO_LARGE: it needs client__large_txn_start. */
 int client__across_create(struct skv_client *client, const struct skv_command *command,
-                          skv_done_fn done, void *context, struct txn_across **out) MUST_USE;
+                          struct request_id id, struct txn_across **out) MUST_USE;
 /* takes it. As client__start */
-int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner);
+int client__across_start(struct txn_across *across, uint32_t manner, skv_done_fn done,
+                         void *context);
 /* The result of a transaction with a request ID, given the home's answer to RESOLVE. */
 struct skv_result client__txn_resolved(const struct skv_result *answer);
 

@@ -15,7 +15,8 @@
  *
  *     u8 verb, u64 id, u64 id, then
  *     PREPARE   varint owner's time in milliseconds, sized key of the home, steps as above
- *     DECIDE    varint epoch, varint count, count x sized key: one of each shard, the home's first; steps as above
+ *     DECIDE    varint epoch, varint count, count x sized key: one of each shard, the home's first; steps as above.
+ *               A range shard that has prepared its own steps gets none
  *     RESOLVE   varint code of a failure, or 0; varint index of the failed step
  *     others    nothing
  *
@@ -41,7 +42,7 @@
  *     RENEW     nothing. Extends the lease, also after DECIDE. NOT_FOUND: it is lost, or too old
  *     PREPARE   as above, with varint chunk index and u8 `reports_version` before the steps. NOT_FOUND: the previous
  *               chunk is gone, or (version RESULT_NO_LOCK_MEMORY) the locks do not fit; cancel and start again
- *     DECIDE    varint lease, and the keys as above, of at most 4 bytes, with the home's again at the end; no steps.
+ *     DECIDE    varint lease, and the keys as above (address keys for hash shards), with the home's again at the end; no steps.
  *               NOT_FOUND: the lease is lost
  *     ASK       as above, but it ignores the lease. Servers send it
  *     FINISH    as above, but the leader may delay it with BUSY
@@ -79,6 +80,9 @@ enum {
     TXN_LEASE_MS = 5000,
     TXN_LEASE_MS_MAX = 80 * 1000,
     RESULT_NO_LOCK_MEMORY = 1,
+    /* The version that comes with UNSUPPORTED if a command for a hash shard has a step on an ordered key.
+     * The session records it. To a client that knows ordered prefixes, it means SHARD_RANGE. */
+    RESULT_ORDERED_STEP = 3,
     /* For so long its owner is let alone with it; then the shards' leaders bring it to an end. */
     TXN_OWNER_MS = 2000,
     /* The version that comes with BUSY when an operation meets a locked key: it is worth waiting a little. Of a read it
@@ -90,6 +94,9 @@ enum {
 
 /* Added to the version that FINISH returns if the shard has more chunks of the transaction. */
 #define RESULT_MORE_CHUNKS (1ull << 63)
+
+/* Set in every epoch of a range shard. It is also the first epoch of a prefix. */
+#define TXN_RANGE_EPOCH (1ull << 62)
 
 /* The version that ASK returns. */
 enum txn_fate {

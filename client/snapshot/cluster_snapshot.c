@@ -122,6 +122,7 @@ void cluster_snapshot_free(struct cluster_snapshot *snapshot)
     }
     ARRAY_DEINIT(&snapshot->groups);
     free(snapshot->shards);
+    shard_map_unref(snapshot->map);
     *snapshot = (struct cluster_snapshot){0};
 }
 

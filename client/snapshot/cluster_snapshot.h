@@ -39,7 +39,9 @@ struct snapshot_group {
 struct cluster_snapshot {
     uint64_t id;                         /* names its pins; keep it to renew or unpin */
     struct roles_range range;            /* that of the options */
-    uint32_t shard_count;                /* of the cluster */
+    const struct shard_map
+        *map;             /* one reference; it has the bounds of the shards in the snapshot */
+    uint32_t shard_count; /* of `map` */
     struct snapshot_shard *shards;       /* [shard_count] */
     ARRAY(struct snapshot_group) groups; /* those that `shards` names */
     /* False if the options did not ask for it, or a leader is older than 0.4. */
@@ -53,7 +55,9 @@ struct cluster_snapshot {
 };
 
 struct cluster_snapshot_options {
-    const bool *wanted; /* [shard count of the cluster]; NULL: all shards */
+    /* By hash shard; NULL: all. None is taken if an ordered prefix covers `range`. The snapshot has the
+     * range shards that overlap `range`, and without a range also the spares. */
+    const bool *wanted;
     /* The keys that the caller will read; it needs permission for these only. {0}: all keys. The
      * bytes must outlive the snapshot. */
     struct roles_range range;

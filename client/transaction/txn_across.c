@@ -231,7 +231,7 @@ static bool is_of_one_shard(const struct txn_step *steps, uint32_t count, uint32
 }
 
 int client__across_create(struct skv_client *client, const struct skv_command *command,
-                          skv_done_fn done, void *context, struct txn_across **out)
+                          struct request_id id, struct txn_across **out)
 {
     *out = NULL;
     struct reader header = reader_of(bytes_of(command->value, command->value_size));
@@ -252,8 +252,8 @@ int client__across_create(struct skv_client *client, const struct skv_command *c
         struct txn_across *across = mem_calloc(1, sizeof(*across));
         *across = (struct txn_across){
             .client = client,
-            .done = done,
-            .context = context,
+            .request_id = id,
+            .has_request = request_id_is_set(id),
             .deadline_ns = clock_now_ns(client->clock) + command->timeout_ms * NS_PER_MS,
             .packed = packed,
         };
@@ -753,13 +753,15 @@ static int begin(struct txn_across *across, uint32_t manner)
     return send(home_of(across), &nothing, left_ms(across), manner, met);
 }
 
-int client__across_start(struct txn_across *across, struct request_id id, uint32_t manner)
+int client__across_start(struct txn_across *across, uint32_t manner, skv_done_fn done,
+                         void *context)
 {
     across->manner = manner & (CLIENT_OVERDRAFT | CLIENT_SHORT_WAIT);
-    across->request_id = id;
-    if (request_id_is_set(id)) {
+    across->done = done;
+    across->context = context;
+    if (across->has_request) {
+        struct request_id id = across->request_id;
         uint64_t fingerprint = request_fingerprint(0, buf_view(&across->packed));
-        across->has_request = true;
         across->request = request_tag_of(id, fingerprint);
         id.part[0] ^= fingerprint;
         across->version_tag = request_tag_of(id, REQUEST_VERSION_FINGERPRINT);

@@ -87,6 +87,7 @@ void msg_snapshot_request_encode(const struct msg_snapshot_request *message, str
     pb.key_count = message->key_count;
     pb.key_offset = message->key_offset;
     pb.keep = message->keep;
+    pb.ranges_checksum = message->ranges_checksum;
     pb.moment = message->moment;
     put_numbers(&pb.shards, &numbers[0], &message->shards);
     put_numbers(&pb.coordinators, &numbers[1], &message->coordinators);
@@ -135,6 +136,7 @@ int msg_snapshot_request_decode(struct bytes bytes, struct msg_snapshot_request 
     out->key_count = pb.key_count;
     out->key_offset = pb.key_offset;
     out->keep = pb.keep;
+    out->ranges_checksum = pb.ranges_checksum;
     out->moment = pb.moment;
     out->prefix = bounds[0].view;
     out->after_key = bounds[1].view;
@@ -162,6 +164,8 @@ void msg_snapshot_response_encode(const struct msg_snapshot_response *message, s
     msg__put_response_header(&pb.has_header, &pb.header, &header, &message->header);
     pb.observation = message->observation;
     pb.conflict = message->conflict;
+    pb.map_version = message->map_version;
+    pb.prefix_version = message->prefix_version;
     pb.moment = message->moment;
     pb.linearizable = message->linearizable;
     put_numbers(&pb.prepared, &numbers[0], &message->prepared);
@@ -201,6 +205,8 @@ int msg_snapshot_response_decode(struct bytes bytes, struct msg_snapshot_respons
     msg__load_response_header(&pb.header, &out->header);
     out->observation = pb.observation;
     out->conflict = pb.conflict;
+    out->map_version = pb.map_version;
+    out->prefix_version = pb.prefix_version;
     out->moment = pb.moment;
     out->linearizable = pb.linearizable;
     return 0;

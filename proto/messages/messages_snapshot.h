@@ -61,6 +61,7 @@ struct msg_snapshot_request {
     uint32_t key_offset;
     bool keep;
     uint64_t moment;
+    uint64_t ranges_checksum;
 };
 void msg_snapshot_request_encode(const struct msg_snapshot_request *message, struct buf *out);
 /* ERR_INVALID: an unknown step, or an empty key. ERR_TOO_LARGE, ERR_PROTOCOL. */
@@ -77,6 +78,8 @@ struct msg_snapshot_response {
     struct msg_numbers versions;
     struct msg_views values;
     bool linearizable;
+    uint64_t map_version;
+    uint64_t prefix_version;
 };
 void msg_snapshot_response_encode(const struct msg_snapshot_response *message, struct buf *out);
 int msg_snapshot_response_decode(struct bytes bytes, struct msg_snapshot_response *out) MUST_USE;

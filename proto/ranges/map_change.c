@@ -37,10 +37,19 @@ int shard_map_add_prefix(const struct shard_map *map, uint64_t first_row_version
     draft.ranges = ranges;
     draft.fence = KEY_INTERVAL_NONE;
     draft.first_row_version = first_row_version;
+    draft.recent_count++;
     int error = shard_map_build(&draft, out);
     free(prefixes);
     free(ranges);
     return error;
+}
+
+int shard_map_age(const struct shard_map *map, const struct shard_map **out)
+{
+    struct shard_map draft = *map;
+    draft.version++;
+    draft.recent_count = 0;
+    return shard_map_build(&draft, out);
 }
 
 /* Changes the bounds of both shards. False: it is neither a split nor a merge. */

@@ -13,6 +13,9 @@ int shard_map_fence(const struct shard_map *map, struct bytes prefix,
 int shard_map_add_prefix(const struct shard_map *map, uint64_t first_row_version,
                          const struct shard_map **out) MUST_USE;
 
+/* Records that no prefix is recent any more. */
+int shard_map_age(const struct shard_map *map, const struct shard_map **out) MUST_USE;
+
 /* Keys that pass between two range shards of one group. A split passes the upper part of `from` to a spare
  * or to the first new shard. A merge passes all of `from` to a neighbor in its prefix. */
 struct key_transfer {

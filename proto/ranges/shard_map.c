@@ -78,6 +78,16 @@ uint32_t shard_map_find(const struct shard_map *map, struct bytes key)
     return shard_of_key(key, map->hash_count);
 }
 
+bool shard_map_is_recent(const struct shard_map *map, struct bytes key)
+{
+    for (uint32_t i = map->prefix_count - map->recent_count; i < map->prefix_count; i++) {
+        if (key_interval_has(map->prefixes[i].keys, key)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 struct key_interval shard_map_keys(const struct shard_map *map, uint32_t shard)
 {
     if (!shard_map_is_range(map, shard)) {
@@ -197,8 +207,10 @@ static void sort_ranges(struct counted_map *whole)
 static bool is_prefix(struct key_interval keys)
 {
     struct buf storage = {0};
-    bool matches = keys.start.size > 0 && keys.start.size <= KEY_BYTES_MAX &&
-                   bytes_equal(keys.end, key_interval_of_prefix(keys.start, &storage).end);
+    bool matches =
+        keys.start.size > 0 && keys.start.size <= KEY_BYTES_MAX &&
+        (keys.start.data[0] != ADDRESS_KEY_FIRST_BYTE || keys.start.size > ADDRESS_KEY_BYTES) &&
+        bytes_equal(keys.end, key_interval_of_prefix(keys.start, &storage).end);
     buf_deinit(&storage);
     return matches;
 }
@@ -243,7 +255,8 @@ static bool is_valid(const struct shard_map *map)
 int shard_map_build(const struct shard_map *draft, const struct shard_map **out)
 {
     *out = NULL;
-    if (draft->version == 0 || draft->hash_count == 0 || draft->shard_count < draft->hash_count) {
+    if (draft->version == 0 || draft->hash_count == 0 || draft->shard_count < draft->hash_count ||
+        draft->recent_count > draft->prefix_count) {
         return ERR_INVALID;
     }
     struct counted_map *whole = mem_calloc(1, sizeof(*whole));

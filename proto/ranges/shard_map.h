@@ -13,6 +13,10 @@
 
 enum {
     ORDERED_PREFIXES_MAX = 1024,
+    /* An *address key* has this size and first byte, which is not valid in UTF-8. No ordered prefix
+     * includes one, so a large transaction can name a hash shard by it. */
+    ADDRESS_KEY_BYTES = 4,
+    ADDRESS_KEY_FIRST_BYTE = 0xf8,
     SHARD_MAP_FIRST_VERSION = 1, /* of a map that has never changed */
     /* All bounds together. With the rest of a config, they must fit into one log entry. */
     SHARD_MAP_KEY_BYTES_MAX = 4 * 1024 * 1024,
@@ -31,6 +35,9 @@ struct shard_map {
     uint32_t hash_count;
     uint32_t shard_count; /* of both kinds */
     uint32_t prefix_count;
+    /* The last so many prefixes may be younger than REQUEST_WINDOW_MS, so hash shards may still have
+     * request records for their keys. */
+    uint32_t recent_count;
     uint32_t order_count;
     const struct shard_range *prefixes; /* oldest first; `keys.start` is the prefix */
     const struct shard_range *ranges;   /* of the shards from hash_count on */
@@ -48,6 +55,7 @@ static inline bool shard_map_is_range(const struct shard_map *map, uint32_t shar
     return shard >= map->hash_count;
 }
 uint32_t shard_map_find(const struct shard_map *map, struct bytes key);
+bool shard_map_is_recent(const struct shard_map *map, struct bytes key); /* see recent_count */
 /* All keys for a hash shard, and none for a spare or a shard that the map lacks. */
 struct key_interval shard_map_keys(const struct shard_map *map, uint32_t shard);
 /* The ordered prefix that covers all of the nonempty `keys`; NULL: hash shards may have some. */

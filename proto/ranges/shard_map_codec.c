@@ -1,6 +1,6 @@
 /* The encoding of a shard map, or of its changes since a known version:
  *
- *     varint known version (0: none), version, hash shards, first row version; the fence's keys;
+ *     varint known version (0: none), version, hash shards, first row version, recent prefixes; the fence's keys;
  *     the list of prefixes; the list of ranges
  *
  *     list   varint length, then for each changed item: varint version, varint index, keys, varint first shard;
@@ -50,6 +50,7 @@ void shard_map_encode(const struct shard_map *map, uint64_t known_version, struc
     put_varint(out, map->version);
     put_varint(out, map->hash_count);
     put_varint(out, map->first_row_version);
+    put_varint(out, map->recent_count);
     key_interval_put(out, map->fence);
     put_list(out, prefixes_of(map), known_version);
     put_list(out, ranges_of(map), known_version);
@@ -100,6 +101,7 @@ int shard_map_decode(const struct shard_map *known, struct bytes bytes,
         return ERR_CONFIG_BEHIND;
     }
     draft.first_row_version = get_varint(&reader);
+    draft.recent_count = (uint32_t)get_varint(&reader);
     draft.fence = key_interval_get(&reader);
     uint32_t range_count = 0;
     struct shard_range *prefixes = get_list(&reader, prefixes_of(known), &draft.prefix_count);

@@ -51,6 +51,28 @@ bool span_next(struct bytes *packed, struct lock_span *out)
     return true;
 }
 
+bool spans_overlap(struct bytes packed, struct key_interval keys)
+{
+    for (struct lock_span span; span_next(&packed, &span);) {
+        if (key_interval_overlaps(keys, (struct key_interval){span.start, span.end}) ||
+            (span.includes_end && key_interval_has(keys, span.end))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool spans_are_within(struct bytes packed, struct key_interval keys)
+{
+    for (struct lock_span span; span_next(&packed, &span);) {
+        if (!key_interval_covers(keys, (struct key_interval){span.start, span.end}) ||
+            (span.includes_end && !key_interval_has(keys, span.end))) {
+            return false;
+        }
+    }
+    return true;
+}
+
 uint32_t spans_count(struct bytes packed)
 {
     uint32_t count = 0;

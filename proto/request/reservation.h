@@ -7,6 +7,7 @@
 #define PROTO_REQUEST_RESERVATION_H
 
 #include "base/bytes.h"
+#include "proto/ranges/key_interval.h"
 
 enum { RESERVATION_SPANS_MAX = 256 };
 
@@ -34,6 +35,8 @@ void span_put(struct buf *packed, const struct lock_span *span);
 bool span_next(struct bytes *packed, struct lock_span *out);
 /* 0: they are invalid. */
 uint32_t spans_count(struct bytes packed);
+bool spans_overlap(struct bytes packed, struct key_interval keys);
+bool spans_are_within(struct bytes packed, struct key_interval keys);
 
 /* For more than RESERVATION_SPANS_MAX spans. Sorts them, merges several into one, and returns the new
  * count. It picks those with the longest common prefix, which are the likeliest to share a permission. */

@@ -61,6 +61,7 @@ struct kv_mark {
     uint64_t shard_ms;        /* the shard's time there */
     uint64_t owner;           /* the id of the cluster snapshot that pinned it; 0: none */
     uint64_t user;            /* kv_pin.user of that snapshot */
+    const struct shard_map *map; /* the group's there; one reference */
     struct held_view *shared; /* with those of the same entry; NULL: `view` is its own */
     struct kv_mark_sums sums;
     struct key_sample expected; /* kv__sample_expected when the view was opened */

@@ -78,6 +78,7 @@ void kv__mark_unref(struct kv_machine *machine, struct kv_mark *mark)
         close_view(machine, view);
         buf_deinit(&mark->after);
         blob_unref(mark->bounds);
+        shard_map_unref(mark->map);
         free(mark);
     }
 }

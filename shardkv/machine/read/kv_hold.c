@@ -147,6 +147,7 @@ static void hold_shard(struct kv_machine *machine, uint32_t shard, const struct 
                              .references = 1,
                              .view = view,
                              .shared = shared,
+                             .map = shard_map_ref(machine->map),
                              .space = KEY_SPACE_DATA,
                              .expected = kv__sample_expected(machine, shard),
                              .version = machine->shards[shard].version,

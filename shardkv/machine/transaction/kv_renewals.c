@@ -130,8 +130,8 @@ static void charge_wait(struct kv_renewals *renewals, const struct txn_entry *en
 void kv_renewals_note_writer(struct kv_machine *machine, uint32_t shard, struct bytes key,
                              const struct txn_entry *own)
 {
-    for (struct txn_entry *entry = machine->txns.shards[shard].prepared; entry != NULL;
-         entry = entry->next) {
+    for (struct txn_entry *entry = txn_table_first(&machine->txns, shard, TXN_ROLE_PREPARED);
+         entry != NULL; entry = entry->next) {
         if (!entry->part.yields || entry == own || txn_entry_lock(entry, key) != TXN_READ_ONLY) {
             continue;
         }

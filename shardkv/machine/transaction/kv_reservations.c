@@ -37,6 +37,7 @@ void kv_waiters_deinit(struct kv_waiters *waiters)
     for (size_t i = 0; i < KV_WAITER_SLOTS; i++) {
         buf_deinit(&waiters->slots[i].key);
     }
+    shard_map_unref(waiters->next_map);
     pthread_mutex_destroy(&waiters->mutex);
 }
 
@@ -175,8 +176,8 @@ static bool meets_reservation(struct kv_machine *machine, uint32_t shard,
                               const struct lock_span *wanted, uint64_t own, struct obstacle *out)
 {
     bool found = false;
-    for (struct txn_entry *entry = machine->txns.shards[shard].reserved; entry != NULL;
-         entry = entry->next) {
+    for (struct txn_entry *entry = txn_table_first(&machine->txns, shard, TXN_ROLE_RESERVED);
+         entry != NULL; entry = entry->next) {
         for (uint32_t i = 0; i < entry->span_count && entry->id.part[0] != own; i++) {
             const struct lock_span *held = &entry->spans[i];
             if (spans_conflict(held, wanted)) {
@@ -195,8 +196,8 @@ static bool meets_reservation(struct kv_machine *machine, uint32_t shard,
 static bool meets_prepared(struct kv_machine *machine, uint32_t shard,
                            const struct lock_span *wanted, struct bytes *key)
 {
-    for (const struct txn_entry *entry = machine->txns.shards[shard].prepared; entry != NULL;
-         entry = entry->next) {
+    for (const struct txn_entry *entry = txn_table_first(&machine->txns, shard, TXN_ROLE_PREPARED);
+         entry != NULL; entry = entry->next) {
         /* Only the first lock of a large transaction in the span is examined, whatever its mode. */
         bool is_large = entry->chunks != NULL;
         uint32_t first = is_large ? txn_chunks_seek(entry->chunks, wanted->start) : 0;

@@ -9,6 +9,7 @@
 #include "shardkv/machine/user_usage.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 static void free_entry(struct txn_entry *entry)
 {
@@ -230,17 +231,21 @@ static size_t entry_bytes(const struct txn_entry *entry)
 {
     /* Not sizeof(): replicas of all versions must refuse the same commands. */
     enum { ENTRY_BYTES = 184, STEP_BYTES = 48 };
+    enum { LEASE_BYTES_MAX = 96 * 1024 }; /* only a decision with long ordered keys has more */
     size_t packed = entry->packed == NULL ? 0 : blob_view(entry->packed).size;
-    return entry->part.large ? 0
-                             : ENTRY_BYTES + packed +
-                                   (size_t)(entry->step_count + entry->span_count) * STEP_BYTES;
+    return entry->part.large && packed <= LEASE_BYTES_MAX
+               ? 0
+               : ENTRY_BYTES + packed +
+                     (size_t)(entry->step_count + entry->span_count) * STEP_BYTES;
 }
 
 static void link_entry(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry)
 {
     ASSERT_CMP(entry->shard, <, shard_count);
-    if (table->shards == NULL) {
-        table->shards = mem_calloc(shard_count, sizeof(*table->shards));
+    if (table->shard_count < shard_count) {
+        table->shards = mem_realloc(table->shards, shard_count * sizeof(*table->shards));
+        memset(table->shards + table->shard_count, 0,
+               (shard_count - table->shard_count) * sizeof(*table->shards));
         table->shard_count = shard_count;
     }
     struct txn_entry **list = list_of(table, entry->shard, entry->role);
@@ -419,10 +424,10 @@ static uint64_t counted_leases(const struct txn_shard *shards, uint32_t count, u
     return user_usage_finish(&usage, user);
 }
 
-static bool admits_lease(const struct txn_table *table, const struct txn_entry *entry)
+static bool admits_lease(const struct txn_table *table, const struct txn_shard *shard,
+                         uint64_t user)
 {
-    uint64_t user = entry->part.user;
-    return counted_leases(&table->shards[entry->shard], 1, user) < TXN_SHARD_LEASES_MAX &&
+    return counted_leases(shard, 1, user) < TXN_SHARD_LEASES_MAX &&
            (table->lease_count < TXN_GROUP_LEASES_MAX ||
             counted_leases(table->shards, table->shard_count, user) < TXN_GROUP_LEASES_MAX);
 }
@@ -464,11 +469,13 @@ static bool has_room(const struct txn_table *table, const struct txn_entry *entr
     if (table->shards == NULL || entry->role == TXN_ROLE_EPOCH) {
         return true;
     }
-    const struct txn_shard *shard = &table->shards[entry->shard];
-    if (is_lease(entry)) { /* a decision replaces its open entry */
-        return entry->role == TXN_ROLE_DECIDED || admits_lease(table, entry);
-    }
+    static const struct txn_shard new_shard;
+    const struct txn_shard *shard =
+        entry->shard < table->shard_count ? &table->shards[entry->shard] : &new_shard;
     size_t bytes = entry_bytes(entry);
+    if (is_lease(entry) && bytes == 0) { /* a decision replaces its open entry */
+        return entry->role == TXN_ROLE_DECIDED || admits_lease(table, shard, entry->part.user);
+    }
     uint64_t steps = shard->step_count;
     uint64_t decisions = is_of_home(entry) ? shard->decided_count : 0;
     uint64_t table_bytes = table->bytes;
@@ -509,20 +516,22 @@ struct txn_entry *txn_table_add(struct txn_table *table, uint32_t shard_count,
     return entry;
 }
 
+struct txn_entry *txn_table_first(const struct txn_table *table, uint32_t shard, enum txn_role role)
+{
+    return shard < table->shard_count ? *list_of(table, shard, role) : NULL;
+}
+
 struct txn_entry *txn_table_find(const struct txn_table *table, uint32_t shard, enum txn_role role,
                                  struct txn_id id)
 {
-    if (shard >= table->shard_count) {
-        return NULL;
-    }
-    struct txn_entry *entry = *list_of(table, shard, role);
+    struct txn_entry *entry = txn_table_first(table, shard, role);
     while (entry != NULL && !txn_id_equal(entry->id, id)) {
         entry = entry->next;
     }
     return entry;
 }
 
-void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
+static void unlink_entry(struct txn_table *table, struct txn_entry *entry)
 {
     struct txn_entry **at = list_of(table, entry->shard, entry->role);
     while (*at != entry) {
@@ -536,6 +545,20 @@ void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
     table->prepared_count -= entry->role == TXN_ROLE_PREPARED;
     table->reserved_count -= entry->role == TXN_ROLE_RESERVED;
     table->decided_count -= is_of_home(entry);
+}
+
+void txn_table_move(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry,
+                    uint32_t shard)
+{
+    ASSERT(entry->chunks == NULL);
+    unlink_entry(table, entry);
+    entry->shard = shard;
+    link_entry(table, shard_count, entry);
+}
+
+void txn_table_remove(struct txn_table *table, struct txn_entry *entry)
+{
+    unlink_entry(table, entry);
     if (entry->chunks != NULL) {
         uncount_chunks(table, entry);
     }

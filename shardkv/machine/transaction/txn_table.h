@@ -124,6 +124,12 @@ bool txn_table_admits_chunk(const struct txn_table *table, const struct txn_part
 void txn_table_hold(struct txn_table *table, struct blob *blob);
 struct txn_entry *txn_table_find(const struct txn_table *table, uint32_t shard, enum txn_role role,
                                  struct txn_id id);
+/* The head of a shard's list, or NULL. */
+struct txn_entry *txn_table_first(const struct txn_table *table, uint32_t shard,
+                                  enum txn_role role);
+/* Moves an entry without chunks to another shard, whatever that shard's limits. */
+void txn_table_move(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry,
+                    uint32_t shard);
 void txn_table_remove(struct txn_table *table, struct txn_entry *entry);
 void txn_table_drop_shard(struct txn_table *table, uint32_t shard);
 void txn_table_sweep(struct txn_table *table);
