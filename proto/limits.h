@@ -22,8 +22,8 @@ enum {
                                                        * operation: the server answers BUSY for a
                                                        * get whose value does not fit any more */
     SESSION_OUTSTANDING_MAX = 16384,                  /* commands of one client in flight */
-    MOVE_CHUNK_BYTES = 1024 * 1024, /* rows of one chunk; one larger row travels alone */
-    MOVE_SST_CHUNK_BYTES = VALUE_BYTES_MAX,            /* rows of a chunk that is ingested */
+    MOVE_CHUNK_BYTES = 1024 * 1024,         /* rows of one chunk; one larger row travels alone */
+    MOVE_SST_CHUNK_BYTES = VALUE_BYTES_MAX, /* rows of a chunk that is ingested */
     MOVE_ROW_KEY_BYTES_MAX = KEY_BYTES_MAX + 64,       /* a key with the store's prefix */
     MOVE_ROWS_BYTES_MAX = VALUE_BYTES_MAX + 64 * 1024, /* one largest row, packed */
 
@@ -36,7 +36,7 @@ enum {
     WATCHES_MAX = 131072, /* that one replica takes, of all clients; = those one change is for */
     WATCH_CHANGES_MAX = 65536,            /* in one WatchKeysResponse */
     SCRUB_DIFFERENCES_MAX = 64,           /* told in one StatusResponse */
-    RESTORED_CONFIGS_MAX = 65536,         /* = HISTORY_CONFIGS_MAX */
+    RESTORED_CONFIGS_MAX = 65536,         /* in one request */
     FRAME_MESSAGES_MAX = 256,             /* raft messages in one peer frame */
     MESSAGE_BYTES_MAX = 20 * 1024 * 1024, /* any message on the wire; = RPC_MESSAGE_BYTES_MAX */
 };

@@ -13,7 +13,6 @@
 #include "proto/methods.h"
 #include "raft/runtime/node.h"
 #include "base/rpc/rpc.h"
-#include "shardctrler/history.h"
 #include "shardctrler/jobs.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -205,8 +204,7 @@ static size_t index_of(const struct look *look, uint64_t group_id)
 /* The config leaves nothing to be done, and what is asked for would be jobs. Lists its groups. */
 static bool is_quiet(const struct config *config, struct look *look)
 {
-    bool quiet = config->job_count == 0 && config->number < HISTORY_CONFIGS_JOBS_MAX &&
-                 jobs_are_read_by_all(config);
+    bool quiet = config->job_count == 0 && jobs_are_read_by_all(config);
     for (uint32_t i = 0; i < config->group_count; i++) {
         const struct config_group *group = &config->groups[i];
         quiet = quiet && !group->leaving;
@@ -391,6 +389,7 @@ static void take_look(struct balancer *balancer)
     struct config *config = NULL;
     if (!node_is_leader(balancer->options.node) ||
         !config_machine_balances(balancer->options.machine) ||
+        !config_machine_has_room_for_jobs(balancer->options.machine) ||
         is_paused(balancer->options.machine) ||
         config_machine_latest(balancer->options.machine, &config) != 0) {
         balancer->looks = 0;

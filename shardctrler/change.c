@@ -3,9 +3,11 @@
 
 #include "base/assert.h"
 #include "base/crc32c.h"
+#include "proto/node_level.h"
 #include "shardctrler/jobs.h"
 #include "shardctrler/ordered/range_state.h"
 #include "shardctrler/transition.h"
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -40,6 +42,7 @@ static int change_decode(enum config_command kind, struct bytes body, struct cha
         return msg_change_ranges_request_decode(body, &out->ranges);
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
+    case CONFIG_COMMAND_TRUNCATE:
     case CONFIG_COMMAND_CREATE:
         break;
     }
@@ -174,6 +177,7 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         break;
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
+    case CONFIG_COMMAND_TRUNCATE:
     case CONFIG_COMMAND_CREATE:
         UNREACHABLE();
     }
@@ -216,6 +220,7 @@ static int make_at_once(const struct change *change, enum config_level level,
     case CONFIG_COMMAND_CHANGE_RANGES:
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
+    case CONFIG_COMMAND_TRUNCATE:
     case CONFIG_COMMAND_CREATE:
         break;
     }
@@ -245,6 +250,21 @@ static enum config_job_why former_why(const struct history *history,
     return why;
 }
 
+/* Such a group would wait forever for config 1. A group that did not answer has an unknown level. */
+static int check_can_skip(const struct msg_join_request *join, char *why, size_t why_size)
+{
+    for (uint32_t i = 0; i < join->group_count; i++) {
+        if (join->groups[i].level >= NODE_LEVEL_V0_2 && join->groups[i].level < NODE_LEVEL_V0_4) {
+            (void)snprintf(
+                why, why_size,
+                "group %llu cannot follow a truncated config history; upgrade it to 0.4.0 or later",
+                (unsigned long long)join->groups[i].id);
+            return ERR_UNSUPPORTED;
+        }
+    }
+    return 0;
+}
+
 /* The same, where shards may still be on their way to who is to have them. */
 int change_make(const struct change *change, enum config_level level, const struct history *history,
                 struct config **out, char *why, size_t why_size)
@@ -261,6 +281,9 @@ int change_make(const struct change *change, enum config_level level, const stru
     struct config *next = NULL;
     struct config *done = jobs_done(config);
     int error = make_at_once(change, level, done, &next, why, why_size);
+    if (error == 0 && change->kind == CONFIG_COMMAND_JOIN && history_complete_from(history) > 0) {
+        error = check_can_skip(&change->join, why, why_size);
+    }
     if (error == 0 && change->kind == CONFIG_COMMAND_JOIN &&
         (config->map->prefix_count > 0 || !key_interval_is_empty(config->map->fence))) {
         for (uint32_t i = 0; i < change->join.group_count && error == 0; i++) {

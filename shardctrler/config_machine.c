@@ -404,6 +404,42 @@ bool config_machine_balances(struct config_machine *machine)
     return balances;
 }
 
+bool config_machine_has_room_for_jobs(struct config_machine *machine)
+{
+    pthread_mutex_lock(&machine->mutex);
+    const struct history *history = machine->state.history;
+    bool result = history != NULL && history_has_room_for_jobs(history);
+    pthread_mutex_unlock(&machine->mutex);
+    return result;
+}
+
+bool config_machine_wants_truncation(struct config_machine *machine, struct bytes reports)
+{
+    pthread_mutex_lock(&machine->mutex);
+    const struct history *history = machine->state.history;
+    bool result = history != NULL && history_wants_truncation(history, reports);
+    pthread_mutex_unlock(&machine->mutex);
+    return result;
+}
+
+uint64_t config_machine_complete_from(struct config_machine *machine)
+{
+    pthread_mutex_lock(&machine->mutex);
+    const struct history *history = machine->state.history;
+    uint64_t result = history != NULL ? history_complete_from(history) : 0;
+    pthread_mutex_unlock(&machine->mutex);
+    return result;
+}
+
+uint64_t config_machine_skip(struct config_machine *machine, uint64_t number, uint64_t group_id)
+{
+    pthread_mutex_lock(&machine->mutex);
+    const struct history *history = machine->state.history;
+    uint64_t result = history != NULL ? history_skip(history, number, group_id) : number;
+    pthread_mutex_unlock(&machine->mutex);
+    return result;
+}
+
 static void stamp(const struct config_machine *machine, struct config *config)
 {
     if (machine->foundation != NULL) {

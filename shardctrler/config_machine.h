@@ -11,7 +11,8 @@
  *   CHANGE_RANGES                             the request message's bytes; needs NODE_LEVEL_V0_4
  *   SET_TOPOLOGY  varint version, topology    replaces the topology if it still has that version;
  *                                             only once the controllers are at NODE_LEVEL_V0_3
- * Results: the bytes of a ChangeResponse (none for CREATE and RAISE).
+ *   TRUNCATE  struct history_report, repeated  history_truncate; from NODE_LEVEL_V0_4
+ * Results: the bytes of a ChangeResponse (none for CREATE, RAISE and TRUNCATE).
  *
  * Thread-safe: one mutex; apply holds it for one batch. */
 #ifndef SHARDCTRLER_CONFIG_MACHINE_H
@@ -34,6 +35,7 @@ enum config_command {
     CONFIG_COMMAND_CHANGE_ROLES = 32,
     CONFIG_COMMAND_SET_TOPOLOGY = 48,
     CONFIG_COMMAND_CHANGE_RANGES = 56,
+    CONFIG_COMMAND_TRUNCATE = 64,
 };
 
 /* All replicas must make the same of the same log. What a version does in another way than the ones
@@ -81,7 +83,12 @@ enum config_level config_machine_level(struct config_machine *machine);
 /* Of hash shards; 0 until CREATE is applied. */
 uint32_t config_machine_shard_count(struct config_machine *machine);
 uint64_t config_machine_latest_number(struct config_machine *machine);
-/* gives a copy. ERR_CONFIG_UNKNOWN; ERR_BUSY before CREATE. */
+/* These four are as in history.h. */
+bool config_machine_has_room_for_jobs(struct config_machine *machine);
+bool config_machine_wants_truncation(struct config_machine *machine, struct bytes reports);
+uint64_t config_machine_complete_from(struct config_machine *machine);
+uint64_t config_machine_skip(struct config_machine *machine, uint64_t number, uint64_t group_id);
+/* gives a copy. Errors as of history_get; ERR_BUSY before CREATE. */
 int config_machine_get(struct config_machine *machine, uint64_t number,
                        struct config **out) MUST_USE;
 int config_machine_latest(struct config_machine *machine, struct config **out) MUST_USE;

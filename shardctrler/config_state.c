@@ -141,7 +141,10 @@ static int next_config(const struct config_state *state, const struct change *ch
         config_free(next);
         next = NULL;
         error = ERR_TABLE_FULL;
-        snprintf(why, why_size, "the history holds its maximum of %d configs", HISTORY_CONFIGS_MAX);
+        snprintf(
+            why, why_size,
+            "the history holds its maximum of %d configs; finish the upgrade to 0.4.0 or later",
+            HISTORY_CONFIGS_MAX);
     }
     *out = error == 0 ? next : NULL;
     return error;
@@ -199,7 +202,8 @@ static int restore(struct config_state *state, const struct msg_restore_request 
         return ERR_EXISTS;
     }
     struct history *history = NULL;
-    int error = history_restore(request->configs, request->config_count, &history, why, why_size);
+    int error = history_restore(request->configs, request->config_count,
+                                history_is_unlimited(state->history), &history, why, why_size);
     if (error == 0 && history_latest(history)->number <= present) {
         snprintf(why, why_size,
                  "the newest of these configs is %" PRIu64 ", but the controllers already have "
@@ -391,6 +395,10 @@ bool config_state_apply(struct config_state *state, const struct sm_command *com
     if (kind == CONFIG_COMMAND_CREATE) {
         apply_create(state, body);
         return state->history != NULL && history_latest(state->history)->number == 0;
+    }
+    if (kind == CONFIG_COMMAND_TRUNCATE && state->history != NULL) {
+        history_truncate(state->history, body);
+        return true; /* a watcher may wait for a config that is now gone */
     }
     if (kind == CONFIG_COMMAND_RAISE) {
         apply_raise(state, body);

@@ -1,404 +1,32 @@
-/* See history.h. A record is u8 kind, then
- *   FULL     the config, as config_encode writes it
- *   DELTA    varint count, count x { varint shard, varint owner }, then the active groups: a byte 1
- *            and, sized, a config without shards when they differ from those before, else a byte 0.
- *            The config is transition_make() of the one before
- *   MEMBERS  one group, as a config without shards: transition_make_members() of the one before
- *   JOBS     sized, one of the two above, then how its jobs differ from what that leaves: jobs_codec.h
- *   MAP      the sized changes of the shard map; sized, one of the three above, which applies to the
- *            previous config with that map; then { varint shard, varint source } for each source that
- *            differs from what that leaves */
-#include "shardctrler/history.h"
+/* See history.h. There are two encodings:
+ *
+ *   limited    varint count, and the sized records from config 0 on
+ *   unlimited  varint UNLIMITED_MARK, varint count, count x segment
+ *   segment    varint first, varint count, the sized records; varint count, count x pin
+ *   pin        varint group, u64 lineage, varint first, varint last, u8 released */
+#include "shardctrler/history/history_internal.h"
 
 #include "base/assert.h"
 #include "base/mutant.h"
-#include "shardctrler/jobs_codec.h"
+#include "shardctrler/history/record.h"
 #include "shardctrler/transition.h"
-#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
-enum { RECORD_FULL = 1, RECORD_DELTA = 2, RECORD_MEMBERS = 3, RECORD_JOBS = 4, RECORD_MAP = 5 };
-#define RECORD_BYTES_MAX (16u * 1024 * 1024)
+enum { CACHE_CONFIGS = 8, UNLIMITED_MARK = 1 << 20 };
 static_assert(HISTORY_CONFIGS_JOBS_MAX + SHARD_COUNT_MAX < HISTORY_CONFIGS_MAX,
               "every job that is begun can be done");
-static_assert((int)HISTORY_CONFIGS_MAX == (int)RESTORED_CONFIGS_MAX, "one limit, said twice");
 
-struct history {
-    struct buf *records; /* [count] */
-    size_t count;        /* configs 0 .. count-1 */
-    size_t capacity;
-    struct config *latest;
-};
-
-static void add_record(struct history *history, struct buf *takes)
+static struct history *create_empty(void)
 {
-    if (history->count == history->capacity) {
-        history->capacity = history->capacity == 0 ? 16 : history->capacity * 2;
-        history->records =
-            mem_realloc(history->records, history->capacity * sizeof(*history->records));
-    }
-    history->records[history->count++] = *takes;
-    buf_init(takes);
-}
-
-static void encode_full(const struct config *config, struct buf *out)
-{
-    put_u8(out, RECORD_FULL);
-    config_encode(config, out);
-}
-
-static size_t active_groups(const struct config *config, struct config_group *out)
-{
-    size_t count = 0;
-    for (uint32_t i = 0; i < config->group_count; i++) {
-        if (!config->groups[i].departed) {
-            config_copy_group(&out[count++], &config->groups[i]);
-        }
-    }
-    return count;
-}
-
-/* Groups alone, in the form of a config with one shard that nobody owns. */
-static void encode_bare(uint64_t number, struct config_group *groups, size_t group_count,
-                        struct buf *out)
-{
-    struct config *bare = config_create(number, 1);
-    bare->groups = groups;
-    bare->group_count = (uint32_t)group_count;
-    config_encode(bare, out);
-    bare->groups = NULL;
-    config_free(bare);
-}
-
-static bool same_group(const struct config_group *a, const struct config_group *b)
-{
-    if (a->id != b->id || a->departed != b->departed || a->members_index != b->members_index ||
-        a->foundation != b->foundation || a->leaving != b->leaving || a->level != b->level ||
-        a->copy_from_bytes_per_s != b->copy_from_bytes_per_s ||
-        a->copy_to_bytes_per_s != b->copy_to_bytes_per_s || a->replica_count != b->replica_count) {
-        return false;
-    }
-    for (uint32_t i = 0; i < a->replica_count; i++) {
-        if (a->replicas[i].id != b->replicas[i].id ||
-            strcmp(a->replicas[i].address, b->replicas[i].address) != 0) {
-            return false;
-        }
-    }
-    return true;
-}
-
-/* NULL behind the last one. */
-static const struct config_group *next_active(const struct config *config, uint32_t *at)
-{
-    while (*at < config->group_count && config->groups[*at].departed) {
-        (*at)++;
-    }
-    return *at < config->group_count ? &config->groups[(*at)++] : NULL;
-}
-
-static bool same_active_groups(const struct config *a, const struct config *b)
-{
-    uint32_t at_a = 0;
-    uint32_t at_b = 0;
-    const struct config_group *x;
-    const struct config_group *y;
-    do {
-        x = next_active(a, &at_a);
-        y = next_active(b, &at_b);
-    } while (x != NULL && y != NULL && same_group(x, y));
-    return x == NULL && y == NULL;
-}
-
-/* `groups`: the active ones of `config`. */
-static void encode_delta(const struct config *before, const struct config *config,
-                         struct config_group *groups, size_t group_count, struct buf *out)
-{
-    put_u8(out, RECORD_DELTA);
-    uint32_t changed = 0;
-    for (uint32_t shard = 0; shard < config->shard_count; shard++) {
-        changed += before->owners[shard] != config->owners[shard];
-    }
-    put_varint(out, changed);
-    for (uint32_t shard = 0; shard < config->shard_count; shard++) {
-        if (before->owners[shard] != config->owners[shard]) {
-            put_varint(out, shard);
-            put_varint(out, config->owners[shard]);
-        }
-    }
-    if (same_active_groups(before, config)) {
-        put_u8(out, 0);
-        return;
-    }
-    put_u8(out, 1);
-    struct buf bare;
-    buf_init(&bare);
-    encode_bare(config->number, groups, group_count, &bare);
-    put_sized(out, buf_view(&bare));
-    buf_deinit(&bare);
-}
-
-/* The one group by which the two differ: with other replicas, or listed as one that has left, which
- * it was not before. NULL when they differ by more, or by none. */
-static struct config_group *changed_group(const struct config *before, const struct config *config)
-{
-    size_t tables_bytes = config->shard_count * sizeof(*config->owners);
-    uint32_t added = config->group_count - before->group_count; /* or many: fewer are listed */
-    if (added > 1 || memcmp(before->owners, config->owners, tables_bytes) != 0 ||
-        memcmp(before->sources, config->sources, tables_bytes) != 0) {
-        return NULL;
-    }
-    uint32_t at = 0;
-    while (at < before->group_count && same_group(&before->groups[at], &config->groups[at])) {
-        at++;
-    }
-    if (at == config->group_count) {
-        return NULL;
-    }
-    struct config_group *changed = &config->groups[at];
-    bool fits = added == 1 ? changed->departed
-                           : before->groups[at].id == changed->id &&
-                                 before->groups[at].departed == changed->departed;
-    for (uint32_t i = at + 1; fits && i < config->group_count; i++) {
-        fits = same_group(&before->groups[i - added], &config->groups[i]);
-    }
-    return fits ? changed : NULL;
-}
-
-/* Every shard belongs to one of these groups (ascending) or to nobody. */
-static bool owners_known(const uint64_t *owners, uint32_t shard_count,
-                         const struct config_group *groups, size_t group_count)
-{
-    const struct config listed = {.groups = (struct config_group *)(uintptr_t)groups,
-                                  .group_count = (uint32_t)group_count};
-    for (uint32_t shard = 0; shard < shard_count; shard++) {
-        bool checked = shard > 0 && owners[shard] == owners[shard - 1];
-        if (!checked && owners[shard] != 0 && config_find_group(&listed, owners[shard]) == NULL) {
-            return false;
-        }
-    }
-    return true;
-}
-
-/* gives *out = the config after `before` with these owners and groups (ascending). */
-static int follow(const struct config *before, const uint64_t *owners,
-                  const struct config_group *groups, size_t group_count, struct config **out)
-{
-    if (!owners_known(owners, before->shard_count, groups, group_count)) {
-        return ERR_CORRUPT;
-    }
-    *out = transition_make(before, owners, groups, group_count);
-    return 0;
-}
-
-/* gives *left = what the record makes of `before`, which is `config` but for its jobs. */
-static int encode_tables(const struct config *before, const struct config *config, struct buf *out,
-                         struct config **left)
-{
-    struct config_group *changed = changed_group(before, config);
-    if (changed != NULL) {
-        put_u8(out, RECORD_MEMBERS);
-        encode_bare(config->number, changed, 1, out);
-        *left = transition_make_members(before, changed);
-        return 0;
-    }
-    struct config_group *groups = mem_alloc(((size_t)config->group_count + 1) * sizeof(*groups));
-    size_t group_count = active_groups(config, groups);
-    encode_delta(before, config, groups, group_count, out);
-    int error = follow(before, config->owners, groups, group_count, left);
-    free(groups);
-    return error;
-}
-
-static void encode_difference(const struct config *before, const struct config *config,
-                              struct buf *out)
-{
-    struct buf tables;
-    struct buf jobs;
-    struct config *left = NULL;
-    buf_init(&tables);
-    buf_init(&jobs);
-    if (encode_tables(before, config, &tables, &left) != 0) {
-        encode_full(config, out); /* it does not follow from the one before */
-    } else if (jobs_encode_difference(left, config, &jobs)) {
-        put_u8(out, RECORD_JOBS);
-        put_sized(out, buf_view(&tables));
-        buf_append_bytes(out, buf_view(&jobs));
-    } else {
-        buf_append_bytes(out, buf_view(&tables));
-    }
-    config_free(left);
-    buf_deinit(&jobs);
-    buf_deinit(&tables);
-}
-
-static int decode_record(struct bytes record, const struct config *before, struct config **out);
-
-/* Appends nothing if the config does not follow from `before`. */
-static void encode_map(const struct config *before, const struct config *config, struct buf *out)
-{
-    struct config *grown = config_clone(before);
-    struct config *left = NULL;
-    struct buf map = {0};
-    struct buf rest = {0};
-    config_set_map(grown, config->map);
-    shard_map_encode(config->map, before->map->version, &map);
-    encode_difference(grown, config, &rest);
-    if (decode_record(buf_view(&rest), grown, &left) == 0) {
-        put_u8(out, RECORD_MAP);
-        put_sized(out, buf_view(&map));
-        put_sized(out, buf_view(&rest));
-        for (uint32_t shard = 0; shard < config->shard_count; shard++) {
-            if (left->sources[shard] != config->sources[shard]) {
-                put_varint(out, shard);
-                put_varint(out, config->sources[shard]);
-            }
-        }
-    }
-    buf_deinit(&rest);
-    buf_deinit(&map);
-    config_free(left);
-    config_free(grown);
-}
-
-static bool decode_sources(struct reader *reader, struct config *config)
-{
-    while (reader_left(reader) > 0) {
-        uint64_t shard = get_varint(reader);
-        uint64_t source = get_varint(reader);
-        if (reader->failed || shard >= config->shard_count ||
-            (source != 0 && config_find_group(config, source) == NULL)) {
-            return false;
-        }
-        config->sources[shard] = source;
-    }
-    return true;
-}
-
-static int decode_map(struct bytes bytes, const struct config *before, struct config **out)
-{
-    struct reader reader = reader_of(bytes);
-    struct bytes changes = get_sized(&reader, RECORD_BYTES_MAX);
-    struct bytes rest = get_sized(&reader, RECORD_BYTES_MAX);
-    const struct shard_map *map = NULL;
-    if (reader.failed || rest.size == 0 || rest.data[0] == RECORD_MAP ||
-        shard_map_decode(before->map, changes, &map) != 0 ||
-        map->shard_count < before->shard_count || map->shard_count > SHARD_COUNT_MAX) {
-        shard_map_unref(map);
-        return ERR_CORRUPT;
-    }
-    struct config *grown = config_clone(before);
-    struct config *config = NULL;
-    config_set_map(grown, map);
-    shard_map_unref(map);
-    bool is_valid = decode_record(rest, grown, &config) == 0 && decode_sources(&reader, config);
-    config_free(grown);
-    if (!is_valid) {
-        config_free(config);
-        return ERR_CORRUPT;
-    }
-    *out = config;
-    return 0;
-}
-
-static int decode_jobs(struct bytes bytes, const struct config *before, struct config **out)
-{
-    struct reader reader = reader_of(bytes);
-    struct config *config = NULL;
-    struct bytes tables = get_sized(&reader, RECORD_BYTES_MAX);
-    if (reader.failed || tables.size == 0 || tables.data[0] >= RECORD_JOBS ||
-        decode_record(tables, before, &config) != 0) {
-        return ERR_CORRUPT;
-    }
-    if (jobs_decode_difference(&reader, config) != 0 || !reader_done(&reader)) {
-        config_free(config);
-        return ERR_CORRUPT;
-    }
-    *out = config;
-    return 0;
-}
-
-static int decode_members(struct bytes bytes, const struct config *before, struct config **out)
-{
-    struct config *bare = NULL;
-    if (config_decode(bytes, &bare) != 0) {
-        return ERR_CORRUPT;
-    }
-    bool fits =
-        bare->group_count == 1 && (config_find_group(before, bare->groups[0].id) != NULL ||
-                                   (bare->groups[0].departed && before->group_count < GROUPS_MAX));
-    if (fits) {
-        *out = transition_make_members(before, &bare->groups[0]);
-    }
-    config_free(bare);
-    return fits ? 0 : ERR_CORRUPT;
-}
-
-/* gives *out = what the record makes of `before` (NULL for a full one). */
-static int decode_record(struct bytes record, const struct config *before, struct config **out)
-{
-    struct reader reader = reader_of(record);
-    uint8_t kind = get_u8(&reader);
-    if (kind == RECORD_FULL) {
-        return config_decode(get_bytes(&reader, reader_left(&reader)), out) == 0 ? 0 : ERR_CORRUPT;
-    }
-    if (before == NULL) {
-        return ERR_CORRUPT;
-    }
-    if (kind == RECORD_MAP) {
-        return decode_map(get_bytes(&reader, reader_left(&reader)), before, out);
-    }
-    if (kind == RECORD_JOBS) {
-        return decode_jobs(get_bytes(&reader, reader_left(&reader)), before, out);
-    }
-    if (kind == RECORD_MEMBERS) {
-        return decode_members(get_bytes(&reader, reader_left(&reader)), before, out);
-    }
-    if (kind != RECORD_DELTA) {
-        return ERR_CORRUPT;
-    }
-    uint64_t *owners = mem_dup(before->owners, before->shard_count * sizeof(*owners));
-    uint64_t changed = get_varint(&reader);
-    for (uint64_t i = 0; i < changed && !reader.failed; i++) {
-        uint64_t shard = get_varint(&reader);
-        uint64_t owner = get_varint(&reader);
-        if (shard >= before->shard_count) {
-            reader.failed = true;
-        } else {
-            owners[shard] = owner;
-        }
-    }
-    struct config *bare = NULL;
-    if (get_u8(&reader) == 1) {
-        struct bytes groups = get_sized(&reader, RECORD_BYTES_MAX);
-        if (!reader.failed && config_decode(groups, &bare) != 0) {
-            reader.failed = true;
-        }
-    }
-    int error = reader_done(&reader) ? 0 : ERR_CORRUPT;
-    if (error == 0) {
-        const struct config *from = bare != NULL ? bare : before;
-        struct config_group *groups = mem_alloc(((size_t)from->group_count + 1) * sizeof(*groups));
-        size_t group_count = active_groups(from, groups);
-        error = follow(before, owners, groups, group_count, out);
-        free(groups);
-    }
-    if (bare != NULL) {
-        config_free(bare);
-    }
-    free(owners);
-    return error;
+    struct history *history = mem_calloc(1, sizeof(*history));
+    history->cache = mem_calloc(CACHE_CONFIGS, sizeof(struct config *));
+    return history;
 }
 
 struct history *history_create(uint32_t shard_count)
 {
-    ASSERT(shard_count > 0);
-    struct history *history = mem_calloc(1, sizeof(*history));
-    history->latest = config_create(0, shard_count);
-    struct buf record;
-    buf_init(&record);
-    encode_full(history->latest, &record);
-    add_record(history, &record);
+    struct history *history = create_empty();
+    history__append_any(history, config_create(0, shard_count));
     return history;
 }
 
@@ -407,13 +35,16 @@ void history_destroy(struct history *history)
     if (history == NULL) {
         return;
     }
-    for (size_t i = 0; i < history->count; i++) {
-        buf_deinit(&history->records[i]);
+    for (size_t i = 0; i < history->segments.count; i++) {
+        buf_deinit(&history->segments.items[i].records);
+        ARRAY_DEINIT(&history->segments.items[i].pins);
     }
-    free(history->records);
-    if (history->latest != NULL) {
-        config_free(history->latest);
+    for (size_t i = 0; i < CACHE_CONFIGS; i++) {
+        config_free(history->cache[i]);
     }
+    ARRAY_DEINIT(&history->segments);
+    config_free(history->latest);
+    free(history->cache);
     free(history);
 }
 
@@ -422,17 +53,72 @@ const struct config *history_latest(const struct history *history)
     return history->latest;
 }
 
+bool history_is_unlimited(const struct history *history)
+{
+    return history->is_unlimited;
+}
+
 bool history_has_room_for_jobs(const struct history *history)
 {
-    return history->count < HISTORY_CONFIGS_JOBS_MAX;
+    return history->is_unlimited || history->latest->number + 1 < HISTORY_CONFIGS_JOBS_MAX;
 }
 
 bool history_is_full(const struct history *history)
 {
-    return history->count >= HISTORY_CONFIGS_MAX;
+    return !history->is_unlimited && history->latest->number + 1 >= HISTORY_CONFIGS_MAX;
 }
 
-static void append_any(struct history *history, struct config *config);
+/* takes `config` */
+static void remember(const struct history *history, struct config *config)
+{
+    struct config **slot = &history->cache[config->number % CACHE_CONFIGS];
+    config_free(*slot);
+    *slot = config;
+}
+
+/* ---- appending ---- */
+
+/* The config from which the record of `number` differs; NULL: it starts a segment. */
+static const struct config *base_of(const struct history *history, uint64_t number)
+{
+    bool continues = number % HISTORY_FULL_INTERVAL != 0 && history->latest != NULL &&
+                     history->latest->number + 1 == number;
+    return continues ? history->latest : NULL;
+}
+
+static void add_record(struct history *history, struct bytes record)
+{
+    struct history_segment *segment = &history->segments.items[history->segments.count - 1];
+    put_sized(&segment->records, record);
+    segment->count++;
+}
+
+/* takes `config` */
+static void add_config(struct history *history, struct config *config, struct bytes record)
+{
+    bool is_first = history->latest == NULL;
+    if (base_of(history, config->number) == NULL) {
+        if (!is_first) {
+            history__pin(history, config);
+        }
+        const struct history_segment segment = {.first = config->number};
+        ARRAY_PUSH(&history->segments, segment);
+    }
+    add_record(history, record);
+    if (!is_first) {
+        history__pin(history, config);
+        remember(history, history->latest);
+    }
+    history->latest = config;
+}
+
+static void append(struct history *history, struct config *config, bool verifies)
+{
+    struct buf record = {0};
+    history_record_encode(base_of(history, config->number), config, verifies, &record);
+    add_config(history, config, buf_view(&record));
+    buf_deinit(&record);
+}
 
 int history_append(struct history *history, struct config *config)
 {
@@ -440,162 +126,86 @@ int history_append(struct history *history, struct config *config)
     if (history_is_full(history)) {
         return ERR_TABLE_FULL;
     }
-    if (config->map->version != SHARD_MAP_FIRST_VERSION) {
-        append_any(history, config);
-        return 0;
-    }
-    struct buf record;
-    buf_init(&record);
-    if (config->number % HISTORY_FULL_INTERVAL == 0) {
-        encode_full(config, &record);
-    } else {
-        encode_difference(history->latest, config, &record);
-    }
-    add_record(history, &record);
-    config_free(history->latest);
-    history->latest = config;
+    append(history, config, config->map->version != SHARD_MAP_FIRST_VERSION);
     return 0;
 }
 
-/* ---- configs from elsewhere ------------------------------------------------------------------ */
-
-static bool same_config(const struct config *a, const struct config *b)
+void history__append_any(struct history *history, struct config *config)
 {
-    struct buf x, y;
-    buf_init(&x);
-    buf_init(&y);
-    config_encode(a, &x);
-    config_encode(b, &y);
-    bool same = bytes_equal(buf_view(&x), buf_view(&y));
-    buf_deinit(&x);
-    buf_deinit(&y);
-    return same;
+    append(history, config, true);
 }
 
-/* As history_append, for a config that need not follow from the one before: then it is kept whole.
- * Takes it. */
-static void append_any(struct history *history, struct config *config)
+void history__repeat(struct history *history)
 {
-    struct buf record;
-    struct config *again = NULL;
-    buf_init(&record);
-    if (config->number % HISTORY_FULL_INTERVAL != 0) {
-        if (config->map->version != history->latest->map->version ||
-            config->shard_count != history->latest->shard_count) {
-            encode_map(history->latest, config, &record);
-        } else {
-            encode_difference(history->latest, config, &record);
-        }
-        if (decode_record(buf_view(&record), history->latest, &again) != 0) {
-            again = NULL;
-        }
+    if (base_of(history, history->latest->number + 1) == NULL) {
+        append(history, transition_repeat(history->latest), false);
+        return;
     }
-    if (again == NULL || !same_config(again, config)) {
-        buf_clear(&record);
-        encode_full(config, &record);
-    }
-    config_free(again);
-    add_record(history, &record);
-    config_free(history->latest);
-    history->latest = config;
-}
-
-/* The same config under the next number: as if nothing had moved in it. */
-static struct config *copy_next(const struct config *config)
-{
-    struct config_group *groups = mem_alloc(((size_t)config->group_count + 1) * sizeof(*groups));
-    size_t group_count = active_groups(config, groups);
-    struct config *next = transition_make(config, config->owners, groups, group_count);
-    free(groups);
-    return next;
-}
-
-/* The newest config again, under the next number: it was copied twice, so another copy is the same. */
-static void repeat_latest(struct history *history)
-{
-    struct buf record;
-    buf_init(&record);
+    struct buf record = {0};
+    history_record_encode_repeat(&record);
+    add_record(history, buf_view(&record));
     history->latest->number++;
-    if (history->latest->number % HISTORY_FULL_INTERVAL == 0) {
-        encode_full(history->latest, &record);
-    } else {
-        put_u8(&record, RECORD_DELTA);
-        put_varint(&record, 0); /* no shard changes hands */
-        put_u8(&record, 0);     /* nor do groups */
-    }
-    add_record(history, &record);
+    buf_deinit(&record);
 }
 
-static bool has_shards_of(const struct config *config, const struct config *before)
+/* ---- reading ---- */
+
+bool history__has_shards_of(const struct config *config, const struct config *before)
 {
     return config->map->hash_count == before->map->hash_count &&
            config->shard_count >= before->shard_count;
 }
 
-static int restore_one(struct history *history, struct bytes bytes, char *why, size_t why_size)
+/* gives; NULL: the record is corrupt. */
+static struct config *decode(struct bytes record, const struct config *before, uint64_t number)
 {
     struct config *config = NULL;
-    if (config_decode(bytes, &config) != 0) {
-        snprintf(why, why_size, "the config after %llu is corrupt",
-                 (unsigned long long)history->latest->number);
-        return ERR_INVALID;
-    }
-    int error = 0;
-    if (config->number <= history->latest->number) {
-        snprintf(why, why_size, "config %llu comes after config %llu; they must ascend from 1",
-                 (unsigned long long)config->number, (unsigned long long)history->latest->number);
-        error = ERR_INVALID;
-    } else if (config->number >= HISTORY_CONFIGS_MAX) {
-        snprintf(why, why_size, "config %llu: the history is limited to %d configs",
-                 (unsigned long long)config->number, HISTORY_CONFIGS_MAX);
-        error = ERR_TABLE_FULL;
-    } else if (!has_shards_of(config, history->latest)) {
-        snprintf(why, why_size, "config %llu has %u shards, but earlier configs have %u",
-                 (unsigned long long)config->number, config->shard_count,
-                 history->latest->shard_count);
-        error = ERR_INVALID;
-    }
-    if (error != 0) {
+    if (history_record_decode(record, before, &config) != 0 ||
+        (config->number != number && !MUTANT(misnumbered_history_loaded)) ||
+        config->group_count > GROUPS_MAX) {
         config_free(config);
-        return error;
+        return NULL;
     }
-    for (uint32_t copies = 0; history->latest->number + 1 < config->number; copies++) {
-        if (copies < 2) {
-            append_any(history, copy_next(history->latest));
-        } else {
-            repeat_latest(history);
-        }
-    }
-    config->foundation = 0;
-    append_any(history, config);
-    return 0;
+    return config;
 }
 
-int history_restore(const struct bytes *configs, size_t count, struct history **out, char *why,
-                    size_t why_size)
+static const struct config *find_cached(const struct history *history, uint64_t number)
 {
-    struct config *first = NULL;
-    if (count == 0 || config_decode(configs[0], &first) != 0) {
-        snprintf(why, why_size, count == 0 ? "no config was given" : "the first config is corrupt");
-        return ERR_INVALID;
+    const struct config *config = history->cache[number % CACHE_CONFIGS];
+    return config != NULL && config->number == number ? config : NULL;
+}
+
+static int replay(const struct history *history, const struct history_segment *segment,
+                  uint64_t number, struct config **out)
+{
+    uint64_t next = number + 1;
+    while (next > segment->first && find_cached(history, next - 1) == NULL) {
+        next--;
     }
-    struct history *history = history_create(first->map->hash_count);
-    config_free(first);
-    int error = 0;
-    for (size_t i = 0; error == 0 && i < count; i++) {
-        error = restore_one(history, configs[i], why, why_size);
+    struct config *config =
+        next > segment->first ? config_clone(find_cached(history, next - 1)) : NULL;
+    struct reader reader = reader_of(buf_view(&segment->records));
+    for (uint64_t at = segment->first; at <= number; at++) {
+        struct bytes record = get_sized(&reader, RECORD_BYTES_MAX);
+        if (at < next) {
+            continue;
+        }
+        struct config *before = config;
+        config = decode(record, before, at);
+        if (before != NULL) {
+            remember(history, before);
+        }
+        if (config == NULL) {
+            return ERR_CORRUPT;
+        }
     }
-    if (error != 0) {
-        history_destroy(history);
-        return error;
-    }
-    *out = history;
+    *out = config;
     return 0;
 }
 
 int history_get(const struct history *history, uint64_t number, struct config **out)
 {
-    if (number >= history->count) {
+    if (number > history->latest->number) {
         return ERR_CONFIG_UNKNOWN;
     }
     if (number == history->latest->number ||
@@ -603,56 +213,115 @@ int history_get(const struct history *history, uint64_t number, struct config **
         *out = config_clone(history->latest);
         return 0;
     }
-    struct config *config = NULL;
-    for (uint64_t at = number - number % HISTORY_FULL_INTERVAL; at <= number; at++) {
-        struct config *next = NULL;
-        int error = decode_record(buf_view(&history->records[at]), config, &next);
-        ASSERT(error == 0); /* written, or checked when decoded, by this file */
-        if (config != NULL) {
-            config_free(config);
+    for (size_t i = history->segments.count; i-- > 0;) {
+        const struct history_segment *segment = &history->segments.items[i];
+        if (number >= segment->first && number - segment->first < segment->count) {
+            return replay(history, segment, number, out);
         }
-        config = next;
     }
-    *out = config;
-    return 0;
+    return ERR_NOT_FOUND;
+}
+
+uint64_t history_complete_from(const struct history *history)
+{
+    const struct history_segment *segments = history->segments.items;
+    size_t at = history->segments.count - 1;
+    while (at > 0 && segments[at - 1].first + segments[at - 1].count == segments[at].first) {
+        at--;
+    }
+    return segments[at].first;
+}
+
+/* ---- encoding ---- */
+
+static void encode_segment(const struct history_segment *segment, struct buf *out)
+{
+    put_varint(out, segment->first);
+    put_varint(out, segment->count);
+    buf_append_bytes(out, buf_view(&segment->records));
+    put_varint(out, segment->pins.count);
+    for (size_t i = 0; i < segment->pins.count; i++) {
+        const struct history_pin *pin = &segment->pins.items[i];
+        put_varint(out, pin->group_id);
+        put_u64(out, pin->lineage);
+        put_varint(out, pin->first);
+        put_varint(out, pin->last);
+        put_u8(out, pin->is_released ? 1 : 0);
+    }
 }
 
 void history_encode(const struct history *history, struct buf *out)
 {
-    put_varint(out, history->count);
-    for (size_t i = 0; i < history->count; i++) {
-        put_sized(out, buf_view(&history->records[i]));
+    if (history->is_unlimited) {
+        put_varint(out, UNLIMITED_MARK);
     }
+    put_varint(out, history->is_unlimited ? history->segments.count : history->latest->number + 1);
+    for (size_t i = 0; i < history->segments.count; i++) {
+        if (history->is_unlimited) {
+            encode_segment(&history->segments.items[i], out);
+        } else {
+            buf_append_bytes(out, buf_view(&history->segments.items[i].records));
+        }
+    }
+}
+
+static bool decode_limited(struct reader *reader, uint64_t count, struct history *history)
+{
+    for (uint64_t i = 0; i < count && count <= HISTORY_CONFIGS_MAX; i++) {
+        struct bytes record = get_sized(reader, RECORD_BYTES_MAX);
+        struct config *config = reader->failed ? NULL : decode(record, base_of(history, i), i);
+        if (config == NULL || (i > 0 && !history__has_shards_of(config, history->latest))) {
+            config_free(config);
+            return false;
+        }
+        add_config(history, config, record);
+    }
+    return history->latest != NULL;
+}
+
+static void decode_pins(struct reader *reader, struct history_segment *segment)
+{
+    for (uint64_t left = get_varint(reader); left > 0 && !reader->failed; left--) {
+        struct history_pin pin = {.group_id = get_varint(reader)};
+        pin.lineage = get_u64(reader);
+        pin.first = get_varint(reader);
+        pin.last = get_varint(reader);
+        pin.is_released = get_u8(reader) != 0;
+        reader->failed |= pin.first == 0 || pin.first > pin.last;
+        ARRAY_PUSH(&segment->pins, pin);
+    }
+}
+
+/* Replays only the last segment, so that a controller starts quickly. */
+static bool decode_unlimited(struct reader *reader, struct history *history)
+{
+    uint64_t end = 0;
+    history->is_unlimited = true;
+    for (uint64_t left = get_varint(reader); left > 0 && !reader->failed; left--) {
+        const struct history_segment segment = {.first = get_varint(reader)};
+        uint64_t count = get_varint(reader);
+        if (segment.first < end || segment.first > 2 * HISTORY_RESTORED_NUMBER_MAX || count == 0 ||
+            count > HISTORY_FULL_INTERVAL) {
+            return false;
+        }
+        ARRAY_PUSH(&history->segments, segment);
+        for (uint64_t i = 0; i < count; i++) {
+            add_record(history, get_sized(reader, RECORD_BYTES_MAX));
+        }
+        decode_pins(reader, &history->segments.items[history->segments.count - 1]);
+        end = segment.first + count;
+    }
+    return !reader->failed && end > 0 &&
+           replay(history, &history->segments.items[history->segments.count - 1], end - 1,
+                  &history->latest) == 0;
 }
 
 int history_decode(struct reader *reader, struct history **out)
 {
-    struct history *history = mem_calloc(1, sizeof(*history));
+    struct history *history = create_empty();
     uint64_t count = get_varint(reader);
-    bool good = count >= 1 && count <= HISTORY_CONFIGS_MAX;
-    for (uint64_t i = 0; good && i < count; i++) {
-        struct bytes bytes = get_sized(reader, RECORD_BYTES_MAX);
-        struct config *config = NULL;
-        /* history_get begins at the full ones, and counts on where they are */
-        bool must_be_full = i % HISTORY_FULL_INTERVAL == 0;
-        good = !reader->failed &&
-               decode_record(bytes, must_be_full ? NULL : history->latest, &config) == 0;
-        if (!good) {
-            break;
-        }
-        good = (config->number == i || MUTANT(misnumbered_history_loaded)) &&
-               config->group_count <= GROUPS_MAX &&
-               (history->latest == NULL || has_shards_of(config, history->latest));
-        if (history->latest != NULL) {
-            config_free(history->latest);
-        }
-        history->latest = config;
-        struct buf record;
-        buf_init(&record);
-        buf_append_bytes(&record, bytes);
-        add_record(history, &record);
-    }
-    if (!good) {
+    if (!(count == UNLIMITED_MARK ? decode_unlimited(reader, history)
+                                  : decode_limited(reader, count, history))) {
         history_destroy(history);
         return ERR_CORRUPT;
     }

@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "shardctrler/handlers/grants.h"
 #include "shardctrler/handlers/handlers.h"
+#include "shardctrler/history/truncator.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/watch.h"
 
@@ -197,6 +198,7 @@ struct service *service_create(const struct service_options *options,
     service->options = *options;
     service->machine = machine;
     service->grants = grants_create(options->auth);
+    service->truncator = truncator_create(machine);
     service->quotas = quota_sums_create();
     service->hub = watch_hub_create(machine, options->cluster_id, options->auth);
     pthread_mutex_init(&service->certificate_mutex, NULL);
@@ -248,6 +250,7 @@ void service_destroy(struct service *service)
     }
     watch_hub_destroy(service->hub);
     grants_destroy(service->grants);
+    truncator_destroy(service->truncator);
     quota_sums_destroy(service->quotas);
     pthread_mutex_destroy(&service->certificate_mutex);
     buf_deinit(&service->certificate_pem);

@@ -13,6 +13,7 @@
 #include "proto/methods.h"
 #include "raft/runtime/node.h"
 #include "server/auth/auth.h"
+#include "shardctrler/history/truncator.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -152,6 +153,14 @@ static bool prepare(struct watch_hub *hub, struct watcher *watcher)
     }
     if (watcher->latest_only && watcher->next_number < newest) {
         watcher->next_number = newest;
+    }
+    uint64_t oldest = watcher->latest_only ? 0 : config_machine_complete_from(hub->machine);
+    if (watcher->next_number < oldest) {
+        char why[TEXT_BYTES_MAX];
+        truncator_explain(hub->machine, oldest - 1, why);
+        watcher->asked = false;
+        refuse(hub, watcher, ERR_NOT_FOUND, why);
+        return false;
     }
     return watcher->next_number <= newest;
 }

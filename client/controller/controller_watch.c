@@ -251,6 +251,7 @@ static void check_done(void *context, int error, const char *text, struct bytes 
         rpc_timer_set(watch->timer, clock_now_ns(client->clock) + CONTROLLER_BACKOFF_MAX_NS / 4);
     }
     bool newer = answered && response.config != NULL && response.config->number >= watch->next;
+    newer = newer || error == ERR_NOT_FOUND; /* the next config is already truncated */
     newer = newer || (answered && watch->roles_changed != NULL &&
                       response.roles_version > watch->roles_version);
     if (watch->state == WATCH_OPEN && !client->closing) {

@@ -290,7 +290,7 @@ static const struct config *saved_under(const struct planner *planner, uint64_t 
 {
     const struct config *found = NULL;
     for (size_t i = 0; i < planner->input->saved_count; i++) {
-        if (planner->input->saved[i]->number <= number) {
+        if (planner->input->saved[i]->number == number) {
             found = planner->input->saved[i];
         }
     }

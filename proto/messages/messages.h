@@ -430,6 +430,10 @@ struct msg_query_request {
     bool latest;
     bool with_moved;
     struct msg_known_config known;
+    bool may_skip;
+    uint64_t group_id;
+    uint64_t group_instance_id;
+    uint64_t applied;
 };
 struct msg_query_response {
     struct msg_response_header header;

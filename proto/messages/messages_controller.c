@@ -388,6 +388,10 @@ void msg_query_request_encode(const struct msg_query_request *message, struct bu
     pb.with_moved = message->with_moved;
     pb.known_number = message->known.number;
     pb.known_instance_id = message->known.instance_id;
+    pb.may_skip = message->may_skip;
+    pb.group_id = message->group_id;
+    pb.group_instance_id = message->group_instance_id;
+    pb.applied = message->applied;
     wire_encode(shardkv_v1_QueryRequest_fields, &pb, out);
 }
 
@@ -404,6 +408,10 @@ int msg_query_request_decode(struct bytes bytes, struct msg_query_request *out)
     out->latest = pb.latest;
     out->with_moved = pb.with_moved;
     out->known = (struct msg_known_config){pb.known_number, pb.known_instance_id};
+    out->may_skip = pb.may_skip;
+    out->group_id = pb.group_id;
+    out->group_instance_id = pb.group_instance_id;
+    out->applied = pb.applied;
     return 0;
 }
 

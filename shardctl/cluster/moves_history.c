@@ -48,6 +48,30 @@ static bool has(const struct past_jobs *past, uint64_t number)
     return false;
 }
 
+/* gives *out, which stays NULL if the config was truncated. */
+static int query_kept(struct ctl *ctl, uint64_t number, struct config **out)
+{
+    struct buf request = {0};
+    struct buf reply = {0};
+    struct msg_query_response response = {0};
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    msg_query_request_encode(
+        &(struct msg_query_request){.header = {.cluster_id = ctl->cluster_id}, .number = number},
+        &request);
+    int error = ctl_call(ctl, METHOD_CONTROLLER_QUERY, &request, &reply, text, sizeof(text));
+    error = error != 0 ? error : msg_query_response_decode(buf_view(&reply), &response);
+    *out = response.config != NULL ? config_clone(response.config) : NULL;
+    msg_query_response_deinit(&response);
+    buf_deinit(&reply);
+    buf_deinit(&request);
+    if (error == ERR_NOT_FOUND) {
+        fprintf(stderr, "note: migrations before config %llu are no longer recorded\n",
+                (unsigned long long)number + 2);
+        return CTL_DONE;
+    }
+    return error == 0 ? CTL_DONE : ctl_fail_error(ctl, error, true, text);
+}
+
 /* From the newest config back, until there are so many, or the one with the number `wanted` (0: none). gives
  * *newest. */
 static int read_back(struct ctl *ctl, uint32_t count_max, uint64_t wanted, struct past_jobs *out,
@@ -55,11 +79,11 @@ static int read_back(struct ctl *ctl, uint32_t count_max, uint64_t wanted, struc
 {
     int code = ctl_query(ctl, UINT64_MAX, newest);
     struct config *next = code == CTL_DONE ? config_clone(*newest) : NULL;
-    while (code == CTL_DONE && next->number > 0 && next->jobs_made > 0 && out->count < count_max &&
+    while (next != NULL && next->number > 0 && next->jobs_made > 0 && out->count < count_max &&
            (wanted == 0 || !has(out, wanted))) {
         struct config *config = NULL;
-        code = ctl_query(ctl, next->number - 1, &config);
-        if (code == CTL_DONE && config->shard_count == next->shard_count) {
+        code = query_kept(ctl, next->number - 1, &config);
+        if (config != NULL) {
             take_ended(config, next, count_max, out);
         }
         config_free(next);

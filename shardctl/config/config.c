@@ -31,7 +31,7 @@ struct config_flags {
 
 /* ---- save ------------------------------------------------------------------------------------ */
 
-/* All configs from 1 on, of one and the same controllers. */
+/* The newest configs and those that a group still needs, of one and the same controllers. */
 static int fetch(struct ctl *ctl, struct config_file *out)
 {
     struct config *newest = NULL;
@@ -43,17 +43,22 @@ static int fetch(struct ctl *ctl, struct config_file *out)
         code = ctl_fail(ctl, CTL_NOT_DONE, "the controllers have no config yet: nothing to save");
     }
     *out = (struct config_file){.cluster_id = ctl->cluster_id, .foundation = newest->foundation};
-    out->configs = mem_calloc(newest->number + 1, sizeof(*out->configs));
     for (uint64_t number = 1; code == CTL_DONE && number <= newest->number; number++) {
-        struct config *config = NULL;
-        code = ctl_query(ctl, number, &config);
+        struct msg_query_response response;
+        code = ctl_query_more(ctl, (struct msg_query_request){.number = number, .may_skip = true},
+                              &response);
+        struct config *config = code == CTL_DONE ? config_clone(response.config) : NULL;
+        msg_query_response_deinit(&response);
         if (code == CTL_DONE && config->foundation != newest->foundation) {
             config_free(config);
             code = ctl_fail(ctl, CTL_NOT_DONE,
                             "the controllers were replaced while this command ran; nothing was "
                             "saved, try again");
         } else if (code == CTL_DONE) {
+            out->configs =
+                mem_realloc(out->configs, (out->config_count + 1) * sizeof(*out->configs));
             out->configs[out->config_count++] = config;
+            number = config->number;
         }
     }
     config_free(newest);

@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/node/link.h"
 #include "shardctrler/change.h"
+#include "shardctrler/history/truncator.h"
 #include "shardctrler/roles_request.h"
 
 #include <stdlib.h>
@@ -103,6 +104,9 @@ static void propose_change(struct service *service, struct rpc_call *call, enum 
         return;
     }
     raise_level(service);
+    if (kind == CONFIG_COMMAND_RESTORE || !config_machine_has_room_for_jobs(service->machine)) {
+        truncator_lift_limit(service->node);
+    }
     enum config_level needed = change_level((uint8_t)kind);
     if (handlers__members_level(service) < needed &&
         config_machine_level(service->machine) < needed) {

@@ -17,6 +17,7 @@ struct service {
     struct config_machine *machine;
     struct watch_hub *hub;
     struct grants *grants;
+    struct truncator *truncator;
     struct quota_sums *quotas;
     struct node *node;
     const struct rpc_server *server;

@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/threads/worker.h"
 #include "proto/ranges/range_info.h"
+#include "shardctrler/history/truncator.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/watch.h"
 
@@ -47,6 +48,8 @@ struct query_call {
     struct rpc_call *call;
     uint64_t number;
     bool latest;
+    bool may_skip;
+    struct history_report report;
     bool with_moved;
     enum roles_format format;
 };
@@ -75,15 +78,37 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
     free(response.moved);
 }
 
+static void take_report(const struct query_call *query)
+{
+    struct service *service = query->service;
+    struct auth *auth = service->options.auth;
+    if (query->report.applied != 0 &&
+        query->report.applied <= config_machine_latest_number(service->machine) &&
+        (auth == NULL || auth_is_server(auth, rpc_call_caller(query->call)))) {
+        truncator_report(service->truncator, &query->report);
+    }
+    truncator_poll(service->truncator, service->node);
+}
+
 /* takes `query` */
 static void finish_query(struct query_call *query, int error)
 {
     struct config *config = NULL;
+    char why[TEXT_BYTES_MAX];
     if (error == 0) {
+        take_report(query);
+        if (query->may_skip) {
+            query->number =
+                config_machine_skip(query->service->machine, query->number, query->report.group_id);
+        }
         error = query->latest ? config_machine_latest(query->service->machine, &config)
                               : config_machine_get(query->service->machine, query->number, &config);
     }
-    reply_query(query->service, query->call, error, NULL, config, query->with_moved);
+    if (error == ERR_NOT_FOUND) {
+        truncator_explain(query->service->machine, query->number, why);
+    }
+    reply_query(query->service, query->call, error, error == ERR_NOT_FOUND ? why : NULL, config,
+                query->with_moved);
     if (config != NULL) {
         config_free(config);
     }
@@ -123,11 +148,14 @@ void handlers__handle_query(void *context, struct rpc_call *call, struct bytes r
         return;
     }
     struct query_call *query = mem_calloc(1, sizeof(*query));
-    *query = (struct query_call){.service = service,
-                                 .call = call,
-                                 .number = message.number,
-                                 .latest = message.latest,
-                                 .with_moved = message.with_moved};
+    *query = (struct query_call){
+        .service = service,
+        .call = call,
+        .number = message.number,
+        .latest = message.latest,
+        .may_skip = message.may_skip,
+        .report = {message.group_id, message.group_instance_id, message.applied},
+        .with_moved = message.with_moved};
     error = node_read(service->node, query_serve, query);
     if (error != 0) {
         free(query);

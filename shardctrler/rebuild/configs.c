@@ -55,10 +55,14 @@ static int replace_history(struct rebuild *rebuild, const struct config_plan *pl
         config_encode(plan->configs[i], &parts[i]);
         views[i] = buf_view(&parts[i]);
     }
+    const struct config *newest = plan->configs[plan->config_count - 1];
+    bool is_unlimited = newest->number >= HISTORY_CONFIGS_MAX ||
+                        newest->map->version != SHARD_MAP_FIRST_VERSION ||
+                        (*history != NULL && history_is_unlimited(*history));
     history_destroy(*history);
     *history = NULL;
-    int error =
-        history_restore(views, plan->config_count, history, rebuild->why, sizeof(rebuild->why));
+    int error = history_restore(views, plan->config_count, is_unlimited, history, rebuild->why,
+                                sizeof(rebuild->why));
     for (size_t i = 0; i < plan->config_count; i++) {
         buf_deinit(&parts[i]);
     }

@@ -8,7 +8,8 @@
 
 static bool is_config(enum kv_command_kind kind)
 {
-    return kind == KV_COMMAND_CONFIG || kind == KV_COMMAND_CONFIG_ON;
+    return kind == KV_COMMAND_CONFIG || kind == KV_COMMAND_CONFIG_ON ||
+           kind == KV_COMMAND_CONFIG_SKIP;
 }
 
 static bool has_fence(enum kv_command_kind kind)
@@ -261,7 +262,7 @@ static bool is_known(uint8_t kind)
            kind == KV_COMMAND_RECOVERY_BEGIN || kind == KV_COMMAND_RECOVERY_VERDICTS ||
            kind == KV_COMMAND_EXPIRE_REQUESTS || kind == KV_COMMAND_HAND_OVER_REQUESTS ||
            kind == KV_COMMAND_HAND_OVER_LARGE || kind == KV_COMMAND_KEEP ||
-           kind == KV_COMMAND_HAND_OVER_PARTS || kind == KV_COMMAND_CONFIG_ON ||
+           kind == KV_COMMAND_HAND_OVER_PARTS || is_config((enum kv_command_kind)kind) ||
            kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
            kind == KV_COMMAND_CHUNK_SST ||
            (kind >= KV_COMMAND_SAMPLE_ENABLE && kind <= KV_COMMAND_FILL_SAMPLED) ||

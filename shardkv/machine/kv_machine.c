@@ -461,6 +461,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_CONFIG:
     case KV_COMMAND_DROP:
     case KV_COMMAND_CONFIG_ON:
+    case KV_COMMAND_CONFIG_SKIP:
     case KV_COMMAND_RELEASE:
     case KV_COMMAND_PULL_LIVE:
     case KV_COMMAND_PULL_BEHIND:
@@ -492,6 +493,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     switch (command->kind) {
     case KV_COMMAND_CONFIG:
     case KV_COMMAND_CONFIG_ON:
+    case KV_COMMAND_CONFIG_SKIP:
         return kv__apply_config(machine, command, time_ms, answer);
     case KV_COMMAND_NOTE:
         return kv__apply_note(machine, command, of->position.index, answer);

@@ -120,9 +120,8 @@ static void run_config(struct mover *mover, struct task *task, uint64_t now_ns)
     if ((!known && now_ns < mover->next_poll_ns) || !mover__may_go_on(mover)) {
         return;
     }
-    struct mover_action *action = mover__action_add(mover, task, MOVER_FETCH_CONFIG);
-    action->number = mover->table->config_number + 1;
-    task->number = action->number;
+    task->number = mover->table->config_number + 1;
+    mover__fetch_config(mover, task, task->number);
 }
 
 static void run_expire(struct mover *mover, struct task *task, uint64_t now_ns)

@@ -116,6 +116,7 @@ struct mover_action {
     struct config_group *members;
     uint64_t former;    /* foundation of the group that this one was made of; 0: none */
     uint64_t number;    /* FETCH_CONFIG, CALL */
+    uint64_t applied;   /* FETCH_CONFIG: as in QueryRequest; with `from_group`, it may skip */
     uint32_t job_count; /* HAND_OVER_JOBS: their numbers */
     uint64_t jobs[MOVER_COPIES_MAX];
     /* TAKE_SHARD_BACK: config by which it is wanted back; with `shard`, `number`, */

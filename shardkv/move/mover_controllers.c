@@ -15,6 +15,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "proto/instance_id.h"
+#include "shardkv/machine/migration/config_skip.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -89,6 +90,13 @@ static bool lies_here(const struct shard_record *record)
     return record->state == SHARD_SERVING || record->state == SHARD_FROZEN;
 }
 
+/* Range shards may have been added. */
+static bool has_our_shards(const struct kv_table *table, const struct config *config)
+{
+    return config->map->hash_count == config_share_get(table->config)->map->hash_count &&
+           config->shard_count >= table->shard_count;
+}
+
 /* A config in which what lies here never had an owner before is the first one of controllers that know
  * nothing: it says the same of every shard, and means nothing by it. */
 bool mover__is_lost(const struct mover *mover, uint32_t shard)
@@ -98,12 +106,13 @@ bool mover__is_lost(const struct mover *mover, uint32_t shard)
         return false;
     }
     const struct config *newest = config_share_get(mover->newest);
-    if (newest->shard_count != table->shard_count || newest->sources[shard] != 0) {
+    if (!has_our_shards(table, newest) || newest->sources[shard] != 0) {
         return false;
     }
     bool knows_others = false;
     for (uint32_t i = 0; i < table->shard_count; i++) {
-        if (lies_here(&table->shards[i])) {
+        bool may_be_new = shard_map_is_range(newest->map, i) && newest->sources[i] == 0;
+        if (lies_here(&table->shards[i]) && !may_be_new) {
             knows_others = newest->sources[i] != 0;
             if (!knows_others) {
                 return false;
@@ -164,6 +173,33 @@ static void disown(const struct mover *mover, struct config *config)
     config->job_count = kept;
 }
 
+void mover__fetch_config(struct mover *mover, struct task *task, uint64_t number)
+{
+    struct mover_action *action = mover__action_add(mover, task, MOVER_FETCH_CONFIG);
+    action->number = number;
+    if (mover->level >= NODE_LEVEL_V0_4) {
+        bool reports = mover->foundation != 0 && mover->newest != NULL &&
+                       !mover__is_of_others(mover) &&
+                       !mover__has_namesake(mover, config_share_get(mover->newest));
+        action->from_group = mover->options.group_id;
+        action->from_instance_id = mover->foundation;
+        action->applied = reports ? mover->table->config_number : 0;
+    }
+}
+
+bool mover__suspects_revert(struct mover *mover, struct task *task, const struct config *config)
+{
+    const struct kv_table *table = mover->table;
+    if (!mover->lacks_configs || table->is_recovering || count_held(table) == 0 ||
+        config->foundation != config_share_get(table->config)->foundation) {
+        return false;
+    }
+    mover__propose(
+        mover, task,
+        &(struct kv_command){.kind = KV_COMMAND_RECOVERY_BEGIN, .number = mover->clock_us});
+    return true;
+}
+
 bool mover__follows(struct mover *mover, struct config *config)
 {
     const struct kv_table *table = mover->table;
@@ -172,16 +208,23 @@ bool mover__follows(struct mover *mover, struct config *config)
                     (listed != NULL && listed->foundation == 0 && mover->newest != NULL &&
                      find_namesake(mover, config_share_get(mover->newest)) != NULL);
     char what[TEXT_BYTES_MAX];
+    mover->lacks_configs = false;
     if (namesake && (count_held(table) > 0 || shares_origin(mover, listed))) {
         return refuse(mover, config, "it lists another group under this group's id");
     }
     if (namesake && !MUTANT(recreated_group_claims_shards)) {
         disown(mover, config);
     }
-    if (table->config != NULL && config->shard_count != table->shard_count) {
+    if (table->config != NULL && !has_our_shards(table, config)) {
         (void)snprintf(what, sizeof(what), "it has %" PRIu32 " shards, not %" PRIu32,
                        config->shard_count, table->shard_count);
         return refuse(mover, config, what);
+    }
+    mover->lacks_configs =
+        config->number > table->config_number + 1 &&
+        !config_skip_is_safe(table->config, table->shards, config, table->group_id);
+    if (mover->lacks_configs) {
+        return refuse(mover, config, "earlier configs are truncated");
     }
     for (uint32_t i = 0; table->config != NULL && i < table->shard_count; i++) {
         if (!shard_fits(mover, config, i) && !MUTANT(contradicting_config_applied)) {
@@ -258,7 +301,13 @@ void mover_attention(const struct mover *mover, char *out, size_t size)
                        "the controllers list group %" PRIu64 " as another group, with instance "
                        "ID %016" PRIx64 "; this one is %016" PRIx64 ": use a new group id",
                        mover->options.group_id, namesake->foundation, mover->foundation);
-    } else if (mover->refused_number == table->config_number + 1) {
+    } else if (mover->lacks_configs && mover->refused_number > table->config_number) {
+        (void)snprintf(out, size,
+                       "the group has reverted to config %" PRIu64
+                       ", and the later changes of its shards are "
+                       "truncated; see shardctl config rebuild --force --dry-run",
+                       table->config_number);
+    } else if (mover->refused_number > table->config_number) {
         (void)snprintf(out, size,
                        "config %" PRIu64 " is rejected: %s. The group keeps serving its shards; "
                        "repair the configs with shardctl config restore or rebuild",

@@ -200,6 +200,7 @@ struct mover {
     uint64_t foundation;          /* this group's; 0: not known yet */
     uint32_t level;               /* what all members of this group can read */
     uint64_t refused_number;      /* the last config that could not follow; 0: none */
+    bool lacks_configs;           /* it was refused because earlier ones are truncated */
     char refused[TEXT_BYTES_MAX]; /* why */
     struct raft_membership members;
     uint64_t told_index; /* of the members that the controllers took last from this leader */
@@ -269,7 +270,11 @@ void mover__history_replied(struct mover *mover, struct task *task, const struct
 void mover__history_proposed(struct task *task, bool applied);
 
 /* mover_controllers.c */
-/* Whether the group may take `config`, the next after its own; it is changed where it tells of another
+/* From NODE_LEVEL_V0_4 on, the answer may be a later config. */
+void mover__fetch_config(struct mover *mover, struct task *task, uint64_t number);
+/* After mover__follows has refused: proposes a recovery if the group has lost part of its log. */
+bool mover__suspects_revert(struct mover *mover, struct task *task, const struct config *config);
+/* Whether the group may take `config`, a later one than its own; it is changed where it tells of another
  * group with this one's id. */
 bool mover__follows(struct mover *mover, struct config *config);
 /* The newest config comes from other controllers than the group's own. */

@@ -2,7 +2,7 @@
  * three steps, and rounds repeat until the recovery ends:
  *
  *   1. Read the configs up to the newest. Each assignment of a suspect shard to another group is a
- *      "hop". A shard without hops cannot have left.
+ *      "hop". A shard without hops cannot have left, but a split or merge may have passed its keys on.
  *   2. Get the status of each hop's group from its leader. If the controllers were recovered too, they
  *      may have forgotten hops, so all groups must answer.
  *   3. Propose a verdict for each shard that can be decided.
@@ -12,6 +12,7 @@
  * least as a pending hop. Step 2 is then repeated. If no hop has changed, no copy is in transit. */
 #include "base/containers/array.h"
 #include "proto/messages/messages.h"
+#include "proto/ranges/config_change.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -36,6 +37,7 @@ struct evidence {
     uint64_t owner;      /* in the last config read */
     uint64_t returns_in; /* the first config that assigns it to this group again; 0: none */
     bool has_hops;
+    bool changes_keys;     /* in a config that the group has not applied */
     uint64_t silent_group; /* may have it, and has no leader that answers */
     bool has_newer_copy;
     bool has_newer_claim; /* another group has, expects or deletes a newer copy */
@@ -54,7 +56,7 @@ struct asked_group {
 struct recovery_round {
     struct kv_table *table; /* when the round began */
     struct evidence *shards;
-    uint64_t first_config;
+    uint64_t configs_read;
     uint64_t next_config;
     bool has_all_configs;
     ARRAY(struct hop) hops;
@@ -93,21 +95,19 @@ static struct recovery_round *round_create(struct kv_table *table)
     struct recovery_round *round = mem_calloc(1, sizeof(*round));
     round->table = kv_table_ref(table);
     round->shards = mem_calloc(table->shard_count + 1, sizeof(*round->shards));
-    round->first_config = table->config_number > 0 ? table->config_number : 1;
+    round->next_config = table->config_number > 0 ? table->config_number : 1;
     for (uint32_t i = 0; i < table->shard_count; i++) {
-        if (table->shards[i].is_suspect && newer_from(table, i) < round->first_config) {
-            round->first_config = newer_from(table, i);
+        if (table->shards[i].is_suspect && newer_from(table, i) < round->next_config) {
+            round->next_config = newer_from(table, i);
         }
     }
-    round->next_config = round->first_config;
     return round;
 }
 
 static void round_end(struct mover *mover, struct task *task)
 {
     mover__task_back_off(mover, task, mover->now_ns);
-    task->not_before_ns +=
-        (task->round->next_config - task->round->first_config) * REST_PER_CONFIG_NS;
+    task->not_before_ns += task->round->configs_read * REST_PER_CONFIG_NS;
     mover__recovery_round_destroy(task->round);
     task->round = NULL;
 }
@@ -158,6 +158,9 @@ static void read_owner(struct recovery_round *round, const struct config *config
 {
     struct evidence *evidence = &round->shards[shard];
     uint64_t owner = config->owners[shard];
+    evidence->changes_keys |=
+        config->number > round->table->config_number &&
+        config_changes_keys(config_share_get(round->table->config), config, shard);
     if (owner == round->table->group_id) {
         if (evidence->returns_in == 0 && config->number > round->table->config_number) {
             evidence->returns_in = config->number;
@@ -184,7 +187,8 @@ static void read_config(struct recovery_round *round, const struct config *confi
     }
     bool has_gap = config->foundation != table->former_controllers;
     /* Outdated controllers reuse config numbers, and may not know all groups of our own config. */
-    if (has_gap && config->number == table->config_number && !may_be_rebuilt(config)) {
+    if (has_gap && round->next_config <= table->config_number &&
+        config->number >= table->config_number && !may_be_rebuilt(config)) {
         list_groups(round, config_share_get(table->config), true);
     }
     list_groups(round, config, has_gap);
@@ -197,8 +201,9 @@ void mover__recovery_fetched(struct mover *mover, struct task *task, int error, 
     error = error != 0 ? error : config_decode(bytes, &config);
     if (error == 0) {
         read_config(round, config);
+        round->next_config = config->number + 1;
+        round->configs_read++;
         config_free(config);
-        round->next_config++;
     } else if (error == ERR_CONFIG_UNKNOWN && round->next_config > round->table->config_number) {
         round->has_all_configs = true; /* queries are linearizable */
     } else {
@@ -324,8 +329,10 @@ static bool decide(const struct shard_record *record, const struct evidence *evi
 {
     bool is_released = shard_record_is_released(record);
     *out = KV_VERDICT_CURRENT;
-    if (record->peer_group == 0) { /* with hops, the group must first apply their config */
-        return !evidence->has_hops && !evidence->has_newer_claim && evidence->silent_group == 0;
+    if (record->peer_group ==
+        0) { /* the group must first apply the configs that change the shard */
+        return !evidence->has_hops && !evidence->changes_keys && !evidence->has_newer_claim &&
+               evidence->silent_group == 0;
     }
     if (evidence->has_newer_copy) {
         *out = KV_VERDICT_STALE;
@@ -402,7 +409,7 @@ void mover__run_recovery(struct mover *mover, struct task *task)
     }
     struct recovery_round *round = task->round;
     if (!round->has_all_configs) {
-        mover__action_add(mover, task, MOVER_FETCH_CONFIG)->number = round->next_config;
+        mover__fetch_config(mover, task, round->next_config);
         return;
     }
     if (ask_next_group(mover, task)) {

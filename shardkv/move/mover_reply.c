@@ -60,6 +60,10 @@ static int propose_config(struct mover *mover, struct task *task, struct bytes b
         return error;
     }
     bool follows = mover__follows(mover, config);
+    if (!follows && mover__suspects_revert(mover, task, config)) {
+        config_free(config);
+        return 0;
+    }
     if (follows && !kv_table_is_settled(mover->table) &&
         !kv_table_lets_take(mover->table, config)) {
         config_free(config);
@@ -68,13 +72,14 @@ static int propose_config(struct mover *mover, struct task *task, struct bytes b
     if (follows) {
         struct buf taken = {0};
         config_encode(config, &taken);
-        mover__propose(
-            mover, task,
-            &(struct kv_command){
-                .kind = mover->level >= NODE_LEVEL_V0_2 ? KV_COMMAND_CONFIG_ON : KV_COMMAND_CONFIG,
-                .number = mover->latest > task->number ? mover->latest : task->number,
-                .clock_us = mover->level >= NODE_LEVEL_V0_3 ? mover->clock_us : 0,
-                .config = buf_view(&taken)});
+        mover__propose(mover, task,
+                       &(struct kv_command){
+                           .kind = config->number > task->number     ? KV_COMMAND_CONFIG_SKIP
+                                   : mover->level >= NODE_LEVEL_V0_2 ? KV_COMMAND_CONFIG_ON
+                                                                     : KV_COMMAND_CONFIG,
+                           .number = mover->latest > task->number ? mover->latest : task->number,
+                           .clock_us = mover->level >= NODE_LEVEL_V0_3 ? mover->clock_us : 0,
+                           .config = buf_view(&taken)});
         buf_deinit(&taken);
     }
     config_free(config);

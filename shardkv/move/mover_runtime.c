@@ -280,7 +280,11 @@ static void do_fetch(struct mover_runtime *runtime, const struct mover_action *a
                      uint64_t now_ns)
 {
     struct event *event = event_begin(runtime, EVENT_FETCHED, action->id);
-    struct msg_query_request request = {.number = action->number};
+    struct msg_query_request request = {.number = action->number,
+                                        .may_skip = action->from_group != 0,
+                                        .group_id = action->from_group,
+                                        .group_instance_id = action->from_instance_id,
+                                        .applied = action->applied};
     request.header.cluster_id = runtime->options.cluster_id;
     controller_client_next_ids(runtime->controllers, &request.header.client_id,
                                &request.header.sequence);

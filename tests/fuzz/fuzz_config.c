@@ -127,6 +127,9 @@ static void check_history(const struct history *history)
     for (uint64_t number = 0; number <= latest && number < GETS_MAX; number++) {
         struct config *config = NULL;
         int error = history_get(history, number, &config);
+        if (error != 0 && history_is_unlimited(history)) {
+            continue; /* truncated, or in a segment that decoding does not replay */
+        }
         ASSERT(error == 0);
         ASSERT_CMP(config->number, ==, number);
         check_travels(config);

@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
+#include "shardkv/machine/migration/config_skip.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -61,13 +62,19 @@ int kv__serves(const struct kv_machine *machine, const struct shard_record *reco
 
 /* A config that gives us back what is said to be here, while it is not, would serve an empty shard:
  * it is refused, and the group stays where it is until a person looks. */
-static int config_judge(const struct kv_machine *machine, const struct config *config, bool on)
+static int config_judge(const struct kv_machine *machine, const struct config *config,
+                        enum kv_command_kind kind)
 {
     uint64_t current = config_number(machine);
+    bool on = kind != KV_COMMAND_CONFIG;
+    bool follows =
+        config->number == current + 1 ||
+        (kind == KV_COMMAND_CONFIG_SKIP &&
+         config_skip_is_safe(machine->config, machine->shards, config, machine->options.group_id));
     if (config->number <= current) {
         return ERR_EXISTS;
     }
-    if ((config->number != current + 1 && !MUTANT(config_skipped)) || config->shard_count == 0 ||
+    if ((!follows && !MUTANT(config_skipped)) || config->shard_count == 0 ||
         (machine->config != NULL && config->shard_count != machine->shard_count)) {
         return ERR_INVALID;
     }
@@ -191,8 +198,8 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
     if (*answer != 0) {
         return 0;
     }
-    bool on = command->kind == KV_COMMAND_CONFIG_ON;
-    *answer = config_judge(machine, config, on);
+    bool on = command->kind != KV_COMMAND_CONFIG;
+    *answer = config_judge(machine, config, command->kind);
     if (*answer != 0) {
         config_free(config);
         return 0;

@@ -215,7 +215,8 @@ static void restore_configs(struct world *world, const struct config_plan *plan)
         config_encode(plan->configs[i], &parts[i]);
         views[i] = buf_view(&parts[i]);
     }
-    assert_int_equal(history_restore(views, plan->config_count, &history, why, sizeof(why)), 0);
+    assert_int_equal(history_restore(views, plan->config_count, false, &history, why, sizeof(why)),
+                     0);
     uint64_t instance_id = world->configs[0]->foundation;
     while (world->config_count > 0) {
         config_free(world->configs[--world->config_count]);
