@@ -4,6 +4,7 @@
 #include "shardctl/access/redis_app.h"
 #include "shardctl/completion.h"
 #include "shardctl/ctl.h"
+#include "shardctl/ordered/ordered.h"
 #include "shardctl/support/bundle.h"
 #include "shardctl/words.h"
 
@@ -39,6 +40,7 @@ static const struct ctl_command commands[] = {
     {"leave", "remove groups and migrate their shards away", ctl_leave},
     {"move", "move one shard to a group", ctl_move},
     {"balance", "rebalance data and load across groups", ctl_balance},
+    {"ordered", "manage prefixes whose keys are partitioned by range", ctl_ordered},
     {"query", "show which group owns each shard", ctl_query_command},
     {"moves", "show and manage shard migrations", ctl_moves},
     {"wait", "wait for shard migrations to finish", ctl_wait},

@@ -12,6 +12,7 @@
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
 #include "shardctrler/host_tracker.h"
+#include "shardctrler/ordered/fence_driver.h"
 #include "shardctrler/placement/placement.h"
 #include "shardctrler/service.h"
 
@@ -122,6 +123,10 @@ static enum server_exit run(struct controller *controller, struct config_machine
     if (error == 0 && server->settings.tls_ca != NULL) {
         error = host_tracker_create(server->rpc, node, machine, &hosts);
     }
+    struct fence_driver *fences = NULL;
+    if (error == 0) {
+        error = fence_driver_create(server->rpc, server->cluster_id, node, machine, &fences);
+    }
     enum server_exit exit_code;
     if (error != 0) {
         server_main_complain("adding methods: %s", err_text(error));
@@ -142,6 +147,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
     }
     placement_destroy(controller->placement);
     host_tracker_destroy(hosts);
+    fence_driver_destroy(fences);
     balancer_destroy(balancer);
     service_stop_workers(service);
     node_destroy(node);
@@ -164,7 +170,7 @@ int main(int argc, char **argv)
          .min = 1,
          .max = SHARD_COUNT_MAX,
          .placeholder = "N",
-         .help = "number of shards in a new cluster; cannot be changed later"},
+         .help = "number of hash shards in a new cluster; cannot be changed later"},
         {.name = "new-group",
          .kind = FLAG_BOOL,
          .value = &is_new,
@@ -217,6 +223,7 @@ int main(int argc, char **argv)
             &(struct service_options){.cluster_id = server.cluster_id,
                                       .shard_count = (uint32_t)shards,
                                       .auth = server.auth,
+                                      .rpc = server.rpc,
                                       .config_applied = config_applied,
                                       .context = &controller,
                                       .certificate_file = server.settings.tls_certificate},

@@ -336,8 +336,8 @@ static int encode(const struct ctl *ctl, const struct config_plan *plan,
 
 static int send_plan(struct ctl *ctl, const struct config_plan *plan, uint64_t present)
 {
-    struct msg_restore_request request = {.header = {.cluster_id = ctl->cluster_id},
-                                          .replaces = present};
+    struct msg_restore_request request = {
+        .header = {.cluster_id = ctl->cluster_id}, .keeps_ranges = true, .replaces = present};
     struct buf bytes = {0};
     struct buf reply = {0};
     char text[RPC_ERROR_TEXT_BYTES_MAX];

@@ -6,6 +6,7 @@
 #include "base/node/link.h"
 #include "shardctrler/change.h"
 #include "shardctrler/history/truncator.h"
+#include "shardctrler/ordered/survey.h"
 #include "shardctrler/roles_request.h"
 
 #include <stdlib.h>
@@ -211,6 +212,58 @@ void handlers__handle_change_ranges(void *context, struct rpc_call *call, struct
     }
 }
 
+/* A restore by a shardctl before 0.4, which would drop the groups' ordered prefixes unnoticed. */
+struct older_restore {
+    struct service *service;
+    struct rpc_call *call;
+    struct msg_request_header header;
+    struct blob *request;
+};
+#define RESTORE_SURVEY_NS (800 * NS_PER_MS) /* less than one attempt of a client */
+
+static void restore_surveyed(void *context, const struct msg_status_response *statuses,
+                             size_t count)
+{
+    struct older_restore *restore = context;
+    bool has_map = false;
+    for (size_t i = 0; i < count; i++) {
+        has_map |= statuses[i].map != NULL;
+    }
+    if (has_map) {
+        reply_change(restore->service, restore->call, ERR_UNSUPPORTED,
+                     "the groups use ordered prefixes; restore with shardctl 0.4.0 or later");
+    } else {
+        propose_change(restore->service, restore->call, CONFIG_COMMAND_RESTORE, &restore->header,
+                       blob_view(restore->request));
+    }
+    blob_unref(restore->request);
+    free(restore);
+}
+
+static void propose_restore(struct service *service, struct rpc_call *call,
+                            const struct msg_restore_request *message, struct bytes request)
+{
+    struct config *newest = NULL;
+    bool is_valid = message->config_count > 0 &&
+                    config_decode(message->configs[message->config_count - 1], &newest) == 0;
+    if (is_valid && newest->map->version != SHARD_MAP_FIRST_VERSION &&
+        node_members_level(service->node) < NODE_LEVEL_V0_4) {
+        refuse_level(service, call);
+    } else if (is_valid && !message->keeps_ranges && service->options.rpc != NULL &&
+               node_is_leader(service->node)) {
+        const struct older_restore restore = {service, call, message->header, blob_copy(request)};
+        survey_start(&(struct survey_options){.rpc = service->options.rpc,
+                                              .cluster_id = service->options.cluster_id,
+                                              .timeout_ns = RESTORE_SURVEY_NS,
+                                              .done = restore_surveyed,
+                                              .context = mem_dup(&restore, sizeof(restore))},
+                     newest);
+    } else {
+        propose_change(service, call, CONFIG_COMMAND_RESTORE, &message->header, request);
+    }
+    config_free(newest);
+}
+
 void handlers__handle_restore(void *context, struct rpc_call *call, struct bytes request,
                               struct blob *owner)
 {
@@ -221,7 +274,7 @@ void handlers__handle_restore(void *context, struct rpc_call *call, struct bytes
         reply_change(context, call, error, NULL);
         return;
     }
-    propose_change(context, call, CONFIG_COMMAND_RESTORE, &message.header, request);
+    propose_restore(context, call, &message, request);
     msg_restore_request_deinit(&message);
 }
 

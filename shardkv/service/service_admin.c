@@ -300,6 +300,9 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     fill_shards(table, node_log_time(service->options.node), message.with_ranges, status->response);
     fill_delays(service, table, status->response);
     fill_scrub(table, &status->response->scrub);
+    if (message.with_map && table->map != NULL && table->map->version != SHARD_MAP_FIRST_VERSION) {
+        status->response->map = shard_map_ref(table->map);
+    }
     kv_table_unref(table);
     if (message.with_operations) {
         fill_operations(service, rpc_call_caller(call), status->response);

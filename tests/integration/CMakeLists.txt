@@ -365,6 +365,7 @@ mapreduce_tests(integration test_snapshots.py Bank InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
     SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap SnapshotsUnderTransfers)
 
+add_subdirectory(ordered)
 add_subdirectory(redis)
 
 # These have real leases and timeouts of a few seconds.

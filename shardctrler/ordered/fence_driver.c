@@ -1,0 +1,165 @@
+/* See fence_driver.h. A shard that was clear under the fence stays so, because its later owners have the
+ * fence too. The results of several surveys therefore add up. */
+#include "shardctrler/ordered/fence_driver.h"
+
+#include "base/log.h"
+#include "base/threads/ticker.h"
+#include "proto/ranges/messages_ranges.h"
+#include "shardctrler/ordered/survey.h"
+
+#include <inttypes.h>
+#include <semaphore.h>
+#include <stdlib.h>
+
+#define TICK_NS   (200 * NS_PER_MS)
+#define SURVEY_NS (4 * NS_PER_S)
+#define FENCE_NS  (15 * NS_PER_S) /* scans that overlap the prefix wait for this long at most */
+
+struct fence_check {
+    uint64_t version; /* of the map; 0: there is no check */
+    uint64_t deadline_ns;
+    uint32_t hash_count;
+    uint32_t clear_count;
+    uint64_t row_version_max;
+    bool has_keys;
+    bool is_clear[SHARD_COUNT_MAX];
+};
+
+struct fence_driver {
+    struct survey_options survey;
+    struct node *node;
+    struct config_machine *machine;
+    struct ticker *ticker;
+    sem_t surveyed;
+    uint64_t unfenced_number; /* a config without a fence */
+    struct fence_check check;
+};
+
+static void take_shard(struct fence_check *check, const struct msg_shard_status *shard)
+{
+    if (shard->shard >= check->hash_count || check->is_clear[shard->shard]) {
+        return;
+    }
+    check->has_keys |= shard->fence == MSG_FENCE_HAS_KEYS;
+    if (shard->fence == MSG_FENCE_CLEAR) {
+        check->is_clear[shard->shard] = true;
+        check->clear_count++;
+        check->row_version_max =
+            shard->version > check->row_version_max ? shard->version : check->row_version_max;
+    }
+}
+
+static void take_statuses(void *context, const struct msg_status_response *statuses, size_t count)
+{
+    struct fence_driver *driver = context;
+    for (size_t i = 0; i < count; i++) {
+        const struct msg_status_response *status = &statuses[i];
+        bool has_fence = status->map != NULL && status->map->version == driver->check.version;
+        for (uint32_t k = 0; has_fence && k < status->shard_count; k++) {
+            take_shard(&driver->check, &status->shards[k]);
+        }
+    }
+    (void)sem_post(&driver->surveyed);
+}
+
+static void proposed(void *context, int error, struct raft_position position, struct bytes result)
+{
+    (void)context;
+    (void)position;
+    (void)result;
+    LOG_DBG("ordered.fence.proposed", "error=%s", err_name(error));
+}
+
+static void propose(struct fence_driver *driver, enum range_action action)
+{
+    const struct fence_check *check = &driver->check;
+    struct buf command = {0};
+    put_u8(&command, CONFIG_COMMAND_CHANGE_RANGES);
+    msg_change_ranges_request_encode(
+        &(struct msg_change_ranges_request){.action = action,
+                                            .fence_version = check->version,
+                                            .first_row_version = check->row_version_max,
+                                            .has_keys = check->has_keys},
+        &command);
+    log_event(LOG_INFO, "ordered.fence", "map=%" PRIu64 " result=%s shards_checked=%u",
+              check->version,
+              action == RANGE_ACTION_ADD ? "empty"
+              : check->has_keys          ? "not_empty"
+                                         : "timeout",
+              check->clear_count);
+    struct blob *owner = blob_take_buf(&command);
+    /* The next tick finds out whether it was applied. A repetition changes nothing. */
+    (void)!node_propose(driver->node, blob_view(owner), owner, proposed, NULL);
+    blob_unref(owner);
+}
+
+static void check_fence(struct fence_driver *driver, const struct config *config)
+{
+    struct fence_check *check = &driver->check;
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (check->version != config->map->version) {
+        *check = (struct fence_check){.version = config->map->version,
+                                      .deadline_ns = now_ns + FENCE_NS,
+                                      .hash_count = config->map->hash_count};
+    }
+    bool is_late = now_ns >= check->deadline_ns;
+    if (!is_late) {
+        survey_start(&driver->survey, config);
+        while (sem_wait(&driver->surveyed) != 0) {
+        }
+    }
+    if (is_late || check->has_keys) {
+        propose(driver, RANGE_ACTION_UNFENCE);
+    } else if (check->clear_count == check->hash_count) {
+        propose(driver, RANGE_ACTION_ADD);
+    }
+}
+
+static void tick(void *context)
+{
+    struct fence_driver *driver = context;
+    struct config *config = NULL;
+    if (!node_is_leader(driver->node) ||
+        config_machine_latest_number(driver->machine) == driver->unfenced_number ||
+        config_machine_latest(driver->machine, &config) != 0) {
+        driver->check.version = 0;
+        return;
+    }
+    if (key_interval_is_empty(config->map->fence)) {
+        driver->unfenced_number = config->number;
+    } else {
+        check_fence(driver, config);
+    }
+    config_free(config);
+}
+
+int fence_driver_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
+                        struct config_machine *machine, struct fence_driver **out)
+{
+    struct fence_driver *driver = mem_calloc(1, sizeof(*driver));
+    driver->survey = (struct survey_options){.rpc = rpc,
+                                             .cluster_id = cluster_id,
+                                             .with_sizes = true,
+                                             .timeout_ns = SURVEY_NS,
+                                             .done = take_statuses,
+                                             .context = driver};
+    driver->node = node;
+    driver->machine = machine;
+    (void)sem_init(&driver->surveyed, 0, 0);
+    int error = ticker_create("fence", TICK_NS, tick, driver, &driver->ticker);
+    if (error != 0) {
+        fence_driver_destroy(driver);
+        return error;
+    }
+    *out = driver;
+    return 0;
+}
+
+void fence_driver_destroy(struct fence_driver *driver)
+{
+    if (driver != NULL) {
+        ticker_destroy(driver->ticker);
+        (void)sem_destroy(&driver->surveyed);
+        free(driver);
+    }
+}
