@@ -3,15 +3,11 @@
  * Threads. The user's thread takes rows and asks; answers come on rpc's and are merged there, under
  * scan->mutex. A row that the user has is in memory that only the user's next call frees. Each question
  * under way has a reference, so that closing need not wait for it. */
-#include "base/threads/condition.h"
-#include "client/client_internal.h"
-#include "client/scan/scan_groups.h"
-#include "client/scan/scan_merge.h"
-#include "client/scan/scan_pages.h"
-#include "client/scan/scan_pin.h"
+#include "client/scan/scan_internal.h"
 
 #include "base/assert.h"
 #include "base/min_max.h"
+#include "base/threads/condition.h"
 #include "proto/methods.h"
 
 #include <stddef.h>
@@ -24,45 +20,8 @@
 #define QUESTION_NS (3 * NS_PER_S)
 _Static_assert(QUESTION_NS >= CLUSTER_SNAPSHOT_SILENCE_NS, "one failed read shows a lost view");
 enum { QUESTION_DOUBLINGS = 3 };
+enum { FIRST_RANGE_ROWS = 256 }; /* a reader without a limit may still stop early */
 #define BYTES_MAX_DEFAULT (64ull * 1024 * 1024)
-
-enum scan_phase { /* what the lanes of the merge are: see scan_groups.h */
-                  BY_SHARD,
-                  BY_GROUP,
-                  LEAVING_GROUPS, /* BY_SHARD follows when the pages already requested are used up */
-};
-
-struct skv_scan {
-    struct skv_client *client;
-    struct scan_range range;
-    uint32_t shard_count; /* of the cluster, when it was opened */
-    uint64_t limit;
-    struct buf cursor;
-    struct skv_row row;
-    bool all_shards;
-    bool consistent;
-    bool *wanted;         /* [shard_count] of a consistent scan over one shard; else NULL */
-    struct scan_pin *pin; /* of a consistent scan */
-
-    pthread_mutex_t mutex; /* guards all below */
-    pthread_cond_t changed;
-    struct scan_merge *merge;
-    enum scan_phase phase;
-    struct scan_groups *groups; /* NULL: the scan began BY_SHARD */
-    uint32_t references;
-    bool closed;
-    struct scan_page_limit page_limit;
-    size_t largest_page_bytes;
-    void (*notify)(void *context); /* or NULL */
-    void *notify_context;
-    uint32_t timeouts; /* questions without an answer since there was one */
-    int last_error;    /* of what was asked since a row was given; 0: nothing has failed */
-    char last_text[RPC_ERROR_TEXT_BYTES_MAX];
-    int refusal; /* an error that does not pass, not yet told */
-    /* Of a consistent scan: */
-    const struct cluster_snapshot *snapshot; /* NULL: not taken yet */
-    int failure;                             /* that ends the scan */
-};
 
 struct question {
     struct skv_scan *scan;
@@ -80,6 +39,7 @@ static void unlock_and_unref(struct skv_scan *scan)
     if (last) {
         scan_merge_destroy(scan->merge);
         scan_groups_destroy(scan->groups);
+        scan_range_deinit(&scan->segment.range);
         scan_range_deinit(&scan->range);
         buf_deinit(&scan->cursor);
         free(scan->wanted);
@@ -101,7 +61,6 @@ static bool is_final(int error)
     case ERR_PROTOCOL:
     case ERR_WRONG_CLUSTER:
     case ERR_DENIED:
-    case ERR_SHARD_RANGE:
         return true;
     default:
         return false;
@@ -143,7 +102,8 @@ static void fetch_failed(struct skv_scan *scan, uint32_t lane, uint64_t now_ns)
 static int take_page(struct skv_scan *scan, uint32_t lane, struct msg_scan_response *response,
                      struct buf *bytes, uint64_t now_ns)
 {
-    if (scan->phase != BY_SHARD && !scan_groups_note_page(scan->groups, lane, response)) {
+    if ((scan->phase == BY_GROUP || scan->phase == LEAVING_GROUPS) &&
+        !scan_groups_note_page(scan->groups, lane, response)) {
         fetch_failed(scan, lane, now_ns);
         return 0;
     }
@@ -216,7 +176,10 @@ static void answered(void *context, int error, const char *text, struct bytes re
             fetch_failed(scan, question->lane, now_ns);
         }
         note_error(scan, error, text);
-        if (group_gone || (scan->consistent && error == ERR_NOT_FOUND)) {
+        /* A range's next fetch uses the newest map anyway. */
+        scan->is_outdated |= error == ERR_SHARD_RANGE && scan->phase != BY_RANGE;
+        if (group_gone ||
+            (scan->consistent && (error == ERR_NOT_FOUND || error == ERR_SHARD_RANGE))) {
             scan->failure = ERR_SNAPSHOT_LOST;
         }
         signal_change(scan);
@@ -228,26 +191,15 @@ static void answered(void *context, int error, const char *text, struct bytes re
 }
 
 /* Mutex held, which no callback of a call needs before this has returned. */
-static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t now_ns)
+static int send_request(struct skv_scan *scan, uint32_t lane, struct msg_scan_request message,
+                        uint64_t now_ns)
 {
     struct skv_client *client = scan->client;
-    struct msg_scan_request message = {.header = {.cluster_id = client->cluster_id},
-                                       .shard = fetch->shard,
-                                       .after_key = fetch->after,
-                                       .before_key = fetch->before,
-                                       .rows_max = fetch->rows_max,
-                                       .bytes_max = fetch->bytes_max,
-                                       .keys_only = fetch->keys_only,
-                                       .backward = scan->range.backward};
-    if (scan->phase == BY_GROUP && !scan_groups_plan(scan->groups, fetch->shard, &message)) {
-        fetch_failed(scan, fetch->shard, now_ns);
-        return 0;
-    }
     struct asked_group *group;
     const struct cluster_snapshot *snapshot = scan->snapshot;
     int error = snapshot != NULL
                     ? cluster_snapshot_group_use(client, snapshot, message.shard, &group)
-                    : client__group_use(client, message.shard, scan->shard_count, &group);
+                    : client__group_use(client, message.shard, scan->hash_count, &group);
     if (error != 0) {
         return error;
     }
@@ -255,11 +207,8 @@ static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t n
     struct buf request = {0};
     msg_scan_request_encode(&message, &request);
     struct question *question = mem_alloc(sizeof(*question));
-    *question = (struct question){.scan = scan,
-                                  .group = group,
-                                  .lane = fetch->shard,
-                                  .shard = message.shard,
-                                  .sent_ns = now_ns};
+    *question = (struct question){
+        .scan = scan, .group = group, .lane = lane, .shard = message.shard, .sent_ns = now_ns};
     scan->references++;
     error = controller_client_call(group->calls, METHOD_KV_SCAN, &request,
                                    now_ns + (QUESTION_NS << scan->timeouts), answered, question);
@@ -273,6 +222,50 @@ static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t n
 }
 
 /* Mutex held. */
+static int ask_range(struct skv_scan *scan, struct msg_scan_request *message, uint64_t now_ns)
+{
+    const struct shard_map *map = scan__map(scan);
+    uint32_t lane = message->shard;
+    struct buf storage = {0};
+    int error = 0;
+    if (scan->limit == 0 && scan->given_count == 0 && scan->range.tag.size == 0) {
+        message->rows_max = (uint32_t)min_of(message->rows_max, FIRST_RANGE_ROWS);
+    }
+    if (scan_segment_clip(&scan->segment, map, message, &storage,
+                          scan_merge_boundary(scan->merge, lane))) {
+        error = send_request(scan, lane, *message, now_ns);
+    } else {
+        scan->is_outdated = true;
+        fetch_failed(scan, lane, now_ns);
+    }
+    buf_deinit(&storage);
+    shard_map_unref(map);
+    return error;
+}
+
+/* Mutex held. */
+static int ask(struct skv_scan *scan, const struct scan_fetch *fetch, uint64_t now_ns)
+{
+    struct msg_scan_request message = {.header = {.cluster_id = scan->client->cluster_id,
+                                                  .map_version = scan->segment.map_version},
+                                       .shard = fetch->shard,
+                                       .after_key = fetch->after,
+                                       .before_key = fetch->before,
+                                       .rows_max = fetch->rows_max,
+                                       .bytes_max = fetch->bytes_max,
+                                       .keys_only = fetch->keys_only,
+                                       .backward = scan->range.backward};
+    if (scan->phase == BY_RANGE) {
+        return ask_range(scan, &message, now_ns);
+    }
+    if (scan->phase == BY_GROUP && !scan_groups_plan(scan->groups, fetch->shard, &message)) {
+        fetch_failed(scan, fetch->shard, now_ns);
+        return 0;
+    }
+    return send_request(scan, fetch->shard, message, now_ns);
+}
+
+/* Mutex held. */
 static void ask_all(struct skv_scan *scan, uint64_t now_ns)
 {
     struct scan_fetch fetch;
@@ -282,7 +275,7 @@ static void ask_all(struct skv_scan *scan, uint64_t now_ns)
     if (scan->phase == BY_GROUP && scan_groups_is_short(scan->groups)) {
         scan_merge_stop_prefetching(scan->merge);
     }
-    while (scan->phase != LEAVING_GROUPS && may_fetch(scan) &&
+    while (scan->phase != LEAVING_GROUPS && !scan->is_outdated && may_fetch(scan) &&
            scan_merge_next_fetch(scan->merge, now_ns, &fetch)) {
         int error = ask(scan, &fetch, now_ns);
         if (error != 0) {
@@ -292,24 +285,6 @@ static void ask_all(struct skv_scan *scan, uint64_t now_ns)
     }
 }
 
-/* Before the first fetch of a scan over all shards. Returns the number of lanes. */
-static uint32_t plan_groups(struct skv_scan *scan)
-{
-    struct skv_client *client = scan->client;
-    uint64_t *owners = mem_calloc((size_t)scan->shard_count + 1, sizeof(*owners));
-    pthread_mutex_lock(&client->mutex);
-    bool same_cluster = router_shard_count(client->router) == scan->shard_count;
-    for (uint32_t shard = 0; same_cluster && shard < scan->shard_count; shard++) {
-        owners[shard] = scan->snapshot != NULL ? scan->snapshot->shards[shard].group
-                                               : router_server_id(client->router, shard);
-    }
-    pthread_mutex_unlock(&client->mutex);
-    scan->groups = scan_groups_create(owners, scan->shard_count, scan->limit);
-    free(owners);
-    scan->phase = scan->groups != NULL ? BY_GROUP : BY_SHARD;
-    return scan->groups != NULL ? scan_groups_lane_count(scan->groups) : scan->shard_count;
-}
-
 /* scan_pin_options.taken */
 static bool snapshot_taken(void *context, const struct cluster_snapshot *snapshot, int error,
                            const char *why)
@@ -317,8 +292,8 @@ static bool snapshot_taken(void *context, const struct cluster_snapshot *snapsho
     struct skv_scan *scan = context;
     pthread_mutex_lock(&scan->mutex);
     scan->snapshot = snapshot;
-    if (snapshot != NULL && scan->all_shards) {
-        scan->merge = scan_merge_restart(scan->merge, plan_groups(scan));
+    if (snapshot != NULL) {
+        scan__plan_first(scan, scan_merge_last(scan->merge));
     }
     note_error(scan, error, why);
     scan->failure = is_final(error) ? error : 0;
@@ -347,7 +322,7 @@ static int code_of_failure(int error)
 /* Mutex held. */
 static uint64_t next_retry_ns(const struct skv_scan *scan)
 {
-    if (scan->phase == LEAVING_GROUPS) {
+    if (scan->phase == LEAVING_GROUPS || scan->is_outdated) {
         return scan_merge_is_fetching(scan->merge) ? UINT64_MAX : 0;
     }
     bool asks = !scan->consistent || scan->snapshot != NULL;
@@ -381,14 +356,13 @@ static void wait_for_answer(struct skv_scan *scan, uint64_t until_ns)
 static enum scan_step advance(struct skv_scan *scan, uint64_t now_ns,
                               const struct msg_scan_row **row)
 {
-    enum scan_step step = scan_merge_next_row(scan->merge, row);
-    ask_all(scan, now_ns);
-    if (step == SCAN_WAIT && scan->phase == LEAVING_GROUPS &&
-        !scan_merge_is_fetching(scan->merge)) {
-        scan->merge = scan_merge_restart(scan->merge, scan->shard_count);
-        scan->phase = BY_SHARD;
+    enum scan_step step;
+    do {
+        step = scan_merge_next_row(scan->merge, row);
         ask_all(scan, now_ns);
-    }
+    } while (step == SCAN_END ? scan__plan_next(scan)
+                              : step == SCAN_WAIT && scan__plan_again(scan));
+    scan->given_count += step == SCAN_ROW;
     return step;
 }
 
@@ -452,46 +426,22 @@ uint32_t skv_scan_changed(struct skv_scan *scan)
         return 0;
     }
     pthread_mutex_lock(&scan->mutex);
-    uint32_t changed = scan->consistent       ? 0
-                       : scan->groups != NULL ? scan_groups_changed(scan->groups)
-                                              : scan_merge_changed(scan->merge);
+    uint32_t changed = scan->consistent ? 0 : scan__changed_count(scan);
     pthread_mutex_unlock(&scan->mutex);
     return changed;
 }
 
 /* ---- open and close ---- */
 
-enum { ALL_SHARDS = -1 };
-
-static void create_merge(struct skv_scan *scan, const struct skv_scan_options *options,
-                         struct bytes last, int64_t only)
-{
-    struct skv_client *client = scan->client;
-    pthread_mutex_lock(&client->mutex);
-    scan->shard_count = router_shard_count(client->router);
-    pthread_mutex_unlock(&client->mutex);
-    uint32_t shard = only != ALL_SHARDS ? (uint32_t)only : 0;
-    bool one = only != ALL_SHARDS || scan_range_one_shard(&scan->range, scan->shard_count, &shard);
-    scan->consistent = options->consistent != 0;
-    scan->all_shards = !one;
-    scan->limit = options->limit;
-    const struct scan_merge_options merge = {
-        .range = &scan->range,
-        .last = last,
-        .first_shard = shard,
-        .shard_count = one || scan->consistent ? 1 : plan_groups(scan), /* or in snapshot_taken */
-        .limit = options->limit,
-        .bytes_max = options->bytes_max != 0 ? options->bytes_max : BYTES_MAX_DEFAULT,
-        .keys_only = options->keys_only != 0};
-    scan->merge = scan_merge_create(&merge);
-    if (scan->consistent && one && shard < scan->shard_count) {
-        scan->wanted = mem_calloc(scan->shard_count, sizeof(*scan->wanted));
-        scan->wanted[shard] = true;
-    }
-}
-
 static int start_pin(struct skv_scan *scan)
 {
+    uint32_t shard = (uint32_t)scan->only;
+    if ((scan->only != SCAN_ALL_SHARDS ||
+         scan_range_one_shard(&scan->range, scan->hash_count, &shard)) &&
+        shard < scan->hash_count) {
+        scan->wanted = mem_calloc(scan->hash_count, sizeof(*scan->wanted));
+        scan->wanted[shard] = true;
+    }
     const struct scan_pin_options options = {
         .snapshot = {.wanted = scan->wanted,
                      .range = {.after = buf_view(&scan->range.after),
@@ -538,7 +488,12 @@ static int open_scan(struct skv_client *client, const struct skv_scan_options *g
     condition_init(&scan->changed);
     scan->references = 1;
     scan->page_limit = (struct scan_page_limit){SIZE_MAX, UINT32_MAX};
-    create_merge(scan, &options, last, only);
+    scan->only = only;
+    scan->consistent = options.consistent != 0;
+    scan->keys_only = options.keys_only != 0;
+    scan->limit = options.limit;
+    scan->bytes_max = options.bytes_max != 0 ? options.bytes_max : BYTES_MAX_DEFAULT;
+    scan__plan_first(scan, last);
     if (scan->consistent && (error = start_pin(scan)) != 0) {
         (void)snprintf(why, why_size, "cannot start a thread for the scan's snapshot");
         skv_scan_close(scan);
@@ -555,7 +510,7 @@ int skv_scan_open(struct skv_client *client, const struct skv_scan_options *opti
         (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
         return SKV_SHUTDOWN;
     }
-    return open_scan(client, options, ALL_SHARDS, out, why, why_size);
+    return open_scan(client, options, SCAN_ALL_SHARDS, out, why, why_size);
 }
 
 int scan_open_pinned(struct skv_client *client, const struct cluster_snapshot *snapshot,
@@ -563,11 +518,9 @@ int scan_open_pinned(struct skv_client *client, const struct cluster_snapshot *s
 {
     ASSERT(options->consistent == 0);
     struct skv_scan *scan = NULL;
-    int code = open_scan(client, options, ALL_SHARDS, &scan, NULL, 0);
+    int code = open_scan(client, options, SCAN_ALL_SHARDS, &scan, NULL, 0);
     if (scan != NULL) { /* it has fetched nothing yet, and plans again for the snapshot's groups */
         scan->consistent = true;
-        scan_groups_destroy(scan->groups);
-        scan->groups = NULL;
         (void)snapshot_taken(scan, snapshot, 0, "");
     }
     *out = scan;

@@ -5,6 +5,8 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/mutant.h"
+#include "client/scan/scan_segment.h"
+#include "proto/ranges/scan_bounds.h"
 
 #include <stdlib.h>
 
@@ -15,6 +17,11 @@ static struct bytes fetch_start(const struct scan_merge *merge, const struct lan
 {
     struct bytes last = buf_view(&merge->last);
     struct bytes edge = buf_view(&lane->edge);
+    const struct scan_range *range = merge->options.range;
+    struct bytes bound = buf_view(range->backward ? &range->before : &range->after);
+    if (bound.size > 0 && scan__order(merge, last, bound) < 0) {
+        last = BYTES_EMPTY; /* it is a key of an earlier segment */
+    }
     return edge.size == 0 || (last.size > 0 && !MUTANT(scan_moves_backward) &&
                               scan__order(merge, edge, last) < 0)
                ? last
@@ -59,6 +66,11 @@ bool scan_merge_next_fetch(struct scan_merge *merge, uint64_t now_ns, struct sca
         .keys_only = merge->options.keys_only || lane->probing,
     };
     return true;
+}
+
+struct buf *scan_merge_boundary(struct scan_merge *merge, uint32_t shard)
+{
+    return &merge->lanes[shard - merge->options.first_shard].boundary;
 }
 
 /* ---- answers ---- */
@@ -108,6 +120,16 @@ static int check_rows(const struct scan_merge *merge, struct bytes start, struct
         start = key;
     }
     return 0;
+}
+
+/* Whether no key of the range can follow this one. */
+static bool is_final_key(const struct scan_range *range, struct bytes key)
+{
+    struct buf storage = {0};
+    bool is_final = key_interval_is_empty(
+        scan_keys_left(scan_range_keys(range), range->backward, key, &storage));
+    buf_deinit(&storage);
+    return is_final;
 }
 
 static void keep_tagged(const struct scan_merge *merge, struct piece *piece)
@@ -164,6 +186,18 @@ static bool is_too_much(const struct scan_merge *merge, const struct lane *lane,
            (top == lane && scan__order(merge, buf_view(&lane->seen), piece->rows[0].key) < 0);
 }
 
+static void enter_next_shard(const struct scan_merge *merge, struct lane *lane)
+{
+    if (merge->options.range->backward) {
+        scan__set_key(&lane->edge, buf_view(&lane->boundary));
+    } else {
+        scan_bounds_key_before(buf_view(&lane->boundary), &lane->edge);
+    }
+    lane->over = false;
+    lane->answered = false;
+    lane->changed = false;
+}
+
 /* takes `piece`, of which nothing is outside the range */
 static void take_piece(struct scan_merge *merge, struct lane *lane, struct piece *piece, bool over)
 {
@@ -184,7 +218,10 @@ static void take_piece(struct scan_merge *merge, struct lane *lane, struct piece
     }
     buf_clear(&lane->seen);
     lane->crowded = false;
-    lane->over = over;
+    lane->over = over || is_final_key(merge->options.range, edge);
+    if (over && lane->boundary.size > 0) {
+        enter_next_shard(merge, lane);
+    }
     if (piece->count > 0) {
         *(lane->last != NULL ? &lane->last->next : &lane->first) = piece;
         lane->last = piece;

@@ -85,6 +85,13 @@ void scan_groups_destroy(struct scan_groups *groups)
     free(groups);
 }
 
+void scan_groups_rewind(struct scan_groups *groups)
+{
+    for (size_t i = 0; i < groups->lanes.count; i++) {
+        groups->lanes.items[i].page_count = 0;
+    }
+}
+
 uint32_t scan_groups_lane_count(const struct scan_groups *groups)
 {
     return (uint32_t)groups->lanes.count;

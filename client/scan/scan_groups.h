@@ -17,6 +17,8 @@ struct scan_groups;
 struct scan_groups *scan_groups_create(const uint64_t *owners, uint32_t shard_count,
                                        uint64_t limit);
 void scan_groups_destroy(struct scan_groups *groups); /* NULL is fine */
+/* For a further segment of the scan: the page sizes start again, and the versions stay. */
+void scan_groups_rewind(struct scan_groups *groups);
 uint32_t scan_groups_lane_count(const struct scan_groups *groups);
 /* Whether the limit fits into one page. The first pages then probably suffice. NULL: false. */
 bool scan_groups_is_short(const struct scan_groups *groups);

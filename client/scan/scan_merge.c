@@ -146,6 +146,7 @@ void scan_merge_destroy(struct scan_merge *merge)
             scan__piece_free(piece);
         }
         buf_deinit(&lane->edge);
+        buf_deinit(&lane->boundary);
         buf_deinit(&lane->seen);
     }
     buf_deinit(&merge->last);

@@ -43,6 +43,10 @@ struct scan_fetch {
 };
 bool scan_merge_next_fetch(struct scan_merge *merge, uint64_t now_ns, struct scan_fetch *out);
 
+/* For a lane that reads several range shards in turn: the fetch in flight stops at this bound between two of
+ * them, where the lane then continues. Empty: it reaches the end of the range. Lives as long as the merge. */
+struct buf *scan_merge_boundary(struct scan_merge *merge, uint32_t shard);
+
 /* An answer without an error, and the bytes that its rows lie in. takes both. Otherwise it counts as
  * failed: ERR_UNSUPPORTED the server cannot read backward; ERR_PROTOCOL the rows are not those that
  * were asked for; ERR_BUSY there was nothing in it. */

@@ -49,6 +49,7 @@ struct lane {
     struct lane *next, *prev; /* in the queue */
     struct piece *first, *last;
     struct buf edge; /* the last key fetched; empty: none yet */
+    struct buf boundary; /* scan_merge_boundary */
     struct buf seen; /* of the next row, which was not kept */
 };
 

@@ -8,6 +8,7 @@
 #include "base/mutant.h"
 #include "client/sized_options.h"
 #include "proto/limits.h"
+#include "proto/ranges/scan_bounds.h"
 #include "proto/shard_hash.h"
 
 #include <stdio.h>
@@ -18,21 +19,6 @@ static_assert((int)CURSOR_HEAD_BYTES + (int)KEY_BYTES_MAX <= (int)SKV_CURSOR_BYT
               "programs keep room for it");
 
 /* ---- bounds ---- */
-
-/* The last key before `key`; empty when there is none. */
-static void key_before(struct bytes key, struct buf *out)
-{
-    buf_clear(out);
-    buf_append_bytes(out, key);
-    if (out->data[out->size - 1] == 0) {
-        out->size--;
-        return;
-    }
-    out->data[out->size - 1]--;
-    size_t more = KEY_BYTES_MAX - out->size;
-    memset(buf_reserve(out, more), 0xff, more);
-    out->size += MUTANT(scan_starts_early) ? 0 : more;
-}
 
 /* The first key behind all that begin with `prefix`; empty when there is none. */
 static void key_behind(struct bytes prefix, struct buf *out)
@@ -148,7 +134,7 @@ int scan_range_init(struct scan_range *range, const struct skv_scan_options *opt
         buf_append_bytes(&range->before, to);
     }
     if (from.size > 0) {
-        key_before(from, &range->after);
+        scan_bounds_key_before(from, &range->after);
         buf_append_bytes(&range->from, from);
     }
     range->empty = range->before.size > 0 && from.size > 0 &&

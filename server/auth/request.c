@@ -5,6 +5,7 @@
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_json.h"
 #include "proto/messages/messages_snapshot.h"
+#include "proto/ranges/scan_bounds.h"
 #include "proto/request/reservation.h"
 #include "proto/transaction.h"
 #include <inttypes.h>
@@ -177,8 +178,15 @@ int request_claims(const struct request_method *method, struct bytes request, cl
         if (error != 0) {
             return error;
         }
-        claim.range = (struct roles_range){
-            .prefix = message.prefix, .after = message.after_key, .before = message.before_key};
+        struct buf after = {0};
+        scan_bounds_key_before(message.start_key, &after);
+        claim.range =
+            (struct roles_range){.prefix = message.prefix,
+                                 .after = after.size > 0 ? buf_view(&after) : message.after_key,
+                                 .before = message.before_key};
+        (void)take(context, &claim);
+        buf_deinit(&after);
+        return 0;
     }
     if (strcmp(method->name, METHOD_KV_FILL) == 0) { /* its answer tells what the keys have, too */
         struct msg_fill_request message = {0};

@@ -12,6 +12,8 @@
  * account wait for each other like this.
  *
  * Pieces of one moment that is held (kv_hold.c) need none of that. */
+#include "shardkv/machine/read/kv_scan.h"
+#include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -33,6 +35,7 @@ struct scan {
     uint64_t number; /* of the shard's record when the read was served */
     /* the shard's version tells of all that changes: of deletes, too, and no row expires */
     bool versioned;
+    bool is_range;               /* shard */
     bool time_passed;            /* for its sake: see service__is_over */
     struct kv_group_scan *group; /* while several shards are being read */
     struct charge group_slot;
@@ -59,6 +62,11 @@ static void answer(struct kv_service *service, struct rpc_call *call, uint32_t s
         response->end = false;
         response->shard_version = 0;
         response->agreed = (struct msg_agreed_rows){0};
+    }
+    if (text == NULL && error == ERR_UNSUPPORTED) {
+        text = service_ordered_keys_text;
+    } else if (text == NULL && error == ERR_SHARD_RANGE) {
+        text = "some of the keys are in another shard: fetch the current shard map";
     }
     response->ranged = true;
     service__fill_header(service, shard, error, text, &response->header);
@@ -252,12 +260,7 @@ static bool scan_job(void *context, bool stopping)
     struct scan_rows *rows = rows_create(scan);
     struct kv_machine *machine = scan->service->options.machine;
     uint64_t version = kv_machine_shard_version(machine, scan->request.shard);
-    const struct kv_range range = {.after_key = scan->request.after_key,
-                                   .before_key = scan->request.before_key,
-                                   .prefix = scan->request.prefix,
-                                   .backward = scan->request.backward,
-                                   .moment = scan->request.moment,
-                                   .rows = rows->rows_max};
+    const struct kv_range range = kv_range_of_request(&scan->request);
     uint64_t until_ms = 0;
     error = kv_machine_scan(machine, scan->request.shard, &range, take_row, rows,
                             &rows->response.end, &until_ms);
@@ -283,7 +286,8 @@ static bool scan_job(void *context, bool stopping)
         error = kv_machine_serves(machine, scan->request.shard, &number);
     }
     if (error == 0 && number != scan->number) {
-        error = ERR_SHARD_MOVING; /* it was away and came back meanwhile: read it again */
+        /* Meanwhile it was away and came back, or its bounds changed: read it again. */
+        error = scan->is_range ? ERR_SHARD_RANGE : ERR_SHARD_MOVING;
     }
     if (error == 0 && scan->versioned &&
         kv_machine_shard_version(machine, scan->request.shard) == version) {
@@ -309,6 +313,12 @@ static void scan_serve(void *context, int error)
         error = kv_table_serves_under(table, scan->request.shard, &scan->number);
         scan->versioned = error == 0 && table->deletes_numbered &&
                           table->shards[scan->request.shard].first_end_ms == 0;
+        scan->is_range = error == 0 && shard_map_is_range(table->map, scan->request.shard);
+        if (error == 0 && scan->request.shards.size > 0) { /* its hints may spare every read */
+            const struct kv_range range = kv_range_of_request(&scan->request);
+            error = kv_range_check(&range, table->map, scan->request.shard,
+                                   table->shards[scan->request.shard].bounds);
+        }
         kv_table_unref(table);
     }
     if (error == 0) {
@@ -399,7 +409,9 @@ static int check_request(const struct kv_service *service, const struct msg_scan
     struct kv_table *table = kv_machine_table(service->options.machine);
     if (table->shard_count > 0 && request->shard >= table->shard_count) {
         *text = "there is no such shard";
-        error = ERR_SHARD_RANGE;
+        /* A group that lags sends the client to the shard's former owner. */
+        error =
+            request->header.map_version > table->map->version ? ERR_WRONG_GROUP : ERR_SHARD_RANGE;
     } else if (request->shards.size > 0 && !msg_scan_has_shard(request->shards, request->shard)) {
         *text = "the bitmap 'shards' must include 'shard'";
         error = ERR_INVALID;

@@ -8,6 +8,7 @@
 #include "base/codec.h"
 #include "base/containers/heap.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/read/kv_scan.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -192,8 +193,8 @@ static void remember_empty(const struct kv_group_scan *scan, const struct member
     if (scan->first_key.size > 0) {
         *(range.backward ? &range.after_key : &range.before_key) = buf_view(&scan->first_key);
     }
-    if (range.moment == 0 && range.prefix.size == 0 && range.after_key.size <= HINT_KEY_BYTES_MAX &&
-        range.before_key.size <= HINT_KEY_BYTES_MAX) {
+    if (range.moment == 0 && range.prefix.size == 0 && range.start_key.size == 0 &&
+        range.after_key.size <= HINT_KEY_BYTES_MAX && range.before_key.size <= HINT_KEY_BYTES_MAX) {
         pthread_mutex_lock(&scan->hints->mutex);
         struct hint *hint = hint_of(scan, member->shard);
         hint->number = member->number;
@@ -241,13 +242,8 @@ static int observe_all(struct kv_group_scan *scan, bool first)
 /* The keys that can still enter the page. */
 static struct kv_range open_range(struct kv_group_scan *scan)
 {
-    const struct msg_scan_request *request = scan->request;
-    struct kv_range range = {.after_key = request->after_key,
-                             .before_key = request->before_key,
-                             .prefix = request->prefix,
-                             .backward = request->backward,
-                             .moment = request->moment,
-                             .rows = (size_t)request->rows_max + SPARE_ROWS};
+    struct kv_range range = kv_range_of_request(scan->request);
+    range.rows += SPARE_ROWS;
     if (scan->cut) {
         set_key(&scan->bound, page_last_key(scan));
         range.stop_key = buf_view(&scan->bound);

@@ -1,7 +1,9 @@
 /* Rows of a served shard in key order, off the apply thread. */
-#include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/read/kv_scan.h"
 
 #include "base/mutant.h"
+#include "proto/ranges/scan_bounds.h"
+#include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/store/space/store_skips.h"
 
 enum {
@@ -47,7 +49,49 @@ static void find_bounds(struct shard_copy copy, const struct kv_range *range,
     if (bytes_compare(store_key_view(from), store_key_view(to)) > 0) {
         *from = *to;
     }
-    key_range_clip(copy.keys, from, to);
+    const struct key_interval wanted = {range->start_key, BYTES_EMPTY};
+    key_range_clip(key_interval_intersect(copy.keys, wanted), from, to);
+}
+
+struct kv_range kv_range_of_request(const struct msg_scan_request *request)
+{
+    return (struct kv_range){.after_key = request->after_key,
+                             .start_key = request->start_key,
+                             .before_key = request->before_key,
+                             .prefix = request->prefix,
+                             .checks_map = true,
+                             .map_version = request->header.map_version,
+                             .backward = request->backward,
+                             .moment = request->moment,
+                             .rows = request->rows_max};
+}
+
+int kv_range_check(const struct kv_range *range, const struct shard_map *map, uint32_t shard,
+                   const struct blob *bounds)
+{
+    if (!range->checks_map || map == NULL || map->version == SHARD_MAP_FIRST_VERSION) {
+        return 0;
+    }
+    struct buf start = {0};
+    struct buf end = {0};
+    struct key_interval keys =
+        key_interval_intersect((struct key_interval){range->start_key, range->before_key},
+                               key_interval_of_prefix(range->prefix, &end));
+    keys = scan_bounds_after(keys, range->after_key, &start);
+    int error = 0;
+    if (shard_map_is_range(map, shard)) {
+        bool is_clipped = range->moment != 0 && range->start_key.size == 0;
+        error = is_clipped || key_interval_covers(shard_bounds_keys(bounds), keys)
+                    ? 0
+                    : ERR_SHARD_RANGE;
+    } else {
+        error = shard_map_check(map, shard, keys, range->map_version);
+        /* A view was checked when it was pinned, but perhaps for other keys. */
+        error = range->moment == 0 || error == ERR_UNSUPPORTED ? error : 0;
+    }
+    buf_deinit(&start);
+    buf_deinit(&end);
+    return error;
 }
 
 struct kv_range kv_range_until_stop(const struct kv_range *range)
@@ -66,6 +110,7 @@ struct scan_time {
     /* The next key that a transaction over several shards has locked: nothing is said of it, or of what is behind. */
     bool locked;
     struct buf locked_key;
+    int refusal; /* of check_current */
 };
 
 /* Whether the row at `key` is the locked one, or behind it. */
@@ -114,7 +159,15 @@ static void cut_at(const struct scan *scan, struct key_span *piece, const struct
                   store_key_view(backward ? &other->from : &other->to));
 }
 
-/* The rows, the gaps, the shard's time and its locks must be of one point in time, so they are
+/* Apply lock held. */
+static int check_current(const struct scan *scan)
+{
+    const struct shard_record *record = kv__shard(scan->machine, scan->shard);
+    return kv_range_check(scan->range, scan->machine->map, scan->shard,
+                          record != NULL ? record->bounds : NULL);
+}
+
+/* The rows, the gaps, the shard's bounds, time and locks must be of one point in time, so they are
  * captured under the apply lock. The seek, which can take long, comes after it. May cut `piece`. */
 static struct store_iterator *open_current(struct scan *scan, struct key_span *piece,
                                            struct scan_time *time)
@@ -128,7 +181,7 @@ static struct store_iterator *open_current(struct scan *scan, struct key_span *p
     gap_walk_narrow(scan->walk, &read, scan->range->rows > 0);
     cut_at(scan, piece, &read);
     const struct shard_record *record = kv__shard(machine, scan->shard);
-    *time = (struct scan_time){0};
+    *time = (struct scan_time){.refusal = check_current(scan)};
     if (record != NULL) {
         time->ahead_ms = record->clock_ahead_ms;
         /* An arriving shard has no clock yet, and its rows must not be recorded as a gap. */
@@ -215,7 +268,7 @@ static int scan_piece(struct scan *scan, struct key_span *piece, bool *end)
     struct scan_time time;
     struct store_iterator *iterator =
         scan->held != NULL ? open_held(scan, piece, &time) : open_current(scan, piece, &time);
-    int error = give_rows(scan, iterator, &time);
+    int error = time.refusal != 0 ? time.refusal : give_rows(scan, iterator, &time);
     *end = error == 0 && !time.locked && !ops->iterator_valid(iterator);
     error = error == 0 && time.locked && !scan->any ? ERR_BUSY : error; /* wait for that key */
     buf_deinit(&time.locked_key);
@@ -331,9 +384,14 @@ int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_
     }
     if (scan.held == NULL) {
         gap_walk_begin(&walk, machine->gaps, &left, range->backward);
+        error = check_current(&scan);
         kv__apply_unlock(machine);
+    } else {
+        struct kv_table *table = kv_machine_table(machine);
+        error = kv_range_check(range, table->map, shard, scan.held->bounds);
+        kv_table_unref(table);
     }
-    error = scan_pieces(&scan, end);
+    error = error != 0 ? error : scan_pieces(&scan, end);
     *until_ms = scan.until_ms;
     kv__read_count_end(machine, &scan.count, error == 0, *end);
     if (scan.held != NULL) {
