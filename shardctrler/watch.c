@@ -13,6 +13,7 @@
 #include "proto/methods.h"
 #include "raft/runtime/node.h"
 #include "server/auth/auth.h"
+#include "shardctrler/handlers/update_cache.h"
 #include "shardctrler/history/truncator.h"
 #include <pthread.h>
 #include <stdio.h>
@@ -26,6 +27,8 @@ struct watcher {
     bool asked; /* its request came */
     bool latest_only;
     bool with_roles;
+    bool with_updates;
+    struct msg_known_config known; /* only `with_updates` */
     enum roles_format format;
     uint64_t next_number;
     uint64_t roles_version; /* sent */
@@ -36,6 +39,7 @@ struct watch_hub {
     struct config_machine *machine;
     uint64_t cluster_id;
     struct auth *auth;
+    struct update_cache *updates;
     struct node *node; /* set before the server starts */
 
     pthread_mutex_t mutex; /* guards what follows */
@@ -56,6 +60,7 @@ struct watch_hub *watch_hub_create(struct config_machine *machine, uint64_t clus
     hub->machine = machine;
     hub->cluster_id = cluster_id;
     hub->auth = auth;
+    hub->updates = update_cache_create(machine);
     pthread_mutex_init(&hub->mutex, NULL);
     return hub;
 }
@@ -78,9 +83,15 @@ void watch_hub_destroy(struct watch_hub *hub)
         return;
     }
     ASSERT(LIST_EMPTY(&hub->watchers));
+    update_cache_destroy(hub->updates);
     fair_queue_deinit(&hub->due);
     pthread_mutex_destroy(&hub->mutex);
     free(hub);
+}
+
+struct update_cache *watch_hub_updates(struct watch_hub *hub)
+{
+    return hub->updates;
 }
 
 void watch_list_controllers(struct node *node, struct msg_response_header *header)
@@ -165,31 +176,43 @@ static bool prepare(struct watch_hub *hub, struct watcher *watcher)
     return watcher->next_number <= newest;
 }
 
+struct config_message {
+    struct buf bytes;
+    struct msg_known_config config; /* that it gives the watcher */
+};
+
 /* Needs no mutex. gives an empty message if the cluster is not created yet. */
-static struct buf encode_config(struct watch_hub *hub, uint64_t number)
+static struct config_message encode_config(struct watch_hub *hub, uint64_t number,
+                                           struct msg_known_config known)
 {
-    struct buf message = {0};
+    struct config_message message = {0};
     struct config *config = NULL;
     if (config_machine_get(hub->machine, number, &config) == 0) {
-        struct msg_watch_response response = {.config = config};
+        struct buf update = {0};
+        bool is_update = update_cache_encode(hub->updates, known, config, &update);
+        struct msg_watch_response response = {.config = is_update ? NULL : config,
+                                              .update = buf_view(&update)};
         if (number == config_machine_latest_number(hub->machine)) {
             watch_list_controllers(hub->node, &response.header);
         }
-        msg_watch_response_encode(&response, &message);
+        msg_watch_response_encode(&response, &message.bytes);
+        message.config = (struct msg_known_config){number, config->foundation};
+        buf_deinit(&update);
         config_free(config);
     }
     return message;
 }
 
 /* takes `message`. False: a push or the `writable` event continues. */
-static bool send_config(struct watcher *watcher, struct buf message)
+static bool send_config(struct watcher *watcher, struct config_message message)
 {
-    bool is_sent =
-        watcher != NULL && message.size > 0 && rpc_stream_send(watcher->stream, &message) == 0;
+    bool is_sent = watcher != NULL && message.bytes.size > 0 &&
+                   rpc_stream_send(watcher->stream, &message.bytes) == 0;
     if (is_sent) {
         watcher->next_number++;
+        watcher->known = watcher->with_updates ? message.config : watcher->known;
     }
-    buf_deinit(&message);
+    buf_deinit(&message.bytes);
     return is_sent;
 }
 
@@ -215,9 +238,10 @@ static bool serve_next(void *context, bool stopping)
     }
     if (!is_done && prepare(hub, watcher)) {
         uint64_t number = watcher->next_number;
+        struct msg_known_config known = watcher->known;
         hub->current = watcher;
         pthread_mutex_unlock(&hub->mutex);
-        struct buf message = encode_config(hub, number);
+        struct config_message message = encode_config(hub, number, known);
         pthread_mutex_lock(&hub->mutex);
         if (send_config(hub->current, message)) {
             make_due(hub, watcher);
@@ -237,7 +261,7 @@ static void advance(struct watch_hub *hub, struct watcher *watcher)
         return;
     }
     while (prepare(hub, watcher) &&
-           send_config(watcher, encode_config(hub, watcher->next_number))) {
+           send_config(watcher, encode_config(hub, watcher->next_number, watcher->known))) {
     }
 }
 
@@ -316,6 +340,8 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
     } else {
         watcher->asked = true;
         watcher->latest_only = request.latest_only;
+        watcher->with_updates = request.with_updates;
+        watcher->known = request.with_updates ? request.known : (struct msg_known_config){0};
         watcher->with_roles = request.with_roles;
         watcher->format = roles_format_wanted(request.with_quotas, request.with_credentials,
                                               request.with_rotations);

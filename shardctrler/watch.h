@@ -25,6 +25,8 @@ struct worker;
 void watch_hub_set_worker(struct watch_hub *hub, struct worker *worker);
 /* While held, servers receive nothing: a log that is still being replayed may lack the roles. */
 void watch_hub_hold_servers(struct watch_hub *hub, bool held);
+/* Queries share it. It lives as long as the hub. */
+struct update_cache *watch_hub_updates(struct watch_hub *hub);
 void watch_hub_destroy(
     struct watch_hub *hub); /* after the server was shut down: no stream is left */
 struct rpc_stream_events watch_hub_events(void); /* the context is the hub */

@@ -10,7 +10,6 @@
 #include "base/assert.h"
 #include "base/containers/array.h"
 #include "proto/operations.h"
-#include "proto/shard_hash.h"
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -131,7 +130,7 @@ int ctl_exit_of_result(enum skv_outcome outcome, int code)
 /* The key's shard if nobody owns it, or the first such; shard_count: there is none. */
 static uint32_t find_ownerless(const struct config *config, const struct bytes *key)
 {
-    uint32_t shard = key != NULL ? shard_of_key(*key, config->shard_count) : 0;
+    uint32_t shard = key != NULL ? shard_map_find(config->map, *key) : 0;
     while (shard < config->shard_count && config->owners[shard] != 0) {
         shard = key != NULL ? config->shard_count : shard + 1;
     }

@@ -8,6 +8,7 @@
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/watch.h"
 
+#include "shardctrler/handlers/update_cache.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -51,11 +52,12 @@ struct query_call {
     bool may_skip;
     struct history_report report;
     bool with_moved;
+    struct msg_known_config known;
     enum roles_format format;
 };
 
 static void reply_query(struct service *service, struct rpc_call *call, int error, const char *why,
-                        const struct config *config, bool with_moved)
+                        const struct config *config, const struct query_call *query)
 {
     struct msg_query_response response = {
         .config = config,
@@ -63,7 +65,13 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
         .balances = config_machine_balances(service->machine),
         .has_nodes = config_machine_topology(service->machine, NULL) != 0};
     struct range_info ranges;
-    if (with_moved) {
+    struct buf update = {0};
+    if (config != NULL &&
+        update_cache_encode(watch_hub_updates(service->hub), query->known, config, &update)) {
+        response.config = NULL;
+        response.update = buf_view(&update);
+    }
+    if (query != NULL && query->with_moved) {
         response.ranges = config_machine_ranges(service->machine, &ranges) ? &ranges : NULL;
         response.moved_count = config_machine_moved(service->machine, &response.moved);
     }
@@ -75,6 +83,7 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
     rpc_call_outcome(call, error);
     rpc_call_reply(call, &bytes);
     buf_deinit(&bytes);
+    buf_deinit(&update);
     free(response.moved);
 }
 
@@ -108,7 +117,7 @@ static void finish_query(struct query_call *query, int error)
         truncator_explain(query->service->machine, query->number, why);
     }
     reply_query(query->service, query->call, error, error == ERR_NOT_FOUND ? why : NULL, config,
-                query->with_moved);
+                query);
     if (config != NULL) {
         config_free(config);
     }
@@ -144,7 +153,7 @@ void handlers__handle_query(void *context, struct rpc_call *call, struct bytes r
         error = handlers__check_cluster(service, message.header.cluster_id);
     }
     if (error != 0) {
-        reply_query(service, call, error, NULL, NULL, false);
+        reply_query(service, call, error, NULL, NULL, NULL);
         return;
     }
     struct query_call *query = mem_calloc(1, sizeof(*query));
@@ -153,13 +162,14 @@ void handlers__handle_query(void *context, struct rpc_call *call, struct bytes r
         .call = call,
         .number = message.number,
         .latest = message.latest,
+        .known = message.known,
         .may_skip = message.may_skip,
         .report = {message.group_id, message.group_instance_id, message.applied},
         .with_moved = message.with_moved};
     error = node_read(service->node, query_serve, query);
     if (error != 0) {
         free(query);
-        reply_query(service, call, error, NULL, NULL, false);
+        reply_query(service, call, error, NULL, NULL, NULL);
     }
 }
 

@@ -86,8 +86,8 @@ int kv_range_check(const struct kv_range *range, const struct shard_map *map, ui
                     : ERR_SHARD_RANGE;
     } else {
         error = shard_map_check(map, shard, keys, range->map_version);
-        /* A view was checked when it was pinned, but perhaps for other keys. */
-        error = range->moment == 0 || error == ERR_UNSUPPORTED ? error : 0;
+        /* A view's fence never ends. It was checked when the view was pinned. */
+        error = range->moment != 0 && error == ERR_SHARD_MOVING ? 0 : error;
     }
     buf_deinit(&start);
     buf_deinit(&end);
@@ -387,9 +387,7 @@ int kv_machine_scan(struct kv_machine *machine, uint32_t shard, const struct kv_
         error = check_current(&scan);
         kv__apply_unlock(machine);
     } else {
-        struct kv_table *table = kv_machine_table(machine);
-        error = kv_range_check(range, table->map, shard, scan.held->bounds);
-        kv_table_unref(table);
+        error = kv_range_check(range, scan.held->map, shard, scan.held->bounds);
     }
     error = error != 0 ? error : scan_pieces(&scan, end);
     *until_ms = scan.until_ms;
