@@ -1,5 +1,5 @@
 /* See change_log.h. An entry's place is its index in one ring for all shards; each shard has a ring of the places of
- * its own, whose numbers follow each other without a gap, so that any number is found at once.
+ * its own, in the order of their numbers. A number is found at once, or by binary search if a marker has skipped some.
  *
  *     entries  | d:7 | a:3 | d:8 | a:4 | d:9 |        places 40 .. 44
  *     shard a  first 3, places 41 43                  shard d  first 7, places 40 42 44
@@ -67,7 +67,7 @@ struct ring {
 struct shard_changes {
     struct ring ring;
     uint64_t *places;
-    uint64_t first_number; /* of places[ring.first]; meaningless while there are none */
+    uint64_t last;    /* the newest number; meaningless while there are none */
     uint64_t gone;    /* the newest number that was here, or passed unseen, and is not any more */
     uint64_t gap_end; /* `gone` when the numbers last jumped */
 };
@@ -137,9 +137,52 @@ struct change_log *change_log_create(uint64_t bytes_max)
 
 /* ---- out ------------------------------------------------------------------------------------- */
 
-static uint64_t last_number(const struct shard_changes *shard)
+struct change_marker kept_change_marker(const struct kept_change *change)
 {
-    return shard->first_number + shard->ring.count - 1;
+    struct change_marker marker;
+    bool is_valid = change_marker_decode(change->number, change->key, change->value, &marker);
+    ASSERT(is_valid);
+    return marker;
+}
+
+static const struct head *head_at(const uint8_t *at)
+{
+    return (const struct head *)(const void *)at;
+}
+
+static bool is_consecutive(const struct shard_changes *shard)
+{
+    return shard->last - shard->gone == shard->ring.count;
+}
+
+static uint64_t number_at(const struct change_log *log, const struct shard_changes *shard,
+                          uint32_t index)
+{
+    if (is_consecutive(shard)) {
+        return shard->gone + 1 + index;
+    }
+    uint64_t offset = shard->places[ring_slot(&shard->ring, index)] - log->first_place;
+    return head_at(log->entries[ring_slot(&log->ring, (uint32_t)offset)].at)->number;
+}
+
+/* The index of the shard's first change above `after`, which must exist. */
+static uint32_t index_after(const struct change_log *log, const struct shard_changes *shard,
+                            uint64_t after)
+{
+    if (is_consecutive(shard)) {
+        return after > shard->gone ? (uint32_t)(after - shard->gone) : 0;
+    }
+    uint32_t low = 0;
+    uint32_t high = shard->ring.count;
+    while (low < high) {
+        uint32_t middle = low + (high - low) / 2;
+        if (number_at(log, shard, middle) <= after) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
 }
 
 static void drop_oldest(struct change_log *log)
@@ -148,8 +191,7 @@ static void drop_oldest(struct change_log *log)
     struct shard_changes *shard = &log->shards[entry->shard];
     /* A shard that began anew has forgotten its older ones. */
     if (shard->ring.count > 0 && shard->places[ring_slot(&shard->ring, 0)] == log->first_place) {
-        shard->gone = shard->first_number;
-        shard->first_number++;
+        shard->gone = number_at(log, shard, 0);
         ring_drop_first(&shard->ring);
     }
     log->bytes -= entry->bytes;
@@ -203,11 +245,6 @@ static uint32_t size_of(const struct head *head)
     return (bytes + HEAD_ALIGNMENT - 1) / HEAD_ALIGNMENT * HEAD_ALIGNMENT;
 }
 
-static const struct head *head_at(const uint8_t *at)
-{
-    return (const struct head *)(const void *)at;
-}
-
 static struct kept_change change_at(const uint8_t *at)
 {
     const struct head *head = head_at(at);
@@ -240,11 +277,12 @@ static struct shard_changes *shard_of(struct change_log *log, uint32_t shard)
 static void append_to_shard(struct change_log *log, const struct head *change, uint64_t place)
 {
     struct shard_changes *shard = shard_of(log, change->shard);
-    if (shard->ring.count == 0 || change->number != last_number(shard) + 1) {
+    struct kept_change whole = change_at((const uint8_t *)change);
+    uint64_t previous = kept_change_previous(&whole);
+    if (shard->ring.count == 0 || previous != shard->last) {
         shard->ring.first = 0;
         shard->ring.count = 0;
-        shard->first_number = change->number;
-        shard->gone = change->number - 1;
+        shard->gone = previous;
         shard->gap_end = shard->gone;
     }
     if (shard->ring.count == shard->ring.capacity) {
@@ -252,6 +290,7 @@ static void append_to_shard(struct change_log *log, const struct head *change, u
     }
     shard->places[ring_slot(&shard->ring, shard->ring.count)] = place;
     shard->ring.count++;
+    shard->last = change->number;
 }
 
 static void append(struct change_log *log, const uint8_t *at, struct blob *owner)
@@ -439,9 +478,8 @@ uint64_t change_log_place_after(struct change_log *log, uint32_t shard, uint64_t
     uint64_t place = UINT64_MAX;
     pthread_mutex_lock(&log->mutex);
     const struct shard_changes *changes = shard < log->shard_count ? &log->shards[shard] : NULL;
-    if (changes != NULL && changes->ring.count > 0 && after < last_number(changes)) {
-        uint64_t index = after < changes->first_number ? 0 : after + 1 - changes->first_number;
-        place = changes->places[ring_slot(&changes->ring, (uint32_t)index)];
+    if (changes != NULL && changes->ring.count > 0 && after < changes->last) {
+        place = changes->places[ring_slot(&changes->ring, index_after(log, changes, after))];
     }
     pthread_mutex_unlock(&log->mutex);
     return place;
@@ -475,7 +513,7 @@ static struct kept_range range_of(const struct change_log *log, uint32_t shard)
     }
     const struct shard_changes *changes = &log->shards[shard];
     return (struct kept_range){changes->gone,
-                               changes->ring.count > 0 ? last_number(changes) : changes->gone};
+                               changes->ring.count > 0 ? changes->last : changes->gone};
 }
 
 static bool has_next(struct kept_range range, uint64_t after)
@@ -490,8 +528,8 @@ static void take_shard(const struct change_log *log, uint32_t shard, uint64_t af
     const struct shard_changes *changes = &log->shards[shard];
     size_t bytes = 0;
     bool more = true;
-    for (uint64_t i = after + 1 - changes->first_number; more && i < changes->ring.count; i++) {
-        uint64_t place = changes->places[ring_slot(&changes->ring, (uint32_t)i)];
+    for (uint32_t i = index_after(log, changes, after); more && i < changes->ring.count; i++) {
+        uint64_t place = changes->places[ring_slot(&changes->ring, i)];
         more = place < before && take(log, place, &bytes, out);
     }
 }
@@ -600,7 +638,7 @@ uint64_t change_log_number_before(struct change_log *log, uint32_t shard, uint64
         }
     }
     if (low < count) {
-        number = changes->first_number + low - 1;
+        number = low > 0 ? number_at(log, changes, low - 1) : changes->gone;
     }
     pthread_mutex_unlock(&log->mutex);
     return number;

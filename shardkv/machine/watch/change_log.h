@@ -5,7 +5,7 @@
  *
  * Each change of a shard has the next number of that shard (shard_record.h, version), so the log knows whether it
  * has all changes between two numbers. A number that does not follow the one before it (the shard was elsewhere, or
- * changes were not kept for a while) begins the shard anew.
+ * changes were not kept for a while) begins the shard anew. Only a marker may skip numbers without that.
  *
  * Changes that a shard brings along from its former group are imported. They have a budget of their own, of the same
  * size, so that a migration evicts none of this group's changes. They have no place, and are read by shard only.
@@ -17,6 +17,7 @@
 #include "base/bytes.h"
 #include "base/error.h"
 #include "proto/messages/messages.h"
+#include "proto/ranges/change_marker.h"
 
 struct change_log;
 
@@ -33,6 +34,14 @@ struct kept_change {
     struct entry_stamp stamp; /* zero for an imported change */
     uint64_t unix_ms;         /* as sm_command.unix_ms; 0: unknown */
 };
+
+/* For a change of kind KEY_MARKER, from which the result borrows. */
+struct change_marker kept_change_marker(const struct kept_change *change);
+/* The number of the change before it in its shard. */
+static inline uint64_t kept_change_previous(const struct kept_change *change)
+{
+    return change->kind == KEY_MARKER ? kept_change_marker(change).previous : change->number - 1;
+}
 
 struct change_log *change_log_create(uint64_t bytes_max); /* gives */
 void change_log_destroy(struct change_log *log);

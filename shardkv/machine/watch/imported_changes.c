@@ -13,6 +13,7 @@ enum {
 
 struct imported_change {
     struct blob *data; /* the key, then the value */
+    uint64_t number;
     uint64_t time_ms;
     uint64_t unix_ms;
     uint64_t ttl_ms;
@@ -24,15 +25,11 @@ struct imported_change {
 
 struct imported_shard {
     struct kept_range range;
-    struct imported_change *changes; /* change range.gone + 1 is at `first` */
+    struct imported_change *changes; /* the oldest is at `first` */
     size_t first;
+    size_t count;
     size_t capacity;
 };
-
-static size_t count_of(const struct imported_shard *shard)
-{
-    return (size_t)(shard->range.last - shard->range.gone);
-}
 
 static void drop_first(struct imported_changes *imported, struct imported_shard *shard)
 {
@@ -40,9 +37,9 @@ static void drop_first(struct imported_changes *imported, struct imported_shard 
     struct blob *data = shard->changes[shard->first].data;
     imported->bytes -= blob_view(data).size + CHANGE_OVERHEAD_BYTES;
     blob_unref(data);
-    shard->first++;
-    shard->range.gone++;
-    if (count_of(shard) == 0) {
+    shard->range.gone = shard->changes[shard->first++].number;
+    shard->count--;
+    if (shard->count == 0) {
         free(shard->changes);
         *shard = (struct imported_shard){.range = shard->range};
     }
@@ -53,7 +50,7 @@ void imported_changes_forget(struct imported_changes *imported, uint32_t shard)
     if (shard >= imported->shards.count) {
         return;
     }
-    while (count_of(&imported->shards.items[shard]) > 0) {
+    while (imported->shards.items[shard].count > 0) {
         drop_first(imported, &imported->shards.items[shard]);
     }
     imported->shards.items[shard].range = (struct kept_range){0};
@@ -75,7 +72,7 @@ static void evict_oldest(struct imported_changes *imported)
     uint64_t oldest_ms = 0;
     for (uint32_t i = 0; i < imported->shards.count; i++) {
         struct imported_shard *shard = &imported->shards.items[i];
-        if (count_of(shard) == 0) {
+        if (shard->count == 0) {
             continue;
         }
         ASSERT(shard->changes != NULL);
@@ -92,7 +89,7 @@ static void evict_oldest(struct imported_changes *imported)
 /* The slot after the shard's last change. */
 static struct imported_change *next_slot(struct imported_shard *shard)
 {
-    size_t count = count_of(shard);
+    size_t count = shard->count;
     if (shard->first + count == shard->capacity) {
         if (shard->first > 0) {
             memmove(shard->changes, shard->changes + shard->first, count * sizeof(*shard->changes));
@@ -113,9 +110,10 @@ void imported_changes_add(struct imported_changes *imported, const struct kept_c
     if (change->number <= shard->range.last) {
         return;
     }
-    if (change->number != shard->range.last + 1) {
+    uint64_t previous = kept_change_previous(change);
+    if (previous != shard->range.last) {
         imported_changes_forget(imported, change->shard);
-        shard->range = (struct kept_range){change->number - 1, change->number - 1};
+        shard->range = (struct kept_range){previous, previous};
     }
     uint8_t *at = NULL;
     struct blob *data = blob_alloc(change->key.size + change->value.size, &at);
@@ -124,6 +122,7 @@ void imported_changes_add(struct imported_changes *imported, const struct kept_c
         memcpy(at + change->key.size, change->value.data, change->value.size);
     }
     *next_slot(shard) = (struct imported_change){.data = data,
+                                                 .number = change->number,
                                                  .time_ms = change->time_ms,
                                                  .unix_ms = change->unix_ms,
                                                  .ttl_ms = change->ttl_ms,
@@ -131,7 +130,8 @@ void imported_changes_add(struct imported_changes *imported, const struct kept_c
                                                  .locked_ms = change->locked_ms,
                                                  .key_size = (uint32_t)change->key.size,
                                                  .kind = change->kind};
-    shard->range.last++;
+    shard->range.last = change->number;
+    shard->count++;
     uint64_t bytes = blob_view(data).size + CHANGE_OVERHEAD_BYTES;
     imported->bytes += bytes;
     /* One change that is larger than the budget is kept, as in change_log.c. */
@@ -146,6 +146,21 @@ struct kept_range imported_changes_range(const struct imported_changes *imported
                                           : (struct kept_range){0};
 }
 
+static size_t index_after(const struct imported_shard *shard, uint64_t after)
+{
+    size_t low = 0;
+    size_t high = shard->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (shard->changes[shard->first + middle].number <= after) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
 void imported_changes_read(const struct imported_changes *imported, uint32_t shard, uint64_t after,
                            struct change_piece *out)
 {
@@ -153,16 +168,15 @@ void imported_changes_read(const struct imported_changes *imported, uint32_t sha
     ASSERT_CMP(after, >=, from->range.gone);
     ASSERT_CMP(out->count, ==, 0);
     size_t bytes = 0;
-    for (; after < from->range.last && out->count < CHANGE_PIECE_MAX && bytes < CHANGE_PIECE_BYTES;
-         after++) {
-        const struct imported_change *change =
-            &from->changes[from->first + (after - from->range.gone)];
+    for (size_t i = index_after(from, after);
+         i < from->count && out->count < CHANGE_PIECE_MAX && bytes < CHANGE_PIECE_BYTES; i++) {
+        const struct imported_change *change = &from->changes[from->first + i];
         struct bytes data = blob_view(change->data);
         out->owners[out->owner_count++] = blob_ref(change->data);
         out->changes[out->count++] = (struct kept_change){
             .shard = shard,
             .kind = change->kind,
-            .number = after + 1,
+            .number = change->number,
             .key = bytes_of(data.data, change->key_size),
             .value = bytes_of(data.data + change->key_size, data.size - change->key_size),
             .time_ms = change->time_ms,

@@ -1,6 +1,6 @@
 /* The watch history that shards brought along from other groups; a part of change_log.h, under its mutex.
  *
- * Each shard has one range of consecutive change numbers. Shards arrive one after the other, so the order of import
+ * Each shard has one range of consecutive changes. Shards arrive one after the other, so the order of import
  * says nothing about age. When the budget is exceeded, the change with the earliest time is evicted. */
 #ifndef SHARDKV_MACHINE_IMPORTED_CHANGES_H
 #define SHARDKV_MACHINE_IMPORTED_CHANGES_H

@@ -145,8 +145,11 @@ static bool unpack_change(struct reader *reader, uint32_t shard, const struct kv
     out->locked_ms = (uint32_t)get_varint(reader);
     out->key = get_sized(reader, KEY_BYTES_MAX);
     out->value = get_sized(reader, VALUE_BYTES_MAX);
+    struct change_marker marker;
     return !reader->failed && out->number != 0 && out->key.size > 0 &&
-           (kind == KEY_PUT || kind == KEY_DELETE || kind == KEY_EXPIRED);
+           (kind == KEY_PUT || kind == KEY_DELETE || kind == KEY_EXPIRED ||
+            (kind == KEY_MARKER &&
+             change_marker_decode(out->number, out->key, out->value, &marker)));
 }
 
 int kv_history_read(struct kv_machine *machine, const struct kv_history_request *request,

@@ -109,6 +109,7 @@ struct key_watch {
     uint64_t told_bytes;   /* change_log_bytes and log time when positions were told last */
     uint64_t told_ms;
     uint64_t told_pause_ms;
+    uint32_t announced_prefixes; /* how many ordered prefixes all live watches know of */
 };
 
 /* ---- key_watch.c ---- */
@@ -140,6 +141,20 @@ void watch__end_keeping(struct key_watch *hub);
 bool watch__passes(const struct key_watch *hub, const struct watch *watch,
                    const struct kept_change *change);
 bool watch__wants_value(const struct watch *watch, const struct kept_change *change);
+
+/* ---- watch_ranges.c ---- */
+bool watch__wants_marker(const struct watch *watch, const struct kept_change *change);
+/* True: it has ended the watch, whose client would miss the ordered keys of `map`. */
+bool watch__refuse_old_client(struct key_watch *hub, struct watch *watch,
+                              const struct kv_table *table, const struct shard_map *map);
+/* Completes a response whose `after` is set. The response borrows from `map`, which applies at `newest`. */
+void watch__describe_shard(struct watch *watch, const struct shard_map *map, uint64_t newest,
+                           struct msg_watch_keys_response *response);
+/* The watch has become live, and may have missed an announcement. */
+void watch__note_live(struct key_watch *hub, const struct watch *watch,
+                      const struct kv_table *table);
+/* To the live watches, which have every change from before `table`. */
+void watch__announce_prefixes(struct key_watch *hub, const struct kv_table *table);
 
 /* ---- watch_tell.c ---- */
 /* Where the shard's changes stand at `at`; `newest`: its version just now. */

@@ -7,10 +7,11 @@
  * The watches that come while one read is under way share the next. */
 #include "shardkv/service/watch/key_watch_internal.h"
 
-#include "server/auth/auth.h"
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "proto/methods.h"
+#include "server/auth/auth.h"
+#include "shardkv/machine/watch/kv_markers.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -73,7 +74,9 @@ static int check(const struct key_watch *hub, const struct kv_table *table,
     bool of_another = request->cluster_id != 0 && request->cluster_id != hub->options.cluster_id;
     int error = of_another ? ERR_WRONG_CLUSTER
                            : node_check_instance(hub->options.node, request->instance_id);
-    if (error == 0 && table->shard_count > 0 && request->shard >= table->shard_count) {
+    /* A client that follows ranges may know of a new shard before this group does. */
+    if (error == 0 && !request->follows_ranges && table->shard_count > 0 &&
+        request->shard >= table->shard_count) {
         (void)snprintf(text, TEXT_BYTES_MAX, "there is no shard %u: the cluster has %u",
                        (unsigned)request->shard, (unsigned)table->shard_count);
         error = ERR_SHARD_RANGE;
@@ -136,6 +139,7 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
                             .id = request->watch_id,
                             .shard = request->shard,
                             .resume = request->resume,
+                            .follows_ranges = request->follows_ranges,
                             .after = request->after,
                             .what = request->what,
                             .filter = (enum watch_filter)request->filter,
@@ -188,6 +192,7 @@ struct served {
     uint32_t shard;
     int error;
     uint64_t newest;
+    const struct shard_map *map; /* a reference; NULL with an error */
     bool prepared;
 };
 
@@ -204,6 +209,8 @@ static void begin(struct key_watch *hub, struct watch *watch, const struct kv_ta
             watch__refuse(hub, watch, table, served->error, NULL);
             return;
         }
+    } else if (watch__refuse_old_client(hub, watch, table, served->map)) {
+        return;
     } else if (watch->resume) {
         lost = !change_log_covers(hub->changes, watch->shard, watch->after, newest);
     }
@@ -214,6 +221,9 @@ static void begin(struct key_watch *hub, struct watch *watch, const struct kv_ta
     watch__list_add(&hub->behind, watch);
     struct msg_watch_keys_response response = {
         .after = watch->after, .lost = lost, .time_ms = hub->read_ms, .prepared = served->prepared};
+    if (served->map != NULL) {
+        watch__describe_shard(watch, served->map, newest, &response);
+    }
     watch__answer(hub, watch, 0, NULL, &response);
 }
 
@@ -230,9 +240,13 @@ static void begin_all(struct key_watch *hub, const struct kv_table *table)
             served->shard = watch->shard + 1; /* it was looked at */
             /* Before the version, so that a transaction that finishes meanwhile is in one of them. */
             served->prepared = kv_machine_has_prepared(machine, watch->shard);
-            served->error = kv_machine_served_version(machine, watch->shard, &served->newest);
+            served->error =
+                kv_machine_served_position(machine, watch->shard, &served->newest, &served->map);
         }
         begin(hub, watch, table, served);
+    }
+    for (uint32_t i = 0; i < table->shard_count; i++) {
+        shard_map_unref(shards[i].map);
     }
     free(shards);
 }

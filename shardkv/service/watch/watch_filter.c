@@ -23,7 +23,7 @@ static bool matches(enum watch_filter filter, const struct kept_change *change)
 bool watch__passes(const struct key_watch *hub, const struct watch *watch,
                    const struct kept_change *change)
 {
-    if (watch->filter == WATCH_FILTER_NONE) {
+    if (watch->filter == WATCH_FILTER_NONE || change->kind == KEY_MARKER) {
         return true;
     }
     if (!matches(watch->filter, change)) {
@@ -44,6 +44,6 @@ bool watch__passes(const struct key_watch *hub, const struct watch *watch,
 
 bool watch__wants_value(const struct watch *watch, const struct kept_change *change)
 {
-    return watch->filter == WATCH_FILTER_REDIS_EVENTS ||
+    return change->kind == KEY_MARKER || watch->filter == WATCH_FILTER_REDIS_EVENTS ||
            (watch->filter == WATCH_FILTER_NONE && change->kind == KEY_PUT);
 }

@@ -32,8 +32,10 @@ struct watch {
     uint64_t id;
     uint32_t shard;
     bool resume;
+    bool follows_ranges;
     bool charged;   /* to its watcher */
     uint64_t after; /* BEHIND: all up to it was told; LIVE: where that began */
+    uint64_t prefix_version; /* of the newest ordered prefix that was announced to it */
     enum watch_what what;
     enum watch_filter filter;
     size_t name_size;

@@ -98,7 +98,9 @@ static void watcher_falls_behind(struct key_watch *hub, struct watcher *watcher,
         uint64_t after = hub->told[watch->shard].number;
         uint32_t sent = watcher->out_piece == hub->piece_number ? watcher->out_to : 0;
         for (uint32_t i = sent; i < done; i++) {
-            after -= hub->piece.changes[i].shard == watch->shard;
+            const struct kept_change *unsent = &hub->piece.changes[i];
+            after -=
+                unsent->shard == watch->shard ? unsent->number - kept_change_previous(unsent) : 0;
         }
         fall_behind(hub, watch, after);
     }
@@ -170,6 +172,20 @@ static void found(void *context, struct watch *watch)
     watcher->ids[watcher->id_count++] = watch->id;
 }
 
+/* The index finds watches by single keys. Markers are rare, so they visit every watch. */
+static void find_for_marker(struct telling *telling)
+{
+    for (struct watcher *watcher = telling->hub->watchers; watcher != NULL;
+         watcher = watcher->next) {
+        for (struct watch *watch = watcher->watches; watch != NULL;
+             watch = watch->next_of_watcher) {
+            if (watch->state == WATCH_LIVE && watch__wants_marker(watch, telling->change)) {
+                found(telling, watch);
+            }
+        }
+    }
+}
+
 /* locked_ms is in log time, which omits an outage of all replicas. Every such outage precedes this process's start. */
 static uint32_t locked_ms_of(const struct key_watch *hub, const struct kept_change *change)
 {
@@ -215,12 +231,16 @@ static void tell_change(struct key_watch *hub, struct shares *shares, uint32_t i
     const struct kept_change *change = &hub->piece.changes[i];
     struct telling telling = {.hub = hub, .change = change};
     struct shard_told *told = &hub->told[change->shard];
-    if (told->known && change->number != told->number + 1) {
+    if (told->known && kept_change_previous(change) != told->number) {
         /* The shard was elsewhere, and is back. */
         flush_all(hub, i);
         shard_falls_behind(hub, change->shard);
     }
-    watch_index_find(&hub->index, change->shard, change->key, found, &telling);
+    if (change->kind == KEY_MARKER) {
+        find_for_marker(&telling);
+    } else {
+        watch_index_find(&hub->index, change->shard, change->key, found, &telling);
+    }
     told->number = change->number;
     told->unreported = true;
     while (hub->found != NULL) {
@@ -291,6 +311,13 @@ static void lose(struct key_watch *hub, struct watch *watch, const struct kv_tab
     watch__answer(hub, watch, 0, NULL, &response);
 }
 
+/* The shard's version in `table`, if it can have jumped there without a change; else 0. */
+static uint64_t floor_of(const struct kv_table *table, uint32_t shard)
+{
+    uint64_t version = table->shards[shard].version;
+    return version > VERSION_CLOCK_MIN_US || shard_map_is_range(table->map, shard) ? version : 0;
+}
+
 /* `all_told`: hub->at is after every change that was made before `table`. */
 static void step(struct key_watch *hub, struct watch *watch, const struct kv_table *table,
                  bool all_told, struct share *share)
@@ -300,6 +327,7 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
         lose(hub, watch, table);
         return;
     }
+    const struct shard_told *told = &hub->told[watch->shard];
     int elsewhere = piece->count == 0 ? kv_table_serves(table, watch->shard) : 0;
     if (elsewhere != 0) {
         /* It must not become live: more of the shard's history may be imported, and live watches do not see that. */
@@ -308,22 +336,30 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
         }
         return;
     }
+    if (piece->count == 0 && told->known && watch->after < told->number &&
+        told->number <= floor_of(table, watch->shard)) {
+        lose(hub, watch, table); /* tell_floor reaches only live watches */
+        return;
+    }
     if (piece->count == 0) {
         uint64_t newest = 0;
-        if (!hub->told[watch->shard].known) {
+        if (!told->known) {
             (void)!kv_machine_served_version(hub->options.machine, watch->shard, &newest);
             watch__know_shard(hub, watch->shard, newest);
         }
         watch__list_remove(watch);
         watch->state = WATCH_LIVE;
         watch_index_add(&hub->index, watch);
+        watch__note_live(hub, watch, table);
         return;
     }
     struct buf out = {0};
     uint32_t done = 0;
     while (done < piece->count && out.size < OUT_BYTES) {
         const struct kept_change *change = &piece->changes[done++];
-        if (watch_wants(watch, change->key) && watch__passes(hub, watch, change)) {
+        bool wanted = change->kind == KEY_MARKER ? watch__wants_marker(watch, change)
+                                                 : watch_wants(watch, change->key);
+        if (wanted && watch__passes(hub, watch, change)) {
             put_change(hub, change, &watch->id, 1, watch__wants_value(watch, change), &out);
         }
     }
@@ -385,9 +421,8 @@ static void end_those_of(struct key_watch *hub, uint32_t shard, const struct kv_
  * it now, not with the shard's next change, which may never come. */
 static void tell_floor(struct key_watch *hub, uint32_t shard, const struct kv_table *table)
 {
-    uint64_t floor = table->shards[shard].version;
-    if (floor <= VERSION_CLOCK_MIN_US || !hub->told[shard].known ||
-        hub->told[shard].number >= floor) {
+    uint64_t floor = floor_of(table, shard);
+    if (!hub->told[shard].known || hub->told[shard].number >= floor) {
         return;
     }
     hub->told[shard].number = floor;
@@ -506,6 +541,7 @@ bool watch__tell(struct key_watch *hub)
     more = catch_up(hub, table, !more) || more;
     if (hub->at >= end) {
         end_left(hub, table);
+        watch__announce_prefixes(hub, table);
     }
     tell_positions(hub, table);
     kv_table_unref(table);
