@@ -3,8 +3,8 @@
 
 #include "base/assert.h"
 #include "base/threads/condition.h"
+#include "client/watch/watch_journal.h"
 #include "client/watch/watch_polling.h"
-#include "proto/shard_hash.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -154,22 +154,37 @@ static int take_name(struct skv_watch *watch, const struct skv_watch_options *op
 
 /* ---- opening --------------------------------------------------------------------------------- */
 
-static int make_parts(struct skv_watch *watch)
+static int start_at(struct skv_watch *watch, const struct skv_watch_options *options, char *why,
+                    size_t why_size)
 {
-    struct bytes name = buf_view(&watch->name);
-    struct bytes hashed = shard_hash_tag(name); /* of a tag: itself */
-    bool one = watch->what != WATCH_PREFIX || hashed.size < name.size;
-    watch->part_count = one ? 1 : watch->shard_count;
-    if (!watch__reserve(watch, 0)) {
-        watch->part_count = 0;
-        return ERR_BUSY;
+    struct skv_client *client = watch->room->client;
+    pthread_mutex_lock(&client->mutex);
+    const struct shard_map *map = shard_map_ref(router_map(client->router));
+    struct router_identity cluster = router_identity(client->router);
+    pthread_mutex_unlock(&client->mutex);
+    watch->hash_count = map->hash_count;
+    watch->replacements = cluster.replacements;
+    watch->is_opening = options->token == NULL;
+    int error =
+        watch->is_opening
+            ? 0
+            : watch__token_decode(watch, cluster, bytes_of(options->token, options->token_size));
+    if (watch->is_opening || error == ERR_WRONG_CLUSTER) {
+        watch__choose_shards(watch, map, !watch->is_opening);
+        error = 0;
     }
-    watch->parts = mem_calloc(watch->part_count, sizeof(*watch->parts));
-    for (uint32_t i = 0; i < watch->part_count; i++) {
-        watch->parts[i].watch = watch;
-        watch->parts[i].shard = one ? shard_of_key(hashed, watch->shard_count) : i;
+    if (error != 0) {
+        (void)snprintf(why, why_size,
+                       "the token does not belong to a watch of these keys in this cluster");
+    } else if (!watch__reserve(watch, 0)) {
+        error = ERR_BUSY;
+    } else {
+        pthread_mutex_lock(&watch->room->mutex);
+        watch__start(watch, map);
+        pthread_mutex_unlock(&watch->room->mutex);
     }
-    return 0;
+    shard_map_unref(map);
+    return error;
 }
 
 /* Of these it gets nowhere by waiting. */
@@ -190,19 +205,28 @@ static int wait_for_places(struct skv_watch *watch, uint64_t deadline_ns, char *
                            size_t why_size)
 {
     bool time_left = true;
-    while (watch->unplaced > 0 && time_left && !is_final(watch->refusal)) {
+    while (watch->is_opening && time_left && !is_final(watch->refusal)) {
         time_left = wait_until(watch, deadline_ns);
     }
-    if (watch->unplaced == 0) {
+    if (!watch->is_opening) {
         return 0;
     }
     if (watch->refusal != 0) {
         (void)snprintf(why, why_size, "%s", watch->refusal_text);
         return watch->refusal;
     }
+    unsigned unreachable = 0;
+    for (size_t i = 0; i < watch->parts.count; i++) {
+        unreachable += watch->parts.items[i]->active && !watch->parts.items[i]->placed;
+    }
+    if (unreachable == 0) {
+        (void)snprintf(why, why_size,
+                       "cannot find the shards of some watched keys; check 'shardctl health'");
+        return ERR_TIMEOUT;
+    }
     (void)snprintf(why, why_size,
-                   "%u of %u watched shards are unreachable; check 'shardctl health'",
-                   (unsigned)watch->unplaced, (unsigned)watch->part_count);
+                   "%u of %u watched shards are unreachable; check 'shardctl health'", unreachable,
+                   (unsigned)watch->parts.count);
     return ERR_TIMEOUT;
 }
 
@@ -218,9 +242,14 @@ int watch_start_bounded(struct skv_client *client, const struct skv_watch_option
     return watch_start_filtered(client, given, reserve, WATCH_FILTER_NONE, out, why, why_size);
 }
 
-int watch_start_filtered(struct skv_client *client, const struct skv_watch_options *given,
-                         watch_reserve_fn reserve, enum watch_filter filter, struct skv_watch **out,
-                         char *why, size_t why_size)
+struct watch_mode {
+    watch_reserve_fn reserve;
+    enum watch_filter filter;
+    bool is_journal;
+};
+
+static int start(struct skv_client *client, const struct skv_watch_options *given,
+                 struct watch_mode mode, struct skv_watch **out, char *why, size_t why_size)
 {
     if (client__is_inherited(client)) {
         (void)snprintf(why, why != NULL ? why_size : 0, CLIENT_INHERITED_TEXT);
@@ -238,40 +267,15 @@ int watch_start_filtered(struct skv_client *client, const struct skv_watch_optio
     watch->room = room;
     watch->end = &watch->first;
     condition_init(&watch->changed);
-    pthread_mutex_lock(&client->mutex);
-    watch->shard_count = router_shard_count(client->router);
-    struct router_identity cluster = router_identity(client->router);
-    pthread_mutex_unlock(&client->mutex);
     int error = take_options(given, &options, why, why_size);
     error = error != 0 ? error : take_name(watch, &options, why, why_size);
-    watch->reserve = reserve;
-    watch->filter = filter;
+    watch->reserve = mode.reserve;
+    watch->filter = mode.filter;
+    watch->is_journal = mode.is_journal;
+    watch->bytes_max = options.bytes_max != 0 ? options.bytes_max : BYTES_MAX_DEFAULT;
+    watch->ready = options.ready;
     watch->ready_context = options.ready_context;
-    error = error != 0 ? error : make_parts(watch);
-    if (error == 0) {
-        watch->unplaced = options.token != NULL ? 0 : watch->part_count;
-        uint64_t bytes_max = options.bytes_max != 0 ? options.bytes_max : BYTES_MAX_DEFAULT;
-        watch->shared_bytes_max = watch->part_count > 1 ? bytes_max / 2 : 0;
-        watch->part_bytes_max = (bytes_max - watch->shared_bytes_max) / watch->part_count;
-        watch->ready = options.ready;
-    }
-    if (error == 0 && options.token != NULL) {
-        error = watch__token_decode(watch, cluster, bytes_of(options.token, options.token_size));
-        if (error != 0) {
-            (void)snprintf(why, why_size,
-                           "the token does not belong to a watch of these keys in this cluster");
-            free(watch->parts);
-            watch->parts = NULL;
-            watch->part_count = 0;
-        }
-    }
-    if (error == 0) {
-        pthread_mutex_lock(&room->mutex);
-        for (uint32_t i = 0; i < watch->part_count; i++) {
-            watch__part_open(room, &watch->parts[i]);
-        }
-        pthread_mutex_unlock(&room->mutex);
-    }
+    error = error != 0 ? error : start_at(watch, &options, why, why_size);
     if (error != 0) {
         skv_watch_close(watch);
         return client__code(error);
@@ -280,18 +284,26 @@ int watch_start_filtered(struct skv_client *client, const struct skv_watch_optio
     return 0;
 }
 
+int watch_start_filtered(struct skv_client *client, const struct skv_watch_options *given,
+                         watch_reserve_fn reserve, enum watch_filter filter, struct skv_watch **out,
+                         char *why, size_t why_size)
+{
+    return start(client, given, (struct watch_mode){.reserve = reserve, .filter = filter}, out, why,
+                 why_size);
+}
+
 int skv_watch_open(struct skv_client *client, const struct skv_watch_options *given,
                    uint32_t timeout_ms, struct skv_watch **out, char *why, size_t why_size)
 {
     return watch_open_bounded(client, given, NULL, timeout_ms, out, why, why_size);
 }
 
-int watch_open_bounded(struct skv_client *client, const struct skv_watch_options *given,
-                       watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
-                       char *why, size_t why_size)
+static int start_and_wait(struct skv_client *client, const struct skv_watch_options *given,
+                          struct watch_mode mode, uint32_t timeout_ms, struct skv_watch **out,
+                          char *why, size_t why_size)
 {
     struct skv_watch *watch = NULL;
-    int code = watch_start_bounded(client, given, reserve, &watch, why, why_size);
+    int code = start(client, given, mode, &watch, why, why_size);
     if (code != SKV_OK) {
         return code;
     }
@@ -307,13 +319,34 @@ int watch_open_bounded(struct skv_client *client, const struct skv_watch_options
     return 0;
 }
 
+int watch_open_bounded(struct skv_client *client, const struct skv_watch_options *given,
+                       watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
+                       char *why, size_t why_size)
+{
+    const struct watch_mode mode = {.reserve = reserve};
+    return start_and_wait(client, given, mode, timeout_ms, out, why, why_size);
+}
+
+int watch_open_journal(struct skv_client *client, const struct skv_watch_options *given,
+                       watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
+                       char *why, size_t why_size)
+{
+    const struct watch_mode mode = {.reserve = reserve, .is_journal = true};
+    return start_and_wait(client, given, mode, timeout_ms, out, why, why_size);
+}
+
 int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size)
 {
     pthread_mutex_lock(&watch->room->mutex);
     int error = is_final(watch->refusal) ? watch->refusal : 0;
     (void)snprintf(why, why_size, "%s", error != 0 ? watch->refusal_text : "");
-    for (uint32_t i = 0; i < watch->part_count && error == 0; i++) {
-        error = watch->parts[i].begun || watch->parts[i].held ? 0 : ERR_UNAVAILABLE;
+    /* A resumed watch may reach a new prefix only after the application has taken earlier changes. */
+    if (error == 0 && (watch->is_opening || (watch__lacks_shards(watch) && watch->first == NULL))) {
+        error = ERR_UNAVAILABLE;
+    }
+    for (uint32_t i = 0; i < watch->parts.count && error == 0; i++) {
+        const struct watch_part *part = watch->parts.items[i];
+        error = part->begun || part->held || !part->active ? 0 : ERR_UNAVAILABLE;
     }
     pthread_mutex_unlock(&watch->room->mutex);
     return client__code(error);
@@ -329,9 +362,11 @@ void watch_report_opening(struct skv_watch *watch)
 
 uint64_t watch_position(struct skv_watch *watch)
 {
-    ASSERT(watch->part_count == 1);
+    ASSERT(watch->what == WATCH_KEY);
     pthread_mutex_lock(&watch->room->mutex);
-    uint64_t position = watch->parts[0].given;
+    const struct watch_span *span = watch_spans_find(&watch->delivered, buf_view(&watch->name));
+    uint64_t position =
+        span != NULL ? watch__delivered_position(watch, span) : watch->parts.items[0]->given;
     pthread_mutex_unlock(&watch->room->mutex);
     return position;
 }
@@ -358,14 +393,7 @@ size_t watch_next_bytes(struct skv_watch *watch)
 
 static void take_first(struct skv_watch *watch)
 {
-    struct taken_change *first = watch->first;
-    struct watch_part *part = first->part;
-    watch->first = first->next;
-    watch->end = watch->first == NULL ? &watch->first : watch->end;
-    part->bytes -= sizeof(*first) + first->key_size + first->value_size;
-    watch->bytes -= sizeof(*first) + first->key_size + first->value_size;
-    part->queued--;
-    part->given = part->queued == 0 ? part->after : first->number;
+    struct taken_change *first = watch__dequeue(watch);
     watch->given = first;
     watch->change = (struct skv_change){.kind = first->kind,
                                         .key = first->bytes,
@@ -375,10 +403,7 @@ static void take_first(struct skv_watch *watch)
                                         .version = first->number,
                                         .time_ms = first->time_ms,
                                         .ttl_ms = first->ttl_ms};
-    if (part->held && part->refused_bytes == 0 && part->bytes <= watch->part_bytes_max / 2) {
-        part->held = false;
-        watch__place(watch->room, part);
-    }
+    watch__apply_updates(watch);
 }
 
 static int code_of_silence(const struct skv_watch *watch)
@@ -386,12 +411,12 @@ static int code_of_silence(const struct skv_watch *watch)
     if (watch->refusal != 0) {
         return client__code(watch->refusal);
     }
-    for (uint32_t i = 0; i < watch->part_count; i++) {
-        if (!watch->parts[i].begun) {
+    for (uint32_t i = 0; i < watch->parts.count; i++) {
+        if (watch->parts.items[i]->active && !watch->parts.items[i]->begun) {
             return SKV_UNAVAILABLE;
         }
     }
-    return SKV_TIMEOUT;
+    return watch__lacks_shards(watch) ? SKV_UNAVAILABLE : SKV_TIMEOUT;
 }
 
 const struct skv_change *skv_watch_next(struct skv_watch *watch, uint32_t timeout_ms)
@@ -444,8 +469,14 @@ void skv_watch_close(struct skv_watch *watch)
     }
     struct watch_room *room = watch->room;
     pthread_mutex_lock(&room->mutex);
-    for (uint32_t i = 0; i < watch->part_count; i++) {
-        watch__part_close(room, &watch->parts[i]);
+    struct skv_watch *ready = NULL;
+    watch->found_nothing = false; /* so that `ready` stays empty */
+    for (uint32_t i = 0; i < watch->parts.count; i++) {
+        watch__part_stop(watch->parts.items[i], &ready);
+    }
+    watch__cancel_plan(watch);
+    if (room->part_count == 0) {
+        watch__rest(room);
     }
     while (watch->calling > 0) {
         pthread_cond_wait(&watch->changed, &room->mutex);
@@ -457,7 +488,7 @@ void skv_watch_close(struct skv_watch *watch)
         free(first);
     }
     free(watch->given);
-    free(watch->parts);
+    watch__free_parts(watch);
     buf_deinit(&watch->name);
     buf_deinit(&watch->token);
     pthread_cond_destroy(&watch->changed);

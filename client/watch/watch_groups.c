@@ -23,7 +23,6 @@
 /* A large change on a slow link looks like silence, so each such stream doubles the wait for the answer. */
 enum { SILENCE_DOUBLINGS_MAX = 4 };
 enum {
-    ID_SLOT_BITS = 24, /* = SLOT_BITS of watch_parts.c */
     FAILURES_DOUBT = 12,
     FAILURES_HOME = 48, /* half a minute: then a group that only knows the past is given up */
 };
@@ -42,7 +41,7 @@ void watch__send(struct watched_group *group, struct watch_part *part, bool canc
         return;
     }
     if (!cancel) {
-        part->id = ++group->room->next_use << ID_SLOT_BITS | part->slot;
+        part->id = ++group->room->next_use << WATCH_SLOT_BITS | part->slot;
     }
     const struct msg_watch_keys_request request = {
         .cluster_id = group->room->client->cluster_id,
@@ -55,6 +54,7 @@ void watch__send(struct watched_group *group, struct watch_part *part, bool canc
         .after = MUTANT(watch_resumes_too_late) && part->placed ? part->after + 1 : part->after,
         .cancel = cancel,
         .filter = watch->filter,
+        .follows_ranges = !cancel,
     };
     struct buf bytes = {0};
     msg_watch_keys_request_encode(&request, &bytes);
@@ -275,13 +275,24 @@ static struct watched_group *choose_group(struct watch_room *room, struct watch_
     struct watched_group *group = NULL;
     pthread_mutex_lock(&client->mutex);
     uint64_t replacements = router_identity(client->router).replacements;
-    if (part->placed && part->replacements != replacements) {
+    if (watch__reads_spans(part) && part->watch->replacements != replacements) {
+        pthread_mutex_unlock(&client->mutex);
+        watch__plan_soon(part->watch);
+        return NULL;
+    }
+    if (part->placed && part->replacements != replacements && !watch__reads_spans(part)) {
+        part->notice = (struct prefix_notice){0};
         part->after = WATCH_POSITION_LOST;
         part->given = WATCH_POSITION_LOST;
         part->home = 0;
     }
     part->replacements = replacements;
-    uint64_t owner = router_server(client->router, part->shard, &addresses);
+    uint64_t owner = 0;
+    if (part->shard < router_shard_count(client->router)) {
+        owner = router_server(client->router, part->shard, &addresses);
+    } else {
+        router_want_map(client->router, part->home != 0 ? part->home : part->watch->last_group);
+    }
     if (part->home != 0 && part->home != owner) {
         struct buf of_home = {0};
         if (router_group(client->router, part->home, &of_home)) {
@@ -371,6 +382,7 @@ void watch__timer_fired(void *context)
     for (struct watched_group *group = room->groups; group != NULL; group = group->next) {
         check_silence(group, now_ns);
     }
+    watch__run_plans(room, now_ns, &ready);
     watch__check_outages(room, now_ns, &ready);
     watch__unlock(room, ready, true);
 }

@@ -15,7 +15,8 @@ static uint64_t needed_bytes(const struct skv_watch *watch, uint64_t more)
     /* Each part's request to its leader repeats the name. */
     uint64_t part_bytes = sizeof(struct watch_part) + PART_OVERHEAD_BYTES + watch->name.size;
     uint64_t steps = CHANGE_COPIES * (watch->bytes + watch->awaited_bytes + more) / STEP_BYTES + 1;
-    return sizeof(*watch) + watch->part_count * part_bytes + steps * STEP_BYTES;
+    uint64_t span_bytes = watch->received.bytes + 2 * watch->delivered.bytes; /* with the token */
+    return sizeof(*watch) + watch->parts.count * part_bytes + span_bytes + steps * STEP_BYTES;
 }
 
 static bool resize(struct skv_watch *watch, uint64_t bytes)
@@ -61,7 +62,7 @@ void watch_adjust_memory(struct skv_watch *watch)
     pthread_mutex_lock(&watch->room->mutex);
     (void)resize(watch, needed_bytes(watch, 0));
     for (; watch->paused_count > 0; watch->resume_turn++) {
-        struct watch_part *part = &watch->parts[watch->resume_turn % watch->part_count];
+        struct watch_part *part = watch->parts.items[watch->resume_turn % watch->parts.count];
         if (part->refused_bytes == 0) {
             continue;
         }

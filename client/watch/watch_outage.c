@@ -19,6 +19,31 @@ void watch__disconnected(struct watch_part *part, uint64_t since_ns)
     }
 }
 
+static void begin_outage(struct skv_watch *watch, uint64_t since_ns, struct skv_watch **ready)
+{
+    if (watch->outage_count++ == 0) {
+        watch->outage_since_ns = since_ns;
+        watch__wake(watch, ready);
+    }
+}
+
+void watch__note_stale_map(struct skv_watch *watch, bool is_stale, struct skv_watch **ready)
+{
+    uint64_t now_ns = clock_now_ns(watch->room->client->clock);
+    if (!watch__lacks_shards(watch)) {
+        if (watch->in_map_outage && --watch->outage_count == 0) {
+            watch__wake(watch, ready);
+        }
+        watch->in_map_outage = false;
+        watch->stale_map_ns = 0;
+    } else if (is_stale && watch->stale_map_ns == 0) {
+        watch->stale_map_ns = now_ns;
+    } else if (is_stale && !watch->in_map_outage && now_ns >= watch->stale_map_ns + OUTAGE_NS) {
+        watch->in_map_outage = true;
+        begin_outage(watch, watch->stale_map_ns, ready);
+    }
+}
+
 void watch__connected(struct watch_part *part, struct skv_watch **ready)
 {
     if (part->in_outage && --part->watch->outage_count == 0) {
@@ -48,10 +73,7 @@ void watch__check_outages(struct watch_room *room, uint64_t now_ns, struct skv_w
             continue;
         }
         part->in_outage = true;
-        if (part->watch->outage_count++ == 0) {
-            part->watch->outage_since_ns = part->disconnected_ns;
-            watch__wake(part->watch, ready);
-        }
+        begin_outage(part->watch, part->disconnected_ns, ready);
     }
 }
 

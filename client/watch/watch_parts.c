@@ -10,8 +10,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { SLOT_BITS = 24 };
-
 /* ---- parts by id ----------------------------------------------------------------------------- */
 
 static void take_slot(struct watch_room *room, struct watch_part *part)
@@ -36,7 +34,7 @@ static void take_slot(struct watch_room *room, struct watch_part *part)
 static struct watch_part *find(const struct watched_group *group, uint64_t id)
 {
     const struct watch_room *room = group->room;
-    uint64_t slot = id & ((1u << SLOT_BITS) - 1);
+    uint64_t slot = id & ((1u << WATCH_SLOT_BITS) - 1);
     struct watch_part *part = slot < room->part_capacity ? room->parts[slot] : NULL;
     return part != NULL && part->id == id && part->group == group ? part : NULL;
 }
@@ -64,9 +62,18 @@ static void link_part(struct watch_part *part, struct watch_part **list)
     *list = part;
 }
 
-void watch__part_open(struct watch_room *room, struct watch_part *part)
+void watch__part_start(struct watch_part *part)
 {
-    take_slot(room, part);
+    struct watch_room *room = part->watch->room;
+    if (part->held) {
+        return; /* it starts when it is released */
+    }
+    if (!part->active) {
+        take_slot(room, part);
+        part->active = true;
+    } else if (part->id != 0) {
+        watch__send(part->group, part, true);
+    }
     watch__part_wait(room, part, 0);
     watch__place(room, part);
 }
@@ -91,8 +98,18 @@ void watch__part_wait(struct watch_room *room, struct watch_part *part, uint64_t
     }
 }
 
-void watch__part_close(struct watch_room *room, struct watch_part *part)
+void watch__part_stop(struct watch_part *part, struct skv_watch **ready)
 {
+    struct watch_room *room = part->watch->room;
+    if (!part->active) {
+        return;
+    }
+    part->active = false;
+    part->held = false;
+    part->watch->paused_count -= part->refused_bytes != 0;
+    part->refused_bytes = 0;
+    watch__stop_awaiting(part);
+    watch__connected(part, ready);
     if (part->id != 0) {
         watch__send(part->group, part, true);
     }
@@ -101,9 +118,6 @@ void watch__part_close(struct watch_room *room, struct watch_part *part)
     room->parts[part->slot] = NULL;
     room->free_from = part->slot < room->free_from ? part->slot : room->free_from;
     room->part_count--;
-    if (room->part_count == 0) {
-        watch__rest(room);
-    }
 }
 
 /* ---- what the program gets ------------------------------------------------------------------- */
@@ -120,8 +134,7 @@ void watch__wake(struct skv_watch *watch, struct skv_watch **ready)
     }
 }
 
-static void add_change(struct watch_part *part, const struct msg_key_change *told,
-                       enum skv_change_kind kind, struct skv_watch **ready)
+struct taken_change *watch__enqueue(struct watch_part *part, const struct msg_key_change *told)
 {
     struct skv_watch *watch = part->watch;
     uint64_t number = told->number;
@@ -129,7 +142,7 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
     struct bytes value = told->value;
     struct taken_change *change = mem_alloc(sizeof(*change) + key.size + value.size);
     *change = (struct taken_change){.part = part,
-                                    .kind = kind,
+                                    .kind = (enum skv_change_kind)told->kind,
                                     .number = number,
                                     .time_ms = told->time_ms,
                                     .ttl_ms = told->ttl_ms,
@@ -152,7 +165,42 @@ static void add_change(struct watch_part *part, const struct msg_key_change *tol
     part->queued++;
     part->after = number;
     part->failures = 0;
-    watch__wake(watch, ready);
+    return change;
+}
+
+void watch__report_loss(struct watch_part *part, uint64_t number, struct skv_watch **ready)
+{
+    watch__enqueue(part, &(struct msg_key_change){.number = number})->kind = SKV_CHANGE_LOST;
+    watch__wake(part->watch, ready);
+}
+
+/* Up to this total, a shard may exceed its share. Holding it back discards all that is in flight. */
+static uint64_t shared_bytes_max(const struct skv_watch *watch)
+{
+    return watch->parts.count > 1 ? watch->bytes_max / 2 : 0;
+}
+
+/* So that no shard keeps the others out. */
+static uint64_t part_bytes_max(const struct skv_watch *watch)
+{
+    return (watch->bytes_max - shared_bytes_max(watch)) / watch->parts.count;
+}
+
+struct taken_change *watch__dequeue(struct skv_watch *watch)
+{
+    struct taken_change *first = watch->first;
+    struct watch_part *part = first->part;
+    watch->first = first->next;
+    watch->end = watch->first == NULL ? &watch->first : watch->end;
+    part->bytes -= sizeof(*first) + first->key_size + first->value_size;
+    watch->bytes -= sizeof(*first) + first->key_size + first->value_size;
+    part->queued--;
+    part->given = part->queued == 0 ? part->after : first->number;
+    if (part->held && part->refused_bytes == 0 && part->bytes <= part_bytes_max(watch) / 2) {
+        part->held = false;
+        watch__place(watch->room, part);
+    }
+    return first;
 }
 
 /* The servers keep what the program has no room for. */
@@ -163,27 +211,6 @@ static void hold_back(struct watch_room *room, struct watch_part *part)
     watch__part_wait(room, part, UINT64_MAX);
 }
 
-static void take_change(struct watched_group *group, const struct msg_key_change *change,
-                        struct skv_watch **ready)
-{
-    for (uint32_t i = 0; i < change->watch_count; i++) {
-        struct watch_part *part = find(group, change->watch_ids[i]);
-        if (part == NULL || !part->begun || change->number <= part->after) {
-            continue; /* cancelled meanwhile */
-        }
-        if (!watch__admit_change(part, change)) {
-            hold_back(group->room, part);
-            watch__wake(part->watch, ready);
-            continue;
-        }
-        add_change(part, change, (enum skv_change_kind)change->kind, ready);
-        if (part->bytes > part->watch->part_bytes_max &&
-            part->watch->bytes > part->watch->shared_bytes_max) {
-            hold_back(group->room, part);
-        }
-    }
-}
-
 static void pass(struct watch_part *part, uint64_t number)
 {
     part->after = number > part->after ? number : part->after;
@@ -192,15 +219,74 @@ static void pass(struct watch_part *part, uint64_t number)
     }
 }
 
-static void take_positions(struct watched_group *group,
-                           const struct msg_watch_keys_response *message)
+/* True: it is to be delivered. */
+static bool take_marker(struct watch_part *part, const struct msg_key_change *change,
+                        struct skv_watch **ready)
 {
-    for (struct watch_part *part = group->parts; part != NULL; part = part->next) {
-        for (uint32_t i = 0; part->begun && i < message->told_count; i++) {
-            if (message->told[i].shard == part->shard) {
-                pass(part, message->told[i].after);
-                break;
+    struct change_marker marker;
+    bool is_valid = change_marker_decode(change->number, change->key, change->value, &marker);
+    ASSERT(is_valid); /* the response's decoder has checked it */
+    if (watch__reads_spans(part)) {
+        watch__follow_marker(part, change->number, &marker, ready);
+    }
+    return part->watch->is_journal && watch__journal_passes(part, &marker, ready);
+}
+
+static void take_change(struct watch_part *part, const struct msg_key_change *change,
+                        struct skv_watch **ready)
+{
+    struct skv_watch *watch = part->watch;
+    bool is_marker = change->kind == KEY_MARKER;
+    if (!is_marker && watch__reads_spans(part) && !watch__has_change(part, change)) {
+        pass(part, change->number);
+        return;
+    }
+    if (!watch__admit_change(part, change)) {
+        hold_back(watch->room, part);
+        watch__wake(watch, ready);
+        return;
+    }
+    if (!is_marker || take_marker(part, change, ready)) {
+        (void)watch__enqueue(part, change);
+        watch__wake(watch, ready);
+    }
+    if (part->begun && watch->bytes > shared_bytes_max(watch) &&
+        part->bytes > part_bytes_max(watch)) {
+        hold_back(watch->room, part);
+    }
+}
+
+static void take_changes(struct watched_group *group, const struct msg_watch_keys_response *message,
+                         struct skv_watch **ready)
+{
+    for (uint32_t at = 0; at < message->change_count; at++) {
+        const struct msg_key_change *change = &message->changes[at];
+        for (uint32_t i = 0; i < change->watch_count; i++) {
+            struct watch_part *part = find(group, change->watch_ids[i]); /* NULL: cancelled */
+            if (part != NULL && part->begun && change->number > part->after) {
+                take_change(part, change, ready);
             }
+        }
+    }
+}
+
+static int by_shard(const void *a, const void *b)
+{
+    const struct msg_shard_position *first = a;
+    const struct msg_shard_position *second = b;
+    return (first->shard > second->shard) - (first->shard < second->shard);
+}
+
+static void take_positions(struct watched_group *group, struct msg_shard_position *told,
+                           size_t count)
+{
+    qsort(told, count, sizeof(*told), by_shard);
+    for (struct watch_part *part = group->parts; part != NULL; part = part->next) {
+        const struct msg_shard_position wanted = {.shard = part->shard};
+        const struct msg_shard_position *found =
+            bsearch(&wanted, told, count, sizeof(*told), by_shard);
+        if (part->begun && found != NULL) {
+            pass(part, found->after);
         }
     }
 }
@@ -220,22 +306,33 @@ static void part_begun(struct watch_part *part, const struct msg_watch_keys_resp
     part->group->failures = 0;
     part->failures = 0;
     watch->refusal = 0;
-    if (!part->placed) {
+    watch->last_group = part->home;
+    if (watch__reads_spans(part)) {
+        watch__range_begun(part, message, ready);
+    } else if (!part->placed) {
         part->placed = true;
         part->after = message->after;
         part->given = message->after;
         part->asked_ms = message->time_ms;
         part->prepared = message->prepared;
         watch->unplaced--;
-        pthread_cond_signal(&watch->changed);
-        if (watch->unplaced == 0 && watch->reports_opening) {
-            watch__wake(watch, ready);
-        }
     } else if (message->lost) {
         watch__stop_awaiting(part);
-        add_change(part, &(struct msg_key_change){.number = message->after}, SKV_CHANGE_LOST,
-                   ready);
+        watch__report_loss(part, message->after, ready);
     }
+    if (message->prefix_version != 0) {
+        pass(part, message->after);
+        watch__note_prefixes(part, message);
+    }
+    if (watch->is_journal) {
+        watch__grow_journal(watch, message->shard_count);
+    }
+    /* A loss in mid-stream may hide a split, and only the answer to a request counts the shards. */
+    if (watch->is_journal && message->lost && message->shard_count == 0 &&
+        part->shard >= watch->hash_count) {
+        watch__part_start(part);
+    }
+    watch__check_opened(watch, ready);
 }
 
 static bool has_moved(int error)
@@ -288,12 +385,14 @@ void watch__deny(struct skv_watch *watch, const char *reason, struct skv_watch *
     pthread_mutex_lock(&client->mutex);
     router_note_denied(client->router, reason);
     pthread_mutex_unlock(&client->mutex);
-    for (uint32_t i = 0; i < watch->part_count; i++) {
-        struct watch_part *part = &watch->parts[i];
+    for (uint32_t i = 0; i < watch->parts.count; i++) {
+        struct watch_part *part = watch->parts.items[i];
         if (part->id != 0) {
             watch__send(part->group, part, true);
         }
-        watch__part_wait(watch->room, part, UINT64_MAX);
+        if (part->active) {
+            watch__part_wait(watch->room, part, UINT64_MAX);
+        }
     }
     watch__wake(watch, ready);
 }
@@ -323,11 +422,9 @@ bool watch__take(struct watched_group *group, const struct msg_watch_keys_respon
     } else if (part != NULL) {
         part_begun(part, message, ready);
     }
-    for (uint32_t i = 0; i < message->change_count; i++) {
-        take_change(group, &message->changes[i], ready);
-    }
+    take_changes(group, message, ready);
     if (message->told_count > 0) {
-        take_positions(group, message);
+        take_positions(group, message->told, message->told_count);
     }
     return false;
 }

@@ -1,6 +1,7 @@
 /* Where a watch of all keys stands, shard by shard: for those who write every change down (shardctl/backup/follow.c).
  * See watch_internal.h. Thread: any, without the mutex. */
 #include "client/watch/watch_internal.h"
+#include "client/watch/watch_journal.h"
 
 #include "base/assert.h"
 #include "base/codec.h"
@@ -8,13 +9,26 @@
 
 void watch_places(struct skv_watch *watch, struct watch_place *out)
 {
-    ASSERT_CMP(watch->part_count, ==, watch->shard_count);
     pthread_mutex_lock(&watch->room->mutex);
-    for (uint32_t i = 0; i < watch->part_count; i++) {
-        out[i] =
-            (struct watch_place){.after = watch->parts[i].given, .group = watch->parts[i].home};
+    for (uint32_t i = 0; i < watch->hash_count; i++) {
+        out[i] = (struct watch_place){.after = watch->parts.items[i]->given,
+                                      .group = watch->parts.items[i]->home};
     }
     pthread_mutex_unlock(&watch->room->mutex);
+}
+
+struct watch_place *watch_journal_places(struct skv_watch *watch, uint32_t *count)
+{
+    ASSERT(watch->is_journal);
+    pthread_mutex_lock(&watch->room->mutex);
+    *count = (uint32_t)watch->parts.count;
+    struct watch_place *places = mem_calloc(*count, sizeof(*places));
+    for (uint32_t i = 0; i < *count; i++) {
+        const struct watch_part *part = watch->parts.items[i];
+        places[i] = (struct watch_place){.after = part->given, .group = part->home};
+    }
+    pthread_mutex_unlock(&watch->room->mutex);
+    return places;
 }
 
 static void report_to(const struct skv_watch *watch, struct watched_group *group,
@@ -23,8 +37,8 @@ static void report_to(const struct skv_watch *watch, struct watched_group *group
     struct buf progress = {0};
     struct buf bytes = {0};
     uint64_t digest = reader_id;
-    for (uint32_t i = 0; i < watch->part_count; i++) {
-        const struct watch_part *part = &watch->parts[i];
+    for (uint32_t i = 0; i < watch->parts.count; i++) {
+        const struct watch_part *part = watch->parts.items[i];
         if (part->home == group->id) {
             put_varint(&progress, part->shard);
             put_varint(&progress, part->given);
@@ -58,9 +72,10 @@ uint64_t watch_begun_ms(struct skv_watch *watch)
 {
     uint64_t begun_ms = UINT64_MAX;
     pthread_mutex_lock(&watch->room->mutex);
-    for (uint32_t i = 0; i < watch->part_count; i++) {
-        uint64_t asked_ms = watch->parts[i].asked_ms;
-        begun_ms = asked_ms < begun_ms ? asked_ms : begun_ms;
+    for (uint32_t i = 0; i < watch->parts.count; i++) {
+        uint64_t asked_ms = watch->parts.items[i]->asked_ms;
+        bool is_newer_shard = asked_ms == 0 && i >= watch->hash_count;
+        begun_ms = asked_ms < begun_ms && !is_newer_shard ? asked_ms : begun_ms;
     }
     pthread_mutex_unlock(&watch->room->mutex);
     return begun_ms;
@@ -70,8 +85,8 @@ bool watch_begun_with_prepared(struct skv_watch *watch)
 {
     bool found = false;
     pthread_mutex_lock(&watch->room->mutex);
-    for (uint32_t i = 0; i < watch->part_count && !found; i++) {
-        found = watch->parts[i].prepared;
+    for (uint32_t i = 0; i < watch->parts.count && !found; i++) {
+        found = watch->parts.items[i]->prepared;
     }
     pthread_mutex_unlock(&watch->room->mutex);
     return found;
@@ -85,14 +100,12 @@ const struct taken_change *watch_given(const struct skv_watch *watch)
 
 void watch_token_of(const struct watch_place *places, uint32_t shard_count, struct buf *out)
 {
-    struct watch_part *parts = mem_calloc(shard_count, sizeof(*parts));
+    struct skv_watch watch = {.what = WATCH_PREFIX, .hash_count = shard_count};
     for (uint32_t i = 0; i < shard_count; i++) {
-        parts[i] = (struct watch_part){.given = places[i].after, .home = places[i].group};
+        struct watch_part *part = watch__part_of(&watch, i);
+        part->given = places[i].after;
+        part->home = places[i].group;
     }
-    const struct skv_watch watch = {.what = WATCH_PREFIX,
-                                    .shard_count = shard_count,
-                                    .part_count = shard_count,
-                                    .parts = parts};
     watch__token_encode(&watch, (struct router_identity){0}, out);
-    free(parts);
+    watch__free_parts(&watch);
 }

@@ -16,7 +16,7 @@ int watch_connection_state(struct skv_watch *watch, char *why, size_t why_size);
 /* Also calls `ready` when the watch gets its position, or is denied. Either may have happened
  * already, so check watch_connection_state afterwards. */
 void watch_report_opening(struct skv_watch *watch);
-/* For an open watch of one shard: the changes that it has yet to return have higher versions. */
+/* For an open watch of one key: the changes that it has yet to return have higher versions. */
 uint64_t watch_position(struct skv_watch *watch);
 /* Whether a transaction made the change that skv_watch_next has just returned. */
 bool watch_change_is_transactional(const struct skv_watch *watch);

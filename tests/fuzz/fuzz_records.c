@@ -49,16 +49,19 @@ static bool parse_scan_cursor(struct bytes input)
 static bool parse_watch_token(struct bytes input)
 {
     const struct router_identity cluster = {.instance_id = 7};
-    struct watch_part parts[2] = {0};
-    struct skv_watch watch = {.shard_count = 2, .part_count = 2, .parts = parts};
+    struct skv_watch watch = {.what = WATCH_PREFIX, .hash_count = 2};
     if (watch__token_decode(&watch, cluster, input) != 0) {
         return false;
     }
-    uint64_t after = parts[1].after;
+    uint64_t after = watch.parts.items[1]->after;
+    uint64_t span_bytes = watch.received.bytes;
     struct buf again = {0};
     watch__token_encode(&watch, cluster, &again);
+    watch__free_parts(&watch);
     int error = watch__token_decode(&watch, cluster, buf_view(&again));
-    ASSERT(error == 0 && parts[1].after == after);
+    ASSERT(error == 0 && watch.parts.items[1]->after == after);
+    ASSERT(watch.received.bytes == span_bytes);
+    watch__free_parts(&watch);
     buf_deinit(&again);
     return true;
 }

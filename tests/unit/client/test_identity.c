@@ -78,20 +78,25 @@ struct token_side {
 static uint64_t resumed_in_group(struct token_side from, struct token_side to, uint64_t group_id,
                                  uint8_t format)
 {
-    struct watch_part part = {.given = 30, .home = group_id};
-    struct skv_watch watch = {
-        .what = WATCH_TAG, .shard_count = from.shard_count, .part_count = 1, .parts = &part};
+    struct skv_watch watch = {.what = WATCH_TAG, .hash_count = from.shard_count};
+    *watch__part_of(&watch, 0) = (struct watch_part){.given = 30, .home = group_id};
     struct buf token = {0};
     watch__token_encode(&watch, from.cluster, &token);
     assert_int_equal(token.data[0], format);
-    part = (struct watch_part){0};
-    watch.shard_count = to.shard_count;
+    watch__free_parts(&watch);
+    watch.hash_count = to.shard_count;
     for (size_t size = 0; size < token.size; size++) {
         assert_int_equal(watch__token_decode(&watch, to.cluster, bytes_of(token.data, size)),
                          ERR_INVALID);
     }
-    assert_int_equal(watch__token_decode(&watch, to.cluster, buf_view(&token)), 0);
+    int error = watch__token_decode(&watch, to.cluster, buf_view(&token));
     buf_deinit(&token);
+    if (error == ERR_WRONG_CLUSTER) {
+        return WATCH_POSITION_LOST;
+    }
+    assert_int_equal(error, 0);
+    struct watch_part part = *watch.parts.items[0];
+    watch__free_parts(&watch);
     assert_true(part.after == WATCH_POSITION_LOST || part.home == group_id);
     return part.after;
 }
