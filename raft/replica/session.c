@@ -122,6 +122,29 @@ void session_record(struct session *session, const struct session_result *result
     session->count++;
 }
 
+void session_merge(struct session *session, const struct session *other)
+{
+    struct session own = *session;
+    session_init(session);
+    reserve(session, own.count + other->count);
+    for (uint32_t i = 0, j = 0; i < own.count || j < other->count;) {
+        bool takes_own = j == other->count ||
+                         (i < own.count && own.results[i].sequence <= other->results[j].sequence);
+        struct session_result next = takes_own ? own.results[i++] : other->results[j++];
+        if (session->count == 0 || session->results[session->count - 1].sequence != next.sequence) {
+            session->results[session->count++] = next;
+        }
+    }
+    session->last_active_ms =
+        own.last_active_ms > other->last_active_ms ? own.last_active_ms : other->last_active_ms;
+    forget_below(session, own.acked_below);
+    forget_below(session, other->acked_below);
+    if (session->count > SESSION_OUTSTANDING_MAX) {
+        forget_below(session, session->results[session->count - SESSION_OUTSTANDING_MAX].sequence);
+    }
+    session_deinit(&own);
+}
+
 bool session_is_expired(const struct session *session, uint64_t now_ms)
 {
     return now_ms > session->last_active_ms &&

@@ -41,6 +41,9 @@ enum session_verdict session_check(struct session *session, uint64_t acked_below
                                    uint32_t fingerprint, uint64_t now_ms,
                                    const struct session_result **result);
 void session_record(struct session *session, const struct session_result *result);
+/* Makes `session` the union of both, with the higher acked_below. If a client has exceeded its limit of
+ * outstanding commands, the oldest become stale. */
+void session_merge(struct session *session, const struct session *other);
 /* True when it may be forgotten: idle for SESSION_TTL_MS of log time. */
 bool session_is_expired(const struct session *session, uint64_t now_ms);
 

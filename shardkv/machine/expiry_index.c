@@ -84,9 +84,11 @@ int kv__visit_ends(struct kv_machine *machine, uint32_t shard, expiry_entry_fn v
 
 /* ---- stale entries ---- */
 
+/* After a transfer, the index has keys of another shard until that one has inherited them. */
 static bool has_index(const struct shard_record *record)
 {
-    return record != NULL && record->state == SHARD_SERVING && record->first_end_ms != 0;
+    return record != NULL && record->state == SHARD_SERVING && record->first_end_ms != 0 &&
+           record->inheritance.partner == 0;
 }
 
 struct search_step {

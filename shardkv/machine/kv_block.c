@@ -11,7 +11,9 @@
 #include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/counter.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 #include "shardkv/machine/request/kv_requests.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -268,8 +270,31 @@ static int run(struct kv_machine *machine, const struct op *op, struct op_result
     UNREACHABLE();
 }
 
+/* Whether a hash shard delays the key because of the fence, or refuses it as an ordered one. */
+static bool refuses_key(const struct kv_machine *machine, const struct op *op,
+                        struct op_result *result)
+{
+    const struct shard_map *map = machine->map;
+    if (map->version == SHARD_MAP_FIRST_VERSION || shard_map_is_range(map, op->shard)) {
+        return false;
+    }
+    if (key_interval_has(map->fence, op->key) && !kv_txns_pass_fence(machine, op) &&
+        !MUTANT(write_ignores_fence)) {
+        *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
+        return true;
+    }
+    if (shard_map_is_range(map, shard_map_find(map, op->key))) {
+        *result = (struct op_result){.error = ERR_UNSUPPORTED, .version = RESULT_ORDERED_KEY};
+        return true;
+    }
+    return false;
+}
+
 static int run_once(const struct block_run *block, const struct op *op, struct op_result *result)
 {
+    if (refuses_key(block->machine, op, result)) {
+        return 0;
+    }
     if (op->request != NULL || op->kind == OP_TXN_PART) {
         return kv__run_once(block->machine, op, block->time_ms, run, result);
     }
@@ -319,19 +344,43 @@ static int session_of(struct kv_machine *machine, uint32_t shard, uint64_t clien
     return 0;
 }
 
+/* The client's session that the shard has yet to inherit; NULL: there is none. */
+static int donor_session(struct kv_machine *machine, uint32_t shard, uint64_t client_id,
+                         struct session_entry **out)
+{
+    uint32_t donor = kv__donor(machine, shard, INHERIT_SESSIONS);
+    if (donor == 0 || MUTANT(donor_session_ignored)) {
+        return 0;
+    }
+    int error = session_cache_get(&machine->sessions, &machine->store, donor, client_id, out);
+    return error == ERR_NOT_FOUND ? 0 : error;
+}
+
 static int run_with_session(struct block_run *block, const struct op *op, uint32_t fingerprint,
                             struct op_result *result)
 {
     struct kv_machine *machine = block->machine;
     struct session_entry *entry = NULL;
-    int error = session_of(machine, op->shard, block->header->client_id, &entry, &result->error);
-    if (error != 0 || result->error != 0) {
-        return error;
-    }
+    struct session_entry *inherited = NULL;
+    int error = donor_session(machine, op->shard, block->header->client_id, &inherited);
     const struct session_result *kept = NULL;
-    session_cache_mark_dirty(&machine->sessions, entry);
-    switch (session_check(&entry->session, block->header->acked_below, op->sequence, fingerprint,
-                          block->time_ms, &kept)) {
+    /* With these zeros, the check does not change the donor's session. */
+    enum session_verdict verdict =
+        inherited != NULL
+            ? session_check(&inherited->session, 0, op->sequence, fingerprint, 0, &kept)
+            : SESSION_EXECUTE;
+    if (verdict == SESSION_EXECUTE || verdict == SESSION_FULL) {
+        error = error != 0 ? error
+                           : session_of(machine, op->shard, block->header->client_id, &entry,
+                                        &result->error);
+        if (error != 0 || result->error != 0) {
+            return error;
+        }
+        session_cache_mark_dirty(&machine->sessions, entry);
+        verdict = session_check(&entry->session, block->header->acked_below, op->sequence,
+                                fingerprint, block->time_ms, &kept);
+    }
+    switch (verdict) {
     case SESSION_EXECUTE:
         break;
     case SESSION_REPEAT:
@@ -447,6 +496,9 @@ static int run_counted(struct block_run *block, const struct coming_op *coming,
     machine->row_reads = &reads;
     int error = run_op(block, &coming->op, coming->fingerprint, result);
     machine->row_reads = NULL;
+    block->flags |= result->error == ERR_UNSUPPORTED || result->error == ERR_SHARD_RANGE
+                        ? KV_RESULT_REFUSED
+                        : 0;
     if (reads.value_bytes > 0 && machine->block_is_v0_4) {
         apply_cost_add(&machine->cost, &coming->op, result, reads, machine->keeps_changes);
     }
@@ -568,6 +620,8 @@ static int read_one(struct kv_machine *machine, const struct op *op, struct read
         *flags |= KV_RESULT_REFUSED;
     } else if (bytes->discarded > VALUE_BYTES_MAX) {
         result.error = ERR_BUSY; /* or one batch could make the apply thread read 64 GiB */
+    } else if (refuses_key(machine, op, &result)) {
+        *flags |= result.error == ERR_UNSUPPORTED ? KV_RESULT_REFUSED : 0;
     } else {
         int error = kv__row_read(machine, op->shard, op->key, lookup, &row);
         if (error != 0) {

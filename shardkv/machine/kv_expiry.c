@@ -26,6 +26,7 @@
 #include "base/mutant.h"
 #include "proto/keys/redis_event_keys.h"
 #include "shardkv/machine/expiry_index.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 
 METRIC(key_expired_count, COUNTER, "keys removed because their TTL expired");
 
@@ -57,7 +58,8 @@ void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *co
     struct shard_record *record = &machine->shards[shard];
     uint64_t now_ms = kv__shard_time(machine, shard);
     uint64_t source_ms = machine->time_ms + command->clock_offset_ms;
-    if (command->has_clock && record->first_end_ms != 0 && (int64_t)(source_ms - now_ms) > 0) {
+    bool brings_clock = record->first_end_ms != 0 || record->bounds != NULL;
+    if (command->has_clock && brings_clock && (int64_t)(source_ms - now_ms) > 0) {
         now_ms = MUTANT(ttl_stops_while_frozen) ? now_ms : source_ms;
     }
     /* A prepared transaction finishes as of the shard time at which it was prepared. A shard without expiring keys
@@ -67,7 +69,7 @@ void kv__set_shard_clock(struct kv_machine *machine, const struct kv_command *co
         txn_table_has(&machine->txns, shard) && !MUTANT(prepared_ttl_lost_in_migration)
             ? machine->txns.shards[shard].prepared
             : NULL;
-    if (entry != NULL && record->first_end_ms == 0) {
+    if (entry != NULL && !brings_clock) {
         now_ms = command->has_clock ? source_ms : 0;
     }
     for (; entry != NULL; entry = entry->next) {
@@ -220,6 +222,9 @@ int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *
     while (error == 0 && reader_left(&reader) > 0) {
         uint64_t end_ms = get_u64(&reader);
         struct bytes key = get_sized(&reader, KEY_BYTES_MAX);
+        if (kv__pass_expiry(machine, command->shard, end_ms, key)) {
+            continue;
+        }
         if (machine->txns.prepared_count > 0 &&
             txn_table_lock(&machine->txns, command->shard, key) != TXN_FREE) {
             locked_ms = locked_ms != 0 ? locked_ms : end_ms;
@@ -233,6 +238,7 @@ int kv__apply_remove_ended(struct kv_machine *machine, const struct kv_command *
         error = remove_ended(machine, change, &bytes);
     }
     record->first_end_ms = locked_ms != 0 ? locked_ms : next_ms;
+    kv__cover_donor_expiries(machine, command->shard);
     *answer = locked_ms != 0 ? ERR_BUSY : 0;
     kv__shard_touch(machine, command->shard);
     machine->table_dirty = true;
@@ -274,7 +280,8 @@ int kv__apply_prune_ends(struct kv_machine *machine, const struct kv_command *co
 {
     struct shard_record *record = kv__shard(machine, command->shard);
     *answer = record == NULL ? ERR_SHARD_RANGE : 0;
-    if (record == NULL || record->state != SHARD_SERVING || record->first_end_ms == 0) {
+    if (record == NULL || record->state != SHARD_SERVING || record->first_end_ms == 0 ||
+        record->inheritance.partner != 0) {
         return 0;
     }
     struct pruning pruning = {.machine = machine, .shard = command->shard};

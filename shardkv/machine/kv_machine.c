@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "shardkv/machine/expiry_index.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 #include "shardkv/machine/request/kv_requests.h"
 
 #include <inttypes.h>
@@ -459,8 +460,10 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_INSTALL:
         return machine->overlay.count > 0 && !MUTANT(handover_skips_barrier);
     case KV_COMMAND_CONFIG:
+    case KV_COMMAND_CONFIG_ON: /* the overlay finds a row by its shard, which a transfer changes */
+        return machine->map != NULL && machine->map->prefix_count > 0 &&
+               kv__has_unwritten_rows(machine) && !MUTANT(transfer_skips_barrier);
     case KV_COMMAND_DROP:
-    case KV_COMMAND_CONFIG_ON:
     case KV_COMMAND_CONFIG_SKIP:
     case KV_COMMAND_RELEASE:
     case KV_COMMAND_PULL_LIVE:
@@ -582,6 +585,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     case KV_COMMAND_SAMPLE_RESET:
         return kv__apply_sample(machine, command, answer);
     case KV_COMMAND_INHERIT:
+        return kv__apply_inherit(machine, command);
     case KV_COMMAND_BLOCK:
         break;
     }

@@ -388,6 +388,23 @@ static void run_step(struct mover *mover, struct task *task, uint64_t now_ns)
     mover__propose(mover, task, &command);
 }
 
+/* The shards take turns. This continues on a full disk, because they cannot migrate away before it ends. */
+static void run_inherit(struct mover *mover, struct task *task)
+{
+    const struct kv_table *table = mover->table;
+    for (uint32_t i = 0; i < table->shard_count; i++) {
+        task->shard = (task->shard + 1) % table->shard_count;
+        const struct shard_record *record = &table->shards[task->shard];
+        if (record->inheritance.phase != INHERIT_NONE) {
+            mover__propose(mover, task,
+                           &(struct kv_command){.kind = KV_COMMAND_INHERIT,
+                                                .shard = task->shard,
+                                                .number = record->number});
+            return;
+        }
+    }
+}
+
 static bool drop_is_pending(const struct kv_table *table, uint32_t shard, uint64_t number)
 {
     for (uint32_t i = 0; i < table->pending_count; i++) {
@@ -449,6 +466,9 @@ static void task_run(struct mover *mover, struct task *task, uint64_t now_ns)
         return;
     case TASK_STEP:
         run_step(mover, task, now_ns);
+        return;
+    case TASK_INHERIT:
+        run_inherit(mover, task);
         return;
     case TASK_MEMBERS:
         mover__run_members(mover, task);
@@ -591,6 +611,10 @@ static void find_work(struct mover *mover, uint64_t now_ns)
     }
     if (table->is_recovering && mover__count_tasks(mover, TASK_RECOVERY) == 0) {
         (void)mover__task_begin(mover, TASK_RECOVERY, 0, 0, 0);
+    }
+    if (table->map != NULL && table->map->prefix_count > 0 &&
+        mover__count_tasks(mover, TASK_INHERIT) == 0) {
+        (void)mover__task_begin(mover, TASK_INHERIT, 0, 0, 0);
     }
     bool unnumbered = mover->level >= NODE_LEVEL_V0_2 && !table->deletes_numbered;
     bool endless = mover->level >= NODE_LEVEL_V0_2 && !table->rows_end;

@@ -16,6 +16,7 @@
  *   watchers
  *   a shard PULLING that is to be cleared   STEP ...
  *   a shard DROPPING                        STEP ...
+ *   a range shard after a split or merge    INHERIT ...
  *   a pending drop                          Drop, TELL_MOVED -> DROP_CONFIRMED
  *   a shard leaving, or FROZEN and held,    TAKE_BACK
  *   that the newest config gives back to us
@@ -82,7 +83,7 @@ enum {
     MOVER_DROPS_MAX = 4,
     MOVER_STEPS_MAX = 2,
     MOVER_BACKS_MAX = 4,
-    MOVER_TASKS_MAX = MOVER_PULLS_MAX + MOVER_DROPS_MAX + MOVER_STEPS_MAX + MOVER_BACKS_MAX + 6,
+    MOVER_TASKS_MAX = MOVER_PULLS_MAX + MOVER_DROPS_MAX + MOVER_STEPS_MAX + MOVER_BACKS_MAX + 7,
 };
 
 enum mover_action_kind {

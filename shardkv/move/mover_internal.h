@@ -42,6 +42,7 @@ enum task_kind {
     TASK_NUMBERS,
     TASK_ENDED,
     TASK_RECOVERY,
+    TASK_INHERIT,
     TASK_BACK, /* a shard that nobody takes comes back */
 };
 

@@ -37,6 +37,9 @@ struct evidence {
     uint64_t owner;      /* in the last config read */
     uint64_t returns_in; /* the first config that assigns it to this group again; 0: none */
     bool has_hops;
+    /* Keys of this range may have reached another group in another shard. The group must apply the
+     * transfers first. */
+    bool may_have_lost_keys;
     bool changes_keys;     /* in a config that the group has not applied */
     uint64_t silent_group; /* may have it, and has no leader that answers */
     bool has_newer_copy;
@@ -177,12 +180,27 @@ static void read_owner(struct recovery_round *round, const struct config *config
     evidence->owner = owner;
 }
 
+static bool keeps_keys(const struct kv_table *table, const struct config *config, uint32_t shard)
+{
+    uint32_t first = 0;
+    uint32_t count =
+        shard_map_overlap(config->map, shard_bounds_keys(table->shards[shard].bounds), &first);
+    for (uint32_t i = first; i < first + count; i++) {
+        uint64_t owner = config->owners[config->map->order[i]];
+        if (owner != table->group_id && owner != 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
 static void read_config(struct recovery_round *round, const struct config *config)
 {
     const struct kv_table *table = round->table;
     for (uint32_t i = 0; i < table->shard_count && i < config->shard_count; i++) {
         if (table->shards[i].is_suspect && config->number >= newer_from(table, i)) {
             read_owner(round, config, i);
+            round->shards[i].may_have_lost_keys |= !keeps_keys(table, config, i);
         }
     }
     bool has_gap = config->foundation != table->former_controllers;
@@ -311,6 +329,11 @@ void mover_status_fetched(struct mover *mover, uint64_t id,
     bool is_member = status != NULL && status->group_id == group->listed.id;
     if (is_member && strcmp(status->role, "leader") == 0) {
         read_claims(round, status);
+        for (uint32_t i = 0; i < round->table->shard_count && group->may_have_any; i++) {
+            /* A config that the controllers have lost may have split any range. */
+            round->shards[i].has_newer_claim |= round->table->shards[i].bounds != NULL &&
+                                                status->config_number >= round->next_config;
+        }
         read_hops(round, group, status);
         group->log_last = status->log_last;
         round->next_group++;
@@ -331,8 +354,8 @@ static bool decide(const struct shard_record *record, const struct evidence *evi
     *out = KV_VERDICT_CURRENT;
     if (record->peer_group ==
         0) { /* the group must first apply the configs that change the shard */
-        return !evidence->has_hops && !evidence->changes_keys && !evidence->has_newer_claim &&
-               evidence->silent_group == 0;
+        return !evidence->has_hops && !evidence->may_have_lost_keys && !evidence->changes_keys &&
+               !evidence->has_newer_claim && evidence->silent_group == 0;
     }
     if (evidence->has_newer_copy) {
         *out = KV_VERDICT_STALE;

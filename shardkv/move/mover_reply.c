@@ -7,6 +7,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "shardkv/machine/migration/kv_move_clock.h"
+#include "shardkv/machine/ranges/range_config.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -51,6 +52,16 @@ static struct task *take(struct mover *mover, uint64_t id)
     return task;
 }
 
+static bool must_wait(const struct kv_table *table, const struct config *config)
+{
+    const struct config_step step = {
+        .group_id = table->group_id,
+        .before = table->config != NULL ? config_share_get(table->config) : NULL,
+        .records = table->shards,
+        .after = config};
+    return !kv_table_lets_take(table, config) || config_step_waits(&step);
+}
+
 /* ERR_INVALID: the group stays at the config that it has. */
 static int propose_config(struct mover *mover, struct task *task, struct bytes bytes)
 {
@@ -64,8 +75,7 @@ static int propose_config(struct mover *mover, struct task *task, struct bytes b
         config_free(config);
         return 0;
     }
-    if (follows && !kv_table_is_settled(mover->table) &&
-        !kv_table_lets_take(mover->table, config)) {
+    if (follows && must_wait(mover->table, config)) {
         config_free(config);
         return ERR_BUSY;
     }
@@ -147,6 +157,12 @@ void mover_proposed(struct mover *mover, uint64_t id, int error, int answer, uin
     }
     if (task->kind == TASK_ENDED && answer == ERR_BUSY) {
         mover__task_back_off(mover, task, now_ns); /* a transaction has locked one of the keys */
+        return;
+    }
+    if (task->kind == TASK_CONFIG && answer == ERR_BUSY) {
+        /* A transfer waits for a transaction, or for the removal of expired rows. */
+        task->failures += task->failures < FAILURES_COUNTED_MAX;
+        task->not_before_ns = now_ns + backoff_delay(NS_PER_MS, SETTLE_LOOK_NS, task->failures);
         return;
     }
     bool expected = answer == 0 || answer == ERR_EXISTS;

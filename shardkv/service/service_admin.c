@@ -7,6 +7,7 @@
 #include "proto/methods.h"
 #include "server/auth/auth.h"
 #include "shardkv/machine/checksum/kv_hash.h"
+#include "shardkv/machine/ranges/kv_fence.h"
 #include "shardkv/service/checksum/scrubber.h"
 #include "shardkv/store/store_failure.h"
 
@@ -134,10 +135,11 @@ static bool size_shards(void *context, bool stopping)
         status_finish(status, error);
         return true;
     }
-    while (status->next_shard < response->shard_count && status->sized < SHARDS_SIZED_MAX) {
+    while (status->next_shard < response->shard_count) {
         struct msg_shard_status *shard = &response->shards[status->next_shard];
         status->next_shard++;
-        if (shard->state == SHARD_ABSENT) {
+        kv_fence_report(status->service->options.machine, response->config_number, shard);
+        if (shard->state == SHARD_ABSENT || status->sized == SHARDS_SIZED_MAX) {
             continue;
         }
         struct kv_shard_size size;
@@ -171,6 +173,10 @@ static void fill_shards(const struct kv_table *table, uint64_t now_ms, bool with
             .state = shard_record_is_ahead(record) ? SHARD_ABSENT : record->state,
             .config_number = by_job ? 0 : record->number,
             .moved_bytes = record->bytes,
+            .transferable = shard_record_is_transferable(record),
+            .ttl_clock_ms = record->bounds != NULL && record->first_end_ms != 0
+                                ? now_ms + record->clock_ahead_ms
+                                : 0,
             .peer_group = record->peer_group,
             .waiting_ms = waits && now_ms > record->frozen_ms ? now_ms - record->frozen_ms : 0,
         };

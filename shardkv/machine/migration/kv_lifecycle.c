@@ -18,6 +18,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "shardkv/machine/migration/config_skip.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -60,6 +61,14 @@ int kv__serves(const struct kv_machine *machine, const struct shard_record *reco
     return error == 0 && config_number(machine) < machine->serves_from ? ERR_SHARD_MOVING : error;
 }
 
+static bool receives_keys(const struct kv_machine *machine, const struct config *config,
+                          uint32_t shard)
+{
+    const struct config_step step = kv__config_step(machine, config);
+    struct key_transfer transfer;
+    return config_step_transfer(&step, shard, &transfer);
+}
+
 /* A config that gives us back what is said to be here, while it is not, would serve an empty shard:
  * it is refused, and the group stays where it is until a person looks. */
 static int config_judge(const struct kv_machine *machine, const struct config *config,
@@ -75,18 +84,19 @@ static int config_judge(const struct kv_machine *machine, const struct config *c
         return ERR_EXISTS;
     }
     if ((!follows && !MUTANT(config_skipped)) || config->shard_count == 0 ||
-        (machine->config != NULL && config->shard_count != machine->shard_count)) {
+        (machine->config != NULL && (config->map->hash_count != machine->map->hash_count ||
+                                     config->shard_count < machine->shard_count))) {
         return ERR_INVALID;
     }
     if (!may_take(machine, config, on) && !MUTANT(config_applied_during_migration)) {
         return ERR_BUSY;
     }
     for (uint32_t i = 0; i < config->shard_count; i++) {
-        bool absent = machine->config == NULL || machine->shards[i].state == SHARD_ABSENT ||
+        bool absent = i >= machine->shard_count || machine->shards[i].state == SHARD_ABSENT ||
                       shard_record_is_ahead(&machine->shards[i]);
         if (absent && !MUTANT(lost_shard_served_empty) &&
             config->owners[i] == machine->options.group_id &&
-            config->sources[i] == machine->options.group_id) {
+            config->sources[i] == machine->options.group_id && !receives_keys(machine, config, i)) {
             log_event(LOG_ERROR, "config.contradiction", "config=%" PRIu64 " shard=%u",
                       config->number, (unsigned)i);
             return ERR_INVALID;
@@ -107,6 +117,12 @@ static void config_gain(struct kv_machine *machine, const struct config *config,
     }
     if (shard_record_is_ahead(record)) {
         kv__ahead_gain(machine, config, shard);
+        return;
+    }
+    if (record->bounds == NULL && receives_keys(machine, config, shard)) {
+        /* The group lacks the donor's rows, so this part of them is given up too. */
+        *record = (struct shard_record){.state = SHARD_PULLING, .number = config->number};
+        kv__shard_touch(machine, shard);
         return;
     }
     uint64_t source = config->sources[shard];
@@ -200,9 +216,10 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
     }
     bool on = command->kind != KV_COMMAND_CONFIG;
     *answer = config_judge(machine, config, command->kind);
-    if (*answer != 0) {
+    int error = *answer == 0 ? kv__ranges_prepare(machine, config, answer) : 0;
+    if (*answer != 0 || error != 0) {
         config_free(config);
-        return 0;
+        return error;
     }
     kv__grow(machine, config->map);
     if (machine->config == NULL) {
@@ -215,6 +232,7 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
         machine->store.ops->batch_put(machine->batch, key_serves_from(),
                                       bytes_of(serves_from, sizeof(serves_from)));
     }
+    kv__ranges_change(machine, config, command->clock_us);
     kv__floor_take_config(machine, command, config);
     for (uint32_t i = 0; i < config->shard_count; i++) {
         if (config->owners[i] == machine->options.group_id) {
@@ -226,6 +244,7 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
             kv__apply_job(machine, config, i);
         }
     }
+    kv__ranges_finish(machine, config, command->clock_us);
     config_share_unref(machine->config);
     machine->config = config_share_create(config);
     machine->map = config->map;
@@ -248,7 +267,8 @@ int kv__source_check(const struct shard_record *record, uint64_t number_here, ui
     if (shard_record_ignores(record, number)) {
         return ERR_NOT_FOUND; /* taken back */
     }
-    if (record->is_suspect && record->number == number && !shard_record_is_released(record)) {
+    if (record->number == number && (record->is_suspect || record->has_other_bounds) &&
+        !shard_record_is_released(record)) {
         return ERR_BUSY;
     }
     if (shard_record_is_leaving(record) && record->number == number) {
@@ -289,7 +309,9 @@ int kv__apply_drop(struct kv_machine *machine, const struct kv_command *command,
 {
     struct shard_record *record = kv__shard(machine, command->shard);
     if (record == NULL) {
-        *answer = machine->config == NULL ? ERR_CONFIG_BEHIND : ERR_SHARD_RANGE;
+        *answer = machine->config == NULL || config_number(machine) < command->number
+                      ? ERR_CONFIG_BEHIND
+                      : ERR_SHARD_RANGE;
         return 0;
     }
     *answer = kv__source_check(record, config_number(machine), command->number, command->group);
@@ -322,6 +344,10 @@ static int step_finish(struct kv_machine *machine, uint32_t shard)
         record->clearing = false;
         blob_unref(record->last_row);
         record->last_row = NULL;
+    }
+    if (shard_record_is_given_up(record)) {
+        blob_unref(record->bounds); /* another copy may now use its keys */
+        record->bounds = NULL;
     }
     return 0;
 }

@@ -121,12 +121,12 @@ void kv__sum_row(struct kv_machine *machine, uint32_t shard, const struct store_
 int kv__live_check(const struct shard_record *record, uint64_t config_number, uint64_t number,
                    uint64_t to_group)
 {
+    bool waits = record->is_suspect || record->has_other_bounds || record->inheritance.partner != 0;
     if (number >= KV_JOB_NAMES) {
-        return record->is_suspect ? ERR_BUSY
-                                  : kv__ahead_check(record, config_number, number, to_group);
+        return waits ? ERR_BUSY : kv__ahead_check(record, config_number, number, to_group);
     }
     bool leaving = shard_record_is_leaving(record) && record->number == number;
-    if (leaving && config_number >= number && !record->is_suspect) {
+    if (leaving && config_number >= number && !waits) {
         return record->peer_group == to_group ? 0 : ERR_INVALID;
     }
     return kv__source_check(record, config_number, number, to_group);
@@ -336,7 +336,7 @@ int kv__apply_changes(struct kv_machine *machine, const struct kv_command *comma
 int kv_live_check(struct kv_machine *machine, uint32_t shard, uint64_t number, uint64_t to_group)
 {
     struct kv_table *table = kv_machine_table(machine);
-    int error = number < KV_JOB_NAMES && table->config_number < number ? ERR_CONFIG_BEHIND
+    int error = table->config_number < number % KV_JOB_NAMES ? ERR_CONFIG_BEHIND
                 : shard >= table->shard_count
                     ? ERR_SHARD_RANGE
                     : kv__live_check(&table->shards[shard], table->config_number, number, to_group);

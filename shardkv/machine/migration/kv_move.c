@@ -232,7 +232,7 @@ static int cursor_row(struct row_cursor *cursor)
     cursor->key.size = 1;
     buf_clear(&cursor->packed);
     put_varint(&cursor->packed, cursor->record.version);
-    if (cursor->record.first_end_ms != 0) {
+    if (cursor->record.first_end_ms != 0 || cursor->record.bounds != NULL) {
         put_varint(&cursor->packed, cursor->record.frozen_ms + cursor->record.clock_ahead_ms);
     }
     cursor->value = buf_view(&cursor->packed);

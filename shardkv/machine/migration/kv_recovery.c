@@ -99,7 +99,8 @@ static void apply_verdict(struct kv_machine *machine, const struct kv_verdict *v
     const struct shard_record *record = kv__shard(machine, verdict->shard);
     if (record == NULL || !record->is_suspect || record->number != verdict->number ||
         record->peer_group != verdict->peer_group ||
-        (record->peer_group == 0 && verdict->kind != KV_VERDICT_CURRENT)) {
+        (record->peer_group == 0 && verdict->kind != KV_VERDICT_CURRENT) ||
+        (record->has_other_bounds && verdict->kind == KV_VERDICT_RELEASE)) {
         return; /* late or duplicate */
     }
     const char *name = carry_out(machine, verdict);

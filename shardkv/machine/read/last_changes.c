@@ -31,6 +31,7 @@ static const uint8_t tracked_kinds[] = {
     KV_COMMAND_CHANGES,
     KV_COMMAND_FORGET,
     KV_COMMAND_SHORT_STEP,
+    KV_COMMAND_INHERIT,
     KV_COMMAND_PIN,
     KV_COMMAND_RENEW,
     KV_COMMAND_UNPIN,

@@ -165,7 +165,7 @@ static uint32_t last_write_shard(const struct attempt *attempt)
     uint32_t shard = attempt->op->shard;
     for (uint32_t i = 0; i < count; i++) {
         if (txn_step_writes(&steps[i]) && steps[i].kind != TXN_DELETE) {
-            shard = shard_of_key(steps[i].key, attempt->machine->shard_count);
+            shard = shard_map_find(attempt->machine->map, steps[i].key);
         }
     }
     free(steps);

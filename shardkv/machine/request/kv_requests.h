@@ -32,6 +32,8 @@ int kv__request_find(struct kv_machine *machine, uint32_t shard, struct request_
 /* `may_exist`: an older record may have the same ID. The new one then replaces it. */
 void kv__request_add(struct kv_machine *machine, uint32_t shard,
                      const struct request_record *record, bool may_exist);
+/* Adds a stored record of a transfer's donor, unless it has expired or the shard has a newer one. */
+int kv__request_inherit(struct kv_machine *machine, uint32_t shard, struct bytes stored);
 int kv__apply_expire_requests(struct kv_machine *machine, const struct kv_command *command,
                               uint64_t time_ms);
 

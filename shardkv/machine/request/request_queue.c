@@ -4,6 +4,7 @@
 #include "base/codec.h"
 #include "base/mutant.h"
 #include "shardkv/machine/migration/move_rows.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 
 enum {
     STEP_RECORDS_MAX = 4096,     /* per expiry command or migration chunk */
@@ -59,8 +60,8 @@ static int find_number(const struct store *store, uint32_t shard, struct request
     return error;
 }
 
-int kv__request_find(struct kv_machine *machine, uint32_t shard, struct request_id id,
-                     struct request_record *out)
+static int find_own(struct kv_machine *machine, uint32_t shard, struct request_id id,
+                    struct request_record *out)
 {
     if (!shard_record_has_requests(&machine->shards[shard])) {
         return ERR_NOT_FOUND;
@@ -87,6 +88,36 @@ int kv__request_find(struct kv_machine *machine, uint32_t shard, struct request_
     error = decode(value.bytes, out);
     store->ops->value_release(store->store, &value);
     return error;
+}
+
+/* `error`: of the search for `own`. */
+static bool supersedes(const struct request_record *inherited, int error,
+                       const struct request_record *own)
+{
+    if (error != 0) {
+        return error == ERR_NOT_FOUND;
+    }
+    bool is_copy = inherited->fingerprint == own->fingerprint && inherited->error == own->error &&
+                   inherited->version == own->version;
+    /* A migration postpones the expiry of a copy slightly. */
+    return inherited->expiry_ms >= own->expiry_ms + (is_copy ? EXPIRY_DELAY_MS : 0);
+}
+
+int kv__request_find(struct kv_machine *machine, uint32_t shard, struct request_id id,
+                     struct request_record *out)
+{
+    int error = find_own(machine, shard, id, out);
+    uint32_t donor = kv__donor(machine, shard, INHERIT_REQUESTS);
+    if (donor == 0) {
+        return error;
+    }
+    struct request_record inherited;
+    int donor_error = find_own(machine, donor, id, &inherited);
+    if (donor_error == 0 && supersedes(&inherited, error, out)) {
+        *out = inherited;
+        return 0;
+    }
+    return donor_error == 0 || donor_error == ERR_NOT_FOUND ? error : donor_error;
 }
 
 /* Leaves the encoded record in machine->scratch. */
@@ -128,6 +159,22 @@ void kv__request_add(struct kv_machine *machine, uint32_t shard,
     buf_clear(&row->owned);
     buf_append_bytes(&row->owned, buf_view(&machine->scratch));
     row->key.data = row->owned.data; /* the overlay borrows its keys */
+}
+
+int kv__request_inherit(struct kv_machine *machine, uint32_t shard, struct bytes stored)
+{
+    struct request_record record;
+    int error = decode(stored, &record);
+    if (error != 0 || record.expiry_ms <= machine->time_ms || MUTANT(requests_not_inherited)) {
+        return error;
+    }
+    struct request_record own = {0};
+    error = find_own(machine, shard, record.id, &own);
+    if (supersedes(&record, error, &own)) {
+        kv__request_add(machine, shard, &record, error == 0);
+        return 0;
+    }
+    return error;
 }
 
 /* ---- expiry ---- */

@@ -145,6 +145,22 @@ bool kv_txns_may_transfer(struct kv_machine *machine, const struct key_transfer 
     return may;
 }
 
+void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer *transfer)
+{
+    for (size_t i = 0; i < ROLE_COUNT; i++) {
+        struct txn_entry *rest = txn_table_first(&machine->txns, transfer->from, roles[i]);
+        while (rest != NULL) {
+            struct txn_entry *entry = rest;
+            rest = entry->next;
+            if (entry->chunks != NULL) {
+                kv__chunks_cancel(machine, entry);
+            } else if (!can_follow(machine, entry, transfer)) {
+                kv__txn_entry_remove(machine, entry);
+            }
+        }
+    }
+}
+
 static void move_entry(struct kv_machine *machine, struct txn_entry *entry, uint32_t to)
 {
     struct store_key key;

@@ -12,6 +12,9 @@
  * of the group's transfers. It changes no replicated state. */
 bool kv_txns_may_transfer(struct kv_machine *machine, const struct key_transfer *transfer,
                           const struct shard_map *next);
+/* Removes those entries from a suspect shard, which cannot finish them. The log that the recovery
+ * discarded had finished them before this transfer. */
+void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer *transfer);
 /* Moves the entries and the epoch. machine->shard_count must include the receiver. */
 void kv_txns_transfer(struct kv_machine *machine, const struct key_transfer *transfer,
                       const struct shard_map *next);

@@ -1,0 +1,94 @@
+/* See range_config.h. */
+#include "shardkv/machine/ranges/range_config.h"
+
+#include "base/mutant.h"
+
+static const struct shard_record *record_of(const struct config_step *step, uint32_t shard)
+{
+    static const struct shard_record absent = {0};
+    return shard < step->before->shard_count ? &step->records[shard] : &absent;
+}
+
+bool config_step_transfer(const struct config_step *step, uint32_t shard, struct key_transfer *out)
+{
+    const struct config *after = step->after;
+    return step->before != NULL && after->owners[shard] == step->group_id &&
+           (after->sources[shard] == 0 || after->sources[shard] == step->group_id) &&
+           shard_map_find_transfer(step->before->map, after->map, shard, out) &&
+           step->before->owners[out->from] == step->group_id &&
+           after->owners[out->from] == step->group_id;
+}
+
+static bool is_complete(const struct shard_record *record)
+{
+    return record->state == SHARD_SERVING && record->peer_group == 0 && !record->has_other_bounds;
+}
+
+/* A rebuilt config may be several transfers ahead of the group. */
+static bool is_only_change(const struct config_step *step, const struct key_transfer *transfer)
+{
+    struct key_interval had = shard_map_keys(step->before->map, transfer->from);
+    struct key_interval joined = shard_map_keys(step->before->map, transfer->to);
+    if (key_interval_is_empty(joined)) {
+        joined = transfer->keys;
+    } else if (bytes_equal(joined.end, transfer->keys.start)) {
+        joined.end = transfer->keys.end;
+    } else if (bytes_equal(joined.start, transfer->keys.end)) {
+        joined.start = transfer->keys.start;
+    }
+    return bytes_equal(had.end, transfer->keys.end) &&
+           key_interval_equal(shard_map_keys(step->after->map, transfer->from),
+                              (struct key_interval){had.start, transfer->keys.start}) &&
+           key_interval_equal(shard_map_keys(step->after->map, transfer->to), joined);
+}
+
+bool config_step_can_transfer(const struct config_step *step, const struct key_transfer *transfer)
+{
+    return is_complete(record_of(step, transfer->from)) &&
+           (transfer->to >= step->before->shard_count ||
+            is_complete(record_of(step, transfer->to))) &&
+           is_only_change(step, transfer);
+}
+
+/* Whether the config starts a new copy of the shard here. */
+static bool arrives(const struct config_step *step, uint32_t shard)
+{
+    const struct config *after = step->after;
+    struct key_transfer transfer;
+    if (record_of(step, shard)->bounds != NULL || config_step_transfer(step, shard, &transfer)) {
+        return false;
+    }
+    const struct config_job *job = config_find_job(after, shard);
+    return (job != NULL && job->to == step->group_id) ||
+           (after->owners[shard] == step->group_id && after->sources[shard] != step->group_id);
+}
+
+/* Ignores copies ahead of a config: one that overlaps has outdated bounds, so the config drops it first. */
+static bool is_occupied(const struct config_step *step, struct key_interval keys)
+{
+    for (uint32_t i = step->before->map->hash_count; i < step->before->shard_count; i++) {
+        const struct shard_record *record = &step->records[i];
+        if (!shard_record_is_ahead(record) &&
+            key_interval_overlaps(shard_bounds_keys(record->bounds), keys)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool config_step_waits(const struct config_step *step)
+{
+    const struct config *after = step->after;
+    for (uint32_t i = after->map->hash_count; step->before != NULL && i < after->shard_count; i++) {
+        const struct shard_record *record = record_of(step, i);
+        struct key_interval keys = shard_map_keys(after->map, i);
+        if (record->inheritance.partner != 0 &&
+            (after->owners[i] != step->group_id || !shard_record_has_bounds(record, keys))) {
+            return true;
+        }
+        if (arrives(step, i) && is_occupied(step, keys) && !MUTANT(range_copied_over_old_copy)) {
+            return true;
+        }
+    }
+    return false;
+}

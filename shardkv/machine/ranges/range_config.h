@@ -1,0 +1,31 @@
+/* What the next config means for a group's copies of range shards. Pure, so that the mover can
+ * predict the state machine's decision.
+ *
+ * Invariant: the bounds of a group's copies do not overlap, because their rows share one prefix. */
+#ifndef SHARDKV_MACHINE_RANGES_RANGE_CONFIG_H
+#define SHARDKV_MACHINE_RANGES_RANGE_CONFIG_H
+
+#include "proto/ranges/map_change.h"
+#include "shardkv/machine/shard_record.h"
+
+struct config_step {
+    uint64_t group_id;
+    const struct config *before;        /* NULL: `after` is the group's first config */
+    const struct shard_record *records; /* [before->shard_count] */
+    const struct config *after;
+};
+
+/* Whether `shard` receives keys from another shard of this group. */
+bool config_step_transfer(const struct config_step *step, uint32_t shard, struct key_transfer *out);
+/* Whether the group has the copies that this transfer needs. It lacks them only after a loss of data. */
+bool config_step_can_transfer(const struct config_step *step, const struct key_transfer *transfer);
+/* Whether the config must wait for an inheritance, or for the deletion of an overlapping copy. */
+bool config_step_waits(const struct config_step *step);
+
+static inline bool shard_record_has_bounds(const struct shard_record *record,
+                                           struct key_interval keys)
+{
+    return key_interval_equal(shard_bounds_keys(record->bounds), keys);
+}
+
+#endif
