@@ -18,7 +18,7 @@ enum {
     SLICE_BYTES = 128 * 1024, /* of input or output: a few milliseconds */
     INFLATE_STATE_BYTES = 48 * 1024,
     DEFLATE_STATE_BYTES = 272 * 1024,
-    STREAM_REQUEST_BYTES_MAX = 512 * 1024, /* holds the resume token of the largest cluster */
+    STREAM_REQUEST_BYTES_MAX = 512 * 1024, /* holds a resume token of 30 bytes per shard */
     REPLY_BYTES_MIN = 1024,
     STEP_BYTES = 4096,
     WINDOW_GZIP = MAX_WBITS + 16,

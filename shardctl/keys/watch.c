@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { LOOK_MS = 1000 };
+enum { LOOK_MS = 1000, TOKEN_TEXT_BYTES_MAX = 8 * 1024 * 1024 };
 
 struct watching {
     struct ctl *ctl;
@@ -134,6 +134,22 @@ static int follow(struct watching *watching, struct skv_client *client, struct s
     return CTL_DONE;
 }
 
+/* The token of thousands of ranges exceeds the system's limit for one argument. */
+static bool read_token(const char *from, struct buf *token)
+{
+    struct buf input = {0};
+    struct bytes text = bytes_of_string(from);
+    if (strcmp(from, "-") == 0) {
+        for (int c = getchar(); c > ' ' && input.size < TOKEN_TEXT_BYTES_MAX; c = getchar()) {
+            buf_append(&input, &(char){(char)c}, 1);
+        }
+        text = buf_view(&input);
+    }
+    bool is_valid = text.size > 0 && encoding_decode(ENCODING_BASE64, text, token) == 0;
+    buf_deinit(&input);
+    return is_valid && token->size > 0;
+}
+
 static int run(struct watching *watching, struct bytes name)
 {
     struct ctl *ctl = watching->ctl;
@@ -151,8 +167,7 @@ static int run(struct watching *watching, struct bytes name)
     *key = name.data;
     *size = name.size;
     if (watching->from != NULL) {
-        if (encoding_decode(ENCODING_BASE64, bytes_of_string(watching->from), &token) != 0 ||
-            token.size == 0) {
+        if (!read_token(watching->from, &token)) {
             buf_deinit(&token);
             return ctl_usage(ctl, "--from requires a resume token printed by --tokens");
         }
@@ -192,7 +207,8 @@ int ctl_watch(struct ctl *ctl, int argc, char **argv)
         {"tokens", FLAG_BOOL, &watching.tokens, 0, 0, false, NULL, NULL,
          "Print a resume token for --from at the start and with each change."},
         {"from", FLAG_STRING, &watching.from, 0, 0, false, NULL, "TOKEN",
-         "Resume after this token. Use the same KEY and --prefix or --tag as before."},
+         "Resume after this token; - reads it from standard input. "
+         "Use the same KEY and --prefix or --tag as before."},
         {"hex", FLAG_BOOL, &watching.hex, 0, 0, false, NULL, NULL,
          "Keys and values are hexadecimal."},
         {"base64", FLAG_BOOL, &watching.base64, 0, 0, false, NULL, NULL,

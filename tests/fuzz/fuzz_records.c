@@ -251,6 +251,7 @@ static const struct {
           "\"foundation\":\"0000000000000003\",\"departed\":false,\"members_index\":1,"
           "\"replicas\":[{\"id\":1,\"address\":\"a.test:1\"}]}]}\n{\"crc32c\":\"00000000\"}\n")},
     {parse_step, SEED("put --ttl=5s \"a key\" 'a value'")},
+    {parse_watch_token, SEED("\3\0\0\0\0\2\2\0\1a\1\1m\2\5\2\0\0\1b\0\0\5\1\6\2\7\0\0\0\0\0\0\0")},
 };
 enum { PARSER_COUNT = sizeof(PARSERS) / sizeof(PARSERS[0]) };
 

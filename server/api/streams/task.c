@@ -405,7 +405,8 @@ static int admit(struct api_streams *streams, struct task *task, const char **te
     if (atomic_load(&streams->stopping)) {
         return SKV_SHUTDOWN;
     }
-    if (!task->kind->blocks && task->request.size > QUICK_REQUEST_BYTES_MAX) {
+    if (!task->kind->blocks &&
+        task->request.size > QUICK_REQUEST_BYTES_MAX + task->kind->token_bytes_max) {
         *text = "the request exceeds 1 MiB; a key or prefix has at most 4096 bytes";
         return SKV_TOO_LARGE;
     }

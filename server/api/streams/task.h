@@ -24,6 +24,7 @@ struct task;
 struct task_kind {
     size_t size; /* of the struct whose first member is the task */
     bool blocks;
+    size_t token_bytes_max; /* that a request may have beyond the usual limit */
     /* Returns the time of the next step, which task_wake may bring forward. */
     uint64_t (*step)(struct task *task, uint64_t now_ns);
     void (*park)(struct task *task); /* may be NULL */

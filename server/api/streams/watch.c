@@ -3,6 +3,7 @@
 #include "client/watch/watch_memory.h"
 #include "client/watch/watch_polling.h"
 #include "proto/messages/messages_api_streams.h"
+#include "proto/ranges/shard_map.h"
 #include "server/api/streams/task.h"
 
 enum { READ_AHEAD_BYTES = 4 * 1024 * 1024, POLL_MAX_NS = 200 * NS_PER_MS };
@@ -178,5 +179,9 @@ static void close_watch(struct task *task)
     charge_release(&self->memory);
 }
 
-const struct task_kind API_WATCH_TASK = {
-    .size = sizeof(struct watch_task), .step = step, .park = park, .close = close_watch};
+const struct task_kind API_WATCH_TASK = {.size = sizeof(struct watch_task),
+                                         .token_bytes_max = SHARD_MAP_KEY_BYTES_MAX /
+                                                            2, /* a token has each bound once */
+                                         .step = step,
+                                         .park = park,
+                                         .close = close_watch};

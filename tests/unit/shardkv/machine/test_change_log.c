@@ -330,6 +330,52 @@ static void test_change_log_finds_unread_and_recent_changes(void **state)
     change_log_destroy(log);
 }
 
+/* Every third change is a marker that skips 100 numbers. */
+static uint64_t skipping_number(uint64_t index)
+{
+    return index + index / 3 * 100;
+}
+
+static void check_skipping(void (*keep)(struct change_log *, const struct kept_change *))
+{
+    enum { COUNT = 600, KEPT = 100 };
+    struct change_log *log = change_log_create(LOG_BYTES);
+    struct change_piece *piece = mem_calloc(1, sizeof(*piece));
+    for (uint64_t i = 1; i <= COUNT; i++) {
+        struct buf value = {0};
+        change_marker_encode(
+            &(struct change_marker){.type = MARKER_IN, .previous = skipping_number(i - 1)}, &value);
+        keep(log, &(struct kept_change){.kind = i % 3 == 0 ? KEY_MARKER : KEY_PUT,
+                                       .number = skipping_number(i),
+                                       .key = bytes_of("k", 1),
+                                       .value = buf_view(&value)});
+        buf_deinit(&value);
+    }
+    (void)change_log_publish(log);
+    assert_false(change_log_covers(log, 0, 0, skipping_number(COUNT)));
+    for (uint64_t i = 0; i < COUNT; i++) {
+        uint64_t after = skipping_number(i);
+        bool is_kept = change_log_read_shard(log, 0, after, UINT64_MAX, piece);
+        assert_int_equal(change_log_covers(log, 0, after, skipping_number(COUNT)), is_kept);
+        assert_true(is_kept ? piece->changes[0].number == skipping_number(i + 1)
+                            : i < COUNT - KEPT);
+        if (is_kept && keep == change_log_add) {
+            assert_int_equal(change_log_place_after(log, 0, after), i + 1);
+            assert_int_equal(change_log_number_before(log, 0, i + 1, UINT64_MAX), after);
+        }
+    }
+    change_piece_release(piece);
+    free(piece);
+    change_log_destroy(log);
+}
+
+static void test_change_log_continues_across_markers(void **state)
+{
+    (void)state;
+    check_skipping(change_log_add);
+    check_skipping(change_log_import);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -342,6 +388,7 @@ int main(void)
         cmocka_unit_test(test_change_log_import_evicts_no_own_changes),
         cmocka_unit_test(test_change_log_evicts_imported_changes_by_age),
         cmocka_unit_test(test_change_log_finds_unread_and_recent_changes),
+        cmocka_unit_test(test_change_log_continues_across_markers),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
