@@ -51,6 +51,7 @@ void view_ask(struct ctl *ctl, uint64_t timeout_ns, unsigned what, struct view_r
     uint64_t deadline_ns = clock_now_ns(ctl->clock) + timeout_ns;
     struct msg_status_request request = {.cluster_id = ctl->cluster_id,
                                          .with_ranges = true,
+                                         .with_map = (what & VIEW_MAP) != 0,
                                          .without_sizes = (what & VIEW_SIZES) == 0,
                                          .with_operations = (what & VIEW_OPERATIONS) != 0};
     size_t started = 0;

@@ -24,6 +24,7 @@ enum {
     VIEW_PLAIN = 0,
     VIEW_SIZES = 1,      /* with keys and bytes of shards, which servers have to count */
     VIEW_OPERATIONS = 2, /* with what clients ask of them */
+    VIEW_MAP = 16,       /* with their shard maps */
 };
 
 /* Asks the controllers for the config, then everybody for their status; who does not answer within

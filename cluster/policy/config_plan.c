@@ -5,6 +5,8 @@
 
 #include "base/assert.h"
 #include "base/mutant.h"
+#include "cluster/policy/map_plan.h"
+#include "proto/ranges/config_change.h"
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -21,6 +23,8 @@ struct fact {
 struct planner {
     const struct plan_input *input;
     struct config_plan *plan;
+    uint32_t hash_count;
+    struct map_plan ranges;
     uint32_t shard_count;
     uint64_t first;     /* the lowest number that a group has */
     uint64_t newest;    /* the highest that there will be */
@@ -68,7 +72,8 @@ struct plan_group config_plan_group(const struct msg_status_response *leader)
                                .config_number = leader->config_number,
                                .cluster_shards = leader->cluster_shards,
                                .shard_count = leader->shard_count,
-                               .shards = leader->shards};
+                               .shards = leader->shards,
+                               .map = leader->map};
     for (uint32_t i = 0; i < leader->member_count && i < GROUP_REPLICAS_MAX; i++) {
         if (!leader->members[i].learner) {
             struct config_replica *replica = &group.group.replicas[group.group.replica_count++];
@@ -154,14 +159,14 @@ static void check_group(struct planner *planner, size_t at)
                  " in the saved configs, but the running group is another instance, %016" PRIx64,
                  group->group.id, listed->foundation, group->group.foundation);
     }
-    if (group->cluster_shards != 0 && planner->shard_count != 0 &&
-        group->cluster_shards != planner->shard_count) {
+    if (group->cluster_shards != 0 && planner->hash_count != 0 &&
+        group->cluster_shards != planner->hash_count) {
         complain(planner, PLAN_CONTRADICTION,
                  "group %" PRIu64 " belongs to a cluster of %" PRIu32
                  " shards, but others report %" PRIu32,
-                 group->group.id, group->cluster_shards, planner->shard_count);
+                 group->group.id, group->cluster_shards, planner->hash_count);
     }
-    planner->shard_count = planner->shard_count == 0 ? group->cluster_shards : planner->shard_count;
+    planner->hash_count = planner->hash_count == 0 ? group->cluster_shards : planner->hash_count;
     if (group->config_number != 0) {
         planner->first =
             group->config_number < planner->first ? group->config_number : planner->first;
@@ -250,6 +255,19 @@ static void add_facts(struct planner *planner, const struct plan_group *group)
     }
 }
 
+static void add_planned(struct planner *planner)
+{
+    for (uint32_t shard = planner->hash_count; shard < planner->shard_count; shard++) {
+        const struct planned_shard *planned = &planner->ranges.shards[shard];
+        if (planned->number != 0) {
+            add_fact(planner, shard, planned->number, planned->group, false);
+        } else if (planned->group != 0) { /* only a shard without a source starts empty */
+            add_fact(planner, shard, planner->newest, 0, true);
+            add_fact(planner, shard, UINT64_MAX, planned->group, true);
+        }
+    }
+}
+
 static int by_shard_and_number(const void *a, const void *b)
 {
     const struct fact *x = a;
@@ -297,12 +315,25 @@ static const struct config *saved_under(const struct planner *planner, uint64_t 
     return found;
 }
 
+/* A transfer renumbers a range shard, so the facts may not show when it left its saved owner. */
+static bool has_saved_owner(const struct planner *planner, uint32_t shard)
+{
+    const struct config *saved = last_saved(planner);
+    if (saved == NULL || shard >= saved->shard_count) {
+        return false;
+    }
+    const struct plan_group *owner =
+        shard >= planner->hash_count ? find_answer(planner, saved->owners[shard]) : NULL;
+    return owner == NULL || owner->config_number <= saved->number ||
+           find_status(planner, owner, shard) != NULL;
+}
+
 /* Who owns the shard under a config; `holder`: who had it last, when nobody does. What was saved
  * counts up to its newest config, which `number` is not before. */
 static uint64_t owner_under(const struct planner *planner, uint32_t shard, uint64_t number,
                             bool holder)
 {
-    const struct config *saved = last_saved(planner);
+    const struct config *saved = has_saved_owner(planner, shard) ? last_saved(planner) : NULL;
     uint64_t owner = 0;
     bool any = saved != NULL;
     if (saved != NULL) {
@@ -365,7 +396,8 @@ static void check_facts(struct planner *planner, uint32_t shard)
                      " and group %" PRIu64
                      "; try again, and check that both belong to the same cluster",
                      fact->number, shard, before->owner, fact->owner);
-        } else if (saved != NULL && saved->owners[shard] != fact->owner) {
+        } else if (saved != NULL && shard < saved->shard_count &&
+                   saved->owners[shard] != fact->owner) {
             complain(planner, PLAN_CONTRADICTION,
                      "the saved config %" PRIu64 " assigns shard %" PRIu32 " to group %" PRIu64
                      ", but the groups report group %" PRIu64
@@ -431,6 +463,22 @@ static void miss(struct planner *planner, uint32_t shard)
     }
 }
 
+/* Whether a group that lags will create the range shard, under a saved or a planned config. */
+static bool will_be_created(const struct planner *planner, uint32_t shard)
+{
+    for (size_t i = 0; i < planner->input->saved_count && shard >= planner->hash_count; i++) {
+        const struct config *saved = planner->input->saved[i];
+        if (shard < saved->shard_count) {
+            const struct plan_group *owner = find_answer(planner, saved->owners[shard]);
+            if (owner != NULL && owner->config_number < saved->number) {
+                return true;
+            }
+            break;
+        }
+    }
+    return planner->ranges.shards[shard].group != 0;
+}
+
 /* Whether who owns the shard in the end has it, or can get it. */
 static void check_owner(struct planner *planner, uint32_t shard)
 {
@@ -444,7 +492,8 @@ static void check_owner(struct planner *planner, uint32_t shard)
         return; /* listed as it was saved, and told once for all its shards */
     }
     uint64_t source = find_silent_peer(planner, shard, SHARD_PULLING);
-    if (!lies_somewhere(planner, shard) && source == 0 && !is_any_silent(planner)) {
+    if (!lies_somewhere(planner, shard) && source == 0 && !is_any_silent(planner) &&
+        !will_be_created(planner, shard)) {
         miss(planner, shard);
         return;
     }
@@ -572,14 +621,14 @@ static void list_groups(const struct planner *planner, struct config *config)
 static struct config *make_config(const struct planner *planner, const struct config *before,
                                   uint64_t number)
 {
-    struct config *config = config_create(number, planner->shard_count);
+    struct config *config = config_create(number, planner->hash_count);
+    config_set_map(config, planner->ranges.map);
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
         config->owners[shard] = owner_under(planner, shard, number, false);
-        if (before == NULL) {
+        if (before == NULL || shard >= before->shard_count) {
             config->sources[shard] = owner_under(planner, shard, number, true);
         } else {
-            config->sources[shard] =
-                before->owners[shard] != 0 ? before->owners[shard] : before->sources[shard];
+            config->sources[shard] = config_holder(before, shard);
         }
     }
     list_groups(planner, config);
@@ -593,10 +642,19 @@ static void give(struct config_plan *plan, struct config *config)
     plan->configs[plan->config_count++] = config;
 }
 
-/* The lowest number after `number` under which an owner changes; else the newest. */
+/* The lowest number after `number` under which an owner changes or a group needs the map; else the
+ * newest. */
 static uint64_t next_change(const struct planner *planner, uint64_t number)
 {
     uint64_t next = planner->newest;
+    bool has_map = planner->ranges.map->version != SHARD_MAP_FIRST_VERSION;
+    if (has_map && last_saved(planner) != NULL && last_saved(planner)->number == number) {
+        return number + 1;
+    }
+    for (size_t i = 0; has_map && i < planner->input->group_count; i++) {
+        uint64_t applied = planner->input->groups[i].config_number;
+        next = applied >= number && applied < next ? applied + 1 : next;
+    }
     for (size_t i = 0; i < planner->fact_count; i++) {
         if (planner->facts[i].number > number && planner->facts[i].number < next) {
             next = planner->facts[i].number;
@@ -629,17 +687,25 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
     *out = (struct config_plan){0};
     const struct config *saved = last_saved(&planner);
     if (saved != NULL) {
-        planner.shard_count = saved->shard_count;
+        planner.hash_count = saved->map->hash_count;
         planner.newest = saved->number;
     }
     for (size_t i = 0; i < input->group_count; i++) {
         check_group(&planner, i);
     }
-    if (planner.shard_count == 0 || planner.newest == 0) {
+    if (planner.hash_count == 0 || planner.hash_count > SHARD_COUNT_MAX || planner.newest == 0) {
         complain(&planner, PLAN_CONTRADICTION,
                  "none of the groups that answered has ever received a config");
         return;
     }
+    if (!map_plan_make(input, planner.hash_count, &planner.ranges)) {
+        complain(&planner, PLAN_CONTRADICTION, "%s", planner.ranges.problem);
+        map_plan_deinit(&planner.ranges);
+        return;
+    }
+    planner.shard_count = planner.ranges.map->shard_count;
+    planner.newest += planner.ranges.is_new;
+    add_planned(&planner);
     for (size_t i = 0; i < input->group_count; i++) {
         add_facts(&planner, &input->groups[i]);
         check_suspects(&planner, &input->groups[i]);
@@ -660,6 +726,7 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
     }
     free(planner.facts);
     free(planner.starts);
+    map_plan_deinit(&planner.ranges);
 }
 
 void config_plan_deinit(struct config_plan *plan)

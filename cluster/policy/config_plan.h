@@ -18,9 +18,10 @@
 struct plan_group {
     struct config_group group; /* its id, foundation and voters */
     uint64_t config_number;
-    uint32_t cluster_shards;
+    uint32_t cluster_shards; /* hash shards */
     uint32_t shard_count;
     const struct msg_shard_status *shards; /* borrowed */
+    const struct shard_map *map;           /* borrowed; NULL: it has never changed */
 };
 /* The result borrows the shards of `leader`. */
 struct plan_group config_plan_group(const struct msg_status_response *leader);

@@ -114,7 +114,6 @@ static uint32_t count_missing_shards(const struct survey *survey)
 {
     bool is_stored[SHARD_COUNT_MAX] = {0};
     uint32_t shard_count = 0;
-    uint32_t stored_count = 0;
     for (size_t i = 1; i < survey->groups.count; i++) {
         const struct survey_replica *best = survey->groups.items[i].best;
         if (best != NULL &&
@@ -123,15 +122,21 @@ static uint32_t count_missing_shards(const struct survey *survey)
         }
         for (uint32_t k = 0; best != NULL && k < best->status->shard_count; k++) {
             const struct msg_shard_status *shard = &best->status->shards[k];
-            shard_count = best->status->cluster_shards;
-            if (shard->shard < SHARD_COUNT_MAX && !is_stored[shard->shard] &&
+            const struct shard_map *map = best->status->map;
+            uint32_t known = map != NULL ? map->shard_count : best->status->cluster_shards;
+            /* A group that lags may still create the newer range shards. */
+            shard_count = shard_count == 0 || known < shard_count ? known : shard_count;
+            if (shard->shard < SHARD_COUNT_MAX &&
                 (shard->state == SHARD_SERVING || shard->state == SHARD_FROZEN)) {
                 is_stored[shard->shard] = true;
-                stored_count++;
             }
         }
     }
-    return shard_count > stored_count ? shard_count - stored_count : 0;
+    uint32_t missing = 0;
+    for (uint32_t shard = 0; shard < shard_count && shard < SHARD_COUNT_MAX; shard++) {
+        missing += !is_stored[shard];
+    }
+    return missing;
 }
 
 static void show_losses(const struct survey *survey)

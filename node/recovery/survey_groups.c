@@ -27,7 +27,8 @@ static struct msg_status_response *fetch_status(const struct survey *survey, con
     struct buf request = {0};
     struct buf reply = {0};
     msg_status_request_encode(
-        &(struct msg_status_request){.without_sizes = true, .with_ranges = true}, &request);
+        &(struct msg_status_request){.without_sizes = true, .with_ranges = true, .with_map = true},
+        &request);
     int error = rpc_channel_create(survey->rpc, address, &channel);
     if (error == 0) {
         error = rpc_call_wait(channel, METHOD_ADMIN_STATUS, &request,

@@ -248,14 +248,14 @@ static void print_text(const struct view *view, const struct move_pace *paces)
             continue;
         }
         if (count++ == 0) {
-            printf("%5s %6s %6s %5s %-7s  %-24s %12s %7s  %s\n", "shard", "from", "to", "id", "why",
-                   "copied", "rate", "eta", "state");
+            printf("%5s %6s %6s %5s %-11s  %-24s %12s %7s  %s\n", "shard", "from", "to", "id",
+                   "why", "copied", "rate", "eta", "state");
         }
         char number[24] = "-";
         if (move.job != NULL) {
             (void)snprintf(number, sizeof(number), "%llu", (unsigned long long)move.job->number);
         }
-        printf("%5u %6llu %6llu %5s %-7s  %-24s ", shard, (unsigned long long)move.from,
+        printf("%5u %6llu %6llu %5s %-11s  %-24s ", shard, (unsigned long long)move.from,
                (unsigned long long)move.to, number,
                move.job != NULL ? config_job_why_name(move.job->why) : "-",
                move_progress(&move, progress));

@@ -120,7 +120,7 @@ static void print_text(const struct past_jobs *past)
         printf("no migration has finished yet\n");
         return;
     }
-    printf("%6s %5s %6s %6s %-7s  %9s  %s\n", "id", "shard", "from", "to", "why", "waited",
+    printf("%6s %5s %6s %6s %-11s  %9s  %s\n", "id", "shard", "from", "to", "why", "waited",
            "outcome");
     for (uint32_t i = 0; i < past->count; i++) {
         const struct past_job *one = &past->jobs[i];
@@ -128,7 +128,7 @@ static void print_text(const struct past_jobs *past)
         if (one->told) {
             (void)snprintf(waited, sizeof(waited), "%llu ms", (unsigned long long)one->waited_ms);
         }
-        printf("%6llu %5u %6llu %6llu %-7s  %9s  %s in config %llu%s\n",
+        printf("%6llu %5u %6llu %6llu %-11s  %9s  %s in config %llu%s\n",
                (unsigned long long)one->job.number, one->job.shard, (unsigned long long)one->from,
                (unsigned long long)one->job.to, config_job_why_name(one->job.why), waited,
                one->done ? "completed" : "cancelled", (unsigned long long)one->ended,

@@ -403,8 +403,10 @@ static json_t *config_json(const struct config *config)
 {
     json_t *owners = json_array();
     json_t *groups = json_array();
+    json_t *range_owners = config->shard_count > config->map->hash_count ? json_array() : NULL;
     for (uint32_t i = 0; i < config->shard_count; i++) {
-        (void)json_array_append_new(owners, json_integer((json_int_t)owner_of(config, i)));
+        (void)json_array_append_new(shard_map_is_range(config->map, i) ? range_owners : owners,
+                                    json_integer((json_int_t)owner_of(config, i)));
     }
     for (uint32_t i = 0; i < config->group_count; i++) {
         const struct config_group *group = &config->groups[i];
@@ -418,9 +420,9 @@ static json_t *config_json(const struct config *config)
                                     json_pack("{s:I, s:b, s:o}", "id", (json_int_t)group->id,
                                               "departed", group->departed, "replicas", replicas));
     }
-    return json_pack("{s:I, s:I, s:o, s:o, s:o}", "number", (json_int_t)config->number,
-                     "shard_count", (json_int_t)config->shard_count, "owners", owners, "groups",
-                     groups, "jobs", jobs_json(config));
+    return json_pack("{s:I, s:I, s:o, s:o, s:o, s:o*}", "number", (json_int_t)config->number,
+                     "shard_count", (json_int_t)config->map->hash_count, "owners", owners, "groups",
+                     groups, "jobs", jobs_json(config), "range_owners", range_owners);
 }
 
 /* "0-3 7 9-11" */
@@ -481,6 +483,10 @@ static void print_config(const struct config *config)
     if (count_owned(config, 0) > 0) {
         printf("%7s %7u  ", "nobody", count_owned(config, 0));
         print_ranges(config, 0);
+    }
+    if (config->map->prefix_count > 0) {
+        printf("shards from %u on belong to ordered prefixes; see 'shardctl ordered list'\n",
+               config->map->hash_count);
     }
     if (config->job_count > 0) {
         printf("%u shard%s still served by the previous group; see 'shardctl moves'\n",

@@ -1,6 +1,7 @@
 /* See config_file.h. What is read is judged like a config from the wire, by config_decode. */
 #include "shardctl/config/config_file.h"
 
+#include "backup/formats/encoding.h"
 #include "base/crc32c.h"
 #include <inttypes.h>
 #include <jansson.h>
@@ -8,7 +9,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { FORMAT = 1 };
+/* Releases before 0.4 refuse the second, so they cannot restore a file without its ranges. */
+enum { FORMAT_HASHED = 1, FORMAT_RANGES = 2 };
 
 void config_file_deinit(struct config_file *file)
 {
@@ -50,15 +52,33 @@ static json_t *group_json(const struct config_group *group)
                      (json_int_t)group->members_index, "replicas", replicas);
 }
 
-static json_t *config_json(const struct config *config)
+/* NULL: the map is that of the previous line. */
+static json_t *map_json(const struct shard_map *map, const struct config *before)
+{
+    uint64_t known = before != NULL ? before->map->version : SHARD_MAP_FIRST_VERSION;
+    if (map->version == known) {
+        return NULL;
+    }
+    struct buf bytes = {0};
+    struct buf text = {0};
+    shard_map_encode(map, known < map->version ? known : 0, &bytes);
+    encoding_encode(ENCODING_BASE64, buf_view(&bytes), &text);
+    json_t *json = json_stringn((const char *)text.data, text.size);
+    buf_deinit(&bytes);
+    buf_deinit(&text);
+    return json;
+}
+
+static json_t *config_json(const struct config *config, const struct config *before)
 {
     json_t *groups = json_array();
     for (uint32_t i = 0; i < config->group_count; i++) {
         (void)json_array_append_new(groups, group_json(&config->groups[i]));
     }
-    return json_pack("{s:I, s:o, s:o, s:o}", "number", (json_int_t)config->number, "owners",
+    return json_pack("{s:I, s:o, s:o, s:o, s:o*}", "number", (json_int_t)config->number, "owners",
                      numbers(config->owners, config->shard_count), "sources",
-                     numbers(config->sources, config->shard_count), "groups", groups);
+                     numbers(config->sources, config->shard_count), "groups", groups, "map",
+                     map_json(config->map, before));
 }
 
 /* takes `line` */
@@ -74,12 +94,16 @@ static void put_line(struct buf *out, json_t *line)
 void config_file_encode(const struct config_file *file, struct buf *out)
 {
     size_t start = out->size;
-    uint32_t shard_count = file->config_count > 0 ? file->configs[0]->shard_count : 0;
-    put_line(out, json_pack("{s:i, s:o, s:o, s:I, s:I}", "shardkv_configs", FORMAT, "cluster",
+    uint32_t shard_count = file->config_count > 0 ? file->configs[0]->map->hash_count : 0;
+    int format = FORMAT_HASHED;
+    for (size_t i = 0; i < file->config_count; i++) {
+        format = file->configs[i]->map->version != SHARD_MAP_FIRST_VERSION ? FORMAT_RANGES : format;
+    }
+    put_line(out, json_pack("{s:i, s:o, s:o, s:I, s:I}", "shardkv_configs", format, "cluster",
                             hex(file->cluster_id), "foundation", hex(file->foundation), "shards",
                             (json_int_t)shard_count, "configs", (json_int_t)file->config_count));
     for (size_t i = 0; i < file->config_count; i++) {
-        put_line(out, config_json(file->configs[i]));
+        put_line(out, config_json(file->configs[i], i > 0 ? file->configs[i - 1] : NULL));
     }
     char checksum[16];
     (void)snprintf(checksum, sizeof(checksum), "%08" PRIx32,
@@ -142,18 +166,43 @@ static bool take_group(const json_t *object, struct config_group *out)
     return good;
 }
 
+static bool take_map(const json_t *line, const struct config *before, struct config *config)
+{
+    const json_t *text = json_object_get(line, "map");
+    if (before != NULL) {
+        config_set_map(config, before->map);
+    }
+    if (!json_is_string(text)) {
+        return text == NULL;
+    }
+    const struct shard_map *map = NULL;
+    struct buf bytes = {0};
+    bool good =
+        encoding_decode(ENCODING_BASE64, bytes_of_string(json_string_value(text)), &bytes) == 0 &&
+        shard_map_decode(config->map, buf_view(&bytes), &map) == 0 &&
+        map->hash_count == config->map->hash_count && map->shard_count <= SHARD_COUNT_MAX;
+    if (good) {
+        config_set_map(config, map);
+    }
+    shard_map_unref(map);
+    buf_deinit(&bytes);
+    return good;
+}
+
 /* gives; NULL: the line is no config. */
-static struct config *take_config(const json_t *line, uint32_t shard_count)
+static struct config *take_config(const json_t *line, uint32_t hash_count,
+                                  const struct config *before)
 {
     uint64_t number = 0;
     const json_t *groups = json_object_get(line, "groups");
     if (!take_number(line, "number", &number) || json_array_size(groups) > GROUPS_MAX) {
         return NULL;
     }
-    struct config *config = config_create(number, shard_count);
+    struct config *config = config_create(number, hash_count);
     config->groups = mem_calloc(json_array_size(groups) + 1, sizeof(*config->groups));
-    bool good = take_table(line, "owners", config->owners, shard_count) &&
-                take_table(line, "sources", config->sources, shard_count);
+    bool good = take_map(line, before, config) &&
+                take_table(line, "owners", config->owners, config->shard_count) &&
+                take_table(line, "sources", config->sources, config->shard_count);
     for (size_t i = 0; good && i < json_array_size(groups); i++) {
         good = take_group(json_array_get(groups, i), &config->groups[config->group_count++]);
     }
@@ -165,6 +214,9 @@ static struct config *take_config(const json_t *line, uint32_t shard_count)
         good = config_decode(buf_view(&bytes), &judged) == 0;
     }
     buf_deinit(&bytes);
+    if (good) {
+        config_set_map(judged, config->map); /* lines with the same map share it */
+    }
     config_free(config);
     return good ? judged : NULL;
 }
@@ -223,7 +275,8 @@ static int take_configs(struct bytes bytes, size_t *at, const struct header *hea
     for (uint64_t i = 0; i < header->configs; i++) {
         struct bytes line;
         json_t *object = next_line(bytes, at, &line) ? parse(line) : NULL;
-        struct config *config = take_config(object, (uint32_t)header->shards);
+        struct config *config =
+            take_config(object, (uint32_t)header->shards, i > 0 ? out->configs[i - 1] : NULL);
         uint64_t before = i == 0 ? 0 : out->configs[i - 1]->number;
         json_decref(object);
         if (config == NULL || config->number <= before) {
@@ -249,7 +302,8 @@ int config_file_decode(struct bytes bytes, struct config_file *out, char *why, s
         (void)snprintf(why, why_size, "not a file written by 'shardctl config save'");
         return ERR_INVALID;
     }
-    if (header.format != FORMAT || header.shards == 0 || header.shards > SHARD_COUNT_MAX) {
+    if (header.format < FORMAT_HASHED || header.format > FORMAT_RANGES || header.shards == 0 ||
+        header.shards > SHARD_COUNT_MAX) {
         (void)snprintf(why, why_size,
                        "this version does not support format %" PRIu64 " with %" PRIu64 " shards",
                        header.format, header.shards);

@@ -39,7 +39,7 @@ static int add_given(const struct ctl *ctl, struct view *view, const char *addre
 static int ask(struct ctl *ctl, struct view *view, size_t from)
 {
     uint64_t each_ns = ctl->timeout_ns < 2 * NS_PER_S ? ctl->timeout_ns : 2 * NS_PER_S;
-    view_ask(ctl, each_ns, VIEW_PLAIN, view->replicas + from, view->count - from);
+    view_ask(ctl, each_ns, VIEW_MAP, view->replicas + from, view->count - from);
     for (size_t i = from; i < view->count; i++) {
         struct view_replica *replica = &view->replicas[i];
         if (replica->error == ERR_WRONG_CLUSTER) {

@@ -1,0 +1,28 @@
+/* The shard map of rebuilt configs (config_plan.h). Pure.
+ *
+ * It is the newest known map. A group that lags is at most one transfer behind for each of its shards,
+ * and performs that transfer with its next config. A recovered group may have lost more. Its bounds then
+ * replace the newer ones, unless another group has received some of those keys. */
+#ifndef POLICY_MAP_PLAN_H
+#define POLICY_MAP_PLAN_H
+
+#include "cluster/policy/config_plan.h"
+
+/* A range shard that a group will create or extend. */
+struct planned_shard {
+    uint64_t group;  /* 0: none */
+    uint64_t number; /* of the config with its transfer; 0: it starts as an empty spare */
+};
+
+struct map_plan {
+    const struct shard_map *map;
+    bool is_new;                  /* no group has this map yet */
+    struct planned_shard *shards; /* [map->shard_count] */
+    char problem[TEXT_BYTES_MAX];
+};
+
+/* False, with out->problem: no map fits the groups. Deinitialize `out` in either case. */
+bool map_plan_make(const struct plan_input *input, uint32_t hash_count, struct map_plan *out);
+void map_plan_deinit(struct map_plan *plan);
+
+#endif
