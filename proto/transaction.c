@@ -194,10 +194,9 @@ static bool read_keys(struct reader *reader, struct txn_part *out)
 {
     uint64_t count = get_varint(reader);
     uint64_t count_max = out->large ? SHARD_COUNT_MAX + 1 : TXN_SHARDS_MAX;
-    size_t key_bytes_max = out->large ? sizeof(uint32_t) : KEY_BYTES_MAX;
     const uint8_t *start = reader->at;
     for (uint64_t i = 0; i < count && !reader->failed; i++) {
-        if (i == count_max || get_sized(reader, key_bytes_max).size == 0) {
+        if (i == count_max || get_sized(reader, KEY_BYTES_MAX).size == 0) {
             return false;
         }
     }

@@ -10,9 +10,8 @@
 #define PIN_CALL_NS    (1 * NS_PER_S)
 #define RENEW_EVERY_NS (60 * NS_PER_S)
 
-static void take_shards(void *context, const struct snapshot_part *part)
+static void take_part(struct cluster_snapshot *snapshot, const struct snapshot_part *part)
 {
-    struct cluster_snapshot *snapshot = context;
     const struct msg_numbers *shards = &part->request.shards;
     snapshot->id = part->request.id;
     if (shards->count == 0) {
@@ -30,22 +29,23 @@ static void take_shards(void *context, const struct snapshot_part *part)
                                        .addresses = mem_strdup(part->group->addresses)});
 }
 
+static void take_shards(void *context, const struct shard_map *map,
+                        const struct snapshot_part *parts, size_t count)
+{
+    struct cluster_snapshot *snapshot = context;
+    snapshot->map = shard_map_ref(map);
+    snapshot->shard_count = map->shard_count;
+    snapshot->shards = mem_calloc(map->shard_count, sizeof(*snapshot->shards));
+    for (size_t i = 0; i < count; i++) {
+        take_part(snapshot, &parts[i]);
+    }
+}
+
 int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapshot_options *options,
                           struct cluster_snapshot *out, char *why, size_t why_size)
 {
-    pthread_mutex_lock(&client->mutex);
-    uint32_t shard_count = router_shard_count(client->router);
-    pthread_mutex_unlock(&client->mutex);
-    *out = (struct cluster_snapshot){0};
-    if (shard_count == 0) {
-        (void)snprintf(why, why_size, "no controller has returned the shard map yet");
-        return ERR_UNAVAILABLE;
-    }
-    *out = (struct cluster_snapshot){.shard_count = shard_count,
-                                     .shards = mem_calloc(shard_count, sizeof(*out->shards)),
-                                     .range = options->range};
+    *out = (struct cluster_snapshot){.range = options->range};
     const struct snapshot_wanted wanted = {
-        .shard_count = shard_count,
         .shards = options->wanted,
         .range = options->range,
         .keys = options->keys,

@@ -5,7 +5,6 @@
 #include "client/caller.h"
 #include "client/snapshot/cluster_snapshot.h"
 #include "client/snapshot/snapshot_protocol.h"
-#include "proto/shard_hash.h"
 
 #include <stdlib.h>
 
@@ -34,7 +33,7 @@ static struct bytes key_at(const struct key_view *view, uint64_t index)
 
 static uint32_t shard_at(const struct key_view *view, uint32_t index)
 {
-    return shard_of_key(key_at(view, index), view->snapshot.shard_count);
+    return shard_map_find(view->snapshot.map, key_at(view, index));
 }
 
 static int assign_keys(struct key_view *view)
@@ -54,7 +53,8 @@ static int assign_keys(struct key_view *view)
         view->part_count++;
         view->cursors[i].asked = SNAPSHOT_REQUEST_KEYS_MAX;
         part->request =
-            (struct msg_snapshot_request){.header = {.cluster_id = view->client->cluster_id},
+            (struct msg_snapshot_request){.header = {.cluster_id = view->client->cluster_id,
+                                                     .map_version = snapshot->map->version},
                                           .step = SNAPSHOT_READ,
                                           .id = snapshot->id,
                                           .moment = group->index};

@@ -148,9 +148,6 @@ static int read_together(struct skv_client *client, struct snapshot_wanted *want
             return client__code(error);
         }
     }
-    pthread_mutex_lock(&client->mutex);
-    wanted->shard_count = router_shard_count(client->router);
-    pthread_mutex_unlock(&client->mutex);
     struct snapshot_taken taken;
     int error = snapshot__take(client, wanted, &taken, why, sizeof(why));
     return error == ERR_UNSUPPORTED ? confirm_by_txn(client, wanted) : client__code(error);

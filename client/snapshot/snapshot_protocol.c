@@ -16,11 +16,14 @@
 #include "base/assert.h"
 #include "base/backoff.h"
 #include "base/containers/array.h"
+#include "base/min_max.h"
 #include "base/rng.h"
 #include "base/threads/thread.h"
+#include "client/batching.h"
 #include "client/caller.h"
+#include "client/snapshot/snapshot_shards.h"
 #include "proto/methods.h"
-#include "proto/shard_hash.h"
+#include "proto/ranges/snapshot_scope.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -55,8 +58,6 @@ enum outcome { OUTCOME_VALID, OUTCOME_CONFLICT, OUTCOME_UNFINISHED_TXN, OUTCOME_
 struct run {
     struct skv_client *client;
     const struct snapshot_wanted *wanted;
-    uint32_t *key_shards; /* [key_count] */
-    bool *read;           /* [shard_count] */
     uint32_t conflicts;   /* attempts that ended with one, or outlasted their pause */
     uint64_t round_ns;    /* the fastest OBSERVE round so far; 0: none */
     uint64_t last_round_ns;
@@ -71,8 +72,7 @@ struct run {
     uint64_t id;
     bool pause;
     bool defer;
-    bool *coordinators; /* [shard_count] */
-    uint32_t *part_of;  /* [shard_count] 1 + index in `parts`; 0: none */
+    struct snapshot_shards shards;
     ARRAY(struct snapshot_part) parts;
 };
 
@@ -133,7 +133,8 @@ struct snapshot_part *snapshot__call_all(struct snapshot_part *parts, size_t cou
 
 void snapshot__part_deinit(struct skv_client *client, struct snapshot_part *part)
 {
-    client__group_release(client, part->group, 0, 0, NULL);
+    bool wants_map = part->error == ERR_SHARD_RANGE || part->has_newer_map;
+    client__group_release(client, part->group, 0, wants_map ? ERR_SHARD_RANGE : 0, NULL);
     msg_snapshot_request_deinit(&part->request);
     msg_snapshot_response_deinit(&part->response);
     free(part->key_indexes.items);
@@ -153,9 +154,11 @@ static void reroute(struct run *run, const struct snapshot_part *part)
     } else if (part->error == ERR_DENIED) {
         router_note_denied(run->client->router, part->text);
     }
-    for (uint32_t shard = 0; silent && shard < run->wanted->shard_count; shard++) {
-        if (run->part_of[shard] == (uint32_t)(part - run->parts.items) + 1) {
-            router_server_declined(run->client->router, shard, part->group->id, part->error, NULL);
+    for (size_t i = 0; silent && i < hash_table_count(&run->shards.asked); i++) {
+        const struct asked_shard *asked = hash_table_at(&run->shards.asked, i);
+        if (asked->part == (uint32_t)(part - run->parts.items) + 1) {
+            router_server_declined(run->client->router, asked->shard, part->group->id, part->error,
+                                   NULL);
         }
     }
     pthread_mutex_unlock(&run->client->mutex);
@@ -177,6 +180,7 @@ static bool call_round(struct run *run)
          part++) {
         if (part->pending) {
             part->has_barrier = part->error == 0 && !part->response.conflict;
+            part->has_newer_map |= part->response.map_version > run->shards.map->version;
         }
         if (part->pending && part->error != 0) {
             reroute(run, part);
@@ -209,10 +213,11 @@ static bool any_conflict(const struct run *run)
 
 /* ---- who is asked ---- */
 
-static bool place_shard(struct run *run, uint32_t shard)
+static bool place_shard(struct run *run, struct asked_shard *asked)
 {
+    uint32_t shard = asked->shard;
     struct asked_group *group;
-    run->error = client__group_use(run->client, shard, run->wanted->shard_count, &group);
+    run->error = client__group_use(run->client, shard, run->shards.map->shard_count, &group);
     if (run->error != 0) {
         (void)snprintf(run->why, sizeof(run->why),
                        "shard %u is not assigned to a group; add one with 'shardctl join'", shard);
@@ -227,7 +232,7 @@ static bool place_shard(struct run *run, uint32_t shard)
     } else {
         client__group_release(run->client, group, shard, 0, NULL);
     }
-    run->part_of[shard] = index + 1;
+    asked->part = index + 1;
     return true;
 }
 
@@ -261,14 +266,17 @@ static bool place_all(struct run *run)
 {
     const struct snapshot_wanted *wanted = run->wanted;
     bool first = run->parts.count == 0;
-    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
-        if ((run->read[shard] || run->coordinators[shard]) && run->part_of[shard] == 0 &&
-            !place_shard(run, shard)) {
+    for (size_t i = 0; i < hash_table_count(&run->shards.asked); i++) {
+        struct asked_shard *asked = hash_table_at(&run->shards.asked, i);
+        if (asked->part == 0 && !place_shard(run, asked)) {
             return false;
         }
     }
     for (uint32_t i = 0; first && i < wanted->key_count; i++) {
-        msg_numbers_add(&run->parts.items[run->part_of[run->key_shards[i]] - 1].key_indexes, i);
+        uint32_t shard =
+            shard_map_find(run->shards.map, bytes_of(wanted->keys[i].key, wanted->keys[i].size));
+        uint32_t part = snapshot_shards_get(&run->shards, shard)->part;
+        msg_numbers_add(&run->parts.items[part - 1].key_indexes, i);
     }
     return true;
 }
@@ -318,7 +326,9 @@ static enum outcome add_keys(struct run *run)
             return OUTCOME_CONFLICT;
         }
     }
-    return OUTCOME_VALID;
+    /* That may have taken seconds, and splits and merges leave the keys in their groups. */
+    return snapshot_shards_follow(&run->shards, client_shard_map(run->client)) ? OUTCOME_VALID
+                                                                               : OUTCOME_CONFLICT;
 }
 
 static bool prepare_observe(struct run *run)
@@ -347,14 +357,7 @@ static bool prepare_observe(struct run *run)
         }
         part->pending = true;
     }
-    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
-        if (run->read[shard]) {
-            msg_numbers_add(&run->parts.items[run->part_of[shard] - 1].request.shards, shard);
-        }
-        if (run->coordinators[shard]) {
-            msg_numbers_add(&run->parts.items[run->part_of[shard] - 1].request.coordinators, shard);
-        }
-    }
+    snapshot_shards_list(&run->shards, run->parts.items, run->parts.count);
     return true;
 }
 
@@ -377,9 +380,12 @@ static struct observed examine(struct run *run)
 {
     const size_t id_bytes = SNAPSHOT_DECIDED_WIDTH * sizeof(uint64_t);
     struct buf decided = {0};
+    const struct shard_map *map = run->shards.map;
+    uint64_t prefix_version = snapshot_prefix_version(map);
     for (uint32_t i = 0; i < run->parts.count; i++) {
         const struct msg_numbers *list = &run->parts.items[i].response.decided;
         buf_append(&decided, list->items, list->count * sizeof(uint64_t));
+        prefix_version = max_of(prefix_version, run->parts.items[i].response.prefix_version);
     }
     size_t decided_count = decided.size / id_bytes;
     if (decided_count > 0) {
@@ -389,13 +395,18 @@ static struct observed examine(struct run *run)
     for (uint32_t i = 0; i < run->parts.count; i++) {
         const struct msg_numbers *list = &run->parts.items[i].response.prepared;
         for (uint32_t at = 0; at < list->count; at += SNAPSHOT_PREPARED_WIDTH) {
-            uint64_t coordinator = list->items[at + 2] % run->wanted->shard_count;
+            uint32_t shard = (uint32_t)(list->items[at + 2] % map->shard_count);
+            struct asked_shard *coordinator = snapshot_shards_get(&run->shards, shard);
             observed.txns = true;
-            observed.more_coordinators |= !run->coordinators[coordinator];
-            run->coordinators[coordinator] = true;
+            observed.more_coordinators |= !coordinator->is_coordinator;
+            coordinator->is_coordinator = true;
             const uint64_t *id = &list->items[at];
-            if (decided_count > 0 &&
-                bsearch(id, decided.data, decided_count, id_bytes, compare_ids) != NULL) {
+            /* A group with an older map may have named a shard that lacks the decision. */
+            bool is_unsure = run->parts.items[i].response.map_version <
+                             (shard_map_is_range(map, shard) ? snapshot_shard_version(map, shard)
+                                                             : prefix_version);
+            if (is_unsure || (decided_count > 0 && bsearch(id, decided.data, decided_count,
+                                                           id_bytes, compare_ids) != NULL)) {
                 observed.unfinished = id;
                 observed.awaited |= compare_ids(id, run->awaited) == 0;
             }
@@ -591,11 +602,7 @@ static enum outcome date_and_validate(struct run *run)
 static enum outcome attempt(struct run *run)
 {
     const struct snapshot_wanted *wanted = run->wanted;
-    for (uint32_t shard = 0; shard < wanted->shard_count; shard++) {
-        /* Asking the shards that are read at once saves the round that would discover them. */
-        run->coordinators[shard] = wanted->key_count == 0 && run->read[shard];
-        run->part_of[shard] = 0;
-    }
+    snapshot_shards_init(&run->shards, client_shard_map(run->client), wanted);
     run->id = rng_seed_from_system() | 1;
     run->taken.linearizable = wanted->linearizable;
     run->defer = false;
@@ -604,11 +611,11 @@ static enum outcome attempt(struct run *run)
     outcome = outcome == OUTCOME_VALID ? date_and_validate(run) : outcome;
     if (outcome != OUTCOME_VALID) {
         undo(run);
+    } else if (wanted->take_shards != NULL) {
+        wanted->take_shards(wanted->context, run->shards.map, run->parts.items, run->parts.count);
     }
+    snapshot_shards_deinit(&run->shards);
     for (uint32_t i = 0; i < run->parts.count; i++) {
-        if (outcome == OUTCOME_VALID && wanted->take_shards != NULL) {
-            wanted->take_shards(wanted->context, &run->parts.items[i]);
-        }
         snapshot__part_deinit(run->client, &run->parts.items[i]);
     }
     run->parts.count = 0;
@@ -618,8 +625,8 @@ static enum outcome attempt(struct run *run)
 static bool is_final(int error)
 {
     return error == ERR_UNSUPPORTED || error == ERR_DENIED || error == ERR_INVALID ||
-           error == ERR_TOO_LARGE || error == ERR_PROTOCOL || error == ERR_SHARD_RANGE ||
-           error == ERR_NO_SPACE || error == ERR_CANCELED;
+           error == ERR_TOO_LARGE || error == ERR_PROTOCOL || error == ERR_NO_SPACE ||
+           error == ERR_CANCELED;
 }
 
 static void note_failure(struct run *run, enum outcome outcome)
@@ -627,7 +634,11 @@ static void note_failure(struct run *run, enum outcome outcome)
     /* Only a conflict shows that all groups answer. No write is paused for one that does not. */
     run->pause = outcome == OUTCOME_CONFLICT && !run->taken.linearizable && !pins_keys(run);
     run->conflicts += outcome == OUTCOME_CONFLICT;
-    if (outcome != OUTCOME_ERROR) {
+    if (outcome == OUTCOME_ERROR && run->error == ERR_SHARD_RANGE) {
+        run->error = ERR_TIMEOUT;
+        (void)snprintf(run->why, sizeof(run->why),
+                       "a split or merge has not completed; try again, or use a longer timeout");
+    } else if (outcome != OUTCOME_ERROR) {
         run->error = ERR_TIMEOUT;
         (void)snprintf(run->why, sizeof(run->why), "%s",
                        outcome == OUTCOME_CONFLICT
@@ -660,30 +671,21 @@ static int take(struct run *run)
 int snapshot__take(struct skv_client *client, const struct snapshot_wanted *wanted,
                    struct snapshot_taken *out, char *why, size_t why_size)
 {
-    uint32_t shard_count = wanted->shard_count;
-    struct snapshot_wanted own = *wanted;
-    struct run run = {.client = client,
-                      .wanted = &own,
-                      .key_shards = mem_calloc(wanted->key_count + 1, sizeof(*run.key_shards)),
-                      .read = mem_calloc(shard_count, sizeof(*run.read)),
-                      .coordinators = mem_calloc(shard_count, sizeof(*run.coordinators)),
-                      .part_of = mem_calloc(shard_count, sizeof(*run.part_of))};
-    for (uint32_t shard = 0; shard < shard_count && wanted->key_count == 0; shard++) {
-        run.read[shard] = wanted->shards == NULL || wanted->shards[shard];
+    *out = (struct snapshot_taken){0};
+    if (client_shard_count(client) == 0) {
+        (void)snprintf(why, why_size, "no controller has returned the shard map yet");
+        return ERR_UNAVAILABLE;
     }
-    for (uint32_t i = 0; i < wanted->key_count; i++) {
+    struct snapshot_wanted own = *wanted;
+    struct run run = {.client = client, .wanted = &own};
+    if (wanted->key_count > 0) {
         /* A request without keys, as to a coordinator, shows its permission by one of them. */
-        own.range.prefix = bytes_of(wanted->keys[i].key, wanted->keys[i].size);
-        run.key_shards[i] = shard_of_key(own.range.prefix, shard_count);
-        run.read[run.key_shards[i]] = true;
+        const struct skv_key *key = &wanted->keys[wanted->key_count - 1];
+        own.range.prefix = bytes_of(key->key, key->size);
     }
     int error = take(&run);
     *out = run.taken;
     (void)snprintf(why, why_size, "%s", error != 0 ? run.why : "");
     ARRAY_DEINIT(&run.parts);
-    free(run.part_of);
-    free(run.coordinators);
-    free(run.read);
-    free(run.key_shards);
     return error;
 }

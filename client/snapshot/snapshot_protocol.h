@@ -16,6 +16,7 @@ struct snapshot_part {
     bool pending;                   /* the next snapshot__call_all includes it */
     bool has_barrier;               /* the group may have one for this attempt */
     bool has_pin;
+    bool has_newer_map; /* than the attempt */
     uint64_t moment; /* of its pinned view */
     sem_t *answered;
     int error;
@@ -34,13 +35,13 @@ void snapshot__take_row(struct skv_result *row, uint64_t version, struct bytes v
 void snapshot__part_deinit(struct skv_client *client, struct snapshot_part *part);
 
 struct snapshot_wanted {
-    uint32_t shard_count;
     /* Either shards, and `take_shards` gets each group's result once the snapshot is valid, */
-    const bool *shards;
+    const bool *shards; /* as cluster_snapshot_options.wanted */
     struct roles_range range;
     bool pin;
     bool linearizable;
-    void (*take_shards)(void *context, const struct snapshot_part *part);
+    void (*take_shards)(void *context, const struct shard_map *map,
+                        const struct snapshot_part *parts, size_t count);
     /* or keys. `rows` holds the result of a get for each, and is brought up to the snapshot.
      * With `pin` there are no `rows`: `take_shards` gets the views that have them. */
     const struct skv_key *keys;

@@ -81,7 +81,7 @@ static int txn_part_claims(const struct op *op, claim_fn take, void *context)
     if (error != 0) {
         return error;
     }
-    if (part.verb == TXN_PREPARE || (part.verb == TXN_DECIDE && !part.large)) {
+    if (part.verb == TXN_PREPARE || (part.verb == TXN_DECIDE && part.steps.size > 0)) {
         return txn_claims(part.steps, take, context);
     }
     if (part.verb == TXN_RESERVE) {

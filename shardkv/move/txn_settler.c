@@ -16,7 +16,6 @@
 #include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "proto/shard_hash.h"
 
 #include <inttypes.h>
 #include <pthread.h>
@@ -176,7 +175,7 @@ static void answered(void *context, int error, const char *text, struct bytes re
 static void ask(struct settling *settling, const struct config *config, uint64_t now_ns)
 {
     struct txn_settler *settler = settling->settler;
-    uint32_t shard = shard_of_key(settling->key, config->shard_count);
+    uint32_t shard = shard_map_find(config->map, settling->key);
     const uint64_t *groups = settling->at_source ? config->sources : config->owners;
     const struct config_group *group = config_find_group(config, groups[shard]);
     settling->group = group == NULL ? NULL : group_at(settler, group);
@@ -194,6 +193,7 @@ static void ask(struct settling *settling, const struct config *config, uint64_t
                                            .id = settling->txn.id});
     msg_put_request_encode(
         &(struct msg_put_request){.header.cluster_id = settler->options.cluster_id,
+                                  .header.map_version = config->map->version,
                                   .key = settling->key,
                                   .value = buf_view(&part)},
         &request);

@@ -4,6 +4,7 @@
  * sequence numbers stay the same, so a retry finds what was executed. */
 #include "server/auth/auth.h"
 #include "shardkv/machine/transaction/kv_renewals.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/watch/change_log.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/service/watch/key_watch.h"
@@ -24,6 +25,9 @@ static const char braked_text[] = "writes are throttled while the shard migrates
 
 static const char paused_text[] = "paused for a snapshot, a waiting writer or a lagging watcher: "
                                   "not executed, try again shortly";
+
+static const char transfer_text[] =
+    "the range is being split or merged: not executed, try again shortly";
 
 const char service_snapshot_rate_text[] = "the snapshot exceeds the user's rate limit: slow down, "
                                           "or raise it with 'shardctl quota set'";
@@ -133,7 +137,10 @@ static void refuse_writes(struct kv_service *service, const struct rpc_caller *c
             continue;
         }
         /* The disk comes last, so that retries do not use up its overdraft. */
-        if (pauses && is_paused(service, &op, time)) {
+        if (pauses && kv_txns_would_block_transfer(service->options.machine, &op, time.now_ms)) {
+            refusal->error = ERR_SHARD_RANGE;
+            text = transfer_text;
+        } else if (pauses && is_paused(service, &op, time)) {
             *refusal = (struct quota_refusal){ERR_BUSY, RESULT_LOCKED};
             text = paused_text;
         } else if (is_braked(service, table->map, &op)) {

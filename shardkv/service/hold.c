@@ -9,6 +9,7 @@
  * two calls but what the machine has counted. */
 #include "shardkv/machine/checksum/kv_sample.h"
 #include "shardkv/service/checksum/comparison.h"
+#include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -72,7 +73,18 @@ static void held(void *context, int error, struct raft_position position, struct
     finish(hold, error, NULL);
 }
 
-static int begin(struct hold *hold, uint32_t until_shard, const char **text)
+/* A prefix that is added before the entry is applied makes the scans of the view fail instead. */
+static int check_map(const struct hold *hold, uint64_t known_version, const char **text)
+{
+    struct kv_table *table = kv_machine_table(hold->service->options.machine);
+    int error =
+        table->map != NULL ? shard_map_check(table->map, 0, KEY_INTERVAL_ALL, known_version) : 0;
+    kv_table_unref(table);
+    *text = error == ERR_UNSUPPORTED ? service_ordered_keys_text : NULL;
+    return error == ERR_SHARD_MOVING ? ERR_BUSY : error;
+}
+
+static int begin(struct hold *hold, const struct msg_hold_request *request, const char **text)
 {
     struct node *node = hold->service->options.node;
     if (!node_is_leader(node)) {
@@ -83,6 +95,10 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
                 "servers, then run `shardctl upgrade finish`";
         return ERR_UNSUPPORTED;
     }
+    int error = check_map(hold, request->header.map_version, text);
+    if (error != 0) {
+        return error;
+    }
     struct kv_service *service = hold->service;
     const struct rpc_caller *caller = rpc_call_caller(hold->call);
     if (!service__count_snapshot(service, caller, (struct quota_snapshot){.is_new = true})) {
@@ -90,10 +106,11 @@ static int begin(struct hold *hold, uint32_t until_shard, const char **text)
         return ERR_BUSY;
     }
     hold->user = service__user_of(service, caller);
-    return service__propose(
-        hold->service,
-        &(struct kv_command){.kind = KV_COMMAND_HOLD, .shard = hold->shard, .number = until_shard},
-        held, hold);
+    return service__propose(hold->service,
+                            &(struct kv_command){.kind = KV_COMMAND_HOLD,
+                                                 .shard = hold->shard,
+                                                 .number = request->until_shard},
+                            held, hold);
 }
 
 /* ---- what the replicas count there ---- */
@@ -182,7 +199,7 @@ static void handle_hold(void *context, struct rpc_call *call, struct bytes reque
     *hold = (struct hold){
         .service = service, .call = call, .shard = message.shard, .moment = message.moment};
     if (error == 0 && message.moment == 0) {
-        error = message.release ? ERR_INVALID : begin(hold, message.until_shard, &text);
+        error = message.release ? ERR_INVALID : begin(hold, &message, &text);
     } else if (error == 0 && message.release) {
         kv_hold_release(service->options.machine, message.shard, message.moment);
         finish(hold, 0, NULL);

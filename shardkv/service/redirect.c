@@ -2,6 +2,7 @@
 
 #include "proto/methods.h"
 #include "proto/ranges/route_update.h"
+#include "proto/transaction.h"
 #include "server/auth/auth.h"
 
 const char service_ordered_keys_text[] =
@@ -57,7 +58,9 @@ bool service__add_routes(struct kv_service *service, const struct kv_table *tabl
          i < count && block_next(&block, &op) == 0 && results_next(&reader, op.kind, &result) == 0;
          i++) {
         bool is_elsewhere = result.error == ERR_WRONG_GROUP || result.error == ERR_SHARD_MOVING;
-        bool is_ordered = result.error == ERR_UNSUPPORTED && result.version == RESULT_ORDERED_KEY;
+        bool is_ordered =
+            result.error == ERR_UNSUPPORTED &&
+            (result.version == RESULT_ORDERED_KEY || result.version == RESULT_ORDERED_STEP);
         if (is_elsewhere) {
             add_shard(service, table, op_shard(&op, map), response);
         } else if (is_ordered && batch->map_version == 0 && !needs_map) {

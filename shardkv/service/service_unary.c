@@ -89,7 +89,8 @@ static void finish(struct unary *unary, int error, struct bytes answer)
             result = (struct op_result){.error = ERR_PROTOCOL};
         }
     }
-    bool is_ordered = result.error == ERR_UNSUPPORTED && result.version == RESULT_ORDERED_KEY;
+    bool is_ordered = result.error == ERR_UNSUPPORTED && (result.version == RESULT_ORDERED_KEY ||
+                                                          result.version == RESULT_ORDERED_STEP);
     reply(unary, &result, is_ordered ? service_ordered_keys_text : NULL);
     unary_destroy(unary);
 }

@@ -4,6 +4,7 @@
  * proves that this replica still leads without relying on a lease, and the writes that were in
  * flight are applied before it. */
 #include "shardkv/machine/read/kv_view.h"
+#include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -123,6 +124,10 @@ static int observe(struct snapshot_call *call)
     limit_pause(call);
     int error = kv_barrier_raise(service->options.machine, &call->request, barrier_call(call),
                                  &call->shard);
+    if (error == ERR_UNSUPPORTED) {
+        finish(call, error, service_ordered_keys_text);
+        return 0;
+    }
     if (error != 0) {
         return error;
     }

@@ -4,8 +4,9 @@
 #include "base/limits/budget.h"
 #include "base/mutant.h"
 #include "base/rng.h"
-#include "proto/shard_hash.h"
+#include "proto/ranges/snapshot_scope.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/read/barrier_scope.h"
 #include "shardkv/machine/read/key_filter.h"
 #include "shardkv/machine/user_usage.h"
 
@@ -30,6 +31,8 @@ struct barrier {
     uint64_t id;
     uint64_t user;
     struct charge memory;
+    const struct shard_map *map; /* by which its scope was checked; NULL: it has no shards yet */
+    uint64_t client_map_version;
     uint64_t raised_ms;
     uint32_t pause_ms;
     uint64_t pause_until_ms; /* 0: it has not been asked to pause */
@@ -126,31 +129,13 @@ static void barrier_destroy(struct barrier *barrier)
 {
     if (barrier != NULL) {
         charge_release(&barrier->memory);
+        shard_map_unref(barrier->map);
         free(barrier->shards);
         free(barrier->keys);
         key_filter_destroy(barrier->filter);
         buf_deinit(&barrier->key_bytes);
         free(barrier);
     }
-}
-
-static int check_shards(const struct kv_table *table, const struct msg_numbers *list,
-                        uint32_t *shard)
-{
-    for (uint32_t i = 0; i < list->count; i++) {
-        if (i > 0 && list->items[i] <= list->items[i - 1]) {
-            return ERR_INVALID;
-        }
-        if (list->items[i] >= (table->shard_count > 0 ? table->shard_count : SHARD_COUNT_MAX)) {
-            return ERR_SHARD_RANGE;
-        }
-        *shard = (uint32_t)list->items[i];
-        int error = kv_table_serves(table, *shard);
-        if (error != 0) {
-            return error;
-        }
-    }
-    return 0;
 }
 
 bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request)
@@ -160,7 +145,7 @@ bool kv_barrier_is_linearizable(const struct msg_snapshot_request *request)
            request->before_key.size == 0;
 }
 
-/* gives. The request's lists have passed check_shards. */
+/* gives. The request's lists have passed barrier_scope_check. */
 static struct barrier *barrier_create(const struct msg_snapshot_request *request)
 {
     const struct msg_numbers *read = &request->shards;
@@ -257,17 +242,17 @@ static int check_scope(struct kv_machine *machine, const struct msg_snapshot_req
                        uint32_t *shard, struct barrier **out)
 {
     struct kv_table *table = kv_machine_table(machine);
-    int error = check_shards(table, &request->shards, shard);
-    error = error != 0 ? error : check_shards(table, &request->coordinators, shard);
-    uint32_t shard_count = table->shard_count;
+    int error = barrier_scope_check(table, request, shard);
+    const struct shard_map *map = error == 0 ? shard_map_ref(table->map) : NULL;
     kv_table_unref(table);
-    if (error != 0 || request->shards.count + request->coordinators.count == 0 ||
-        (request->keys.count > 0 && request->key_count > 0)) {
-        return error != 0 ? error : ERR_INVALID;
+    if (error != 0) {
+        return error;
     }
     struct barrier *barrier = barrier_create(request);
+    barrier->map = map;
+    barrier->client_map_version = request->header.map_version;
     for (uint32_t i = 0; i < barrier->key_count; i++) {
-        if (!reads_shard(barrier, shard_of_key(barrier->keys[i], shard_count))) {
+        if (!reads_shard(barrier, shard_map_find(map, barrier->keys[i]))) {
             barrier_destroy(barrier);
             return ERR_INVALID;
         }
@@ -422,6 +407,29 @@ static bool entry_writes_key(const struct barrier *barrier, const struct txn_ent
     return false;
 }
 
+/* A client that cannot find the coordinator must wait for the transaction, as for a committed one. */
+static void list_prepared(const struct shard_map *map, const struct barrier *barrier,
+                          const struct txn_entry *entry, struct msg_snapshot_response *out)
+{
+    uint32_t coordinator = shard_map_find(map, entry->part.home);
+    if (snapshot_shard_version(map, coordinator) > barrier->client_map_version ||
+        key_interval_has(map->fence, entry->part.home)) {
+        add_id(&out->decided, entry->id);
+        coordinator = entry->shard;
+    }
+    add_id(&out->prepared, entry->id);
+    msg_numbers_add(&out->prepared, coordinator);
+}
+
+/* Whether the shard has the keys that it had when the barrier was raised. */
+static bool has_same_keys(const struct shard_map *map, const struct barrier *barrier,
+                          uint32_t shard)
+{
+    return shard_map_is_range(map, shard)
+               ? snapshot_shard_version(map, shard) == snapshot_shard_version(barrier->map, shard)
+               : snapshot_prefix_version(map) == snapshot_prefix_version(barrier->map);
+}
+
 static void list_txns(const struct kv_machine *machine, const struct barrier *barrier,
                       const struct barrier_shard *shard, struct msg_snapshot_response *out)
 {
@@ -432,8 +440,7 @@ static void list_txns(const struct kv_machine *machine, const struct barrier *ba
     const struct txn_entry *entry = shard->read ? txns->prepared : NULL;
     for (; entry != NULL; entry = entry->next) {
         if (!is_on_keys(barrier) || entry_writes_key(barrier, entry)) {
-            add_id(&out->prepared, entry->id);
-            msg_numbers_add(&out->prepared, shard_of_key(entry->part.home, machine->shard_count));
+            list_prepared(machine->map, barrier, entry, out);
         }
     }
     for (entry = shard->coordinator ? txns->decided : NULL; entry != NULL; entry = entry->next) {
@@ -448,13 +455,18 @@ static bool observe(struct kv_machine *machine, struct barrier *barrier,
     for (uint32_t i = 0; i < barrier->shard_count; i++) {
         struct barrier_shard *shard = &barrier->shards[i];
         const struct shard_record *record = kv__shard(machine, shard->shard);
-        if (record == NULL || kv__serves(machine, record) != 0) {
+        if (record == NULL || kv__serves(machine, record) != 0 ||
+            !has_same_keys(machine->map, barrier, shard->shard)) {
             return false;
         }
         shard->config_number = record->number;
         shard->version = record->version;
         shard->time_ms = kv__shard_time(machine, shard->shard);
         list_txns(machine, barrier, shard, out);
+    }
+    if (machine->map->version > SHARD_MAP_FIRST_VERSION) {
+        out->map_version = machine->map->version;
+        out->prefix_version = snapshot_prefix_version(machine->map);
     }
     return true;
 }
@@ -498,7 +510,8 @@ static bool is_served_throughout(struct kv_machine *machine, const struct barrie
     for (uint32_t i = 0; i < barrier->shard_count; i++) {
         const struct shard_record *record = kv__shard(machine, barrier->shards[i].shard);
         if (record == NULL || kv__serves(machine, record) != 0 ||
-            record->number != barrier->shards[i].config_number) {
+            record->number != barrier->shards[i].config_number ||
+            !has_same_keys(machine->map, barrier, barrier->shards[i].shard)) {
             return false;
         }
     }
@@ -562,8 +575,7 @@ static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
         if (barrier->key_count == 0 || !has_key(barrier, key)) {
             return ERR_INVALID;
         }
-        const struct barrier_shard *shard =
-            find_shard(barrier, shard_of_key(key, machine->shard_count));
+        const struct barrier_shard *shard = find_shard(barrier, shard_map_find(barrier->map, key));
         struct kv_row_view row = rows->list.items[i];
         kv__row_apply_ttl(machine, shard->shard, &row);
         bool known = row.row.version == request->known_versions.items[i];
@@ -775,7 +787,7 @@ uint64_t kv_barriers_pause_until(struct kv_machine *machine)
 }
 
 struct write {
-    uint32_t shard;
+    const struct op *op;
     enum txn_verb verb; /* PREPARE or DECIDE; 0: it is no part of a two-phase commit */
     bool is_group_txn;
     const struct txn_step *steps;
@@ -784,12 +796,12 @@ struct write {
 
 static bool would_conflict(const struct barrier *barrier, const struct write *write)
 {
-    if (write->verb == TXN_DECIDE && has_coordinator(barrier, write->shard)) {
+    uint32_t shard = op_shard(write->op, barrier->map);
+    if (write->verb == TXN_DECIDE && has_coordinator(barrier, shard)) {
         return true;
     }
     if (!is_on_keys(barrier)) {
-        return write->is_group_txn ||
-               (write->verb == TXN_PREPARE && reads_shard(barrier, write->shard));
+        return write->is_group_txn || (write->verb == TXN_PREPARE && reads_shard(barrier, shard));
     }
     return writes_key(barrier, write->steps, write->step_count);
 }
@@ -816,7 +828,7 @@ bool kv_barriers_pause(struct kv_machine *machine, const struct op *op, struct k
     }
     if (op->kind != OP_TXN && op->kind != OP_TXN_PART) {
         const struct txn_step step = {.kind = TXN_PUT, .key = op->key};
-        const struct write write = {.shard = op->shard, .steps = &step, .step_count = 1};
+        const struct write write = {.op = op, .steps = &step, .step_count = 1};
         return any_pauses(&machine->barriers, &write, time);
     }
     struct txn_part part = {.steps = op->value};
@@ -825,7 +837,7 @@ bool kv_barriers_pause(struct kv_machine *machine, const struct op *op, struct k
         return false; /* what ends a transaction must pass: the snapshot waits for it */
     }
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
-    struct write write = {.shard = op->shard,
+    struct write write = {.op = op,
                           .verb = part.verb,
                           .is_group_txn = op->options == OP_OPTION_GROUP_TXN,
                           .steps = steps};

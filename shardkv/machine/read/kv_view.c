@@ -1,7 +1,7 @@
 /* See kv_view.h. */
 #include "shardkv/machine/read/kv_view.h"
 
-#include "proto/shard_hash.h"
+#include "proto/ranges/snapshot_scope.h"
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include <stdlib.h>
@@ -13,28 +13,38 @@ struct view_shard {
 
 struct view {
     struct kv_mark *hold; /* of one shard; all shards of the view share its store view */
-    uint32_t shard_count;
+    uint64_t client_map_version;
     struct view_shard *shards;
 };
 
+/* The key's shard in the view, which may have another map than the group has now. */
+static uint32_t find_shard(struct kv_machine *machine, uint64_t moment, struct bytes key)
+{
+    pthread_mutex_lock(&machine->state_mutex);
+    const struct kv_mark *hold = machine->holds;
+    while (hold != NULL && hold->index != moment) {
+        hold = hold->next;
+    }
+    uint32_t shard = hold != NULL ? shard_map_find(hold->map, key) : SHARD_COUNT_MAX;
+    pthread_mutex_unlock(&machine->state_mutex);
+    return shard;
+}
+
 /* In any case view_close it. */
-static int view_open(struct kv_machine *machine, uint64_t moment, struct bytes key,
+static int view_open(struct kv_machine *machine, const struct msg_snapshot_request *request,
                      struct view *out)
 {
-    struct kv_table *table = kv_machine_table(machine);
-    *out = (struct view){.shard_count = table->shard_count};
-    kv_table_unref(table);
-    if (out->shard_count > 0) {
-        out->hold = kv__hold_read(machine, shard_of_key(key, out->shard_count), moment);
-    }
+    uint64_t moment = request->moment;
+    uint32_t shard = find_shard(machine, moment, request->keys.items[0]);
+    *out = (struct view){.hold = kv__hold_read(machine, shard, moment),
+                         .client_map_version = request->header.map_version};
     if (out->hold == NULL) {
         return ERR_NOT_FOUND;
     }
-    out->shards = mem_calloc(out->shard_count, sizeof(*out->shards));
+    out->shards = mem_calloc(out->hold->map->shard_count, sizeof(*out->shards));
     pthread_mutex_lock(&machine->state_mutex);
     for (const struct kv_mark *hold = machine->holds; hold != NULL; hold = hold->next) {
-        if (hold->index == moment && hold->shared == out->hold->shared &&
-            hold->shard < out->shard_count) {
+        if (hold->index == moment && hold->shared == out->hold->shared) {
             out->shards[hold->shard] = (struct view_shard){true, hold->shard_ms};
         }
     }
@@ -54,9 +64,10 @@ static void view_close(struct kv_machine *machine, struct view *view)
 static int view_get(struct kv_machine *machine, const struct view *view, struct bytes key,
                     struct store_value *pinned, struct data_row *out)
 {
-    uint32_t shard = shard_of_key(key, view->shard_count);
+    uint32_t shard = shard_map_find(view->hold->map, key);
     struct store_key store_key;
-    if (!view->shards[shard].held) {
+    if (!view->shards[shard].held ||
+        snapshot_check_key(view->hold->map, key, view->client_map_version) != 0) {
         return ERR_NOT_FOUND;
     }
     key_of_data(kv__data_shard(machine, shard), key, &store_key);
@@ -108,7 +119,7 @@ int kv_view_read(struct kv_machine *machine, const struct msg_snapshot_request *
         return error;
     }
     struct view view;
-    error = view_open(machine, request->moment, request->keys.items[0], &view);
+    error = view_open(machine, request, &view);
     error = error != 0 ? error : read_page(machine, &view, request, out, values);
     view_close(machine, &view);
     kv__gate_leave(machine);

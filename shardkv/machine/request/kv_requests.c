@@ -3,7 +3,7 @@
 
 #include "base/codec.h"
 #include "base/mutant.h"
-#include "proto/shard_hash.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
 
 #include <stdlib.h>
 
@@ -59,7 +59,8 @@ static int run_write(struct attempt *attempt, struct op_result *result)
         return error;
     }
     error = attempt->run(attempt->machine, attempt->op, result);
-    if (error == 0 && result->error != ERR_BUSY) {
+    if (error == 0 && result->error != ERR_BUSY && result->error != ERR_UNSUPPORTED &&
+        result->error != ERR_SHARD_RANGE) {
         record_result(attempt, result);
     }
     return error;
@@ -91,6 +92,9 @@ static int run_resolve(struct attempt *attempt, const struct txn_part *part,
         return error;
     }
     const struct op *op = attempt->op;
+    if (kv_txns_refuse_key(attempt->machine, op, result)) {
+        return 0;
+    }
     if (part->failure != 0) {
         *result = (struct op_result){.error = part->failure, .version = part->failed_step};
         if (!MUTANT(failed_request_not_fenced)) {

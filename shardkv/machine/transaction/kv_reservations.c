@@ -4,8 +4,8 @@
 #include "base/min_max.h"
 #include "base/mutant.h"
 #include "proto/command.h"
-#include "proto/shard_hash.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
 METRIC(txn_reservation_count, COUNTER,
@@ -147,8 +147,8 @@ bool kv_waiters_pause(struct kv_machine *machine, const struct op *op, struct kv
     pthread_mutex_lock(&waiters->mutex);
     for (size_t i = 0; i < KV_WAITER_SLOTS && !paused; i++) {
         const struct kv_waiter *waiter = &waiters->slots[i];
-        paused = waiter->shard == op->shard && time.now_ms < waiter->until_ms &&
-                 would_overtake(waiter, &part, time);
+        paused = (waiter->shard == op->shard || op->shard == OP_SHARD_ORDERED) &&
+                 time.now_ms < waiter->until_ms && would_overtake(waiter, &part, time);
     }
     pthread_mutex_unlock(&waiters->mutex);
     return paused;
@@ -261,7 +261,7 @@ void kv_reserve(struct kv_machine *machine, const struct op *op, const struct tx
                 struct op_result *result)
 {
     struct txn_entry *former = kv_reservation_find(machine, op->shard, part->id.part[0]);
-    if (shard_of_key(part->home, machine->shard_count) != op->shard ||
+    if (shard_map_find(machine->map, part->home) != op->shard ||
         (former != NULL && (!part->extends || kv_reservation_pin(machine, former) != NULL))) {
         result->error = ERR_INVALID;
         return;
@@ -270,7 +270,11 @@ void kv_reserve(struct kv_machine *machine, const struct op *op, const struct tx
         result->error = ERR_NOT_FOUND;
         return;
     }
-    if (must_wait(machine, op->shard, part)) {
+    if (!spans_are_within(part->spans, shard_map_keys(machine->map, op->shard))) {
+        result->error = ERR_SHARD_RANGE;
+        return;
+    }
+    if (spans_overlap(part->spans, machine->map->fence) || must_wait(machine, op->shard, part)) {
         *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
         return;
     }

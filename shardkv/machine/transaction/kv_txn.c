@@ -14,8 +14,8 @@
 #include "base/mutant.h"
 #include "proto/command.h"
 #include "proto/counter.h"
-#include "proto/shard_hash.h"
 #include "proto/transaction.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
 #include <openssl/sha.h>
@@ -35,6 +35,7 @@ struct txn_run {
     uint32_t shards[TXN_STEPS_MAX]; /* of each step */
     uint64_t key_hashes[TXN_STEPS_MAX];
     uint32_t count;
+    bool is_of_group;                           /* its keys may be in several shards */
     struct txn_key_state states[TXN_STEPS_MAX]; /* after each step that writes */
     bool known_to_hold[TXN_STEPS_MAX]; /* conditions that an earlier read has answered */
     uint32_t evicted_count; /* the change log cannot keep the changes of so many first steps */
@@ -212,6 +213,27 @@ static void answer_later_conditions(struct txn_run *run, uint32_t at, const stru
     }
 }
 
+static uint64_t own_reservation(const struct txn_run *run, uint32_t shard)
+{
+    for (uint32_t i = 0; i < run->count; i++) {
+        if (run->steps[i].kind == TXN_IF_RESERVED && run->shards[i] == shard) {
+            return run->steps[i].version;
+        }
+    }
+    return run->own != NULL ? run->own->reservation : 0;
+}
+
+/* A prepared transaction keeps one reservation in each shard, and a merge can bring a second one there. */
+static bool is_reserved(const struct txn_run *run, uint32_t at)
+{
+    uint32_t shard = run->shards[at];
+    uint64_t number = run->steps[at].version;
+    const struct txn_entry *held = kv_reservation_find(run->machine, shard, number);
+    return held != NULL && held->number != TXN_REVOKED &&
+           (!shard_map_is_range(run->machine->map, shard) ||
+            (run->own == NULL && own_reservation(run, shard) == number));
+}
+
 /* *refusal: why the step stands in the way, or 0. */
 static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
 {
@@ -221,9 +243,7 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
         return judge_write(run, at, refusal);
     }
     if (step->kind == TXN_IF_RESERVED) {
-        const struct txn_entry *held =
-            kv_reservation_find(run->machine, run->shards[at], step->version);
-        *refusal = held != NULL && held->number != TXN_REVOKED ? 0 : ERR_VERSION_MISMATCH;
+        *refusal = is_reserved(run, at) ? 0 : ERR_VERSION_MISMATCH;
         return 0;
     }
     if (run->known_to_hold[at]) {
@@ -243,24 +263,14 @@ static int judge_step(struct txn_run *run, uint32_t at, int *refusal)
     return error;
 }
 
-static uint64_t own_reservation(const struct txn_run *run, uint32_t shard)
-{
-    for (uint32_t i = 0; i < run->count; i++) {
-        if (run->steps[i].kind == TXN_IF_RESERVED && run->shards[i] == shard) {
-            return run->steps[i].version;
-        }
-    }
-    return run->own != NULL ? run->own->reservation : 0;
-}
-
 static bool meets_reservation(const struct txn_run *run, bool takes_locks)
 {
     const struct txn_table *txns = &run->machine->txns;
     for (uint32_t i = 0; i < run->count && txns->reserved_count > 0; i++) {
         const struct txn_step *step = &run->steps[i];
         uint32_t shard = run->shards[i];
-        if (txns->shards[shard].reserved != NULL && step->kind != TXN_IF_RESERVED &&
-            (takes_locks || txn_step_writes(step)) &&
+        if (txn_table_first(txns, shard, TXN_ROLE_RESERVED) != NULL &&
+            step->kind != TXN_IF_RESERVED && (takes_locks || txn_step_writes(step)) &&
             kv_reservations_block(run->machine, shard, step, own_reservation(run, shard))) {
             return true;
         }
@@ -368,7 +378,11 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
 /* A migration throttles the operations addressed to its shard, which a group transaction would evade. */
 static bool may_use_shard(const struct kv_machine *machine, const struct op *op, uint32_t shard)
 {
-    if (op->options != OP_OPTION_GROUP_TXN) {
+    /* Ordered keys that were in one shard become a group transaction, which saves the client a retry. */
+    bool was_split = op->kind == OP_TXN && shard != op->shard &&
+                     shard_map_is_range(machine->map, op->shard) &&
+                     shard_map_is_range(machine->map, shard);
+    if (op->options != OP_OPTION_GROUP_TXN && !was_split) {
         return shard == op->shard;
     }
     const struct shard_record *record = &machine->shards[shard];
@@ -376,16 +390,36 @@ static bool may_use_shard(const struct kv_machine *machine, const struct op *op,
            MUTANT(group_txn_ignores_migration);
 }
 
-/* Sets run->shards. 0, ERR_INVALID for a key of a shard that `op` may not use, or ERR_BUSY: a transaction over several
- * shards has locked it. */
+/* Sets run->shards, or returns why `op` may not use one of the keys. */
+static int place_keys(struct txn_run *run, const struct op *op)
+{
+    const struct shard_map *map = run->machine->map;
+    bool knows_ranges = op->as_parts || shard_map_is_range(map, op->shard);
+    bool is_fenced = false;
+    run->is_of_group = op->options == OP_OPTION_GROUP_TXN;
+    for (uint32_t i = 0; i < run->count; i++) {
+        uint32_t shard = shard_map_find(map, run->steps[i].key);
+        if (shard_map_is_range(map, shard) && !knows_ranges) {
+            return ERR_UNSUPPORTED;
+        }
+        if (!may_use_shard(run->machine, op, shard)) {
+            return op->options == OP_OPTION_GROUP_TXN ? ERR_INVALID
+                                                      : kv_txns_misplaced(run->machine, op->shard);
+        }
+        is_fenced |= key_interval_has(map->fence, run->steps[i].key);
+        run->is_of_group |= shard != op->shard;
+        run->shards[i] = shard;
+    }
+    return is_fenced ? ERR_BUSY : 0;
+}
+
+/* As place_keys, or ERR_BUSY: a transaction over several shards has locked a key. */
 static int check_keys(struct txn_run *run, const struct op *op)
 {
     const struct txn_table *txns = &run->machine->txns;
-    for (uint32_t i = 0; i < run->count; i++) {
-        run->shards[i] = shard_of_key(run->steps[i].key, run->machine->shard_count);
-        if (!may_use_shard(run->machine, op, run->shards[i])) {
-            return ERR_INVALID;
-        }
+    int refusal = place_keys(run, op);
+    if (refusal != 0) {
+        return refusal;
     }
     if (MUTANT(group_txn_ignores_locks) && op->options == OP_OPTION_GROUP_TXN) {
         return 0;
@@ -465,6 +499,7 @@ static struct txn_run *run_create(struct kv_machine *machine)
     run->machine = machine;
     run->txn = CHANGE_TXN_UNKNOWN;
     run->copied = 0;
+    run->is_of_group = false;
     run->locked_ms = 0;
     run->own = NULL;
     run->carried = NULL;
@@ -516,7 +551,9 @@ int kv__txn_judge(struct kv_machine *machine, const struct op *op, const struct 
         *result = (struct op_result){.error = ERR_INVALID};
     } else if (result->error == ERR_BUSY) {
         result->version = RESULT_LOCKED;
-    } else if (error == 0 && result->error == 0 && op->options == OP_OPTION_GROUP_TXN) {
+    } else if (result->error == ERR_UNSUPPORTED) {
+        result->version = RESULT_ORDERED_STEP;
+    } else if (error == 0 && result->error == 0 && run->is_of_group) {
         begin_group_changes(run);
     }
     if (error == 0 && result->error == 0 && resolved != NULL) {
@@ -588,6 +625,8 @@ int kv__txn_judge_chunk(struct kv_machine *machine, const struct op *op, struct 
     }
     if (result->error == ERR_BUSY) {
         result->version = 0; /* not RESULT_LOCKED, whose quick retries would flood the log */
+    } else if (result->error == ERR_UNSUPPORTED) {
+        result->version = RESULT_ORDERED_STEP;
     } else if (error == 0 && result->error == 0) {
         note_last_key(run, &row->last);
         txn_put(resolved, run->steps, run->count);
@@ -626,6 +665,13 @@ int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
 
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
+    if (kv_txns_refuse_key(machine, op, result)) {
+        return 0;
+    }
+    if (op->request != NULL && !op->as_parts && shard_map_is_range(machine->map, op->shard)) {
+        result->error = ERR_SHARD_RANGE; /* a retry after a split could not read its record */
+        return 0;
+    }
     int error = kv__txn_judge(machine, op, NULL, NULL, result);
     kv_renewals_note(machine, op, result);
     return error;

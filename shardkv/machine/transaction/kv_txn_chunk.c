@@ -8,6 +8,7 @@
 
 #include "base/metrics.h"
 #include "proto/command.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
 #include <stdlib.h>
@@ -26,7 +27,7 @@ static void admit(const struct kv_machine *machine, const struct txn_entry *own,
         result->error = part->chunk == 0 ? 0 : ERR_NOT_FOUND;
     } else if (own->chunks == NULL ||
                part->chunk != own->chunks->list.items[own->chunks->list.count - 1].index + 1) {
-        result->error = ERR_INVALID;
+        result->error = kv_txns_misplaced(machine, own->shard);
     }
     if (result->error == 0 && !txn_table_admits_chunk(&machine->txns, part)) {
         *result = (struct op_result){.error = ERR_NOT_FOUND, .version = RESULT_NO_LOCK_MEMORY};

@@ -22,7 +22,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "proto/command.h"
-#include "proto/shard_hash.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
 
 #include <string.h>
 
@@ -90,8 +90,9 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
                        struct op_result *result)
 {
     if (txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, part->id) != NULL ||
-        shard_of_key(part->home, machine->shard_count) == op->shard) {
-        result->error = ERR_INVALID;
+        (!shard_map_is_range(machine->map, op->shard) &&
+         shard_map_find(machine->map, part->home) == op->shard)) {
+        result->error = kv_txns_misplaced(machine, op->shard);
         return 0;
     }
     bool resolves = part->user != 0 ? txn_op_options(OP_TXN, part->steps) != 0
@@ -128,16 +129,23 @@ static int run_prepare(struct kv_machine *machine, const struct op *op, const st
 static int run_decide(struct kv_machine *machine, const struct op *op, const struct txn_part *part,
                       struct op_result *result)
 {
-    uint64_t epoch = txn_table_epoch(&machine->txns, op->shard);
+    uint64_t epoch = kv_txns_epoch(machine, op->shard);
     if (part->epoch != epoch) {
         *result = (struct op_result){.error = ERR_NOT_FOUND, .version = epoch};
         return 0;
     }
     struct bytes keys = part->keys;
     struct bytes own_key;
-    if (!txn_part_key(&keys, &own_key) ||
-        shard_of_key(own_key, machine->shard_count) != op->shard) {
+    if (!txn_part_key(&keys, &own_key) || shard_map_find(machine->map, own_key) != op->shard) {
         result->error = ERR_INVALID;
+        return 0;
+    }
+    bool is_range = shard_map_is_range(machine->map, op->shard);
+    bool has_steps = part->steps.size > 0 || !is_range;
+    const struct txn_entry *own =
+        is_range ? txn_table_find(&machine->txns, op->shard, TXN_ROLE_PREPARED, part->id) : NULL;
+    if (has_steps && own != NULL && own->reservation != 0) {
+        result->error = ERR_SHARD_RANGE; /* it could wait for its own reservation */
         return 0;
     }
     struct buf packed = {0};
@@ -153,7 +161,7 @@ static int run_decide(struct kv_machine *machine, const struct op *op, const str
         result->error = ERR_BUSY;
         return 0;
     }
-    int error = kv__txn_judge(machine, op, part, NULL, result);
+    int error = has_steps ? kv__txn_judge(machine, op, part, NULL, result) : 0;
     if (error == 0 && result->error == 0) {
         kv__txn_entry_put(machine, entry);
         kv__barriers_note_txn(machine, entry, TXN_DECIDE);
@@ -194,7 +202,19 @@ static void check_user(const struct kv_machine *machine, uint32_t shard,
     /* The other user may have taken this client's ID first. NOT_FOUND makes the client draw a new one. */
     bool restarts = part->verb == (part->large ? TXN_PREPARE : TXN_DECIDE);
     result->error = restarts ? ERR_NOT_FOUND : ERR_DENIED;
-    result->version = restarts && !part->large ? txn_table_epoch(&machine->txns, shard) : 0;
+    result->version = restarts && !part->large ? kv_txns_epoch(machine, shard) : 0;
+}
+
+/* Only a range shard needs a longer key than an address key. */
+static bool has_needless_key(const struct kv_machine *machine, struct bytes keys)
+{
+    for (struct bytes key;
+         machine->map->version == SHARD_MAP_FIRST_VERSION && txn_part_key(&keys, &key);) {
+        if (key.size > ADDRESS_KEY_BYTES) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* BEGIN, and the DECIDE of a large transaction. */
@@ -205,8 +225,8 @@ static void run_large_at_home(struct kv_machine *machine, const struct op *op,
     struct txn_entry *former = find_at_home(machine, op->shard, part->id);
     struct bytes keys = part->keys;
     struct bytes own_key = part->home;
-    if ((decides && !txn_part_key(&keys, &own_key)) ||
-        shard_of_key(own_key, machine->shard_count) != op->shard ||
+    if ((decides && (has_needless_key(machine, keys) || !txn_part_key(&keys, &own_key))) ||
+        shard_map_find(machine->map, own_key) != op->shard ||
         (former != NULL && (!decides || former->role != TXN_ROLE_OPEN))) {
         result->error = ERR_INVALID;
         return;
@@ -298,17 +318,7 @@ static void run_ask(struct kv_machine *machine, const struct op *op, const struc
         }
         return;
     }
-    struct txn_entry made = {.shard = op->shard,
-                             .role = TXN_ROLE_EPOCH,
-                             .since_ms = machine->time_ms,
-                             .number = txn_table_epoch(&machine->txns, op->shard) +
-                                       (MUTANT(aborted_txn_commits) ? 0 : 1)};
-    struct txn_entry *former = txn_table_find(&machine->txns, op->shard, TXN_ROLE_EPOCH, made.id);
-    if (former != NULL) {
-        txn_table_remove(&machine->txns, former);
-    }
-    kv__txn_entry_put(machine,
-                      txn_table_add(&machine->txns, machine->shard_count, &made, BYTES_EMPTY));
+    kv_txns_end_epoch(machine, op->shard);
     metric_add(&txn_part_given_up_count, 1);
 }
 
@@ -321,7 +331,7 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
     if (result->error == 0 && once && op->sequence == 0) {
         result->error = ERR_INVALID; /* without a session it might run twice */
     }
-    if (result->error == 0) {
+    if (result->error == 0 && !kv_txns_refuse_key(machine, op, result)) {
         check_user(machine, op->shard, &part, result);
     }
     if (result->error != 0) {
@@ -360,7 +370,7 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
         if (entry != NULL) {
             kv__txn_entry_remove(machine, entry);
         }
-        result->version = txn_table_epoch(&machine->txns, op->shard);
+        result->version = kv_txns_epoch(machine, op->shard);
         return 0;
     }
     UNREACHABLE();
