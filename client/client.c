@@ -529,19 +529,8 @@ int client__start_once(struct skv_client *client, const struct skv_command *comm
         limited.timeout_ms = REQUEST_ATTEMPT_MS_MAX;
         command = &limited;
     }
-    if (command->op == SKV_TXN) {
-        int error = client__try_group_txn(client, command, id, manner, done, context);
-        if (error != ERR_NOT_FOUND) {
-            return error;
-        }
-        struct txn_across *across = NULL;
-        error = client__across_create(client, command, id, &across);
-        if (error == ERR_TOO_LARGE) {
-            return client__large_txn_start(client, command, id, manner, done, context);
-        }
-        if (error != 0 || across != NULL) {
-            return error != 0 ? error : client__across_start(across, manner, done, context);
-        }
+    if (command->op == SKV_TXN && (manner & CLIENT_ONE_COMMAND) == 0) {
+        return client__txn_start(client, command, id, manner, done, context);
     }
     struct router_command routed =
         make_routed(command, manner, done, context, clock_now_ns(client->clock));

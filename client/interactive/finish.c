@@ -8,7 +8,7 @@
 
 #include "base/backoff.h"
 #include "base/min_max.h"
-#include "proto/shard_hash.h"
+#include "client/transaction/txn_keys.h"
 
 #include <stdio.h>
 
@@ -84,23 +84,23 @@ struct commit_steps {
 /* Each gets the lowest key in its shard, so that it is in the first chunk of a large transaction. */
 static void add_reservations(const struct skv_tx *tx, struct commit_steps *steps)
 {
-    struct bytes *lowest = mem_calloc(tx->shard_count, sizeof(*lowest));
     for (size_t i = 0; i < steps->all.count; i++) {
         struct bytes key = steps->all.items[i].key;
-        struct bytes *of_shard = &lowest[shard_of_key(key, tx->shard_count)];
-        *of_shard = of_shard->size == 0 || bytes_compare(key, *of_shard) < 0 ? key : *of_shard;
+        struct reserved_shard *shard = tx__reserved_shard(tx, txn_rank(tx->map, key));
+        if (shard != NULL && (shard->lowest.size == 0 || bytes_compare(key, shard->lowest) < 0)) {
+            shard->lowest = key;
+        }
     }
     for (size_t i = 0; i < hash_table_count(&tx->reservation.shards); i++) {
-        const struct reserved_shard *shard = hash_table_at(&tx->reservation.shards, i);
-        struct bytes key =
-            lowest[shard->shard].size > 0 ? lowest[shard->shard] : buf_view(&shard->key);
+        struct reserved_shard *shard = hash_table_at(&tx->reservation.shards, i);
+        struct bytes key = shard->lowest.size > 0 ? shard->lowest : buf_view(&shard->key);
+        shard->lowest = BYTES_EMPTY;
         if (shard->is_held) {
             ARRAY_PUSH(
                 &steps->all,
                 (struct txn_step){.kind = TXN_IF_RESERVED, .key = key, .version = shard->number});
         }
     }
-    free(lowest);
 }
 
 /* The steps are the function's, then a condition for each read, and then the reservations. */
@@ -119,13 +119,8 @@ static int pack_commit(struct skv_tx *tx)
     if (hash_table_count(&tx->reservation.shards) > 0) {
         add_reservations(tx, &steps);
     }
-    struct tx_call call = {.op = SKV_TXN};
-    uint32_t home = UINT32_MAX;
-    for (size_t i = 0; i < steps.all.count; i++) {
-        uint32_t shard = shard_of_key(steps.all.items[i].key, tx->shard_count);
-        call.key = shard < home ? steps.all.items[i].key : call.key;
-        home = shard < home ? shard : home;
-    }
+    struct tx_call call = {.op = SKV_TXN,
+                           .key = txn_request_key(tx->map, steps.all.items, steps.all.count)};
     put_u64(&tx->ticket, rng_seed_from_system());
     put_u64(&tx->ticket, rng_seed_from_system());
     buf_append_bytes(&tx->ticket, call.key);
@@ -254,6 +249,9 @@ static int run_phase(struct skv_tx *tx)
         return code == SKV_OK ? enter(tx, FINISH_RANGES) : fail(tx, code);
     case FINISH_RANGES:
         code = tx__check_scans(tx);
+        if (code == SKV_OK && tx__follow_map(tx)) {
+            return enter(tx, FINISH_RESERVE);
+        }
         return code == SKV_OK ? pack_commit(tx) : fail(tx, code);
     case FINISH_PREPARED:
         tx->phase_ns = elapsed_ns(tx);

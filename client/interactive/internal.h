@@ -64,8 +64,9 @@ struct tx_round {
 };
 
 struct reserved_shard {
-    uint32_t shard;
-    struct buf key; /* addresses the shard, with the user's permissions */
+    uint32_t rank;       /* txn_keys.h */
+    struct bytes lowest; /* of the keys of a commit, while it is packed */
+    struct buf key;      /* addresses the shard, with the user's permissions */
     ARRAY(struct lock_span) spans;
     uint64_t number; /* 0: the shard certainly has no reservation */
     bool is_held;
@@ -81,6 +82,8 @@ struct wanted_span {
 struct tx_reservation {
     ARRAY(struct wanted_span) unplaced; /* not yet in `shards` */
     struct hash_table shards;
+    uint32_t hash_count; /* of those shards */
+    bool spans_ranges;   /* a range is in several range shards */
     uint64_t generation; /* grows whenever a shard's reservation ends */
     uint64_t lease_ms;   /* beyond the minimum */
     bool is_unsupported;
@@ -146,7 +149,7 @@ struct skv_tx {
     struct rpc_timer *timer; /* NULL: calls block */
     uint64_t deadline_ns;
     uint64_t wake_ns;
-    uint32_t shard_count;
+    const struct shard_map *map; /* of the reservation, whose spans borrow its bounds */
     uint32_t last_timeout_ms; /* of its latest commands */
     struct hash_table keys;
     ARRAY(struct tx_range *) ranges;
@@ -223,16 +226,24 @@ void tx__approach_key(struct skv_tx *tx, struct tx_key *key);
 int tx__await_turn(struct skv_tx *tx); /* a step */
 void tx__leave_queue(struct skv_tx *tx);
 
-/* ---- reservation.c ---- */
+/* ---- placement.c ---- */
 void tx__want_key(struct skv_tx *tx, struct tx_key *key, enum span_mode mode);
 void tx__want_range(struct skv_tx *tx, struct tx_range *range, enum span_mode mode);
+/* Assigns all that is wanted to shards. No round may be in progress. */
+int tx__place_spans(struct skv_tx *tx);
+/* Whether the client's map has a new prefix, or other bounds for a reserved shard. If so, this releases the
+ * reservation. Call it after the reads that rely on the reservation, because they discover a new prefix. */
+bool tx__follow_map(struct skv_tx *tx);
+size_t tx__shard_count(const struct skv_tx *tx, const struct scan_range *bounds);
+struct reserved_shard *tx__reserved_shard(const struct skv_tx *tx, uint32_t rank); /* or NULL */
+
+/* ---- reservation.c ---- */
 /* A step: reserves all that is wanted. Without ranges, it also succeeds if the cluster cannot. */
 int tx__reserve(struct skv_tx *tx);
 /* A step: SKV_RETRY if a part of the reservation was lost. It is kept only if `is_pessimistic`. */
 int tx__confirm(struct skv_tx *tx);
 /* Does not wait. A commit has already released it in the cluster. */
 void tx__release(struct skv_tx *tx, bool has_committed);
-struct reserved_shard *tx__reserved_shard(const struct skv_tx *tx, uint32_t shard); /* or NULL */
 void tx__free_reservation(struct skv_tx *tx);
 
 /* ---- keys.c ---- */

@@ -8,108 +8,8 @@
 #include "base/min_max.h"
 #include "base/rng.h"
 #include "client/transaction/homes.h"
-#include "proto/shard_hash.h"
 
-enum { LEASE_MS_MIN = 1000, SUFFIX_BYTES_MAX = 8 };
-
-/* ---- what is wanted ---- */
-
-void tx__want_key(struct skv_tx *tx, struct tx_key *key, enum span_mode mode)
-{
-    if (mode > key->wanted) {
-        key->wanted = mode;
-        ARRAY_PUSH(&tx->reservation.unplaced,
-                   (struct wanted_span){span_of_key(key->name, mode), NULL});
-    }
-}
-
-void tx__want_range(struct skv_tx *tx, struct tx_range *range, enum span_mode mode)
-{
-    if (mode > range->wanted) {
-        const struct lock_span span = {.mode = mode,
-                                       .start = buf_view(&range->bounds.from),
-                                       .end = buf_view(&range->bounds.before)};
-        range->wanted = mode;
-        ARRAY_PUSH(&tx->reservation.unplaced, (struct wanted_span){span, &range->bounds});
-    }
-}
-
-static bool is_shard(const void *item, const void *shard)
-{
-    return ((const struct reserved_shard *)item)->shard == *(const uint32_t *)shard;
-}
-
-struct reserved_shard *tx__reserved_shard(const struct skv_tx *tx, uint32_t shard)
-{
-    return hash_table_find(&tx->reservation.shards, shard, is_shard, &shard);
-}
-
-/* Finds or adds the shard of `key`. */
-static struct reserved_shard *shard_at(struct skv_tx *tx, struct bytes key)
-{
-    uint32_t number = shard_of_key(key, tx->shard_count);
-    struct reserved_shard *shard = tx__reserved_shard(tx, number);
-    if (shard == NULL) {
-        shard = mem_calloc(1, sizeof(*shard));
-        shard->shard = number;
-        buf_append_bytes(&shard->key, key);
-        hash_table_add(&tx->reservation.shards, number, shard);
-    }
-    return shard;
-}
-
-/* Adds one shard, or all if `only` is NULL. Their keys are made from the range's start, so the same
- * permission covers them. If the start has a {tag} that the range leaves, the permission ends before it. */
-static void add_shards(struct skv_tx *tx, struct bytes start, const uint32_t *only)
-{
-    struct buf key = {0};
-    buf_append_bytes(&key, start);
-    struct bytes tag = shard_hash_tag(start);
-    size_t stem_size =
-        tag.size < start.size ? (size_t)(tag.data - start.data) + tag.size : start.size;
-    for (unsigned suffix = 0;
-         only != NULL ? tx__reserved_shard(tx, *only) == NULL
-                      : hash_table_count(&tx->reservation.shards) < tx->shard_count;
-         suffix++) {
-        if (key.size > 0 &&
-            (only == NULL || shard_of_key(buf_view(&key), tx->shard_count) == *only)) {
-            (void)shard_at(tx, buf_view(&key));
-        }
-        key.size = min_of(stem_size, SKV_KEY_BYTES_MAX - SUFFIX_BYTES_MAX);
-        buf_printf(&key, "%x", suffix);
-    }
-    buf_deinit(&key);
-}
-
-static void add_span(struct reserved_shard *shard, struct lock_span span)
-{
-    ARRAY_PUSH(&shard->spans, span);
-    if (shard->spans.count > RESERVATION_SPANS_MAX) {
-        shard->spans.count = spans_coarsen(shard->spans.items, shard->spans.count);
-    }
-    shard->is_current = false;
-}
-
-static void place_spans(struct skv_tx *tx)
-{
-    struct tx_reservation *reservation = &tx->reservation;
-    for (size_t i = 0; i < reservation->unplaced.count; i++) {
-        const struct wanted_span *wanted = &reservation->unplaced.items[i];
-        uint32_t only = 0;
-        if (wanted->bounds == NULL) {
-            add_span(shard_at(tx, wanted->span.start), wanted->span);
-        } else if (scan_range_one_shard(wanted->bounds, tx->shard_count, &only)) {
-            add_shards(tx, wanted->span.start, &only);
-            add_span(tx__reserved_shard(tx, only), wanted->span);
-        } else {
-            add_shards(tx, wanted->span.start, NULL);
-            for (size_t k = 0; k < tx->shard_count; k++) {
-                add_span(hash_table_at(&reservation->shards, k), wanted->span);
-            }
-        }
-    }
-    ARRAY_DEINIT(&reservation->unplaced);
-}
+enum { LEASE_MS_MIN = 1000 };
 
 /* ---- commands ---- */
 
@@ -187,6 +87,8 @@ void tx__free_reservation(struct skv_tx *tx)
         free(shard);
     }
     hash_table_deinit(&tx->reservation.shards);
+    tx->reservation.hash_count = 0;
+    tx->reservation.spans_ranges = false;
     ARRAY_DEINIT(&tx->reservation.unplaced);
 }
 
@@ -197,6 +99,7 @@ static int take_results(struct skv_tx *tx, struct reserved_shard **refused)
 {
     int code = SKV_OK;
     bool was_lost = false;
+    bool is_misplaced = false;
     for (size_t i = 0; i < tx->round.calls.count; i++) {
         const struct skv_result *result = &tx->round.calls.items[i].result;
         struct reserved_shard *shard = tx->round.calls.items[i].subject;
@@ -205,13 +108,20 @@ static int take_results(struct skv_tx *tx, struct reserved_shard **refused)
             shard->renewed_ns = tx__now_ns(tx);
             continue;
         }
+        if (result->code == CLIENT_SHARD_RANGE) {
+            is_misplaced = true;
+            continue;
+        }
         (result->outcome == SKV_NOT_DONE && !shard->is_held ? forget : cancel)(tx, shard);
         was_lost |= result->code == SKV_NOT_FOUND;
         if (result->code == SKV_BUSY) {
-            *refused = *refused == NULL || shard->shard > (*refused)->shard ? shard : *refused;
+            *refused = *refused == NULL || shard->rank > (*refused)->rank ? shard : *refused;
         } else if (result->code != SKV_NOT_FOUND) {
             code = result->code;
         }
+    }
+    if (is_misplaced) { /* to wait for the map with other shards would break the lock order */
+        tx__release(tx, false);
     }
     tx->reservation.lease_ms += was_lost ? lease_ms(tx) : 0;
     tx__clear_round(tx);
@@ -222,7 +132,7 @@ static void wait_for_shard(struct skv_tx *tx, struct reserved_shard *refused)
 {
     for (size_t i = 0; i < hash_table_count(&tx->reservation.shards); i++) {
         struct reserved_shard *shard = hash_table_at(&tx->reservation.shards, i);
-        if (shard->shard < refused->shard) {
+        if (shard->rank < refused->rank) {
             cancel(tx, shard);
         }
     }
@@ -230,15 +140,21 @@ static void wait_for_shard(struct skv_tx *tx, struct reserved_shard *refused)
     tx->reservation.has_waited = true;
 }
 
-static void ask_all(struct skv_tx *tx, uint64_t age_max_ns)
+static int ask_all(struct skv_tx *tx, uint64_t age_max_ns)
 {
+    int code = tx__place_spans(tx);
+    size_t count = code == SKV_OK ? hash_table_count(&tx->reservation.shards) : 0;
+    const struct reserved_shard *top = NULL;
+    for (size_t i = 0; i < count; i++) {
+        const struct reserved_shard *shard = hash_table_at(&tx->reservation.shards, i);
+        top = top == NULL || shard->rank > top->rank ? shard : top;
+    }
     /* Competitors for a range meet in the highest shard, instead of each getting some of the shards. */
-    size_t count = hash_table_count(&tx->reservation.shards);
-    const struct reserved_shard *top = tx__reserved_shard(tx, tx->shard_count - 1);
-    bool asks_only_top = count == tx->shard_count && top != NULL && !top->is_current;
+    bool is_wide =
+        tx->reservation.hash_count == tx->map->hash_count || tx->reservation.spans_ranges;
+    bool asks_only_top = is_wide && top != NULL && !top->is_current;
     /* Among so many shards, one usually has a lock that is about to end. */
-    uint32_t manner =
-        count == tx->shard_count && !asks_only_top ? CLIENT_OUT_OF_ORDER : CLIENT_GIVES_WAY;
+    uint32_t manner = is_wide && !asks_only_top ? CLIENT_OUT_OF_ORDER : CLIENT_GIVES_WAY;
     uint64_t now_ns = tx__now_ns(tx);
     for (size_t i = 0; i < count; i++) {
         struct reserved_shard *shard = hash_table_at(&tx->reservation.shards, i);
@@ -248,32 +164,30 @@ static void ask_all(struct skv_tx *tx, uint64_t age_max_ns)
             tx->round.manner = manner;
         }
     }
+    return code;
 }
 
 /* Renews those that are older than `age_max_ns`. */
 static int acquire(struct skv_tx *tx, uint64_t age_max_ns)
 {
-    if (tx->round.calls.count == 0) {
-        place_spans(tx);
-        ask_all(tx, age_max_ns);
-    }
+    int code = tx->round.calls.count == 0 ? ask_all(tx, age_max_ns) : SKV_OK;
     while (tx->round.calls.count > 0) {
         if (!tx__round_is_done(tx)) {
             return SKV_PENDING;
         }
         bool has_waited = tx->round.manner == 0;
         struct reserved_shard *refused = NULL;
-        int code = take_results(tx, &refused);
+        code = take_results(tx, &refused);
         if (code != SKV_OK) {
             return code == SKV_TIMEOUT && has_waited ? SKV_CONFLICT : code;
         }
         if (refused != NULL) {
             wait_for_shard(tx, refused);
         } else {
-            ask_all(tx, has_waited ? age_max_ns : UINT64_MAX);
+            code = ask_all(tx, has_waited ? age_max_ns : UINT64_MAX);
         }
     }
-    return SKV_OK;
+    return code;
 }
 
 int tx__reserve(struct skv_tx *tx)
@@ -309,6 +223,9 @@ int tx__confirm(struct skv_tx *tx)
 {
     struct tx_reservation *reservation = &tx->reservation;
     if (tx->round.calls.count == 0) {
+        if (tx__follow_map(tx)) {
+            return SKV_RETRY;
+        }
         for (size_t i = 0; i < hash_table_count(&reservation->shards); i++) {
             tx__add_call(tx, call_of(tx, hash_table_at(&reservation->shards, i),
                                      tx->is_pessimistic ? TXN_RESERVE : TXN_CANCEL));

@@ -275,7 +275,7 @@ static int range_of(struct skv_tx *tx, const struct skv_scan_options *options,
         RANGE_SHARD_BYTES + 3 * (range.bounds.from.size + range.bounds.before.size);
     return tx__charge(tx, TX_MEMORY_KEYS,
                       range.bounds.after.capacity +
-                          shard_bytes * (range.bounds.hashed.size > 0 ? 1 : tx->shard_count));
+                          shard_bytes * tx__shard_count(tx, &range.bounds));
 }
 
 static int request_scan(struct skv_tx *tx, const struct skv_scan_options *options)

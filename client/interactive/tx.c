@@ -161,14 +161,14 @@ int skv_tx_open(struct skv_client *client, const struct skv_tx_options *options,
     struct skv_tx *tx = mem_calloc(1, sizeof(*tx));
     tx->client = client;
     tx->options = *options;
-    tx->shard_count = client_shard_count(client);
+    tx->map = client_shard_map(client);
     tx->began_ns = tx__now_ns(tx);
     tx->deadline_ns = tx->began_ns + timeout_ms * NS_PER_MS;
     tx->references = 1;
     pthread_mutex_init(&tx->mutex, NULL);
     condition_init(&tx->woken);
     tx->timer = options->ready != NULL ? rpc_timer_create(client->rpc, tx__wake, tx) : NULL;
-    (void)tx__note(tx, tx->shard_count == 0 ? SKV_UNAVAILABLE : SKV_OK);
+    (void)tx__note(tx, tx->map == NULL ? SKV_UNAVAILABLE : SKV_OK);
     *out = tx;
     return SKV_OK;
 }
@@ -202,6 +202,7 @@ void tx__unref(struct skv_tx *tx)
     }
     tx__clear_attempt(tx);
     tx__free_reservation(tx);
+    shard_map_unref(tx->map);
     for (size_t i = 0; i < hash_table_count(&tx->keys); i++) {
         free(hash_table_at(&tx->keys, i));
     }

@@ -5,6 +5,8 @@
 #include "base/backoff.h"
 #include "base/min_max.h"
 #include "base/mutant.h"
+#include "proto/shard_hash.h"
+#include "proto/transaction.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -201,6 +203,20 @@ static bool has_capacity(const struct router *router, size_t bytes)
            (count == 0 || bytes <= bytes_max - min_of(router->outstanding_bytes, bytes_max));
 }
 
+/* A request may have run before its key became ordered. The hash shard returns that result, or refuses
+ * the key. A PREPARE reads no record. */
+static uint32_t first_shard(const struct shard_map *map, const struct router_command *command)
+{
+    struct txn_part part;
+    if (command->request == NULL || op_reads(command->kind) ||
+        !shard_map_is_recent(map, command->key) ||
+        (command->kind == OP_TXN_PART && txn_part_read(command->value, &part) == 0 &&
+         part.verb == TXN_PREPARE)) {
+        return shard_map_find(map, command->key);
+    }
+    return shard_of_key(command->key, map->hash_count);
+}
+
 int router_submit(struct router *router, const struct router_command *command, uint64_t now_ns)
 {
     int error = check_command(command);
@@ -215,7 +231,7 @@ int router_submit(struct router *router, const struct router_command *command, u
     if (!is_unlimited && !has_capacity(router, bytes)) {
         return ERR_BUSY;
     }
-    uint32_t shard = shard_map_find(router->map, command->key);
+    uint32_t shard = first_shard(router->map, command);
     bool is_ordered = shard_map_is_range(router->map, shard);
     struct write_window *window =
         is_ordered ? &router->ordered_writes : &router->shards[shard].writes;
@@ -295,6 +311,7 @@ static int expired_error(const struct command *command)
         return ERR_BUSY;
     case ERR_NO_SPACE:
     case ERR_WRONG_CLUSTER:
+    case ERR_SHARD_RANGE:
     case ERR_SLOW_DOWN:
         return command->last_error;
     default:

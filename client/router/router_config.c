@@ -332,7 +332,8 @@ int router_config(struct router *router, const struct config *config, uint64_t n
     for (uint32_t left = router->held.count; left > 0; left--) {
         struct command *command = router->held.first;
         router__list_remove(&router->held, command);
-        if (router__shard_server(&router->shards[command->shard]) != NULL) {
+        if (command->last_error != ERR_SHARD_RANGE &&
+            router__shard_server(&router->shards[command->shard]) != NULL) {
             command->holds = 0;
             router__route(router, command, true, now_ns);
         } else {

@@ -6,12 +6,15 @@
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include "proto/access.h"
 #include "proto/transaction.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+#define REPLAN_NS (2 * NS_PER_MS)
 
 static struct endpoint *endpoint_of(struct router *router, uint64_t connection)
 {
@@ -321,8 +324,14 @@ static bool settle_remapped(struct router *router, struct settlement *settlement
     bool became_ordered = result->error == ERR_UNSUPPORTED &&
                           result->version == RESULT_ORDERED_KEY && !command->is_ordered;
     bool is_txn = command->kind == OP_TXN || command->kind == OP_TXN_PART;
-    if (is_txn && (became_ordered || result->error == ERR_SHARD_RANGE)) {
-        router__end(router, command, OUTCOME_NOT_DONE, ERR_SHARD_RANGE);
+    bool has_ordered_step =
+        result->error == ERR_UNSUPPORTED && result->version == RESULT_ORDERED_STEP;
+    if (is_txn && (has_ordered_step || result->error == ERR_SHARD_RANGE)) {
+        /* It ends after a pause, because a group that lags would refuse the next plan too. */
+        command->maybe_executed = false;
+        command->last_error = ERR_SHARD_RANGE;
+        command->deadline_ns = min_of(command->deadline_ns, settlement->now_ns + REPLAN_NS);
+        router__hold_for(router, command, 2 * REPLAN_NS, settlement->now_ns);
         return true;
     }
     if (became_ordered && router__make_ordered(router, command)) {

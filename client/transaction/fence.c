@@ -3,25 +3,22 @@
 
 #include "client/batching.h"
 #include "client/client_internal.h"
-#include "proto/shard_hash.h"
+#include "client/transaction/txn_keys.h"
 #include "proto/transaction.h"
 
 #include <stdlib.h>
 
-/* Gives the first key of the lowest shard, which keeps the record. It is a view into `packed`. */
-static int find_home(struct bytes packed, uint32_t shard_count, struct bytes *home)
+/* Gives the key whose shard keeps the record. It is a view into `packed`. */
+static int find_home(struct skv_client *client, struct bytes packed, struct bytes *home)
 {
     struct txn_step *steps = NULL;
     uint32_t count = 0;
-    int error = shard_count > 0 ? txn_read_large(packed, &steps, &count) : ERR_UNAVAILABLE;
-    uint32_t lowest = UINT32_MAX;
-    for (uint32_t i = 0; error == 0 && i < count; i++) {
-        uint32_t shard = shard_of_key(steps[i].key, shard_count);
-        if (shard < lowest) {
-            lowest = shard;
-            *home = steps[i].key;
-        }
+    const struct shard_map *map = client_shard_map(client);
+    int error = map != NULL ? txn_read_large(packed, &steps, &count) : ERR_UNAVAILABLE;
+    if (error == 0) {
+        *home = txn_request_key(map, steps, count);
     }
+    shard_map_unref(map);
     free(steps);
     return error;
 }
@@ -33,7 +30,7 @@ int client__start_fence(struct skv_client *client, const struct skv_command *com
     uint64_t fingerprint = 0;
     if (command->op == SKV_TXN) {
         struct bytes packed = bytes_of(command->value, command->value_size);
-        int error = find_home(packed, client_shard_count(client), &home);
+        int error = find_home(client, packed, &home);
         if (error != 0) {
             return error;
         }

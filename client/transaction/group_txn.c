@@ -9,8 +9,8 @@
 #include "base/mutant.h"
 #include "base/rng.h"
 #include "client/request_id.h"
+#include "client/transaction/txn_keys.h"
 #include "proto/access.h"
-#include "proto/shard_hash.h"
 #include "proto/transaction.h"
 
 #include <stdlib.h>
@@ -27,36 +27,42 @@ struct attempt {
     struct request_id id;
     bool as_parts;
     uint32_t manner;   /* CLIENT_SHORT_WAIT or 0 */
-    struct bytes home; /* the first key of the lowest shard, which keeps the record of `id` */
+    struct bytes home; /* the key that addresses the command */
     uint64_t deadline_ns;
     skv_done_fn done;
     void *context;
     uint8_t copy[]; /* of the steps, unless they are borrowed */
 };
 
-static bool spans_one_group(const struct router *router, const struct txn_step *steps,
-                            uint32_t count, struct bytes *home)
+/* Sets attempt->home. On ordered keys, a request ID needs the records of a two-phase commit even in one
+ * shard, because a retry may span several. */
+static bool spans_one_group(struct attempt *attempt, const struct txn_step *steps, uint32_t count)
 {
-    uint32_t shard_count = router_shard_count(router);
-    if (shard_count == 0) {
+    const struct router *router = attempt->client->router;
+    const struct shard_map *map = router_map(router);
+    if (map == NULL) {
         return false;
     }
-    *home = steps[0].key;
-    uint32_t lowest = shard_of_key(steps[0].key, shard_count);
-    uint64_t group = router_server_id(router, lowest);
-    bool has_several_shards = false;
+    bool has_request = request_id_is_set(attempt->id);
+    uint32_t first = shard_map_find(map, steps[0].key);
+    uint64_t group = router_server_id(router, first);
+    bool is_needed = has_request && shard_map_is_range(map, first);
+    attempt->home = steps[0].key;
     for (uint32_t i = 1; i < count; i++) {
-        uint32_t shard = shard_of_key(steps[i].key, shard_count);
+        uint32_t shard = shard_map_find(map, steps[i].key);
         if (router_server_id(router, shard) != group) {
             return false;
         }
-        has_several_shards |= shard != lowest;
-        if (shard < lowest) {
-            lowest = shard;
-            *home = steps[i].key;
+        is_needed |= shard != first;
+        /* The group would otherwise take it for a command of a client before 0.4. */
+        if (!attempt->as_parts && shard_map_is_range(map, shard)) {
+            attempt->home = steps[i].key;
         }
     }
-    return has_several_shards;
+    if (is_needed && has_request && !MUTANT(group_txn_recorded_in_first_shard)) {
+        attempt->home = txn_request_key(map, steps, count);
+    }
+    return is_needed;
 }
 
 /* Mutex held. */
@@ -78,16 +84,17 @@ static void pause_if_throttled(struct skv_client *client, uint64_t now_ns)
     }
 }
 
-static bool is_eligible(struct skv_client *client, struct bytes packed, uint64_t now_ns,
-                        struct bytes *home)
+static bool is_eligible(struct attempt *attempt, uint64_t now_ns)
 {
+    struct skv_client *client = attempt->client;
+    struct bytes packed = bytes_of(attempt->command.value, attempt->command.value_size);
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     uint32_t count = 0;
     bool eligible = packed.size <= VALUE_BYTES_MAX && txn_read(packed, steps, &count) == 0;
     pthread_mutex_lock(&client->mutex);
     pause_if_throttled(client, now_ns);
     eligible = eligible && now_ns >= client->group_txns_resume_ns &&
-               spans_one_group(client->router, steps, count, home);
+               spans_one_group(attempt, steps, count);
     pthread_mutex_unlock(&client->mutex);
     free(steps);
     return eligible;
@@ -154,7 +161,8 @@ static bool may_fit_in_parts(const struct skv_result *result)
 static void on_result(void *context, const struct skv_result *result)
 {
     struct attempt *attempt = context;
-    bool is_declined = result->code == SKV_INVALID || result->code == SKV_UNSUPPORTED ||
+    bool is_declined = result->code == CLIENT_SHARD_RANGE || result->code == SKV_INVALID ||
+                       result->code == SKV_UNSUPPORTED ||
                        (attempt->as_parts && may_fit_in_parts(result));
     if (result->outcome == SKV_NOT_DONE && is_declined) {
         fall_back(attempt, result);
@@ -168,10 +176,8 @@ static int send_txn(struct attempt *attempt, uint32_t manner)
     struct skv_command command = attempt->command;
     const struct request_tag tag = request_tag_of(attempt->id, 0);
     const struct request_tag *tags[] = {request_id_is_set(attempt->id) ? &tag : NULL};
-    if (tags[0] != NULL && !MUTANT(group_txn_recorded_in_first_shard)) {
-        command.key = attempt->home.data;
-        command.key_size = attempt->home.size;
-    }
+    command.key = attempt->home.data;
+    command.key_size = attempt->home.size;
     atomic_uint started = 0;
     manner |= CLIENT_GROUP_TXN | (attempt->as_parts ? CLIENT_AS_PARTS : 0U);
     return client__start_together(attempt->client, &command, tags, 1, manner, on_result,
@@ -237,8 +243,7 @@ static int start(struct attempt *fields, uint32_t manner)
     bool probes = fields->as_parts && !client->has_seen_v0_4;
     bool is_unsupported = probes && now_ns < client->next_probe_ns;
     pthread_mutex_unlock(&client->mutex);
-    if (is_unsupported || !is_eligible(client, bytes_of(command->value, command->value_size),
-                                       now_ns, &fields->home)) {
+    if (is_unsupported || !is_eligible(fields, now_ns)) {
         return ERR_NOT_FOUND;
     }
     fields->manner = manner & CLIENT_SHORT_WAIT;

@@ -23,7 +23,7 @@ static bool may_guess_epoch(const struct skv_client *client, uint32_t shard)
 {
     uint64_t group = router_server_id(client->router, shard);
     uint64_t greatest = 0;
-    for (uint32_t i = 0; i < router_shard_count(client->router); i++) {
+    for (uint32_t i = 0; i < router_map(client->router)->hash_count; i++) {
         if (client->txn_epochs[i] > greatest && router_server_id(client->router, i) == group) {
             greatest = client->txn_epochs[i];
         }
@@ -31,28 +31,43 @@ static bool may_guess_epoch(const struct skv_client *client, uint32_t shard)
     return greatest == 1;
 }
 
+/* Mutex held. */
+static uint64_t *epoch_slot(struct skv_client *client, uint32_t shard)
+{
+    if (shard >= client->txn_epoch_count) {
+        uint32_t count = (uint32_t)max_of(shard + 1, router_shard_count(client->router));
+        client->txn_epochs = mem_realloc(client->txn_epochs, count * sizeof(uint64_t));
+        memset(client->txn_epochs + client->txn_epoch_count, 0,
+               (count - client->txn_epoch_count) * sizeof(uint64_t));
+        client->txn_epoch_count = count;
+    }
+    return &client->txn_epochs[shard];
+}
+
 bool homes_epoch(struct skv_client *client, uint32_t shard, uint64_t *epoch)
 {
     pthread_mutex_lock(&client->mutex);
-    uint64_t *epochs = client->txn_epochs;
-    if (epochs != NULL && epochs[shard] == 0 && may_guess_epoch(client, shard)) {
-        epochs[shard] = 1;
+    uint64_t *slot = epoch_slot(client, shard);
+    if (*slot == 0 && shard_map_is_range(router_map(client->router), shard)) {
+        *slot = TXN_RANGE_EPOCH + 1;
+    } else if (*slot == 0 && may_guess_epoch(client, shard)) {
+        *slot = 1;
     }
-    uint64_t known = epochs != NULL ? epochs[shard] : 0;
+    uint64_t known = *slot;
     pthread_mutex_unlock(&client->mutex);
     *epoch = known != 0 ? known - 1 : 0;
     return known != 0;
 }
 
-void homes_learn_epoch(struct skv_client *client, uint32_t shard, uint64_t epoch)
+bool homes_learn_epoch(struct skv_client *client, uint32_t shard, uint64_t epoch)
 {
     pthread_mutex_lock(&client->mutex);
-    if (client->txn_epochs == NULL) {
-        client->txn_epochs =
-            mem_calloc(router_shard_count(client->router), sizeof(*client->txn_epochs));
+    bool fits = shard_map_is_range(router_map(client->router), shard) == (epoch >= TXN_RANGE_EPOCH);
+    if (fits) {
+        *epoch_slot(client, shard) = epoch + 1;
     }
-    client->txn_epochs[shard] = epoch + 1;
     pthread_mutex_unlock(&client->mutex);
+    return fits;
 }
 
 /* Mutex held. */

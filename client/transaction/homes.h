@@ -9,9 +9,10 @@
 /* A shard that does not answer a FINISH, CANCEL or FORGET by then is left to the leaders. */
 enum { TXN_CLEANUP_MS = 1000 };
 
-/* An epoch that the shard has, or has had. False: the client should ask the shard first. */
+/* An epoch that the shard has, or will never get. False: the client should ask the shard first. */
 bool homes_epoch(struct skv_client *client, uint32_t shard, uint64_t *epoch);
-void homes_learn_epoch(struct skv_client *client, uint32_t shard, uint64_t epoch);
+/* False: the other kind of shard has answered, because a prefix was added. */
+bool homes_learn_epoch(struct skv_client *client, uint32_t shard, uint64_t epoch);
 
 /* A FORGET that is sent alone costs a log commit, so it waits briefly for the next DECIDE in its
  * group. Call this from a callback. `key` is a key of `shard`. */

@@ -4,7 +4,7 @@
  *     ^            | refused           | refused
  *     |            v                   v
  *     '-------- CANCEL in each shard, FORGET --> not done
- *     after a lost lease, or without lock memory
+ *     after a lost lease or SHARD_RANGE, or without lock memory
  *
  * Commands go out in rounds: the next chunk of as many shards as fit into a window. While it waits,
  * the driver renews its lease. If a key is locked, the driver retries for a time that is in
@@ -20,6 +20,7 @@
 #include "base/threads/thread.h"
 #include "client/batching.h"
 #include "client/transaction/overdraft.h"
+#include "client/transaction/txn_keys.h"
 #include "client/transaction/txn_plan.h"
 
 #include <stdlib.h>
@@ -55,7 +56,8 @@ struct large_txn {
     skv_done_fn done;
     void *context;
     uint64_t deadline_ns;
-    uint32_t shard_count;
+    const struct shard_map *map; /* of the plan */
+    struct buf home;             /* the key that addresses the coordinator */
     struct request_id request;
     uint32_t manner;                /* CLIENT_OVERDRAFT and CLIENT_SHORT_WAIT */
     struct request_tag request_tag; /* names the result at the home */
@@ -65,7 +67,8 @@ struct large_txn {
     uint32_t step_count;
     bool borrows_steps;
     struct txn_plan plan;
-    const struct txn_step *last_write; /* of the first plan */
+    const struct txn_step *last_write; /* of all steps */
+    uint64_t home_version; /* of an earlier attempt; it counts if that step's shard has no record */
     struct skv_result result;
     bool told;
 
@@ -104,11 +107,6 @@ static uint32_t left_ms(const struct large_txn *txn)
 {
     uint64_t now = now_ns(txn);
     return now < txn->deadline_ns ? (uint32_t)((txn->deadline_ns - now) / NS_PER_MS) : 0;
-}
-
-static uint32_t home_place(const struct large_txn *txn)
-{
-    return (uint32_t)txn->plan.shards.count - 1;
 }
 
 /* After the callback, the driver uses only these keys of the steps. */
@@ -175,8 +173,7 @@ static void renew_if_due(struct large_txn *txn)
     }
     struct buf value = {0};
     txn_part_put(&value, &(struct txn_part){.verb = TXN_RENEW, .large = true, .id = txn->id});
-    struct skv_command command =
-        command_of(txn->plan.shards.items[home_place(txn)].key, &value, END_TIMEOUT_MS);
+    struct skv_command command = command_of(buf_view(&txn->home), &value, END_TIMEOUT_MS);
     if (client__start(txn->client, &command, CLIENT_WAITS, renewed, txn) != 0) {
         renewed(txn, NULL);
     }
@@ -266,7 +263,9 @@ static uint32_t run_round(struct large_txn *txn, uint32_t manner)
 static struct skv_result call_home(struct large_txn *txn, struct txn_part part,
                                    const struct request_tag *tag, uint32_t timeout_ms)
 {
-    add_call(txn, home_place(txn), part, tag, timeout_ms);
+    add_call(txn, 0, part, tag, timeout_ms);
+    txn->commands[0].key = txn->home.data;
+    txn->commands[0].key_size = txn->home.size;
     (void)run_round(txn, 0);
     return txn->calls[0].result;
 }
@@ -320,6 +319,10 @@ static void resolve(struct large_txn *txn, int failure, uint64_t failed_step)
         .verb = TXN_RESOLVE, .failure = failure, .failed_step = failed_step};
     struct skv_result answer = call_home(txn, part, &txn->request_tag, left_ms(txn));
     txn->result = client__txn_resolved(&answer);
+    if (answer.outcome == SKV_DONE) { /* under another map, that attempt may have been small */
+        txn->home_version = answer.version;
+        txn->result.version = 0;
+    }
 }
 
 static enum step_end lease_lost(struct large_txn *txn)
@@ -343,7 +346,7 @@ static void add_prepare(struct large_txn *txn, uint32_t place)
     const struct txn_part part = {.verb = TXN_PREPARE,
                                   .large = true,
                                   .owner_ms = TXN_OWNER_MS,
-                                  .home = txn->plan.shards.items[home_place(txn)].key,
+                                  .home = buf_view(&txn->home),
                                   .chunk = txn->progress[place].prepared,
                                   .reports_version = reports,
                                   .steps = buf_view(&steps)};
@@ -355,6 +358,12 @@ static void add_prepare(struct large_txn *txn, uint32_t place)
 static enum step_end prepare_failed(struct large_txn *txn, struct call call)
 {
     const struct skv_result *answer = &call.result;
+    if (answer->code == CLIENT_SHARD_RANGE) {
+        (void)cancel_from(txn, 0); /* the group's next map may be waiting for these chunks */
+        shard_map_unref(client__await_map(txn->client, txn->plan.shards.items[call.place].shard,
+                                          txn->map->version));
+        return START_AGAIN;
+    }
     if (answer->code == SKV_NOT_FOUND && answer->version == RESULT_NO_LOCK_MEMORY) {
         (void)cancel_from(txn, 0);
         pause_ms(txn, 1 + rng_seed_from_system() % LOCK_MEMORY_BACKOFF_MS);
@@ -382,7 +391,9 @@ static enum step_end run_prepares(struct large_txn *txn, uint32_t manner, uint32
     for (uint32_t i = run_round(txn, manner); i-- > 0;) {
         const struct call *call = &txn->calls[i];
         struct progress *progress = &txn->progress[call->place];
-        progress->may_lock |= call->result.outcome != SKV_NOT_DONE;
+        /* A leader may answer SHARD_RANGE without consulting the session. */
+        progress->may_lock |=
+            call->result.outcome != SKV_NOT_DONE || call->result.code == CLIENT_SHARD_RANGE;
         if (call->result.outcome == SKV_DONE) {
             progress->prepared++;
         } else if (call->result.outcome == SKV_NOT_DONE && call->result.code == SKV_BUSY) {
@@ -448,15 +459,45 @@ static enum step_end prepare_all(struct large_txn *txn)
 
 /* ---- committing ---- */
 
+static void update_plan(struct large_txn *txn)
+{
+    const struct shard_map *former = txn->map;
+    txn->map = client_shard_map(txn->client);
+    if (txn->map != former) {
+        struct txn_plan *plan = &txn->plan;
+        txn_plan_deinit(plan);
+        txn_plan_init(plan, txn->steps, txn->step_count, txn->map);
+        txn->last_write = plan->last_write;
+        txn->progress = mem_realloc(txn->progress, plan->shards.count * sizeof(*txn->progress));
+        buf_clear(&txn->home);
+        buf_append_bytes(&txn->home, request_id_is_set(txn->request)
+                                         ? txn_request_key(txn->map, txn->steps, txn->step_count)
+                                         : plan->shards.items[plan->shards.count - 1].key);
+    }
+    shard_map_unref(former);
+}
+
+/* Commands follow their keys into a new prefix, but address keys would still name the hash shards. */
+static bool has_newly_ordered_key(const struct large_txn *txn)
+{
+    const struct shard_map *map = client_shard_map(txn->client);
+    bool found = false;
+    for (size_t i = 0; i <= txn->plan.shards.count && !found; i++) {
+        struct bytes key = i == 0 ? buf_view(&txn->home) : txn->plan.shards.items[i - 1].key;
+        found = txn_key_is_ordered(map, key) != txn_key_is_ordered(txn->map, key);
+    }
+    shard_map_unref(map);
+    return found;
+}
+
 static enum step_end begin(struct large_txn *txn)
 {
+    update_plan(txn);
     txn->id = (struct txn_id){{rng_seed_from_system(), rng_seed_from_system()}};
     txn->begun_ns = now_ns(txn);
     memset(txn->progress, 0, txn->plan.shards.count * sizeof(*txn->progress));
-    const struct txn_part part = {.verb = TXN_BEGIN,
-                                  .large = true,
-                                  .owner_ms = txn->lease_ms,
-                                  .home = txn->plan.shards.items[home_place(txn)].key};
+    const struct txn_part part = {
+        .verb = TXN_BEGIN, .large = true, .owner_ms = txn->lease_ms, .home = buf_view(&txn->home)};
     struct skv_result answer = call_home(txn, part, NULL, left_ms(txn));
     if (answer.outcome != SKV_DONE) {
         return refuse(txn, answer.code, 0);
@@ -468,9 +509,12 @@ static enum step_end begin(struct large_txn *txn)
 /* GO_ON: DECIDE has executed, or may have. txn->result says which. */
 static enum step_end decide(struct large_txn *txn)
 {
+    if (has_newly_ordered_key(txn)) {
+        return START_AGAIN;
+    }
     struct buf keys = {0};
     struct txn_part part = {.verb = TXN_DECIDE, .large = true, .owner_ms = TXN_LEASE_MS};
-    part.key_count = txn_plan_put_shard_keys(&txn->plan, &keys);
+    part.key_count = txn_plan_put_shard_keys(&txn->plan, buf_view(&txn->home), &keys);
     part.keys = buf_view(&keys);
     struct skv_result answer = call_home(txn, part, &txn->request_tag, left_ms(txn));
     buf_deinit(&keys);
@@ -549,6 +593,8 @@ static void resolve_version(struct large_txn *txn)
     (void)run_round(txn, 0);
     if (txn->calls[0].result.outcome == SKV_DONE) {
         txn->result.version = txn->calls[0].result.version;
+    } else if (txn->calls[0].result.code == SKV_NOT_FOUND) {
+        txn->result.version = txn->home_version;
     }
 }
 
@@ -573,7 +619,7 @@ static void find_first_failure(struct large_txn *txn)
     while (failed && any_can_fail(txn->steps, txn->result.version) && cancel_from(txn, 0)) {
         const struct skv_result known = txn->result;
         txn_plan_deinit(&txn->plan);
-        txn_plan_init(&txn->plan, txn->steps, (uint32_t)known.version, txn->shard_count);
+        txn_plan_init(&txn->plan, txn->steps, (uint32_t)known.version, txn->map);
         failed = prepare_all(txn) == STEP_FAILED;
         txn->result = failed ? txn->result : known;
     }
@@ -616,6 +662,8 @@ static void txn_destroy(struct large_txn *txn)
     pthread_cond_destroy(&txn->changed);
     pthread_mutex_destroy(&txn->mutex);
     buf_deinit(&txn->packed);
+    buf_deinit(&txn->home);
+    shard_map_unref(txn->map);
     free(txn->borrows_steps ? NULL : txn->steps);
     free(txn);
     pthread_mutex_lock(&client->mutex);
@@ -628,9 +676,6 @@ static void txn_destroy(struct large_txn *txn)
 static void *drive(void *context)
 {
     struct large_txn *txn = context;
-    txn_plan_init(&txn->plan, txn->steps, txn->step_count, txn->shard_count);
-    txn->last_write = txn->plan.last_write;
-    txn->progress = mem_calloc(txn->plan.shards.count, sizeof(*txn->progress));
     if (request_id_is_set(txn->request)) {
         struct request_id id = txn->request;
         uint64_t fingerprint = request_fingerprint(0, buf_view(&txn->packed));
@@ -676,7 +721,6 @@ static int txn_create(struct skv_client *client, struct large_txn **out)
     }
     struct large_txn *txn = mem_calloc(1, sizeof(*txn));
     txn->client = client;
-    txn->shard_count = shard_count;
     txn->result.outcome = SKV_NOT_DONE;
     txn->lease_ms = TXN_LEASE_MS;
     txn->renew_ns = UINT64_MAX;

@@ -2,6 +2,7 @@
 #include "client/transaction/overdraft.h"
 
 #include "client/request_id.h"
+#include "client/transaction/txn_start.h"
 #include "proto/access.h"
 #include "proto/counter.h"
 #include "proto/transaction.h"
@@ -122,6 +123,9 @@ static void list_replaced_keys(struct retry *retry, uint32_t step_count)
 
 void client__txn_deliver(const struct ended_txn *txn, struct buf *packed)
 {
+    if (client__txn_restart(txn, buf_view(packed))) {
+        return;
+    }
     const struct skv_result *result = &txn->result;
     bool is_full = result->code == SKV_NO_SPACE ||
                    (result->code == SKV_DENIED && result->version == RESULT_QUOTA_FULL);

@@ -16,7 +16,8 @@ struct ended_txn {
     void *context;
 };
 
-/* Calls `done` once: now, or after that repetition, for which it takes what *packed holds. */
+/* Calls `done` once: now, after client__txn_restart, or after that repetition, for which
+ * it takes what *packed holds. */
 void client__txn_deliver(const struct ended_txn *txn, struct buf *packed);
 
 #endif

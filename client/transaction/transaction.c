@@ -1,5 +1,4 @@
-/* Transactions of the public header: checked and packed, then one command like any other. When their keys turn out to
- * be in several shards, client__start passes them to group_txn.c or txn_across.c. Large ones go to large_txn.c. */
+/* Transactions of the public header: checked and packed, and then passed to txn_start.c. */
 #include "client/client_internal.h"
 
 #include "client/request_id.h"

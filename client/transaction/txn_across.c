@@ -10,7 +10,7 @@
  *                              ^           |
  *                              '-- a former epoch: once more, with another id and the epoch that the home has told
  *
- * No two transactions wait for each other for ever. Shards have an order: falling, so that the home is the last. A
+ * No two transactions wait for each other for ever. Shards are ordered by falling rank (txn_keys.h), so that the home is the last. A
  * PREPARE that is sent together with others does not wait for a locked key, it is answered. Then the first shard, in
  * that order, whose key was locked is waited for, alone: what was prepared behind it is given back at once, by a
  * CANCEL, which waits for no key. So
@@ -23,7 +23,10 @@
  * the transaction starts again with the lowest shard as its home. FORGET follows the replies to FINISH (homes.h).
  *
  * With a request ID, the home decides between the attempts. An attempt that cannot commit gets its
- * result from there with RESOLVE, before it cancels (docs/internals/request-ids.md).
+ * result from there with RESOLVE, before it cancels (docs/internals/request-ids.md). With ordered keys, that home
+ * may be out of order too, but it cannot change. So its steps get a PREPARE, and DECIDE has none.
+ *
+ * After SHARD_RANGE, the transaction cancels all parts, and txn_start.c plans it again.
  *
  * Threads. Rounds of commands are under way one after the other. The callbacks of a round share `left`, and each its
  * own part; the last one goes on. */
@@ -32,8 +35,10 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "base/rng.h"
+#include "client/batching.h"
 #include "client/transaction/homes.h"
 #include "client/transaction/overdraft.h"
+#include "client/transaction/txn_keys.h"
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
 
@@ -48,7 +53,8 @@ enum { SHARD_MS = 30 }; /* more of the owner's time for each shard */
 struct part { /* one shard's */
     struct txn_across *across;
     uint32_t shard;
-    struct bytes key; /* of its first step */
+    uint32_t rank;
+    struct bytes key; /* of its first step, or txn_request_key */
     struct buf steps; /* packed */
     uint32_t *places; /* of its steps, in the caller's order */
     uint32_t count;
@@ -64,10 +70,12 @@ struct txn_across {
     void *context;
     uint64_t deadline_ns;
     struct buf packed;  /* the caller's steps; keys are views into it */
-    struct part *parts; /* the participants by falling shard, and then the home */
+    struct part *parts; /* the participants by falling rank, and then the home */
     uint32_t part_count;
     uint32_t last_write; /* the part that has the last change, */
     bool writes;         /* if there is one */
+    struct bytes last_write_key;
+    uint64_t home_version; /* of an earlier attempt; it counts if that key's shard has no record */
     uint32_t manner;     /* CLIENT_OVERDRAFT and CLIENT_SHORT_WAIT */
     struct request_id request_id;
     bool has_request;
@@ -83,6 +91,7 @@ struct txn_across {
     atomic_uint unsent; /* FINISH commands */
     atomic_bool all_done;
     bool finishing;
+    bool reads_version; /* with RESOLVE, as its last command */
     bool told;
 };
 
@@ -90,8 +99,8 @@ struct txn_across {
 
 static int compare_parts(const void *a, const void *b)
 {
-    uint32_t left = ((const struct part *)a)->shard;
-    uint32_t right = ((const struct part *)b)->shard;
+    uint32_t left = ((const struct part *)a)->rank;
+    uint32_t right = ((const struct part *)b)->rank;
     return left > right ? -1 : left < right;
 }
 
@@ -106,10 +115,10 @@ static void across_free(struct txn_across *across)
     free(across);
 }
 
-static struct part *part_of(struct txn_across *across, uint32_t shard)
+static struct part *part_of(struct txn_across *across, uint32_t rank)
 {
     for (uint32_t i = 0; i < across->part_count; i++) {
-        if (across->parts[i].shard == shard) {
+        if (across->parts[i].rank == rank) {
             return &across->parts[i];
         }
     }
@@ -117,7 +126,7 @@ static struct part *part_of(struct txn_across *across, uint32_t shard)
         return NULL;
     }
     struct part *part = &across->parts[across->part_count++];
-    *part = (struct part){.across = across, .shard = shard};
+    *part = (struct part){.across = across, .rank = rank};
     return part;
 }
 
@@ -136,17 +145,38 @@ static bool parts_fit(const struct txn_across *across)
     return decide_bytes <= VALUE_BYTES_MAX;
 }
 
+static void move_part(struct txn_across *across, uint32_t from, uint32_t to)
+{
+    struct part *parts = across->parts;
+    const struct part moved = parts[from];
+    uint32_t last_write_rank = parts[across->last_write].rank;
+    if (from < to) {
+        memmove(&parts[from], &parts[from + 1], (to - from) * sizeof(*parts));
+    } else {
+        memmove(&parts[to + 1], &parts[to], (from - to) * sizeof(*parts));
+    }
+    parts[to] = moved;
+    across->last_write = (uint32_t)(part_of(across, last_write_rank) - parts);
+}
+
+static bool is_out_of_order(const struct txn_across *across)
+{
+    uint32_t count = across->part_count;
+    return count > 1 && across->parts[count - 1].rank > across->parts[count - 2].rank;
+}
+
 /* Each shard's steps keep their order. */
 static int split(struct txn_across *across, const struct txn_step *steps, uint32_t count,
-                 uint32_t shard_count)
+                 const struct shard_map *map)
 {
     across->parts = mem_calloc(TXN_SHARDS_MAX, sizeof(*across->parts));
     for (uint32_t i = 0; i < count; i++) {
-        struct part *part = part_of(across, shard_of_key(steps[i].key, shard_count));
+        struct part *part = part_of(across, txn_rank(map, steps[i].key));
         if (part == NULL) {
             return ERR_TOO_LARGE;
         }
         if (part->count == 0) {
+            part->shard = txn_shard_of_rank(map, part->rank);
             part->key = steps[i].key;
             part->places = mem_calloc(count, sizeof(*part->places));
         }
@@ -166,68 +196,65 @@ static int split(struct txn_across *across, const struct txn_step *steps, uint32
                 (!across->writes || place > last_place)) {
                 across->writes = true;
                 across->last_write = i;
+                across->last_write_key = own[j].key;
                 last_place = place;
             }
         }
         txn_put(&part->steps, own, part->count);
     }
     free(own);
-    return parts_fit(across) ? 0 : ERR_TOO_LARGE;
-}
-
-static void move_last_write(struct txn_across *across, uint32_t to)
-{
-    struct part *parts = across->parts;
-    uint32_t from = across->last_write;
-    const struct part moved = parts[from];
-    if (from < to) {
-        memmove(&parts[from], &parts[from + 1], (to - from) * sizeof(*parts));
-    } else {
-        memmove(&parts[to + 1], &parts[to], (from - to) * sizeof(*parts));
+    if (across->has_request) {
+        struct bytes key = txn_request_key(map, steps, count);
+        struct part *home = part_of(across, txn_rank(map, key));
+        home->key = key;
+        move_part(across, (uint32_t)(home - across->parts), across->part_count - 1);
     }
-    parts[to] = moved;
-    across->last_write = to;
-}
-
-static bool is_out_of_order(const struct txn_across *across)
-{
-    return across->parts[across->part_count - 1].shard >
-           across->parts[across->part_count - 2].shard;
+    bool can_keep_order = across->part_count < TXN_SHARDS_MAX || !is_out_of_order(across);
+    return can_keep_order && parts_fit(across) ? 0 : ERR_TOO_LARGE;
 }
 
 static void restore_order(struct txn_across *across)
 {
+    if (!is_out_of_order(across)) {
+        return;
+    }
+    const struct part home = across->parts[across->part_count - 1];
     uint32_t to = 0;
-    while (across->parts[to].shard > across->parts[across->last_write].shard) {
+    while (across->parts[to].rank > home.rank) {
         to++;
     }
-    move_last_write(across, to);
+    move_part(across, across->part_count - 1, to);
+    if (across->has_request) {
+        across->parts[across->part_count++] =
+            (struct part){.across = across, .shard = home.shard, .key = home.key};
+    }
 }
 
-/* All attempts of a request must meet at the lowest shard, also those of older clients. */
+/* All attempts of a request must meet at one home, also those of older clients. */
 static void choose_home(struct txn_across *across)
 {
     struct skv_client *client = across->client;
     pthread_mutex_lock(&client->mutex);
     bool is_contended = clock_now_ns(client->clock) < client->ordered_txns_until_ns;
     pthread_mutex_unlock(&client->mutex);
-    if (across->writes && !across->has_request && !is_contended) {
-        move_last_write(across, across->part_count - 1);
-        if (!parts_fit(across)) {
-            restore_order(across);
-        }
+    if (across->writes && !across->has_request) {
+        move_part(across, across->last_write, across->part_count - 1);
+    }
+    if (is_contended || !parts_fit(across)) {
+        restore_order(across);
     }
 }
 
-static bool is_of_one_shard(const struct txn_step *steps, uint32_t count, uint32_t shard_count)
+static bool needs_parts(const struct txn_step *steps, uint32_t count, const struct shard_map *map,
+                        struct request_id id)
 {
-    uint32_t shard = shard_of_key(steps[0].key, shard_count);
+    uint32_t shard = shard_map_find(map, steps[0].key);
     for (uint32_t i = 1; i < count; i++) {
-        if (shard_of_key(steps[i].key, shard_count) != shard) {
-            return false;
+        if (shard_map_find(map, steps[i].key) != shard) {
+            return true;
         }
     }
-    return true;
+    return request_id_is_set(id) && shard_map_is_range(map, shard); /* a retry may span shards */
 }
 
 int client__across_create(struct skv_client *client, const struct skv_command *command,
@@ -238,15 +265,13 @@ int client__across_create(struct skv_client *client, const struct skv_command *c
     if (command->value_size > VALUE_BYTES_MAX || get_varint(&header) > TXN_STEPS_MAX) {
         return ERR_TOO_LARGE;
     }
-    pthread_mutex_lock(&client->mutex);
-    uint32_t shard_count = router_shard_count(client->router);
-    pthread_mutex_unlock(&client->mutex);
+    const struct shard_map *map = client_shard_map(client);
     struct txn_step *steps = mem_alloc(TXN_STEPS_MAX * sizeof(*steps));
     uint32_t count = 0;
     struct buf packed = {0};
     bool readable = txn_read(bytes_of(command->value, command->value_size), steps, &count) == 0;
     int error = 0;
-    if (readable && shard_count > 0 && !is_of_one_shard(steps, count, shard_count)) {
+    if (readable && map != NULL && needs_parts(steps, count, map, id)) {
         buf_append(&packed, command->value, command->value_size);
         error = txn_read(buf_view(&packed), steps, &count);
         struct txn_across *across = mem_calloc(1, sizeof(*across));
@@ -257,13 +282,14 @@ int client__across_create(struct skv_client *client, const struct skv_command *c
             .deadline_ns = clock_now_ns(client->clock) + command->timeout_ms * NS_PER_MS,
             .packed = packed,
         };
-        error = error != 0 ? error : split(across, steps, count, shard_count);
+        error = error != 0 ? error : split(across, steps, count, map);
         if (error == 0) {
             *out = across;
         } else {
             across_free(across);
         }
     }
+    shard_map_unref(map);
     free(steps);
     return error;
 }
@@ -289,7 +315,7 @@ static const struct request_tag *tag_of(const struct part *part, enum txn_verb v
         (verb != TXN_PREPARE && verb != TXN_DECIDE && verb != TXN_RESOLVE)) {
         return NULL;
     }
-    if (part == home_of(across)) {
+    if (part == home_of(across) && !across->reads_version) {
         return &across->request;
     }
     bool has_version = across->writes && part == &across->parts[across->last_write];
@@ -301,7 +327,8 @@ static int send(struct part *part, const struct txn_part *packed, uint32_t timeo
 {
     struct buf value = {0};
     txn_part_put(&value, packed);
-    struct skv_command command = client__part_command(part->key, buf_view(&value), timeout_ms);
+    struct bytes key = part->across->reads_version ? part->across->last_write_key : part->key;
+    struct skv_command command = client__part_command(key, buf_view(&value), timeout_ms);
     const struct request_tag *tag = tag_of(part, packed->verb);
     void *context = part;
     atomic_uint started;
@@ -369,7 +396,9 @@ static void end(struct txn_across *across)
 static void version_resolved(void *context, const struct skv_result *result)
 {
     struct txn_across *across = ((struct part *)context)->across;
-    across->result.version = result->outcome == SKV_DONE ? result->version : 0;
+    across->result.version = result->outcome == SKV_DONE     ? result->version
+                             : result->code == SKV_NOT_FOUND ? across->home_version
+                                                             : 0;
     end(across);
 }
 
@@ -378,6 +407,7 @@ static void parts_ended(struct txn_across *across)
 {
     if (across->has_request && across->result.outcome == SKV_DONE && across->writes &&
         !across->told && across->result.version == 0) {
+        across->reads_version = true;
         send_resolve(&across->parts[across->last_write], 0, 0, version_resolved);
     } else {
         end(across);
@@ -478,12 +508,25 @@ struct skv_result client__txn_resolved(const struct skv_result *answer)
     return result;
 }
 
+static bool has_ordered_part(const struct txn_across *across)
+{
+    const struct shard_map *map = client_shard_map(across->client);
+    bool found = false;
+    for (uint32_t i = 0; i < across->part_count && !found; i++) {
+        found = txn_key_is_ordered(map, across->parts[i].key);
+    }
+    shard_map_unref(map);
+    return found;
+}
+
 static void resolved(void *context, const struct skv_result *result)
 {
     struct txn_across *across = ((struct part *)context)->across;
     struct part *last = &across->parts[across->last_write];
     across->result = client__txn_resolved(result);
-    if (result->outcome == SKV_DONE && last != home_of(across)) {
+    bool may_differ = has_ordered_part(across); /* from the parts of the attempt that committed */
+    if (result->outcome == SKV_DONE && (last != home_of(across) || may_differ)) {
+        across->home_version = may_differ ? result->version : 0;
         across->result.version = 0; /* parts_ended asks for it */
     }
     end_parts(across, TXN_CANCEL);
@@ -550,6 +593,15 @@ static void again(struct txn_across *across)
     canceled(&across->parts[0], NULL);
 }
 
+static void use_epoch(struct txn_across *across, uint64_t epoch)
+{
+    if (homes_learn_epoch(across->client, home_of(across)->shard, epoch)) {
+        again(across);
+    } else {
+        refuse(across, home_of(across), &(struct skv_result){.code = CLIENT_SHARD_RANGE});
+    }
+}
+
 static void decided(void *context, const struct skv_result *result)
 {
     const struct part *home = context;
@@ -566,8 +618,7 @@ static void decided(void *context, const struct skv_result *result)
         send_resolve(home_of(across), 0, 0, resolved);
     } else if (result->code == SKV_NOT_FOUND) {
         /* The home has begun another epoch, since some transaction's owner was gone. */
-        homes_learn_epoch(across->client, home->shard, result->version);
-        again(across);
+        use_epoch(across, result->version);
     } else if (result->code == SKV_BUSY && is_out_of_order(across) && left_ms(across) > 0) {
         pthread_mutex_lock(&across->client->mutex);
         across->client->ordered_txns_until_ns = clock_now_ns(across->client->clock) + ORDERED_NS;
@@ -579,7 +630,7 @@ static void decided(void *context, const struct skv_result *result)
     }
 }
 
-static void decide(struct txn_across *across)
+static int decide(struct txn_across *across, uint32_t manner)
 {
     struct part *home = home_of(across);
     struct buf keys = {0};
@@ -593,13 +644,10 @@ static void decide(struct txn_across *across)
                               .key_count = across->part_count,
                               .steps = buf_view(&home->steps)};
     bool gives_way = is_out_of_order(across) && !MUTANT(decide_waits_out_of_order);
-    uint32_t manner = across->manner | (gives_way ? CLIENT_OUT_OF_ORDER : 0U);
-    struct skv_client *client = across->client; /* `decided` may free `across` */
-    uint32_t shard = home->shard;
+    manner |= across->manner | (gives_way ? CLIENT_OUT_OF_ORDER : 0U);
     int error = send(home, &packed, left_ms(across), manner, decided);
-    homes_forget_now(client, shard);
     buf_deinit(&keys);
-    go_on(across, home, error);
+    return error;
 }
 
 /* ---- rounds: PREPARE, until all shards but the home have their locks ---- */
@@ -696,7 +744,8 @@ static void add_answer(const struct txn_across *across, struct part *part, struc
         part->prepared = true;
         kind = &sum->unsure;
     } else if (asked != 0) {
-        part->prepared = answer->outcome == SKV_UNKNOWN;
+        /* A leader may answer SHARD_RANGE without consulting the session. */
+        part->prepared = answer->outcome == SKV_UNKNOWN || answer->code == CLIENT_SHARD_RANGE;
         kind = answer->code == SKV_BUSY && !across->waiting ? &sum->locked : &sum->refused;
     }
     kind = kind == NULL && !part->prepared ? &sum->open : kind;
@@ -721,7 +770,11 @@ static void round_ended(struct txn_across *across)
     } else if (sum.open != NULL) {
         go_on(across, sum.open, prepare(across, 0));
     } else {
-        decide(across);
+        struct skv_client *client = across->client; /* `decided` may free `across` */
+        const struct part *home = home_of(across);
+        uint32_t shard = home->shard;
+        go_on(across, home, decide(across, 0));
+        homes_forget_now(client, shard);
     }
 }
 
@@ -729,8 +782,7 @@ static void met(void *context, const struct skv_result *result)
 {
     struct txn_across *across = ((struct part *)context)->across;
     if (result->outcome == SKV_DONE) {
-        homes_learn_epoch(across->client, home_of(across)->shard, result->version);
-        restart(across);
+        use_epoch(across, result->version);
     } else {
         refuse(across, home_of(across), result);
     }
@@ -747,7 +799,7 @@ static int begin(struct txn_across *across, uint32_t manner)
         across->parts[i].prepared = false;
     }
     if (homes_epoch(across->client, home_of(across)->shard, &across->epoch)) {
-        return prepare(across, manner);
+        return across->part_count > 1 ? prepare(across, manner) : decide(across, manner);
     }
     const struct txn_part nothing = {.verb = TXN_FORGET, .id = across->id};
     return send(home_of(across), &nothing, left_ms(across), manner, met);

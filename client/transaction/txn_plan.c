@@ -2,6 +2,7 @@
 #include "client/transaction/txn_plan.h"
 
 #include "base/assert.h"
+#include "client/transaction/txn_keys.h"
 #include "proto/shard_hash.h"
 
 #include <stdlib.h>
@@ -10,7 +11,7 @@ enum { STEP_HEADER_BYTES_MAX = 20 };
 
 struct placed_step {
     const struct txn_step *step;
-    uint32_t shard;
+    uint32_t rank;
 };
 
 static size_t step_bytes(const struct txn_step *step)
@@ -22,8 +23,8 @@ static int compare_placed(const void *a, const void *b)
 {
     const struct placed_step *left = a;
     const struct placed_step *right = b;
-    if (left->shard != right->shard) {
-        return left->shard > right->shard ? -1 : 1;
+    if (left->rank != right->rank) {
+        return left->rank > right->rank ? -1 : 1;
     }
     int order = bytes_compare(left->step->key, right->step->key);
     if (order == 0) {
@@ -69,11 +70,11 @@ static void cut(struct txn_plan *plan, const struct placed_step *sorted, uint32_
     bool may_join = false;
     for (uint32_t at = 0; at < count;) {
         struct bytes key = sorted[at].step->key;
-        if (at == 0 || sorted[at].shard != sorted[at - 1].shard) {
-            ARRAY_PUSH(&plan->shards,
-                       (struct txn_plan_shard){.shard = sorted[at].shard,
-                                               .first_chunk = (uint32_t)plan->chunks.count,
-                                               .key = key});
+        if (at == 0 || sorted[at].rank != sorted[at - 1].rank) {
+            ARRAY_PUSH(&plan->shards, (struct txn_plan_shard){
+                                          .shard = txn_shard_of_rank(plan->map, sorted[at].rank),
+                                          .first_chunk = (uint32_t)plan->chunks.count,
+                                          .key = key});
             may_join = false;
         }
         struct txn_plan_chunk of_key = {.first = at};
@@ -94,16 +95,16 @@ static void cut(struct txn_plan *plan, const struct placed_step *sorted, uint32_
 }
 
 void txn_plan_init(struct txn_plan *plan, const struct txn_step *steps, uint32_t count,
-                   uint32_t shard_count)
+                   const struct shard_map *map)
 {
     ASSERT_CMP(count, >, 0);
     *plan = (struct txn_plan){.steps = steps,
-                              .shard_count = shard_count,
+                              .map = map,
                               .order = mem_calloc(count, sizeof(*plan->order)),
                               .last_write_chunk = UINT32_MAX};
     struct placed_step *sorted = mem_calloc(count, sizeof(*sorted));
     for (uint32_t i = 0; i < count; i++) {
-        sorted[i] = (struct placed_step){&steps[i], shard_of_key(steps[i].key, shard_count)};
+        sorted[i] = (struct placed_step){&steps[i], txn_rank(map, steps[i].key)};
         if (txn_step_writes(&steps[i]) && steps[i].kind != TXN_DELETE) {
             plan->last_write = &steps[i];
         }
@@ -141,20 +142,28 @@ void txn_plan_put_steps(const struct txn_plan *plan, uint32_t chunk, struct buf 
     free(steps);
 }
 
-uint32_t txn_plan_put_shard_keys(const struct txn_plan *plan, struct buf *out)
+static struct bytes address_key(uint32_t number, uint8_t key[ADDRESS_KEY_BYTES])
+{
+    store_u32_be(key, number);
+    key[0] = ADDRESS_KEY_FIRST_BYTE;
+    return bytes_of(key, ADDRESS_KEY_BYTES);
+}
+
+uint32_t txn_plan_put_shard_keys(const struct txn_plan *plan, struct bytes home, struct buf *out)
 {
     uint32_t count = (uint32_t)plan->shards.count;
-    uint32_t *numbers = mem_calloc(plan->shard_count, sizeof(*numbers)); /* 0: none found yet */
+    uint32_t hash_count = plan->map->hash_count;
+    uint32_t *numbers = mem_calloc(hash_count, sizeof(*numbers)); /* 0: none found yet */
     uint32_t number = 0;
-    uint8_t key[sizeof(number)];
+    uint8_t address[ADDRESS_KEY_BYTES];
     for (uint32_t i = 0; i <= count; i++) {
-        uint32_t shard = plan->shards.items[i == 0 ? count - 1 : i - 1].shard;
-        while (numbers[shard] == 0) {
-            store_u32(key, ++number);
-            numbers[shard_of_key(bytes_of(key, sizeof(key)), plan->shard_count)] = number;
+        struct bytes key = i == 0 ? home : plan->shards.items[i - 1].key;
+        uint32_t shard = shard_map_find(plan->map, key);
+        while (shard < hash_count && numbers[shard] == 0) {
+            number++;
+            numbers[shard_of_key(address_key(number, address), hash_count)] = number;
         }
-        store_u32(key, numbers[shard]);
-        txn_part_add_key(out, bytes_of(key, sizeof(key)));
+        txn_part_add_key(out, shard < hash_count ? address_key(numbers[shard], address) : key);
     }
     free(numbers);
     return count + 1;

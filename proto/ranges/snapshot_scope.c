@@ -1,22 +1,15 @@
 /* See snapshot_scope.h. */
 #include "proto/ranges/snapshot_scope.h"
 
+#include "proto/ranges/scan_bounds.h"
 #include "proto/request/request_id.h"
 
 #include <string.h>
 
 struct key_interval snapshot_keys(struct roles_range range, struct buf storage[2])
 {
-    struct key_interval between = {.end = range.before};
-    if (range.after.size >= KEY_BYTES_MAX) { /* no key extends it */
-        between.start = key_interval_of_prefix(range.after, &storage[0]).end;
-        between = between.start.size > 0 ? between : KEY_INTERVAL_NONE;
-    } else if (range.after.size > 0) {
-        buf_clear(&storage[0]);
-        buf_append_bytes(&storage[0], range.after);
-        put_u8(&storage[0], 0);
-        between.start = buf_view(&storage[0]);
-    }
+    struct key_interval between =
+        scan_bounds_after((struct key_interval){.end = range.before}, range.after, &storage[0]);
     return key_interval_intersect(between, key_interval_of_prefix(range.prefix, &storage[1]));
 }
 

@@ -293,7 +293,7 @@ static bool refuses_key(const struct kv_machine *machine, const struct op *op,
 static int run_once(const struct block_run *block, const struct op *op, struct op_result *result)
 {
     if (refuses_key(block->machine, op, result)) {
-        return 0;
+        return op->request != NULL ? kv__replay_request(block->machine, op, result) : 0;
     }
     if (op->request != NULL || op->kind == OP_TXN_PART) {
         return kv__run_once(block->machine, op, block->time_ms, run, result);

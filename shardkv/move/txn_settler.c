@@ -222,7 +222,7 @@ static void begin(struct settling *settling, struct kv_due_txn *txn)
     settling->verb = settling->txn.decided ? TXN_FINISH : TXN_ASK;
     if (own && !settling->txn.decided && settling->keys.size == 0) {
         settling->verb = TXN_CANCEL; /* a reservation has no home to ask */
-    } else if (!own || !txn_part_key(&settling->keys, &settling->key)) {
+    } else if (!own || settling->keys.size == 0 || !txn_part_key(&settling->keys, &settling->key)) {
         settling->verb = TXN_FORGET; /* there is no other shard */
     }
 }

@@ -3,7 +3,6 @@
 
 #include "base/codec.h"
 #include "base/mutant.h"
-#include "shardkv/machine/transaction/kv_txn_ranges.h"
 
 #include <stdlib.h>
 
@@ -92,9 +91,6 @@ static int run_resolve(struct attempt *attempt, const struct txn_part *part,
         return error;
     }
     const struct op *op = attempt->op;
-    if (kv_txns_refuse_key(attempt->machine, op, result)) {
-        return 0;
-    }
     if (part->failure != 0) {
         *result = (struct op_result){.error = part->failure, .version = part->failed_step};
         if (!MUTANT(failed_request_not_fenced)) {
@@ -235,4 +231,23 @@ int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_
         break;
     }
     return run(machine, op, result);
+}
+
+int kv__replay_request(struct kv_machine *machine, const struct op *op, struct op_result *result)
+{
+    struct txn_part part;
+    if (op->kind == OP_TXN_PART &&
+        (txn_part_of(op, &part) != 0 ||
+         (part.verb != TXN_DECIDE && part.verb != TXN_RESOLVE && part.verb != TXN_FENCE))) {
+        return 0;
+    }
+    const struct request_id id = {
+        {load_u64(op->request), load_u64(op->request + sizeof(uint64_t))}};
+    struct request_record record;
+    int error = kv__request_find(machine, op->shard, id, &record);
+    if (error != 0) {
+        return error == ERR_NOT_FOUND ? 0 : error;
+    }
+    return kv__run_once(machine, op, 0, NULL,
+                        result); /* with a record, it runs and stores nothing */
 }

@@ -55,5 +55,7 @@ typedef int (*kv_run_fn)(struct kv_machine *machine, const struct op *op, struct
  * calls `run` and records its result. */
 int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_ms, kv_run_fn run,
                  struct op_result *result);
+/* For an operation with a request tag whose key the shard refuses. Replaces *result if it has a record. */
+int kv__replay_request(struct kv_machine *machine, const struct op *op, struct op_result *result);
 
 #endif

@@ -665,9 +665,6 @@ int kv__txn_make(struct kv_machine *machine, const struct txn_entry *entry,
 
 int kv__run_txn(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
-    if (kv_txns_refuse_key(machine, op, result)) {
-        return 0;
-    }
     if (op->request != NULL && !op->as_parts && shard_map_is_range(machine->map, op->shard)) {
         result->error = ERR_SHARD_RANGE; /* a retry after a split could not read its record */
         return 0;

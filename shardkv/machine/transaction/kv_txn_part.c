@@ -162,6 +162,9 @@ static int run_decide(struct kv_machine *machine, const struct op *op, const str
         return 0;
     }
     int error = has_steps ? kv__txn_judge(machine, op, part, NULL, result) : 0;
+    if (is_range && part->key_count == 1) { /* a lock's renewal with a request ID */
+        kv_renewals_note(machine, &(struct op){.key = op->key, .value = part->steps}, result);
+    }
     if (error == 0 && result->error == 0) {
         kv__txn_entry_put(machine, entry);
         kv__barriers_note_txn(machine, entry, TXN_DECIDE);
@@ -331,7 +334,7 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
     if (result->error == 0 && once && op->sequence == 0) {
         result->error = ERR_INVALID; /* without a session it might run twice */
     }
-    if (result->error == 0 && !kv_txns_refuse_key(machine, op, result)) {
+    if (result->error == 0) {
         check_user(machine, op->shard, &part, result);
     }
     if (result->error != 0) {

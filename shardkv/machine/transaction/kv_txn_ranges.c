@@ -264,7 +264,7 @@ bool kv_txns_use_keys(const struct kv_machine *machine, uint32_t shard, struct k
 }
 
 /* The key may already be ordered elsewhere, unless an entry here uses it. */
-static bool passes_fence(const struct kv_machine *machine, const struct op *op)
+bool kv_txns_pass_fence(const struct kv_machine *machine, const struct op *op)
 {
     struct txn_part part;
     if (op->kind != OP_TXN_PART || txn_part_of(op, &part) != 0 ||
@@ -280,24 +280,6 @@ static bool passes_fence(const struct kv_machine *machine, const struct op *op)
                                            : bytes_equal(address_of(entry), op->key))) {
             return true;
         }
-    }
-    return false;
-}
-
-bool kv_txns_refuse_key(const struct kv_machine *machine, const struct op *op,
-                        struct op_result *result)
-{
-    const struct shard_map *map = machine->map;
-    if (map->version == SHARD_MAP_FIRST_VERSION || shard_map_is_range(map, op->shard)) {
-        return false;
-    }
-    if (shard_map_is_range(map, shard_map_find(map, op->key))) {
-        *result = (struct op_result){.error = ERR_UNSUPPORTED, .version = RESULT_ORDERED_KEY};
-        return true;
-    }
-    if (key_interval_has(map->fence, op->key) && !passes_fence(machine, op)) {
-        *result = (struct op_result){.error = ERR_BUSY, .version = RESULT_LOCKED};
-        return true;
     }
     return false;
 }

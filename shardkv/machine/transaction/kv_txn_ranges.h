@@ -24,9 +24,8 @@ bool kv_txns_would_block_transfer(struct kv_machine *machine, const struct op *o
 
 /* Whether an entry of this hash shard keeps `keys` from becoming ordered. */
 bool kv_txns_use_keys(const struct kv_machine *machine, uint32_t shard, struct key_interval keys);
-/* Sets *result if `op` is a transaction command for a hash shard, and its own key is fenced or ordered. */
-bool kv_txns_refuse_key(const struct kv_machine *machine, const struct op *op,
-                        struct op_result *result);
+/* Whether `op` continues a transaction that has its key in this shard. A fence must not delay it. */
+bool kv_txns_pass_fence(const struct kv_machine *machine, const struct op *op);
 /* For a command whose keys do not fit `shard`: ERR_SHARD_RANGE if another map can explain that, or else
  * ERR_INVALID. */
 int kv_txns_misplaced(const struct kv_machine *machine, uint32_t shard);

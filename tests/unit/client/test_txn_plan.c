@@ -33,7 +33,7 @@ static void check_shard(const struct txn_plan *plan, const struct txn_plan_shard
             assert_false(seen[plan->order[i]]);
             seen[plan->order[i]] = true;
             assert_true(i == chunk->first || plan->order[i - 1] < plan->order[i]);
-            assert_int_equal(shard_of_key(step->key, plan->shard_count), shard->shard);
+            assert_int_equal(shard_of_key(step->key, plan->map->hash_count), shard->shard);
             assert_true(bytes_compare(step->key, last) >= 0);
             continued += bytes_equal(step->key, last);
             if (bytes_compare(step->key, greatest) > 0) {
@@ -72,7 +72,8 @@ static void test_plan_has_each_step_once_in_lock_order(void **state)
         steps[STEPS - 1].kind = TXN_DELETE;
         struct txn_plan plan;
         bool *seen = mem_calloc(STEPS, sizeof(*seen));
-        txn_plan_init(&plan, steps, STEPS, shard_counts[round]);
+        const struct shard_map *map = shard_map_create(shard_counts[round]);
+        txn_plan_init(&plan, steps, STEPS, map);
         for (size_t i = 0; i < plan.shards.count; i++) {
             assert_true(i == 0 || plan.shards.items[i].shard < plan.shards.items[i - 1].shard);
             check_shard(&plan, &plan.shards.items[i], seen);
@@ -84,14 +85,17 @@ static void test_plan_has_each_step_once_in_lock_order(void **state)
 
         struct buf packed = {0};
         struct bytes key;
-        assert_int_equal(txn_plan_put_shard_keys(&plan, &packed), plan.shards.count + 1);
+        assert_int_equal(
+            txn_plan_put_shard_keys(&plan, plan.shards.items[plan.shards.count - 1].key, &packed),
+            plan.shards.count + 1);
         struct bytes rest = buf_view(&packed);
         for (size_t i = 0; txn_part_key(&rest, &key); i++) {
-            assert_int_equal(shard_of_key(key, plan.shard_count),
+            assert_int_equal(shard_of_key(key, map->hash_count),
                              plan.shards.items[i == 0 ? plan.shards.count - 1 : i - 1].shard);
         }
         buf_deinit(&packed);
         txn_plan_deinit(&plan);
+        shard_map_unref(map);
         free(seen);
     }
 }
