@@ -296,7 +296,7 @@ static const char *etcd_encode(uint64_t cluster_id, const struct target_command 
         etcd_range_request_encode(command->key, 1, out);
         return ETCD_METHOD_RANGE;
     case BENCH_RANGE:
-        etcd_range_request_encode(command->key, BENCH_RANGE_ROWS, out);
+        etcd_range_request_encode(command->key, command->rows, out);
         return ETCD_METHOD_RANGE;
     case BENCH_PUT:
         etcd_put_request_encode(command->key, command->value, 0, out);

@@ -243,6 +243,7 @@ static void slot_begin(struct slot *slot, bool again)
     }
     key_write(slot->key_text, options->key_bytes, slot->key);
     struct target_command command = {
+        .rows = (uint32_t)options->range_rows,
         .kind = slot->kind,
         .key = bytes_of(slot->key_text, options->key_bytes),
         .deadline_ns = slot->from_ns + options->timeout_ns,

@@ -17,11 +17,11 @@ enum bench_kind {
     BENCH_CAS,
     BENCH_TXN,     /* if the key is there, put it */
     BENCH_PUT_TTL, /* for BENCH_TTL_S; etcd: grant a lease, put with it */
-    BENCH_RANGE,   /* BENCH_RANGE_ROWS from the key on, of those that are in its shard */
+    BENCH_RANGE,   /* `range_rows` from the key on, of those that are in its shard */
     BENCH_INCREMENT,
     BENCH_KINDS
 };
-enum { BENCH_TTL_S = 60, BENCH_RANGE_ROWS = 100 };
+enum { BENCH_TTL_S = 60 };
 static inline bool bench_kind_reads(enum bench_kind kind)
 {
     return kind == BENCH_GET || kind == BENCH_RANGE;
@@ -45,7 +45,7 @@ struct bench_options {
     struct bench_mix mix;
     enum key_distribution distribution;
     uint64_t zipf_hundredths;
-    uint64_t keys, key_bytes, value_bytes;
+    uint64_t keys, key_bytes, value_bytes, range_rows;
     uint64_t clients, outstanding;
     uint64_t rate; /* operations a second; 0: closed loop */
     uint64_t warm_up_ns, duration_ns;

@@ -50,7 +50,7 @@ static const char *shardkv_encode(uint64_t cluster_id, const struct target_comma
         msg_scan_request_encode(&(struct msg_scan_request){.header = header,
                                                            .shard = command->shard,
                                                            .after_key = command->key,
-                                                           .rows_max = BENCH_RANGE_ROWS},
+                                                           .rows_max = command->rows},
                                 out);
         return METHOD_KV_SCAN;
     case BENCH_INCREMENT:

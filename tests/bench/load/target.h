@@ -16,6 +16,7 @@ struct target_command {
     struct bytes key;
     struct bytes value;
     uint64_t expected;    /* CAS; PUT_TTL to etcd: the lease, once there is one */
+    uint32_t rows;        /* RANGE */
     uint32_t shard;       /* the target's own */
     uint64_t deadline_ns; /* monotonic */
 };

@@ -77,6 +77,10 @@ def insecure(stack, build):
 
 
 def secure(stack, build):
+    return secure_nodes(stack, build)[1]
+
+
+def secure_nodes(stack, build):
     cluster, deployment = start_nodes(stack, build, is_secure=True)
     certs = cluster.work / "certs"
     for command in ("role add app", "role grant-permission app readwrite 0", "role grant-permission app readwrite redis:",
@@ -85,7 +89,7 @@ def secure(stack, build):
     deployment.redis_flags += ["--tls", "--cacert", f"{certs}/ca.pem", "-a", cluster.ctl("user", "token", "app")]
     deployment.environment = tls_environment(certs / "ca.pem", certs / "app.pem", certs / "app.key")
     wait_for(lambda: json.loads(cluster.ctl("auth", "status", "--json"))["servers_behind"] == 0, "all servers know the user")
-    return deployment
+    return cluster, deployment
 
 
 def peer_files(stack):
