@@ -46,6 +46,7 @@ from locks import Locks  # noqa: E402
 from matrix import Matrix  # noqa: E402
 from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
+from ranges import Ranges, Series, add_prefixes  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from redis_activity import RedisActivity  # noqa: E402
 from redis_caching import RedisCaching  # noqa: E402
@@ -87,7 +88,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
     LargeSnapshots, TokenRotations,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
-    LargeTransactions, Interactive,
+    LargeTransactions, Interactive, Ranges, Series,
     RedisActivity, RedisCaching,
     RedisFieldTtls, RedisVisits, RedisDumps,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
@@ -112,6 +113,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--client-lib", type=Path, metavar="FILE", help="the libshardkv.so that the workloads load (that of --build)")
     add("--quick", action="store_true", help="one short round with a few fixed faults and no wall-clock bounds")
     add("--nodes", action="store_true", help="run on `shardkv node` processes, with faults of whole machines")
+    add("--ordered", action="store_true", help="use ordered prefixes, and split, move and merge their ranges")
     add("--seed", type=int, help=f"seed of the first round (the time of day; {quick.SEED} with --quick)")
     add("--minutes", type=float, default=0, help="total duration; with 0, one round injects each fault once (0)")
     add("--round-minutes", type=float, default=15, help="start again from an empty cluster after this long (15)")
@@ -136,7 +138,7 @@ def parse_arguments() -> argparse.Namespace:
     if arguments.nodes and arguments.old:
         parser.error("--nodes cannot be combined with --old")
     known = arguments.known_faults = node_faults.NAMES if arguments.nodes else FAULTS
-    skipped = names(arguments.skip, [*WORKLOADS, *known])
+    skipped = names(arguments.skip, [*WORKLOADS, *known]) + ([] if arguments.ordered else [Ranges.name, Series.name])
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
     optional = node_faults.OPTIONAL if arguments.nodes else []
     chosen = known if arguments.faults is None else names(arguments.faults, known + optional)
@@ -179,6 +181,8 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
     cluster = round_.cluster
     cluster.create()
     enable_authorization(cluster)
+    if arguments.ordered and not arguments.old:
+        add_prefixes(cluster)
     db = cleanup.enter_context(cluster.connect())
 
     def set_up(name: str) -> None:
@@ -295,6 +299,7 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
 
 def replay_command(arguments: argparse.Namespace, seed: int, seconds: float) -> str:
     command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}", *(["--nodes"] if arguments.nodes else [])]
+    command += ["--ordered"] if arguments.ordered else []
     if arguments.quick:
         return shlex.join([*command, "--quick", "--workloads=" + ",".join(arguments.workloads)])
     command.append(f"--minutes={seconds / 60:.3g}")

@@ -17,6 +17,7 @@ from cluster import CONTROLLERS, Group, Server, Violation, expect
 from faults import Faults
 from interactive import Interactive
 from keys import SHARD_COUNT
+from ranges import Ranges
 from readers import Exports, Jobs
 from registers import Appends, Registers
 from tenant_jobs import TenantJobs
@@ -123,6 +124,8 @@ class QuickManualSchedule(QuickSchedule):
             self.await_steps()
         with self.leader_killed(self.cluster.groups[CONTROLLERS]):
             self.migrate(SHARD_COUNT - 2, first.id, second.id)
+        if isinstance(ranges := self.round.workloads.get(Ranges.name), Ranges):
+            ranges.fail_each_step(lambda group: self.leader_killed(self.cluster.groups[group]))
 
     def await_leader(self, group: Group, other_than: Server | None = None) -> Server:
         leader = None
