@@ -33,7 +33,8 @@ struct group_part {
 struct counting {
     struct skv_client *client;
     struct key_count_query query;
-    uint32_t shard_count;
+    uint32_t databases; /* of the caller's query */
+    const struct shard_map *map;
     ARRAY(struct group_part) parts;
 
     pthread_mutex_t mutex; /* guards the rest during a round */
@@ -43,11 +44,12 @@ struct counting {
     bool *is_counted;
     uint32_t missing_count;
     bool is_building;
+    bool is_map_stale;
 };
 
 static struct bytes shards_of(const struct group_part *part)
 {
-    return bytes_of(part->shards, ((size_t)part->counting->shard_count + 7) / 8);
+    return bytes_of(part->shards, ((size_t)part->counting->map->shard_count + 7) / 8);
 }
 
 static struct group_part *part_of(struct counting *counting, uint64_t id)
@@ -70,8 +72,9 @@ static void assign_shards(struct counting *counting)
         memset(part->shards, 0, sizeof(part->shards));
     }
     pthread_mutex_lock(&client->mutex);
-    bool is_same_cluster = router_shard_count(client->router) == counting->shard_count;
-    for (uint32_t shard = counting->shard_count; is_same_cluster && shard-- > 0;) {
+    bool is_same_cluster = router_map(client->router)->hash_count == counting->map->hash_count &&
+                           router_shard_count(client->router) >= counting->map->shard_count;
+    for (uint32_t shard = counting->map->shard_count; is_same_cluster && shard-- > 0;) {
         if (!counting->is_counted[shard]) {
             struct group_part *part = part_of(counting, router_server_id(client->router, shard));
             part->has_shards = true;
@@ -89,7 +92,7 @@ static void add_response(struct group_part *part, const struct msg_count_respons
     counting->is_building |= response->is_building;
     counting->sum->known &= response->counts.known;
     counting->sum->readable |= response->counts.readable;
-    for (uint32_t shard = 0; shard < counting->shard_count; shard++) {
+    for (uint32_t shard = 0; shard < counting->map->shard_count; shard++) {
         if (msg_scan_has_shard(response->shards, shard) &&
             msg_scan_has_shard(shards_of(part), shard)) {
             counting->is_counted[shard] = true;
@@ -127,6 +130,7 @@ static void on_reply(void *context, int error, const char *text, struct bytes re
         counting->sum->known = 0;
         counting->sum->readable |= error == ERR_UNSUPPORTED ? counting->query.databases : 0;
     }
+    counting->is_map_stale |= error == ERR_SHARD_RANGE;
     counting->call_count--;
     pthread_cond_signal(&counting->answered);
     pthread_mutex_unlock(&counting->mutex);
@@ -136,7 +140,8 @@ static void ask(struct group_part *part, uint64_t deadline_ns)
 {
     struct counting *counting = part->counting;
     struct skv_client *client = counting->client;
-    if (client__group_use(client, part->first_shard, counting->shard_count, &part->group) != 0) {
+    if (client__group_use(client, part->first_shard, counting->map->shard_count, &part->group) !=
+        0) {
         return;
     }
     if (part->group->id != part->id) { /* `started_ms` is of another group's clock */
@@ -144,6 +149,7 @@ static void ask(struct group_part *part, uint64_t deadline_ns)
         return;
     }
     const struct msg_count_request message = {.header.cluster_id = client->cluster_id,
+                                              .header.map_version = counting->map->version,
                                               .query = counting->query,
                                               .shard = part->first_shard,
                                               .shards = shards_of(part),
@@ -161,8 +167,30 @@ static void ask(struct group_part *part, uint64_t deadline_ns)
     buf_deinit(&request);
 }
 
+/* Starts from zero with the newest map. The counts of different maps could overlap. */
+static void restart(struct counting *counting)
+{
+    const struct shard_map *map = client_shard_map(counting->client);
+    shard_map_unref(counting->map);
+    counting->map = map;
+    counting->is_map_stale = false;
+    *counting->sum = (struct key_counts){.known = counting->databases};
+    counting->is_counted = mem_realloc(counting->is_counted, map->shard_count * sizeof(bool));
+    counting->missing_count = 0;
+    struct buf storage = {0};
+    struct key_interval keys = key_interval_of_prefix(counting->query.prefix, &storage);
+    for (uint32_t shard = 0; shard < map->shard_count; shard++) {
+        counting->is_counted[shard] = !key_interval_overlaps(shard_map_keys(map, shard), keys);
+        counting->missing_count += !counting->is_counted[shard];
+    }
+    buf_deinit(&storage);
+}
+
 static void run_round(struct counting *counting, uint64_t deadline_ns)
 {
+    if (counting->is_map_stale) {
+        restart(counting);
+    }
     counting->is_building = false;
     counting->query.databases = counting->sum->known;
     assign_shards(counting);
@@ -215,19 +243,19 @@ int client_count_redis_keys(struct skv_client *client, const struct key_count_qu
 {
     struct counting counting = {.client = client,
                                 .query = *query,
-                                .shard_count = client_shard_count(client),
+                                .databases = query->databases,
+                                .is_map_stale = true,
                                 .mutex = PTHREAD_MUTEX_INITIALIZER,
                                 .answered = PTHREAD_COND_INITIALIZER,
                                 .sum = out};
     *out = (struct key_counts){.known = query->databases};
-    counting.missing_count = counting.shard_count;
-    counting.is_counted = mem_calloc((size_t)counting.shard_count + 1, sizeof(bool));
-    int code =
-        counting.shard_count > 0 ? run_rounds(&counting, timeout_ms * NS_PER_MS) : SKV_UNAVAILABLE;
+    int code = client_shard_count(client) > 0 ? run_rounds(&counting, timeout_ms * NS_PER_MS)
+                                              : SKV_UNAVAILABLE;
     if (code != SKV_OK) {
         out->known = 0;
     }
     free(counting.is_counted);
+    shard_map_unref(counting.map);
     ARRAY_DEINIT(&counting.parts);
     pthread_cond_destroy(&counting.answered);
     pthread_mutex_destroy(&counting.mutex);

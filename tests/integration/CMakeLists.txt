@@ -148,7 +148,7 @@ nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorWasDeclar
     SupersededCopyWithLiveControllers MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
     LostAddressInAnotherCluster)
 nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
-nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitKeepsTheName)
+nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitSizesTheShardCount InitKeepsTheName)
 nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog
     BundleWithoutNodes)
 skv_test(shardctl.MultiStep full COMMAND ${PYTHON3} ${here}/cluster/multi_step_test.py ${bin})

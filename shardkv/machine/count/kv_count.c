@@ -3,7 +3,6 @@
 
 #include "base/codec.h"
 #include "base/min_max.h"
-#include "proto/shard_hash.h"
 #include "shardkv/machine/count/key_page.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
@@ -30,6 +29,9 @@ struct kv_count {
     const struct key_count_query *query;
     ARRAY(struct excluded_key) excluded; /* by shard */
     size_t next_excluded;
+    uint64_t map_version;     /* by which they were sorted */
+    struct key_interval keys; /* of the gateway */
+    struct buf keys_end;
     uint32_t shard_count;
     uint32_t shard; /* the next to count */
     size_t work;
@@ -59,17 +61,19 @@ struct kv_count *kv_count_create(struct kv_machine *machine, const struct kv_cou
     count->counts.readable = count->counts.known = options->readable;
     struct kv_table *table = kv_machine_table(machine);
     count->shard_count = table->shard_count;
-    kv_table_unref(table);
+    count->keys = key_interval_of_prefix(count->query->prefix, &count->keys_end);
     struct reader reader = reader_of(count->query->excluded);
     while (count->shard_count > 0 && !reader.failed && reader_left(&reader) > 0) {
         struct bytes row_key = get_sized(&reader, KEY_BYTES_MAX);
         struct excluded_key key = {0};
         if (redis_head_database(row_key, count->query->prefix, &key.db)) {
-            key.shard = shard_of_key(row_key, count->shard_count);
+            key.shard = shard_map_find(table->map, row_key);
             key.row_key = row_key;
             ARRAY_PUSH(&count->excluded, key);
         }
     }
+    count->map_version = table->map != NULL ? table->map->version : 0;
+    kv_table_unref(table);
     if (count->excluded.count > 0) {
         qsort(count->excluded.items, count->excluded.count, sizeof(struct excluded_key),
               compare_shards);
@@ -86,6 +90,7 @@ void kv_count_destroy(struct kv_count *count)
             kv__apply_unlock(count->machine);
         }
         ARRAY_DEINIT(&count->excluded);
+        buf_deinit(&count->keys_end);
         buf_deinit(&count->page.cursor);
         free(count);
     }
@@ -232,6 +237,21 @@ static void add_shard(struct kv_count *count, struct indexed_prefix *prefix)
     count->counted[count->shard / 8] |= (uint8_t)(1U << count->shard % 8);
 }
 
+/* Whether the current shard has the keys that the client expects. ERR_SHARD_RANGE: the client must start
+ * again. With another error, it asks for this shard later. */
+static int check_map(const struct kv_count *count)
+{
+    const struct shard_map *map = count->machine->map;
+    uint64_t known = count->options.request->header.map_version;
+    if (!shard_map_is_range(map, count->shard)) {
+        return shard_map_check(map, count->shard, count->keys, known);
+    }
+    if (map->ranges[count->shard - map->hash_count].version > known) {
+        return ERR_SHARD_RANGE;
+    }
+    return count->map_version < known ? ERR_CONFIG_BEHIND : 0;
+}
+
 /* Stops at a page to read, or after a step's work. */
 static void count_shards(struct kv_count *count, struct indexed_prefix *prefix)
 {
@@ -241,6 +261,14 @@ static void count_shards(struct kv_count *count, struct indexed_prefix *prefix)
         const struct shard_record *record = kv__shard(machine, count->shard);
         if (!msg_scan_has_shard(count->options.request->shards, count->shard) || record == NULL ||
             kv__serves(machine, record) != 0) {
+            continue;
+        }
+        int error = check_map(count);
+        if (error == ERR_SHARD_RANGE || error == ERR_UNSUPPORTED) {
+            count->error = error;
+            return;
+        }
+        if (error != 0) {
             continue;
         }
         if (awaits_build(count, prefix)) {

@@ -97,7 +97,7 @@ struct quota_count {
     uint32_t key_count;
     struct quota_keys *keys; /* no prefix of them begins with another */
     uint64_t begun_ns;
-    uint32_t shard_count;    /* that this group serves; the counter sets it */
+    uint32_t shard_count;    /* that were read, for all prefixes; the counter sets it */
     uint64_t prepared_bytes; /* in chunks of large transactions; the counter adds them */
 };
 /* The quota whose bytes are to be counted next; false: none is. No other is given until

@@ -7,6 +7,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "proto/ranges/scan_bounds.h"
 
 #include <stdlib.h>
 
@@ -15,8 +16,8 @@ enum { SLICE_ROWS = 4096, SLICE_BYTES = 1024 * 1024 };
 struct counting {
     struct kv_service *service;
     struct quota_count count;
-    uint32_t shard;
-    uint32_t keys; /* of count.keys, which are counted in `shard` */
+    uint32_t keys;       /* the current prefix, in count.keys */
+    uint32_t hash_shard; /* the current one; the ranges follow the last */
     bool has_prepared; /* the chunks under the current prefix are counted */
     struct buf after_key;
     uint64_t rows;
@@ -57,6 +58,79 @@ static void finish(struct counting *counting, int error)
     free(counting);
 }
 
+static struct bytes current_prefix(const struct counting *counting)
+{
+    const struct quota_keys *keys = &counting->count.keys[counting->keys];
+    return bytes_of(keys->prefix, keys->size);
+}
+
+/* Counts further rows of the current prefix within `keys`. *end: the shard has no more. */
+static int count_rows(struct counting *counting, const struct kv_table *table, uint32_t shard,
+                      struct key_interval keys, bool *end)
+{
+    struct kv_machine *machine = counting->service->options.machine;
+    const struct kv_range range = {.prefix = current_prefix(counting),
+                                   .start_key = keys.start,
+                                   .after_key = buf_view(&counting->after_key),
+                                   .before_key = keys.end,
+                                   .checks_map = shard_map_is_range(table->map, shard),
+                                   .ignores_locks = true,
+                                   .rows = SLICE_ROWS};
+    *end = kv_table_serves(table, shard) != 0;
+    if (!*end && !counting->has_prepared) { /* before the rows, or a FINISH could hide its bytes */
+        counting->count.prepared_bytes += kv_machine_prepared_bytes(machine, shard, range.prefix);
+        counting->count.shard_count++;
+    }
+    uint64_t until_ms;
+    int error =
+        *end ? 0 : kv_machine_scan(machine, shard, &range, add_row, counting, end, &until_ms);
+    *end = *end && error == 0;
+    counting->has_prepared = !*end;
+    return error;
+}
+
+static int step_hash_shard(struct counting *counting, const struct kv_table *table)
+{
+    bool end = false;
+    int error = count_rows(counting, table, counting->hash_shard, KEY_INTERVAL_ALL, &end);
+    if (end) {
+        counting->hash_shard++;
+        buf_clear(&counting->after_key);
+    }
+    return error;
+}
+
+/* Ranges are counted in key order, so that a split or merge neither skips nor repeats a row. */
+static int step_range(struct counting *counting, const struct kv_table *table)
+{
+    struct buf bounds[2] = {0};
+    struct key_interval rest =
+        scan_bounds_after(key_interval_of_prefix(current_prefix(counting), &bounds[0]),
+                          buf_view(&counting->after_key), &bounds[1]);
+    uint32_t first = 0;
+    uint32_t left = shard_map_overlap(table->map, rest, &first);
+    buf_deinit(&bounds[0]);
+    buf_deinit(&bounds[1]);
+    int error = 0;
+    if (left > 0) {
+        uint32_t shard = table->map->order[first];
+        struct key_interval keys = shard_map_keys(table->map, shard);
+        bool end = false;
+        error = count_rows(counting, table, shard, keys, &end);
+        if (end) {
+            scan_bounds_key_before(keys.end, &counting->after_key);
+            left--;
+        }
+    }
+    if (left == 0) {
+        counting->keys++;
+        counting->hash_shard = 0;
+        counting->has_prepared = false;
+        buf_clear(&counting->after_key);
+    }
+    return error;
+}
+
 /* worker_job_fn */
 static bool count_slice(void *context, bool stopping)
 {
@@ -66,39 +140,16 @@ static bool count_slice(void *context, bool stopping)
     counting->slice_rows = 0;
     counting->slice_bytes = 0;
     struct kv_table *table = kv_machine_table(machine);
-    while (error == 0 && counting->shard < table->shard_count &&
-           counting->slice_rows < SLICE_ROWS && counting->slice_bytes < SLICE_BYTES) {
-        if (kv_table_serves(table, counting->shard) != 0 ||
-            counting->keys == counting->count.key_count) {
-            counting->count.shard_count += counting->keys > 0;
-            counting->shard++;
-            counting->keys = 0;
-            counting->has_prepared = false;
-            continue;
-        }
-        const struct quota_keys *keys = &counting->count.keys[counting->keys];
-        const struct kv_range range = {.prefix = bytes_of(keys->prefix, keys->size),
-                                       .ignores_locks = true,
-                                       .after_key = buf_view(&counting->after_key),
-                                       .rows = SLICE_ROWS};
-        if (!counting->has_prepared) { /* before the rows, or a FINISH could hide its bytes */
-            counting->count.prepared_bytes +=
-                kv_machine_prepared_bytes(machine, counting->shard, range.prefix);
-            counting->has_prepared = true;
-        }
-        bool end = false;
-        uint64_t until_ms;
-        error =
-            kv_machine_scan(machine, counting->shard, &range, add_row, counting, &end, &until_ms);
-        if (end) {
-            counting->keys++;
-            counting->has_prepared = false;
-            buf_clear(&counting->after_key);
-        }
+    uint32_t key_count = table->map != NULL ? counting->count.key_count : 0;
+    while (error == 0 && counting->keys < key_count && counting->slice_rows < SLICE_ROWS &&
+           counting->slice_bytes < SLICE_BYTES) {
+        error = counting->hash_shard < table->map->hash_count ? step_hash_shard(counting, table)
+                                                              : step_range(counting, table);
     }
+    error = error == ERR_SHARD_RANGE ? 0 : error; /* the next slice has the new map */
     counting->rows += counting->slice_rows;
     counting->bytes += counting->slice_bytes;
-    bool done = error != 0 || counting->shard >= table->shard_count;
+    bool done = error != 0 || counting->keys >= key_count;
     kv_table_unref(table);
     if (done) {
         finish(counting, error);
