@@ -36,7 +36,8 @@
  * The manifest is text, an object of JSON a line (manifest.h).
  *
  * What is written by a newer format is refused with its number. Formats 1 and 2 stay readable for ever, and a backup
- * that has no parent is written in format 1, which programs read that know no changes. */
+ * that has no parent is written in format 1, which programs read that know no changes. Only the manifest of a
+ * cluster with ordered prefixes has format 3. */
 #ifndef CLIENT_CTL_BACKUP_BACKUP_H
 #define CLIENT_CTL_BACKUP_BACKUP_H
 
@@ -47,6 +48,7 @@
 enum {
     BACKUP_FORMAT = 1,
     BACKUP_FORMAT_CHANGES = 2, /* of a backup with a parent, and of its files with changes */
+    BACKUP_FORMAT_ORDERED = 3, /* of a manifest with a shard map */
     BACKUP_BLOCK_BYTES = 1024 * 1024,
     BACKUP_NAME_BYTES_MAX = 32, /* of a file, and of a backup's folder */
     BACKUP_PATH_BYTES_MAX = 2 * BACKUP_NAME_BYTES_MAX,

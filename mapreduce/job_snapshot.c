@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "client/snapshot/cluster_snapshot.h"
+#include "mapreduce/hex_key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -71,6 +72,27 @@ static json_t *encode_per_shard(const struct snapshot_row *row)
                      "per_shard", 1);
 }
 
+/* Bounds outside the input are other users' keys, so they are clipped. */
+static json_t *encode_ranges(const char *prefix, const struct shard_map *map)
+{
+    struct buf end = {0};
+    const struct key_interval input = key_interval_of_prefix(bytes_of_string(prefix), &end);
+    json_t *ranges = json_array();
+    uint32_t first = 0;
+    uint32_t count = shard_map_overlap(map, input, &first);
+    for (uint32_t i = first; i < first + count; i++) {
+        struct key_interval keys =
+            key_interval_intersect(input, shard_map_keys(map, map->order[i]));
+        (void)json_array_append_new(
+            ranges, json_pack("{s:I, s:o, s:o}", "shard", (json_int_t)map->order[i], "start",
+                              hex_key_encode(keys.start), "end", hex_key_encode(keys.end)));
+    }
+    bool ordered = shard_map_prefix(map, input) != NULL;
+    buf_deinit(&end);
+    return json_pack("{s:I, s:b, s:o}", "map_version", (json_int_t)map->version, "ordered", ordered,
+                     "ranges", ranges);
+}
+
 static json_t *encode_pinned(const struct snapshot_row *row,
                              const struct cluster_snapshot *snapshot)
 {
@@ -86,8 +108,12 @@ static json_t *encode_pinned(const struct snapshot_row *row,
     for (uint32_t i = 0; i < snapshot->shard_count; i++) {
         (void)json_array_append_new(shards, json_integer((json_int_t)snapshot->shards[i].group));
     }
-    return json_pack("{s:s, s:I, s:s, s:o, s:o}", "prefix", row->prefix, "restarts", row->restarts,
-                     "id", id, "groups", groups, "shards", shards);
+    json_t *pinned = json_pack("{s:s, s:I, s:s, s:o, s:o}", "prefix", row->prefix, "restarts",
+                               row->restarts, "id", id, "groups", groups, "shards", shards);
+    if (snapshot->map->prefix_count > 0) {
+        (void)json_object_update_new(pinned, encode_ranges(row->prefix, snapshot->map));
+    }
+    return pinned;
 }
 
 bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out)

@@ -5,6 +5,9 @@
  *   pending    {"tries"}            a worker has to take one; no task may start
  *   per-shard  {"per_shard": true}  the servers cannot take one: see moments.h
  *
+ * With ordered prefixes, a pinned row also has the "map_version", and the "ranges" that overlap the input:
+ * [{"shard", "start", "end"}], with bounds as in hex_key.h. "ordered": true means that no hash shard has input.
+ *
  * In each state the row also has "prefix", of the input's keys, and the number of "restarts".
  *
  *   job_snapshot_create --> any of them

@@ -26,8 +26,8 @@ bool fill_rows_next(struct reader *reader, struct fill_row *out)
 }
 
 /* NULL: nothing. */
-static const char *wrong_with(const struct fill_rows *rows, struct bytes key, uint32_t shard_count,
-                              struct bytes prefix)
+static const char *wrong_with(const struct fill_rows *rows, struct bytes key,
+                              const struct shard_map *map, struct bytes prefix)
 {
     if (bytes_compare(key, rows->last_key) <= 0) {
         return "keys must be non-empty and in ascending order";
@@ -35,20 +35,26 @@ static const char *wrong_with(const struct fill_rows *rows, struct bytes key, ui
     if (!bytes_has_prefix(key, prefix)) {
         return "all keys must begin with the prefix";
     }
-    return shard_of_key(key, shard_count) != rows->shard ? "all keys must belong to the shard"
-                                                         : NULL;
+    bool is_foreign =
+        !shard_map_is_range(map, rows->shard) && shard_of_key(key, map->hash_count) != rows->shard;
+    return is_foreign ? "all keys must belong to the shard" : NULL;
 }
 
-int fill_rows_check(struct fill_rows *rows, uint32_t shard_count, struct bytes prefix,
+int fill_rows_check(struct fill_rows *rows, const struct shard_map *map, struct bytes prefix,
                     const char **why)
 {
     struct reader reader = reader_of(rows->packed);
     struct fill_row row;
     size_t bytes = 0;
-    *rows = (struct fill_rows){.packed = rows->packed, .shard = rows->shard};
+    *rows = (struct fill_rows){
+        .packed = rows->packed, .shard = rows->shard, .prefix_count = map->prefix_count};
     while (fill_rows_next(&reader, &row)) {
-        if ((*why = wrong_with(rows, row.key, shard_count, prefix)) != NULL) {
+        if ((*why = wrong_with(rows, row.key, map, prefix)) != NULL) {
             return ERR_INVALID;
+        }
+        if (map->prefix_count > 0 && shard_map_find(map, row.key) != rows->shard) {
+            *why = "a key belongs to another shard because of an ordered prefix";
+            return ERR_SHARD_RANGE;
         }
         rows->first_key = rows->count++ == 0 ? row.key : rows->first_key;
         rows->last_key = row.key;

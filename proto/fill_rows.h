@@ -4,6 +4,7 @@
 
 #include "base/codec.h"
 #include "base/error.h"
+#include "proto/ranges/shard_map.h"
 
 enum {
     /* Rows count with this beside their keys and values: no less than a table needs for one. */
@@ -33,10 +34,12 @@ struct fill_rows {
     uint32_t shard;
     uint64_t count; /* > 0 */
     struct bytes first_key, last_key;
+    uint32_t prefix_count; /* of the map by which they were checked */
 };
 /* Fills in the rest from `packed`. ERR_PROTOCOL, ERR_TOO_LARGE; ERR_INVALID: there are none, they do not ascend, or one
- * is not of `shard` or has not the prefix. *why: for people; static storage. */
-int fill_rows_check(struct fill_rows *rows, uint32_t shard_count, struct bytes prefix,
+ * is not of `shard` or has not the prefix. ERR_SHARD_RANGE: a range or an ordered prefix puts a key into another shard.
+ * *why: for people; static storage. */
+int fill_rows_check(struct fill_rows *rows, const struct shard_map *map, struct bytes prefix,
                     const char **why) MUST_USE;
 
 #endif

@@ -288,8 +288,10 @@ const struct catalog_entry *catalog_parent(const struct catalog *catalog,
 {
     const struct catalog_entry *parent =
         entry->manifest.parent != 0 ? by_id(catalog, entry->manifest.parent) : NULL;
-    return parent != NULL && parent->manifest.shard_count == entry->manifest.shard_count ? parent
-                                                                                         : NULL;
+    return parent != NULL &&
+                   manifest_hash_count(&parent->manifest) == manifest_hash_count(&entry->manifest)
+               ? parent
+               : NULL;
 }
 
 size_t catalog_chain(const struct catalog *catalog, const struct catalog_entry *entry,
@@ -307,6 +309,13 @@ size_t catalog_chain(const struct catalog *catalog, const struct catalog_entry *
                                           : "backup %s (%016" PRIx64 ") depends on too many "
                                             "earlier backups",
                            entry->name, entry->manifest.parent);
+            return 0;
+        }
+        if (!manifest_same_shard(&parent->manifest, &entry->manifest, shard)) {
+            (void)snprintf(why, why_size,
+                           "backup %s has changes of shard %" PRIu32
+                           ", whose bounds differ in backup %s",
+                           entry->name, shard, parent->name);
             return 0;
         }
         out[count++] = parent;

@@ -147,11 +147,16 @@ bool journal_walk_open(struct journal_walk *walk, const struct journal *journal,
     return true;
 }
 
+static bool is_same_chain(const struct journal_head *one, const struct journal_head *other)
+{
+    return one->chain == other->chain && journal_hash_count(one) == journal_hash_count(other);
+}
+
 static bool joins(const struct journal_head *now, const struct journal_head *next)
 {
-    bool same = now->chain == next->chain && now->shard_count == next->shard_count;
+    bool same = is_same_chain(now, next);
     for (uint32_t i = 0; same && i < now->shard_count; i++) {
-        same = now->places[i].after == next->places[i].after;
+        same = now->places[i].after == journal_position(next, i);
     }
     return same;
 }
@@ -160,13 +165,13 @@ static bool joins(const struct journal_head *now, const struct journal_head *nex
 static bool overlaps(struct journal_walk *walk)
 {
     const struct journal_head *next = &walk->reader.head;
-    bool good = walk->now.chain == next->chain && walk->now.shard_count == next->shard_count;
+    bool good = is_same_chain(&walk->now, next);
     free(walk->repeats);
-    walk->repeats = mem_calloc(walk->now.shard_count, sizeof(*walk->repeats));
+    walk->repeats = mem_calloc(SHARD_COUNT_MAX, sizeof(*walk->repeats));
     walk->repeat_count = 0;
-    for (uint32_t i = 0; good && i < next->shard_count; i++) {
-        good = next->places[i].after <= walk->now.places[i].after;
-        walk->repeats[i] = good ? walk->now.places[i].after - next->places[i].after : 0;
+    for (uint32_t i = 0; good && i < walk->now.shard_count; i++) {
+        good = journal_position(next, i) <= walk->now.places[i].after;
+        walk->repeats[i] = good ? walk->now.places[i].after - journal_position(next, i) : 0;
         walk->repeat_count += walk->repeats[i];
     }
     return good;
@@ -178,13 +183,17 @@ static bool skip_repeat(struct journal_walk *walk, const struct journal_item *it
     if (walk->repeat_count == 0 || item->kind == JOURNAL_GROUP) {
         return false;
     }
-    if (!journal_is_change(item->kind)) {
+    if (!journal_is_numbered(item->kind)) {
         return item->kind != JOURNAL_CLOCK || item->clock.latest_us / 1000 < walk->now.whole_ms;
     }
     uint64_t *left = &walk->repeats[item->shard];
-    bool is_repeat = *left > 0 && item->number + *left == walk->now.places[item->shard].after + 1;
-    *left -= is_repeat;
-    walk->repeat_count -= is_repeat;
+    uint64_t previous = journal_previous(item);
+    uint64_t step = item->number - previous;
+    bool is_repeat = *left >= step && previous + *left == journal_position(&walk->now, item->shard);
+    if (is_repeat) {
+        *left -= step;
+        walk->repeat_count -= step;
+    }
     return is_repeat;
 }
 
@@ -197,6 +206,7 @@ static bool next_file(struct journal_walk *walk)
     if (!open_file(walk)) {
         return false;
     }
+    journal_head_grow(&walk->now, walk->reader.head.shard_count);
     char *const *names = walk->journal->names;
     bool may_overlap = walk->repeat_count > 0 || journal_number(names[walk->at]) >=
                                                      journal_number(names[previous]) + TAKEOVER_JUMP;
@@ -216,6 +226,7 @@ static bool next_file(struct journal_walk *walk)
 /* False: a change before it is missing. */
 static bool pass_item(struct journal_walk *walk, const struct journal_item *item)
 {
+    journal_head_grow(&walk->now, item->map != NULL ? item->map->shard_count : item->shard + 1);
     struct watch_place *place = &walk->now.places[item->shard];
     if (item->kind == JOURNAL_WHOLE || item->kind == JOURNAL_POINT) {
         walk->now.whole_ms =
@@ -224,7 +235,7 @@ static bool pass_item(struct journal_walk *walk, const struct journal_item *item
         place->group = item->number;
     } else if (item->kind == JOURNAL_CLOCK) {
         return true;
-    } else if (item->number == place->after + 1) {
+    } else if (journal_previous(item) == place->after) {
         place->after = item->number;
     } else {
         (void)snprintf(walk->why, sizeof(walk->why),
@@ -261,7 +272,7 @@ void journal_walk_close(struct journal_walk *walk)
 bool journal_same_cluster(const struct journal_head *head, const struct manifest *manifest)
 {
     bool known = head->foundation != 0 && manifest->foundation != 0;
-    return head->shard_count == manifest->shard_count &&
+    return journal_hash_count(head) == manifest_hash_count(manifest) &&
            (!known || head->foundation == manifest->foundation);
 }
 
@@ -269,7 +280,7 @@ bool journal_continues(const struct journal_head *head, const struct manifest *m
 {
     bool good = journal_same_cluster(head, manifest);
     for (uint32_t i = 0; good && i < head->shard_count; i++) {
-        good = head->places[i].after <= manifest->shards[i].change;
+        good = head->places[i].after <= manifest_change(manifest, i);
     }
     return good;
 }

@@ -37,7 +37,7 @@ struct journal_walk {
     size_t end; /* of the chain */
     struct journal_reader reader;
     struct journal_head now; /* as a head that was written here would be */
-    uint64_t *repeats;       /* [shard_count], changes to skip after a takeover; or NULL */
+    uint64_t *repeats; /* [SHARD_COUNT_MAX], change numbers to skip after a takeover; or NULL */
     uint64_t repeat_count;   /* their sum */
     enum journal_fault fault; /* the kind of `why` */
     char why

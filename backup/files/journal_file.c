@@ -3,6 +3,7 @@
 
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/min_max.h"
 #include "proto/limits.h"
 #include <assert.h>
 #include <inttypes.h>
@@ -41,6 +42,25 @@ void journal_head_copy(const struct journal_head *head, struct journal_head *out
 {
     *out = *head;
     out->places = mem_dup(head->places, head->shard_count * sizeof(*head->places));
+}
+
+void journal_head_grow(struct journal_head *head, uint32_t shard_count)
+{
+    if (shard_count > head->shard_count) {
+        uint32_t added = shard_count - head->shard_count;
+        head->places = mem_realloc(head->places, shard_count * sizeof(*head->places));
+        memset(head->places + head->shard_count, 0, added * sizeof(*head->places));
+        head->shard_count = shard_count;
+        head->range_count += added;
+    }
+}
+
+void journal_numbers_grow(uint64_t **numbers, uint32_t count, uint32_t new_count)
+{
+    if (new_count > count) {
+        *numbers = mem_realloc(*numbers, new_count * sizeof(**numbers));
+        memset(*numbers + count, 0, (new_count - count) * sizeof(**numbers));
+    }
 }
 
 void journal_head_deinit(struct journal_head *head)
@@ -117,8 +137,11 @@ void journal_writer_open(struct journal_writer *writer, struct place *place, con
         put_varint(&rest, head->places[i].after);
         put_varint(&rest, head->places[i].group);
     }
+    if (head->range_count > 0) {
+        put_varint(&rest, journal_hash_count(head));
+    }
     buf_append(&bytes, magic, MAGIC_BYTES);
-    put_u32(&bytes, JOURNAL_FORMAT);
+    put_u32(&bytes, head->range_count > 0 ? JOURNAL_FORMAT_ORDERED : JOURNAL_FORMAT);
     put_u32(&bytes, (uint32_t)rest.size);
     buf_append_bytes(&bytes, buf_view(&rest));
     put_u32(&bytes, crc32c_extend(0, bytes.data, bytes.size));
@@ -141,7 +164,12 @@ static void put_item(struct journal_writer *writer, const struct journal_item *i
         put_varint(&writer->body, item->ttl_ms);
         put_sized(&writer->body, item->key);
         put_sized(&writer->body, item->value);
+    } else if (item->kind == JOURNAL_MARKER) {
+        put_varint(&writer->body, item->previous);
+    } else if (item->kind == JOURNAL_MAP) {
+        put_sized(&writer->body, item->value);
     }
+    writer->shard_count = (uint32_t)max_of(writer->shard_count, item->shard + 1);
     writer->items++;
 }
 
@@ -151,9 +179,21 @@ static struct journal_item extension_item(enum extension extension, uint64_t pay
                                  .number = payload << EXTENSION_BITS | (uint64_t)extension};
 }
 
+static void put_map(struct journal_writer *writer, const struct shard_map *map)
+{
+    struct buf changes = {0};
+    shard_map_encode(map, map->version > writer->map_version ? writer->map_version : 0, &changes);
+    put_item(writer, &(struct journal_item){.kind = JOURNAL_MAP, .value = buf_view(&changes)});
+    writer->map_version = map->version;
+    buf_deinit(&changes);
+}
+
 static void put_point(struct journal_writer *writer, const struct journal_item *point)
 {
     struct journal_item item;
+    if (point->map != NULL && point->map->version != writer->map_version) {
+        put_map(writer, point->map);
+    }
     for (uint32_t i = 0; point->ahead != NULL && i < writer->shard_count; i++) {
         if (point->ahead[i] != 0) {
             item = extension_item(EXTENSION_AHEAD, point->ahead[i]);
@@ -316,7 +356,7 @@ static bool take(struct journal_reader *reader, uint64_t begin, void *out, size_
     return got == (int64_t)size;
 }
 
-static bool decode_head(struct bytes bytes, struct journal_head *out)
+static bool decode_head(struct bytes bytes, uint32_t format, struct journal_head *out)
 {
     struct reader reader = reader_of(bytes);
     *out = (struct journal_head){.chain = get_u64(&reader), .foundation = get_u64(&reader)};
@@ -330,6 +370,13 @@ static bool decode_head(struct bytes bytes, struct journal_head *out)
     for (uint32_t i = 0; i < out->shard_count; i++) {
         out->places[i].after = get_varint(&reader);
         out->places[i].group = get_varint(&reader);
+    }
+    if (format == JOURNAL_FORMAT_ORDERED) {
+        uint64_t hash_count = get_varint(&reader);
+        if (hash_count == 0 || hash_count >= shards) {
+            return false;
+        }
+        out->range_count = (uint32_t)(shards - hash_count);
     }
     return reader_done(&reader);
 }
@@ -345,10 +392,11 @@ static bool read_head(struct journal_reader *reader)
         (void)cut(reader, 0, "not a journal file");
         return false;
     }
-    if (load_u32(fixed + MAGIC_BYTES) != JOURNAL_FORMAT) {
+    uint32_t format = load_u32(fixed + MAGIC_BYTES);
+    if (format != JOURNAL_FORMAT && format != JOURNAL_FORMAT_ORDERED) {
         (void)cut(reader, 0,
                   "the file has format %" PRIu32 ", but this shardctl supports formats up to %d",
-                  load_u32(fixed + MAGIC_BYTES), JOURNAL_FORMAT);
+                  format, JOURNAL_FORMAT_ORDERED);
         reader->fault = JOURNAL_FAULT_UNREADABLE;
         return false;
     }
@@ -362,11 +410,11 @@ static bool read_head(struct journal_reader *reader)
     }
     uint32_t crc = crc32c_extend(crc32c_extend(0, fixed, sizeof(fixed)), reader->body.data, size);
     if (crc != load_u32(reader->body.data + size) ||
-        !decode_head(bytes_of(reader->body.data, size), &reader->head)) {
+        !decode_head(bytes_of(reader->body.data, size), format, &reader->head)) {
         (void)cut(reader, 0, "the header fails its checksum");
         return false;
     }
-    reader->ahead = mem_calloc(reader->head.shard_count, sizeof(*reader->ahead));
+    reader->ahead = mem_calloc(SHARD_COUNT_MAX, sizeof(*reader->ahead));
     return true;
 }
 
@@ -418,7 +466,8 @@ static enum journal_step next_block(struct journal_reader *reader)
     return items > 0 ? JOURNAL_ITEM : JOURNAL_END;
 }
 
-static bool take_item(struct reader *body, uint32_t shard_count, struct journal_item *out)
+static bool take_item(struct reader *body, const struct journal_head *head,
+                      struct journal_item *out)
 {
     *out = (struct journal_item){.kind = (enum journal_kind)get_u8(body)};
     uint64_t shard = get_varint(body);
@@ -431,8 +480,28 @@ static bool take_item(struct reader *body, uint32_t shard_count, struct journal_
         out->key = get_sized(body, KEY_BYTES_MAX);
         out->value = get_sized(body, VALUE_BYTES_MAX);
     }
-    return !body->failed && shard < shard_count &&
-           (change || out->kind == JOURNAL_WHOLE || out->kind == JOURNAL_GROUP);
+    bool ordered = head->range_count > 0;
+    bool valid = change || out->kind == JOURNAL_WHOLE || out->kind == JOURNAL_GROUP;
+    if (out->kind == JOURNAL_MARKER) {
+        out->previous = get_varint(body);
+        valid = ordered && out->previous < out->number;
+    } else if (out->kind == JOURNAL_MAP) {
+        out->value = get_sized(body, VALUE_BYTES_MAX);
+        valid = ordered;
+    }
+    return valid && !body->failed && shard < (ordered ? SHARD_COUNT_MAX : head->shard_count);
+}
+
+static bool take_map(struct journal_reader *reader, struct bytes changes)
+{
+    const struct shard_map *map = NULL;
+    if (shard_map_decode(reader->map, changes, &map) != 0) {
+        return false;
+    }
+    shard_map_unref(reader->map);
+    reader->map = map;
+    return map->hash_count == journal_hash_count(&reader->head) &&
+           map->shard_count <= SHARD_COUNT_MAX;
 }
 
 static enum journal_step next_stored(struct journal_reader *reader, struct journal_item *item)
@@ -446,7 +515,8 @@ static enum journal_step next_stored(struct journal_reader *reader, struct journ
     struct reader body =
         reader_of(bytes_of(reader->body.data + reader->at, reader->body.size - reader->at));
     reader->items_left--;
-    if (!take_item(&body, reader->head.shard_count, item) ||
+    if (!take_item(&body, &reader->head, item) ||
+        (item->kind == JOURNAL_MAP && !take_map(reader, item->value)) ||
         (reader->items_left == 0) != (reader_left(&body) == 0)) {
         return cut(reader, reader->offset, "the previous block contains invalid records");
     }
@@ -484,11 +554,13 @@ static bool decode_extension(struct journal_reader *reader, struct journal_item 
         return decode_field(&reader->fields, item, payload);
     case EXTENSION_AHEAD:
         reader->ahead[item->shard] = payload;
+        reader->ahead_count = (uint32_t)max_of(reader->ahead_count, item->shard + 1);
         return false;
     case EXTENSION_POINT:
         *item = (struct journal_item){.kind = JOURNAL_POINT,
                                       .time_ms = item->time_ms,
                                       .ahead = reader->ahead,
+                                      .map = reader->map,
                                       .exact = payload == 1};
         reader->ahead_used = true;
         break;
@@ -502,14 +574,15 @@ static bool decode_extension(struct journal_reader *reader, struct journal_item 
 enum journal_step journal_reader_next(struct journal_reader *reader, struct journal_item *item)
 {
     if (reader->ahead_used) {
-        memset(reader->ahead, 0, reader->head.shard_count * sizeof(*reader->ahead));
+        memset(reader->ahead, 0, reader->ahead_count * sizeof(*reader->ahead));
         reader->ahead_used = false;
     }
     enum journal_step step;
     do {
         step = next_stored(reader, item);
-    } while (step == JOURNAL_ITEM && item->kind == JOURNAL_WHOLE &&
-             !decode_extension(reader, item));
+    } while (step == JOURNAL_ITEM &&
+             (item->kind == JOURNAL_MAP ||
+              (item->kind == JOURNAL_WHOLE && !decode_extension(reader, item))));
     if (step == JOURNAL_ITEM && journal_is_change(item->kind)) {
         item->txn = reader->txn;
         item->group = reader->fields.group;
@@ -528,6 +601,8 @@ void journal_reader_close(struct journal_reader *reader)
     }
     journal_head_deinit(&reader->head);
     buf_deinit(&reader->body);
+    shard_map_unref(reader->map);
+    reader->map = NULL;
     free(reader->ahead);
     reader->ahead = NULL;
     reader->ahead_used = false;

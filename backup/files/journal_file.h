@@ -38,6 +38,10 @@
  *   4, 5, 6      earliest_us, latest_us and leader_us of the next clock sample
  *   7            boot_us, which completes the sample
  *
+ * A file with range shards has JOURNAL_FORMAT_ORDERED, which versions before 0.4 refuse. Its head ends with a varint,
+ * the number of hash shards. Items may name shards beyond those of the head, which start at change 0. A marker ends with
+ * `varint previous`. A map item ends with the sized changes of the shard map since the file's last such item.
+ *
  * A block is written when it has JOURNAL_BLOCK_BYTES, and whenever the file is to be durable. One thread a file. */
 #ifndef CLIENT_CTL_BACKUP_JOURNAL_FILE_H
 #define CLIENT_CTL_BACKUP_JOURNAL_FILE_H
@@ -45,8 +49,9 @@
 #include "backup/files/clock_sample.h"
 #include "backup/storage/place.h"
 #include "client/watch/watch_internal.h"
+#include "proto/ranges/shard_map.h"
 
-enum { JOURNAL_FORMAT = 1, JOURNAL_BLOCK_BYTES = 1024 * 1024 };
+enum { JOURNAL_FORMAT = 1, JOURNAL_FORMAT_ORDERED = 2, JOURNAL_BLOCK_BYTES = 1024 * 1024 };
 
 enum journal_kind {
     JOURNAL_PUT = KEY_PUT,
@@ -57,6 +62,9 @@ enum journal_kind {
     /* As JOURNAL_WHOLE, and those writes are in a consistent point, all of whose changes precede this item. */
     JOURNAL_POINT = 10,
     JOURNAL_CLOCK = 11, /* a clock sample */
+    /* A range shard was created, or its bounds changed. No row changes, but its number jumps from `previous`. */
+    JOURNAL_MARKER = 12,
+    JOURNAL_MAP = 13, /* only in files; readers return the map with the following points */
 };
 
 struct journal_item {
@@ -76,6 +84,8 @@ struct journal_item {
     uint64_t group;            /* of a change: that sent it */
     struct entry_stamp stamp;  /* of a change: as msg_key_change.stamp */
     struct clock_sample clock; /* CLOCK */
+    uint64_t previous;         /* MARKER: below `number` */
+    const struct shard_map *map; /* POINT; NULL: no ordered prefix */
 };
 
 static inline bool journal_is_change(enum journal_kind kind)
@@ -83,13 +93,38 @@ static inline bool journal_is_change(enum journal_kind kind)
     return kind == JOURNAL_PUT || kind == JOURNAL_DELETE || kind == JOURNAL_EXPIRED;
 }
 
+/* Whether the item advances its shard's position, from journal_previous to its `number`. */
+static inline bool journal_is_numbered(enum journal_kind kind)
+{
+    return journal_is_change(kind) || kind == JOURNAL_MARKER;
+}
+
+static inline uint64_t journal_previous(const struct journal_item *item)
+{
+    return item->kind == JOURNAL_MARKER ? item->previous : item->number - 1;
+}
+
 struct journal_head {
     uint64_t chain;
     uint64_t foundation; /* of the controllers; 0: not known */
     uint64_t whole_ms;   /* what was acknowledged by then stands before this file */
     uint32_t shard_count;
+    uint32_t range_count;       /* the last so many of them are range shards */
     struct watch_place *places; /* [shard_count] */
 };
+static inline uint32_t journal_hash_count(const struct journal_head *head)
+{
+    return head->shard_count - head->range_count;
+}
+/* 0 for a shard that was created later. */
+static inline uint64_t journal_position(const struct journal_head *head, uint32_t shard)
+{
+    return shard < head->shard_count ? head->places[shard].after : 0;
+}
+/* Adds range shards until there are at least `shard_count` shards. */
+void journal_head_grow(struct journal_head *head, uint32_t shard_count);
+/* Extends an array with one number for each shard by zeros. */
+void journal_numbers_grow(uint64_t **numbers, uint32_t count, uint32_t new_count);
 void journal_head_copy(const struct journal_head *head, struct journal_head *out);
 void journal_head_deinit(struct journal_head *head); /* also of a zeroed one */
 
@@ -101,7 +136,8 @@ struct journal_writer {
     struct place_sink *sink; /* NULL: none is open */
     uint64_t chain;
     uint32_t shard_count;
-    uint64_t txn;    /* of the last change */
+    uint64_t map_version; /* that was written last */
+    uint64_t txn;         /* of the last change */
     uint64_t group;  /* of the last change or sample */
     struct entry_stamp stamp; /* the same */
     uint64_t offset; /* bytes written */
@@ -143,7 +179,9 @@ struct journal_reader {
     uint64_t txn;               /* of the next change */
     uint32_t locked_ms;         /* the same */
     struct clock_sample fields; /* that were read so far; changes use its group and stamp */
-    uint64_t *ahead;            /* [head.shard_count], of the next point */
+    uint64_t *ahead;            /* [SHARD_COUNT_MAX], of the next point */
+    uint32_t ahead_count;       /* the rest of `ahead` is zero */
+    const struct shard_map *map; /* of the next point, or NULL */
     bool ahead_used;            /* by the point that was returned last */
     char why[BACKUP_WHY_BYTES]; /* what is wrong, with the offset; "" if nothing is */
 };

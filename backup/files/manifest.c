@@ -2,10 +2,12 @@
 #include "backup/files/manifest.h"
 
 #include "backup/files/shard_file.h"
+#include "backup/formats/encoding.h"
 #include "base/crc32c.h"
 #include "base/mutant.h"
 #include "proto/access.h"
 #include "proto/limits.h"
+#include "proto/shard_hash.h"
 #include <inttypes.h>
 #include <jansson.h>
 #include <stdarg.h>
@@ -19,7 +21,8 @@ static const char moments[] = "each shard as of one moment";
 enum {
     LINE_BYTES_MAX = 1024,
     CA_BYTES_MAX = 8 * 1024 * 1024, /* a topology section, escaped */
-    MANIFEST_BYTES_MAX = (SHARD_COUNT_MAX + 2) * LINE_BYTES_MAX + 2 * ROLES_BYTES_MAX + CA_BYTES_MAX
+    MANIFEST_BYTES_MAX = (SHARD_COUNT_MAX + 2) * LINE_BYTES_MAX + 2 * ROLES_BYTES_MAX +
+                         CA_BYTES_MAX + 2 * SHARD_MAP_KEY_BYTES_MAX
 };
 
 void manifest_deinit(struct manifest *manifest)
@@ -27,8 +30,35 @@ void manifest_deinit(struct manifest *manifest)
     free(manifest->cluster);
     free(manifest->shards);
     free(manifest->ca);
+    shard_map_unref(manifest->map);
     saved_policy_deinit(&manifest->policy);
     *manifest = (struct manifest){0};
+}
+
+uint32_t manifest_hash_count(const struct manifest *manifest)
+{
+    return manifest->map != NULL ? manifest->map->hash_count : manifest->shard_count;
+}
+
+uint32_t manifest_shard_of(const struct manifest *manifest, struct bytes key)
+{
+    return manifest->map != NULL ? shard_map_find(manifest->map, key)
+                                 : shard_of_key(key, manifest->shard_count);
+}
+
+struct key_interval manifest_keys(const struct manifest *manifest, uint32_t shard)
+{
+    if (manifest->map != NULL) {
+        return shard_map_keys(manifest->map, shard);
+    }
+    return shard < manifest->shard_count ? KEY_INTERVAL_ALL : KEY_INTERVAL_NONE;
+}
+
+bool manifest_same_shard(const struct manifest *one, const struct manifest *other, uint32_t shard)
+{
+    return shard < one->shard_count && shard < other->shard_count &&
+           manifest_hash_count(one) == manifest_hash_count(other) &&
+           key_interval_equal(manifest_keys(one, shard), manifest_keys(other, shard));
 }
 
 uint64_t manifest_time_ms(const struct manifest *manifest)
@@ -86,10 +116,24 @@ static void put_stored(json_t *line, const struct manifest_shard *shard)
     (void)json_object_set_new(line, "stored_sum", hex(shard->stored.sum));
 }
 
+static json_t *json_of_map(const struct shard_map *map)
+{
+    struct buf packed = {0};
+    struct buf text = {0};
+    shard_map_encode(map, 0, &packed);
+    encoding_encode(ENCODING_BASE64, buf_view(&packed), &text);
+    json_t *json = json_stringn((const char *)text.data, text.size);
+    buf_deinit(&packed);
+    buf_deinit(&text);
+    return json;
+}
+
 void manifest_encode(const struct manifest *manifest, struct buf *out)
 {
     size_t start = out->size;
-    int format = manifest->parent != 0 ? BACKUP_FORMAT_CHANGES : BACKUP_FORMAT;
+    int format = manifest->map != NULL   ? BACKUP_FORMAT_ORDERED
+                 : manifest->parent != 0 ? BACKUP_FORMAT_CHANGES
+                                         : BACKUP_FORMAT;
     json_t *cluster = manifest->cluster != NULL ? json_string(manifest->cluster) : json_null();
     json_t *header = json_pack(
         "{s:i, s:o, s:o, s:I, s:I, s:s, s:I, s:I, s:I, s:s}", "shardkv_backup", format, "id",
@@ -124,6 +168,9 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
     }
     if (manifest->ca != NULL) {
         (void)json_object_set_new(header, "ca", json_string(manifest->ca));
+    }
+    if (manifest->map != NULL) {
+        (void)json_object_set_new(header, "shard_map", json_of_map(manifest->map));
     }
     put_line(out, header);
     for (uint32_t i = 0; i < manifest->shard_count; i++) {
@@ -231,15 +278,28 @@ static bool take_clock(const json_t *object, struct clock_sample *out)
             take_hex(object, "latest_us", &out->latest_us));
 }
 
+static bool take_map(const json_t *object, struct manifest *out)
+{
+    const char *text = json_string_value(json_object_get(object, "shard_map"));
+    struct buf packed = {0};
+    bool good = text != NULL &&
+                encoding_decode(ENCODING_BASE64, bytes_of_string(text), &packed) == 0 &&
+                shard_map_decode(NULL, buf_view(&packed), &out->map) == 0;
+    buf_deinit(&packed);
+    return good && out->map->shard_count == out->shard_count;
+}
+
 static bool take_header(const json_t *object, uint64_t format, struct manifest *out)
 {
     uint64_t shards = 0;
     const json_t *cluster = json_object_get(object, "cluster");
     const json_t *policy = json_object_get(object, "policy");
     out->parent = 0;
+    bool has_parent =
+        format == BACKUP_FORMAT_CHANGES ||
+        (format == BACKUP_FORMAT_ORDERED && json_object_get(object, "parent") != NULL);
     bool good = take_hex(object, "id", &out->id) &&
-                (format == BACKUP_FORMAT ||
-                 (take_hex(object, "parent", &out->parent) && out->parent != 0)) &&
+                (!has_parent || (take_hex(object, "parent", &out->parent) && out->parent != 0)) &&
                 take_number(object, "begun_unix_ms", &out->begun_ms) &&
                 take_number(object, "ended_unix_ms", &out->ended_ms) &&
                 take_number(object, "rows", &out->total.rows) &&
@@ -268,14 +328,15 @@ static int take_lines(struct bytes text, struct manifest *out, char *why, size_t
     uint64_t format = 0;
     json_t *header = next_object(text, &at);
     bool good = take_number(header, "shardkv_backup", &format);
-    if (good && format != BACKUP_FORMAT && format != BACKUP_FORMAT_CHANGES) {
+    if (good && (format < BACKUP_FORMAT || format > BACKUP_FORMAT_ORDERED)) {
         json_decref(header);
         return say(ERR_UNSUPPORTED, why, why_size,
                    "the backup has format %" PRIu64 ", but this shardctl supports formats up to "
                    "%d",
-                   format, BACKUP_FORMAT_CHANGES);
+                   format, BACKUP_FORMAT_ORDERED);
     }
-    good = good && take_header(header, format, out);
+    good = good && take_header(header, format, out) &&
+           (format != BACKUP_FORMAT_ORDERED || take_map(header, out));
     json_decref(header);
     if (!good) {
         return say(ERR_INVALID, why, why_size, "line 1 is not a valid manifest header");

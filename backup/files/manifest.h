@@ -24,6 +24,9 @@
  * shard "changes": whether its file has changes, and "stored_rows", "stored_bytes" and "stored_sum", which are those of
  * the file; "rows", "bytes" and "sum" are always the shard's.
  *
+ * With ordered prefixes, the format is 3, and the first line has "shard_map": the snapshot's map in base64. "parent" and
+ * its fields are optional. A spare has an empty file.
+ *
  * Pure, but for the two that read and write the file. */
 #ifndef CLIENT_CTL_BACKUP_MANIFEST_H
 #define CLIENT_CTL_BACKUP_MANIFEST_H
@@ -33,6 +36,7 @@
 #include "backup/storage/place.h"
 #include "base/bytes.h"
 #include "base/error.h"
+#include "proto/ranges/shard_map.h"
 #include <stdbool.h>
 
 #define BACKUP_MANIFEST_NAME "manifest"
@@ -63,12 +67,25 @@ struct manifest {
     struct backup_sums total; /* its `sum` is not used */
     uint32_t shard_count;
     struct manifest_shard *shards;
+    const struct shard_map *map; /* one reference; NULL: no ordered prefix */
     struct saved_policy policy;
     char *ca;                  /* NULL: none */
     struct clock_sample clock; /* without leader_us and boot_us; zero: none */
 };
 
 void manifest_deinit(struct manifest *manifest); /* also of a zeroed one */
+uint32_t manifest_hash_count(const struct manifest *manifest);
+/* The shard whose files would have the key. */
+uint32_t manifest_shard_of(const struct manifest *manifest, struct bytes key);
+/* As shard_map_keys. */
+struct key_interval manifest_keys(const struct manifest *manifest, uint32_t shard);
+/* Whether both backups have the shard, with the same bounds. */
+bool manifest_same_shard(const struct manifest *one, const struct manifest *other, uint32_t shard);
+/* The shard's newest change in the backup; 0 for a shard that was created later. */
+static inline uint64_t manifest_change(const struct manifest *manifest, uint32_t shard)
+{
+    return shard < manifest->shard_count ? manifest->shards[shard].change : 0;
+}
 /* The time of its snapshot, or of the last one if each shard has its own. */
 uint64_t manifest_time_ms(const struct manifest *manifest);
 /* No write that was sent after this millisecond is in the backup. */

@@ -26,17 +26,42 @@ static enum shard_step advance(struct class_rows *rows, struct class_shard *shar
     return result == INTENTS_FAILED ? SHARD_FILE_BROKEN : step;
 }
 
+uint32_t class_count(const struct class_source *source)
+{
+    const struct shard_map *map = source->backup->manifest.map;
+    return source->classes + (map != NULL ? map->order_count : 0);
+}
+
+static uint32_t first_shard(const struct class_source *source, uint32_t class)
+{
+    return class < source->classes ? class
+                                   : source->backup->manifest.map->order[class - source->classes];
+}
+
+struct key_interval class_keys(const struct class_source *source, uint32_t class)
+{
+    return manifest_keys(&source->backup->manifest, first_shard(source, class));
+}
+
+bool class_has(const struct class_source *source, uint32_t class, struct bytes key)
+{
+    const struct manifest *manifest = &source->backup->manifest;
+    uint32_t shard = manifest_shard_of(manifest, key);
+    return shard < manifest_hash_count(manifest) ? shard % source->classes == class
+                                                 : shard == first_shard(source, class);
+}
+
 bool class_rows_open(struct class_rows *rows, const struct class_source *source, uint32_t class)
 {
-    uint32_t shard_count = source->backup->manifest.shard_count;
-    *rows = (struct class_rows){.intents = source->intents,
-                                .count = (shard_count - class - 1) / source->classes + 1};
+    uint32_t hash_count = manifest_hash_count(&source->backup->manifest);
+    uint32_t count = class < source->classes ? (hash_count - class - 1) / source->classes + 1 : 1;
+    *rows = (struct class_rows){.intents = source->intents, .count = count};
     rows->shards = mem_calloc(rows->count, sizeof(*rows->shards));
     heap_init(&rows->heap, is_before, NULL);
     for (uint32_t i = 0; i < rows->count; i++) {
         struct class_shard *shard = &rows->shards[i];
         bool open = past_rows_open(&shard->rows, source->past, source->catalog, source->backup,
-                                   class + i * source->classes);
+                                   first_shard(source, class) + i * source->classes);
         rows->why = shard->rows.why;
         enum shard_step step = open ? advance(rows, shard) : SHARD_FILE_BROKEN;
         if (step == SHARD_FILE_BROKEN) {

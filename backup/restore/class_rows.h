@@ -11,8 +11,16 @@ struct class_source {        /* all borrowed */
     const struct catalog *catalog;
     const struct catalog_entry *backup;
     struct intents *intents;
-    uint32_t classes; /* shard N is in class N % classes; at most the number of shards */
+    /* Hash shard N is in class N % classes, and there are at least as many hash shards. Each range shard
+ * is a class of its own; these follow in the order of their keys. */
+    uint32_t classes;
 };
+
+/* Of both kinds. */
+uint32_t class_count(const struct class_source *source);
+/* All keys for a class of hash shards. */
+struct key_interval class_keys(const struct class_source *source, uint32_t class);
+bool class_has(const struct class_source *source, uint32_t class, struct bytes key);
 
 struct class_rows {
     struct intents *intents;

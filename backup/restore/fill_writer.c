@@ -10,6 +10,7 @@
 #include "base/assert.h"
 #include "base/containers/array.h"
 #include "base/crc32c.h"
+#include "client/batching.h"
 #include "client/client_internal.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -42,15 +43,24 @@ struct batch {
 
 struct target {
     struct batch gathered;
+    struct buf end;         /* of the range in which an ordered batch begins; empty: none */
+    uint64_t range_version; /* of the range that got the last ordered batch */
     uint64_t version;       /* of the shard after its last Fill; 0: it has had none */
     uint64_t version_below; /* for the next Fill; 0: unknown */
     uint32_t refusals;
     bool has_puts; /* that may be in flight */
 };
 
+struct destination {
+    uint32_t shard;
+    uint64_t owner;
+    bool fits; /* the shard has all keys of the batch */
+};
+
 struct slot {
     enum { SLOT_FREE, SLOT_FILLING, SLOT_PUTTING } state;
-    uint32_t shard;
+    uint32_t stream;
+    struct destination to;
     struct batch batch;
     size_t next_put;
     struct asked_group *group;
@@ -88,9 +98,20 @@ static struct input_row row_at(const struct batch *batch, size_t index)
     return (struct input_row){found.key, found.value, row->ttl_ms, row->line, 0};
 }
 
-static bool accepts_fills(const struct fill_writer *writer, uint32_t shard)
+static bool accepts_fills(const struct fill_writer *writer, uint32_t stream)
 {
-    return !writer->puts_only && writer->targets[shard].refusals < REFUSALS_MAX;
+    return !writer->puts_only && writer->targets[stream].refusals < REFUSALS_MAX;
+}
+
+static bool is_ordered(const struct fill_writer *writer, uint32_t stream)
+{
+    return stream >= writer->options.hash_count;
+}
+
+/* Shards are named one by one, so no prefix that is added can hide a key. */
+static struct msg_request_header header_of(const struct skv_client *client)
+{
+    return (struct msg_request_header){.cluster_id = client->cluster_id, .map_version = UINT64_MAX};
 }
 
 /* ---- puts ---- */
@@ -125,17 +146,17 @@ static void put_some(struct fill_writer *writer, struct slot *slot)
         }
         struct input_row row = row_at(&slot->batch, i);
         writer->options.put(writer->options.context, &row, slot->maybe_executed && rows[i].in_fill);
-        writer->targets[slot->shard].has_puts = true;
+        writer->targets[slot->stream].has_puts = true;
     }
     batch_deinit(&slot->batch);
     slot->state = SLOT_FREE;
 }
 
 /* A put in flight would make the Fill fail, or overwrite a later row of its key. */
-void fill_writer_flush_puts(struct fill_writer *writer, uint32_t shard)
+void fill_writer_flush_puts(struct fill_writer *writer, uint32_t stream)
 {
-    struct target *target = &writer->targets[shard];
-    if (target->has_puts && accepts_fills(writer, shard)) {
+    struct target *target = &writer->targets[stream];
+    if (target->has_puts && accepts_fills(writer, stream)) {
         writer->options.wait_for_puts(writer->options.context);
         target->has_puts = false;
         target->version_below = 0;
@@ -193,18 +214,18 @@ static bool start_fill(struct fill_writer *writer, struct slot *slot)
     const struct fill_writer_options *options = &writer->options;
     const struct batch *batch = &slot->batch;
     struct skv_client *client = options->client;
-    fill_writer_flush_puts(writer, slot->shard);
-    if (client__group_use(client, slot->shard, options->shard_count, &slot->group) != 0) {
+    fill_writer_flush_puts(writer, slot->stream);
+    if (client__group_use(client, slot->to.shard, options->hash_count, &slot->group) != 0) {
         return false;
     }
     uint64_t deadline_ns = clock_now_ns(client->clock) + options->timeout_ns;
     struct bytes common =
         fill_common_prefix(row_at(batch, 0).key, row_at(batch, batch->rows.count - 1).key);
     struct msg_fill_request message = {
-        .header = {.cluster_id = client->cluster_id},
-        .shard = slot->shard,
+        .header = header_of(client),
+        .shard = slot->to.shard,
         .prefix = options->mode == FILL_LOAD ? common : options->prefix,
-        .version_below = writer->targets[slot->shard].version_below,
+        .version_below = writer->targets[slot->stream].version_below,
     };
     if (message.version_below == 0 && !ask_bound(slot, &message, deadline_ns)) {
         return true;
@@ -218,7 +239,7 @@ static bool start_fill(struct fill_writer *writer, struct slot *slot)
                                        fill_answered, slot, &slot->maybe_executed);
     buf_deinit(&request);
     if (error != 0) {
-        client__group_release(client, slot->group, slot->shard, error, NULL);
+        client__group_release(client, slot->group, slot->to.shard, error, NULL);
     }
     return error == 0;
 }
@@ -254,9 +275,9 @@ static size_t settle_rows(struct batch *batch, bool stored)
 
 static void finish_fill(struct fill_writer *writer, struct slot *slot)
 {
-    struct target *target = &writer->targets[slot->shard];
+    struct target *target = &writer->targets[slot->stream];
     const struct msg_fill_response *response = &slot->response;
-    client__group_release(writer->options.client, slot->group, slot->shard, slot->error,
+    client__group_release(writer->options.client, slot->group, slot->to.shard, slot->error,
                           response->header.has_route ? &response->header.route : NULL);
     target->version_below = response->version_below;
     slot->maybe_executed |= err_outcome(response->header.error) == OUTCOME_UNKNOWN;
@@ -264,11 +285,12 @@ static void finish_fill(struct fill_writer *writer, struct slot *slot)
     bool stored = slot->error == 0 || found;
     *(found ? &writer->counts.found : &writer->counts.written) += settle_rows(&slot->batch, stored);
     if (stored) {
-        writer->in_doubt |=
-            !response->same || (target->version != 0 && target->version != response->shard_version);
+        writer->in_doubt |= !response->same || is_ordered(writer, slot->stream) ||
+                            (target->version != 0 && target->version != response->shard_version);
         target->version = response->shard_version + (found ? 0 : slot->batch.packed_count);
         target->refusals = 0;
-    } else if (slot->error != ERR_EXISTS) { /* after ERR_EXISTS, the next range may be empty */
+    } else if (slot->error != ERR_EXISTS && slot->error != ERR_SHARD_RANGE) {
+        /* After those two, the next batch may succeed. */
         target->refusals++;
         writer->puts_only |= !is_refusal(writer, slot);
     }
@@ -299,26 +321,64 @@ bool fill_writer_step(struct fill_writer *writer, bool wait)
 
 /* ---- batches ---- */
 
-bool fill_writer_is_busy(const struct fill_writer *writer, uint32_t shard)
+bool fill_writer_is_busy(const struct fill_writer *writer, uint32_t stream)
 {
     bool is_busy = false;
     for (size_t i = 0; i < SPREAD_MAX; i++) {
-        is_busy |= writer->slots[i].state != SLOT_FREE && writer->slots[i].shard == shard;
+        is_busy |= writer->slots[i].state != SLOT_FREE && writer->slots[i].stream == stream;
     }
     return is_busy;
 }
 
-/* Returns NULL if the shard, its group or the writer has too many batches in progress. */
-static struct slot *find_slot(struct fill_writer *writer, uint32_t shard)
+static void find_batch_end(struct fill_writer *writer, uint32_t stream, struct bytes first_key)
 {
-    const uint64_t *owners = writer->options.owners;
+    const struct shard_map *map = client_shard_map(writer->options.client);
+    struct buf *end = &writer->targets[stream].end;
+    buf_clear(end);
+    buf_append_bytes(end, shard_map_keys(map, shard_map_find(map, first_key)).end);
+    shard_map_unref(map);
+}
+
+/* Finds the range shard for the gathered batch of an ordered stream. */
+static struct destination route(struct fill_writer *writer, struct target *target)
+{
+    struct skv_client *client = writer->options.client;
+    const struct shard_map *map = client_shard_map(client);
+    const struct batch *batch = &target->gathered;
+    struct destination to = {.shard = shard_map_find(map, row_at(batch, 0).key)};
+    struct asked_group *group = NULL;
+    if (shard_map_is_range(map, to.shard) &&
+        client__group_use(client, to.shard, map->hash_count, &group) == 0) {
+        const struct shard_range *range = &map->ranges[to.shard - map->hash_count];
+        to.fits = key_interval_has(range->keys, row_at(batch, batch->rows.count - 1).key);
+        to.owner = group->id;
+        client__group_release(client, group, to.shard, 0, NULL);
+        target->refusals = range->version == target->range_version ? target->refusals : 0;
+        target->range_version = range->version;
+    }
+    target->version_below = 0; /* another stream may have filled the shard */
+    shard_map_unref(map);
+    return to;
+}
+
+/* Returns NULL if the stream, its shard or group, or the writer has too many batches in progress. */
+static struct slot *find_slot(struct fill_writer *writer, uint32_t stream, struct destination *to)
+{
+    *to = is_ordered(writer, stream)
+              ? route(writer, &writer->targets[stream])
+              : (struct destination){stream, writer->options.owners[stream], true};
     struct slot *found = NULL;
     uint32_t of_group = 0;
     for (struct slot *slot = writer->slots; slot < writer->slots + SPREAD_MAX; slot++) {
-        found = slot->state == SLOT_FREE ? slot : found;
-        of_group += slot->state != SLOT_FREE && owners[slot->shard] == owners[shard];
+        if (slot->state == SLOT_FREE) {
+            found = slot;
+        } else if (slot->stream == stream || slot->to.shard == to->shard) {
+            return NULL;
+        } else {
+            of_group += slot->to.owner == to->owner;
+        }
     }
-    return of_group < SPREAD_PIECES_A_GROUP && !fill_writer_is_busy(writer, shard) ? found : NULL;
+    return of_group < SPREAD_PIECES_A_GROUP ? found : NULL;
 }
 
 /* A small batch follows the shard's earlier ones, so that a restore has all its rows read back. */
@@ -329,24 +389,28 @@ static bool is_worth_a_fill(const struct fill_writer *writer, const struct slot 
     size_t packed_bytes = batch->packed.size + batch->packed_count * FILL_ROW_OVERHEAD_BYTES;
     bool is_large = (is_load ? batch->bytes : packed_bytes) >= writer->options.batch_bytes_min;
     bool follows =
-        writer->targets[slot->shard].version != 0 && (is_load || batch->others.size == 0);
+        writer->targets[slot->stream].version != 0 && (is_load || batch->others.size == 0);
     return batch->packed_count > 0 && batch->packed.size <= FILL_BYTES_MAX && (is_large || follows);
 }
 
-void fill_writer_send(struct fill_writer *writer, uint32_t shard)
+void fill_writer_send(struct fill_writer *writer, uint32_t stream)
 {
-    struct batch *batch = &writer->targets[shard].gathered;
+    struct batch *batch = &writer->targets[stream].gathered;
     if (batch->rows.count == 0) {
         return;
     }
     struct slot *slot = NULL;
-    while ((slot = find_slot(writer, shard)) == NULL) {
+    struct destination to;
+    while ((slot = find_slot(writer, stream, &to)) == NULL) {
         (void)fill_writer_step(writer, true);
     }
-    *slot = (struct slot){
-        .state = SLOT_FILLING, .shard = shard, .batch = *batch, .answers = &writer->answers};
+    *slot = (struct slot){.state = SLOT_FILLING,
+                          .stream = stream,
+                          .to = to,
+                          .batch = *batch,
+                          .answers = &writer->answers};
     *batch = (struct batch){0};
-    if (!accepts_fills(writer, shard) || !is_worth_a_fill(writer, slot) ||
+    if (!to.fits || !accepts_fills(writer, stream) || !is_worth_a_fill(writer, slot) ||
         !start_fill(writer, slot)) {
         begin_puts(slot);
     }
@@ -363,25 +427,32 @@ static bool repeats(const struct fill_writer *writer, const struct batch *batch,
 }
 
 /* The rows of one key may double a batch, because the next batch would find the key. */
-bool fill_writer_is_full(const struct fill_writer *writer, uint32_t shard,
+bool fill_writer_is_full(const struct fill_writer *writer, uint32_t stream,
                          const struct input_row *next)
 {
-    const struct batch *batch = &writer->targets[shard].gathered;
+    const struct batch *batch = &writer->targets[stream].gathered;
+    struct bytes end = buf_view(&writer->targets[stream].end);
+    if (batch->rows.count > 0 && end.size > 0 && bytes_compare(next->key, end) >= 0) {
+        return true;
+    }
     size_t bytes = batch->bytes + fill_row_bytes((struct fill_row){next->key, next->value});
     return bytes > writer->options.batch_bytes &&
            (bytes > 2 * writer->options.batch_bytes || !repeats(writer, batch, next->key));
 }
 
-void fill_writer_add(struct fill_writer *writer, uint32_t shard, const struct input_row *row)
+void fill_writer_add(struct fill_writer *writer, uint32_t stream, const struct input_row *row)
 {
-    if (fill_writer_is_full(writer, shard, row)) {
-        fill_writer_send(writer, shard);
+    if (fill_writer_is_full(writer, stream, row)) {
+        fill_writer_send(writer, stream);
     }
-    if (writer->options.mode != FILL_LOAD && !accepts_fills(writer, shard)) {
+    if (writer->options.mode != FILL_LOAD && !accepts_fills(writer, stream)) {
         writer->options.put(writer->options.context, row, false); /* no order to keep */
         return;
     }
-    struct batch *batch = &writer->targets[shard].gathered;
+    struct batch *batch = &writer->targets[stream].gathered;
+    if (batch->rows.count == 0 && is_ordered(writer, stream)) {
+        find_batch_end(writer, stream, row->key);
+    }
     struct batch_row added = {.line = row->line,
                               .ttl_ms = row->ttl_ms,
                               .index = (uint32_t)batch->rows.count,
@@ -411,11 +482,16 @@ void fill_writer_add(struct fill_writer *writer, uint32_t shard, const struct in
 
 /* ---- the writer ---- */
 
+static uint32_t stream_count(const struct fill_writer_options *options)
+{
+    return options->hash_count + options->ordered_stream_count;
+}
+
 struct fill_writer *fill_writer_create(const struct fill_writer_options *options)
 {
     ASSERT_CMP(options->batch_bytes, <=, FILL_BYTES_MAX);
     struct fill_writer *writer =
-        mem_calloc(1, sizeof(*writer) + options->shard_count * sizeof(struct target));
+        mem_calloc(1, sizeof(*writer) + stream_count(options) * sizeof(struct target));
     writer->options = *options;
     int error = sem_init(&writer->answers, 0, 0);
     ASSERT(error == 0);
@@ -427,9 +503,10 @@ void fill_writer_destroy(struct fill_writer *writer)
     if (writer == NULL) {
         return;
     }
-    for (uint32_t shard = 0; shard < writer->options.shard_count; shard++) {
-        ASSERT(!fill_writer_is_busy(writer, shard));
-        batch_deinit(&writer->targets[shard].gathered);
+    for (uint32_t stream = 0; stream < stream_count(&writer->options); stream++) {
+        ASSERT(!fill_writer_is_busy(writer, stream));
+        batch_deinit(&writer->targets[stream].gathered);
+        buf_deinit(&writer->targets[stream].end);
     }
     (void)sem_destroy(&writer->answers);
     free(writer);
@@ -446,13 +523,13 @@ static uint64_t ask_version(const struct fill_writer *writer, uint32_t shard)
     const struct fill_writer_options *options = &writer->options;
     struct skv_client *client = options->client;
     struct asked_group *group = NULL;
-    if (client__group_use(client, shard, options->shard_count, &group) != 0) {
+    if (client__group_use(client, shard, options->hash_count, &group) != 0) {
         return 0;
     }
     struct buf request = {0};
     struct buf reply = {0};
     struct msg_scan_response response = {0};
-    msg_scan_request_encode(&(struct msg_scan_request){.header = {.cluster_id = client->cluster_id},
+    msg_scan_request_encode(&(struct msg_scan_request){.header = header_of(client),
                                                        .shard = shard,
                                                        .prefix = options->prefix,
                                                        .rows_max = 1,
@@ -473,7 +550,7 @@ static uint64_t ask_version(const struct fill_writer *writer, uint32_t shard)
 /* Since a batch was read back, clients may have written, or its group may have lost data. */
 bool fill_writer_is_confirmed(struct fill_writer *writer)
 {
-    for (uint32_t i = 0; i < writer->options.shard_count && !writer->in_doubt; i++) {
+    for (uint32_t i = 0; i < writer->options.hash_count && !writer->in_doubt; i++) {
         uint64_t version = writer->targets[i].version;
         writer->in_doubt = version != 0 && ask_version(writer, i) != version;
     }

@@ -5,7 +5,10 @@
  * A delayed Fill must not take effect after a retry, or puts, have replaced it. It needs an empty
  * key range, and (from version 0.4) it is bound to the shard's version.
  *
- * A shard has at most one batch in progress, while its next one is gathered. Not thread-safe. Any
+ * Rows come in *streams*. The first streams are the hash shards. Each further one has ordered keys,
+ * and each of its batches goes to the range shard that has those keys by then.
+ *
+ * A stream has at most one batch in progress, while its next one is gathered. Not thread-safe. Any
  * call may wait for the cluster and run the callbacks, which must not call the writer. */
 #ifndef BACKUP_RESTORE_FILL_WRITER_H
 #define BACKUP_RESTORE_FILL_WRITER_H
@@ -29,8 +32,9 @@ enum fill_mode {
 
 struct fill_writer_options { /* all borrowed */
     struct skv_client *client;
-    uint32_t shard_count;
-    const uint64_t *owners; /* the group of each shard */
+    uint32_t hash_count;
+    uint32_t ordered_stream_count;
+    const uint64_t *owners; /* the group of each hash shard */
     enum fill_mode mode;
     struct bytes prefix;    /* of all keys; FILL_LOAD finds that of each batch instead */
     size_t batch_bytes;     /* at most FILL_BYTES_MAX */
@@ -53,17 +57,17 @@ struct fill_writer *fill_writer_create(const struct fill_writer_options *options
 /* Drops rows that are still being gathered. No batch may be in progress. Accepts NULL. */
 void fill_writer_destroy(struct fill_writer *writer);
 
-/* Copies the row. A shard's rows must come in key order. Sends the batch first, if it is full. */
-void fill_writer_add(struct fill_writer *writer, uint32_t shard, const struct input_row *row);
+/* Copies the row. A stream's rows must come in key order. Sends the batch first, if it is full. */
+void fill_writer_add(struct fill_writer *writer, uint32_t stream, const struct input_row *row);
 /* Whether that would happen. Does not read the bytes of the value. */
-bool fill_writer_is_full(const struct fill_writer *writer, uint32_t shard,
+bool fill_writer_is_full(const struct fill_writer *writer, uint32_t stream,
                          const struct input_row *next);
-/* Starts the shard's batch, if it has rows. First waits until the limits in spread.h allow that. */
-void fill_writer_send(struct fill_writer *writer, uint32_t shard);
-/* Waits for the shard's puts, if its next batch would have to. */
-void fill_writer_flush_puts(struct fill_writer *writer, uint32_t shard);
+/* Starts the stream's batch, if it has rows. First waits until the limits in spread.h allow that. */
+void fill_writer_send(struct fill_writer *writer, uint32_t stream);
+/* Waits for the stream's puts, if its next batch would have to. */
+void fill_writer_flush_puts(struct fill_writer *writer, uint32_t stream);
 
-bool fill_writer_is_busy(const struct fill_writer *writer, uint32_t shard); /* with a batch */
+bool fill_writer_is_busy(const struct fill_writer *writer, uint32_t stream); /* with a batch */
 /* Advances the batches in progress; returns false if there were none. With `wait`, it blocks until
  * one can advance. A batch is finished once all its puts have started. */
 bool fill_writer_step(struct fill_writer *writer, bool wait);

@@ -10,7 +10,6 @@
 #include "base/crc32c.h"
 #include "client/shardkv.h"
 #include "proto/keys/redis_page_key.h"
-#include "proto/shard_hash.h"
 
 #include <stdio.h>
 
@@ -85,7 +84,7 @@ enum intents_result intents_resolve(struct intents *intents, struct shard_row *r
         return is_redis_decision_key(row->key) ? INTENTS_SKIP : INTENTS_RESTORE;
     }
     uint32_t shard_count = intents->backup->manifest.shard_count;
-    uint32_t shard = shard_of_key(intent.decision_key, shard_count);
+    uint32_t shard = manifest_shard_of(&intents->backup->manifest, intent.decision_key);
     if (intents->is_read == NULL) {
         intents->is_read = mem_calloc(shard_count, sizeof(*intents->is_read));
     }

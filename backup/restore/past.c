@@ -34,13 +34,14 @@ static struct bytes key_of(const struct past_change *change)
     return bytes_of(change->key, change->key_size);
 }
 
-/* Of one key's changes the newest first. */
+/* Of one key's changes the newest first. Their numbers also increase across shards. */
 static int by_key(const void *a, const void *b)
 {
     const struct past_change *one = *(struct past_change *const *)a;
     const struct past_change *other = *(struct past_change *const *)b;
-    int order = one->shard != other->shard ? (one->shard < other->shard ? -1 : 1)
-                                           : bytes_compare(key_of(one), key_of(other));
+    int order = one->backup_shard != other->backup_shard
+                    ? (one->backup_shard < other->backup_shard ? -1 : 1)
+                    : bytes_compare(key_of(one), key_of(other));
     return order != 0 ? order : (one->number > other->number ? -1 : 1);
 }
 
@@ -54,8 +55,7 @@ static void settle(struct past *past)
     for (size_t i = 0; i < past->count; i++) {
         struct past_change *change = past->changes[i];
         const struct past_change *last = kept > 0 ? past->changes[kept - 1] : NULL;
-        if (last != NULL && last->shard == change->shard &&
-            bytes_equal(key_of(last), key_of(change))) {
+        if (last != NULL && bytes_equal(key_of(last), key_of(change))) {
             free(change);
         } else {
             past->changes[kept++] = change;
@@ -163,14 +163,16 @@ static struct past_change *change_create(struct past *past, const struct journal
         return NULL;
     }
     struct past_change *change = mem_alloc(sizeof(*change) + item->key.size);
-    *change = (struct past_change){.shard = item->shard,
-                                   .key_size = (uint32_t)item->key.size,
-                                   .value_size = (uint32_t)item->value.size,
-                                   .gone = item->kind != JOURNAL_PUT,
-                                   .number = item->number,
-                                   .time_ms = time_ms,
-                                   .ttl_ms = item->ttl_ms,
-                                   .value_at = value_at};
+    *change =
+        (struct past_change){.shard = item->shard,
+                             .backup_shard = manifest_shard_of(&past->backup->manifest, item->key),
+                             .key_size = (uint32_t)item->key.size,
+                             .value_size = (uint32_t)item->value.size,
+                             .gone = item->kind != JOURNAL_PUT,
+                             .number = item->number,
+                             .time_ms = time_ms,
+                             .ttl_ms = item->ttl_ms,
+                             .value_at = value_at};
     memcpy(change->key, item->key.data, item->key.size);
     return change;
 }
@@ -186,6 +188,8 @@ static void forget(struct past *past)
     past->completed = 0;
     past->backup_behind_ms = 0;
     ttl_pauses_deinit(&past->pauses);
+    shard_map_unref(past->map);
+    past->map = NULL;
     saved_policy_deinit(&past->policy);
     past->policy_gap = (struct policy_gap){0};
 }
@@ -229,7 +233,7 @@ struct reading {
     struct buf policy_record;
     uint32_t behind; /* shards whose changes are still those that the backup has */
     bool closed;     /* the closing point was read */
-    /* Each [shard_count]: */
+    /* Each [SHARD_COUNT_MAX]: */
     uint64_t *times;
     uint64_t *added; /* the newest change that was added because of its time */
     uint64_t *point; /* the last consistent point */
@@ -249,11 +253,10 @@ static enum found take_change(struct reading *reading, struct journal_item *item
                               size_t why_size)
 {
     struct past *past = reading->past;
-    uint64_t known = reading->manifest->shards[item->shard].change;
+    uint64_t known = manifest_change(reading->manifest, item->shard);
     enum txn_cut_lock lock = reading->exact != NULL ? TXN_CUT_UNLOCKED : lock_at(item, past->at_ms);
     item->time_ms = time_of(reading->times, item);
     if (item->number <= known) {
-        reading->behind -= item->number == known;
         if (!reading->manifest->consistent) {
             txn_cut_include(&reading->cut, item);
         }
@@ -287,14 +290,17 @@ static enum found take_point(struct reading *reading, const struct journal_head 
 {
     bool covers_backup = true;
     bool covers_added = true;
+    shard_map_unref(reading->past->map);
+    reading->past->map = shard_map_ref(item->map);
     for (uint32_t i = 0; i < now->shard_count; i++) {
         uint64_t after = now->places[i].after;
         reading->point[i] = after > item->ahead[i] ? after - item->ahead[i] : 0;
-        covers_backup = covers_backup && reading->manifest->shards[i].change <= reading->point[i];
+        covers_backup = covers_backup && manifest_change(reading->manifest, i) <= reading->point[i];
         covers_added = covers_added && reading->added[i] <= reading->point[i];
     }
-    if (reading->has_goal ? !time_cut_closes_at(reading->exact, item->time_ms, reading->point)
-                          : item->time_ms < reading->past->at_ms) {
+    if (reading->has_goal
+            ? !time_cut_closes_at(reading->exact, item->time_ms, reading->point, now->shard_count)
+            : item->time_ms < reading->past->at_ms) {
         txn_cut_pass_point(&reading->cut, reading->point);
         return FOUND;
     }
@@ -302,7 +308,7 @@ static enum found take_point(struct reading *reading, const struct journal_head 
         return FOUND_NEWER;
     }
     if (!covers_added && !MUTANT(restore_includes_unread_txn)) {
-        memcpy(reading->limit, reading->point, now->shard_count * sizeof(*reading->limit));
+        memcpy(reading->limit, reading->point, SHARD_COUNT_MAX * sizeof(*reading->limit));
         return FOUND_LATE;
     }
     reading->closed = true;
@@ -328,6 +334,11 @@ static enum found take_item(struct reading *reading, const struct journal_head *
                             struct journal_item *item, char *why, size_t why_size)
 {
     struct saved_policy policy = {0};
+    uint64_t known = manifest_change(reading->manifest, item->shard);
+    txn_cut_grow(&reading->cut, now->shard_count);
+    if (journal_is_numbered(item->kind)) {
+        reading->behind -= journal_previous(item) < known && known <= item->number;
+    }
     if (saved_policy_read(item, &reading->policy_record, &policy)) {
         take_policy(reading, &policy);
     }
@@ -349,7 +360,7 @@ static enum found take_item(struct reading *reading, const struct journal_head *
 static uint32_t count_behind(const struct journal_head *now, const struct manifest *manifest)
 {
     uint32_t count = 0;
-    for (uint32_t i = 0; i < now->shard_count; i++) {
+    for (uint32_t i = 0; i < manifest->shard_count; i++) {
         count += now->places[i].after < manifest->shards[i].change;
     }
     return count;
@@ -394,21 +405,24 @@ bool past_walk_open(struct journal_walk *walk, const struct journal *journal, si
     /* Only this file: given more, the walk would skip an unreadable one and its changes. */
     bool open = journal_walk_open(walk, journal, start, start + 1);
     walk->end = end;
-    return open && journal_continues(&walk->now, manifest);
+    if (!open || !journal_continues(&walk->now, manifest)) {
+        return false;
+    }
+    journal_head_grow(&walk->now, manifest->shard_count);
+    return true;
 }
 
 static enum found read_once(struct reading *reading, const struct journal *journal,
                             const struct journal_span *span, char *why, size_t why_size)
 {
-    uint32_t shard_count = reading->manifest->shard_count;
     struct journal_walk walk;
     enum found found = FOUND;
     forget(reading->past);
     saved_policy_update(&reading->past->policy, &reading->manifest->policy);
-    txn_cut_init(&reading->cut, shard_count);
-    reading->times = mem_calloc(shard_count, sizeof(*reading->times));
-    reading->added = mem_calloc(shard_count, sizeof(*reading->added));
-    reading->point = mem_calloc(shard_count, sizeof(*reading->point));
+    txn_cut_init(&reading->cut, reading->manifest->shard_count);
+    reading->times = mem_calloc(SHARD_COUNT_MAX, sizeof(*reading->times));
+    reading->added = mem_calloc(SHARD_COUNT_MAX, sizeof(*reading->added));
+    reading->point = mem_calloc(SHARD_COUNT_MAX, sizeof(*reading->point));
     if (past_walk_open(&walk, journal, span->begin, span->end, reading->manifest)) {
         found = walk_changes(reading, &walk, why, why_size);
     } else {
@@ -485,7 +499,7 @@ static enum found read_changes(struct past *past, const struct journal *journal,
                                const struct journal_span *span, const uint64_t *goal, char *why, size_t why_size)
 {
     const struct manifest *manifest = &past->backup->manifest;
-    uint64_t *limit = mem_calloc(manifest->shard_count, sizeof(*limit));
+    uint64_t *limit = mem_calloc(SHARD_COUNT_MAX, sizeof(*limit));
     struct time_cut window;
     bool closed = read_window(&window, past, journal, span, goal);
     struct reading reading = {.past = past,
@@ -493,9 +507,7 @@ static enum found read_changes(struct past *past, const struct journal *journal,
                               .exact = closed && window.selects ? &window : NULL,
                               .has_goal = goal != NULL && closed,
                               .limit = limit};
-    for (uint32_t i = 0; i < manifest->shard_count; i++) {
-        limit[i] = UINT64_MAX;
-    }
+    memset(limit, 0xff, SHARD_COUNT_MAX * sizeof(*limit));
     enum found found = read_once(&reading, journal, span, why, why_size);
     if (found == FOUND_LATE) {
         found = read_once(&reading, journal, span, why, why_size);

@@ -26,12 +26,13 @@ struct past {
     uint64_t undated;
     int64_t backup_behind_ms; /* as in struct clock_skew */
     struct ttl_pauses pauses;
+    const struct shard_map *map; /* at the last point that was read, or NULL */
     struct saved_policy policy; /* at `at_ms` */
     struct policy_gap policy_gap; /* around `at_ms`, if the policy may have changed in it */
     size_t count;
     size_t capacity;
     size_t sorted;                /* so many were left when each key was last looked for twice */
-    struct past_change **changes; /* the newest of each key, by shard and key */
+    struct past_change **changes; /* the newest of each key, by backup_shard and key */
     int values;                   /* -1: none */
     uint64_t value_bytes;
     uint8_t value_key[32]; /* encrypts the file `values`; random, and never stored */
@@ -47,7 +48,7 @@ struct past_goal {
     const struct journal *journal;
     size_t begin, end; /* the files of the chain */
     uint64_t time_ms;
-    const uint64_t *versions; /* [shard_count] */
+    const uint64_t *versions; /* [SHARD_COUNT_MAX] */
 };
 /* As past_read. */
 bool past_read_point(struct past *past, const struct past_goal *goal, char *why, size_t why_size);
@@ -61,10 +62,9 @@ bool past_walk_open(struct journal_walk *walk, const struct journal *journal, si
 /* Replaces *out. False: errno, which is 0 if the temporary file is truncated. */
 bool past__read_value(const struct past *past, const struct past_change *change, struct buf *out);
 
-/* Of one shard, as shard_rows.h has them. `past` NULL: as the backup has them. */
+/* The rows within one shard's bounds in the backup, whichever shards had them later. `past` NULL: as the backup has them. */
 struct past_rows {
     const struct past *past;
-    uint32_t shard;
     struct shard_rows before;
     struct shard_row row; /* the backup's next, */
     enum shard_step step; /* if this says that there is one */

@@ -12,7 +12,7 @@ static size_t find_shard(const struct past *past, uint32_t shard)
     size_t high = past->count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (past->changes[middle]->shard < shard) {
+        if (past->changes[middle]->backup_shard < shard) {
             low = middle + 1;
         } else {
             high = middle;
@@ -31,7 +31,7 @@ bool past_rows_open(struct past_rows *rows, const struct past *past, const struc
                     const struct catalog_entry *entry, uint32_t shard)
 {
     const struct manifest *manifest = &entry->manifest;
-    *rows = (struct past_rows){.past = past, .shard = shard, .used = true, .step = SHARD_FILE_ROW};
+    *rows = (struct past_rows){.past = past, .used = true, .step = SHARD_FILE_ROW};
     if (past != NULL) {
         rows->next = find_shard(past, shard);
         rows->end = find_shard(past, shard + 1);
@@ -47,12 +47,13 @@ bool past_rows_open(struct past_rows *rows, const struct past *past, const struc
 }
 
 /* Reduces a TTL from `time_ms` to what is left at the point. False: the key has expired. */
-static bool run_down(const struct past_rows *rows, uint64_t time_ms, uint64_t *ttl_ms)
+static bool run_down(const struct past_rows *rows, struct bytes key, uint64_t time_ms,
+                     uint64_t *ttl_ms)
 {
     if (rows->past == NULL || *ttl_ms == 0) {
         return true;
     }
-    uint64_t elapsed_ms = ttl_pauses_elapsed_ms(&rows->past->pauses, rows->shard,
+    uint64_t elapsed_ms = ttl_pauses_elapsed_ms(&rows->past->pauses, key,
                                                 (struct ttl_period){time_ms, rows->past->at_ms});
     *ttl_ms = *ttl_ms > elapsed_ms ? *ttl_ms - elapsed_ms : 0;
     return *ttl_ms > 0;
@@ -63,7 +64,8 @@ static bool take_changed(struct past_rows *rows, const struct past_change *chang
                          struct shard_row *row)
 {
     uint64_t ttl_ms = change->ttl_ms;
-    if (change->gone || !run_down(rows, change->time_ms, &ttl_ms)) {
+    if (change->gone ||
+        !run_down(rows, bytes_of(change->key, change->key_size), change->time_ms, &ttl_ms)) {
         return false;
     }
     if (!past__read_value(rows->past, change, &rows->value)) {
@@ -82,7 +84,7 @@ static bool take_changed(struct past_rows *rows, const struct past_change *chang
 static bool take_before(struct past_rows *rows, struct shard_row *row)
 {
     *row = rows->row;
-    return run_down(rows, rows->held_ms, &row->ttl_ms);
+    return run_down(rows, row->key, rows->held_ms, &row->ttl_ms);
 }
 
 enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)

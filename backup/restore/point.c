@@ -202,8 +202,8 @@ static bool is_point_after(const struct journal_item *item, const struct journal
     bool has_more = false;
     for (uint32_t i = 0; covers && i < now->shard_count; i++) {
         uint64_t ahead = item->ahead != NULL ? item->ahead[i] : 0;
-        covers = now->places[i].after >= manifest->shards[i].change + ahead;
-        has_more = has_more || now->places[i].after > manifest->shards[i].change + ahead;
+        covers = now->places[i].after >= manifest_change(manifest, i) + ahead;
+        has_more = has_more || now->places[i].after > manifest_change(manifest, i) + ahead;
     }
     return covers && (item->time_ms > manifest_time_ms(manifest) || (has_more && item->exact));
 }
@@ -243,7 +243,7 @@ static struct chain_tail read_tail(const struct journal *journal, size_t begin, 
     }
     while (open && journal_walk_next(&walk, &item)) {
         if (tail.continues && journal_is_change(item.kind)) {
-            tail.left_out += item.number > manifest->shards[item.shard].change;
+            tail.left_out += item.number > manifest_change(manifest, item.shard);
         } else if (tail.continues && is_point_after(&item, &walk.now, manifest)) {
             note_point(&tail, &walk.now, &item);
         }

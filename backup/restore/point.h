@@ -34,6 +34,13 @@ bool point_find_backup(struct restore_point *point, const struct catalog *catalo
 void point_report(const struct restore_point *point);
 void point_deinit(struct restore_point *point); /* also of a zeroed one */
 
+/* The shard map at about that time; NULL: no ordered prefix. */
+static inline const struct shard_map *point_map(const struct restore_point *point)
+{
+    return point->uses_journal && point->past.map != NULL ? point->past.map
+                                                          : point->backup->manifest.map;
+}
+
 static inline const struct saved_policy *point_policy(const struct restore_point *point)
 {
     return point->uses_journal ? &point->past.policy : &point->backup->manifest.policy;

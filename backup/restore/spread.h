@@ -7,6 +7,8 @@
  *     backup of 6 shards    0 2 4    1 3 5
  *     cluster of 4          0 2      1 3         two classes; with equal numbers each shard is one
  *
+ * That is for hash shards. The ranges follow with a plan of their own, in which each is a class.
+ *
  * Pure, but for memory. One thread. */
 #ifndef CLIENT_CTL_BACKUP_SPREAD_H
 #define CLIENT_CTL_BACKUP_SPREAD_H

@@ -533,19 +533,27 @@ static void take_change(struct time_cut *cut, const struct journal_item *change)
     cut->entries.items[cut->entries.count - 1].key_count++;
 }
 
-bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions)
+bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions,
+                        uint32_t shard_count)
 {
     if (cut->goal == NULL) {
         return time_ms >= cut->at_ms;
     }
-    return time_ms == cut->at_ms &&
-           memcmp(versions, cut->goal, cut->shard_count * sizeof(*versions)) == 0;
+    bool same = time_ms == cut->at_ms;
+    for (uint32_t i = 0; same && i < SHARD_COUNT_MAX; i++) {
+        same = cut->goal[i] == (i < shard_count ? versions[i] : 0);
+    }
+    return same;
 }
 
 bool time_cut_take(struct time_cut *cut, const struct journal_head *now,
                    const struct journal_item *item)
 {
-    ASSERT_CMP(now->shard_count, ==, cut->shard_count);
+    if (now->shard_count > cut->shard_count) {
+        journal_numbers_grow(&cut->opening.versions, cut->shard_count, now->shard_count);
+        journal_numbers_grow(&cut->closing.versions, cut->shard_count, now->shard_count);
+        cut->shard_count = now->shard_count;
+    }
     if (journal_is_change(item->kind)) {
         take_change(cut, item);
     } else if (item->kind == JOURNAL_CLOCK) {
@@ -558,9 +566,10 @@ bool time_cut_take(struct time_cut *cut, const struct journal_head *now,
     cut->closing.exact = item->exact;
     for (uint32_t i = 0; i < cut->shard_count; i++) {
         uint64_t ahead = item->ahead != NULL ? item->ahead[i] : 0;
-        cut->closing.versions[i] = now->places[i].after - min_of(ahead, now->places[i].after);
+        cut->closing.versions[i] =
+            journal_position(now, i) - min_of(ahead, journal_position(now, i));
     }
-    if (!time_cut_closes_at(cut, item->time_ms, cut->closing.versions)) {
+    if (!time_cut_closes_at(cut, item->time_ms, cut->closing.versions, cut->shard_count)) {
         open_window(cut);
         return false;
     }
@@ -572,7 +581,7 @@ bool time_cut_opens_after(const struct time_cut *cut, const struct journal_head 
 {
     bool after = true;
     for (uint32_t i = 0; i < cut->shard_count && after; i++) {
-        after = cut->opening.versions[i] >= head->places[i].after;
+        after = cut->opening.versions[i] >= journal_position(head, i);
     }
     return after;
 }
@@ -580,7 +589,8 @@ bool time_cut_opens_after(const struct time_cut *cut, const struct journal_head 
 bool time_cut_includes(const struct time_cut *cut, const struct journal_item *change)
 {
     ASSERT(cut->selects);
-    if (change->number > cut->closing.versions[change->shard]) {
+    if (change->shard >= cut->shard_count ||
+        change->number > cut->closing.versions[change->shard]) {
         return false;
     }
     if (cut->to_closing || change->number <= cut->opening.versions[change->shard]) {

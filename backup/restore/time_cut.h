@@ -28,8 +28,9 @@ struct cut_point {
 
 struct time_cut {
     uint64_t at_ms;
-    const uint64_t *goal; /* NULL, or the versions of the closing point, whose time is `at_ms` */
-    uint32_t shard_count;
+    const uint64_t *
+        goal; /* NULL, or the SHARD_COUNT_MAX versions of the closing point, whose time is `at_ms` */
+    uint32_t shard_count; /* grows with the journal */
     struct cut_point opening;
 
     /* Set when time_cut_take returns true: */
@@ -62,7 +63,8 @@ void time_cut_deinit(struct time_cut *cut);
 bool time_cut_take(struct time_cut *cut, const struct journal_head *now,
                    const struct journal_item *item);
 /* Whether a point with this time and these versions is the closing point, unless an earlier one was. */
-bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions);
+bool time_cut_closes_at(const struct time_cut *cut, uint64_t time_ms, const uint64_t *versions,
+                        uint32_t shard_count);
 /* Whether a walk that begins at `head` has the whole window. Final once time_cut_take has returned true. */
 bool time_cut_opens_after(const struct time_cut *cut, const struct journal_head *head);
 /* Needs cut->selects. */

@@ -2,6 +2,7 @@
 #include "backup/restore/ttl_pauses.h"
 
 #include "base/min_max.h"
+#include "proto/shard_hash.h"
 
 #include <stdlib.h>
 
@@ -11,7 +12,9 @@ struct ttl_pause {
     struct ttl_period within;
     uint64_t length_ms;
     struct clock_sample before, after; /* zeroed if the pause is only assumed */
-    bool *shards;                      /* [shard_count]: those that it affects */
+    /* Set at the next point: */
+    ARRAY(bool) shards;          /* those that it affects */
+    const struct shard_map *map; /* or NULL */
 };
 
 struct sampled_group {
@@ -44,7 +47,8 @@ void ttl_pauses_init(struct ttl_pauses *pauses, const struct journal_head *head)
 void ttl_pauses_deinit(struct ttl_pauses *pauses)
 {
     for (size_t i = 0; i < pauses->pauses.count; i++) {
-        free(pauses->pauses.items[i].shards);
+        ARRAY_DEINIT(&pauses->pauses.items[i].shards);
+        shard_map_unref(pauses->pauses.items[i].map);
     }
     ARRAY_DEINIT(&pauses->pauses);
     ARRAY_DEINIT(&pauses->groups);
@@ -87,10 +91,9 @@ static void take_change(struct ttl_pauses *pauses, const struct journal_item *ch
     }
 }
 
-static void add_pause(struct ttl_pauses *pauses, struct ttl_pause pause)
+static bool affects(const struct ttl_pause *pause, uint32_t shard)
 {
-    pause.shards = mem_calloc(pauses->point.shard_count, sizeof(*pause.shards));
-    ARRAY_PUSH(&pauses->pauses, pause);
+    return shard < pause->shards.count && pause->shards.items[shard];
 }
 
 static void take_sample(struct ttl_pauses *pauses, const struct clock_sample *sample)
@@ -103,11 +106,12 @@ static void take_sample(struct ttl_pauses *pauses, const struct clock_sample *sa
     }
     uint64_t length_ms = clock_sample_pause_ms(&group->newest, sample);
     if (length_ms > 0) {
-        add_pause(pauses, (struct ttl_pause){.within = {group->newest.earliest_us / US_PER_MS,
-                                                        sample->latest_us / US_PER_MS + 1},
-                                             .length_ms = length_ms,
-                                             .before = group->newest,
-                                             .after = *sample});
+        ARRAY_PUSH(&pauses->pauses,
+                   (struct ttl_pause){.within = {group->newest.earliest_us / US_PER_MS,
+                                                 sample->latest_us / US_PER_MS + 1},
+                                      .length_ms = length_ms,
+                                      .before = group->newest,
+                                      .after = *sample});
     }
     group->newest = *sample;
 }
@@ -118,6 +122,14 @@ static bool is_measured(const struct ttl_pauses *pauses, uint64_t id, struct ttl
     const struct sampled_group *group = find_group(pauses, id);
     return group != NULL && group->first_ms <= period.from_ms + CLOCK_SAMPLE_LATE_POINT_MS &&
            group->newest.latest_us / US_PER_MS >= period.to_ms;
+}
+
+/* Whether the shard may have keys that another group had at the previous point. */
+static bool has_new_bounds(const struct ttl_pauses *pauses, const struct shard_map *map,
+                           uint32_t shard)
+{
+    return map != NULL && shard_map_is_range(map, shard) && shard < map->shard_count &&
+           map->ranges[shard - map->hash_count].version > pauses->map_version;
 }
 
 /* Gives each shard the pauses of its group since the previous point. The whole period counts as a
@@ -133,22 +145,30 @@ static void take_point(struct ttl_pauses *pauses, const struct journal_head *now
     for (size_t i = first; i < end; i++) {
         whole.to_ms = max_of(whole.to_ms, pauses->pauses.items[i].within.to_ms);
     }
+    journal_head_grow(&pauses->point, now->shard_count);
     for (uint32_t shard = 0; shard < now->shard_count; shard++) {
         uint64_t previous = pauses->point.places[shard].group;
         uint64_t owner = now->places[shard].group;
         pauses->point.places[shard].group = owner;
-        bool is_unknown = (previous != owner && first < end) ||
-                          (is_late && (!is_measured(pauses, previous, period) ||
-                                       !is_measured(pauses, owner, period)));
+        bool moved = previous != owner || has_new_bounds(pauses, point->map, shard);
+        bool is_unknown =
+            (moved && first < end) || (is_late && (!is_measured(pauses, previous, period) ||
+                                                   !is_measured(pauses, owner, period)));
         if (is_unknown && pauses->pauses.count == end) {
-            add_pause(pauses, (struct ttl_pause){.within = whole, .length_ms = length_of(whole)});
+            ARRAY_PUSH(&pauses->pauses,
+                       (struct ttl_pause){.within = whole, .length_ms = length_of(whole)});
         }
         for (size_t i = first; i < pauses->pauses.count; i++) {
             struct ttl_pause *pause = &pauses->pauses.items[i];
-            pause->shards[shard] =
+            ARRAY_RESIZE(&pause->shards, now->shard_count);
+            pause->shards.items[shard] =
                 i == end ? is_unknown : !is_unknown && pause->after.group == owner;
         }
     }
+    for (size_t i = first; i < pauses->pauses.count; i++) {
+        pauses->pauses.items[i].map = shard_map_ref(point->map);
+    }
+    pauses->map_version = point->map != NULL ? point->map->version : 0;
     pauses->assigned_count = pauses->pauses.count;
     pauses->point.whole_ms = point->time_ms;
 }
@@ -190,7 +210,14 @@ void ttl_pauses_finish(struct ttl_pauses *pauses)
     }
 }
 
-uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
+static uint32_t shard_at(const struct ttl_pauses *pauses, const struct ttl_pause *pause,
+                         struct bytes key)
+{
+    return pause->map != NULL ? shard_map_find(pause->map, key)
+                              : shard_of_key(key, journal_hash_count(&pauses->point));
+}
+
+uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, struct bytes key,
                                struct ttl_period period)
 {
     uint64_t elapsed_ms = length_of(period);
@@ -200,7 +227,7 @@ uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
         /* A restart sets log time back to the last entry, so a pause can exceed its period. */
         uint64_t set_back_ms =
             pause->length_ms - min_of(pause->length_ms, length_of(pause->within));
-        if (pause->shards[shard] && overlap_ms > 0) {
+        if (overlap_ms > 0 && affects(pause, shard_at(pauses, pause, key))) {
             uint64_t paused_ms =
                 overlap_ms + (period.from_ms <= pause->within.from_ms ? set_back_ms : 0);
             elapsed_ms -= min_of(elapsed_ms, min_of(paused_ms, pause->length_ms));
@@ -231,7 +258,7 @@ uint64_t ttl_pauses_excess_ms(const struct ttl_pauses *pauses, struct ttl_period
         uint64_t excess_ms = 0;
         for (size_t i = 0; i < pauses->pauses.count; i++) {
             const struct ttl_pause *pause = &pauses->pauses.items[i];
-            excess_ms += pause->shards[shard] ? excess_of(pause, period) : 0;
+            excess_ms += affects(pause, shard) ? excess_of(pause, period) : 0;
         }
         greatest_ms = max_of(greatest_ms, excess_ms);
     }

@@ -19,6 +19,7 @@ struct ttl_pauses { /* a zeroed one has no pauses */
     ARRAY(struct sampled_group) groups;
     ARRAY(struct term_changes) terms;
     struct journal_head point; /* the time and the owners at the last point */
+    uint64_t map_version;      /* at that point; 0: unknown */
 };
 
 /* A period in Unix milliseconds, by the follower's clock. */
@@ -36,8 +37,8 @@ void ttl_pauses_take(struct ttl_pauses *pauses, const struct journal_head *now,
 /* Call it after the last item, which should be a point. */
 void ttl_pauses_finish(struct ttl_pauses *pauses);
 
-/* How far the shard's TTLs ran down during the period. */
-uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, uint32_t shard,
+/* How far the key's TTL ran down during the period. */
+uint64_t ttl_pauses_elapsed_ms(const struct ttl_pauses *pauses, struct bytes key,
                                struct ttl_period period);
 /* By how much that may fall short, for any shard and any period that begins within `period` and ends
  * with it. A restored TTL is too long by at most this. */

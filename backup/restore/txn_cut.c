@@ -25,6 +25,13 @@ void txn_cut_init(struct txn_cut *cut, uint32_t shard_count)
                             .unknown = mem_calloc(shard_count, sizeof(*cut->unknown))};
 }
 
+void txn_cut_grow(struct txn_cut *cut, uint32_t shard_count)
+{
+    ASSERT_CMP(shard_count, >=, cut->shard_count);
+    journal_numbers_grow(&cut->unknown, cut->shard_count, shard_count);
+    cut->shard_count = shard_count;
+}
+
 void txn_cut_deinit(struct txn_cut *cut)
 {
     for (size_t i = 0; i < cut->deferred.count; i++) {
@@ -102,7 +109,6 @@ static int compare_numbers(uint64_t a, uint64_t b)
     return (a > b) - (a < b);
 }
 
-/* Equal keys are in the same shard. */
 static int compare_keys(const struct past_change *a, const struct past_change *b)
 {
     return bytes_compare(bytes_of(a->key, a->key_size), bytes_of(b->key, b->key_size));
@@ -114,6 +120,7 @@ static int by_txn(const void *a, const void *b)
                            ((const struct deferred_change *)b)->txn);
 }
 
+/* A key's change numbers also increase when it passes to another shard. */
 static int by_key_and_number(const void *a, const void *b)
 {
     const struct past_change *one = (*(struct deferred_change *const *)a)->change;

@@ -26,7 +26,8 @@
 
 /* A change of a key, read from the journal. Its value is stored in a temporary file. */
 struct past_change {
-    uint32_t shard;
+    uint32_t shard;        /* that made it */
+    uint32_t backup_shard; /* that has its key in the backup */
     uint32_t key_size;
     uint32_t value_size;
     bool gone;
@@ -53,6 +54,8 @@ enum txn_cut_lock { TXN_CUT_UNLOCKED, TXN_CUT_LOCKED, TXN_CUT_LOCK_UNKNOWN };
 
 void txn_cut_init(struct txn_cut *cut, uint32_t shard_count);
 void txn_cut_deinit(struct txn_cut *cut);
+/* Call it when the journal has gained shards. */
+void txn_cut_grow(struct txn_cut *cut, uint32_t shard_count);
 
 void txn_cut_include(struct txn_cut *cut, const struct journal_item *change);
 /* Includes all changes up to `places`, without knowing their transactions. */

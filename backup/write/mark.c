@@ -3,7 +3,9 @@
 
 #include "backup/backup.h"
 #include "base/assert.h"
+#include "client/batching.h"
 #include "client/snapshot/cluster_snapshot.h"
+#include "client/watch/watch_journal.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -41,16 +43,19 @@ static bool take_positions(struct mark_source *source, struct mark *out, char *w
 {
     struct skv_watch *watch;
     out->time_ms = wall_ms(source);
-    if (skv_watch_open(source->client, NULL, WATCH_TIMEOUT_MS, &watch, why, why_size) != SKV_OK) {
+    if (watch_open_journal(source->client, NULL, NULL, WATCH_TIMEOUT_MS, &watch, why, why_size) !=
+        SKV_OK) {
         return false;
     }
-    struct watch_place *places = mem_calloc(source->shard_count, sizeof(*places));
-    watch_places(watch, places);
+    uint32_t count = 0;
+    struct watch_place *places = watch_journal_places(watch, &count);
     /* A prepared transaction may have committed without a change so far. */
-    out->idle = out->kind == MARK_POINT && !watch_begun_with_prepared(watch);
-    for (uint32_t i = 0; i < source->shard_count; i++) {
-        out->idle = out->idle && out->versions[i] == places[i].after;
-        out->versions[i] = places[i].after;
+    out->idle = out->kind == MARK_POINT && !watch_begun_with_prepared(watch) &&
+                out->versions.count == count;
+    ARRAY_RESIZE(&out->versions, count);
+    for (uint32_t i = 0; i < out->versions.count; i++) {
+        out->idle = out->idle && out->versions.items[i] == places[i].after;
+        out->versions.items[i] = places[i].after;
     }
     free(places);
     uint64_t server_ms = watch_begun_ms(watch);
@@ -83,13 +88,15 @@ static bool take_snapshot(struct mark_source *source, struct mark *out, char *wh
     if (error != 0) {
         return false;
     }
-    ASSERT_CMP(snapshot.shard_count, ==, source->shard_count);
+    ARRAY_RESIZE(&out->versions, snapshot.shard_count);
+    shard_map_unref(out->map);
+    out->map = snapshot.map->prefix_count > 0 ? shard_map_ref(snapshot.map) : NULL;
     source->reported_refusal = false;
     out->kind = MARK_POINT;
     out->exact = snapshot.linearizable;
     out->time_ms = snapshot.linearizable ? snapshot.instant_us / 1000 : snapshot.began_ms;
-    for (uint32_t i = 0; i < source->shard_count; i++) {
-        out->versions[i] = snapshot.shards[i].version;
+    for (uint32_t i = 0; i < out->versions.count; i++) {
+        out->versions.items[i] = snapshot.shards[i].version;
     }
     cluster_snapshot_free(&snapshot);
     return true;
@@ -108,7 +115,8 @@ void mark_take(struct mark_source *source, struct mark *mark)
         fprintf(stderr, "note: %s; later times cannot be restored until this is resolved\n", why);
     }
     source->reported_failure = !taken;
-    clock_samples_take(source->client, source->clock, source->shard_count, &mark->clocks);
+    clock_samples_take(source->client, source->clock, client_shard_count(source->client),
+                       &mark->clocks);
     mark->kind = taken ? mark->kind : MARK_NONE;
     mark->exact = taken && mark->exact && !mark->clocks.unsupported;
 }

@@ -4,6 +4,7 @@
 #define CLIENT_CTL_BACKUP_MARK_H
 
 #include "backup/write/clock_sampler.h"
+#include "proto/ranges/shard_map.h"
 
 enum mark_kind {
     MARK_NONE,      /* a group did not answer: the mark has only clock samples */
@@ -16,19 +17,19 @@ struct mark {
     bool exact;                  /* as journal_item.exact */
     bool idle;                   /* nothing has changed since the previous point */
     uint64_t time_ms;            /* Unix time by this machine's clock */
-    uint64_t *versions;          /* [shard_count]: the newest change of each shard */
+    ARRAY(uint64_t) versions;    /* the newest change of each shard */
+    const struct shard_map *map; /* of the last point; NULL: no ordered prefix */
     struct clock_samples clocks; /* taken after `versions` */
 };
 
 struct mark_source {
     struct skv_client *client;
     const struct clock *clock;
-    uint32_t shard_count;
     /* Each condition is reported once, when it begins. */
     bool reported_failure, reported_refusal, reported_skew;
 };
 
-/* Replaces the previous mark in *mark, whose `versions` the caller has allocated. Takes a linearizable cluster snapshot
+/* Replaces the previous mark in *mark, which is zeroed at first. Takes a linearizable cluster snapshot
  * unless the cluster is idle. Reports problems on standard error. */
 void mark_take(struct mark_source *source, struct mark *mark);
 

@@ -15,6 +15,12 @@ enum { COUNT_NS_A_BYTE = 100 }; /* 10 MB a second: a count gives way to programs
 
 /* ---- questions ---- */
 
+static struct msg_request_header header_of(const struct moment *moment)
+{
+    return (struct msg_request_header){.cluster_id = moment->client->cluster_id,
+                                       .map_version = moment->map_version};
+}
+
 static void question_answered(void *context, int error, const char *text, struct bytes reply)
 {
     struct moment_question *question = context;
@@ -55,7 +61,7 @@ int moment_touch(const struct moment *moment, uint64_t timeout_ns)
 {
     struct buf request = {0};
     struct buf reply = {0};
-    const struct msg_scan_request message = {.header = {.cluster_id = moment->client->cluster_id},
+    const struct msg_scan_request message = {.header = header_of(moment),
                                              .shard = moment->shard,
                                              .after_key = moment->range.after,
                                              .before_key = moment->range.before,
@@ -120,7 +126,7 @@ static int wait_for(struct moment *moment, struct moment_question *question)
 static int ask_hold(struct moment *moment, uint32_t until_shard, bool release)
 {
     struct buf request = {0};
-    const struct msg_hold_request message = {.header = {.cluster_id = moment->client->cluster_id},
+    const struct msg_hold_request message = {.header = header_of(moment),
                                              .shard = moment->shard,
                                              .moment = moment->index,
                                              .release = release,
@@ -187,6 +193,7 @@ static void init(struct moment *moment, struct skv_client *client,
                               .timeout_ns = timeout_ns,
                               .shard = wanted->shard,
                               .range = wanted->range,
+                              .map_version = wanted->map_version,
                               .shared = wanted->shared};
     ASSERT(sem_init(&moment->pieces[0].answered, 0, 0) == 0);
     ASSERT(sem_init(&moment->pieces[1].answered, 0, 0) == 0);
@@ -218,6 +225,7 @@ int moment_open_pinned(struct moment *moment, struct skv_client *client,
     }
     moment->index = snapshot->shards[shard].index;
     moment->held_ms = snapshot->began_ms;
+    moment->map_version = snapshot->map != NULL ? snapshot->map->version : 0;
     int error = cluster_snapshot_group_use(client, snapshot, shard, &moment->group);
     moment->group = error == 0 ? moment->group : NULL;
     return error;
@@ -233,7 +241,7 @@ bool moment_is_lost(const struct moment *moment, int error)
 static int ask_piece(struct moment *moment, struct moment_question *question, struct bytes after)
 {
     struct buf request = {0};
-    const struct msg_scan_request message = {.header = {.cluster_id = moment->client->cluster_id},
+    const struct msg_scan_request message = {.header = header_of(moment),
                                              .shard = moment->shard,
                                              .after_key = after,
                                              .bytes_max = moment->piece_bytes,

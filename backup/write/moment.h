@@ -36,6 +36,7 @@ struct moment {
     bool pinned;               /* the view belongs to a cluster snapshot */
     struct asked_group *group; /* NULL: none */
     uint64_t index;            /* in that group's log */
+    uint64_t map_version;      /* by which the shard was chosen; the caller may set it */
     uint64_t held_ms;          /* when it was asked for, unix time; 0: with another shard's */
     uint64_t change;           /* the newest of the shard there; known with the sums */
     struct moment_question pieces[2];
@@ -57,6 +58,7 @@ struct moment_wanted {
     uint64_t group;
     uint64_t index;
     struct moment_range range;
+    uint64_t map_version; /* as in RequestHeader */
     bool shared; /* others read there, too: it is let go when nobody has used it for a while */
 };
 /* Has the shard's group hold on to its rows as they are now, waiting for a group that serves it. In any case

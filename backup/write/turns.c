@@ -28,7 +28,9 @@ static struct turn_group *find_group(const struct turns *turns, uint64_t id)
 
 void turns_init(struct turns *turns, const struct config *config)
 {
-    *turns = (struct turns){.count = config->shard_count, .group_count = config->group_count};
+    *turns = (struct turns){.count = config->shard_count,
+                            .group_count = config->group_count,
+                            .map_version = config->map->version};
     turns->items = mem_calloc(config->shard_count, sizeof(*turns->items));
     turns->groups = mem_calloc(config->group_count + 1, sizeof(*turns->groups));
     uint32_t *counts = mem_calloc(config->group_count + 1, sizeof(*counts));
@@ -42,7 +44,9 @@ void turns_init(struct turns *turns, const struct config *config)
         uint32_t place = counts[at]++;
         turns->items[i] = (struct turn){.shard = i, .place = place, .group = config->owners[i]};
         firsts[at] = place % TURN_SHARDS == 0 ? i : firsts[at];
-        turns->items[firsts[at]].until_shard = i + 1;
+        if (!shard_map_is_range(config->map, i)) { /* ranges are read from cluster snapshots */
+            turns->items[firsts[at]].until_shard = i + 1;
+        }
     }
     free(counts);
     free(firsts);
@@ -99,6 +103,7 @@ int turns_open_moment(struct turns *turns, const struct turn *turn, struct skv_c
     const struct moment_wanted wanted = {.shard = turn->shard,
                                          .until_shard = turn->until_shard,
                                          .shard_count = turns->count,
+                                         .map_version = turns->map_version,
                                          .group = turn->group,
                                          .index = shared_moment(turns, turn)};
     if (wanted.index == 0) {

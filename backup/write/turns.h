@@ -29,6 +29,7 @@ struct turn_group {
 struct turns {
     uint32_t count; /* all shards of the cluster */
     struct turn *items;
+    uint64_t map_version;
     uint32_t group_count;
     struct turn_group *groups;
 };

@@ -2,9 +2,11 @@
  * cluster are read shard by shard, from the job's snapshot (job_snapshot.h). */
 #include "mapreduce/worker/task.h"
 
-#include "base/codec.h"
-#include "base/threads/ticker.h"
 #include "backup/formats/import/source.h"
+#include "base/codec.h"
+#include "base/min_max.h"
+#include "base/threads/ticker.h"
+#include "mapreduce/hex_key.h"
 #include "mapreduce/job_snapshot.h"
 #include "mapreduce/moments.h"
 #include "mapreduce/worker/broker.h"
@@ -156,15 +158,9 @@ static void give_rows(struct task *task, const struct msg_scan_response *rows, i
     }
 }
 
-/* Of a key in hex. */
-static struct buf key_in(const struct task *task, const char *name)
+static const json_t *snapshot_field(const struct task *task, const char *name)
 {
-    const char *hex = json_string_value(json_object_get(task->input, name));
-    struct buf key = {0};
-    for (unsigned byte; hex != NULL && sscanf(hex, "%2x", &byte) == 1; hex += 2) {
-        put_u8(&key, (uint8_t)byte);
-    }
-    return key;
+    return json_object_get(json_object_get(task->order, "snapshot"), name);
 }
 
 /* As moments_open, from the job's cluster snapshot if it has one. */
@@ -178,24 +174,22 @@ static int open_shard(struct task *task, const struct moments_wanted *wanted, st
     int error = moment_open_pinned(out, client, &snapshot, wanted->shard, ANSWER_NS);
     cluster_snapshot_free(&snapshot);
     out->range = wanted->range;
+    out->map_version = max_of((uint64_t)json_integer_value(snapshot_field(task, "map_version")),
+                              SHARD_MAP_FIRST_VERSION);
     return error != 0 ? error : moment_read(out);
 }
 
 /* All of them as of one moment, whatever is written and wherever the shard moves meanwhile. */
-static void read_shard(struct task *task, uint32_t shard, input_row_fn each, void *context)
+static void read_shard(struct task *task, uint32_t shard, const struct moment_range *range,
+                       input_row_fn each, void *context)
 {
     struct moment moment;
     struct ticker *keeper = NULL;
-    const char *prefix = json_string_value(json_object_get(task->input, "prefix"));
-    struct buf after = key_in(task, "after"), before = key_in(task, "until");
-    if (before.size > 0) {
-        put_u8(&before, 0); /* the first key behind it */
-    }
-    const struct moments_wanted wanted = {
-        .job = json_string_value(json_object_get(task->job, "id")),
-        .shard = shard,
-        .shard_count = (uint32_t)number_of(task, "shard_count"),
-        .range = {bytes_of_string(prefix), buf_view(&after), buf_view(&before)}};
+    const struct moments_wanted wanted = {.job =
+                                              json_string_value(json_object_get(task->job, "id")),
+                                          .shard = shard,
+                                          .shard_count = (uint32_t)number_of(task, "shard_count"),
+                                          .range = *range};
     atomic_store(&task->page->waits, true);
     int error = open_shard(task, &wanted, &moment);
     if (error == 0 && ticker_create("moment-keeper", KEEP_EVERY_NS, keep, &moment, &keeper) != 0) {
@@ -219,16 +213,54 @@ static void read_shard(struct task *task, uint32_t shard, input_row_fn each, voi
     }
     ticker_destroy(keeper);
     moment_close(&moment);
-    buf_deinit(&after);
-    buf_deinit(&before);
+}
+
+/* Reads the ordered keys in `range`, from the shards that have them in the job's current snapshot. */
+static void read_ranges(struct task *task, const struct moment_range *range, input_row_fn each,
+                        void *context)
+{
+    const json_t *item;
+    size_t i;
+    json_array_foreach(snapshot_field(task, "ranges"), i, item)
+    {
+        struct buf start = hex_key_decode(json_object_get(item, "start"));
+        struct buf end = hex_key_decode(json_object_get(item, "end"));
+        if (key_interval_overlaps((struct key_interval){buf_view(&start), buf_view(&end)},
+                                  (struct key_interval){range->after, range->before})) {
+            read_shard(task, (uint32_t)json_integer_value(json_object_get(item, "shard")), range,
+                       each, context);
+        }
+        buf_deinit(&start);
+        buf_deinit(&end);
+    }
+}
+
+static void read_hash_shards(struct task *task, const struct moment_range *range, input_row_fn each,
+                             void *context)
+{
+    const json_t *shard;
+    size_t i;
+    json_array_foreach(json_object_get(task->input, "shards"), i, shard)
+    {
+        uint32_t number = (uint32_t)json_integer_value(shard);
+        if (!json_is_true(snapshot_field(task, "ordered"))) {
+            read_shard(task, number, range, each, context);
+        }
+        /* If the input had no ordered prefix when it was planned, the first task reads any later one. */
+        if (number == 0 && range->after.size == 0 &&
+            !json_is_true(json_object_get(task->input, "has_ordered_tasks"))) {
+            read_ranges(task, &(struct moment_range){.prefix = range->prefix}, each, context);
+        }
+    }
 }
 
 static void read_shards(struct task *task, input_row_fn each, void *context)
 {
-    const json_t *shards = json_object_get(task->input, "shards"), *shard;
-    size_t i;
+    const json_t *shards = json_object_get(task->input, "shards");
+    const char *prefix = json_string_value(json_object_get(task->input, "prefix"));
+    bool ordered = json_is_true(json_object_get(task->input, "ordered"));
     /* Better no output than one without some of the rows. */
-    if (json_array_size(shards) == 0 || !json_is_string(json_object_get(task->input, "prefix"))) {
+    if ((json_array_size(shards) == 0 && !ordered) || prefix == NULL) {
         task_fail(task, "the job's version is incompatible with this worker");
     }
     atomic_store(&task->page->total, (uint64_t)number_of(task, "bytes"));
@@ -236,10 +268,19 @@ static void read_shards(struct task *task, input_row_fn each, void *context)
         broker_receive_rows(task, each, context);
         return;
     }
-    json_array_foreach(shards, i, shard)
-    {
-        read_shard(task, (uint32_t)json_integer_value(shard), each, context);
+    if (ordered && snapshot_field(task, "ranges") == NULL) {
+        task_fail(task, "ordered keys need a cluster snapshot; upgrade all servers and workers");
     }
+    struct buf after = hex_key_decode(json_object_get(task->input, "after"));
+    struct buf before = hex_key_decode(json_object_get(task->input, "until"));
+    if (before.size > 0) {
+        put_u8(&before, 0); /* the first key after it */
+    }
+    const struct moment_range range = {bytes_of_string(prefix), buf_view(&after),
+                                       buf_view(&before)};
+    (ordered ? read_ranges : read_hash_shards)(task, &range, each, context);
+    buf_deinit(&after);
+    buf_deinit(&before);
 }
 
 const char *input_path(const struct task *task)

@@ -18,7 +18,9 @@
 #include "backup/restore/past.h"
 #include "backup/write/mark.h"
 #include "base/threads/condition.h"
+#include "client/watch/watch_journal.h"
 #include "client/watch/watch_memory.h"
+#include "proto/ranges/change_marker.h"
 #include "shardctl/backup/policy_fetch.h"
 #include <inttypes.h>
 #include <pthread.h>
@@ -229,10 +231,47 @@ static uint64_t time_of(const struct follower *follower, const struct taken_chan
     return time_ms < now_ms ? time_ms : now_ms;
 }
 
+/* The first range shard needs a file of the newer format. */
+static void add_shards(struct follower *follower, uint32_t shard_count)
+{
+    bool is_first = follower->now.range_count == 0 && shard_count > follower->now.shard_count;
+    journal_head_grow(&follower->now, shard_count);
+    if (is_first && follower->writer.sink != NULL) {
+        close_file(follower);
+        open_file(follower);
+    }
+}
+
+static void take_marker(struct follower *follower, uint32_t shard, const struct skv_change *change)
+{
+    struct watch_place *place = &follower->now.places[shard];
+    struct change_marker marker;
+    if (!change_marker_decode(change->version, bytes_of(change->key, change->key_size),
+                              bytes_of(change->value, change->value_size), &marker) ||
+        marker.previous != place->after) {
+        lose(follower, shard, change->version);
+        return;
+    }
+    if (follower->writer.sink == NULL) {
+        open_file(follower);
+    }
+    journal_writer_put(&follower->writer, &(struct journal_item){.kind = JOURNAL_MARKER,
+                                                                 .shard = shard,
+                                                                 .number = change->version,
+                                                                 .previous = marker.previous});
+    place->after = change->version;
+    atomic_fetch_add(&follower->item_count, 1);
+}
+
 static void take_change(struct follower *follower, const struct skv_change *change)
 {
     const struct taken_change *given = watch_given(follower->watch);
     uint32_t shard = given->part->shard;
+    add_shards(follower, shard + 1);
+    if ((int)change->kind == KEY_MARKER) {
+        take_marker(follower, shard, change);
+        return;
+    }
     struct watch_place *place = &follower->now.places[shard];
     if (change->kind == SKV_CHANGE_LOST || change->version != place->after + 1) {
         lose(follower, shard, change->version);
@@ -265,10 +304,9 @@ static void take_change(struct follower *follower, const struct skv_change *chan
 
 static void put_groups(struct follower *follower)
 {
-    uint32_t count = follower->now.shard_count;
-    struct watch_place *places = mem_calloc(count, sizeof(*places));
-    watch_places(follower->watch, places);
-    for (uint32_t i = 0; i < count; i++) {
+    uint32_t count = 0;
+    struct watch_place *places = watch_journal_places(follower->watch, &count);
+    for (uint32_t i = 0; i < count && i < follower->now.shard_count; i++) {
         if (places[i].group != follower->now.places[i].group) {
             follower->now.places[i].group = places[i].group;
             journal_writer_put(&follower->writer,
@@ -298,7 +336,8 @@ static void write_point(struct follower *follower, const struct mark *mark)
 {
     uint64_t *ahead = mem_calloc(follower->now.shard_count, sizeof(*ahead));
     for (uint32_t i = 0; i < follower->now.shard_count; i++) {
-        ahead[i] = follower->now.places[i].after - mark->versions[i];
+        ahead[i] = follower->now.places[i].after -
+                   (i < mark->versions.count ? mark->versions.items[i] : 0);
     }
     put_groups(follower);
     policy_tracker_write(follower->policy, &follower->writer, follower->now.places[0].group,
@@ -307,9 +346,11 @@ static void write_point(struct follower *follower, const struct mark *mark)
     /* The previous file's last changes cannot be restored until this point is durable. */
     follower->changes += mark->kind == MARK_POINT && !mark->idle;
     atomic_fetch_add(&follower->item_count, 1);
-    const struct journal_item item = {.kind = mark->kind == MARK_POINT ? JOURNAL_POINT : JOURNAL_WHOLE,
+    const struct journal_item item = {.kind =
+                                          mark->kind == MARK_POINT ? JOURNAL_POINT : JOURNAL_WHOLE,
                                       .time_ms = mark->time_ms,
                                       .ahead = ahead,
+                                      .map = mark->map,
                                       .exact = mark->exact};
     journal_writer_put(&follower->writer, &item);
     if (mark->time_ms > follower->now.whole_ms) {
@@ -336,6 +377,7 @@ static void write_mark(struct follower *follower, const struct mark *mark)
 {
     if (mark->kind != MARK_NONE) {
         check_clock(follower, mark->time_ms);
+        add_shards(follower, (uint32_t)mark->versions.count);
     }
     if (follower->writer.sink == NULL) {
         open_file(follower);
@@ -358,8 +400,8 @@ static void put_mark(struct follower *follower)
     bool there = follower->has_mark;
     pthread_mutex_unlock(&follower->mutex);
     bool has_point = there && mark->kind != MARK_NONE;
-    for (uint32_t i = 0; i < follower->now.shard_count && has_point && there; i++) {
-        there = follower->now.places[i].after >= mark->versions[i];
+    for (uint32_t i = 0; i < mark->versions.count && has_point && there; i++) {
+        there = journal_position(&follower->now, i) >= mark->versions.items[i];
     }
     if (!there) {
         return;
@@ -459,9 +501,7 @@ static void wait_a_second(struct follower *follower)
 static void *take_marks(void *context)
 {
     struct follower *follower = context;
-    struct mark_source source = {.client = follower->client,
-                                 .clock = follower->ctl->clock,
-                                 .shard_count = follower->now.shard_count};
+    struct mark_source source = {.client = follower->client, .clock = follower->ctl->clock};
     pthread_mutex_lock(&follower->mutex);
     for (;;) { /* as long as the process */
         pthread_mutex_unlock(&follower->mutex);
@@ -595,7 +635,7 @@ static bool find_end(struct follower *follower, const struct config *config)
         journal_walk_close(&walk);
     }
     journal_deinit(&journal);
-    return found && follower->now.shard_count == config->shard_count &&
+    return found && journal_hash_count(&follower->now) == config->map->hash_count &&
            follower->now.foundation == config->foundation &&
            journal_is_scheduled(follower->now.chain) == (follower->epoch != 0);
 }
@@ -622,7 +662,7 @@ static int open_watch(struct follower *follower, const struct config *config)
         options.token_size = token.size;
     }
     int error =
-        watch_open_bounded(follower->client, &options, follower->bytes_max != 0 ? may_buffer : NULL,
+        watch_open_journal(follower->client, &options, follower->bytes_max != 0 ? may_buffer : NULL,
                            OPEN_TIMEOUT_MS, &follower->watch, why, sizeof(why));
     buf_deinit(&token);
     if (error != SKV_OK) {
@@ -631,18 +671,16 @@ static int open_watch(struct follower *follower, const struct config *config)
     if (!goes_on) {
         follower->inherited_clocks.list.count = 0;
         journal_head_deinit(&follower->now);
-        follower->now = (struct journal_head){.foundation = config->foundation,
-                                              .whole_ms = began_ms,
-                                              .shard_count = config->shard_count};
-        follower->now.places = mem_calloc(config->shard_count, sizeof(*follower->now.places));
-        watch_places(follower->watch, follower->now.places);
+        follower->now =
+            (struct journal_head){.foundation = config->foundation, .whole_ms = began_ms};
+        follower->now.places = watch_journal_places(follower->watch, &follower->now.shard_count);
+        follower->now.range_count = follower->now.shard_count - config->map->hash_count;
         follower->broken = true;
         if (watch_begun_ms(follower->watch) == 0) {
             end_old_server(follower);
         }
     }
     follower->wants_backup = true; /* main looks whether there is one */
-    follower->mark.versions = mem_calloc(config->shard_count, sizeof(*follower->mark.versions));
     clock_samples_take(follower->client, follower->ctl->clock, config->shard_count,
                        &follower->clocks);
     clock_samples_copy(&follower->clocks, &follower->mark.clocks); /* the first mark's standard */

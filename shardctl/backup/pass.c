@@ -5,7 +5,6 @@
 
 #include "backup/restore/class_rows.h"
 #include "backup/restore/fill_writer.h"
-#include "proto/shard_hash.h"
 #include "backup/restore/spread.h"
 #include "base/threads/condition.h"
 #include "proto/fill_rows.h"
@@ -30,6 +29,9 @@ struct runner {
     const struct pass *pass;
     struct progress progress;
     struct rate rate;
+    struct class_source source;
+    struct spread_plan range_plan; /* zeroed if the backup has no ranges */
+    uint32_t first_class;          /* of `spread`, which has the hash classes and then the ranges */
     struct spread spread;
     bool group_is_free;    /* perhaps: it is worth looking for a class */
     struct fill_writer *filler; /* NULL: all rows go one by one */
@@ -368,16 +370,32 @@ static void put_row(void *context, const struct input_row *row, bool maybe_writt
 
 struct lane { /* one that is read */
     bool open;
-    uint32_t class;
+    uint32_t class; /* in runner->spread */
     struct class_rows rows;
 };
 
-static void take_row(struct runner *runner, const struct shard_row *row)
+/* The filler's stream for the key. False: the row is put. That includes a key that is ordered only in
+ * the backup or only in the cluster, because its shard's rows do not come in order. */
+static bool find_stream(const struct runner *runner, const struct lane *lane, struct bytes key,
+                        uint32_t *stream)
+{
+    if (runner->spread.plan.piece_bytes == 0) {
+        return false;
+    }
+    const struct shard_map *map = runner->pass->config->map;
+    uint32_t shard = shard_map_find(map, key);
+    bool from_range = runner->first_class > 0;
+    *stream = from_range ? map->hash_count + lane->class : shard;
+    return from_range == shard_map_is_range(map, shard);
+}
+
+static void take_row(struct runner *runner, const struct lane *lane, const struct shard_row *row)
 {
     runner->rows++;
     runner->sum += row_sum(row->key, row->ttl_ms != 0, row->value);
-    if (runner->filler != NULL) {
-        fill_writer_add(runner->filler, shard_of_key(row->key, runner->pass->config->shard_count),
+    uint32_t stream = 0;
+    if (find_stream(runner, lane, row->key, &stream)) {
+        fill_writer_add(runner->filler, stream,
                         &(struct input_row){row->key, row->value, row->ttl_ms, 0, row->version});
     } else {
         start_row(runner, row);
@@ -387,9 +405,13 @@ static void take_row(struct runner *runner, const struct shard_row *row)
 
 static void end_lane(struct runner *runner, struct lane *lane)
 {
-    uint32_t filled = runner->filler != NULL ? runner->pass->config->shard_count : 0;
-    for (uint32_t shard = lane->class; shard < filled; shard += runner->spread.plan.classes) {
-        fill_writer_send(runner->filler, shard);
+    uint32_t hash_count = runner->pass->config->map->hash_count;
+    if (runner->filler != NULL && runner->first_class > 0) {
+        fill_writer_send(runner->filler, hash_count + lane->class);
+    } else if (runner->filler != NULL) {
+        for (uint32_t shard = lane->class; shard < hash_count; shard += runner->source.classes) {
+            fill_writer_send(runner->filler, shard);
+        }
     }
     class_rows_close(&lane->rows);
     spread_done(&runner->spread, lane->class);
@@ -408,7 +430,7 @@ static bool step_lane(struct runner *runner, struct lane *lane)
         }
         bytes += row.key.size + row.value.size;
         if (bytes_has_prefix(row.key, runner->pass->prefix)) {
-            take_row(runner, &row);
+            take_row(runner, lane, &row);
         }
     }
     if (step == SHARD_FILE_END) {
@@ -420,14 +442,12 @@ static bool step_lane(struct runner *runner, struct lane *lane)
 /* Gives the one whose file is broken; NULL: there is none. */
 static const struct lane *open_lanes(struct runner *runner, struct lane lanes[SPREAD_MAX])
 {
-    const struct pass *pass = runner->pass;
-    const struct class_source source = {pass->past, pass->catalog, pass->backup, pass->intents,
-                                        runner->spread.plan.classes};
     for (size_t i = 0; i < SPREAD_MAX && runner->group_is_free; i++) {
         struct lane *lane = &lanes[i];
         if (!lane->open) {
             lane->open = runner->group_is_free = spread_take(&runner->spread, &lane->class);
-            if (lane->open && !class_rows_open(&lane->rows, &source, lane->class)) {
+            if (lane->open &&
+                !class_rows_open(&lane->rows, &runner->source, runner->first_class + lane->class)) {
                 return lane;
             }
         }
@@ -451,11 +471,55 @@ static const struct lane *run_lanes(struct runner *runner, struct lane lanes[SPR
     return broken;
 }
 
+/* As run_lanes, for the backup's ranges that overlap the prefix. */
+static const struct lane *run_ranges(struct runner *runner, struct lane lanes[SPREAD_MAX])
+{
+    const struct config *config = runner->pass->config;
+    struct buf end = {0};
+    const struct key_interval wanted = key_interval_of_prefix(runner->pass->prefix, &end);
+    uint64_t *owners = mem_calloc(runner->range_plan.classes, sizeof(*owners));
+    spread_deinit(&runner->spread);
+    spread_init(&runner->spread, &runner->range_plan, owners);
+    runner->first_class = runner->source.classes;
+    runner->group_is_free = true;
+    for (uint32_t i = 0; i < runner->range_plan.classes; i++) {
+        struct key_interval keys = class_keys(&runner->source, runner->first_class + i);
+        owners[i] = config->owners[shard_map_find(config->map, keys.start)];
+        runner->spread.taken[i] = !key_interval_overlaps(keys, wanted);
+    }
+    const struct lane *broken = run_lanes(runner, lanes);
+    spread_deinit(&runner->spread);
+    free(owners);
+    buf_deinit(&end);
+    return broken;
+}
+
 /* ---- the whole ---- */
+
+/* For the backup's hash shards, or for its ranges. */
+static struct spread_plan plan_classes(const struct pass *pass, bool ranges)
+{
+    const struct manifest *manifest = &pass->backup->manifest;
+    uint32_t hash_count = manifest_hash_count(manifest);
+    uint32_t range_count = manifest->map != NULL ? manifest->map->order_count : 0;
+    /* Tables need empty key ranges, and the filler drops the versions that show a row to be untouched. */
+    bool fills = pass->kind == PASS_ADD ||
+                 (pass->kind == PASS_OVERWRITE && (pass->was_empty || !pass->same_cluster));
+    struct spread_task task = {.backup_shards = ranges ? range_count : hash_count,
+                               .cluster_shards =
+                                   ranges ? range_count : pass->config->map->hash_count,
+                               .chain = pass->chain,
+                               .bytes_a_second = pass->rate.bytes_a_second};
+    for (uint32_t i = 0; fills && i < manifest->shard_count; i++) {
+        const struct backup_sums *sums = &manifest->shards[i].sums;
+        task.bytes +=
+            ranges == (i >= hash_count) ? sums->bytes + sums->rows * FILL_ROW_OVERHEAD_BYTES : 0;
+    }
+    return task.backup_shards > 0 ? spread_plan(&task) : (struct spread_plan){0};
+}
 
 static void runner_init(struct runner *runner, const struct pass *pass)
 {
-    const struct backup_sums *total = &pass->backup->manifest.total;
     *runner =
         (struct runner){.pass = pass,
                         .rate = pass->rate,
@@ -463,24 +527,21 @@ static void runner_init(struct runner *runner, const struct pass *pass)
                         .progress = progress_start(pass->what, clock_now_ns(pass->ctl->clock))};
     (void)pthread_mutex_init(&runner->mutex, NULL);
     condition_init(&runner->ended);
-    /* Tables need empty key ranges, and the filler drops the versions that show a row to be untouched. */
-    bool fills = pass->kind == PASS_ADD ||
-                 (pass->kind == PASS_OVERWRITE && (pass->was_empty || !pass->same_cluster));
-    const struct spread_plan plan = spread_plan(&(struct spread_task){
-        .backup_shards = pass->backup->manifest.shard_count,
-        .cluster_shards = pass->config->shard_count,
-        .chain = pass->chain,
-        .bytes = fills ? total->bytes + total->rows * FILL_ROW_OVERHEAD_BYTES : 0,
-        .bytes_a_second = pass->rate.bytes_a_second});
+    const struct spread_plan plan = plan_classes(pass, false);
+    runner->range_plan = plan_classes(pass, true);
+    runner->source =
+        (struct class_source){pass->past, pass->catalog, pass->backup, pass->intents, plan.classes};
     spread_init(&runner->spread, &plan, pass->config->owners);
-    if (plan.piece_bytes > 0) {
+    size_t batch_bytes = plan.piece_bytes > 0 ? plan.piece_bytes : runner->range_plan.piece_bytes;
+    if (batch_bytes > 0) {
         runner->filler = fill_writer_create(&(struct fill_writer_options){
             .client = pass->client,
-            .shard_count = pass->config->shard_count,
+            .hash_count = pass->config->map->hash_count,
+            .ordered_stream_count = runner->range_plan.classes,
             .owners = pass->config->owners,
             .mode = pass->kind == PASS_OVERWRITE ? FILL_OVERWRITE : FILL_ADD,
             .prefix = pass->prefix,
-            .batch_bytes = plan.piece_bytes,
+            .batch_bytes = batch_bytes,
             .batch_bytes_min = SPREAD_SHARD_BYTES_MIN / 2,
             .timeout_ns = pass->ctl->timeout_ns,
             .put = put_row,
@@ -522,6 +583,9 @@ int pass_run(const struct pass *pass, struct pass_counts *out)
     struct lane lanes[SPREAD_MAX] = {0};
     runner_init(&runner, pass);
     const struct lane *broken = run_lanes(&runner, lanes);
+    if (broken == NULL && runner.range_plan.classes > 0) {
+        broken = run_ranges(&runner, lanes);
+    }
     runner_end(&runner, out);
     int code = broken != NULL ? ctl_fail(ctl, CTL_NOT_DONE, "%s/%s", pass->catalog->place->path,
                                          broken->rows.why)
@@ -534,6 +598,28 @@ int pass_run(const struct pass *pass, struct pass_counts *out)
 }
 
 /* ---- the cluster's rows ---- */
+
+int pass_find_key(const struct pass *pass, struct bytes prefix, bool *found)
+{
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = prefix.data,
+                                             .prefix_size = prefix.size,
+                                             .limit = 1,
+                                             .keys_only = 1};
+    struct skv_scan *scan;
+    char why[SKV_ERROR_TEXT_BYTES];
+    if (skv_scan_open(pass->client, &options, &scan, why, sizeof(why)) != SKV_OK) {
+        return ctl_usage(pass->ctl, "--prefix: %s", why);
+    }
+    const struct skv_row *row = skv_scan_next(scan, pass_timeout_ms(pass));
+    *found = row->code == SKV_OK;
+    int code = row->code == SKV_OK || row->code == SKV_NOT_FOUND
+                   ? CTL_DONE
+                   : ctl_fail(pass->ctl, ctl_exit_of_result(row->outcome, row->code),
+                              "cannot read the cluster's keys: %s", skv_code_text(row->code));
+    skv_scan_close(scan);
+    return code;
+}
 
 int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
 {

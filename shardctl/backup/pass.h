@@ -64,6 +64,8 @@ int pass_run(const struct pass *pass, struct pass_counts *out);
  * are those that `of` counted, and no others. `kind` is not looked at. */
 int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same);
 
+/* Whether the cluster has a key with `prefix`. Returns an exit code. */
+int pass_find_key(const struct pass *pass, struct bytes prefix, bool *found);
 uint32_t pass_timeout_ms(const struct pass *pass);
 /* Printable, and cut to fit. */
 void pass_show_key(struct bytes key, char out[PASS_KEY_SHOWN_MAX]);

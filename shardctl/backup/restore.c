@@ -20,6 +20,7 @@
 #include "shardctl/backup/commands.h"
 #include "shardctl/backup/pass.h"
 #include "shardctl/backup/restore_floor.h"
+#include "shardctl/backup/restore_ordered.h"
 #include "shardctl/backup/restore_policy.h"
 #include "shardctl/backup/rollback.h"
 #include "shardctl/backup/saved_ca.h"
@@ -36,6 +37,7 @@ struct restore_flags {
     bool rollback;
     bool yes;
     bool dry_run;
+    bool skip_ordering;
     struct rate rate;
 };
 
@@ -46,6 +48,8 @@ struct restorer {
     char point[PAST_TIME_BYTES];
     const char *warning; /* about the point */
     uint64_t earliest_ms, latest_ms; /* as in struct restore_point */
+    struct config *config;           /* of `pass` */
+    const struct shard_map *saved_map; /* NULL: no prefix is to be ordered */
     struct policy_plan policy;
     struct extra_keys extra; /* as last counted */
     uint64_t deleted;
@@ -60,32 +64,6 @@ static int run(struct restorer *restorer, enum pass_kind kind, const char *what,
     restorer->pass.kind = kind;
     restorer->pass.what = what;
     return pass_run(&restorer->pass, out);
-}
-
-/* Whether the cluster has any key that could be in the way. */
-static int look_for_rows(struct restorer *restorer, bool *found)
-{
-    struct ctl *ctl = restorer->ctl;
-    const struct skv_scan_options options = {.size = sizeof(options),
-                                             .prefix = restorer->pass.prefix.data,
-                                             .prefix_size = restorer->pass.prefix.size,
-                                             .limit = 1,
-                                             .keys_only = 1};
-    struct skv_scan *scan;
-    char why[SKV_ERROR_TEXT_BYTES];
-    if (skv_scan_open(restorer->pass.client, &options, &scan, why, sizeof(why)) != SKV_OK) {
-        return ctl_usage(ctl, "--prefix: %s", why);
-    }
-    uint64_t timeout_ms = ctl->timeout_ns / NS_PER_MS;
-    const struct skv_row *row =
-        skv_scan_next(scan, timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms);
-    *found = row->code == SKV_OK;
-    int code = row->code == SKV_OK || row->code == SKV_NOT_FOUND
-                   ? CTL_DONE
-                   : ctl_fail(ctl, ctl_exit_of_result(row->outcome, row->code),
-                              "cannot read the cluster's keys: %s", skv_code_text(row->code));
-    skv_scan_close(scan);
-    return code;
 }
 
 /* ---- what came of it ---- */
@@ -262,6 +240,15 @@ static int read_back(struct restorer *restorer, const struct pass_counts *added,
     return code;
 }
 
+static int refresh_config(struct restorer *restorer)
+{
+    config_free(restorer->config);
+    restorer->config = NULL;
+    int code = ctl_query(restorer->ctl, UINT64_MAX, &restorer->config);
+    restorer->pass.config = restorer->config;
+    return code;
+}
+
 /* Deletes come first: the extra keys may have filled a quota or a disk. */
 static int write_rows(struct restorer *restorer, struct pass_counts *added)
 {
@@ -269,6 +256,13 @@ static int write_rows(struct restorer *restorer, struct pass_counts *added)
     if (code == CTL_DONE && restorer->extra.count > 0) {
         code = rollback_delete(&restorer->pass, &restorer->extra);
         restorer->deleted = restorer->extra.deleted;
+    }
+    /* After the floor, because a new prefix's versions start above those of the hash shards. */
+    if (code == CTL_DONE && restorer->saved_map != NULL) {
+        code = refresh_config(restorer);
+        code = code == CTL_DONE ? restore_ordered_prefixes(&restorer->pass, restorer->saved_map)
+                                : code;
+        code = code == CTL_DONE ? refresh_config(restorer) : code;
     }
     enum pass_kind kind = restorer->flags->overwrite ? PASS_OVERWRITE : PASS_ADD;
     return code == CTL_DONE ? run(restorer, kind, "rows written", added) : code;
@@ -301,7 +295,7 @@ static int restore_rows(struct restorer *restorer)
     const struct restore_flags *flags = restorer->flags;
     struct pass_counts compared = {0};
     bool found = false;
-    int code = look_for_rows(restorer, &found);
+    int code = pass_find_key(&restorer->pass, restorer->pass.prefix, &found);
     restorer->pass.was_empty = !found;
     /* This reads and checks every file of the backup, whatever the prefix. */
     if (code == CTL_DONE && (flags->dry_run || flags->rollback || (found && !flags->overwrite))) {
@@ -373,6 +367,7 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
     struct restorer restorer = {.ctl = ctl,
                                 .flags = flags,
                                 .warning = point->warning,
+                                .saved_map = flags->skip_ordering ? NULL : point_map(point),
                                 .earliest_ms = point->earliest_ms,
                                 .latest_ms = point->latest_ms};
     restorer.pass = (struct pass){.ctl = ctl,
@@ -389,19 +384,18 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
         (struct intents){.past = restorer.pass.past, .catalog = catalog, .backup = backup};
     (void)past_time_text(point->time_ms, restorer.point);
     point_report(point);
-    struct config *config = NULL;
     int code = look_at_files(ctl, catalog, backup, &restorer.pass.chain);
     if (code == CTL_DONE) {
         code = ctl_open(ctl, SESSION_OUTSTANDING_MAX, &restorer.pass.client);
     }
     if (code == CTL_DONE) { /* without a group all would only wait */
-        code = ctl_tell_no_owner(ctl, NULL) ? CTL_UNREACHABLE : ctl_query(ctl, UINT64_MAX, &config);
+        code = ctl_tell_no_owner(ctl, NULL) ? CTL_UNREACHABLE : refresh_config(&restorer);
     }
     if (code == CTL_DONE) {
-        restorer.pass.config = config;
-        restorer.pass.same_cluster = config->foundation != 0 &&
-                                     config->foundation == backup->manifest.foundation &&
-                                     config->shard_count == backup->manifest.shard_count;
+        const struct config *config = restorer.config;
+        restorer.pass.same_cluster =
+            config->foundation != 0 && config->foundation == backup->manifest.foundation &&
+            config->map->hash_count == manifest_hash_count(&backup->manifest);
         const struct policy_request request = {.saved = point_policy(point),
                                                .ca = saved_ca_find(catalog, backup),
                                                .mode = flags->users,
@@ -414,7 +408,7 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
     policy_plan_deinit(&restorer.policy);
     intents_deinit(&restorer.intents);
     expiries_deinit(&restorer.expiries);
-    config_free(config);
+    config_free(restorer.config);
     skv_close(restorer.pass.client);
     return code;
 }
@@ -537,6 +531,8 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
         {"yes", FLAG_BOOL, &flags.yes, 0, 0, false, NULL, NULL, "Confirm a rollback in advance."},
         {"users", FLAG_STRING, &users, 0, 0, false, NULL, "MODE",
          "Users, roles and quotas: auto (restore them into a new cluster), replace or skip."},
+        {"skip-ordering", FLAG_BOOL, &flags.skip_ordering, 0, 0, false, NULL, NULL,
+         "Do not add the backup's ordered prefixes. All rows are still restored."},
         {"dry-run", FLAG_BOOL, &flags.dry_run, 0, 0, false, NULL, NULL,
          "Only compare the backup with the cluster."},
         {"rate", FLAG_STRING, &rate, 0, 0, false, NULL, "50MB/s",

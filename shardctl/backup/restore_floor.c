@@ -44,22 +44,21 @@ static void warn(int refusal)
                                   : "upgrade all servers, run 'shardctl upgrade finish'");
 }
 
-int restore_raise_floor(const struct pass *pass)
+/* Raises the shards of `config` from `first` on. */
+static int raise_shards(const struct pass *pass, const struct config *config, uint32_t first,
+                        uint64_t floor, int *refusal)
 {
     const struct manifest *manifest = &pass->backup->manifest;
-    const struct config *config = pass->config;
-    uint64_t floor = choose_floor(pass);
-    const struct floor_target target = {pass->ctl, pass->client, config->shard_count};
-    int refusal = 0;
-    for (uint32_t shard = 0; shard < config->shard_count && refusal != ERR_DENIED; shard++) {
+    const struct floor_target target = {pass->ctl, pass->client, config->map->hash_count};
+    for (uint32_t shard = first; shard < config->shard_count && *refusal != ERR_DENIED; shard++) {
         char text[RPC_ERROR_TEXT_BYTES_MAX];
-        uint64_t wanted = pass->same_cluster ? manifest->shards[shard].change : floor;
+        uint64_t wanted = pass->same_cluster ? manifest_change(manifest, shard) : floor;
         /* A shard without an owner gets its floor when it is assigned. */
         int error = wanted != 0 && config->owners[shard] != 0
                         ? shard_floor_raise(&target, shard, wanted, text)
                         : 0;
         if (shard_floor_is_refusal(error)) {
-            refusal = error;
+            *refusal = error;
         } else if (error != 0) {
             return ctl_fail(pass->ctl, CTL_UNREACHABLE,
                             "cannot raise the versions of shard %u: %s. No rows were written; run "
@@ -67,8 +66,28 @@ int restore_raise_floor(const struct pass *pass)
                             (unsigned)shard, text[0] != '\0' ? text : err_text(error));
         }
     }
-    if (refusal != 0 && !pass->same_cluster) {
+    return CTL_DONE;
+}
+
+/* A shard that was not yet raised may split meanwhile, so this repeats until there is no new shard. */
+int restore_raise_floor(const struct pass *pass)
+{
+    uint64_t floor = choose_floor(pass);
+    uint32_t raised_count = pass->config->shard_count;
+    int refusal = 0;
+    int code = raise_shards(pass, pass->config, 0, floor, &refusal);
+    for (bool grown = !pass->same_cluster; grown && code == CTL_DONE;) {
+        struct config *config = NULL;
+        code = ctl_query(pass->ctl, UINT64_MAX, &config);
+        grown = code == CTL_DONE && config->shard_count > raised_count;
+        if (grown) {
+            code = raise_shards(pass, config, raised_count, floor, &refusal);
+            raised_count = config->shard_count;
+        }
+        config_free(config);
+    }
+    if (code == CTL_DONE && refusal != 0 && !pass->same_cluster) {
         warn(refusal);
     }
-    return CTL_DONE;
+    return code;
 }

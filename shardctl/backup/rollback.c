@@ -4,7 +4,6 @@
 #include "backup/restore/class_rows.h"
 #include "backup/restore/spread.h"
 #include "proto/keys/redis_page_key.h"
-#include "proto/shard_hash.h"
 #include "shardctl/progress.h"
 #include <string.h>
 #include <unistd.h>
@@ -94,8 +93,7 @@ static int merge(struct sweep *sweep, uint32_t class, struct class_rows *rows,
         }
         struct bytes key = bytes_of(row->key, row->key_size);
         rate_wait(&sweep->rate, key.size, pass->ctl->clock);
-        if (shard_of_key(key, pass->backup->manifest.shard_count) % sweep->source.classes !=
-            class) {
+        if (!class_has(&sweep->source, class, key)) {
             continue;
         }
         if (++sweep->checked % PROGRESS_EVERY_KEYS == 0) {
@@ -118,7 +116,18 @@ static int merge(struct sweep *sweep, uint32_t class, struct class_rows *rows,
 static int sweep_class(struct sweep *sweep, uint32_t class)
 {
     const struct pass *pass = sweep->pass;
+    struct buf end = {0};
+    const struct key_interval keys = class_keys(&sweep->source, class);
+    bool is_wanted = key_interval_overlaps(keys, key_interval_of_prefix(pass->prefix, &end));
+    buf_deinit(&end);
+    if (!is_wanted) {
+        return CTL_DONE;
+    }
     const struct skv_scan_options options = {.size = sizeof(options),
+                                             .from = keys.start.size > 0 ? keys.start.data : NULL,
+                                             .from_size = keys.start.size,
+                                             .to = keys.end.size > 0 ? keys.end.data : NULL,
+                                             .to_size = keys.end.size,
                                              .prefix = pass->prefix.data,
                                              .prefix_size = pass->prefix.size,
                                              .keys_only = 1};
@@ -138,7 +147,7 @@ static int sweep_all(const struct pass *pass, bool deletes, struct extra_keys *o
 {
     uint32_t open_max = SPREAD_FILES_OPEN_MAX / pass->chain;
     open_max = open_max < SPREAD_SHARDS_OPEN_MAX ? open_max : SPREAD_SHARDS_OPEN_MAX;
-    uint32_t classes = (pass->backup->manifest.shard_count + open_max - 1) / open_max;
+    uint32_t classes = (manifest_hash_count(&pass->backup->manifest) + open_max - 1) / open_max;
     struct sweep *sweep = mem_calloc(1, sizeof(*sweep));
     *out = (struct extra_keys){0};
     sweep->pass = pass;
@@ -149,7 +158,7 @@ static int sweep_all(const struct pass *pass, bool deletes, struct extra_keys *o
     sweep->rate = pass->rate;
     sweep->progress = progress_start("keys checked", clock_now_ns(pass->ctl->clock));
     int code = CTL_DONE;
-    for (uint32_t i = 0; i < classes && code == CTL_DONE; i++) {
+    for (uint32_t i = 0; i < class_count(&sweep->source) && code == CTL_DONE; i++) {
         code = sweep_class(sweep, i);
     }
     progress_end(&sweep->progress);

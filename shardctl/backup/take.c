@@ -202,6 +202,10 @@ static int open_moment(struct taker *taker, const struct turn *turn, bool again,
 static int open_file(struct taker *taker, struct lane *lane)
 {
     uint32_t shard = lane->moment->shard;
+    if (parent_of(taker, shard) != NULL &&
+        !manifest_same_shard(&taker->manifest, &taker->parent->manifest, shard)) {
+        give_up_changes(taker, shard, "its range is new, or was split or merged");
+    }
     while (!shard_copy_open(&lane->copy, &taker->catalog, parent_of(taker, shard), taker->folder,
                             (struct shard_file_id){taker->manifest.id, shard, false})) {
         give_up_changes(taker, shard, lane->copy.why);
@@ -321,14 +325,16 @@ static int copy_shard(struct taker *taker, const struct turn *turn, uint32_t tri
     return code;
 }
 
-/* A shard that nobody ever had has no rows, and nobody who could be asked. */
+/* For a spare, or a shard that was never assigned. */
 static int write_empty(struct taker *taker, uint32_t shard)
 {
     struct shard_writer writer;
     shard_writer_open(&writer, taker->place, taker->folder,
                       (struct shard_file_id){taker->manifest.id, shard, false});
     bool written = shard_writer_close(&writer, true);
-    taker->manifest.shards[shard].file_bytes = writer.offset;
+    taker->manifest.shards[shard] = (struct manifest_shard){
+        .file_bytes = writer.offset,
+        .change = taker->pin.held ? taker->pin.snapshot.shards[shard].version : 0};
     taker->saved_count++;
     return written ? CTL_DONE : fail_write(taker, shard, writer.why);
 }
@@ -411,16 +417,22 @@ static int settle_oldest(struct taker *taker)
     return code;
 }
 
+static bool has_no_rows(const struct taker *taker, uint32_t shard)
+{
+    const struct config *config = taker->config;
+    return shard_map_is_range(config->map, shard)
+               ? key_interval_is_empty(manifest_keys(&taker->manifest, shard))
+               : config->owners[shard] == 0 && config->sources[shard] == 0;
+}
+
 /* Gives the lane the next shard that has rows. */
 static int begin_next(struct taker *taker, struct lane *lane)
 {
-    const struct config *config = taker->config;
     int code = CTL_DONE;
     while (code == CTL_DONE && lane->turn == NULL && taker->turn < taker->turns.count &&
            taker->waiting_count < WAITING_MAX) {
         const struct turn *turn = &taker->turns.items[taker->turn++];
-        bool never_had = config->owners[turn->shard] == 0 && config->sources[turn->shard] == 0;
-        code = never_had                            ? write_empty(taker, turn->shard)
+        code = has_no_rows(taker, turn->shard)      ? write_empty(taker, turn->shard)
                : can_reuse_file(taker, turn->shard) ? reuse_file(taker, turn)
                                                     : begin_lane(taker, lane, turn, 0);
     }
@@ -470,18 +482,53 @@ static void sample_clock(struct taker *taker)
     ARRAY_DEINIT(&samples.list);
 }
 
+/* Adopts the snapshot's shards. No file of an earlier snapshot is reused for a range with other bounds. */
+static void adopt_map(struct taker *taker)
+{
+    struct manifest *manifest = &taker->manifest;
+    const struct cluster_snapshot *snapshot = &taker->pin.snapshot;
+    const struct shard_map *map = snapshot->map;
+    size_t count = map->shard_count;
+    manifest->shards = mem_realloc(manifest->shards, count * sizeof(*manifest->shards));
+    taker->states = mem_realloc(taker->states, count * sizeof(*taker->states));
+    taker->whole_why = mem_realloc(taker->whole_why, count * sizeof(*taker->whole_why));
+    config_set_map(taker->config, map);
+    for (uint32_t i = map->hash_count; i < count; i++) {
+        bool is_new = i >= manifest->shard_count;
+        if (is_new || !key_interval_equal(manifest_keys(manifest, i), shard_map_keys(map, i))) {
+            free(is_new ? NULL : taker->whole_why[i]);
+            taker->whole_why[i] = NULL;
+            taker->states[i] = (struct file_state){0};
+            manifest->shards[i] = (struct manifest_shard){0};
+        }
+        taker->config->owners[i] = snapshot->shards[i].group;
+    }
+    shard_map_unref(manifest->map);
+    manifest->map = map->prefix_count > 0 ? shard_map_ref(map) : NULL;
+    manifest->shard_count = map->shard_count;
+    turns_deinit(&taker->turns);
+    turns_init(&taker->turns, taker->config);
+}
+
 /* Pins a snapshot, or falls back to a view for each shard. */
 static int pin_snapshot(struct taker *taker)
 {
     int error =
         pin_take(&taker->pin, taker->client, taker->config, BYTES_EMPTY, taker->ctl->timeout_ns);
     const char *why = taker->pin.why[0] != '\0' ? taker->pin.why : err_text(error);
+    if (error == 0 && taker->pin.snapshot.shard_count < taker->manifest.shard_count) {
+        error = ERR_CONFIG_BEHIND;
+        why = "it has fewer shards than the previous snapshot";
+    } else if (error == 0) {
+        adopt_map(taker);
+    }
     taker->manifest.consistent = error == 0;
     taker->manifest.linearizable = error == 0 && taker->pin.snapshot.linearizable;
     if (taker->manifest.linearizable) {
         sample_clock(taker);
     }
-    if (error == ERR_UNSUPPORTED) {
+    /* Separate views would miss the keys that pass between two ranges. */
+    if (error == ERR_UNSUPPORTED && taker->config->map->prefix_count == 0) {
         fprintf(stderr,
                 "warning: no cluster snapshot is available (%s); each shard is saved separately, "
                 "so transactions across shards may be split\n",
@@ -560,7 +607,7 @@ static void find_parent(struct taker *taker, bool whole)
     const struct catalog_entry *newest = catalog_newest(&taker->catalog);
     uint32_t shard_count = taker->manifest.shard_count;
     taker->whole_why = mem_calloc(shard_count, sizeof(*taker->whole_why));
-    if (!whole && newest != NULL && newest->manifest.shard_count == shard_count) {
+    if (!whole && newest != NULL && manifest_hash_count(&newest->manifest) == shard_count) {
         taker->parent = newest;
         taker->manifest.parent = newest->manifest.id;
     } else if (!whole && newest != NULL) {
@@ -636,7 +683,7 @@ static int take_all(struct taker *taker, bool whole)
     *manifest = (struct manifest){.id = backup_new_id(taker->place),
                                   .cluster = ctl->cluster != NULL ? mem_strdup(ctl->cluster) : NULL,
                                   .foundation = taker->config->foundation,
-                                  .shard_count = taker->config->shard_count};
+                                  .shard_count = taker->config->map->hash_count};
     manifest->shards = mem_calloc(manifest->shard_count, sizeof(*manifest->shards));
     taker->states = mem_calloc(manifest->shard_count, sizeof(*taker->states));
     find_parent(taker, whole);

@@ -21,8 +21,10 @@ static int export_all(struct exporter *exporter)
     }
     if (code == CTL_DONE) {
         turns_init(&exporter->turns, exporter->config);
+        /* A prefix that is added later was empty at some time during the export. */
+        exporter->turns.map_version = UINT64_MAX;
         exporter->without_moment = mem_calloc(exporter->config->shard_count, sizeof(bool));
-        exporter->shards = mem_calloc(exporter->config->shard_count, sizeof(*exporter->shards));
+        exporter->shards = mem_calloc(export_part_count(exporter), sizeof(*exporter->shards));
     }
     exporter->progress = progress_start("rows", clock_now_ns(ctl->clock));
     if (code == CTL_DONE && !exporter->per_shard) {

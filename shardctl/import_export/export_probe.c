@@ -13,10 +13,16 @@ enum { FAILED_COMMITS = 2 };
 
 enum group_state { GROUP_COMMITS, GROUP_STALLED, GROUP_UNAVAILABLE };
 
+static struct msg_request_header header_of(const struct exporter *exporter)
+{
+    return (struct msg_request_header){.cluster_id = exporter->client->cluster_id,
+                                       .map_version = exporter->config->map->version};
+}
+
 static bool can_read(const struct exporter *exporter, struct asked_group *group, uint32_t shard)
 {
     const struct skv_client *client = exporter->client;
-    const struct msg_scan_request message = {.header = {.cluster_id = client->cluster_id},
+    const struct msg_scan_request message = {.header = header_of(exporter),
                                              .shard = shard,
                                              .prefix = exporter->prefix,
                                              .rows_max = 1,
@@ -29,7 +35,7 @@ static bool can_read(const struct exporter *exporter, struct asked_group *group,
                                     clock_now_ns(client->clock) + PROBE_NS, &reply, NULL, 0);
     buf_deinit(&request);
     buf_deinit(&reply);
-    return error == 0;
+    return error == 0 || error == ERR_SHARD_RANGE; /* the prefix may exceed a range */
 }
 
 /* The first step of a snapshot commits a log entry, and needs only the permission to read. */
@@ -49,8 +55,7 @@ static enum group_state probe_group(const struct exporter *exporter, uint32_t sh
 {
     struct skv_client *client = exporter->client;
     struct snapshot_part part = {
-        .request = {.header = {.cluster_id = client->cluster_id}, .prefix = exporter->prefix},
-        .pending = true};
+        .request = {.header = header_of(exporter), .prefix = exporter->prefix}, .pending = true};
     /* By ID: after timeouts the router tries the shard's previous owner. */
     if (client__group_use_by_id(client, exporter->config->owners[shard], "", &part.group) != 0) {
         return GROUP_UNAVAILABLE;

@@ -4,6 +4,7 @@
 
 #include "backup/formats/jsonl.h"
 #include "base/assert.h"
+#include "proto/row_sum.h"
 #include "shardctl/keys/internal_keys.h"
 
 #include <errno.h>
@@ -28,13 +29,46 @@ enum verdict {
 
 struct pass { /* through one moment */
     uint32_t shard;
-    struct backup_sums all;
+    uint32_t last_read;        /* `shard`, or a range of the ordered part */
+    struct backup_sums all;    /* of that one */
     struct backup_sums before; /* what had been printed when it began */
     struct backup_sums again;  /* its own rows in that range of keys, */
     uint64_t old_rows;         /* and how many of them are up to old_version */
     enum verdict verdict;
     char why[RPC_ERROR_TEXT_BYTES_MAX];
 };
+
+static bool is_ordered_part(const struct exporter *exporter, uint32_t shard)
+{
+    return shard == exporter->config->map->hash_count;
+}
+
+/* The range shards that may have keys to print, as shard_map_overlap. */
+static uint32_t find_ranges(const struct exporter *exporter, const struct shard_map *map,
+                            uint32_t *first)
+{
+    struct buf end = {0};
+    uint32_t count = shard_map_overlap(map, key_interval_of_prefix(exporter->prefix, &end), first);
+    buf_deinit(&end);
+    return count;
+}
+
+uint64_t export_pinned_version(const struct exporter *exporter, uint32_t shard)
+{
+    const struct cluster_snapshot *snapshot = &exporter->pin.snapshot;
+    if (!is_ordered_part(exporter, shard)) {
+        return snapshot->shards[shard].version;
+    }
+    uint64_t sum = 0;
+    uint32_t first = 0;
+    uint32_t count = find_ranges(exporter, snapshot->map, &first);
+    for (uint32_t i = first; i < first + count; i++) {
+        uint32_t range = snapshot->map->order[i];
+        struct key_interval keys = shard_map_keys(snapshot->map, range);
+        sum += row_sum(keys.start, snapshot->shards[range].version, keys.end);
+    }
+    return sum;
+}
 
 /* ---- printing ---- */
 
@@ -69,7 +103,7 @@ static int print_row(struct exporter *exporter, uint32_t shard, const struct sha
         return fail_write(exporter);
     }
     if (++exporter->rows % ROWS_A_LOOK == 0) {
-        progress_show(&exporter->progress, exporter->rows, shard, exporter->config->shard_count,
+        progress_show(&exporter->progress, exporter->rows, shard, export_part_count(exporter),
                       clock_now_ns(exporter->ctl->clock));
     }
     return CTL_DONE;
@@ -82,7 +116,7 @@ static int take_back(struct exporter *exporter, uint32_t first, off_t offset)
         ftruncate(fileno(exporter->out), offset) != 0) {
         return fail_write(exporter);
     }
-    for (uint32_t i = first; i < exporter->config->shard_count; i++) {
+    for (uint32_t i = first; i < export_part_count(exporter); i++) {
         exporter->rows -= exporter->shards[i].sums.rows;
         exporter->shards[i] = (struct shard_output){0};
     }
@@ -106,16 +140,20 @@ static int fail_scan(struct exporter *exporter, uint32_t shard, struct skv_scan 
 }
 
 /* `late`: the group has been waited for already. */
-static int scan_rest(struct exporter *exporter, uint32_t shard, bool late)
+static int scan_rest(struct exporter *exporter, uint32_t shard, struct bytes prefix, bool late)
 {
     const struct skv_scan_options options = {.size = sizeof(options),
-                                             .prefix = exporter->prefix.data,
-                                             .prefix_size = exporter->prefix.size,
+                                             .prefix = prefix.data,
+                                             .prefix_size = prefix.size,
                                              .keys_only = exporter->keys_only};
     struct skv_scan *scan;
     const struct skv_row *row;
     char why[SKV_ERROR_TEXT_BYTES];
-    if (client__scan_shard(exporter->client, shard, &options, &scan, why, sizeof(why)) != SKV_OK) {
+    int error =
+        is_ordered_part(exporter, shard)
+            ? skv_scan_open(exporter->client, &options, &scan, why, sizeof(why))
+            : client__scan_shard(exporter->client, shard, &options, &scan, why, sizeof(why));
+    if (error != SKV_OK) {
         return ctl_usage(exporter->ctl, "%s", why);
     }
     int code = CTL_DONE;
@@ -210,9 +248,10 @@ static void judge(struct pass *pass, struct moment *moment)
     if (error != 0) {
         conclude(pass, error == ERR_NOT_FOUND ? VERDICT_LOST : VERDICT_DOUBTED,
                  why_of(moment, error));
-    } else if (!backup_sums_equal(&counted, &pass->all) || pass->old_rows > pass->before.rows) {
+    } else if (!backup_sums_equal(&counted, &pass->all) ||
+               (!moment->pinned && pass->old_rows > pass->before.rows)) {
         conclude(pass, VERDICT_WRONG, "the exported rows do not match the replicas' checksum");
-    } else if (!backup_sums_equal(&pass->again, &pass->before)) {
+    } else if (!moment->pinned && !backup_sums_equal(&pass->again, &pass->before)) {
         conclude(pass, VERDICT_CHANGED,
                  "the shard had to be read again, and rows that were already printed have "
                  "changed; with --output=FILE the export can replace them");
@@ -229,7 +268,7 @@ static int handle_read_error(struct exporter *exporter, struct pass *pass,
         return CTL_DONE;
     }
     progress_end(&exporter->progress);
-    return ctl_fail(exporter->ctl, CTL_NOT_DONE, "shard %u: %s", pass->shard, pass->why);
+    return ctl_fail(exporter->ctl, CTL_NOT_DONE, "shard %u: %s", moment->shard, pass->why);
 }
 
 static int read_moment(struct exporter *exporter, struct pass *pass, struct moment *moment)
@@ -249,7 +288,6 @@ static int read_moment(struct exporter *exporter, struct pass *pass, struct mome
                             &(struct shard_row){row->key, row->version, row->ttl_ms, row->value});
         }
     } while (code == CTL_DONE && !moment->rows.end);
-    code = code == CTL_DONE ? check_same_snapshot(exporter, pass) : code;
     if (code == CTL_DONE && confirm) {
         judge(pass, moment);
     }
@@ -270,12 +308,12 @@ static int open_moment(struct exporter *exporter, uint32_t shard, bool again, st
     return turns_open_moment(&exporter->turns, turn, exporter->client, timeout_ns, out);
 }
 
-static int run_pass(struct exporter *exporter, uint32_t shard, bool again, struct pass *pass)
+static int read_shard(struct exporter *exporter, uint32_t shard, bool again, struct pass *pass)
 {
     struct moment moment;
     int code = CTL_DONE;
-    *pass = (struct pass){
-        .shard = shard, .before = exporter->shards[shard].sums, .verdict = VERDICT_CONFIRMED};
+    pass->all = (struct backup_sums){0};
+    pass->last_read = shard;
     int error = open_moment(exporter, shard, again, &moment);
     if (error == 0) {
         code = read_moment(exporter, pass, &moment);
@@ -286,6 +324,27 @@ static int run_pass(struct exporter *exporter, uint32_t shard, bool again, struc
     }
     moment_close(&moment);
     return code;
+}
+
+static int run_pass(struct exporter *exporter, uint32_t shard, bool again, struct pass *pass)
+{
+    const struct cluster_snapshot *snapshot = &exporter->pin.snapshot;
+    int code = CTL_DONE;
+    *pass = (struct pass){
+        .shard = shard, .before = exporter->shards[shard].sums, .verdict = VERDICT_CONFIRMED};
+    if (is_ordered_part(exporter, shard)) {
+        uint32_t first = 0;
+        uint32_t count = find_ranges(exporter, snapshot->map, &first);
+        for (uint32_t i = 0; i < count && code == CTL_DONE && pass->verdict == VERDICT_CONFIRMED;
+             i++) {
+            code = read_shard(exporter, snapshot->map->order[first + i], again, pass);
+        }
+    } else if (!exporter->pin.held || snapshot->shards[shard].group != 0) {
+        code = read_shard(exporter, shard, again, pass);
+    }
+    return code == CTL_DONE && pass->verdict == VERDICT_CONFIRMED
+               ? check_same_snapshot(exporter, pass)
+               : code;
 }
 
 /* *pass: the last one, or one that spoke against the rows, if nothing has spoken for them since. */
@@ -306,8 +365,8 @@ static int run_passes(struct exporter *exporter, uint32_t shard, struct pass *pa
         if (pass->verdict == VERDICT_NO_MOMENT) {
             break;
         }
-        (void)snprintf(exporter->retry_why, sizeof(exporter->retry_why), "shard %u: %.200s", shard,
-                       pass->why);
+        (void)snprintf(exporter->retry_why, sizeof(exporter->retry_why), "shard %u: %.200s",
+                       pass->last_read, pass->why);
         if (pass->verdict != VERDICT_LOST) {
             doubt = *pass;
             doubts++;
@@ -358,7 +417,7 @@ static int print_from_moments(struct exporter *exporter, uint32_t shard)
         return ctl_fail(ctl, CTL_NOT_DONE,
                         "shard %u: %s. Rows may be missing: run shardctl health and shardctl "
                         "scrub, then export again; --confirm=never skips verification",
-                        shard, pass.why);
+                        pass.last_read, pass.why);
     }
     ASSERT(!exporter->pin.held); /* the rows of a snapshot never come from a scan */
     bool refused = pass.verdict == VERDICT_NO_MOMENT;
@@ -369,39 +428,60 @@ static int print_from_moments(struct exporter *exporter, uint32_t shard)
     if (code != CTL_DONE || pass.verdict == VERDICT_CHANGED) {
         return code;
     }
-    return scan_rest(exporter, shard, refused && clock_now_ns(ctl->clock) >= deadline_ns);
+    return scan_rest(exporter, shard, exporter->prefix,
+                     refused && clock_now_ns(ctl->clock) >= deadline_ns);
 }
 
 static int print_pinned(struct exporter *exporter, uint32_t shard)
 {
     struct shard_output *output = &exporter->shards[shard];
-    const struct snapshot_shard pinned = exporter->pin.snapshot.shards[shard];
-    if (pinned.group == 0 || (output->complete && exporter->continues_first) ||
-        (output->complete && !output->expires && output->version == pinned.version)) {
+    uint64_t version = export_pinned_version(exporter, shard);
+    if ((output->complete && exporter->continues_first) ||
+        (output->complete && !output->expires && output->version == version)) {
         return CTL_DONE;
     }
     int code = print_from_moments(exporter, shard);
     if (code == CTL_DONE) {
         output->complete = true;
-        output->version = pinned.version;
+        output->version = version;
+    }
+    return code;
+}
+
+static int scan_ordered_part(struct exporter *exporter, uint32_t shard)
+{
+    const struct shard_map *map = exporter->config->map;
+    int code = CTL_DONE;
+    for (uint32_t i = 0; i < map->prefix_count && code == CTL_DONE; i++) {
+        struct bytes prefix = map->prefixes[i].keys.start;
+        prefix = bytes_has_prefix(exporter->prefix, prefix) ? exporter->prefix : prefix;
+        if (bytes_has_prefix(prefix, exporter->prefix)) {
+            code = note_unconfirmed(exporter, shard_map_find(map, prefix),
+                                    "ordered keys can be verified only in a cluster snapshot");
+            code = code == CTL_DONE ? scan_rest(exporter, shard, prefix, false) : code;
+        }
     }
     return code;
 }
 
 static int print_separately(struct exporter *exporter, uint32_t shard)
 {
+    if (is_ordered_part(exporter, shard)) {
+        return scan_ordered_part(exporter, shard);
+    }
     if (exporter->config->owners[shard] == 0 && exporter->config->sources[shard] == 0) {
         return CTL_DONE; /* nobody ever had it, so it is empty */
     }
     exporter->unconfirmed_count += exporter->without_moment[shard];
     bool scanned = exporter->confirm == EXPORT_CONFIRM_NEVER || exporter->without_moment[shard];
-    return scanned ? scan_rest(exporter, shard, false) : print_from_moments(exporter, shard);
+    return scanned ? scan_rest(exporter, shard, exporter->prefix, false)
+                   : print_from_moments(exporter, shard);
 }
 
 int export_shards(struct exporter *exporter)
 {
     int code = CTL_DONE;
-    for (uint32_t i = 0; code == CTL_DONE && i < exporter->config->shard_count; i++) {
+    for (uint32_t i = 0; code == CTL_DONE && i < export_part_count(exporter); i++) {
         code = exporter->pin.held ? print_pinned(exporter, i) : print_separately(exporter, i);
     }
     if (code == EXPORT_SNAPSHOT_LOST && exporter->can_take_back) {

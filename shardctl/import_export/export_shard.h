@@ -1,5 +1,8 @@
 /* Prints the shards for `export`, each in key order and no row twice. Thread: main.
  *
+ * Range bounds may differ from one snapshot to the next. All ordered keys therefore count as one shard
+ * here, the *ordered part*, which follows the hash shards. Without a snapshot, a scan prints it.
+ *
  * A pass reads one view of a shard (backup/write/moment.h) and prints its rows. It then compares
  * them with the checksum on which two replicas agree. If that fails, another pass follows. A file
  * first discards what it has of the shard. A pipe cannot: it gets the rows after its last one, and
@@ -67,6 +70,15 @@ struct exporter {
     uint32_t unconfirmed_count;                     /* shards */
     char unconfirmed_why[RPC_ERROR_TEXT_BYTES_MAX]; /* of the first of them */
 };
+
+/* The hash shards and the ordered part. */
+static inline uint32_t export_part_count(const struct exporter *exporter)
+{
+    return exporter->config->map->hash_count + 1;
+}
+
+/* A number that is equal in two snapshots only if the shard is unchanged. Needs exporter->pin. */
+uint64_t export_pinned_version(const struct exporter *exporter, uint32_t shard);
 
 /* The prefix of the keys that a pass reads. Replicas compute checksums of whole shards, so a
  * confirmed export reads all keys. */

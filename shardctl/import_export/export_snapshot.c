@@ -61,9 +61,9 @@ static void compare_with_first_snapshot(struct exporter *exporter)
 {
     bool first = exporter->rows == 0;
     exporter->continues_first |= first;
-    for (uint32_t i = 0; i < exporter->config->shard_count; i++) {
+    for (uint32_t i = 0; i < export_part_count(exporter); i++) {
         struct shard_output *output = &exporter->shards[i];
-        uint64_t version = exporter->pin.snapshot.shards[i].version;
+        uint64_t version = export_pinned_version(exporter, i);
         if (first) {
             output->first_version = version;
         } else if (!output->complete && version != output->first_version) {
@@ -75,7 +75,7 @@ static void compare_with_first_snapshot(struct exporter *exporter)
 static int export_from_new_snapshot(struct exporter *exporter)
 {
     /* Until a row is printed, a lost snapshot leaves no trace, also if no further one can be taken. */
-    for (uint32_t i = 0; i < exporter->config->shard_count && exporter->rows == 0; i++) {
+    for (uint32_t i = 0; i < export_part_count(exporter) && exporter->rows == 0; i++) {
         exporter->shards[i] = (struct shard_output){0};
     }
     int error = pin_take(&exporter->pin, exporter->client, exporter->config,

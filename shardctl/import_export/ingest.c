@@ -125,10 +125,10 @@ static bool step(struct ingest *ingest, struct lane *lane)
 /* Gives the group of each shard, or 0 if it has none. */
 static uint64_t *find_owners(const struct ingest_options *options)
 {
-    uint64_t *owners = mem_calloc(options->shard_count, sizeof(*owners));
-    for (uint32_t shard = 0; shard < options->shard_count; shard++) {
+    uint64_t *owners = mem_calloc(options->map->shard_count, sizeof(*owners));
+    for (uint32_t shard = 0; shard < options->map->shard_count; shard++) {
         struct asked_group *group = NULL;
-        if (client__group_use(options->client, shard, options->shard_count, &group) == 0) {
+        if (client__group_use(options->client, shard, options->map->shard_count, &group) == 0) {
             owners[shard] = group->id;
             client__group_release(options->client, group, shard, 0, NULL);
         }
@@ -140,7 +140,7 @@ struct ingest_result ingest_rows(const struct ingest_options *options, struct ro
 {
     struct ingest ingest = {
         .options = options, .sort = sort, .result = {.first_skipped_line = UINT64_MAX}};
-    const struct spread_plan plan = {.classes = options->shard_count,
+    const struct spread_plan plan = {.classes = options->map->shard_count,
                                      .at_once = SPREAD_MAX,
                                      .a_group = SPREAD_PIECES_A_GROUP,
                                      .by_owner = true};
@@ -148,7 +148,8 @@ struct ingest_result ingest_rows(const struct ingest_options *options, struct ro
     spread_init(&ingest.spread, &plan, owners);
     ingest.writer = fill_writer_create(&(struct fill_writer_options){
         .client = options->client,
-        .shard_count = options->shard_count,
+        .hash_count = options->map->hash_count,
+        .ordered_stream_count = options->map->shard_count - options->map->hash_count,
         .owners = owners,
         .mode = FILL_LOAD,
         .batch_bytes = FILL_BYTES_MAX,

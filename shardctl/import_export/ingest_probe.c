@@ -6,7 +6,6 @@
 #include "proto/fill_rows.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "proto/shard_hash.h"
 
 enum { ROWS_MIN = 250000, PROBE_COUNT = 7, PROBE_ROWS_MAX = 100 };
 #define PROBE_TIMEOUT_NS (5 * NS_PER_S)
@@ -24,7 +23,7 @@ static int call(const struct probe *probe, uint32_t shard, const char *method, s
 {
     struct skv_client *client = probe->options->client;
     struct asked_group *group = NULL;
-    int error = client__group_use(client, shard, probe->options->shard_count, &group);
+    int error = client__group_use(client, shard, probe->options->map->shard_count, &group);
     buf_clear(reply);
     if (error == 0) {
         error = controller_client_call_wait(group->calls, method, request, probe->deadline_ns,
@@ -38,7 +37,8 @@ static int call(const struct probe *probe, uint32_t shard, const char *method, s
 /* Returns 0, or the error that most Fill calls to this shard would probably get. */
 static int probe_shard(const struct probe *probe, uint32_t shard, struct buf *reply)
 {
-    const struct msg_request_header header = {.cluster_id = probe->options->client->cluster_id};
+    const struct msg_request_header header = {.cluster_id = probe->options->client->cluster_id,
+                                              .map_version = probe->options->map->version};
     struct bytes prefix = fill_common_prefix(probe->first_key, probe->last_key);
     struct buf request = {0};
     /* A server checks permissions, quotas, auditing and watches before it rejects an empty Fill. */
@@ -48,12 +48,15 @@ static int probe_shard(const struct probe *probe, uint32_t shard, struct buf *re
     if (error != ERR_INVALID) {
         return error;
     }
+    const struct key_interval keys =
+        key_interval_intersect((struct key_interval){probe->first_key, probe->last_key},
+                               shard_map_keys(probe->options->map, shard));
     /* Each existing key in the range can make one batch fail. */
     msg_scan_request_encode(&(struct msg_scan_request){.header = header,
                                                        .shard = shard,
                                                        .prefix = prefix,
-                                                       .after_key = probe->first_key,
-                                                       .before_key = probe->last_key,
+                                                       .after_key = keys.start,
+                                                       .before_key = keys.end,
                                                        .rows_max = probe->batch_count,
                                                        .keys_only = true},
                             &request);
@@ -89,7 +92,7 @@ bool ingest_is_worthwhile(const struct ingest_options *options, struct bytes sam
     for (size_t at = 0; at < sample.size; row_count++) {
         struct input_row row;
         size_t size = row_record_decode(sample.data + at, &row);
-        shards[at * PROBE_COUNT / sample.size] = shard_of_key(row.key, options->shard_count);
+        shards[at * PROBE_COUNT / sample.size] = shard_map_find(options->map, row.key);
         if (at == 0 || bytes_compare(row.key, probe.first_key) < 0) {
             probe.first_key = row.key;
         }
@@ -99,7 +102,14 @@ bool ingest_is_worthwhile(const struct ingest_options *options, struct bytes sam
         ttl_count += row.ttl_ms != 0;
         at += size;
     }
-    double shard_bytes = (double)sample.size * scale / options->shard_count;
+    const struct shard_map *map = options->map;
+    uint32_t first = 0;
+    uint32_t shard_count =
+        shard_map_overlap(map, (struct key_interval){probe.first_key, probe.last_key}, &first);
+    if (shard_count == 0 || !shard_map_is_range(map, shards[PROBE_COUNT / 2])) {
+        shard_count += map->hash_count;
+    }
+    double shard_bytes = (double)sample.size * scale / shard_count;
     if ((double)row_count * scale < ROWS_MIN || shard_bytes < INGEST_BATCH_BYTES_MIN ||
         ttl_count > row_count / 2) {
         return false;

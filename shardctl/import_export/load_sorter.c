@@ -1,6 +1,7 @@
 /* See load_sorter.h. */
 #include "shardctl/import_export/load_sorter.h"
 
+#include "client/batching.h"
 #include "client/client_internal.h"
 
 #include <signal.h>
@@ -22,17 +23,14 @@ void load_sorter_start(struct load_sorter *sorter)
         (sorter->mode == INGEST_AUTO && sorter->input_bytes < INPUT_BYTES_MIN)) {
         return;
     }
-    struct skv_client *client = sorter->ingest.client;
-    pthread_mutex_lock(&client->mutex);
-    sorter->ingest.shard_count = router_shard_count(client->router);
-    pthread_mutex_unlock(&client->mutex);
+    sorter->ingest.map = client_shard_map(sorter->ingest.client);
     sorter->ingest.batch_bytes_min = sorter->mode == INGEST_AUTO ? INGEST_BATCH_BYTES_MIN : 0;
     /* /tmp is often in memory. */
     const char *directory = getenv("TMPDIR");
     sorter->directory = directory != NULL && directory[0] != '\0' ? directory : "/var/tmp";
     (void)signal(SIGXFSZ, SIG_IGN); /* a file size limit then acts like a full disk */
     sorter->sort = row_sort_create(&(struct row_sort_options){
-        .shard_count = sorter->ingest.shard_count,
+        .map = sorter->ingest.map,
         .run_bytes = sorter->run_bytes,
         .directory = sorter->directory,
     });
@@ -67,6 +65,7 @@ void load_sorter_flush(struct load_sorter *sorter)
     }
     sorter->ingesting = false;
     row_sort_destroy(sorter->sort);
+    shard_map_unref(sorter->ingest.map);
     sorter->sort = NULL;
 }
 

@@ -11,7 +11,7 @@ enum ingest_mode { INGEST_AUTO, INGEST_ALWAYS, INGEST_NEVER };
 enum { LOAD_SORT_BYTES_MIN = 64 * 1024 };
 
 struct load_sorter {
-    /* Set by the caller, except for ingest.shard_count and ingest.batch_bytes_min. */
+    /* Set by the caller, except for ingest.map and ingest.batch_bytes_min. */
     struct ingest_options ingest;
     enum ingest_mode mode; /* INGEST_AUTO changes once the first rows have been sampled */
     size_t run_bytes;

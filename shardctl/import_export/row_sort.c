@@ -14,7 +14,6 @@
 #include "base/crc32c.h"
 #include "base/vfs/fd_read.h"
 #include "proto/limits.h"
-#include "proto/shard_hash.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -74,8 +73,8 @@ struct row_sort *row_sort_create(const struct row_sort_options *options)
     ASSERT_CMP(options->run_bytes, <=, UINT64_C(1) << 31);
     struct row_sort *sort = mem_alloc(sizeof(*sort));
     *sort = (struct row_sort){.options = *options, .fd = -1};
-    sort->shards = mem_calloc(options->shard_count, sizeof(*sort->shards));
-    for (uint32_t i = 0; i < options->shard_count; i++) {
+    sort->shards = mem_calloc(options->map->shard_count, sizeof(*sort->shards));
+    for (uint32_t i = 0; i < options->map->shard_count; i++) {
         sort->shards[i].first_line = UINT64_MAX;
     }
     ARRAY_PUSH(&sort->bounds, 0);
@@ -84,7 +83,7 @@ struct row_sort *row_sort_create(const struct row_sort_options *options)
 
 static void clear_memory(struct row_sort *sort)
 {
-    for (uint32_t i = 0; i < sort->options.shard_count; i++) {
+    for (uint32_t i = 0; i < sort->options.map->shard_count; i++) {
         ARRAY_DEINIT(&sort->shards[i].offsets);
     }
     buf_clear(&sort->records);
@@ -210,7 +209,7 @@ static int write_run(struct row_sort *sort)
     int error = sort->fd < 0 ? create_file(sort) : 0;
     error = error != 0 ? error : check_space(sort, end);
     struct buf pending = {0};
-    for (uint32_t shard = 0; shard < sort->options.shard_count && error == 0; shard++) {
+    for (uint32_t shard = 0; shard < sort->options.map->shard_count && error == 0; shard++) {
         const struct shard_rows *rows = sort_shard(sort, shard);
         for (size_t i = 0; i < rows->offsets.count && error == 0; i++) {
             const uint8_t *record = record_at(sort, rows, i);
@@ -234,7 +233,7 @@ static int write_run(struct row_sort *sort)
 int row_sort_add(struct row_sort *sort, const struct input_row *row)
 {
     struct buf *records = &sort->records;
-    struct shard_rows *rows = &sort->shards[shard_of_key(row->key, sort->options.shard_count)];
+    struct shard_rows *rows = &sort->shards[shard_map_find(sort->options.map, row->key)];
     ARRAY_PUSH(&rows->offsets, (uint32_t)records->size);
     rows->first_line = row->line < rows->first_line ? row->line : rows->first_line;
 
@@ -331,7 +330,8 @@ struct row_merge *row_merge_open(struct row_sort *sort, uint32_t shard)
     for (size_t run = 0; run <= sort->run_count; run++) {
         struct cursor *cursor = &merge->cursors[run];
         if (run < sort->run_count) {
-            const uint64_t *bound = &sort->bounds.items[run * sort->options.shard_count + shard];
+            const uint64_t *bound =
+                &sort->bounds.items[run * sort->options.map->shard_count + shard];
             *cursor =
                 (struct cursor){.at = bound[0], .end = bound[1], .buffer = mem_alloc(READ_BYTES)};
         } else {

@@ -7,12 +7,13 @@
 #define SHARDCTL_IMPORT_EXPORT_ROW_SORT_H
 
 #include "backup/restore/fill_writer.h"
+#include "proto/ranges/shard_map.h"
 
 /* A record is an encoded row. Points `out` into the record, and returns the record's size. */
 size_t row_record_decode(const uint8_t *record, struct input_row *out);
 
 struct row_sort_options {
-    uint32_t shard_count;
+    const struct shard_map *map; /* borrowed */
     size_t run_bytes;      /* at most 2 GiB */
     const char *directory; /* borrowed */
 };

@@ -3,6 +3,7 @@
 #define MAPREDUCE_CTL_JOB_H
 
 #include "mapreduce/job.h"
+#include "proto/ranges/key_interval.h"
 #include "shardctl/ctl.h"
 
 struct job_flags {
@@ -29,6 +30,7 @@ struct job_shard {
     uint32_t number;
     struct bytes prefix; /* of the keys that are wanted */
     uint64_t keys, keys_a_range;
+    struct key_interval bounds; /* of a range shard; all keys for a hash shard */
 };
 /* Appends to `ends` where a range of the shard's rows ends and the next one begins: keys in hex, which are the last
  * ones of their ranges, if they are there. Gives a code of shardkv.h. (job_ranges.c) */

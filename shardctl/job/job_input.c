@@ -2,6 +2,8 @@
 #include "shardctl/job/job.h"
 
 #include "backup/formats/import/source.h"
+#include "base/min_max.h"
+#include "mapreduce/hex_key.h"
 #include "mapreduce/moments.h"
 #include "shardctl/view.h"
 
@@ -133,6 +135,7 @@ struct shard_input {
     json_t *tasks;
     struct shared_task *shared; /* one for each group that was seen */
     size_t shared_count;
+    bool has_ordered_tasks;
 };
 
 /* Of one shard so far. `after` and `until` may be NULL. Borrowed. */
@@ -141,8 +144,11 @@ static json_t *add_task(struct shard_input *in, uint32_t shard, uint64_t bytes, 
 {
     json_t *input =
         json_pack("{s:[I], s:I, s:I, s:s, s:O*, s:O*}", "shards", (json_int_t)shard, "shard_count",
-                  (json_int_t)in->view->config->shard_count, "bytes", (json_int_t)bytes, "prefix",
-                  in->prefix, "after", after, "until", until);
+                  (json_int_t)in->view->config->map->hash_count, "bytes", (json_int_t)bytes,
+                  "prefix", in->prefix, "after", after, "until", until);
+    if (in->has_ordered_tasks) {
+        (void)json_object_set_new(input, "has_ordered_tasks", json_true());
+    }
     add_piece(in->tasks, input);
     return input;
 }
@@ -150,7 +156,7 @@ static json_t *add_task(struct shard_input *in, uint32_t shard, uint64_t bytes, 
 static void add_small_shard(struct shard_input *in, uint32_t shard, uint64_t bytes)
 {
     uint64_t group = in->view->config->owners[shard];
-    size_t i = 0, shards_max = in->view->config->shard_count / TASKS_MIN;
+    size_t i = 0, shards_max = in->view->config->map->hash_count / TASKS_MIN;
     while (i < in->shared_count && in->shared[i].group != group) {
         i++;
     }
@@ -167,16 +173,28 @@ static void add_small_shard(struct shard_input *in, uint32_t shard, uint64_t byt
     (void)json_object_set_new(task->input, "bytes", json_integer((json_int_t)task->bytes));
 }
 
+static bool is_large(const struct shard_input *in, const struct msg_shard_status *status)
+{
+    return status != NULL && status->keys > 0 && status->bytes > in->flags->split_bytes;
+}
+
+static int cut_shard(const struct shard_input *in, const struct msg_shard_status *status,
+                     json_t *ends)
+{
+    uint64_t keys = in->flags->split_bytes / (status->bytes / status->keys + 1);
+    const struct job_shard large = {status->shard, bytes_of_string(in->prefix), status->keys,
+                                    keys > 0 ? keys : 1,
+                                    shard_map_keys(in->view->config->map, status->shard)};
+    return job_cut_shard(in->client, &large, ends);
+}
+
 /* Cut into several tasks. */
 static int add_large_shard(struct shard_input *in, uint32_t shard,
                            const struct msg_shard_status *status)
 {
-    uint64_t keys = in->flags->split_bytes / (status->bytes / status->keys + 1);
-    const struct job_shard large = {shard, bytes_of_string(in->prefix), status->keys,
-                                    keys > 0 ? keys : 1};
     json_t *ends = json_array(), *end, *after = NULL;
     size_t i;
-    int code = job_cut_shard(in->client, &large, ends);
+    int code = cut_shard(in, status, ends);
     uint64_t bytes = status->bytes / (json_array_size(ends) + 1);
     json_array_foreach(ends, i, end)
     {
@@ -193,12 +211,70 @@ static int add_shard(struct shard_input *in, uint32_t shard)
     const struct msg_shard_status *status = status_of(in->view, shard);
     if (status == NULL) { /* nobody knows how large it is */
         (void)add_task(in, shard, 0, NULL, NULL);
-    } else if (status->keys > 0 && status->bytes > in->flags->split_bytes) {
+    } else if (is_large(in, status)) {
         return add_large_shard(in, shard, status);
     } else {
         add_small_shard(in, shard, status->keys > 0 ? status->bytes : 0);
     }
     return SKV_OK;
+}
+
+/* Adds a task for the ordered keys after those of the previous task, up to `until` (NULL: all). */
+static void add_ordered_task(struct shard_input *in, json_t *until, uint64_t bytes)
+{
+    const json_t *previous = json_array_get(in->tasks, json_array_size(in->tasks) - 1);
+    json_t *after = json_object_get(json_object_get(previous, "input"), "until");
+    if (after == NULL || until == NULL ||
+        strcmp(json_string_value(after), json_string_value(until)) < 0) {
+        add_piece(in->tasks,
+                  json_pack("{s:b, s:I, s:s, s:O*, s:O*}", "ordered", 1, "bytes", (json_int_t)bytes,
+                            "prefix", in->prefix, "after", after, "until", until));
+        in->has_ordered_tasks = true;
+    }
+}
+
+/* These tasks come first. They name keys and cover all of them, so they fit the ranges and prefixes of any
+ * later snapshot. */
+static int add_ordered_tasks(struct shard_input *in, struct key_interval keys)
+{
+    const struct shard_map *map = in->view->config->map;
+    uint32_t first = 0;
+    uint32_t count = shard_map_overlap(map, keys, &first);
+    int code = SKV_OK;
+    for (uint32_t i = 0; i < count && code == SKV_OK; i++) {
+        uint32_t shard = map->order[first + i];
+        const struct msg_shard_status *status = status_of(in->view, shard);
+        json_t *ends = json_array();
+        code = is_large(in, status) ? cut_shard(in, status, ends) : SKV_OK;
+        size_t task_count = json_array_size(ends) + 1;
+        if (i + 1 < count) {
+            struct bytes end = shard_map_keys(map, shard).end;
+            end.size = min_of(end.size, KEY_BYTES_MAX - 1); /* the worker appends a byte */
+            (void)json_array_append_new(ends, hex_key_encode(end));
+        }
+        for (size_t k = 0; k < task_count; k++) {
+            add_ordered_task(in, json_array_get(ends, k),
+                             status != NULL ? status->bytes / task_count : 0);
+        }
+        json_decref(ends);
+    }
+    return code;
+}
+
+static int add_shards(struct shard_input *in)
+{
+    const struct config *config = in->view->config;
+    struct buf end = {0};
+    const struct key_interval keys = key_interval_of_prefix(bytes_of_string(in->prefix), &end);
+    uint32_t hash_count = shard_map_prefix(config->map, keys) == NULL ? config->map->hash_count : 0;
+    int code = add_ordered_tasks(in, keys);
+    for (uint32_t i = 0; code == SKV_OK && i < hash_count; i++) {
+        if (config->owners[i] != 0 || config->sources[i] != 0) { /* otherwise it is empty */
+            code = add_shard(in, i);
+        }
+    }
+    buf_deinit(&end);
+    return code;
 }
 
 static int find_shards(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
@@ -222,13 +298,8 @@ static int find_shards(struct ctl *ctl, struct skv_client *client, const struct 
         .prefix = prefix,
         .tasks = tasks,
         .shared = mem_calloc(view.config->shard_count + 1, sizeof(struct shared_task))};
-    for (uint32_t i = 0; code == CTL_DONE && i < view.config->shard_count; i++) {
-        if (view.config->owners[i] == 0 && view.config->sources[i] == 0) {
-            continue; /* nobody ever had it, so it is empty */
-        }
-        int error = add_shard(&input, i);
-        code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "reading the input");
-    }
+    int error = add_shards(&input);
+    code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "reading the input");
     free(input.shared);
     view_deinit(&view);
     return code;

@@ -7,6 +7,7 @@
 #include "shardctl/job/job.h"
 
 #include "client/client_internal.h"
+#include "mapreduce/hex_key.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -27,6 +28,7 @@ struct leaf {
 struct leaves {
     struct skv_client *client;
     uint32_t shard;
+    struct key_interval bounds;
     struct leaf *all;
     size_t count, wanted;
     int code; /* SKV_OK, or why the cluster did not answer */
@@ -45,11 +47,15 @@ static size_t read_keys(struct leaves *leaves, const struct keys_wanted *wanted,
                         void (*each)(void *context, struct bytes key), void *context)
 {
     char why[SKV_ERROR_TEXT_BYTES];
+    const struct key_interval keys =
+        key_interval_intersect(leaves->bounds, (struct key_interval){wanted->from, BYTES_EMPTY});
     const struct skv_scan_options options = {.size = sizeof(options),
                                              .prefix = wanted->prefix.data,
                                              .prefix_size = wanted->prefix.size,
-                                             .from = wanted->from.data,
-                                             .from_size = wanted->from.size,
+                                             .from = keys.start.data,
+                                             .from_size = keys.start.size,
+                                             .to = keys.end.size > 0 ? keys.end.data : NULL,
+                                             .to_size = keys.end.size,
                                              .limit = wanted->limit,
                                              .keys_only = 1,
                                              .backward = wanted->backward};
@@ -57,7 +63,13 @@ static size_t read_keys(struct leaves *leaves, const struct keys_wanted *wanted,
     const struct skv_row *row;
     size_t count = 0;
     buf_clear(last);
-    if (leaves->code == SKV_OK) {
+    if (key_interval_is_empty(keys)) {
+        return 0;
+    }
+    if (leaves->code == SKV_OK &&
+        leaves->bounds.start.size > 0) { /* the range may split meanwhile */
+        leaves->code = skv_scan_open(leaves->client, &options, &scan, why, sizeof(why));
+    } else if (leaves->code == SKV_OK) {
         leaves->code =
             client__scan_shard(leaves->client, leaves->shard, &options, &scan, why, sizeof(why));
     }
@@ -204,22 +216,12 @@ static double guess_keys(struct leaves *leaves, struct bytes prefix)
 
 /* ---- ranges ---- */
 
-static json_t *hex_of(struct bytes bytes)
-{
-    struct buf text = {0};
-    for (size_t i = 0; i < bytes.size; i++) {
-        buf_printf(&text, "%02x", bytes.data[i]);
-    }
-    json_t *hex = json_stringn(text.size > 0 ? (const char *)text.data : "", text.size);
-    buf_deinit(&text);
-    return hex;
-}
-
 int job_cut_shard(struct skv_client *client, const struct job_shard *shard, json_t *ends)
 {
     uint64_t wanted = LEAVES_A_RANGE * (shard->keys / shard->keys_a_range + 1);
     struct leaves leaves = {.client = client,
                             .shard = shard->number,
+                            .bounds = shard->bounds,
                             .wanted = wanted < LEAVES_WANTED_MAX ? wanted : LEAVES_WANTED_MAX};
     double keys = 0, passed = 0;
     find_leaves(&leaves, shard->prefix);
@@ -231,7 +233,7 @@ int job_cut_shard(struct skv_client *client, const struct job_shard *shard, json
     double ranges = keys > step ? (double)(uint64_t)(keys / step + 0.5) : 1;
     for (size_t i = 0, made = 1; i < leaves.count && leaves.code == SKV_OK; i++) {
         if (i > 0 && passed >= keys / ranges * (double)made) {
-            (void)json_array_append_new(ends, hex_of(buf_view(&leaves.all[i].prefix)));
+            (void)json_array_append_new(ends, hex_key_encode(buf_view(&leaves.all[i].prefix)));
             while (passed >= keys / ranges * (double)made) {
                 made++;
             }

@@ -89,9 +89,3 @@ int ordered_add(struct ctl *ctl, struct bytes prefix)
     struct ordered_run run = {.ctl = ctl, .key = prefix, .timeout_ns = SETTLE_TIMEOUT_NS};
     return ordered__repeat(&run, ordered__try_add);
 }
-
-int ordered_split(struct ctl *ctl, struct bytes key)
-{
-    struct ordered_run run = {.ctl = ctl, .key = key, .timeout_ns = SETTLE_TIMEOUT_NS};
-    return ordered__repeat(&run, ordered__try_split);
-}

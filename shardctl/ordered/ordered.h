@@ -3,12 +3,15 @@
 #ifndef SHARDCTL_ORDERED_ORDERED_H
 #define SHARDCTL_ORDERED_ORDERED_H
 
+#include "proto/ranges/shard_map.h"
 #include "shardctl/ctl.h"
 
 int ctl_ordered(struct ctl *ctl, int argc, char **argv);
 
-/* Both succeed if the prefix or the bound already exists. */
+/* Succeeds if the prefix already exists. */
 int ordered_add(struct ctl *ctl, struct bytes prefix);
-int ordered_split(struct ctl *ctl, struct bytes key);
+/* Splits the ranges of `keys` at the bounds of `model`, and gives each group an equal run of them. One
+ * ordered prefix of each map must cover `keys`. Concurrent splits, merges and moves may prevail. */
+int ordered_presplit(struct ctl *ctl, const struct shard_map *model, struct key_interval keys);
 
 #endif

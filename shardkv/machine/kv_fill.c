@@ -23,6 +23,10 @@ static int check_shard(struct kv_machine *machine, uint32_t shard)
     if (error != 0) {
         return error;
     }
+    /* A command does not name its keys, so any fence stops it. */
+    if (!shard_map_is_range(machine->map, shard) && !key_interval_is_empty(machine->map->fence)) {
+        return ERR_SHARD_RANGE;
+    }
     bool locks =
         shard < machine->txns.shard_count && (machine->txns.shards[shard].prepared != NULL ||
                                               machine->txns.shards[shard].reserved != NULL);
@@ -30,6 +34,12 @@ static int check_shard(struct kv_machine *machine, uint32_t shard)
                    (record->noted_from != 0 && !MUTANT(ingest_bypasses_migration)) || locks
                ? ERR_UNSUPPORTED
                : 0;
+}
+
+/* Increases whenever the shard may have lost keys: with a migration, a transfer or a new ordered prefix. */
+static uint64_t layout_number(struct kv_machine *machine, uint32_t shard)
+{
+    return kv__shard(machine, shard)->number + machine->map->prefix_count;
 }
 
 /* ---- the log's side ---- */
@@ -51,7 +61,7 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
         return 0;
     }
     struct shard_record *record = kv__shard(machine, command->shard);
-    if (record->number != command->number ||
+    if (layout_number(machine, command->shard) != command->number ||
         (record->version != command->until && !MUTANT(ingest_overwrites_newer_write))) {
         *answer = ERR_VERSION_MISMATCH;
         return 0;
@@ -144,6 +154,15 @@ static struct sample_sums sample_rows(const struct kv_machine *machine,
     return sums;
 }
 
+/* The map may have changed since fill_rows_check. Needs the apply lock. */
+static int check_bounds(struct kv_machine *machine, const struct fill_rows *rows)
+{
+    struct key_interval keys = kv__copy(machine, rows->shard).keys;
+    bool fits = rows->prefix_count == machine->map->prefix_count &&
+                key_interval_has(keys, rows->first_key) && key_interval_has(keys, rows->last_key);
+    return fits ? 0 : ERR_SHARD_RANGE;
+}
+
 /* With the gate entered. */
 static int make_command(struct kv_machine *machine, const struct fill_rows *rows, struct buf *out,
                         uint64_t *version)
@@ -152,8 +171,9 @@ static int make_command(struct kv_machine *machine, const struct fill_rows *rows
         .kind = KV_COMMAND_FILL, .shard = rows->shard, .row_count = rows->count};
     kv__apply_lock(machine);
     int error = check_shard(machine, rows->shard);
+    error = error != 0 ? error : check_bounds(machine, rows);
     if (error == 0) {
-        command.number = kv__shard(machine, rows->shard)->number;
+        command.number = layout_number(machine, rows->shard);
         command.until = kv__shard(machine, rows->shard)->version;
         command.kind = machine->scrub.samples_enabled ? KV_COMMAND_FILL_SAMPLED : KV_COMMAND_FILL;
     }
@@ -209,7 +229,7 @@ int kv_fill_make_floor(struct kv_machine *machine, uint32_t shard, uint64_t floo
     error = check_shard(machine, shard);
     error = error == 0 && !machine->deletes_numbered ? ERR_BUSY : error;
     if (error == 0) {
-        command.number = kv__shard(machine, shard)->number;
+        command.number = layout_number(machine, shard);
         command.until = kv__shard(machine, shard)->version;
         command.row_count = floor > command.until ? floor - command.until : 0;
     }

@@ -38,6 +38,10 @@ struct fill {
 static void finish(struct fill *fill, int error, const char *text)
 {
     struct buf bytes = {0};
+    if (error == ERR_SHARD_RANGE && fill->request.header.map_version == 0) {
+        error = ERR_UNSUPPORTED;
+        text = "the keys may be in an ordered prefix: put the rows one by one";
+    }
     struct msg_fill_response *response = mem_calloc(1, sizeof(*response));
     service__fill_header(fill->service, fill->request.shard, error, text, &response->header);
     response->same = fill->same;
@@ -101,7 +105,7 @@ static int check_rows(struct fill *fill, const char **why)
     const struct msg_fill_request *request = &fill->request;
     struct kv_table *table = kv_machine_table(fill->service->options.machine);
     int error = kv_table_serves(table, request->shard);
-    uint32_t shard_count = table->shard_count;
+    const struct shard_map *map = shard_map_ref(table->map);
     /* Checked before the rows, so that a client can probe with an empty request. */
     if (error == 0 && request->rows.size == 0 && table->keeps_changes) {
         *why = "keys are watched: put the rows one by one";
@@ -114,7 +118,9 @@ static int check_rows(struct fill *fill, const char **why)
         error = ERR_INVALID;
     }
     fill->rows = (struct fill_rows){.packed = request->rows, .shard = request->shard};
-    return error != 0 ? error : fill_rows_check(&fill->rows, shard_count, request->prefix, why);
+    error = error != 0 ? error : fill_rows_check(&fill->rows, map, request->prefix, why);
+    shard_map_unref(map);
+    return error;
 }
 
 static int check_group(struct kv_service *service, const char **why);

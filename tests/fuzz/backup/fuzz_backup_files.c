@@ -6,6 +6,7 @@
 #include "backup/files/manifest.h"
 #include "backup/files/shard_file.h"
 #include "fuzz/backup/memory_place.h"
+#include "proto/ranges/map_change.h"
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap dictates these names */
 
@@ -76,7 +77,8 @@ static bool copy_journal(struct bytes input, struct buf *out)
         struct buf partial = {0};
         journal_writer_open(&writer, &memory.place, "", &reader.head);
         while ((step = journal_reader_next(&reader, &item)) == JOURNAL_ITEM) {
-            ASSERT_CMP(item.shard, <, reader.head.shard_count);
+            ASSERT_CMP(item.shard,
+                       <, reader.head.range_count> 0 ? SHARD_COUNT_MAX : reader.head.shard_count);
             ASSERT(!saved_policy_read(&item, &partial, &policy) || policy.recorded);
             journal_writer_put(&writer, &item);
         }
@@ -126,13 +128,14 @@ static struct saved_policy seed_policy(void)
     return policy;
 }
 
-static void seed_manifest(bool is_incremental, struct buf *out)
+static void seed_manifest(bool is_incremental, const struct shard_map *map, struct buf *out)
 {
     char cluster[] = "main";
     struct manifest_shard shards[] = {
         {.file_bytes = 90, .sums = {2, 20, 77}, .group = 1, .changes = true, .time_ms = 1500},
         {.file_bytes = 50, .group = 2, .moment = 12, .change = 3}};
-    struct manifest manifest = {.id = 7, .ended_ms = 2000, .shard_count = 2, .shards = shards};
+    struct manifest manifest = {
+        .id = 7, .ended_ms = 2000, .shard_count = 2, .shards = shards, .map = map};
     if (is_incremental) {
         manifest.parent = 6;
         manifest.foundation = 5;
@@ -161,18 +164,19 @@ static void seed_rows(struct buf *out)
     ASSERT(closed);
 }
 
-static void seed_journal(struct buf *out)
+static void seed_journal(const struct shard_map *map, struct buf *out)
 {
     struct memory_place memory = memory_place_of(BYTES_EMPTY, out);
     struct watch_place places[] = {{3, 1}, {0, 2}};
-    const struct journal_head head = {.chain = 9, .shard_count = 2, .places = places};
+    const struct journal_head head = {
+        .chain = 9, .shard_count = 2, .range_count = map != NULL, .places = places};
     const uint64_t ahead[] = {0, 1};
     const struct bytes key = bytes_of_string("key");
     const struct journal_item items[] = {
         {.kind = JOURNAL_PUT, .number = 4, .ttl_ms = 50, .key = key, .value = key, .group = 1},
         {.kind = JOURNAL_DELETE, .shard = 1, .number = 1, .key = key, .txn = 8, .locked_ms = 2},
         {.kind = JOURNAL_CLOCK, .clock = CLOCK},
-        {.kind = JOURNAL_POINT, .time_ms = 1200, .ahead = ahead, .exact = true},
+        {.kind = JOURNAL_POINT, .time_ms = 1200, .ahead = ahead, .exact = true, .map = map},
         {.kind = JOURNAL_EXPIRED, .number = 5, .key = key, .stamp = CLOCK.stamp},
         {.kind = JOURNAL_WHOLE, .time_ms = 1300}};
     struct saved_policy policy = seed_policy();
@@ -182,24 +186,46 @@ static void seed_journal(struct buf *out)
     for (size_t i = 0; i < sizeof(items) / sizeof(items[0]); i++) {
         journal_writer_put(&writer, &items[i]);
     }
+    if (map != NULL) {
+        journal_writer_put(&writer,
+                           &(struct journal_item){.kind = JOURNAL_MARKER, .shard = 2, .number = 3});
+    }
     bool closed = journal_writer_close(&writer);
     ASSERT(closed);
     saved_policy_deinit(&policy);
 }
 
+/* One hash shard and one range. */
+static const struct shard_map *seed_map(void)
+{
+    const struct shard_map *plain = shard_map_create(1);
+    const struct shard_map *fenced = NULL;
+    const struct shard_map *map = NULL;
+    bool built = shard_map_fence(plain, bytes_of_string("k"), &fenced) == 0 &&
+                 shard_map_add_prefix(fenced, 0, &map) == 0;
+    ASSERT(built);
+    shard_map_unref(plain);
+    shard_map_unref(fenced);
+    return map;
+}
+
 bool fuzz_seed(uint32_t index, struct buf *out)
 {
-    if (index > FILE_KINDS) {
+    static const uint8_t kinds[] = {FILE_MANIFEST, FILE_ROWS,    FILE_JOURNAL,
+                                    FILE_MANIFEST, FILE_JOURNAL, FILE_MANIFEST};
+    if (index >= sizeof(kinds)) {
         return false;
     }
-    put_u8(out, (uint8_t)(index % FILE_KINDS));
-    if (index == FILE_ROWS) {
+    const struct shard_map *map = index > FILE_KINDS ? seed_map() : NULL;
+    put_u8(out, kinds[index]);
+    if (kinds[index] == FILE_ROWS) {
         seed_rows(out);
-    } else if (index == FILE_JOURNAL) {
-        seed_journal(out);
+    } else if (kinds[index] == FILE_JOURNAL) {
+        seed_journal(map, out);
     } else {
-        seed_manifest(index > 0, out);
+        seed_manifest(index > 0, map, out);
     }
+    shard_map_unref(map);
     return true;
 }
 

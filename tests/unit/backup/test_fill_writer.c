@@ -26,7 +26,7 @@ static void test_restore_puts_rows_with_a_ttl_when_their_batch_is_sent(void **st
         const uint64_t owner = 1;
         size_t put_count = 0;
         struct fill_writer *writer =
-            fill_writer_create(&(struct fill_writer_options){.shard_count = 1,
+            fill_writer_create(&(struct fill_writer_options){.hash_count = 1,
                                                              .owners = &owner,
                                                              .mode = modes[i],
                                                              .batch_bytes = FILL_BYTES_MAX,

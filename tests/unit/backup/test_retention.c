@@ -174,9 +174,50 @@ static void test_retention_unfinished_backup_with_lease_is_left_to_its_successor
     assert_false(catalog_is_abandoned(&(struct catalog){.place = &leased}, &entry, 6000));
 }
 
+/* A successor repeats its predecessor's marker, and starts without the shard that it created. */
+static void test_chain_spans_markers_and_a_takeover(void **state)
+{
+    struct place *place = *state;
+    struct watch_place places[] = {{.after = 1}, {.after = 7}};
+    const struct journal_head head = {
+        .chain = 2, .shard_count = 2, .range_count = 1, .places = places};
+    const struct journal_item items[] = {
+        {.kind = JOURNAL_MARKER, .shard = 1, .previous = 7, .number = 8},
+        {.kind = JOURNAL_MARKER, .shard = 2, .previous = 0, .number = 9},
+        {.kind = JOURNAL_PUT, .shard = 2, .number = 10, .key = bytes_of_string("k")},
+        {.kind = JOURNAL_MARKER, .shard = 1, .previous = 8, .number = 12},
+        {.kind = JOURNAL_MARKER, .shard = 1, .previous = 13, .number = 20}, /* a gap */
+    };
+    for (size_t file = 0; file < 2; file++) {
+        char name[BACKUP_PATH_BYTES_MAX];
+        struct journal_writer writer;
+        journal_file_name(file == 0 ? 1 : journal_takeover_number(1, 1), head.chain, name);
+        journal_writer_open(&writer, place, name, &head);
+        for (size_t i = 0; i < 3 + 2 * file; i++) {
+            journal_writer_put(&writer, &items[i]);
+        }
+        assert_true(journal_writer_close(&writer));
+    }
+    struct journal journal;
+    struct journal_walk walk;
+    struct journal_item item;
+    assert_true(journal_list(place, &journal));
+    assert_true(journal_walk_open(&walk, &journal, 0, journal.count));
+    for (size_t i = 0; i < 4; i++) {
+        assert_true(journal_walk_next(&walk, &item));
+        assert_int_equal(item.number, items[i].number);
+    }
+    assert_false(journal_walk_next(&walk, &item));
+    assert_true(walk.at < walk.end);
+    assert_int_equal(journal_hash_count(&walk.now), 1);
+    journal_walk_close(&walk);
+    journal_deinit(&journal);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_chain_spans_markers_and_a_takeover, set_up, tear_down),
         cmocka_unit_test(test_retention_count_after_clock_jumps_keeps_the_period),
         cmocka_unit_test(test_retention_unfinished_backup_with_lease_is_left_to_its_successor),
 #define PLACE_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)

@@ -7,6 +7,9 @@
 
 #include "backup/restore/ttl_pauses.h"
 
+#include "proto/ranges/map_change.h"
+#include "proto/shard_hash.h"
+
 enum { MS = 1000, US = 1000 * 1000 };
 
 static struct watch_place places[2];
@@ -53,7 +56,12 @@ static void finish_at(uint64_t time_s)
 /* Rounds up, because a pause includes the width of its samples. */
 static uint64_t elapsed_s(uint32_t shard, uint64_t from_s, uint64_t to_s)
 {
-    return (ttl_pauses_elapsed_ms(&pauses, shard, (struct ttl_period){from_s * MS, to_s * MS}) +
+    uint8_t key = 0;
+    while (shard_of_key(bytes_of(&key, 1), head.shard_count) != shard) {
+        key++;
+    }
+    return (ttl_pauses_elapsed_ms(&pauses, bytes_of(&key, 1),
+                                  (struct ttl_period){from_s * MS, to_s * MS}) +
             2) /
            MS;
 }
@@ -176,9 +184,46 @@ static void test_late_point_without_a_sample_pauses_the_whole_period(void **stat
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
+/* Group 1 is down for 60 s while it has the prefix. The upper part then splits off to group 2. */
+static void test_pause_follows_a_key_to_another_range(void **state)
+{
+    (void)state;
+    const struct shard_map *maps[4] = {shard_map_create(2)};
+    const struct key_transfer split = {2, 3, {bytes_of_string("om"), bytes_of_string("p")}};
+    assert_int_equal(shard_map_fence(maps[0], bytes_of_string("o"), &maps[1]), 0);
+    assert_int_equal(shard_map_add_prefix(maps[1], 0, &maps[2]), 0);
+    assert_int_equal(shard_map_transfer(maps[2], &split, &maps[3]), 0);
+    struct watch_place owners[] = {{.group = 2}, {.group = 2}, {.group = 1}, {.group = 2}};
+    const struct {
+        uint64_t time_s, log_s[2];
+        uint32_t map;
+    } points[] = {
+        {101, {101, 101}, 2}, {200, {140, 200}, 2}, {201, {141, 201}, 3}, {300, {240, 290}, 3}};
+    for (size_t i = 0; i < 4; i++) {
+        const struct shard_map *map = maps[points[i].map];
+        sample(points[i].time_s, 1, stamp(1 + i, points[i].log_s[0]));
+        sample(points[i].time_s, 2, stamp(1 + i, points[i].log_s[1]));
+        ttl_pauses_take(&pauses,
+                        &(struct journal_head){.shard_count = map->shard_count, .places = owners},
+                        &(struct journal_item){.kind = JOURNAL_POINT,
+                                               .time_ms = points[i].time_s * MS,
+                                               .exact = true,
+                                               .map = map});
+    }
+    ttl_pauses_finish(&pauses);
+    const struct ttl_period period = {101ULL * MS, 300ULL * MS};
+    assert_int_equal((ttl_pauses_elapsed_ms(&pauses, bytes_of_string("oa"), period) + 4) / MS, 139);
+    assert_int_equal((ttl_pauses_elapsed_ms(&pauses, bytes_of_string("oz"), period) + 4) / MS, 129);
+    for (size_t i = 0; i < 4; i++) {
+        shard_map_unref(maps[i]);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_pause_follows_a_key_to_another_range, set_up,
+                                        tear_down),
         TEST(test_failover_and_migration_are_no_pause),
         TEST(test_outage_pauses_only_the_shards_of_its_group),
         TEST(test_replayed_changes_bound_the_outage),

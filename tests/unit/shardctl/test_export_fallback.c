@@ -32,11 +32,11 @@ int __wrap_pin_take(struct pin *pin, struct skv_client *client, const struct con
                     struct bytes prefix, uint64_t timeout_ns)
 {
     (void)client;
-    (void)config;
     (void)prefix;
     (void)timeout_ns;
     static struct snapshot_shard shards[SHARD_COUNT] = {{.group = 1}, {.group = 1}};
     pin->snapshot.shards = shards;
+    pin->snapshot.map = config->map;
     pin->held = snapshot_count++ == 0;
     return pin->held ? 0 : ERR_NO_SPACE;
 }
@@ -101,8 +101,11 @@ static void test_fallback_prints_a_shard_that_was_empty_in_the_lost_snapshot(voi
     (void)state;
     uint64_t owners[SHARD_COUNT] = {1, 1};
     bool without_moment[SHARD_COUNT] = {0};
-    struct shard_output shards[SHARD_COUNT] = {0};
-    struct config config = {.shard_count = SHARD_COUNT, .owners = owners, .sources = owners};
+    struct shard_output shards[SHARD_COUNT + 1] = {0};
+    struct config config = {.map = shard_map_create(SHARD_COUNT),
+                            .shard_count = SHARD_COUNT,
+                            .owners = owners,
+                            .sources = owners};
     struct ctl ctl = {.clock = clock_system(), .timeout_ns = NS_PER_S};
     char *text = NULL;
     size_t size = 0;
@@ -119,6 +122,7 @@ static void test_fallback_prints_a_shard_that_was_empty_in_the_lost_snapshot(voi
     assert_int_equal(fclose(exporter.out), 0);
     assert_string_equal(text, "{\"key\":\"new\",\"value\":\"row\"}\n");
     free(text);
+    shard_map_unref(config.map);
 }
 
 int main(void)

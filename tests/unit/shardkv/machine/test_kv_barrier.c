@@ -352,7 +352,9 @@ static void test_linearizable_conflicts_with_an_ingested_file(void **state)
     const char *why;
     fill_rows_put(&f->packed, (struct fill_row){KEY(f->read), KEY("v")});
     struct fill_rows rows = {.packed = buf_view(&f->packed)};
-    assert_int_equal(fill_rows_check(&rows, SHARDS, BYTES_EMPTY, &why), 0);
+    const struct shard_map *map = shard_map_create(SHARDS);
+    assert_int_equal(fill_rows_check(&rows, map, BYTES_EMPTY, &why), 0);
+    shard_map_unref(map);
     f->request.linearizable = true;
     observe(f);
     assert_int_equal(kv_fill_make(f->machine, &rows, &command, &(uint64_t){0}), 0);

@@ -2,6 +2,7 @@
 #include "support/kv_fixture.h"
 
 #include "proto/fill_rows.h"
+#include "proto/ranges/map_change.h"
 #include "proto/shard_hash.h"
 
 #include <string.h>
@@ -40,7 +41,9 @@ static int set_up(void **state)
         fill_rows_put(&fixture->packed, (struct fill_row){bytes_of(key, 1), bytes_of(key, 1)});
     }
     fixture->rows.packed = buf_view(&fixture->packed);
-    assert_int_equal(fill_rows_check(&fixture->rows, 1, BYTES_EMPTY, &why), 0);
+    const struct shard_map *map = shard_map_create(1);
+    assert_int_equal(fill_rows_check(&fixture->rows, map, BYTES_EMPTY, &why), 0);
+    shard_map_unref(map);
     *state = fixture;
     return 0;
 }
@@ -269,9 +272,68 @@ static void test_crash_right_behind_the_table_changes_nothing(void **state)
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
+static void take_map(struct fixture *fixture, const struct shard_map *map)
+{
+    const uint64_t owners[] = {GROUP, GROUP};
+    struct config *config = test_config(map->version, SHARDS, owners, owners);
+    struct buf bytes = {0};
+    config_set_map(config, map);
+    for (uint32_t i = SHARDS; i < map->shard_count; i++) {
+        config->owners[i] = GROUP;
+        config->sources[i] = i + 1 < map->shard_count ? GROUP : 0;
+    }
+    config_encode(config, &bytes);
+    assert_int_equal(
+        kv_single_run(&fixture->single, &(struct kv_command){.kind = KV_COMMAND_CONFIG_ON,
+                                                             .config = buf_view(&bytes)}),
+        0);
+    buf_deinit(&bytes);
+    config_free(config);
+}
+
+static void test_delayed_fill_passes_no_fence_prefix_or_split(void **state)
+{
+    struct fixture *fixture = *state;
+    const char *why;
+    const struct shard_map *maps[4] = {shard_map_create(SHARDS)};
+    const struct key_transfer split = {
+        SHARDS, SHARDS + 1, {bytes_of_string("dm"), bytes_of_string("e")}};
+    assert_int_equal(shard_map_fence(maps[0], bytes_of_string("d"), &maps[1]), 0);
+    assert_int_equal(shard_map_add_prefix(maps[1], 0, &maps[2]), 0);
+    assert_int_equal(shard_map_transfer(maps[2], &split, &maps[3]), 0);
+    assert_int_equal(make(fixture), 0);
+    take_map(fixture, maps[1]);
+    assert_refused(fixture, ERR_SHARD_RANGE);
+    take_map(fixture, maps[2]);
+    assert_int_equal(apply(fixture), ERR_VERSION_MISMATCH);
+    assert_int_equal(make(fixture), ERR_SHARD_RANGE);
+
+    buf_clear(&fixture->packed);
+    fill_rows_put(&fixture->packed, (struct fill_row){bytes_of_string("dz"), BYTES_EMPTY});
+    fixture->rows = (struct fill_rows){.packed = buf_view(&fixture->packed), .shard = SHARDS};
+    assert_int_equal(fill_rows_check(&fixture->rows, maps[2], BYTES_EMPTY, &why), 0);
+    assert_int_equal(make(fixture), 0);
+    take_map(fixture, maps[3]);
+    assert_int_equal(apply(fixture), ERR_VERSION_MISMATCH);
+    assert_int_equal(make(fixture), ERR_SHARD_RANGE);
+    assert_false(is_same(fixture));
+    assert_int_equal(fill_rows_check(&fixture->rows, maps[3], BYTES_EMPTY, &why), ERR_SHARD_RANGE);
+
+    fixture->rows.shard = SHARDS + 1;
+    assert_int_equal(fill_rows_check(&fixture->rows, maps[3], BYTES_EMPTY, &why), 0);
+    assert_int_equal(make(fixture), 0);
+    assert_int_equal(apply(fixture), 0);
+    assert_true(is_same(fixture));
+    for (size_t i = 0; i < 4; i++) {
+        shard_map_unref(maps[i]);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_delayed_fill_passes_no_fence_prefix_or_split, set_up,
+                                        tear_down),
         TEST(test_state_is_that_of_single_puts),
         TEST(test_any_row_from_the_first_key_to_the_last_is_in_the_way),
         TEST(test_write_meanwhile_stays_and_the_table_does_not_come),

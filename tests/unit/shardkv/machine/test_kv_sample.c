@@ -197,7 +197,9 @@ static struct kv_command make_fill(struct fixture *fixture, struct buf *payload)
     const char *why = NULL;
     uint64_t version = 0;
     struct kv_command command;
-    assert_int_equal(fill_rows_check(&rows, 1, BYTES_EMPTY, &why), 0);
+    const struct shard_map *map = shard_map_create(1);
+    assert_int_equal(fill_rows_check(&rows, map, BYTES_EMPTY, &why), 0);
+    shard_map_unref(map);
     assert_int_equal(kv_fill_make(fixture->single.replica.machine, &rows, payload, &version), 0);
     assert_int_equal(kv_command_decode(buf_view(payload), &command), 0);
     buf_deinit(&packed);
