@@ -550,17 +550,30 @@ static bool read_shard(const struct change_log *log, uint32_t shard, uint64_t af
     return true;
 }
 
+/* A position that a marker skipped is from a history that `recover` discarded. */
+static bool was_skipped(const struct change_log *log, uint32_t shard, uint64_t number)
+{
+    if (has_next(range_of(log, shard), number)) {
+        const struct shard_changes *changes = &log->shards[shard];
+        uint32_t next = index_after(log, changes, number);
+        return number != (next > 0 ? number_at(log, changes, next - 1) : changes->gone);
+    }
+    return has_next(imported_changes_range(&log->imported, shard), number) &&
+           imported_changes_skipped(&log->imported, shard, number);
+}
+
 bool change_log_covers(struct change_log *log, uint32_t shard, uint64_t after, uint64_t newest)
 {
     pthread_mutex_lock(&log->mutex);
     struct kept_range own = range_of(log, shard);
     struct kept_range imported = imported_changes_range(&log->imported, shard);
+    bool exists = after <= newest && !was_skipped(log, shard, after);
     pthread_mutex_unlock(&log->mutex);
     uint64_t reached = after;
     while (has_next(own, reached) || has_next(imported, reached)) {
         reached = has_next(own, reached) ? own.last : imported.last;
     }
-    return after <= newest && (MUTANT(watch_gap_not_reported) ? own.last : reached) >= newest;
+    return exists && (MUTANT(watch_gap_not_reported) ? own.last : reached) >= newest;
 }
 
 bool change_log_read_shard(struct change_log *log, uint32_t shard, uint64_t after, uint64_t before,

@@ -161,6 +161,14 @@ static size_t index_after(const struct imported_shard *shard, uint64_t after)
     return low;
 }
 
+bool imported_changes_skipped(const struct imported_changes *imported, uint32_t shard,
+                              uint64_t number)
+{
+    const struct imported_shard *from = &imported->shards.items[shard];
+    size_t next = index_after(from, number);
+    return number != (next > 0 ? from->changes[from->first + next - 1].number : from->range.gone);
+}
+
 void imported_changes_read(const struct imported_changes *imported, uint32_t shard, uint64_t after,
                            struct change_piece *out)
 {

@@ -25,6 +25,9 @@ void imported_changes_forget(struct imported_changes *imported, uint32_t shard);
 /* Copies the change, unless its number is not after the shard's range. After a gap, the range starts again. */
 void imported_changes_add(struct imported_changes *imported, const struct kept_change *change);
 struct kept_range imported_changes_range(const struct imported_changes *imported, uint32_t shard);
+/* Whether a marker skipped `number`, which must be in the shard's range. */
+bool imported_changes_skipped(const struct imported_changes *imported, uint32_t shard,
+                              uint64_t number);
 /* Fills the empty piece `out` from the change after number `after` on, which must be in the shard's range. */
 void imported_changes_read(const struct imported_changes *imported, uint32_t shard, uint64_t after,
                            struct change_piece *out);

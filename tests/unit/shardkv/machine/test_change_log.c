@@ -353,6 +353,7 @@ static void check_skipping(void (*keep)(struct change_log *, const struct kept_c
     }
     (void)change_log_publish(log);
     assert_false(change_log_covers(log, 0, 0, skipping_number(COUNT)));
+    assert_false(change_log_covers(log, 0, skipping_number(COUNT) - 1, skipping_number(COUNT)));
     for (uint64_t i = 0; i < COUNT; i++) {
         uint64_t after = skipping_number(i);
         bool is_kept = change_log_read_shard(log, 0, after, UINT64_MAX, piece);
