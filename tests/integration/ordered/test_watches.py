@@ -10,6 +10,7 @@ import ordered
 import shardkv
 from checks import run_tests
 from key_value_api import KeyValue
+from redis_gateway import Gateway
 from two_groups import TwoGroups
 
 TIMEOUT = 60
@@ -137,6 +138,24 @@ class Watches(WatchCase):
         self.write([b"c/7"])
         self.expect(watch, self.written)
         self.expect(resumed, self.written)
+
+    def test_filtered_watches_of_a_redis_gateway_follow_the_keys(self):
+        ordered.add(self.cluster, "r/")
+        gateway = self.enterContext(Gateway(self.cluster, "--key-prefix=r/"))
+        writer, subscriber, cache = (self.enterContext(gateway.client()) for _ in range(3))
+        self.assertEqual(writer("CONFIG", "SET", "notify-keyspace-events", "E$"), "OK")
+        subscriber("SUBSCRIBE", "__keyevent@0__:set")
+        subscriber("SUBSCRIBE", "news")
+        cache("HELLO", 3)
+        self.assertEqual(cache("CLIENT", "TRACKING", "ON", "BCAST"), "OK")
+        for step in (ordered.split, ordered.merge):
+            step(self.cluster, b"r/\0")
+            name = step.__name__.encode()
+            writer("SET", name, "value")
+            self.assertEqual(subscriber.read()[-1], name)
+            self.assertEqual(cache.read(), (">", [b"invalidate", [name]]))
+            writer("PUBLISH", "news", name)
+            self.assertEqual(subscriber.read(), [b"message", b"news", name])
 
     def watch_as_old_client(self, prefix):
         """Watches hash shard 0 without follows_ranges. Returns the encoded responses."""
