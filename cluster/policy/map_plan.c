@@ -204,9 +204,8 @@ static bool revert(struct builder *builder, uint32_t shard)
 static bool refuse(struct builder *builder, uint64_t group_id)
 {
     (void)snprintf(builder->plan->problem, sizeof(builder->plan->problem),
-                   "the ranges of group %" PRIu64 " predate several splits and migrations; use "
-                   "'config restore' with a file that has them, or stop the group, rebuild "
-                   "--without it and restore its keys from a backup",
+                   "the ranges of group %" PRIu64 " predate several splits and migrations; "
+                   "stop the group, rebuild --without it, and restore its keys from a backup",
                    group_id);
     return false;
 }

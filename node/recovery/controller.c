@@ -21,6 +21,12 @@ static int read_leaders(const json_t *statuses, struct rebuild *rebuild)
         error = recovery__unhex(json_array_get(statuses, i), &bytes);
         error = error != 0 ? error : msg_status_response_decode(buf_view(&bytes), &status);
         if (error == 0) {
+            const struct msg_status_response *previous =
+                i > 0 ? &rebuild->leaders.items[i - 1] : NULL;
+            if (status.map == NULL && previous != NULL &&
+                previous->config_number == status.config_number) {
+                status.map = shard_map_ref(previous->map);
+            }
             ARRAY_PUSH(&rebuild->leaders, status);
             error =
                 status.group_id != 0 && status.cluster_shards <= SHARD_COUNT_MAX ? 0 : ERR_INVALID;

@@ -238,6 +238,8 @@ static bool recover_groups(struct survey *survey)
 static json_t *await_groups(const struct survey *survey)
 {
     json_t *statuses = json_array();
+    uint64_t previous_config = 0;
+    uint64_t previous_map = 0;
     for (size_t i = 1; i < survey->groups.count; i++) {
         const struct survey_group *group = &survey->groups.items[i];
         if (group->best == NULL) {
@@ -249,7 +251,14 @@ static json_t *await_groups(const struct survey *survey)
             return NULL;
         }
         struct buf bytes = {0};
-        msg_status_response_encode(leader->status, &bytes);
+        struct msg_status_response status = *leader->status;
+        uint64_t map_version = status.map != NULL ? status.map->version : 0;
+        if (status.config_number == previous_config && map_version == previous_map) {
+            status.map = NULL; /* one map per group might not fit; read_leaders repeats it */
+        }
+        previous_config = status.config_number;
+        previous_map = map_version;
+        msg_status_response_encode(&status, &bytes);
         (void)json_array_append_new(statuses, recovery__hex(buf_view(&bytes)));
         buf_deinit(&bytes);
     }

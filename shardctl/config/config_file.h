@@ -6,6 +6,9 @@
  *   ...                                     one line a config, by ascending number
  *   {"crc32c":"5d2e11f0"}                   of all bytes before this line
  *
+ * In format 2, a config whose shard map differs from the previous line's has "map": its changes, in base64
+ * (shard_map_encode). "shards" counts the hash shards.
+ *
  * Numbers of 64 random bits are written as 16 hexadecimal digits, as not every reader of JSON keeps
  * them otherwise. */
 #ifndef CLIENT_CTL_CONFIG_FILE_H

@@ -32,6 +32,14 @@ int ordered__send(struct ordered_run *run, struct msg_change_ranges_request *req
         return ctl_fail(ctl, CTL_NOT_DONE,
                         "ordered prefixes need cluster version 0.4.0; upgrade all servers");
     }
+    /* Groups report their version a moment after an upgrade or a restore. */
+    if (error == ERR_UNSUPPORTED && request->action == RANGE_ACTION_FENCE) {
+        run->version_deadline_ns =
+            run->version_deadline_ns != 0 ? run->version_deadline_ns : ctl_deadline_ns(ctl);
+        if (clock_now_ns(ctl->clock) < run->version_deadline_ns) {
+            return ORDERED_AGAIN;
+        }
+    }
     return error == 0                      ? CTL_DONE
            : error == ERR_VERSION_MISMATCH ? ORDERED_AGAIN
                                            : ctl_fail_error(ctl, error, false, run->waits_for);

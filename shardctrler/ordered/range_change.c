@@ -122,6 +122,11 @@ static int fence(struct range_change *change)
     if (prefix.size == 0) {
         return range__refuse(change, ERR_INVALID, "an ordered prefix must not be empty");
     }
+    if (prefix.size <= ADDRESS_KEY_BYTES && prefix.data[0] == ADDRESS_KEY_FIRST_BYTE) {
+        return range__refuse(change, ERR_INVALID,
+                             "prefixes of up to %d bytes that start with 0x%x are reserved",
+                             ADDRESS_KEY_BYTES, ADDRESS_KEY_FIRST_BYTE);
+    }
     for (uint32_t i = 0; i < map->prefix_count; i++) {
         struct bytes other = map->prefixes[i].keys.start;
         if (bytes_equal(other, prefix)) {

@@ -17,6 +17,7 @@
 #include "proto/messages/messages_grants.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
+#include "proto/ranges/messages_ranges.h"
 #include "proto/redis/messages_count.h"
 #include "proto/shard_hash.h"
 #include "shardctrler/service.h"
@@ -422,6 +423,11 @@ static void seed_rest(const char *method, struct buf *out)
             &(struct msg_change_jobs_request){
                 .header = header, .action = MSG_JOB_PAUSE, .job_count = 1, .jobs = &job},
             out);
+    } else if (IS(METHOD_CONTROLLER_CHANGE_RANGES)) {
+        msg_change_ranges_request_encode(
+            &(struct msg_change_ranges_request){.action = RANGE_ACTION_PAUSE,
+                                                .prefix = bytes_of("o", 1)},
+            out);
     } else if (IS(METHOD_CONTROLLER_PLAN)) {
         struct buf change = {0};
         msg_move_request_encode(&(struct msg_move_request){.shard = 2, .group_id = 4}, &change);
@@ -441,7 +447,9 @@ static void seed_rest(const char *method, struct buf *out)
         config_encode(saved, &config);
         struct bytes view = buf_view(&config);
         header.sequence = 5;
-        msg_restore_request_encode(&(struct msg_restore_request){header, 0, 1, &view}, out);
+        msg_restore_request_encode(
+            &(struct msg_restore_request){.header = header, .config_count = 1, .configs = &view},
+            out);
         config_free(saved);
         buf_deinit(&config);
     } else if (IS(METHOD_CONTROLLER_QUERY)) {

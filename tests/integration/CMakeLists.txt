@@ -138,7 +138,7 @@ nodes_tests(full test_fencing.py Fencing FencesDespiteRateLimit)
 nodes_tests(full test_lifecycle.py Lifecycle ReplicationFactorAndZones ManyShards ClientOutlivesItsAddresses)
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
-    SurvivorWithNewAddress)
+    SurvivorWithNewAddress RecoveryKeepsRanges)
 nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn MissedIncomingShard LostGroupIsStillListed)
 nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders SlowNodeIsNotUnreachable)
 nodes_tests(full test_firewalls.py Firewalls BlockedReplicaPortsOfControllerLeader BlockedNewConnectionsToReplicas

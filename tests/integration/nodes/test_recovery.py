@@ -10,6 +10,7 @@ import subprocess
 
 from fixture import ROWS, NodesTest, main
 from nodes import Machine, Nodes, wait_for
+from ordered import add, merge, move, ranges, split
 from test_security import make_certificates, tls_flags
 
 ADVICE = "shardkv node recover"
@@ -233,6 +234,25 @@ class Recovery(NodesTest):
             self.assert_rows(cluster)
             self.assert_only_reads(cluster, reader)
             self.assert_placed(cluster, copies=3, up=3)
+            self.assert_rows(cluster)
+
+    def test_RecoveryKeepsRanges(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=8")
+            add(cluster, "row/")
+            self.put_rows(cluster)
+            self.assert_fails(cluster.run(*self.add_reader(cluster), "ordered", "split", "row/2"), 1, "admin")
+            split(cluster, "row/2")
+            move(cluster, "row/2")
+            before = ranges(cluster)
+            for number in (1, 2):
+                cluster[number].destroy()
+            lose_replicas([cluster[3]], 0)
+            use_only(cluster, cluster[3])
+            self.assert_advice(cluster)
+            self.recover(cluster[3])
+            self.assertEqual(ranges(cluster), before)
+            merge(cluster, "row/2")
             self.assert_rows(cluster)
 
     def test_AllControllersLost(self):

@@ -1,0 +1,125 @@
+"""Ranges survive lost controllers, and groups that lag or have lost transfers."""
+import shutil
+import subprocess
+import unittest
+
+import ordered
+from cluster import wait_until
+from control_case import KEYS, ControlCase
+
+
+class LostState(ControlCase):
+    def setUp(self):
+        super().setUp()
+        self.ctl("config", "save", self.path("hashed.jsonl"))
+        ordered.add(self.cluster, "o/")
+        self.write(b"1")
+
+    def copy_group(self):
+        self.kill("1")
+        shutil.copytree(self.path("1"), self.path("copy"))
+        self.start("1")
+
+    def revert_group(self, recover=True, lose_controller=True):
+        self.kill("1")
+        if lose_controller:
+            self.lose_controller()
+        shutil.rmtree(self.path("1"))
+        shutil.move(self.path("copy"), self.path("1"))
+        if recover:
+            subprocess.run([f"{self.cluster.bin_dir}/shardkv", "recover", f"--data={self.path('1')}", "--confirm=recover"],
+                           check=True, capture_output=True, timeout=60)
+        self.start("1")
+
+        def has_applied():
+            return '"serving"' in self.cluster.ctl("status", f"--server={self.cluster.replicas[1]}", "--json").stdout
+        wait_until(has_applied, "group 1 has replayed its log")
+
+    def check(self, starts, newer=()):
+        """Also checks that the ranges can still change."""
+        self.ctl("ordered", "pause")
+        self.ctl("wait", "--wait-timeout=25s")
+        self.assertEqual(self.starts(), starts)
+        ordered.split(self.cluster, "o/b")
+        ordered.move(self.cluster, "o/b")
+        ordered.merge(self.cluster, "o/b")
+        self.assertEqual(self.read(), dict.fromkeys(KEYS, b"1") | dict.fromkeys(newer, b"2"))
+
+    def test_restore_and_rebuild(self):
+        ordered.split(self.cluster, "o/m")
+        self.ctl("config", "save", self.path("older.jsonl"))
+        ordered.move(self.cluster, "o/m")
+        ordered.split(self.cluster, "o/t")
+        self.ctl("config", "save", self.path("newest.jsonl"))
+        for name in ("newest", "older", "hashed", None):
+            self.lose_controller()
+            self.repair(*(("restore", self.path(f"{name}.jsonl")) if name else ("rebuild",)))
+            self.check(["o/", "o/m", "o/t"])
+
+    def test_group_lags_by_a_split(self):
+        self.copy_group()
+        ordered.split(self.cluster, "o/m")
+        self.revert_group(recover=False)
+        self.repair("rebuild")
+        self.check(["o/", "o/m"])
+
+    def split_and_move(self):
+        self.copy_group()
+        ordered.split(self.cluster, "o/m")
+        ordered.move(self.cluster, "o/m")
+        self.ctl("put", "o/x", "2")
+
+    def test_recovered_group_lost_a_split_and_its_migration(self):
+        self.split_and_move()
+        self.revert_group()
+        self.repair("rebuild")
+        self.check(["o/", "o/m"], newer=["o/x"])
+
+    def test_recovered_group_lost_local_transfers(self):
+        self.copy_group()
+        for key in ("o/m", "o/t", "o/d"):
+            ordered.split(self.cluster, key)
+        ordered.merge(self.cluster, "o/m")
+        self.revert_group()
+        self.repair("rebuild")
+        self.check(["o/"])
+
+    def test_recovered_group_lost_a_range_that_split_elsewhere(self):
+        self.copy_group()
+        ordered.move(self.cluster, "o/")
+        for key in ("o/m", "o/t"):
+            ordered.split(self.cluster, key)
+        self.ctl("put", "o/x", "2")
+        self.revert_group()
+        self.repair("rebuild")
+        self.check(["o/", "o/m", "o/t"], newer=["o/x"])
+
+    def test_recovered_group_replays_the_controllers_history(self):
+        self.split_and_move()
+        ordered.split(self.cluster, "o/d")
+        ordered.split(self.cluster, "o/t")
+        self.revert_group(lose_controller=False)
+        self.check(["o/", "o/d", "o/m", "o/t"], newer=["o/x"])
+
+    def test_partly_replaced_range_is_refused(self):
+        self.split_and_move()
+        ordered.split(self.cluster, "o/t")
+        self.revert_group()
+        refused = self.ctl("config", "rebuild", "--from=" + ",".join(self.cluster.replicas[1:]), code=1)
+        self.assertIn("predate", refused.stderr)
+
+
+class Fence(ControlCase):
+    def test_unseen_key_and_timeout_remove_the_fence(self):
+        self.write(b"1")
+        self.kill("2")  # so that shardctl's own scan fails
+        self.assertIn("not empty", self.ctl("ordered", "add", "o/", code=1).stderr)
+        self.ctl("ordered", "add", "p/", "--wait-timeout=8s", code=3)
+        wait_until(lambda: "adding" not in self.listed(), "the fence ends")
+        self.assertEqual([event["kind"] for event in self.listed()["history"]], ["add-not-empty", "add-timed-out"])
+        self.start("2")
+        self.assertEqual(self.read(), dict.fromkeys(KEYS, b"1"))
+
+
+if __name__ == "__main__":
+    unittest.main()
