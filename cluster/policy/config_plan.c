@@ -622,7 +622,7 @@ static struct config *make_config(const struct planner *planner, const struct co
                                   uint64_t number)
 {
     struct config *config = config_create(number, planner->hash_count);
-    config_set_map(config, planner->ranges.map);
+    config_set_map(config, map_plan_at(&planner->ranges, number));
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
         config->owners[shard] = owner_under(planner, shard, number, false);
         if (before == NULL || shard >= before->shard_count) {
@@ -649,6 +649,9 @@ static uint64_t next_change(const struct planner *planner, uint64_t number)
     uint64_t next = planner->newest;
     bool has_map = planner->ranges.map->version != SHARD_MAP_FIRST_VERSION;
     if (has_map && last_saved(planner) != NULL && last_saved(planner)->number == number) {
+        return number + 1;
+    }
+    if (map_plan_at(&planner->ranges, number) != map_plan_at(&planner->ranges, number + 1)) {
         return number + 1;
     }
     for (size_t i = 0; has_map && i < planner->input->group_count; i++) {

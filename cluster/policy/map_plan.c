@@ -168,10 +168,106 @@ static void plan_transfers(struct builder *builder)
             is_only_transfer(builder, transfer)) {
             builder->copies[transfer.from] = COPY_IN_TRANSFER;
             builder->copies[shard] = COPY_IN_TRANSFER;
-            builder->plan->shards[shard] =
-                (struct planned_shard){builder->group->group.id, builder->number + 1};
+            if (builder->plan->shards[shard].number == 0) {
+                builder->plan->shards[shard] =
+                    (struct planned_shard){builder->group->group.id, builder->number + 1};
+            }
         }
     }
+}
+
+enum replaced { REPLACED_NONE, REPLACED_PART, REPLACED_ALL };
+
+/* How much of a copy, and of its shard number, other groups have. */
+static enum replaced replaced_of(const struct builder *builder, uint32_t shard)
+{
+    const struct shard_map *newest = builder->newest;
+    uint32_t first = 0;
+    uint32_t count = shard_map_overlap(newest, shard_map_keys(builder->map, shard), &first);
+    uint32_t elsewhere = is_elsewhere(builder, shard);
+    for (uint32_t i = 0; i < count; i++) {
+        elsewhere += is_elsewhere(builder, newest->order[first + i]);
+    }
+    return elsewhere == 0 ? REPLACED_NONE : elsewhere <= count ? REPLACED_PART : REPLACED_ALL;
+}
+
+/* Whether only this group will read its next config, and may own both shards under it. */
+static bool may_bridge(const struct builder *builder, const struct key_transfer *split)
+{
+    for (size_t i = 0; i < builder->input->group_count; i++) {
+        const struct plan_group *other = &builder->input->groups[i];
+        if (other == builder->group || other->config_number == 0) {
+            continue;
+        }
+        if (other->config_number <= builder->number) {
+            return false;
+        }
+        for (uint32_t k = 0; k < other->shard_count; k++) {
+            const struct msg_shard_status *status = &other->shards[k];
+            if ((status->shard == split->from || status->shard == split->to) &&
+                status->config_number != 0 && status->config_number <= builder->number + 1) {
+                return false;
+            }
+        }
+    }
+    /* The group could no longer create the shards whose numbers this split skips. */
+    for (uint32_t shard = builder->map->shard_count; shard < split->to; shard++) {
+        if (builder->holders[shard] == NULL) {
+            return false;
+        }
+    }
+    return split->to >= builder->map->shard_count || builder->copies[split->to] == COPY_OWNED;
+}
+
+/* gives; NULL: invalid. As shard_map_transfer, but the receiver may have any new number. */
+static const struct shard_map *split_map(const struct shard_map *map,
+                                         const struct key_transfer *split)
+{
+    struct shard_map draft = *map;
+    draft.shard_count = split->to > map->shard_count ? split->to : map->shard_count;
+    struct shard_range *ranges = mem_calloc(draft.shard_count, sizeof(*ranges));
+    for (uint32_t shard = map->hash_count; shard < draft.shard_count; shard++) {
+        ranges[shard - map->hash_count] =
+            (struct shard_range){.keys = shard_map_keys(map, shard), .version = map->version + 1};
+    }
+    draft.ranges = ranges;
+    const struct shard_map *after = NULL;
+    int error = shard_map_transfer(&draft, split, &after);
+    free(ranges);
+    return error == 0 ? after : NULL;
+}
+
+/* Splits a partly replaced copy at its first newer bound. False: it needs no bridge, or none fits. */
+static bool extend_bridge(struct builder *builder, uint32_t shard)
+{
+    const struct shard_map *newest = builder->newest;
+    struct map_plan *plan = builder->plan;
+    struct key_transfer split = {.from = shard, .keys = shard_map_keys(builder->map, shard)};
+    uint32_t first = 0;
+    if (builder->copies[shard] != COPY_OWNED || shard_map_overlap(newest, split.keys, &first) < 2 ||
+        replaced_of(builder, shard) != REPLACED_PART) {
+        return false;
+    }
+    split.to = newest->order[first + 1];
+    split.keys.start = shard_map_keys(newest, split.to).start;
+    const struct shard_map *after = !is_only_transfer(builder, split) && may_bridge(builder, &split)
+                                        ? split_map(builder->map, &split)
+                                        : NULL;
+    if (after == NULL) {
+        return false;
+    }
+    if (plan->bridge.count == 0) {
+        plan->bridge_number = builder->number;
+        ARRAY_PUSH(&plan->bridge, shard_map_ref(builder->map));
+    }
+    ARRAY_PUSH(&plan->bridge, after);
+    plan->shards[split.to] = (struct planned_shard){builder->group->group.id, ++builder->number};
+    plan->is_new = true;
+    builder->map = after;
+    builder->copies[split.to] = COPY_OWNED;
+    builder->version_max =
+        after->version > builder->version_max ? after->version : builder->version_max;
+    return true;
 }
 
 /* Gives a copy its own bounds back, unless other groups have replaced all of it. False: they have
@@ -182,12 +278,9 @@ static bool revert(struct builder *builder, uint32_t shard)
     struct key_interval keys = shard_map_keys(builder->map, shard);
     uint32_t first = 0;
     uint32_t count = shard_map_overlap(newest, keys, &first);
-    uint32_t elsewhere = is_elsewhere(builder, shard);
-    for (uint32_t i = 0; i < count; i++) {
-        elsewhere += is_elsewhere(builder, newest->order[first + i]);
-    }
-    if (elsewhere > 0) {
-        return elsewhere == count + 1;
+    enum replaced replaced = replaced_of(builder, shard);
+    if (replaced != REPLACED_NONE) {
+        return replaced == REPLACED_ALL;
     }
     for (uint32_t i = 0; i < count; i++) {
         uint32_t lost = newest->order[first + i];
@@ -230,6 +323,9 @@ static bool fit_group(struct builder *builder, size_t index)
     }
     if (builder->map->shard_count > newest->shard_count) {
         return refuse(builder, group->group.id);
+    }
+    for (uint32_t shard = newest->hash_count; shard < builder->map->shard_count;) {
+        shard = extend_bridge(builder, shard) ? newest->hash_count : shard + 1;
     }
     plan_transfers(builder);
     for (uint32_t shard = newest->hash_count; shard < builder->map->shard_count; shard++) {
@@ -291,8 +387,18 @@ bool map_plan_make(const struct plan_input *input, uint32_t hash_count, struct m
     return fits;
 }
 
+const struct shard_map *map_plan_at(const struct map_plan *plan, uint64_t config_number)
+{
+    uint64_t index = config_number > plan->bridge_number ? config_number - plan->bridge_number : 0;
+    return index < plan->bridge.count ? plan->bridge.items[index] : plan->map;
+}
+
 void map_plan_deinit(struct map_plan *plan)
 {
+    for (size_t i = 0; i < plan->bridge.count; i++) {
+        shard_map_unref(plan->bridge.items[i]);
+    }
+    ARRAY_DEINIT(&plan->bridge);
     shard_map_unref(plan->map);
     free(plan->shards);
 }

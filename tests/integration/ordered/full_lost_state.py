@@ -32,7 +32,7 @@ class LostState(ControlCase):
         self.start("1")
 
         def has_applied():
-            return '"serving"' in self.cluster.ctl("status", f"--server={self.cluster.replicas[1]}", "--json").stdout
+            return '"serving"' in self.cluster.ctl("health", self.cluster.replicas[1], "--json").stdout
         wait_until(has_applied, "group 1 has replayed its log")
 
     def check(self, starts, newer=()):
@@ -101,9 +101,24 @@ class LostState(ControlCase):
         self.revert_group(lose_controller=False)
         self.check(["o/", "o/d", "o/m", "o/t"], newer=["o/x"])
 
-    def test_partly_replaced_range_is_refused(self):
-        self.split_and_move()
+    def test_recovered_group_lost_several_splits_and_migrations(self):
+        self.copy_group()
+        for key in ("o/d", "o/h", "o/m"):
+            ordered.split(self.cluster, key)
+        for key in ("o/d", "o/m"):
+            ordered.move(self.cluster, key)
+            self.ctl("put", key, "2")
         ordered.split(self.cluster, "o/t")
+        self.revert_group()
+        self.repair("rebuild")
+        self.check(["o/", "o/d", "o/h", "o/m", "o/t"], newer=["o/d", "o/m"])
+
+    def test_only_copy_under_a_reused_number_is_not_dropped(self):
+        ordered.split(self.cluster, "o/m")
+        self.copy_group()
+        ordered.merge(self.cluster, "o/m")
+        ordered.split(self.cluster, "o/t")
+        ordered.move(self.cluster, "o/t")
         self.revert_group()
         refused = self.ctl("config", "rebuild", "--from=" + ",".join(self.cluster.replicas[1:]), code=1)
         self.assertIn("predate", refused.stderr)

@@ -35,7 +35,7 @@ class Commands(ControlCase):
         config = ordered.ctl(self.cluster, "query")
         self.assertEqual((config["shard_count"], len(config["owners"]), config["range_owners"]), (4, 4, [1, 2]))
         ordered.merge(self.cluster, "o/a")
-        self.assertIn("merge", self.ctl("moves", "--history").stdout)
+        self.assertIn("merge", self.ctl("moves", "history").stdout)
         ordered.split(self.cluster, b"o/\x1b\xff")
         self.assertIn(r"o/\x1b\xff", self.ctl("ordered", "list").stdout)
         self.ctl("ordered", "set", "--range-size=1MiB")
