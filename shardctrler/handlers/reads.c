@@ -66,7 +66,7 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
         .has_nodes = config_machine_topology(service->machine, NULL) != 0};
     struct range_info ranges;
     struct buf update = {0};
-    if (config != NULL &&
+    if (config != NULL && query != NULL &&
         update_cache_encode(watch_hub_updates(service->hub), query->known, config, &update)) {
         response.config = NULL;
         response.update = buf_view(&update);
@@ -295,7 +295,7 @@ static void plan_serve(void *context, int error)
         error = config_machine_plan(plan->service->machine, plan->level, plan->kind,
                                     blob_view(plan->request), &config, why, sizeof(why));
     }
-    reply_query(plan->service, plan->call, error, why[0] != '\0' ? why : NULL, config, false);
+    reply_query(plan->service, plan->call, error, why[0] != '\0' ? why : NULL, config, NULL);
     config_free(config);
     blob_unref(plan->request);
     free(plan);
@@ -325,7 +325,7 @@ void handlers__handle_plan(void *context, struct rpc_call *call, struct bytes re
         error = handlers__check_cluster(service, message.header.cluster_id);
     }
     if (error != 0) {
-        reply_query(service, call, error, NULL, NULL, false);
+        reply_query(service, call, error, NULL, NULL, NULL);
         return;
     }
     struct plan_call *plan = mem_calloc(1, sizeof(*plan));
@@ -341,7 +341,7 @@ void handlers__handle_plan(void *context, struct rpc_call *call, struct bytes re
     if (error != 0) {
         blob_unref(plan->request);
         free(plan);
-        reply_query(service, call, error, NULL, NULL, false);
+        reply_query(service, call, error, NULL, NULL, NULL);
     }
 }
 

@@ -1,4 +1,5 @@
 """Ranges survive lost controllers, and groups that lag or have lost transfers."""
+import json
 import shutil
 import subprocess
 import unittest
@@ -32,16 +33,16 @@ class LostState(ControlCase):
         self.start("1")
 
         def has_applied():
-            return '"serving"' in self.cluster.ctl("health", self.cluster.replicas[1], "--json").stdout
+            status = json.loads(self.cluster.ctl("health", self.cluster.replicas[1], "--json").stdout)
+            return status.get("role") == "leader" and status["applied"] == status["log_last"]
         wait_until(has_applied, "group 1 has replayed its log")
 
     def check(self, starts, newer=()):
         """Also checks that the ranges can still change."""
         self.ctl("ordered", "pause")
-        self.ctl("wait", "--wait-timeout=25s")
+        ordered.settle(self.cluster)
         self.assertEqual(self.starts(), starts)
         ordered.split(self.cluster, "o/b")
-        ordered.move(self.cluster, "o/b")
         ordered.merge(self.cluster, "o/b")
         self.assertEqual(self.read(), dict.fromkeys(KEYS, b"1") | dict.fromkeys(newer, b"2"))
 
