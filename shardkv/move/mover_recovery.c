@@ -12,7 +12,6 @@
  * least as a pending hop. Step 2 is then repeated. If no hop has changed, no copy is in transit. */
 #include "base/containers/array.h"
 #include "proto/messages/messages.h"
-#include "proto/ranges/config_change.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -40,7 +39,6 @@ struct evidence {
     /* Keys of this range may have reached another group in another shard. The group must apply the
      * transfers first. */
     bool may_have_lost_keys;
-    bool changes_keys;     /* in a config that the group has not applied */
     uint64_t silent_group; /* may have it, and has no leader that answers */
     bool has_newer_copy;
     bool has_newer_claim; /* another group has, expects or deletes a newer copy */
@@ -161,9 +159,6 @@ static void read_owner(struct recovery_round *round, const struct config *config
 {
     struct evidence *evidence = &round->shards[shard];
     uint64_t owner = config->owners[shard];
-    evidence->changes_keys |=
-        config->number > round->table->config_number &&
-        config_changes_keys(config_share_get(round->table->config), config, shard);
     if (owner == round->table->group_id) {
         if (evidence->returns_in == 0 && config->number > round->table->config_number) {
             evidence->returns_in = config->number;
@@ -352,10 +347,9 @@ static bool decide(const struct shard_record *record, const struct evidence *evi
 {
     bool is_released = shard_record_is_released(record);
     *out = KV_VERDICT_CURRENT;
-    if (record->peer_group ==
-        0) { /* the group must first apply the configs that change the shard */
-        return !evidence->has_hops && !evidence->may_have_lost_keys && !evidence->changes_keys &&
-               !evidence->has_newer_claim && evidence->silent_group == 0;
+    if (record->peer_group == 0) { /* with hops, the group must first apply their config */
+        return !evidence->has_hops && !evidence->may_have_lost_keys && !evidence->has_newer_claim &&
+               evidence->silent_group == 0;
     }
     if (evidence->has_newer_copy) {
         *out = KV_VERDICT_STALE;

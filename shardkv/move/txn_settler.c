@@ -13,6 +13,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "base/rng.h"
 #include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -27,6 +28,7 @@ enum {
     ASKED_GROUPS_MAX = 32,
     ROUNDS_MAX = 16, /* of one tick, over those that wait for a group that rests */
     LEASED_MAX = 16,
+    GUESSES_MAX = 6, /* of the group that serves a key, in one poll */
 };
 #define POLL_NS (500 * NS_PER_MS)
 #define REST_NS (2 * NS_PER_S) /* of a group that has not answered: others get their turn */
@@ -42,7 +44,7 @@ struct settling {
     struct bytes key;      /* which that is */
     enum txn_verb verb;
     bool ends_lease; /* of an ASK */
-    bool at_source; /* the shard's owner does not have it yet: who had it before is asked */
+    uint32_t guess;  /* how many groups have answered that they do not serve the key */
     struct asked *group;
     /* under the settler's mutex: */
     bool waits;
@@ -68,6 +70,8 @@ struct txn_settler {
     struct asked groups[ASKED_GROUPS_MAX];
     struct leased leased[LEASED_MAX]; /* by ID */
     uint64_t used;
+    uint64_t group_id; /* of this group */
+    struct rng rng;
     uint64_t next_poll_ns;
     uint64_t next_chunk_ns;
     bool chunk_waits; /* for that time */
@@ -80,6 +84,7 @@ struct txn_settler *txn_settler_create(const struct txn_settler_options *options
 {
     struct txn_settler *settler = mem_calloc(1, sizeof(*settler));
     settler->options = *options;
+    rng_init(&settler->rng, options->seed);
     pthread_mutex_init(&settler->mutex, NULL);
     for (uint32_t i = 0; i < SETTLING_MAX; i++) {
         settler->settlings[i].settler = settler;
@@ -172,12 +177,26 @@ static void answered(void *context, int error, const char *text, struct bytes re
     settler->options.wake(settler->options.context);
 }
 
-static void ask(struct settling *settling, const struct config *config, uint64_t now_ns)
+/* A group that is behind the config may still serve the shard, and may be unable to catch up before
+ * this transaction ends, because a split waits for it. */
+static uint64_t guess_group(const struct settling *settling, const struct config *config)
 {
     struct txn_settler *settler = settling->settler;
     uint32_t shard = shard_map_find(config->map, settling->key);
-    const uint64_t *groups = settling->at_source ? config->sources : config->owners;
-    const struct config_group *group = config_find_group(config, groups[shard]);
+    const uint64_t likely[] = {config->owners[shard], config->sources[shard], settler->group_id};
+    uint64_t id =
+        settling->guess < sizeof(likely) / sizeof(likely[0]) ? likely[settling->guess] : 0;
+    if (config->map->prefix_count > 0 && config->group_count > 0 &&
+        config_find_group(config, id) == NULL) {
+        return config->groups[rng_below(&settler->rng, config->group_count)].id;
+    }
+    return id;
+}
+
+static void ask(struct settling *settling, const struct config *config, uint64_t now_ns)
+{
+    struct txn_settler *settler = settling->settler;
+    const struct config_group *group = config_find_group(config, guess_group(settling, config));
     settling->group = group == NULL ? NULL : group_at(settler, group);
     if (settling->group == NULL || settling->group->rests_until_ns > now_ns) {
         leave(settling);
@@ -216,7 +235,7 @@ static void begin(struct settling *settling, struct kv_due_txn *txn)
     settling->txn = *txn;
     txn->keys = (struct buf){0};
     settling->keys = buf_view(&settling->txn.keys);
-    settling->at_source = false;
+    settling->guess = 0;
     settling->ends_lease = false;
     bool own = txn_part_key(&settling->keys, &settling->key);
     settling->verb = settling->txn.decided ? TXN_FINISH : TXN_ASK;
@@ -234,17 +253,17 @@ static bool has_more_chunks(const struct settling *settling)
 }
 
 /* After an answer. False: that was all. */
-static bool advance(struct settling *settling)
+static bool advance(struct settling *settling, const struct config *config)
 {
     bool elsewhere = settling->error == ERR_WRONG_GROUP || settling->error == ERR_SHARD_MOVING;
-    if (elsewhere && !settling->at_source) {
-        settling->at_source = true;
+    if (elsewhere && settling->guess + 1 < (config->map->prefix_count > 0 ? GUESSES_MAX : 2U)) {
+        settling->guess++;
         return true;
     }
     if (has_more_chunks(settling)) {
         return true;
     }
-    settling->at_source = false;
+    settling->guess = 0;
     if (settling->error != 0 || settling->verb == TXN_FORGET || settling->verb == TXN_CANCEL ||
         (settling->verb == TXN_FINISH && !settling->txn.decided)) {
         return false;
@@ -320,7 +339,7 @@ static void go_on(struct txn_settler *settler, const struct config *config, uint
             leave(settling);
         } else if (settling->error == ERR_BUSY) {
             leave(settling); /* not logged, because it recurs at every poll */
-        } else if (advance(settling)) {
+        } else if (advance(settling, config)) {
             ask(settling, config, now_ns);
         } else {
             log_event(LOG_INFO, "txn.settled", "shard=%u verb=%d error=%s",
@@ -379,6 +398,11 @@ static uint64_t poll_due(struct txn_settler *settler, struct kv_machine *machine
 uint64_t txn_settler_tick(struct txn_settler *settler, struct kv_machine *machine,
                           const struct config *config, uint64_t log_time_ms, uint64_t now_ns)
 {
+    if (settler->group_id == 0) {
+        struct kv_table *table = kv_machine_table(machine);
+        settler->group_id = table->group_id;
+        kv_table_unref(table);
+    }
     go_on(settler, config, now_ns);
     uint64_t poll_ns = poll_due(settler, machine, config, log_time_ms, now_ns);
     return settler->chunk_waits && settler->next_chunk_ns < poll_ns ? settler->next_chunk_ns

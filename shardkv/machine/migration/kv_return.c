@@ -52,7 +52,7 @@ int kv__apply_release(struct kv_machine *machine, const struct kv_command *comma
     return 0;
 }
 
-/* It was served all the time, and goes on being so: `until` is the config under which it is. */
+/* The shard is served from now on, as if config `until` had already returned it. */
 static void serve_on(struct kv_machine *machine, const struct kv_command *command)
 {
     struct shard_record *record = &machine->shards[command->shard];
@@ -77,6 +77,15 @@ void kv__take_back(struct kv_machine *machine, const struct kv_command *command)
     record->generation = command->until;
     changed(machine, command->shard);
     tell(machine, "shard.taken_back", command->shard);
+    /* A transfer in an earlier config than `until` may wait for a transaction that needs this shard. */
+    if (machine->map->prefix_count > 0) {
+        record->state = SHARD_SERVING;
+        record->frozen_ms = 0;
+        record->clearing = record->noted_to != 0;
+        key_index_reset_shard(&machine->key_index, command->shard);
+        serve_on(machine, command);
+        kv__floor_shard_served(machine, command->shard);
+    }
 }
 
 int kv__apply_take_back(struct kv_machine *machine, const struct kv_command *command, int *answer)
