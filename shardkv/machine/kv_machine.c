@@ -395,6 +395,12 @@ struct store_view *kv__view_of_shard(struct kv_machine *machine, uint32_t shard,
             prefixes.items[i] + 1,
             (uint16_t)(spaces[i] == KEY_SPACE_DATA ? kv__data_shard(machine, shard) : shard));
     }
+    struct key_span span;
+    if (kv__data_shard(machine, shard) == KEY_SHARD_RANGES) {
+        shard_copy_range(kv__copy(machine, shard), KEY_SPACE_DATA, &span.from, &span.to);
+        prefixes.from = store_key_view(&span.from);
+        prefixes.to = store_key_view(&span.to);
+    }
     return store->ops->view_open_prefixes(store->store, &prefixes);
 }
 

@@ -301,40 +301,61 @@ void recent_rows_delete(struct recent_rows *rows, struct bytes key)
 }
 
 /* False if that would exceed COPY_BYTES_MAX. */
+static bool copy_row(const struct store_row *row, struct recent_rows *copy)
+{
+    if (copy->chunk_bytes + row->value.size > COPY_BYTES_MAX) {
+        return false;
+    }
+    if (row->deleted) {
+        recent_rows_delete(copy, row->key);
+    } else {
+        recent_rows_put(copy, row->key, row->value);
+    }
+    return true;
+}
+
 static bool copy_prefix(const struct recent_rows *rows, struct bytes prefix,
                         struct recent_rows *copy)
 {
     uint32_t chain = chain_of(row_key_part(prefix.data, prefix.size, 0));
     for (uint32_t at = rows->chains[chain].first; at != 0; at = rows->rows[at - 1].chain) {
         const struct store_row *row = &rows->rows[at - 1].row;
-        if (!bytes_has_prefix(row->key, prefix)) {
-            continue;
-        }
-        if (copy->chunk_bytes + row->value.size > COPY_BYTES_MAX) {
+        if (bytes_has_prefix(row->key, prefix) && !copy_row(row, copy)) {
             return false;
-        }
-        if (row->deleted) {
-            recent_rows_delete(copy, row->key);
-        } else {
-            recent_rows_put(copy, row->key, row->value);
         }
     }
     return true;
 }
 
-struct recent_rows *recent_rows_copy(const struct recent_rows *rows,
+struct recent_rows *recent_rows_copy(struct recent_rows *rows,
                                      const struct store_prefixes *prefixes)
 {
-    size_t count = 0;
-    for (size_t i = 0; i < prefixes->count; i++) {
-        count += rows->chains[chain_of(row_key_part(prefixes->items[i], CHAIN_BYTES, 0))].count;
+    struct store_row_list bounded = {0};
+    if (bytes_compare(prefixes->from, prefixes->to) < 0) {
+        recent_rows_gather(rows, prefixes->from, prefixes->to, &bounded);
     }
-    struct recent_rows *copy = count <= COPY_ROWS_MAX ? recent_rows_create(count) : NULL;
-    for (size_t i = 0; i < prefixes->count && copy != NULL; i++) {
-        if (!copy_prefix(rows, bytes_of(prefixes->items[i], CHAIN_BYTES), copy)) {
-            recent_rows_unref(copy);
-            copy = NULL;
+    struct bytes whole[STORE_PREFIXES_MAX];
+    size_t whole_count = 0;
+    size_t count = bounded.count;
+    for (size_t i = 0; i < prefixes->count; i++) {
+        struct bytes prefix = bytes_of(prefixes->items[i], CHAIN_BYTES);
+        if (!bytes_has_prefix(prefixes->from, prefix)) {
+            whole[whole_count++] = prefix;
+            count += rows->chains[chain_of(row_key_part(prefix.data, prefix.size, 0))].count;
         }
+    }
+    bool fits = count <= COPY_ROWS_MAX;
+    struct recent_rows *copy = fits ? recent_rows_create(count) : NULL;
+    for (size_t i = 0; i < whole_count && fits; i++) {
+        fits = copy_prefix(rows, whole[i], copy);
+    }
+    for (size_t i = 0; i < bounded.count && fits; i++) {
+        fits = copy_row(&bounded.rows[i], copy);
+    }
+    store_row_list_deinit(&bounded);
+    if (!fits) {
+        recent_rows_unref(copy);
+        return NULL;
     }
     return copy;
 }

@@ -29,7 +29,7 @@ void recent_rows_expect(const struct recent_rows *rows, const struct bytes *keys
 
 /* A new table with the values and deletes of the keys that have these prefixes. NULL if there are
  * so many that the writer would notice the delay. gives */
-struct recent_rows *recent_rows_copy(const struct recent_rows *rows,
+struct recent_rows *recent_rows_copy(struct recent_rows *rows,
                                      const struct store_prefixes *prefixes);
 
 size_t recent_rows_count(const struct recent_rows *rows);

@@ -64,6 +64,8 @@ enum { STORE_PREFIX_BYTES = 3, STORE_PREFIXES_MAX = 8 };
 struct store_prefixes {
     uint8_t items[STORE_PREFIXES_MAX][STORE_PREFIX_BYTES];
     size_t count;
+    /* Optional: the only keys that will be read of the prefix that `from` has. Borrowed for the call. */
+    struct bytes from, to;
 };
 
 /* Rows in the form in which a store keeps them. */

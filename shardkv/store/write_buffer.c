@@ -459,6 +459,8 @@ static struct store_view *view_open_prefixes(void *store, const struct store_pre
     struct write_buffer *buffer = store;
     struct store_view *view = mem_calloc(1, sizeof(*view));
     view->prefixes = *prefixes;
+    view->prefixes.from = BYTES_EMPTY;
+    view->prefixes.to = BYTES_EMPTY;
     pthread_mutex_lock(&buffer->mutex);
     ASSERT(!buffer->open_is_part);
     if (!MUTANT(view_omits_open_table)) {

@@ -431,6 +431,7 @@ int kv__apply_step(struct kv_machine *machine, const struct kv_command *command,
                                                                                  : UINT64_MAX};
     int error = delete_rows(machine, KEY_SPACE_CHANGE, command->shard, &budget);
     if (error == 0 && !stays) {
+        kv__sort_buffered_ranges(machine, command->shard);
         error = delete_rows(machine, KEY_SPACE_DATA, command->shard, &budget);
     }
     if (error == 0 && !stays) {

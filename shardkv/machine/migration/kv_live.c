@@ -30,6 +30,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "shardkv/machine/migration/move_rows.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -454,6 +455,7 @@ static int load_record(struct kv_machine *machine, const struct store_view *view
 
 static int open_view(struct kv_machine *machine, uint32_t shard, struct store_view **out)
 {
+    kv__sort_buffered_ranges(machine, shard);
     kv__apply_lock(machine);
     int error = kv__write_deferred(machine);
     *out = error == 0 ? kv__view_of_shard(machine, shard, "cdh") : NULL;

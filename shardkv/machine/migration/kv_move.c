@@ -9,6 +9,7 @@
 #include "base/codec.h"
 #include "base/mutant.h"
 #include "shardkv/machine/migration/move_rows.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 #include "shardkv/machine/request/kv_requests.h"
 
 #define SCAN_STEP_BYTES_MAX (8ull * 1024 * 1024) /* however few rows that are */
@@ -381,6 +382,7 @@ int kv_machine_shard_size(struct kv_machine *machine, uint32_t shard, uint32_t r
         kv__gate_leave(machine);
         return 0;
     }
+    kv__sort_buffered_ranges(machine, shard);
     struct store_iterator *iterator = ops->iterator_create(
         machine->store.store, NULL, store_key_view(&from), store_key_view(&to));
     while (out->keys < rows_max && out->bytes < KV_SIZE_BYTES_COUNTED_MAX &&

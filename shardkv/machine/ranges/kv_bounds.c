@@ -1,6 +1,6 @@
 /* The store keys of a shard's copy. All range shards share one prefix for their data rows, so only
  * the bounds keep a reader or a deletion away from the rows of a neighbor. Any thread. */
-#include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/ranges/kv_ranges.h"
 
 struct shard_copy kv__copy_of(const struct kv_machine *machine, uint32_t shard,
                               const struct blob *bounds)
@@ -33,4 +33,13 @@ bool shard_copy_row(struct shard_copy copy, struct bytes row_key, struct store_k
     }
     return key_interval_has(copy.keys, bytes_of(row_key.data + 1, row_key.size - 1)) &&
            key_of_row(copy.data_shard, row_key, out);
+}
+
+void kv__sort_buffered_ranges(struct kv_machine *machine, uint32_t shard)
+{
+    if (kv__data_shard(machine, shard) == KEY_SHARD_RANGES) {
+        struct key_span span;
+        key_range(KEY_SPACE_DATA, KEY_SHARD_RANGES, &span.from, &span.to);
+        kv__shorten(machine, NULL, &span, KV_STEP_ROWS_MAX, false);
+    }
 }

@@ -6,6 +6,10 @@
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/ranges/range_config.h"
 
+/* kv_bounds.c. Call it before reading a range shard repeatedly. The write buffer then keeps the rows of
+ * all ranges sorted, so that it need not compare each of them with the bounds. Any thread. */
+void kv__sort_buffered_ranges(struct kv_machine *machine, uint32_t shard);
+
 /* ---- kv_transfer.c: the steps of applying a config, in this order ---- */
 
 struct config_step kv__config_step(const struct kv_machine *machine, const struct config *config);

@@ -279,7 +279,7 @@ static void test_write_buffer_view_of_a_prefix_with_a_carry_reads_its_range(void
 }
 
 /* Returns how many rows the view sent to the store below. */
-static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes)
+static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes, bool is_bounded)
 {
     struct fake_store *fake = fake_store_create(NULL);
     struct store below = fake_store_as_store(fake);
@@ -294,8 +294,12 @@ static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes)
         store.ops->batch_put(batch, bytes_of_string(key), bytes_of(value, value_bytes));
     }
     assert_int_equal(store.ops->write(store.store, batch), 0);
-    struct store_view *view = store.ops->view_open_prefixes(
-        store.store, &(struct store_prefixes){.items = {{'k', 'e', 'y'}}, .count = 1});
+    struct store_prefixes prefixes = {.items = {{'k', 'e', 'y'}}, .count = 1};
+    if (is_bounded) {
+        prefixes.from = bytes_of_string("key0");
+        prefixes.to = bytes_of_string("key1");
+    }
+    struct store_view *view = store.ops->view_open_prefixes(store.store, &prefixes);
     struct store_value found;
     assert_int_equal(store.ops->get(store.store, view, bytes_of_string("key0"), &found), 0);
     assert_int_equal(found.bytes.size, value_bytes);
@@ -316,9 +320,10 @@ static size_t rows_flushed_by_view(uint32_t row_count, size_t value_bytes)
 static void test_write_buffer_view_of_prefixes_flushes_only_instead_of_a_large_copy(void **state)
 {
     (void)state;
-    assert_int_equal(rows_flushed_by_view(1000, 100), 0);
-    assert_int_equal(rows_flushed_by_view(5000, 100), 5000);
-    assert_int_equal(rows_flushed_by_view(1000, 4000), 1000);
+    assert_int_equal(rows_flushed_by_view(10000, 1, true), 0);
+    assert_int_equal(rows_flushed_by_view(1000, 100, false), 0);
+    assert_int_equal(rows_flushed_by_view(5000, 100, false), 5000);
+    assert_int_equal(rows_flushed_by_view(1000, 4000, false), 1000);
 }
 
 static void test_write_buffer_tables_grow_with_the_bytes_flushed(void **state)
