@@ -15,7 +15,7 @@ skv_test(raft.Planted default COMMAND raft_suite --test Planted)
 
 # ---- A whole cluster (cluster/engine/sim.h). The linker replaces what is below the product: all of base/rpc/ (the simulator
 # defines its functions, so its library is not used), the threads, the clock and the system's randomness.
-skv_test_program(sim_suite SOURCES cluster/*.c cluster/engine/*.c cluster/suites/*.c cluster/suites/reads/*.c
+skv_test_program(sim_suite SOURCES cluster/*.c cluster/engine/*.c cluster/ranges/*.c cluster/suites/*.c cluster/suites/reads/*.c
     USES shardkv shardctrler shardctl test-fake-store test-lin)
 foreach(function
         clock_system rng_seed_from_system pthread_create pthread_join pthread_setname_np pthread_cond_wait pthread_cond_timedwait
@@ -62,7 +62,7 @@ set(sim_tests
     sim.ControllersThatKnowHalf sim.FrozenShardIsTakenBack sim.ShardStaysUntilItIsFetched sim.LostShardsDoNotBeginEmpty
     sim.GroupsWaitForALostOneUntilTold sim.GroupOutlivesItsFounders sim.ReplicasMoveHouse sim.SourceIsReplaced
     sim.LeaverIsReplaced sim.ChangeOfMembersIsUndone sim.RequestAttemptsRace sim.RequestFailureIsFinal
-    sim.TransactionKeepsTagOrder
+    sim.TransactionKeepsTagOrder sim.RangeFailovers sim.RangeLostReplies sim.PrefixUnderLoad sim.SplitWaitsForTransaction
     sim.RequestChangesProtocol sim.TransactionCosts sim.TransactionsInOppositeOrders sim.TransactionLosesFinish
     sim.GroupTransactions sim.GroupTransactionAfterMigration)
 foreach(name ${sim_tests})
@@ -70,11 +70,16 @@ foreach(name ${sim_tests})
 endforeach()
 skv_test(sim.SwarmSample default COMMAND sim_suite --test sim.Swarm --seed 1 --seeds 3)
 skv_test(sim.Swarm full TIMEOUT 600 COMMAND sim_suite --test sim.Swarm)
+skv_test(sim.SwarmOrderedSample default COMMAND sim_suite --test sim.SwarmOrdered --seed 1 --seeds 3)
+skv_test(sim.SwarmOrdered full TIMEOUT 900 COMMAND sim_suite --test sim.SwarmOrdered)
 set(long_sim_tests sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.BusyShardArrives
     sim.JobOutlivesLeaders sim.WritersAreSlowedDown sim.TtlThroughRollingRestarts sim.ChangesAcrossHandOvers
     sim.ChangesWhileJobsRun sim.LeaseAndADelayedOrder sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.KeysExpire
     sim.TtlThroughGroupRestarts sim.ScrubFindsNothing sim.JobStandsForLong sim.TablesOutliveFaults sim.LeasePause sim.CopyGoesOn
-    sim.ControllersRebuilt sim.DestinationDiesAtHandOver sim.RequestsMigrateAndExpire)
+    sim.ControllersRebuilt sim.DestinationDiesAtHandOver sim.RequestsMigrateAndExpire
+    sim.WatchTellsEachChangeOnceOrdered sim.TransactionsWithoutOwnersOrdered sim.GroupTransactionsOrdered sim.NoWriteSkewOrdered
+    sim.TransactionsAmongOthersOrdered sim.RequestAttemptsRaceOrdered sim.KeysExpireOrdered sim.ScrubFindsNothingOrdered
+    sim.MultiKeyReadsOrdered sim.FollowerReadsOrdered)
 foreach(name ${long_sim_tests})
     skv_test(${name} long TIMEOUT 600 COMMAND sim_suite --test ${name})
 endforeach()
@@ -82,7 +87,7 @@ skv_test(sim.ShardGoesThereAndBackSample long TIMEOUT 600 COMMAND sim_suite --te
 skv_test(sim.ShardGoesThereAndBack full TIMEOUT 600 COMMAND sim_suite --test sim.ShardGoesThereAndBack)
 skv_test(sim.AllRegistered default NO_SANITIZER
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/all_registered.sh $<TARGET_FILE:sim_suite> ${sim_tests} ${long_sim_tests}
-        sim.ShardGoesThereAndBack sim.Swarm)
+        sim.ShardGoesThereAndBack sim.Swarm sim.SwarmOrdered)
 skv_test(sim.Deterministic long COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm
     -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/cluster/deterministic.cmake)
 # It keeps a core busy, and this tier runs two tests per core.

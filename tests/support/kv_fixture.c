@@ -209,7 +209,8 @@ static struct op_result only_result(const struct buf *answer, enum op_kind kind)
                      0);
     assert_int_equal(count, 1);
     assert_int_equal(results_next(&reader, kind, &result), 0);
-    bool refused = result.error == ERR_WRONG_GROUP || result.error == ERR_SHARD_MOVING;
+    bool refused = result.error == ERR_WRONG_GROUP || result.error == ERR_SHARD_MOVING ||
+                   result.error == ERR_SHARD_RANGE || result.error == ERR_UNSUPPORTED;
     assert_int_equal(answer->data[0], refused ? KV_RESULT_REFUSED : 0);
     return result;
 }

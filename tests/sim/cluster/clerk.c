@@ -2,10 +2,11 @@
 #include "sim/cluster/clerk.h"
 
 #include "base/assert.h"
-#include "support/operations.h"
-#include "support/lin/answer.h"
 #include "proto/shard_hash.h"
+#include "sim/cluster/ranges/churn.h"
 #include "sim/cluster/sometimes.h"
+#include "support/lin/answer.h"
+#include "support/operations.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -253,6 +254,12 @@ void clerk_check(struct clerk *clerk, const char *key, const char *expected)
     buf_deinit(&value);
 }
 
+void clerk_key_of(uint64_t number, char out[SIM_NAME_BYTES_MAX])
+{
+    (void)snprintf(out, SIM_NAME_BYTES_MAX, "%s%" PRIu64,
+                   churn_is_enabled() && number % 4 != 2 ? "k" : "", number);
+}
+
 void clerk_key_in_shard(uint32_t shard, uint32_t shard_count, uint32_t variant,
                         char out[SIM_NAME_BYTES_MAX])
 {
@@ -420,7 +427,7 @@ static void loop_next(struct loop *loop)
         if (loop_cas(loop)) {
             return;
         }
-        (void)snprintf(key, sizeof(key), "%" PRIu64, sim_between(0, options->key_count - 1));
+        clerk_key_of(sim_between(0, options->key_count - 1), key);
         if (options->only_key != NULL) {
             (void)snprintf(key, sizeof(key), "%s", options->only_key);
         }

@@ -62,6 +62,8 @@ void clerk_begin(struct clerk *clerk, enum skv_op op, const char *key, const cha
 bool clerk_wait(struct clerk_pending *pending, uint64_t timeout_ns); /* false: not ended */
 void clerk_pending_deinit(struct clerk_pending *pending);
 
+/* "0", "1" and so on. Under churn.h, three in four are in the ordered prefix "k". */
+void clerk_key_of(uint64_t number, char out[SIM_NAME_BYTES_MAX]);
 /* Of key `i` below `count`, one in each shard when count == shards: the course's keys "0".."9". */
 void clerk_key_in_shard(uint32_t shard, uint32_t shard_count, uint32_t variant,
                         char out[SIM_NAME_BYTES_MAX]);

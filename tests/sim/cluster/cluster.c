@@ -3,12 +3,13 @@
 #include "client/settings/open.h"
 
 #include "base/assert.h"
-#include "support/fake_store.h"
 #include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/applied.h"
 #include "sim/cluster/oracle.h"
+#include "sim/cluster/ranges/churn.h"
 #include "sim/cluster/sometimes.h"
+#include "support/fake_store.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -159,6 +160,7 @@ void cluster_destroy(struct cluster *cluster)
 {
     sim_heal();
     sim_world()->net = sim_net_reliable();
+    churn_destroy(cluster->churn);
     oracle_check_equal(cluster->oracle, QUIET_NS);
     oracle_destroy(cluster->oracle);
     sim_sometimes_add(S_ENTRY_COMPARED, applied_compared());
@@ -331,7 +333,8 @@ static bool table_is_quiet(const struct kv_table *table, const struct config *co
     }
     for (uint32_t i = 0; i < table->shard_count; i++) {
         enum shard_state state = table->shards[i].state;
-        if (state == SHARD_PULLING || state == SHARD_DROPPING) {
+        if (state == SHARD_PULLING || state == SHARD_DROPPING ||
+            table->shards[i].inheritance.partner != 0) {
             return false;
         }
     }
@@ -380,6 +383,7 @@ static struct config *wait_for_jobs(struct cluster *cluster, uint64_t timeout_ns
 
 void cluster_wait_settled(struct cluster *cluster, uint64_t timeout_ns)
 {
+    churn_pause(cluster->churn);
     struct config *config = wait_for_jobs(cluster, timeout_ns);
     struct settle_wait wait = {.cluster = cluster, .config = config};
     if (!sim_run_until(timeout_ns, all_settled, &wait)) {
@@ -387,6 +391,7 @@ void cluster_wait_settled(struct cluster *cluster, uint64_t timeout_ns)
                  (unsigned long long)config->number, (double)timeout_ns / 1e9);
     }
     config_free(config);
+    churn_resume(cluster->churn);
 }
 
 /* ---- clients ---- */

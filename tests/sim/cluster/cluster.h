@@ -61,6 +61,7 @@ struct cluster {
     struct sim_host *client_hosts[CLUSTER_CLIENTS_MAX];
     uint32_t client_host_count;
     struct oracle *oracle;
+    struct churn *churn; /* NULL: all keys are hashed (ranges/churn.h) */
 };
 
 #define CLUSTER_NAME     "course"
@@ -112,6 +113,8 @@ uint64_t server_log_bytes(const struct server *server);
 uint64_t server_store_bytes(const struct server *server);
 /* Fails unless the rows of each served shard match its key sample. The machine must be settled. */
 void server_check_samples(const struct server *server);
+/* Reads the controller leader's memory, without waiting. gives; NULL: there is no leader. */
+struct config *cluster_newest_config(const struct cluster *cluster);
 struct group *cluster_group(struct cluster *cluster, uint64_t id);
 
 /* ---- partitions, among the servers of one group ---- */
@@ -147,6 +150,9 @@ void admin_begin_leave(struct admin *admin, const uint64_t *ids, size_t count,
                        struct admin_change *change);
 void admin_begin_move(struct admin *admin, uint32_t shard, uint64_t id,
                       struct admin_change *change);
+struct msg_change_ranges_request;
+void admin_begin_change_ranges(struct admin *admin, struct msg_change_ranges_request *request,
+                               struct admin_change *change); /* sets the header */
 bool admin_wait(struct admin_change *change, uint64_t timeout_ns) MUST_USE;
 
 /* Blocking, by the cluster's own administrator: the number of the config that was made. Any error

@@ -2,12 +2,14 @@
 #include "sim/cluster/cluster.h"
 
 #include "base/assert.h"
+#include "base/rpc/rpc.h"
 #include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
+#include "proto/ranges/messages_ranges.h"
 #include "proto/shard_hash.h"
 #include "raft/runtime/node.h"
-#include "base/rpc/rpc.h"
+#include "sim/cluster/ranges/churn.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -175,6 +177,15 @@ void admin_begin_change_jobs(struct admin *admin, enum msg_job_action action, ui
     begin(admin, METHOD_CONTROLLER_CHANGE_JOBS, &bytes, change);
 }
 
+void admin_begin_change_ranges(struct admin *admin, struct msg_change_ranges_request *request,
+                               struct admin_change *change)
+{
+    struct buf bytes = {0};
+    request->header = admin_header(admin);
+    msg_change_ranges_request_encode(request, &bytes);
+    begin(admin, METHOD_CONTROLLER_CHANGE_RANGES, &bytes, change);
+}
+
 static bool change_has_ended(void *context)
 {
     return ((const struct admin_change *)context)->ended;
@@ -201,7 +212,11 @@ uint64_t cluster_join(struct cluster *cluster, const uint64_t *ids, size_t count
 {
     struct admin_change change;
     admin_begin_join(cluster->admin, ids, count, &change);
-    return finish(&change);
+    uint64_t number = finish(&change);
+    if (churn_is_enabled() && cluster->churn == NULL) {
+        cluster->churn = churn_start(cluster);
+    }
+    return number;
 }
 
 uint64_t cluster_leave(struct cluster *cluster, const uint64_t *ids, size_t count)

@@ -3,11 +3,11 @@
 #include "sim/cluster/cluster.h"
 
 #include "base/assert.h"
-#include "support/fake_store.h"
-#include "proto/shard_hash.h"
 #include "base/rpc/rpc.h"
+#include "proto/shard_hash.h"
 #include "shardctrler/balancer.h"
 #include "shardctrler/config_machine.h"
+#include "shardctrler/ordered/fence_driver.h"
 #include "shardctrler/service.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"
@@ -18,6 +18,9 @@
 #include "shardkv/service/service.h"
 #include "shardkv/store/write_buffer.h"
 #include "sim/cluster/engine/sim_node.h"
+#include "sim/cluster/ranges/churn.h"
+#include "sim/cluster/ranges/range_checks.h"
+#include "support/fake_store.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -36,6 +39,7 @@ struct controller_process {
     struct service *service;
     struct node *node;
     struct balancer *balancer;
+    struct fence_driver *fences;
 };
 
 struct kv_process {
@@ -164,6 +168,11 @@ static void controller_start(struct server *server)
     SIM_CHECK_EQ(error, 0);
     error = node_start(process->node);
     SIM_CHECK_EQ(error, 0);
+    if (churn_is_enabled()) {
+        error = fence_driver_create(process->rpc, options.cluster_id, process->node,
+                                    process->machine, &process->fences);
+        SIM_CHECK_EQ(error, 0);
+    }
     if (server->cluster->options.balance_look_ns != 0) {
         error = balancer_create(
             &(struct balancer_options){.cluster_id = options.cluster_id,
@@ -347,6 +356,7 @@ static void controller_end(struct server *server)
     rpc_server_shutdown(process->rpc_server, 0);
     server->controller = NULL;
     balancer_destroy(process->balancer);
+    fence_driver_destroy(process->fences);
     node_destroy(process->node);
     service_destroy(process->service);
     if (process->machine != NULL) {
@@ -420,6 +430,7 @@ static void tell_peers(struct server *server)
 
 static void end_now(struct server *server, enum fake_crash lose)
 {
+    range_count_failover(server);
     tell_peers(server);
     sim_world()->counters.crashes++;
     sim_host_die(server->host);
@@ -492,6 +503,15 @@ void server_stop(struct server *server)
 
 /* ---- looking in ---- */
 
+struct config *cluster_newest_config(const struct cluster *cluster)
+{
+    const struct server *leader = group_leader(&cluster->controllers);
+    struct config *config = NULL;
+    return leader != NULL && config_machine_latest(leader->controller->machine, &config) == 0
+               ? config
+               : NULL;
+}
+
 struct sizes {
     struct fake_vfs *disk;
     uint64_t bytes;
@@ -518,12 +538,16 @@ uint64_t server_log_bytes(const struct server *server)
     return sizes.bytes;
 }
 
-static void check_sample(struct store store, uint32_t shard, const struct key_sample *sample)
+static void check_sample(struct store store, uint32_t shard, const struct shard_record *record)
 {
+    const struct key_sample *sample = &record->sample;
     struct store_key from;
     struct store_key to;
     struct sample_sums stored = {0};
-    key_range(KEY_SPACE_DATA, shard, &from, &to);
+    key_range(KEY_SPACE_DATA, record->bounds != NULL ? KEY_SHARD_RANGES : shard, &from, &to);
+    if (record->bounds != NULL) {
+        key_range_clip(shard_bounds_keys(record->bounds), &from, &to);
+    }
     struct store_iterator *rows =
         store.ops->iterator_create(store.store, NULL, store_key_view(&from), store_key_view(&to));
     for (; store.ops->iterator_valid(rows); store.ops->iterator_next(rows)) {
@@ -555,11 +579,14 @@ void server_check_samples(const struct server *server)
         int error = shard_record_decode(store.ops->iterator_value(records), &record);
         SIM_CHECK(parsed && error == 0);
         if (record.state == SHARD_SERVING && key_sample_is_complete(&record.sample)) {
-            check_sample(store, shard, &record.sample);
+            check_sample(store, shard, &record);
         }
         shard_record_clear(&record);
     }
     store.ops->iterator_destroy(records);
+    struct kv_table *table = kv_machine_table(server->kv->machine);
+    range_check_rows(table, store);
+    kv_table_unref(table);
 }
 
 uint64_t server_store_bytes(const struct server *server)

@@ -7,6 +7,7 @@
 #include "raft/replica/replica.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/engine/sim_node.h"
+#include "sim/cluster/ranges/range_checks.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -219,6 +220,9 @@ static void check_transition(const struct oracle *oracle, const struct group_vie
 
 static void check_shards(struct oracle *oracle, struct group_view *view, struct kv_table *table)
 {
+    for (uint32_t i = 0; i < oracle->view_count; i++) {
+        range_check_overlaps(table, &oracle->views[i] == view ? table : oracle->views[i].table);
+    }
     for (uint32_t shard = 0; shard < table->shard_count; shard++) {
         check_transition(oracle, view, table, shard);
         if (kv_table_serves(table, shard) != 0) {

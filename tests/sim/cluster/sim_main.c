@@ -12,6 +12,7 @@
  *   --trace            what happens, to standard error; twice: the product's log too; three
  *                      times: all of it */
 #include "base/log.h"
+#include "sim/cluster/ranges/churn.h"
 #include "sim/cluster/sometimes.h"
 #include "sim/cluster/suites/suite.h"
 
@@ -90,7 +91,7 @@ static uint64_t seed_of(const char *name)
 
 /* Of all runs of this process. */
 static struct {
-    const char *test; /* NULL: several */
+    char test[2 * SIM_NAME_BYTES_MAX]; /* "": several */
     uint64_t seeds;
     uint64_t operations;
     uint64_t virtual_ns;
@@ -123,8 +124,7 @@ static void write_counters(const char *path)
     buf_printf(&text,
                "{\n  \"test\": \"%s\",\n  \"seeds\": %" PRIu64 ",\n  \"operations\": %" PRIu64
                ",\n  \"simulated_s\": %.3f,\n  \"real_s\": %.3f,\n  \"counters\": ",
-               sum.test == NULL ? "" : sum.test, sum.seeds, sum.operations,
-               (double)sum.virtual_ns / 1e9, sum.real_s);
+               sum.test, sum.seeds, sum.operations, (double)sum.virtual_ns / 1e9, sum.real_s);
     sim_sometimes_json(&text);
     buf_printf(&text, "\n}\n");
     FILE *file = fopen(path, "w");
@@ -237,6 +237,17 @@ static bool is_chosen(const struct choice *choice, const struct suite_test *test
            (dot != NULL && strcmp(choice->test, dot + 1) == 0);
 }
 
+static void visit(const struct choice *choice, const struct suite_test *test, uint32_t *ran)
+{
+    if (choice->list || (choice->list_searched && test->searched)) {
+        puts(test->name);
+    } else if (!choice->list_searched && is_chosen(choice, test)) {
+        (void)snprintf(sum.test, sizeof(sum.test), "%s", *ran == 0 ? test->name : "");
+        run_test(test, choice);
+        (*ran)++;
+    }
+}
+
 static uint32_t run_chosen(const struct choice *choice)
 {
     const struct suite_list lists[] = {
@@ -247,17 +258,22 @@ static uint32_t run_chosen(const struct choice *choice)
         suite_read_spans(),  suite_across(),          suite_requests(),
         suite_ingest(),      suite_clock(),           suite_watch_history(),
         suite_jobs(),        suite_hand_over(),       suite_fill(),
-        suite_scrub(),       suite_watch(),           suite_swarm()};
+        suite_scrub(),       suite_watch(),           suite_swarm(),
+        suite_ranges()};
     uint32_t ran = 0;
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         for (size_t j = 0; j < lists[i].count; j++) {
             const struct suite_test *test = &lists[i].tests[j];
-            if (choice->list || (choice->list_searched && test->searched)) {
-                puts(test->name);
-            } else if (!choice->list_searched && is_chosen(choice, test)) {
-                sum.test = ran == 0 ? test->name : NULL;
-                run_test(test, choice);
-                ran++;
+            churn_enable(false);
+            visit(choice, test, &ran);
+            if (test->also_ordered) {
+                char name[SIM_NAME_BYTES_MAX];
+                (void)snprintf(name, sizeof(name), "%sOrdered", test->name);
+                churn_enable(true);
+                visit(choice,
+                      &(struct suite_test){
+                          .name = name, .run = test->run, .seeds = test->seeds, .searched = true},
+                      &ran);
             }
         }
     }

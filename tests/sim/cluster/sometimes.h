@@ -83,6 +83,19 @@
     X(MOVE_RETRIED, true, "calls to a source that failed and were made again")                     \
     X(DROP_LATE, true, "Drops that came late or twice and changed nothing")                        \
     X(SHARD_DROPPED, true, "shards dropped with all their rows")                                   \
+    X(RANGE_TRANSFERRED, false, "splits and merges applied")                                       \
+    X(RANGE_CONFIG_WAITED, false, "configs refused until a transaction or an old copy was gone")   \
+    X(RETRY_AFTER_TRANSFER, false, "lost replies repeated after their key changed shards")         \
+    X(PREFIX_ADDED, false, "prefixes that became ordered under load")                              \
+    X(PREFIX_REFUSED, false, "prefixes that a write reached before their fence")                   \
+    X(FAILOVER_FENCED, false, "leader crashes under a fence")                                      \
+    X(FAILOVER_BEFORE_SPLIT, false, "leader crashes before a listed split was applied")            \
+    X(FAILOVER_AFTER_SPLIT, false, "leader crashes during the inheritance of a split")             \
+    X(FAILOVER_BEFORE_MERGE, false, "leader crashes before a listed merge was applied")            \
+    X(FAILOVER_AFTER_MERGE, false, "leader crashes during the inheritance of a merge")             \
+    X(FAILOVER_RANGE_COPY, false, "leader crashes while a range was copied")                       \
+    X(FAILOVER_RANGE_FROZEN, false, "leader crashes while a range was frozen")                     \
+    X(FAILOVER_RANGE_DROP, false, "leader crashes while a range was deleted")                      \
     X(WRITE_REFUSED_IN_LOG, true, "committed writes that found their shard frozen or gone")        \
     X(READ_REFUSED_LATE, true, "confirmed reads that found their shard frozen or gone")            \
     X(SESSION_MOVED, true, "sessions that moved with their shard")                                 \

@@ -95,6 +95,7 @@ static const struct line_rule log_rules[] = {
     {"shard.frozen", S_SHARD_FROZEN},
     {"shard.handed_over", S_SHARD_FROZEN},
     {"shard.leaving", S_SHARD_LEAVING},
+    {"range.transferred", S_RANGE_TRANSFERRED},
     {"job.begun", S_JOB_BEGUN},
     {"move.outrun", S_MOVE_OUTRUN},
     {"job.given_over", S_JOB_GIVEN_OVER},
@@ -230,6 +231,7 @@ int __wrap_kv__apply_config(struct kv_machine *machine, const struct kv_command 
         }
     }
     int error = __real_kv__apply_config(machine, command, time_ms, answer);
+    sim_sometimes_add(S_RANGE_CONFIG_WAITED, *answer == ERR_BUSY && machine->map->prefix_count > 0);
     sim_sometimes_add(S_CONFIG_LATE, error == 0 && *answer == ERR_EXISTS);
     for (uint32_t i = 0; i < frozen_count; i++) {
         sim_sometimes_add(S_SHARD_UNFROZEN, machine->shards[frozen[i]].state == SHARD_SERVING);

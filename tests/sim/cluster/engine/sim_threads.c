@@ -296,9 +296,13 @@ int __wrap_pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mu
 int __wrap_sem_wait(sem_t *semaphore);
 int __wrap_sem_wait(sem_t *semaphore)
 {
-    ASSERT(self == NULL);
     while (sem_trywait(semaphore) != 0) {
-        sim_step();
+        if (self == NULL) {
+            sim_step();
+        } else { /* polls, because sem_post is not replaced */
+            sim_after(self->host, SIM_MS, resume, NULL, self, NULL);
+            yield();
+        }
     }
     return 0;
 }

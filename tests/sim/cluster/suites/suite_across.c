@@ -29,12 +29,6 @@ enum {
     WIDE_KEYS = 24, /* a transaction over so many takes hardly longer than over two */
 };
 
-/* Keys "0", "1", ... lie in several shards. */
-static void key_name(uint32_t number, char out[SIM_NAME_BYTES_MAX])
-{
-    (void)snprintf(out, SIM_NAME_BYTES_MAX, "%u", number);
-}
-
 static void begin_txn(struct clerk *clerk, const struct skv_step *steps, size_t count,
                       skv_done_fn done, void *context)
 {
@@ -107,11 +101,14 @@ static bool read_all(struct clerk *clerk, const char *written)
     uint32_t found = 0;
     struct buf value = {0};
     uint64_t begun_ns = sim_now_ns();
-    for (uint32_t i = 0; i < KEYS; i++) {
+    /* A command that is in flight may commit between two gets, so all keys are read from the first hit on. */
+    for (uint32_t i = 0, end = KEYS; i < end; i++) {
         char key[SIM_NAME_BYTES_MAX];
-        key_name(i, key);
+        clerk_key_of(i % KEYS, key);
         clerk_get(clerk, key, &value);
-        found += bytes_equal(buf_view(&value), bytes_of_string(written));
+        bool holds = bytes_equal(buf_view(&value), bytes_of_string(written));
+        end = holds && found == 0 ? i + KEYS : end;
+        found += holds;
     }
     buf_deinit(&value);
     if (found != 0 && found != KEYS) {
@@ -130,7 +127,7 @@ static void disappear(struct shard_test *test, struct clerk *owner, struct clerk
     struct answer answer = {0};
     (void)snprintf(written, sizeof(written), "round %u", round);
     for (uint32_t i = 0; i < KEYS; i++) {
-        key_name(i, keys[i]);
+        clerk_key_of(i, keys[i]);
         steps[i] = (struct skv_step){.kind = SKV_THEN_PUT,
                                      .key = keys[i],
                                      .key_size = strlen(keys[i]),
@@ -255,8 +252,8 @@ static void no_write_skew(void)
     struct doctor doctors[DOCTORS] = {0};
     for (uint32_t i = 0; i < DOCTORS; i++) {
         clerk_open(&doctors[i].clerk, test->cluster, NULL);
-        key_name(i, doctors[i].own);
-        key_name(1 - i, doctors[i].other);
+        clerk_key_of(i, doctors[i].own);
+        clerk_key_of(1 - i, doctors[i].other);
     }
     for (uint32_t shift = 0; shift < SHIFTS; shift++) {
         clerk_put(&doctors[0].clerk, doctors[0].own, "on");
@@ -293,7 +290,7 @@ static void begin_puts(struct clerk *clerk, uint64_t keys, bool backward, struct
     for (uint32_t i = 0; i < WIDE_KEYS; i++) {
         uint32_t number = backward ? WIDE_KEYS - 1 - i : i;
         if ((keys >> number & 1) != 0) {
-            key_name(number, names[count]);
+            clerk_key_of(number, names[count]);
             steps[count] = (struct skv_step){.kind = SKV_THEN_PUT,
                                              .key = names[count],
                                              .key_size = strlen(names[count]),
@@ -384,7 +381,7 @@ static void written(void *context, const struct skv_result *result)
     struct writer *writer = context;
     for (uint32_t i = 0; i < KEYS && result->outcome != SKV_NOT_DONE; i++) {
         char key[SIM_NAME_BYTES_MAX];
-        key_name(i, key);
+        clerk_key_of(i, key);
         struct lin_op op = {.kind = LIN_PUT,
                             .process = writer->clerk.host->index,
                             .called_ns = writer->called_ns,
@@ -407,7 +404,7 @@ static void write_all(struct writer *writer)
     (void)snprintf(writer->value, sizeof(writer->value), "t%u.%u;", writer->number,
                    writer->issued++);
     for (uint32_t i = 0; i < KEYS; i++) {
-        key_name(i, keys[i]);
+        clerk_key_of(i, keys[i]);
         steps[i] = (struct skv_step){.kind = SKV_THEN_PUT,
                                      .key = keys[i],
                                      .key_size = strlen(keys[i]),
@@ -671,6 +668,7 @@ struct suite_list suite_across(void)
     static const struct suite_test tests[] = {
         {.name = "sim.TransactionsWithoutOwners",
          .run = owners_disappear,
+         .also_ordered = true,
          .seeds = 5,
          .searched = true},
         {.name = "sim.ManyTransactionsWithoutOwner",
@@ -682,10 +680,22 @@ struct suite_list suite_across(void)
         {.name = "sim.TransactionKeepsTagOrder", .run = tag_order},
         {.name = "sim.TransactionsInOppositeOrders", .run = opposite_orders, .searched = true},
         {.name = "sim.TransactionLosesFinish", .run = finish_is_lost, .searched = true},
-        {.name = "sim.GroupTransactions", .run = bank_in_one_group, .seeds = 2, .searched = true},
+        {.name = "sim.GroupTransactions",
+         .run = bank_in_one_group,
+         .also_ordered = true,
+         .seeds = 2,
+         .searched = true},
         {.name = "sim.GroupTransactionAfterMigration", .run = shard_has_left},
-        {.name = "sim.NoWriteSkew", .run = no_write_skew, .seeds = 5, .searched = true},
-        {.name = "sim.TransactionsAmongOthers", .run = among_others, .seeds = 5, .searched = true},
+        {.name = "sim.NoWriteSkew",
+         .run = no_write_skew,
+         .also_ordered = true,
+         .seeds = 5,
+         .searched = true},
+        {.name = "sim.TransactionsAmongOthers",
+         .run = among_others,
+         .also_ordered = true,
+         .seeds = 5,
+         .searched = true},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

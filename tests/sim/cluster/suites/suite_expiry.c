@@ -130,13 +130,13 @@ static void writer_done(void *context, const struct skv_result *result)
 
 static void writer_next(struct writer *writer)
 {
-    char key[16];
+    char key[SIM_NAME_BYTES_MAX];
     char value[32];
     if (writer->stopping) {
         writer->ended = true;
         return;
     }
-    (void)snprintf(key, sizeof(key), "%" PRIu64, sim_between(0, WRITER_KEYS - 1));
+    clerk_key_of(sim_between(0, WRITER_KEYS - 1), key);
     (void)snprintf(value, sizeof(value), "%u.%u;", writer->number, writer->issued++);
     uint64_t dice = sim_between(0, 99);
     if (dice < 30) {
@@ -218,7 +218,11 @@ struct suite_list suite_expiry(void)
     static const struct suite_test tests[] = {
         {.name = "sim.KeyIsGoneAtOnce", .run = gone_at_once, .searched = true},
         {.name = "sim.KeyStaysGone", .run = gone_by_a_faster_clock, .searched = true},
-        {.name = "sim.KeysExpire", .run = keys_expire, .seeds = 5, .searched = true},
+        {.name = "sim.KeysExpire",
+         .run = keys_expire,
+         .also_ordered = true,
+         .seeds = 5,
+         .searched = true},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

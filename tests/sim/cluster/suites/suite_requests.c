@@ -287,7 +287,11 @@ static void attempts_change_protocol(void)
 struct suite_list suite_requests(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "sim.RequestAttemptsRace", .run = attempts_race, .seeds = 3, .searched = true},
+        {.name = "sim.RequestAttemptsRace",
+         .run = attempts_race,
+         .also_ordered = true,
+         .seeds = 3,
+         .searched = true},
         {.name = "sim.RequestChangesProtocol", .run = attempts_change_protocol, .seeds = 1},
         {.name = "sim.RequestFailureIsFinal", .run = failure_is_final, .seeds = 1},
         {.name = "sim.RequestsMigrateAndExpire", .run = records_migrate_and_expire, .seeds = 1},

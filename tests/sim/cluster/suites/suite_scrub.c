@@ -192,7 +192,11 @@ struct suite_list suite_scrub(void)
     static const struct suite_test tests[] = {
         {.name = "sim.ScrubStopsOne", .run = scrub_stops_one, .seeds = 3, .searched = true},
         {.name = "sim.ScrubNeverStopsTwo", .run = scrub_never_stops_two, .searched = true},
-        {.name = "sim.ScrubFindsNothing", .run = scrub_finds_nothing, .seeds = 3, .searched = true},
+        {.name = "sim.ScrubFindsNothing",
+         .run = scrub_finds_nothing,
+         .also_ordered = true,
+         .seeds = 3,
+         .searched = true},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

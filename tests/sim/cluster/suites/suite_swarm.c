@@ -8,6 +8,8 @@
 #include "sim/cluster/suites/suite.h"
 
 #include "base/assert.h"
+#include "sim/cluster/ranges/churn.h"
+#include "sim/cluster/ranges/range_checks.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -324,6 +326,10 @@ static void swarm(void)
         cluster_reap(storm->cluster);
         storm_members_advance(storm);
         something_happens(storm);
+        if (churn_is_enabled() && one_in(16)) {
+            uint64_t step = sim_between(S_FAILOVER_BEFORE_SPLIT, S_FAILOVER_RANGE_DROP);
+            (void)range_crash_in_step(storm->cluster, (enum sometimes)step, 300 * SIM_MS);
+        }
     }
     end(storm);
     free(storm);
@@ -382,6 +388,7 @@ struct suite_list suite_swarm(void)
     static const struct suite_test tests[] = {
         {.name = "sim.Swarm",
          .run = swarm,
+         .also_ordered = true,
          .seeds = DEFAULT_SEEDS,
          .searched = true,
          .sees_everything = true},

@@ -460,6 +460,7 @@ struct suite_list suite_watch(void)
     static const struct suite_test tests[] = {
         {.name = "sim.WatchTellsEachChangeOnce",
          .run = watch_through_faults,
+         .also_ordered = true,
          .seeds = 5,
          .searched = true},
     };

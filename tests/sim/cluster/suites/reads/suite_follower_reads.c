@@ -249,7 +249,11 @@ static void auto_follows_the_bottleneck(void)
 struct suite_list suite_follower_reads(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "sim.FollowerReads", .run = linearizable, .seeds = 4, .searched = true},
+        {.name = "sim.FollowerReads",
+         .run = linearizable,
+         .also_ordered = true,
+         .seeds = 4,
+         .searched = true},
         {.name = "sim.FollowerReadsFallBack", .run = faulty_followers},
         {.name = "sim.FollowerReadsOfExpiredKey", .run = expired_key_stays_gone},
         {.name = "sim.FollowerReadsWhenLeaderIsSlow", .run = auto_follows_the_bottleneck},

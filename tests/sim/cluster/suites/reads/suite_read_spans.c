@@ -195,7 +195,11 @@ static void reads_are_whole(void)
 struct suite_list suite_read_spans(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "sim.MultiKeyReads", .run = reads_are_whole, .seeds = 2, .searched = true},
+        {.name = "sim.MultiKeyReads",
+         .run = reads_are_whole,
+         .also_ordered = true,
+         .seeds = 2,
+         .searched = true},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }
