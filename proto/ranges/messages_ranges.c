@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "proto/messages/messages_parts.h"
 
-static_assert(RANGE_ACTION_SET == (int)shardkv_v1_ChangeRangesRequest_Action_SET &&
+static_assert(RANGE_ACTION_AGE == (int)shardkv_v1_ChangeRangesRequest_Action_AGE &&
                   RANGE_STEP_MOVE == (int)shardkv_v1_RangeStep_Kind_MOVE,
               "the numbers are those of the .proto");
 
@@ -81,7 +81,7 @@ int msg_change_ranges_request_decode(struct bytes bytes, struct msg_change_range
     wire_bind_list(&pb.steps, &steps, &decoder, take_step, out);
     int error = wire_decode(&decoder, shardkv_v1_ChangeRangesRequest_fields, &pb);
     unsigned action = (unsigned)pb.action;
-    if (error != 0 || action < RANGE_ACTION_FENCE || action > RANGE_ACTION_SET) {
+    if (error != 0 || action < RANGE_ACTION_FENCE || action > RANGE_ACTION_AGE) {
         return error != 0 ? error : ERR_PROTOCOL;
     }
     msg__load_request_header(&pb.header, &out->header);

@@ -12,6 +12,7 @@ enum range_action {
     RANGE_ACTION_PAUSE,
     RANGE_ACTION_RESUME,
     RANGE_ACTION_SET,
+    RANGE_ACTION_AGE, /* shard_map_age; `fence_version` is the version of the newest prefix */
 };
 
 enum range_step_kind { RANGE_STEP_SPLIT = 1, RANGE_STEP_MERGE, RANGE_STEP_MOVE };

@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/threads/ticker.h"
 #include "proto/ranges/messages_ranges.h"
+#include "proto/request/request_id.h"
 #include "shardctrler/ordered/survey.h"
 
 #include <inttypes.h>
@@ -33,6 +34,8 @@ struct fence_driver {
     sem_t surveyed;
     uint64_t unfenced_number; /* a config without a fence */
     struct fence_check check;
+    uint64_t recent_version; /* of the newest prefix while it is recent; else 0 */
+    uint64_t recent_until_ns;
 };
 
 static void take_shard(struct fence_check *check, const struct msg_shard_status *shard)
@@ -70,27 +73,30 @@ static void proposed(void *context, int error, struct raft_position position, st
     LOG_DBG("ordered.fence.proposed", "error=%s", err_name(error));
 }
 
+static void submit(struct fence_driver *driver, const struct msg_change_ranges_request *request)
+{
+    struct buf command = {0};
+    put_u8(&command, CONFIG_COMMAND_CHANGE_RANGES);
+    msg_change_ranges_request_encode(request, &command);
+    struct blob *owner = blob_take_buf(&command);
+    /* A later tick finds out whether it was applied. A repetition changes nothing. */
+    (void)!node_propose(driver->node, blob_view(owner), owner, proposed, NULL);
+    blob_unref(owner);
+}
+
 static void propose(struct fence_driver *driver, enum range_action action)
 {
     const struct fence_check *check = &driver->check;
-    struct buf command = {0};
-    put_u8(&command, CONFIG_COMMAND_CHANGE_RANGES);
-    msg_change_ranges_request_encode(
-        &(struct msg_change_ranges_request){.action = action,
-                                            .fence_version = check->version,
-                                            .first_row_version = check->row_version_max,
-                                            .has_keys = check->has_keys},
-        &command);
+    submit(driver, &(struct msg_change_ranges_request){.action = action,
+                                                       .fence_version = check->version,
+                                                       .first_row_version = check->row_version_max,
+                                                       .has_keys = check->has_keys});
     log_event(LOG_INFO, "ordered.fence", "map=%" PRIu64 " result=%s shards_checked=%u",
               check->version,
               action == RANGE_ACTION_ADD ? "empty"
               : check->has_keys          ? "not_empty"
                                          : "timeout",
               check->clear_count);
-    struct blob *owner = blob_take_buf(&command);
-    /* The next tick finds out whether it was applied. A repetition changes nothing. */
-    (void)!node_propose(driver->node, blob_view(owner), owner, proposed, NULL);
-    blob_unref(owner);
 }
 
 static void check_fence(struct fence_driver *driver, const struct config *config)
@@ -115,9 +121,31 @@ static void check_fence(struct fence_driver *driver, const struct config *config
     }
 }
 
+/* Each leader counts from when it first sees the prefix, so no wall clock can end the time early. */
+static void note_recent(struct fence_driver *driver, const struct shard_map *map)
+{
+    uint64_t version = map->recent_count > 0 ? map->prefixes[map->prefix_count - 1].version : 0;
+    if (version != driver->recent_version) {
+        driver->recent_version = version;
+        driver->recent_until_ns = clock_now_ns(clock_system()) + REQUEST_WINDOW_MS * NS_PER_MS;
+    }
+}
+
+static void end_recent(struct fence_driver *driver)
+{
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (driver->recent_version != 0 && now_ns >= driver->recent_until_ns &&
+        node_is_leader(driver->node)) {
+        driver->recent_until_ns = now_ns + FENCE_NS;
+        submit(driver, &(struct msg_change_ranges_request){
+                           .action = RANGE_ACTION_AGE, .fence_version = driver->recent_version});
+    }
+}
+
 static void tick(void *context)
 {
     struct fence_driver *driver = context;
+    end_recent(driver);
     struct config *config = NULL;
     if (!node_is_leader(driver->node) ||
         config_machine_latest_number(driver->machine) == driver->unfenced_number ||
@@ -125,6 +153,7 @@ static void tick(void *context)
         driver->check.version = 0;
         return;
     }
+    note_recent(driver, config->map);
     if (key_interval_is_empty(config->map->fence)) {
         driver->unfenced_number = config->number;
     } else {

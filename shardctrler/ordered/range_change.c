@@ -188,6 +188,18 @@ static int end_fence(struct range_change *change)
     return 0;
 }
 
+static int age(struct range_change *change)
+{
+    const struct shard_map *map = change->config->map;
+    if (map->recent_count == 0 || !key_interval_is_empty(map->fence) ||
+        map->prefixes[map->prefix_count - 1].version != change->request->fence_version) {
+        return range__refuse(change, ERR_VERSION_MISMATCH, "the ordered prefixes have changed");
+    }
+    const struct shard_map *next = NULL;
+    int error = shard_map_age(map, &next);
+    return range__set_map(change, error, next);
+}
+
 static int set(struct range_change *change)
 {
     const struct msg_change_ranges_request *request = change->request;
@@ -225,6 +237,8 @@ int range_change_apply(struct range_change *change)
         return 0;
     case RANGE_ACTION_SET:
         return set(change);
+    case RANGE_ACTION_AGE:
+        return age(change);
     }
     UNREACHABLE();
 }
