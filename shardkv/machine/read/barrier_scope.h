@@ -5,7 +5,8 @@
 #include "proto/messages/messages_snapshot.h"
 #include "shardkv/machine/kv_table.h"
 
-/* The errors are those of kv_barrier_raise. */
+/* ERR_SHARD_RANGE, ERR_UNSUPPORTED: as shard_map_check. ERR_BUSY: keys are fenced. ERR_WRONG_GROUP,
+ * ERR_SHARD_MOVING: *shard says which. ERR_INVALID. */
 int barrier_scope_check(const struct kv_table *table, const struct msg_snapshot_request *request,
                         uint32_t *shard) MUST_USE;
 
