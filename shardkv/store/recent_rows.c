@@ -441,26 +441,12 @@ static void take_chained(const struct recent_rows *rows, uint32_t chain, uint32_
     out->unordered = out->count;
 }
 
-/* The first index from `at` on whose key is not before `to`. It is usually near. */
-static uint32_t find_end(const struct chain_order *order, uint32_t at, struct bytes to)
-{
-    for (uint32_t step = 4; at < order->count; step *= 2) {
-        uint32_t count = order->count - at < step ? order->count - at : step;
-        const struct row_key *last = &order->keys[at + count - 1];
-        if (bytes_compare(bytes_of(last->data, last->size), to) >= 0) {
-            return at + row_keys_find(&order->keys[at], count - 1, to);
-        }
-        at += count;
-    }
-    return at;
-}
-
 /* With the mutex held. */
 static void take_ordered(const struct recent_rows *rows, const struct chain_order *order,
                          const struct row_bounds *bounds, struct store_row_list *out)
 {
     uint32_t at = row_keys_find(order->keys, order->count, bounds->from);
-    uint32_t end = find_end(order, at, bounds->to);
+    uint32_t end = at + row_keys_find_near(&order->keys[at], order->count - at, bounds->to);
     if (at >= end) {
         return;
     }
@@ -608,7 +594,11 @@ static bool find_cut(const struct chain_order *order, struct bytes from, struct 
                      struct row_cut cut, struct bytes *key)
 {
     uint32_t low = row_keys_find(order->keys, order->count, from);
-    uint32_t high = find_end(order, low, to);
+    uint32_t count = order->count - low;
+    if (!cut.backward && count > cut.count) {
+        count = (uint32_t)cut.count + 1; /* enough to tell whether the range has more */
+    }
+    uint32_t high = low + row_keys_find_near(&order->keys[low], count, to);
     if (low >= high || high - low <= cut.count) {
         return false;
     }

@@ -128,18 +128,32 @@ void row_keys_sort(struct row_key *keys, size_t count)
 
 /* ---- sorted ones ---- */
 
+uint32_t row_keys_find_near(const struct row_key *keys, uint32_t count, struct bytes key)
+{
+    uint32_t at = 0;
+    for (uint32_t step = 1; at < count; step *= 2) {
+        uint32_t span = count - at < step ? count - at : step;
+        if (bytes_compare(view_of(&keys[at + span - 1]), key) >= 0) {
+            return at + row_keys_find(&keys[at], span - 1, key);
+        }
+        at += span;
+    }
+    return at;
+}
+
+/* `b` is usually far smaller, and each comparison is a cache miss. */
 struct row_key *row_keys_merge(const struct row_key *a, size_t a_count, const struct row_key *b,
                                size_t b_count)
 {
     struct row_key *merged = mem_alloc((a_count + b_count + 1) * sizeof(merged[0]));
-    size_t i = 0, j = 0;
-    while (i < a_count || j < b_count) {
-        bool first =
-            j == b_count || (i < a_count && bytes_compare(view_of(&a[i]), view_of(&b[j])) < 0);
-        merged[i + j] = first ? a[i] : b[j];
-        i += first;
-        j += !first;
+    size_t i = 0;
+    for (size_t j = 0; j < b_count; j++) {
+        size_t count = row_keys_find_near(&a[i], (uint32_t)(a_count - i), view_of(&b[j]));
+        memcpy(&merged[i + j], &a[i], count * sizeof(*a));
+        i += count;
+        merged[i + j] = b[j];
     }
+    memcpy(&merged[i + b_count], &a[i], (a_count - i) * sizeof(*a));
     return merged;
 }
 

@@ -36,5 +36,7 @@ struct row_key *row_keys_merge(const struct row_key *a, size_t a_count, const st
                                size_t b_count);
 /* How many of these sorted keys come before `key`. */
 uint32_t row_keys_find(const struct row_key *keys, uint32_t count, struct bytes key);
+/* The same, but faster if the result is small. */
+uint32_t row_keys_find_near(const struct row_key *keys, uint32_t count, struct bytes key);
 
 #endif

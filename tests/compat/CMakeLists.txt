@@ -52,6 +52,14 @@ skv_test(cluster.VersionFloorDuringUpgrade integration PROPERTIES FIXTURES_REQUI
     COMMAND ${here}/version_floor_upgrade_test.sh ${bin} ${v0_2}/bin)
 skv_test(cluster.CountersDuringUpgrade integration PROPERTIES FIXTURES_REQUIRED v0_2
     COMMAND ${here}/../integration/shardctl/counters_test.sh ${bin} ${v0_2}/bin)
+function(old_clients_test release tier)
+    skv_test(ordered.old_clients_${release} ${tier} TIMEOUT 600
+        ENV SHARDKV_BIN_DIR=${bin} SHARDKV_OLD_BIN_DIR=${${release}}/bin PYTHONPATH=${here}/../support/python
+        PROPERTIES FIXTURES_REQUIRED ${release} COMMAND ${PYTHON3} -B ${here}/test_ordered_old_clients.py)
+endfunction()
+old_clients_test(v0_1 full)
+old_clients_test(v0_2 full)
+old_clients_test(v0_3 integration)
 function(adoption_test name tier)
     skv_test(nodes.Adoption${name} ${tier} TIMEOUT 600 ENV SHARDKV_OLD_BIN_DIR=${v0_2}/bin
         LABELS normal-priority PROPERTIES FIXTURES_REQUIRED v0_2

@@ -1,0 +1,106 @@
+"""A released shardctl, and with it that release's client library, in a cluster with an ordered prefix.
+
+SHARDKV_OLD_BIN_DIR has the released programs.
+"""
+import os
+import subprocess
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import ordered
+from two_groups import TwoGroups
+
+SHARDCTL = os.path.join(os.environ["SHARDKV_OLD_BIN_DIR"], "shardctl")
+REFUSAL = "ordered prefix|not supported"
+
+
+class OldClients(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(TwoGroups())
+        ordered.add(cls.cluster, "o/")
+        ordered.split(cls.cluster, "o/m")
+        for key in ("o.a", "o/a", "o/x{t}", "o0a"):
+            cls.cluster.must("put", key, "v")
+
+    def start(self, *arguments):
+        process = subprocess.Popen([SHARDCTL, *arguments, "--timeout=60s"], env=self.cluster.environment, text=True,
+                                   stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        self.addCleanup(process.kill)
+        return process
+
+    def old(self, *arguments):
+        process = self.start(*arguments)
+        out, error = process.communicate(timeout=50)
+        self.assertEqual(process.returncode, 0, error)
+        return out
+
+    def assert_refused(self, process):
+        out, error = process.communicate(timeout=50)
+        print(process.args[1:], error)
+        self.assertGreater(process.returncode, 0, (process.args, out))
+        self.assertRegex(error, REFUSAL, process.args)
+        return out
+
+    def need(self, command):
+        if subprocess.run([SHARDCTL, command, "--help"], capture_output=True, check=False).returncode != 0:
+            self.skipTest(f"this release has no '{command}'")
+
+    def test_keys(self):
+        self.old("put", "hashed", "1")
+        self.assertEqual(self.old("get", "hashed").strip(), "1")
+        for arguments in (("get", "o/a"), ("get", "o/none"), ("put", "o/a", "2"), ("delete", "o/a")):
+            self.assert_refused(self.start(*arguments))
+        self.assertEqual(self.cluster.must("get", "o/a").strip(), "v")
+
+    def test_status(self):
+        self.old("status")
+        self.old("query")
+
+    def test_export(self):
+        self.assertEqual(self.assert_refused(self.start("export")), "")
+
+    def test_scans(self):
+        self.need("ls")
+        for prefix in ("o.", "o0"):  # the neighbors of "o/"
+            self.assertEqual(self.old("ls", prefix, "--keys-only").split(), [prefix + "a"])
+            self.assertIn(prefix + "a", self.old("export", "--prefix", prefix))
+        for arguments in (("ls",), ("ls", "o"), ("ls", "o/x{t}"), ("ls", "o/", "--reverse"), ("export", "--prefix=o")):
+            self.assertEqual(self.assert_refused(self.start(*arguments)), "")
+
+    def test_backup(self):
+        self.need("backup")
+        self.assert_refused(self.start("backup", os.path.join(self.cluster.work, "backup")))
+
+    def test_watches(self):
+        self.need("watch")
+        for arguments in (("o/a",), ("--prefix", "o"), ("--tag", "t")):
+            self.assert_refused(self.start("watch", *arguments))
+        watch = self.start("watch", "--prefix", "w")
+        with ThreadPoolExecutor() as pool:
+            line = pool.submit(watch.stdout.readline)
+            self.cluster.must("put", "w0", "v", accept=lambda _: line.done())
+        self.assertIn("w0", line.result())
+        ordered.add(self.cluster, "w/")
+        self.assert_refused(watch)
+
+    def test_put_races_with_a_new_prefix(self):
+        """Either the put or the prefix is refused. The put starts later in each round."""
+        for delay in range(4):
+            key = f"race{delay}/a"
+            with ThreadPoolExecutor() as pool:
+                added = pool.submit(self.cluster.ctl, "ordered", "add", key[:-1], "--yes")
+                for _ in range(delay):
+                    self.old("query")
+                put = self.start("put", key, "v")
+            if added.result().returncode == 0:
+                self.assert_refused(put)
+                self.assertEqual(self.cluster.must("ls", key), "")
+            else:
+                put.communicate(timeout=50)
+                self.assertEqual(put.returncode, 0, added.result())
+                self.assertEqual(self.cluster.must("get", key).strip(), "v")
+
+
+if __name__ == "__main__":
+    unittest.main()
