@@ -5,6 +5,7 @@
 #include "base/assert.h"
 #include "base/rng.h"
 #include "base/threads/condition.h"
+#include "client/scan/scan_bundler.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -14,6 +15,7 @@
 static void group_destroy(struct asked_group *group)
 {
     controller_client_destroy(group->calls);
+    scan_bundler_destroy(group->scans);
     free(group->addresses);
     free(group);
 }
@@ -60,6 +62,7 @@ static int find_or_make(struct skv_client *client, uint64_t id, const char *addr
         group->id = id;
         group->addresses = mem_strdup(addresses);
         group->calls = calls;
+        group->scans = scan_bundler_create(calls, client->clock, client->cluster_id);
         group->next = client->groups;
         client->groups = group;
     }

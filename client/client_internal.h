@@ -38,6 +38,7 @@ struct asked_group {
     uint64_t id;
     char *addresses;
     struct controller_client *calls;
+    struct scan_bundler *scans;
     uint32_t users;
     uint64_t view_read_ns; /* when it last answered a read of a pinned view; 0: never */
 };

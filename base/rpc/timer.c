@@ -28,6 +28,7 @@ struct rpc__timers {
     struct heap heap;
     size_t timer_count; /* created and not yet destroyed */
     struct rpc_timer *running;
+    uint64_t wake_ns; /* the thread looks at the heap again by then */
     bool stopping;
 };
 
@@ -62,6 +63,7 @@ static void *timers_main(void *argument)
     pthread_mutex_lock(&timers->lock);
     while (!timers->stopping) {
         struct rpc_timer *first = heap_first(&timers->heap);
+        timers->wake_ns = first != NULL ? first->deadline_ns : UINT64_MAX;
         if (first == NULL) {
             pthread_cond_wait(&timers->changed, &timers->lock);
             continue;
@@ -127,7 +129,7 @@ void rpc_timer_set(struct rpc_timer *timer, uint64_t deadline_ns)
     if (deadline_ns != UINT64_MAX && !timer->closing) {
         timer->deadline_ns = deadline_ns;
         heap_push(&timers->heap, timer);
-        if (timer->at == HEAP_FIRST) {
+        if (deadline_ns < timers->wake_ns) {
             pthread_cond_signal(&timers->changed);
         }
     }

@@ -8,6 +8,7 @@
 #include "base/assert.h"
 #include "base/min_max.h"
 #include "base/threads/condition.h"
+#include "client/scan/scan_bundler.h"
 #include "proto/methods.h"
 
 #include <stddef.h>
@@ -20,7 +21,9 @@
 #define QUESTION_NS (3 * NS_PER_S)
 _Static_assert(QUESTION_NS >= CLUSTER_SNAPSHOT_SILENCE_NS, "one failed read shows a lost view");
 enum { QUESTION_DOUBLINGS = 3 };
-enum { FIRST_RANGE_ROWS = 256 }; /* a reader without a limit may still stop early */
+/* Such a page of a range may travel in a bundle. A scan without a limit starts with one, because its
+ * reader may stop early. */
+enum { SHORT_ROWS = 256 };
 #define BYTES_MAX_DEFAULT (64ull * 1024 * 1024)
 
 struct question {
@@ -210,8 +213,12 @@ static int send_request(struct skv_scan *scan, uint32_t lane, struct msg_scan_re
     *question = (struct question){
         .scan = scan, .group = group, .lane = lane, .shard = message.shard, .sent_ns = now_ns};
     scan->references++;
-    error = controller_client_call(group->calls, METHOD_KV_SCAN, &request,
-                                   now_ns + (QUESTION_NS << scan->timeouts), answered, question);
+    uint64_t deadline_ns = now_ns + (QUESTION_NS << scan->timeouts);
+    bool is_short = scan->phase == BY_RANGE && snapshot == NULL && message.rows_max <= SHORT_ROWS &&
+                    scan->last_error == 0 && scan->largest_page_bytes < SCAN_BYTES_MAX / 2;
+    error = is_short ? scan_bundler_call(group->scans, &request, deadline_ns, answered, question)
+                     : controller_client_call(group->calls, METHOD_KV_SCAN, &request, deadline_ns,
+                                              answered, question);
     if (error != 0) {
         scan->references--;
         client__group_release(client, group, message.shard, 0, NULL);
@@ -229,7 +236,7 @@ static int ask_range(struct skv_scan *scan, struct msg_scan_request *message, ui
     struct buf storage = {0};
     int error = 0;
     if (scan->limit == 0 && scan->given_count == 0 && scan->range.tag.size == 0) {
-        message->rows_max = (uint32_t)min_of(message->rows_max, FIRST_RANGE_ROWS);
+        message->rows_max = (uint32_t)min_of(message->rows_max, SHORT_ROWS);
     }
     if (scan_segment_clip(&scan->segment, map, message, &storage,
                           scan_merge_boundary(scan->merge, lane))) {

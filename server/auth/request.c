@@ -6,6 +6,7 @@
 #include "proto/messages/messages_json.h"
 #include "proto/messages/messages_snapshot.h"
 #include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan_parts.h"
 #include "proto/request/reservation.h"
 #include "proto/transaction.h"
 #include <inttypes.h>
@@ -161,6 +162,31 @@ static int snapshot_claims(struct bytes request, claim_fn take, void *context)
     return 0;
 }
 
+static int scan_claims(struct bytes request, claim_fn take, void *context)
+{
+    struct scan_parts parts;
+    int error = scan_parts_decode(request, &parts);
+    if (parts.count == 0) {
+        parts.items[parts.count++] = request;
+    }
+    struct buf after = {0};
+    for (uint32_t i = 0; i < parts.count && error == 0; i++) {
+        struct msg_scan_request message = {0};
+        error = msg_scan_request_decode(parts.items[i], &message);
+        scan_bounds_key_before(message.start_key, &after);
+        const struct claim claim = {
+            .right = RIGHT_READ,
+            .range = {.prefix = message.prefix,
+                      .after = after.size > 0 ? buf_view(&after) : message.after_key,
+                      .before = message.before_key}};
+        if (error == 0 && !take(context, &claim)) {
+            break;
+        }
+    }
+    buf_deinit(&after);
+    return error;
+}
+
 int request_claims(const struct request_method *method, struct bytes request, claim_fn take,
                    void *context)
 {
@@ -171,23 +197,10 @@ int request_claims(const struct request_method *method, struct bytes request, cl
     if (strcmp(method->name, METHOD_KV_SNAPSHOT) == 0) {
         return snapshot_claims(request, take, context);
     }
-    struct claim claim = {.right = RIGHT_READ};
     if (strcmp(method->name, METHOD_KV_SCAN) == 0) {
-        struct msg_scan_request message = {0};
-        int error = msg_scan_request_decode(request, &message);
-        if (error != 0) {
-            return error;
-        }
-        struct buf after = {0};
-        scan_bounds_key_before(message.start_key, &after);
-        claim.range =
-            (struct roles_range){.prefix = message.prefix,
-                                 .after = after.size > 0 ? buf_view(&after) : message.after_key,
-                                 .before = message.before_key};
-        (void)take(context, &claim);
-        buf_deinit(&after);
-        return 0;
+        return scan_claims(request, take, context);
     }
+    struct claim claim = {.right = RIGHT_READ};
     if (strcmp(method->name, METHOD_KV_FILL) == 0) { /* its answer tells what the keys have, too */
         struct msg_fill_request message = {0};
         int error = msg_fill_request_decode(request, &message);

@@ -14,10 +14,12 @@
  * Pieces of one moment that is held (kv_hold.c) need none of that. */
 #include "shardkv/machine/read/kv_scan.h"
 #include "shardkv/service/redirect.h"
+#include "shardkv/service/scan_bundle.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
 #include "proto/methods.h"
+#include "proto/ranges/scan_parts.h"
 
 #include <stdlib.h>
 
@@ -29,6 +31,9 @@ struct scan {
     struct scan *next; /* which is read together with it */
     struct kv_service *service;
     struct rpc_call *call;
+    struct scan_bundle *bundle; /* NULL: it has the call to itself */
+    uint32_t part;              /* of the bundle */
+    uint32_t rules;             /* service__rules when it arrived */
     uint64_t account;
     struct msg_scan_request request; /* its keys point into `owner` */
     struct blob *owner;
@@ -85,8 +90,13 @@ static void answer(struct kv_service *service, struct rpc_call *call, uint32_t s
 static void finish(struct scan *scan, int error, struct msg_scan_response *response)
 {
     struct msg_scan_response *empty = response == NULL ? mem_calloc(1, sizeof(*empty)) : NULL;
-    answer(scan->service, scan->call, scan->request.shard, error, NULL,
-           response != NULL ? response : empty);
+    response = response != NULL ? response : empty;
+    if (scan->bundle != NULL) {
+        response->ranged = true;
+        scan_bundle_answer(scan->bundle, scan->part, error == 0 ? response : NULL);
+    } else {
+        answer(scan->service, scan->call, scan->request.shard, error, NULL, response);
+    }
     free(empty);
     blob_unref(scan->owner);
     free(scan);
@@ -242,14 +252,25 @@ static bool group_scan_job(struct scan *scan, int error)
     return true;
 }
 
+/* Whether to go on after a wait. */
+static int check_again(struct scan *scan)
+{
+    int error = service__check_call(scan->call, scan->group == NULL ? scan->request.bytes_max : 0);
+    if (error != 0) {
+        return error;
+    }
+    if (scan->bundle == NULL) {
+        return service__reauthorize(scan->service, scan->call, METHOD_KV_SCAN, scan->owner);
+    }
+    return scan->rules != service__rules(scan->service) || scan_bundle_is_full(scan->bundle)
+               ? ERR_BUSY
+               : 0;
+}
+
 static bool scan_job(void *context, bool stopping)
 {
     struct scan *scan = context;
-    size_t reply_bytes = scan->group == NULL ? scan->request.bytes_max : 0;
-    int error = stopping ? ERR_SHUTDOWN : service__check_call(scan->call, reply_bytes);
-    if (error == 0) {
-        error = service__reauthorize(scan->service, scan->call, METHOD_KV_SCAN, scan->owner);
-    }
+    int error = stopping ? ERR_SHUTDOWN : check_again(scan);
     if (error != 0 && scan->group == NULL) {
         finish(scan, error, NULL);
         return true;
@@ -371,14 +392,18 @@ static void read_next(struct kv_service *service)
     }
 }
 
-/* takes `scan` */
-static void read_soon(struct scan *scan)
+/* takes the list of scans from `scan` to `last`, which are of one account */
+static void read_soon(struct scan *scan, struct scan *last)
 {
     struct kv_service *service = scan->service;
     pthread_mutex_lock(&service->mutex);
     if (service->scans_are_read && service->scans_account != scan->account) {
         pthread_mutex_unlock(&service->mutex);
-        read_alone(scan, 0);
+        while (scan != NULL) {
+            struct scan *next = scan->next;
+            read_alone(scan, 0);
+            scan = next;
+        }
         return;
     }
     service->scans_account = scan->account;
@@ -387,7 +412,7 @@ static void read_soon(struct scan *scan)
     } else {
         service->scans_first = scan;
     }
-    service->scans_last = scan;
+    service->scans_last = last;
     bool waits = service->scans_are_read;
     service->scans_are_read = true;
     pthread_mutex_unlock(&service->mutex);
@@ -420,13 +445,57 @@ static int check_request(const struct kv_service *service, const struct msg_scan
     return error;
 }
 
+static struct scan *scan_create(struct kv_service *service, struct rpc_call *call,
+                                const struct msg_scan_request *request, struct blob *owner)
+{
+    struct scan *scan = mem_alloc(sizeof(*scan));
+    *scan = (struct scan){.service = service,
+                          .call = call,
+                          .rules = service__rules(service),
+                          .account = rpc_call_account(call),
+                          .request = *request,
+                          .owner = blob_ref(owner)};
+    scan->request.rows_max = limit(request->rows_max, SCAN_ROWS_MAX);
+    scan->request.bytes_max = limit(request->bytes_max, SCAN_BYTES_MAX);
+    scan->group_slot = charge_for_slots(&service->group_scan_slots, scan->account);
+    scan->group_memory = charge_for_memory(scan->account);
+    return scan;
+}
+
+static void start_bundle(struct kv_service *service, struct rpc_call *call,
+                         const struct scan_parts *parts, struct blob *owner)
+{
+    struct scan_bundle *bundle = scan_bundle_create(call, parts->count);
+    struct scan *first = NULL;
+    struct scan *last = NULL;
+    bool is_valid = true; /* the parts after a malformed one have not been authorized */
+    for (uint32_t i = 0; i < parts->count; i++) {
+        struct msg_scan_request request = {0};
+        is_valid = is_valid && msg_scan_request_decode(parts->items[i], &request) == 0;
+        if (!is_valid || request.moment != 0 || request.shards.size > 0) {
+            scan_bundle_answer(bundle, i, NULL);
+            continue;
+        }
+        struct scan *scan = scan_create(service, call, &request, owner);
+        scan->bundle = bundle;
+        scan->part = i;
+        *(last != NULL ? &last->next : &first) = scan;
+        last = scan;
+    }
+    if (first != NULL) {
+        read_soon(first, last);
+    }
+}
+
 static void handle_scan(void *context, struct rpc_call *call, struct bytes request,
                         struct blob *owner)
 {
     struct kv_service *service = context;
     struct msg_scan_request message = {0};
     const char *text = NULL;
-    int error = msg_scan_request_decode(request, &message);
+    struct scan_parts parts;
+    int error = scan_parts_decode(request, &parts);
+    error = error != 0 ? error : msg_scan_request_decode(request, &message);
     if (error == 0) {
         error = check_request(service, &message, &text);
     }
@@ -436,16 +505,13 @@ static void handle_scan(void *context, struct rpc_call *call, struct bytes reque
         free(response);
         return;
     }
-    message.rows_max = limit(message.rows_max, SCAN_ROWS_MAX);
-    message.bytes_max = limit(message.bytes_max, SCAN_BYTES_MAX);
-    struct scan *scan = mem_alloc(sizeof(*scan));
-    *scan = (struct scan){
-        .service = service, .call = call, .request = message, .owner = blob_ref(owner)};
-    scan->account = rpc_call_account(call);
-    scan->group_slot = charge_for_slots(&service->group_scan_slots, scan->account);
-    scan->group_memory = charge_for_memory(scan->account);
+    if (parts.count > 0) {
+        start_bundle(service, call, &parts, owner);
+        return;
+    }
+    struct scan *scan = scan_create(service, call, &message, owner);
     if (message.moment == 0) {
-        read_soon(scan);
+        read_soon(scan, scan);
         return;
     }
     /* A moment that is held is in the log, and over: nobody need be asked whether it is the newest. */

@@ -20,7 +20,7 @@ enum {
     GAPS_MAX = 8,         /* that are filled for one reader */
     READS_SPARED = 64,    /* after rows that were too large, so many readers do not try */
     READ_AHEAD_BYTES_MAX = 16 * 1024,
-    FULL_READ_AHEAD_SHARE = 32, /* of the misses, while the cache is full */
+    FULL_ADMITTED_SHARE = 32, /* of the misses, while the cache is full */
 };
 
 struct row_piece {
@@ -353,13 +353,12 @@ static bool fill_gap(struct row_pieces *pieces, const struct store *below, struc
     return piece != NULL && list_add(pieces, piece);
 }
 
-/* Reading ahead costs more than the reader's own rows, and pays only if the piece stays. A full
+/* A piece costs more than the reader's own rows, and pays only if it stays. A full
  * cache therefore admits only a few, which lets it follow a changing load. With the mutex held. */
-static bool admits(struct row_pieces *pieces, const struct store_piece *piece)
+static bool admits(struct row_pieces *pieces)
 {
-    return piece->read_ahead_end.size == 0 ||
-           pieces->bytes <= pieces->bytes_max - pieces->bytes_max / PIECE_SHARE ||
-           ++pieces->full_miss_count % FULL_READ_AHEAD_SHARE == 0;
+    return pieces->bytes <= pieces->bytes_max - pieces->bytes_max / PIECE_SHARE ||
+           ++pieces->full_miss_count % FULL_ADMITTED_SHARE == 0;
 }
 
 static bool is_spared(struct row_pieces *pieces)
@@ -392,7 +391,7 @@ bool row_pieces_shorten(struct row_pieces *pieces, const struct store *below,
     pthread_mutex_lock(&pieces->mutex);
     while (fetched && walk.rows < walk.rows_max && !is_through(&walk)) {
         if (!(piece->backward ? step_down : step_up)(pieces, &walk)) {
-            fetched = gaps < GAPS_MAX && admits(pieces, piece) && fill_gap(pieces, below, &walk);
+            fetched = gaps < GAPS_MAX && admits(pieces) && fill_gap(pieces, below, &walk);
             gaps++;
         }
     }
