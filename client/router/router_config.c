@@ -263,6 +263,9 @@ static bool take_foundation(struct router *router, const struct config *config)
     if (config->foundation != 0) {
         router->foundation = config->foundation;
     }
+    if (router->base != NULL) {
+        router->base->foundation = router->foundation; /* it may come without a new number */
+    }
     return MUTANT(stale_config_accepted) || others || config->number > router->config_number;
 }
 

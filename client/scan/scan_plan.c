@@ -7,9 +7,8 @@
 
 const struct shard_map *scan__map(const struct skv_scan *scan)
 {
-    return scan->snapshot != NULL && scan->snapshot->map != NULL
-               ? shard_map_ref(scan->snapshot->map)
-               : client_shard_map(scan->client);
+    return scan->snapshot != NULL ? shard_map_ref(scan->snapshot->map)
+                                  : client_shard_map(scan->client);
 }
 
 /* Returns the number of lanes for all hash shards. */

@@ -468,11 +468,10 @@ static void start_bundle(struct kv_service *service, struct rpc_call *call,
     struct scan_bundle *bundle = scan_bundle_create(call, parts->count);
     struct scan *first = NULL;
     struct scan *last = NULL;
-    bool is_valid = true; /* the parts after a malformed one have not been authorized */
     for (uint32_t i = 0; i < parts->count; i++) {
         struct msg_scan_request request = {0};
-        is_valid = is_valid && msg_scan_request_decode(parts->items[i], &request) == 0;
-        if (!is_valid || request.moment != 0 || request.shards.size > 0) {
+        if (msg_scan_request_decode(parts->items[i], &request) != 0 || request.moment != 0 ||
+            request.shards.size > 0) {
             scan_bundle_answer(bundle, i, NULL);
             continue;
         }

@@ -66,7 +66,8 @@ def inputs():
                           "part": bytes([VERB_PREPARE]) + VALUE[:16] + varint(1000) + sized(HOME) + steps}],
         "Batch": [{"reads": True, "operations": block(GET, [sized(LARGE[0])] * 8192)}, *costly,
                   {"operations": block(PUT, [sized(PREFIX + b"%d" % i) + sized(VALUE[:990]) for i in range(8192)])}],
-        "Scan": [{"shard": SHARD, "prefix": PREFIX + name, "keys_only": keys_only} for name in (b"large", b"") for keys_only in (False, True)],
+        "Scan": [{"shard": SHARD, "prefix": PREFIX + name, "keys_only": keys_only} for name in (b"large", b"") for keys_only in (False, True)] + [
+            {"parts": [bytes([2 << 3, SHARD, 8 << 3 | 2]) + sized(PREFIX + b"large")] * 32}],
         "CountRedisKeys": [{"shard": SHARD, "shards": b"\xff" * 2048, "prefix": PREFIX, "databases": 0xffff,
                             "excluded": sized(PREFIX + b"0:") * 8000}],
         "Hold": [{"shard": SHARD}],

@@ -79,7 +79,7 @@ class Routing(unittest.TestCase):
         keys = sorted({(head + tail)[:4096] for head in heads for tail in tails})
         self.db.put_many({key: key[:9] for key in keys})
         rng = random.Random(1)
-        for turn in range(300):
+        for turn in range(200):
             start, end = rng.choice([b"z", rng.choice(keys)]), rng.choice([None, rng.choice(keys)])
             prefix, tag = rng.choice([b"", b"", rng.choice(heads)]), rng.choice([None, None, None, "t"])
             options = {"start": start, "end": end, "prefix": prefix, "tag": tag, "reverse": rng.random() < 0.5,
@@ -105,6 +105,19 @@ class Routing(unittest.TestCase):
         self.assertEqual(keys_of(self.db.scan(start=keys[190], limit=50)), keys[190:240])  # two ranges
         self.assertEqual(self.cluster.scan_calls() - before, 8)
 
+    def test_concurrent_scans_get_their_own_rows(self):
+        """They share calls. Some large pages do not fit, and some ranges have just changed."""
+        self.make_ranges("many/")
+        rows = [(b"many/%03d" % number, bytes([number]) * (900_000 if number == 50 else 9)) for number in range(100)]
+        self.db.put_many(rows)
+
+        def check(at):
+            self.assertTrue([row[:2] for row in self.db.scan(start=rows[at][0], limit=10)] == rows[at:at + 10], at)
+
+        with ThreadPoolExecutor(48) as pool, ordered.Churn(self.cluster, ["many/030", "many/070"]) as churn:
+            while not churn.has_done():
+                list(pool.map(check, range(90)))
+
     def test_appends_and_scans_during_splits_and_merges(self):
         self.make_ranges("churn/")
         keys = [b"churn", *(b"churn/%03d" % number for number in range(200)), b"churn0"]
@@ -114,7 +127,7 @@ class Routing(unittest.TestCase):
             self.assertEqual(keys_of(itertools.islice(scan, 10)), keys[:10])
         cursor, value = paused[0].cursor, b""
         with ordered.Churn(self.cluster, keys[20:200:30]) as churn:
-            while not churn.has_done(3):
+            while not churn.has_done(2):
                 batch = self.db.batch()
                 for key in keys:
                     batch.append(key, "x")

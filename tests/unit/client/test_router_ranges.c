@@ -3,6 +3,7 @@
 
 #include "proto/ranges/map_change.h"
 #include "proto/ranges/route_update.h"
+#include "proto/transaction.h"
 
 enum { FIRST_RANGE = FIXTURE_SHARDS };
 
@@ -148,7 +149,7 @@ static void test_hashed_write_switches_only_after_the_refusal(void **state)
 static void test_transaction_ends_with_the_new_map(void **state)
 {
     (void)state;
-    const struct op_result refusals[] = {{.error = ERR_UNSUPPORTED, .version = RESULT_ORDERED_KEY},
+    const struct op_result refusals[] = {{.error = ERR_UNSUPPORTED, .version = RESULT_ORDERED_STEP},
                                          {.error = ERR_SHARD_RANGE}};
     for (size_t i = 0; i < 2; i++) {
         struct fixture fixture = fixture_make();
@@ -159,6 +160,7 @@ static void test_transaction_ends_with_the_new_map(void **state)
         lose(&fixture, &flight);
         take(&fixture, &flight);
         refuse_with_map(&fixture, &flight, refusals[i], config);
+        advance(&fixture, 2 * MS);
         expect_completion(&fixture, 1, OUTCOME_NOT_DONE, ERR_SHARD_RANGE);
         assert_int_equal(router_map(fixture.router)->version, config->map->version);
         config_free(config);
