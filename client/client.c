@@ -37,6 +37,8 @@ static_assert((int)SKV_DONE == (int)OUTCOME_DONE && (int)SKV_NOT_DONE == (int)OU
 OPERATIONS(PUBLIC_OPERATION)
 OPERATIONS_ON_MANY(PUBLIC_OPERATION)
 
+#define NO_CONFIG ((struct msg_known_config){0})
+
 enum { ROUND_BATCHES_MAX = 8, ROUND_COMPLETIONS_MAX = 128 };
 /* For this many rounds, callbacks run before a batch is sent, so that their commands join it. */
 enum { CALLBACKS_FIRST_ROUNDS = 4 };
@@ -266,54 +268,71 @@ static void config_changed(void *context, const struct config *config)
     client__pump(client);
 }
 
+static int take_update(struct skv_client *client, struct bytes update)
+{
+    pthread_mutex_lock(&client->mutex);
+    int error = router_update(client->router, update, clock_now_ns(client->clock));
+    pthread_mutex_unlock(&client->mutex);
+    return error;
+}
+
 static void config_updated(void *context, struct bytes update)
 {
-    struct skv_client *client = context;
-    pthread_mutex_lock(&client->mutex);
-    /* After an error, the router queries the controllers. */
-    (void)!router_update(client->router, update, clock_now_ns(client->clock));
-    pthread_mutex_unlock(&client->mutex);
-    client__pump(client);
+    (void)take_update(context, update); /* after an error, the router wants a query */
+    client__pump(context);
+}
+
+static void encode_query(const struct skv_client *client, struct msg_known_config known,
+                         struct buf *request)
+{
+    struct msg_query_request query = {
+        .header = {.cluster_id = client->cluster_id}, .latest = true, .known = known};
+    buf_init(request);
+    msg_query_request_encode(&query, request);
+}
+
+static void query_done(void *context, int error, const char *text, struct bytes reply);
+
+static int start_query(struct skv_client *client, struct msg_known_config known)
+{
+    struct buf request;
+    encode_query(client, known, &request);
+    int error =
+        controller_client_call(client->controllers, METHOD_CONTROLLER_QUERY, &request,
+                               clock_now_ns(client->clock) + CLIENT_QUERY_NS, query_done, client);
+    buf_deinit(&request);
+    return error;
 }
 
 static void query_done(void *context, int error, const char *text, struct bytes reply)
 {
     struct skv_client *client = context;
     struct msg_query_response response = {0};
+    bool needs_config = false;
     (void)text;
     error = error != 0 ? error : msg_query_response_decode(reply, &response);
     if (error == 0 && response.config != NULL) {
         config_changed(client, response.config);
     } else if (error == 0 && response.update.size > 0) {
-        config_updated(client, response.update);
+        needs_config = take_update(client, response.update) == ERR_PROTOCOL;
     }
     msg_query_response_deinit(&response);
-    pthread_mutex_lock(&client->mutex);
-    client->querying = false;
-    pthread_mutex_unlock(&client->mutex);
+    if (!needs_config || start_query(client, NO_CONFIG) != 0) {
+        pthread_mutex_lock(&client->mutex);
+        client->querying = false;
+        pthread_mutex_unlock(&client->mutex);
+    }
     client__pump(client);
-}
-
-static void encode_query(struct skv_client *client, struct buf *request)
-{
-    struct msg_query_request query = {.header = {.cluster_id = client->cluster_id}, .latest = true};
-    struct router_stats stats;
-    pthread_mutex_lock(&client->mutex);
-    router_stats(client->router, &stats);
-    query.known =
-        (struct msg_known_config){stats.config_number, router_identity(client->router).instance_id};
-    pthread_mutex_unlock(&client->mutex);
-    buf_init(request);
-    msg_query_request_encode(&query, request);
 }
 
 static void query(struct skv_client *client)
 {
-    struct buf request;
-    encode_query(client, &request);
-    int error =
-        controller_client_call(client->controllers, METHOD_CONTROLLER_QUERY, &request,
-                               clock_now_ns(client->clock) + CLIENT_QUERY_NS, query_done, client);
+    struct router_stats stats;
+    pthread_mutex_lock(&client->mutex);
+    router_stats(client->router, &stats);
+    uint64_t instance_id = router_identity(client->router).instance_id;
+    pthread_mutex_unlock(&client->mutex);
+    int error = start_query(client, (struct msg_known_config){stats.config_number, instance_id});
     pthread_mutex_lock(&client->mutex);
     if (error != 0) {
         client->querying = false;
@@ -323,7 +342,6 @@ static void query(struct skv_client *client)
         pthread_cond_broadcast(&client->changed);
     }
     pthread_mutex_unlock(&client->mutex);
-    buf_deinit(&request);
 }
 
 /* `user`: on a thread of the user's, inside skv_start; nothing is delivered, and skv_close waits
@@ -654,7 +672,7 @@ static int learn_config(struct skv_client *client, uint64_t deadline_ns, char *w
     struct buf request;
     struct buf reply;
     struct msg_query_response response = {0};
-    encode_query(client, &request);
+    encode_query(client, NO_CONFIG, &request);
     buf_init(&reply);
     int error = controller_client_call_wait(client->controllers, METHOD_CONTROLLER_QUERY, &request,
                                             deadline_ns, &reply, why, why_size);
@@ -706,7 +724,7 @@ static int await_controller(struct skv_client *client, uint64_t deadline_ns, cha
 {
     struct buf request;
     struct buf reply = {0};
-    encode_query(client, &request);
+    encode_query(client, NO_CONFIG, &request);
     int error = controller_client_call_wait(client->controllers, METHOD_CONTROLLER_QUERY, &request,
                                             deadline_ns, &reply, why, why_size);
     buf_deinit(&request);

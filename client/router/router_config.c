@@ -236,6 +236,7 @@ void router__learn_place(struct router *router, uint64_t number, struct shard_pl
 static void forget_numbers(struct router *router)
 {
     router->config_number = 0;
+    router->map_number = 0;
     for (uint32_t i = 0; i < router->shard_count; i++) {
         router->shards[i].number = 0;
     }
@@ -317,8 +318,8 @@ int router_config(struct router *router, const struct config *config, uint64_t n
     } else if (!take_foundation(router, config)) {
         return 0;
     }
-    /* The number is 0 if the controllers are new, and their map versions are their own. */
-    if (router->config_number == 0 || config->map->version > router->map->version) {
+    if (config->number >= router->map_number) {
+        router->map_number = config->number;
         router__set_map(router, config->map);
     }
     config_free(router->base);

@@ -233,6 +233,7 @@ struct router {
     uint64_t replacements; /* see struct router_identity */
     uint32_t shard_count;  /* 0: no config yet */
     const struct shard_map *map; /* may be newer than the config */
+    uint64_t map_number;         /* of the config that it is from */
     struct config *base;         /* a copy of the config, if updates can build on it */
     struct write_window ordered_writes;
     struct shard *shards;

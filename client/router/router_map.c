@@ -78,7 +78,8 @@ static int take_partial(struct router *router, const struct route_update *update
         (map->hash_count != router->map->hash_count || map->shard_count > SHARD_COUNT_MAX)) {
         error = ERR_PROTOCOL;
     }
-    if (error == 0 && map->version > router->map->version) {
+    if (error == 0 && update->number > router->map_number) {
+        router->map_number = update->number;
         router__set_map(router, map);
         for (size_t i = 0; i < update->groups.count; i++) {
             router__learn_group(router, update->number, &update->groups.items[i]);
@@ -98,8 +99,8 @@ static int take_complete(struct router *router, const struct route_update *updat
         return 0;
     }
     struct config *config = NULL;
-    int error = router->base != NULL ? route_update_apply(update, router->base, &config)
-                                     : ERR_CONFIG_BEHIND;
+    int error =
+        router->base != NULL ? route_update_apply(update, router->base, &config) : ERR_PROTOCOL;
     error = error != 0 ? error : router_config(router, config, now_ns);
     config_free(config);
     return error;

@@ -1,15 +1,39 @@
 /* The encoding of a route update:
  *
- *     varint base number, number; u64 instance ID; the sized map; groups; varint 0; places, to the end
+ *     varint base number, base checksum, number; u64 instance ID; the sized map; groups; varint 0; places, to the end
  *
  *     group   varint ID, u64 instance ID, u8 departed, u8 count, sized addresses
  *     place   varint shard, owner, source */
 #include "proto/ranges/route_update.h"
 
 #include "proto/messages/wire.h"
+#include "proto/row_sum.h"
 
 #include <stdlib.h>
 #include <string.h>
+
+/* Of all that an update may omit. The order of replicas does not count. */
+static uint64_t checksum(const struct config *config)
+{
+    struct buf all = {0};
+    uint64_t sum = 0;
+    shard_map_encode(config->map, 0, &all);
+    for (uint32_t shard = 0; shard < config->shard_count; shard++) {
+        put_varint(&all, config->owners[shard]);
+        put_varint(&all, config->sources[shard]);
+    }
+    for (uint32_t i = 0; i < config->group_count; i++) {
+        const struct config_group *group = &config->groups[i];
+        put_u64(&all, group->foundation);
+        put_u8(&all, group->departed);
+        for (uint32_t k = 0; k < group->replica_count; k++) {
+            sum += row_sum(bytes_of_string(group->replicas[k].address), group->id, BYTES_EMPTY);
+        }
+    }
+    sum += row_sum(buf_view(&all), 0, BYTES_EMPTY);
+    buf_deinit(&all);
+    return sum;
+}
 
 static void put_head(struct buf *out, const struct config *config, uint64_t known_version)
 {
@@ -64,6 +88,7 @@ static void put_changed_groups(struct buf *out, const struct config *base,
 void route_update_encode(const struct config *base, const struct config *config, struct buf *out)
 {
     put_varint(out, base->number);
+    put_varint(out, base != config ? checksum(base) : 0);
     put_head(out, config, base->map->version);
     put_changed_groups(out, base, config);
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
@@ -95,6 +120,7 @@ void route_update_encode_partial(uint64_t known_version, const struct config *co
             mark_group(config, config->sources[shard], is_needed);
         }
     }
+    put_varint(out, 0);
     put_varint(out, 0);
     put_head(out, config, known_version);
     for (uint32_t i = 0; i < config->group_count; i++) {
@@ -128,6 +154,7 @@ int route_update_decode(struct bytes bytes, struct route_update *out)
 {
     struct reader reader = reader_of(bytes);
     *out = (struct route_update){.base_number = get_varint(&reader)};
+    out->base_checksum = get_varint(&reader);
     out->number = get_varint(&reader);
     out->instance_id = get_u64(&reader);
     out->map = get_sized(&reader, bytes.size);
@@ -188,7 +215,8 @@ int route_update_apply(const struct route_update *update, const struct config *b
         return ERR_CONFIG_BEHIND;
     }
     const struct shard_map *map = NULL;
-    bool valid = shard_map_decode(base->map, update->map, &map) == 0 &&
+    bool valid = update->base_checksum == checksum(base) &&
+                 shard_map_decode(base->map, update->map, &map) == 0 &&
                  map->shard_count >= base->shard_count && map->shard_count <= SHARD_COUNT_MAX;
     for (size_t i = 0; i < update->places.count && valid; i++) {
         valid = update->places.items[i].shard < map->shard_count;

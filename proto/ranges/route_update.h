@@ -16,6 +16,7 @@ struct shard_place {
 
 struct route_update {
     uint64_t base_number; /* 0: it is partial */
+    uint64_t base_checksum; /* a rebuilt history may have another config under that number */
     uint64_t number;
     uint64_t instance_id; /* of the controllers */
     struct bytes map;     /* for shard_map_decode; borrowed from the encoded update */
@@ -38,7 +39,8 @@ void route_update_encode_partial(uint64_t known_version, const struct config *co
 int route_update_decode(struct bytes bytes, struct route_update *out) MUST_USE;
 void route_update_deinit(struct route_update *update);
 
-/* gives *out, which is only for routing. ERR_CONFIG_BEHIND: the update has another base. ERR_PROTOCOL. */
+/* gives *out, which is only for routing. ERR_CONFIG_BEHIND: the update has another base.
+ * ERR_PROTOCOL: only the whole config helps. */
 int route_update_apply(const struct route_update *update, const struct config *base,
                        struct config **out) MUST_USE;
 

@@ -36,6 +36,12 @@ static void add_shard(struct kv_service *service, const struct kv_table *table, 
     }
 }
 
+static bool has_ordered_key(const struct op_result *result)
+{
+    return result->error == ERR_UNSUPPORTED &&
+           (result->version == RESULT_ORDERED_KEY || result->version == RESULT_ORDERED_STEP);
+}
+
 bool service__add_routes(struct kv_service *service, const struct kv_table *table,
                          const struct answered_batch *batch, struct msg_batch_response *response)
 {
@@ -58,28 +64,51 @@ bool service__add_routes(struct kv_service *service, const struct kv_table *tabl
          i < count && block_next(&block, &op) == 0 && results_next(&reader, op.kind, &result) == 0;
          i++) {
         bool is_elsewhere = result.error == ERR_WRONG_GROUP || result.error == ERR_SHARD_MOVING;
-        bool is_ordered =
-            result.error == ERR_UNSUPPORTED &&
-            (result.version == RESULT_ORDERED_KEY || result.version == RESULT_ORDERED_STEP);
         if (is_elsewhere) {
             add_shard(service, table, op_shard(&op, map), response);
-        } else if (is_ordered && batch->map_version == 0 && !needs_map) {
-            msg_response_header_set(&response->header, 0, service_ordered_keys_text);
         }
-        needs_map |= is_elsewhere || is_ordered || result.error == ERR_SHARD_RANGE;
+        needs_map |= is_elsewhere || has_ordered_key(&result) || result.error == ERR_SHARD_RANGE;
     }
     config_share_unref(newest);
     return needs_map;
 }
 
-void service__encode_update(struct kv_service *service, const struct kv_table *table,
-                            const struct answered_batch *batch, struct buf *out)
+static void explain_ordered_keys(const struct answered_batch *batch,
+                                 struct msg_batch_response *response, struct buf *results)
 {
+    struct block_reader block;
+    struct reader reader;
+    uint32_t count = 0;
+    if (block_open(batch->block, &block) != 0 ||
+        results_open(response->results, &reader, &count) != 0) {
+        return;
+    }
+    struct op op;
+    struct op_result result;
+    results_put_count(results, count);
+    while (block_next(&block, &op) == 0 && results_next(&reader, op.kind, &result) == 0) {
+        if (has_ordered_key(&result)) {
+            result = (struct op_result){.error = service__ordered_keys_error(batch->instance_id)};
+            msg_response_header_set(&response->header, 0, service_ordered_keys_text);
+        }
+        results_put(results, op.kind, &result);
+    }
+    response->results = buf_view(results);
+}
+
+void service__add_update(struct kv_service *service, const struct kv_table *table,
+                         const struct answered_batch *batch, struct msg_batch_response *response,
+                         struct buf *storage)
+{
+    if (batch->map_version == 0) {
+        explain_ordered_keys(batch, response, storage);
+        return;
+    }
     struct config_share *newest = service__newest_config(service, table);
-    if (newest != NULL && batch->map_version != 0 &&
-        batch->map_version < config_share_get(newest)->map->version &&
+    if (newest != NULL && batch->map_version < config_share_get(newest)->map->version &&
         auth_still_admits(service->options.auth, METHOD_CONTROLLER_QUERY, batch->caller)) {
-        route_update_encode_partial(batch->map_version, config_share_get(newest), out);
+        route_update_encode_partial(batch->map_version, config_share_get(newest), storage);
+        response->update = buf_view(storage);
     }
     config_share_unref(newest);
 }

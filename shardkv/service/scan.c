@@ -18,6 +18,7 @@
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
+#include "proto/instance_id.h"
 #include "proto/methods.h"
 #include "proto/ranges/scan_parts.h"
 
@@ -68,9 +69,7 @@ static void answer(struct kv_service *service, struct rpc_call *call, uint32_t s
         response->shard_version = 0;
         response->agreed = (struct msg_agreed_rows){0};
     }
-    if (text == NULL && error == ERR_UNSUPPORTED) {
-        text = service_ordered_keys_text;
-    } else if (text == NULL && error == ERR_SHARD_RANGE) {
+    if (text == NULL && error == ERR_SHARD_RANGE) {
         text = "some of the keys are in another shard: fetch the current shard map";
     }
     response->ranged = true;
@@ -94,6 +93,10 @@ static void finish(struct scan *scan, int error, struct msg_scan_response *respo
     if (scan->bundle != NULL) {
         response->ranged = true;
         scan_bundle_answer(scan->bundle, scan->part, error == 0 ? response : NULL);
+    } else if (error == ERR_UNSUPPORTED) {
+        error = service__ordered_keys_error(instance_id_of_request(blob_view(scan->owner)));
+        answer(scan->service, scan->call, scan->request.shard, error, service_ordered_keys_text,
+               response);
     } else {
         answer(scan->service, scan->call, scan->request.shard, error, NULL, response);
     }

@@ -52,6 +52,7 @@ struct block_call {
     struct batch_stream *stream;
     uint64_t batch_id;
     uint64_t map_version;     /* the client's */
+    uint64_t instance_id;     /* that it named */
     struct charge memory;     /* of the message */
     const char *refusal_text; /* NULL: the error's own */
     bool reads;
@@ -236,14 +237,13 @@ static void call_finish(struct block_call *call, int error, struct bytes answer)
     }
     call_count(call, error, response->results);
     struct kv_table *table = kv_machine_table(service->options.machine);
-    const struct answered_batch batch = {call->caller, call->map_version, call->block,
-                                         (flags & KV_RESULT_REFUSED) != 0};
+    const struct answered_batch batch = {call->caller, call->map_version, call->instance_id,
+                                         call->block, (flags & KV_RESULT_REFUSED) != 0};
     struct buf update = {0};
     bool needs_map = error == 0 ? service__add_routes(service, table, &batch, response)
                                 : error == ERR_SHARD_RANGE;
     if (needs_map && check_answers_read(call->stream) == 0) {
-        service__encode_update(service, table, &batch, &update);
-        response->update = buf_view(&update);
+        service__add_update(service, table, &batch, response, &update);
     }
     if (error == 0 && !call->reads && auth_is_on(service->guard)) {
         auth_block_answered(service->options.auth, call->caller, call->block, response->results);
@@ -545,6 +545,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         .stream = stream,
         .batch_id = request.batch_id,
         .map_version = request.map_version,
+        .instance_id = request.instance_id,
         .memory = charge_for_memory(rpc_stream_account(handle)),
         .reads = request.reads,
         .wants_notices = request.wants_notices,

@@ -11,7 +11,9 @@ import ordered
 from two_groups import TwoGroups
 
 SHARDCTL = os.path.join(os.environ["SHARDKV_OLD_BIN_DIR"], "shardctl")
-REFUSAL = "ordered prefix|not supported"
+VERSION = subprocess.check_output([SHARDCTL, "--version"], text=True)
+# Earlier libraries replace the server's text with their own.
+REFUSAL = "ordered prefix" if " 0.3." in VERSION else "ordered prefix|not supported|backward|too old"
 
 
 class OldClients(unittest.TestCase):

@@ -1,8 +1,12 @@
 """Gets, puts and scans of ordered keys, alone and together with hashed ones."""
+import contextlib
 import itertools
+import os
 import random
 import re
 import signal
+import socket
+import struct
 import subprocess
 import sys
 import unittest
@@ -51,6 +55,17 @@ class Measured(TwoGroups):
 
     def start_controller(self):
         self.start("c", "shardctrler", "--id", "1", "--peers", f"1={self.controllers}", "--shards", str(self.shards))
+
+
+def bytes_received_from(address):
+    """On this process's connections: tcp_info.tcpi_bytes_received."""
+    total = 0
+    for number in os.listdir("/proc/self/fd"):
+        with contextlib.suppress(OSError), socket.fromfd(int(number), socket.AF_INET6, socket.SOCK_STREAM) as connection:
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 136)
+            if address.endswith(f":{connection.getpeername()[1]}"):
+                total += struct.unpack_from("Q", info, 128)[0]
+    return total
 
 
 def keys_of(rows):
@@ -161,6 +176,17 @@ class Routing(unittest.TestCase):
         keys = [entry.key.decode() for page in api.stream("Scan", prefix=b"api") for entry in page.entries]
         self.assertEqual(keys, ["api", "api/a", "api/x"])
         self.assertEqual(self.cluster.must("ls", "api", "--keys-only").split(), keys)
+
+    def test_update_omits_the_rest_of_the_map(self):
+        def received():
+            number = ordered.ctl(self.cluster, "query")["number"]
+            wait_until(lambda: self.db.stats().config_number >= number, "the client has the newest config")
+            return bytes_received_from(self.cluster.controllers)
+
+        self.make_ranges("l" * 4000)  # 16,000 bytes of bounds
+        before = received()
+        self.make_ranges("update/", "update/m")
+        self.assertIn(received() - before, range(1, 16000))
 
     def test_stale_clients_need_no_controller(self):
         cluster = self.cluster

@@ -220,7 +220,8 @@ static void test_update_has_only_the_changes(void **state)
     split(config, "o/m", 3);
     route_update_encode(base, config, &update);
     assert_in_range(update.size, 1, 200);
-    assert_int_equal(router_update(fixture.router, buf_view(&update), fixture.now_ns), ERR_CONFIG_BEHIND);
+    assert_int_equal(router_update(fixture.router, buf_view(&update), fixture.now_ns),
+                     ERR_PROTOCOL);
     assert_true(router_wants_config(fixture.router, fixture.now_ns));
     give(&fixture, base);
     assert_int_equal(router_update(fixture.router, buf_view(&update), fixture.now_ns), 0);
@@ -229,6 +230,17 @@ static void test_update_has_only_the_changes(void **state)
     }
     assert_true(router_group_is_member(fixture.router, 1));
     assert_false(router_group_is_member(fixture.router, 2));
+    /* The next one builds on that result, and on no other config with its number. */
+    for (int is_rebuilt = 1; is_rebuilt >= 0; is_rebuilt--) {
+        config->owners[0] = is_rebuilt ? 3 : 1;
+        struct config *next = config_clone(config);
+        split(next, "o/n", 1);
+        buf_clear(&update);
+        route_update_encode(config, next, &update);
+        assert_int_equal(router_update(fixture.router, buf_view(&update), fixture.now_ns),
+                         is_rebuilt ? ERR_PROTOCOL : 0);
+        config_free(next);
+    }
     buf_deinit(&update);
     config_free(base);
     config_free(config);

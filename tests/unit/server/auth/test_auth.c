@@ -9,6 +9,7 @@
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_json.h"
 #include "proto/methods.h"
+#include "proto/ranges/scan_parts.h"
 #include "server/auth/audit.h"
 #include "server/auth/auth.h"
 #include "server/auth/request.h"
@@ -247,6 +248,31 @@ static void test_unreadable_certificate_is_denied(void **state)
     }
 }
 
+static void test_each_scan_of_a_bundle_needs_permission(void **state)
+{
+    const struct fixture *fixture = *state;
+    static const char *const starts[] = {"k/", "k/5", "k.", "k/6"};
+    struct rpc_guard *guard = auth_guard(fixture->auth);
+    const struct rpc_caller bob = named("bob", "");
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    struct buf bundle = {0};
+    for (size_t i = 0; i < 4; i++) {
+        struct buf part = {0};
+        msg_scan_request_encode(&(struct msg_scan_request){.start_key = bytes_of_string(starts[i]),
+                                                           .before_key = bytes_of_string("k0")},
+                                &part);
+        scan_parts_append(&bundle, buf_view(&part));
+        assert_int_equal(
+            guard->admit(guard->context, METHOD_KV_SCAN, &bob, buf_view(&part), NULL, text),
+            i == 2 ? ERR_DENIED : 0);
+        assert_int_equal(
+            guard->admit(guard->context, METHOD_KV_SCAN, &bob, buf_view(&bundle), NULL, text),
+            i >= 2 ? ERR_DENIED : 0);
+        buf_deinit(&part);
+    }
+    buf_deinit(&bundle);
+}
+
 static void test_malformed_request_is_not_admitted(void **state)
 {
     const struct fixture *fixture = *state;
@@ -356,6 +382,7 @@ int main(void)
         TEST(test_a_block_is_judged_by_operation),
         TEST(test_who_reads_all_keys_is_told_apart),
         TEST(test_unreadable_certificate_is_denied),
+        TEST(test_each_scan_of_a_bundle_needs_permission),
         TEST(test_malformed_request_is_not_admitted),
         TEST(test_rules_that_cannot_be_saved_are_not_trusted_after_a_restart),
         TEST(test_audit_log_that_cannot_be_opened_stops_the_start),
