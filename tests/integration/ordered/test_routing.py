@@ -180,7 +180,7 @@ class Routing(unittest.TestCase):
     def test_update_omits_the_rest_of_the_map(self):
         def received():
             number = ordered.ctl(self.cluster, "query")["number"]
-            wait_until(lambda: self.db.stats().config_number >= number, "the client has the newest config")
+            wait_until(lambda: self.db.stats()["config_number"] >= number, "the client has the newest config")
             return bytes_received_from(self.cluster.controllers)
 
         self.make_ranges("l" * 4000)  # 16,000 bytes of bounds
