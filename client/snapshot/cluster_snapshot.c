@@ -48,6 +48,7 @@ int cluster_snapshot_take(struct skv_client *client, const struct cluster_snapsh
     const struct snapshot_wanted wanted = {
         .shards = options->wanted,
         .range = options->range,
+        .all_shards = options->all_shards,
         .keys = options->keys,
         .key_count = options->key_count,
         .pin = options->pin,

@@ -65,6 +65,7 @@ struct cluster_snapshot_options {
      * linearizable for them. key_view.h reads it. */
     const struct skv_key *keys;
     uint32_t key_count;
+    bool all_shards;     /* for a caller that also reads keys outside `range` */
     bool pin;            /* false: only the versions are wanted */
     bool linearizable;   /* delays all writes by about one commit; ignored with a `range` */
     uint64_t timeout_ns; /* retries through failovers and migrations for this long */

@@ -38,6 +38,7 @@ struct snapshot_wanted {
     /* Either shards, and `take_shards` gets each group's result once the snapshot is valid, */
     const bool *shards; /* as cluster_snapshot_options.wanted */
     struct roles_range range;
+    bool all_shards;
     bool pin;
     bool linearizable;
     void (*take_shards)(void *context, const struct shard_map *map,

@@ -33,7 +33,8 @@ static void read_range(struct snapshot_shards *shards, const struct snapshot_wan
 {
     const struct shard_map *map = shards->map;
     struct buf storage[2] = {{0}};
-    struct key_interval keys = snapshot_keys(wanted->range, storage);
+    struct key_interval keys =
+        wanted->all_shards ? KEY_INTERVAL_ALL : snapshot_keys(wanted->range, storage);
     bool has_hashed = key_interval_is_empty(keys) || shard_map_prefix(map, keys) == NULL;
     for (uint32_t shard = 0; shard < map->hash_count && has_hashed; shard++) {
         if (wanted->shards == NULL || wanted->shards[shard]) {

@@ -226,6 +226,7 @@ static void take(void *context)
     struct export_snapshot *snapshot = context;
     struct skv_client *client = store_client(snapshot->store);
     struct cluster_snapshot_options options = {.pin = true,
+                                               .all_shards = true,
                                                .linearizable = true,
                                                .timeout_ns =
                                                    store_timeout_ms(snapshot->store) * NS_PER_MS};
