@@ -265,6 +265,12 @@ static bool change_jobs(struct config_state *state, const struct change *change,
     if (request->action != MSG_JOB_MOVED) {
         *error = advance(state, change, &made, why, why_size);
     }
+    /* Otherwise new migrations of ranges would start right after all were paused. */
+    if ((request->action == MSG_JOB_PAUSE || request->action == MSG_JOB_RESUME) && *error == 0 &&
+        request->job_count == 0 && history_latest(state->history)->map->prefix_count > 0) {
+        state->ranges = state->ranges != NULL ? state->ranges : range_state_create();
+        state->ranges->info.settings.paused = request->action == MSG_JOB_PAUSE;
+    }
     if (request->action == MSG_JOB_MOVED || (request->action == MSG_JOB_TAKE_BACK && made)) {
         note_moved(state, request);
     }

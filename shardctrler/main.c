@@ -116,6 +116,7 @@ static enum server_exit run(struct controller *controller, struct config_machine
                                                              .rpc = server->rpc,
                                                              .auth = server->auth,
                                                              .node = node,
+                                                             .balancer = balancer,
                                                              .machine = machine},
                                  server->rpc_server, &controller->placement);
     }

@@ -1,3 +1,3 @@
 # The messages and credentials that shardctl, nodes and the controllers exchange.
-skv_room(NAME cluster/control USES base proto cluster/placement base/rpc client LIBRARIES PkgConfig::CRYPTO)
+skv_room(NAME cluster/control USES base proto cluster/placement cluster/policy base/rpc client LIBRARIES PkgConfig::CRYPTO)
 target_link_libraries(cluster-control PUBLIC PkgConfig::JANSSON)

@@ -2,6 +2,7 @@
 #include "shardctrler/placement/observer_internal.h"
 
 #include "base/clock.h"
+#include "cluster/policy/range_plan.h"
 
 #define GOAL_NS         NS_PER_S
 #define STATUS_FRESH_NS (6 * NS_PER_S)
@@ -96,7 +97,8 @@ static void track_unserved(struct watched_group *group, const struct config *con
     for (uint32_t i = 0; leader != NULL && group->id != 0 && i < config->shard_count;
          i++, shard++) {
         shard = shard < config->shard_count ? shard : 0;
-        if (config->owners[shard] == group->id && !is_served[shard]) {
+        if (config->owners[shard] == group->id && !is_served[shard] &&
+            !key_interval_is_empty(shard_map_keys(config->map, shard))) {
             bool continues = i == 0 && group->unserved_since_ns != 0;
             group->unserved_since_ns = continues ? group->unserved_since_ns : now_ns;
             group->unserved_shard = shard;
@@ -158,8 +160,12 @@ static void view_group(struct watched_group *group, const struct config *config,
     }
     for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
         const struct msg_shard_status *shard = &leader->status->shards[i];
+        bool moves = shard->state != SHARD_SERVING || shard->peer_group != 0;
         out->is_migrating |=
-            !out->is_joined || shard->state != SHARD_SERVING || shard->peer_group != 0;
+            !out->is_joined || (moves && !shard_map_is_range(config->map, shard->shard));
+    }
+    if (out->is_joined || group->departed_in == 0 || config->map->prefix_count == 0) {
+        group->departed_in = out->is_joined ? 0 : config->number;
     }
     track_unserved(group, config, now_ns);
     out->member_count = 0;
@@ -175,9 +181,11 @@ static struct group_view *view_of(const struct observer *observer, uint64_t id)
     return group != NULL ? &observer->views.items[group - observer->groups.items] : NULL;
 }
 
-/* A group that is behind in the configs may still have to fetch shards from one that has left. */
+/* A group that is behind in the configs may still have to fetch shards from one that has left.
+ * It need not have the newest config, because splits may create new ones all the time. */
 static bool is_released(const struct observer *observer, const struct config *config, uint64_t id)
 {
+    uint64_t departed_in = observer__find_group(observer, id)->departed_in;
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
         if (config->owners[shard] == 0 && config->sources[shard] == id) {
             return false;
@@ -187,7 +195,7 @@ static bool is_released(const struct observer *observer, const struct config *co
         const struct watched_replica *leader = leader_of(&observer->groups.items[i]);
         const struct group_view *view = &observer->views.items[i];
         if (view->id != 0 && view->is_joined &&
-            (leader == NULL || leader->status->config_number < config->number)) {
+            (leader == NULL || leader->status->config_number < departed_in)) {
             return false;
         }
         for (uint32_t k = 0; leader != NULL && k < leader->status->shard_count; k++) {
@@ -207,7 +215,7 @@ void observer__build_views(struct observer *observer, const struct config *confi
     }
     for (uint32_t i = 0; i < config->job_count; i++) {
         const uint64_t ids[] = {config->jobs[i].to, config->owners[config->jobs[i].shard]};
-        for (size_t k = 0; k < 2; k++) {
+        for (size_t k = 0; k < 2 && !range_job_is_routine(config, &config->jobs[i]); k++) {
             struct group_view *view = view_of(observer, ids[k]);
             if (view != NULL) {
                 view->is_migrating = true;

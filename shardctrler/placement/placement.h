@@ -17,6 +17,7 @@ struct placement_options {
     struct auth *auth;
     struct node *node;
     struct config_machine *machine;
+    struct balancer *balancer;
 };
 
 /* gives *out, and adds the methods to `server`, which has not started yet. */

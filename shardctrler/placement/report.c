@@ -1,6 +1,8 @@
 /* Controller.Report: docs/reference/cluster-report.md. */
 #include "shardctrler/placement/placement_internal.h"
 
+#include "shardctrler/balancer.h"
+
 #include <inttypes.h>
 #include <stdarg.h>
 
@@ -72,11 +74,13 @@ static struct quorum quorum_of(const struct group_view *group)
     return quorum;
 }
 
+/* Without spares. */
 static uint32_t count_shards(const struct config *config, uint64_t owner)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < config->shard_count; i++) {
-        count += config->owners[i] == owner;
+        count +=
+            config->owners[i] == owner && !key_interval_is_empty(shard_map_keys(config->map, i));
     }
     return count;
 }
@@ -415,8 +419,8 @@ static double progress_of(const struct report *report, const struct topology_job
                                       whole != 0 ? whole : group->bytes);
     }
     if (job->step == JOB_STEP_LEAVE) {
-        uint32_t share =
-            view->shard_count / (view->group_count > 1 ? (uint32_t)view->group_count - 1 : 1);
+        uint32_t share = report->placement->config->shard_count /
+                         (view->group_count > 1 ? (uint32_t)view->group_count - 1 : 1);
         return 0.95 * (1 - fraction(count_shards(report->placement->config, job->group_id), share));
     }
     return job->step == JOB_STEP_DONE                                    ? 1
@@ -596,6 +600,9 @@ int placement__report(struct placement *placement, struct request *request)
     (void)json_object_set_new(request->reply, "certificates",
                               placement__certificates_json(placement));
     (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
+    (void)json_object_update_new(
+        request->reply,
+        json_pack("{s:o*}", "ranges", balancer_range_report(placement->options.balancer)));
     free(report.totals);
     return 0;
 }

@@ -101,6 +101,9 @@ static void finish(struct scan *scan, int error, struct msg_scan_response *respo
         answer(scan->service, scan->call, scan->request.shard, error, NULL, response);
     }
     free(empty);
+    if (response != NULL && response->row_count > 0) {
+        load_sampler_add_scan(scan->service->load, response->rows[0].key, response->row_count);
+    }
     blob_unref(scan->owner);
     free(scan);
 }

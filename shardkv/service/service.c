@@ -68,6 +68,7 @@ struct kv_service *kv_service_create(const struct kv_service_options *options)
     service->watch = create_watch(service);
     service->scan_hints = kv_scan_hints_create();
     service->brakes = brakes_create();
+    service->load = load_sampler_create(options->clock != NULL ? options->clock : clock_system());
     service->deferral = deferral_create(options->node, options->rpc, options->clock);
     service->admission =
         admission_create(options->node, options->machine, service->deferral,
@@ -202,6 +203,7 @@ void kv_service_destroy(struct kv_service *service)
     shard_metrics_destroy(service->shards);
     op_metrics_destroy(service->operations);
     slow_calls_destroy(service->slow_calls);
+    load_sampler_destroy(service->load);
     config_share_unref(service->newest);
     pthread_mutex_destroy(&service->mutex);
     free(service->delays);

@@ -9,6 +9,7 @@
 #include "shardkv/machine/checksum/kv_hash.h"
 #include "shardkv/machine/ranges/kv_fence.h"
 #include "shardkv/service/checksum/scrubber.h"
+#include "shardkv/service/ranges/range_survey.h"
 #include "shardkv/store/store_failure.h"
 
 #include <stdio.h>
@@ -21,6 +22,10 @@ enum {
      * part: a busy group of any size answers within the time that an impatient caller has. */
     ROWS_COUNTED_MAX = 128 * 1024,
     ROWS_COUNTED_MIN = 128, /* of one shard */
+    /* To count in one range, the store searches the unflushed rows of all ranges. */
+    UNFLUSHED_BYTES_SEARCHED_MAX = 128 << 20,
+    /* A transfer would restart a transaction that has prepared more. */
+    PREPARED_BYTES_MAX = 4 << 20,
 };
 
 struct status_call {
@@ -28,7 +33,9 @@ struct status_call {
     struct rpc_call *call;
     struct msg_status_response *response;
     struct charge memory; /* of `response`, while a worker has it */
-    bool with_hash;
+    struct msg_status_request request;
+    uint64_t unflushed_bytes; /* of all ranges */
+    uint64_t searched_bytes;
     uint32_t next_shard;
     uint32_t sized;
     uint64_t count_until_ns;
@@ -77,7 +84,7 @@ static bool hash_job(void *context, bool stopping)
 /* takes `status` */
 static void run_on(struct worker *worker, worker_job_fn job, struct status_call *status)
 {
-    size_t bytes = sizeof(*status->response) +
+    size_t bytes = sizeof(*status->response) + status->response->range_stats.size +
                    status->response->shard_count * sizeof(*status->response->shards);
     int error = charge_set(&status->memory, bytes)
                     ? worker_add_for(worker, status->memory.account, job, status)
@@ -95,13 +102,24 @@ static uint32_t rows_counted_max(const struct msg_status_response *response)
 
 /* Large values make each look at a shard slow. Then its bytes are estimated, and its keys as if
  * they were like those that were counted. */
-static int size_shard(struct status_call *status, uint32_t shard, struct kv_shard_size *out)
+static int size_shard(struct status_call *status, const struct msg_shard_status *shard,
+                      struct kv_shard_size *out)
 {
     const struct kv_service_options *options = &status->service->options;
     struct kv_shard_size *counted = &status->counted;
     bool late = options->clock != NULL && clock_now_ns(options->clock) > status->count_until_ns;
-    int error = kv_machine_shard_size(options->machine, shard,
-                                      late ? 0 : rows_counted_max(status->response), out);
+    if (shard->shard >= status->response->cluster_shards) {
+        status->searched_bytes += status->unflushed_bytes;
+        late |= status->searched_bytes > UNFLUSHED_BYTES_SEARCHED_MAX &&
+                (counted->bytes > 0 || shard->bytes == 0);
+    }
+    uint32_t rows_max = late ? 0 : rows_counted_max(status->response);
+    int error = kv_machine_shard_size(options->machine, shard->shard, rows_max, out);
+    bool is_partial = out->keys >= rows_max || out->bytes >= KV_SIZE_BYTES_COUNTED_MAX;
+    if (is_partial && shard->bytes > out->bytes) { /* measure_ranges has included unflushed rows */
+        out->keys = (uint64_t)((double)out->keys * (double)shard->bytes / (double)(out->bytes + 1));
+        out->bytes = shard->bytes;
+    }
     if (error == 0 && !late) {
         counted->keys += out->keys;
         counted->bytes += out->bytes;
@@ -118,7 +136,7 @@ static int size_shard(struct status_call *status, uint32_t shard, struct kv_shar
 static void finish_sized(struct status_call *status)
 {
     const struct kv_service_options *options = &status->service->options;
-    if (status->with_hash) {
+    if (status->request.with_hash) {
         run_on(options->hash_worker != NULL ? options->hash_worker : options->worker, hash_job,
                status);
     } else {
@@ -143,7 +161,7 @@ static bool size_shards(void *context, bool stopping)
             continue;
         }
         struct kv_shard_size size;
-        if (size_shard(status, shard->shard, &size) == 0) {
+        if (size_shard(status, shard, &size) == 0) {
             shard->keys = size.keys;
             shard->bytes = size.bytes;
         }
@@ -151,6 +169,67 @@ static bool size_shards(void *context, bool stopping)
         return false;
     }
     finish_sized(status);
+    return true;
+}
+
+/* takes `status` */
+static void start_sizing(struct status_call *status)
+{
+    const struct kv_service_options *options = &status->service->options;
+    if (status->request.without_sizes) {
+        finish_sized(status);
+        return;
+    }
+    if (options->clock != NULL) {
+        status->count_until_ns = clock_now_ns(options->clock) + STATUS_SIZES_NS;
+    }
+    run_on(options->worker, size_shards, status);
+}
+
+static void measure_ranges(struct status_call *status, const struct kv_table *table)
+{
+    const struct kv_service_options *options = &status->service->options;
+    const struct msg_status_request *request = &status->request;
+    struct msg_status_response *response = status->response;
+    struct kv_sizes *sizes = node_is_leader(options->node) || !request->without_sizes
+                                 ? kv_sizes_open(options->machine)
+                                 : NULL;
+    bool defers_planner = request->split_bytes != 0 &&
+                          kv_machine_promised_bytes(options->machine) > PREPARED_BYTES_MAX;
+    for (uint32_t i = 0; i < response->shard_count; i++) {
+        struct msg_shard_status *shard = &response->shards[i];
+        shard->transferable &= !defers_planner;
+        if (sizes != NULL && !request->without_sizes && shard->state == SHARD_SERVING &&
+            shard_map_is_range(table->map, shard->shard)) {
+            shard->bytes = kv_sizes_of_range(sizes, shard_map_keys(table->map, shard->shard));
+        }
+    }
+    status->unflushed_bytes = sizes != NULL ? kv_sizes_unflushed(sizes) : 0;
+    if (request->with_range_stats) {
+        range_survey_run(&(struct range_survey){.table = table,
+                                                .sampler = status->service->load,
+                                                .sizes = sizes,
+                                                .split_bytes = request->split_bytes,
+                                                .seed = node_log_time(options->node)},
+                         &response->range_stats);
+    }
+    kv_sizes_close(sizes);
+}
+
+static bool ranges_job(void *context, bool stopping)
+{
+    struct status_call *status = context;
+    int error = stopping ? ERR_SHUTDOWN : check_call(status->call);
+    if (error != 0) {
+        status_finish(status, error);
+        return true;
+    }
+    struct kv_table *table = kv_machine_table(status->service->options.machine);
+    if (table->map != NULL) {
+        measure_ranges(status, table);
+    }
+    kv_table_unref(table);
+    start_sizing(status);
     return true;
 }
 
@@ -306,6 +385,7 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     fill_shards(table, node_log_time(service->options.node), message.with_ranges, status->response);
     fill_delays(service, table, status->response);
     fill_scrub(table, &status->response->scrub);
+    bool has_ranges = table->map != NULL && table->map->prefix_count > 0;
     if (message.with_map && table->map != NULL && table->map->version != SHARD_MAP_FIRST_VERSION) {
         status->response->map = shard_map_ref(table->map);
     }
@@ -313,16 +393,17 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     if (message.with_operations) {
         fill_operations(service, rpc_call_caller(call), status->response);
     }
-    status->with_hash = message.with_hash;
+    if (message.split_bytes != 0 && !auth_is_staff(service->options.auth, rpc_call_caller(call))) {
+        message.split_bytes = 0;
+    }
+    status->request = message;
     status->memory = charge_for_memory(rpc_call_account(call));
-    if (message.without_sizes) {
-        finish_sized(status);
-        return;
+    if (has_ranges &&
+        (message.with_range_stats || (message.with_ranges && !message.without_sizes))) {
+        run_on(service->options.worker, ranges_job, status);
+    } else {
+        start_sizing(status);
     }
-    if (service->options.clock != NULL) {
-        status->count_until_ns = clock_now_ns(service->options.clock) + STATUS_SIZES_NS;
-    }
-    run_on(service->options.worker, size_shards, status);
 }
 
 int service__add_status(struct kv_service *service, struct rpc_server *server)

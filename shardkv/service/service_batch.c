@@ -209,6 +209,9 @@ static void call_count(const struct block_call *call, int error, struct bytes re
         op_metrics_add_block(service->operations, table->map, call->block, error, results, took_ns);
         kv_table_unref(table);
     }
+    if (error == 0) {
+        load_sampler_add_block(service->load, call->block, results);
+    }
     service__note_slow(service, call->block, took_ns);
 }
 

@@ -4,21 +4,22 @@
 
 #include "proto/command.h"
 #include "proto/messages/messages.h"
-#include "shardkv/machine/read/kv_group_scan.h"
-#include "shardkv/machine/read/kv_barrier.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/machine/read/kv_barrier.h"
+#include "shardkv/machine/read/kv_group_scan.h"
 #include "shardkv/service/deferral.h"
 #include "shardkv/service/finish_pace.h"
 #include "shardkv/service/limits/admission.h"
 #include "shardkv/service/limits/charges.h"
 #include "shardkv/service/limits/pause_allowance.h"
-#include "shardkv/service/migration/brakes.h"
 #include "shardkv/service/metrics/op_metrics.h"
+#include "shardkv/service/metrics/slow_calls.h"
+#include "shardkv/service/migration/brakes.h"
+#include "shardkv/service/migration/strain.h"
 #include "shardkv/service/quota/quota.h"
+#include "shardkv/service/ranges/load_sampler.h"
 #include "shardkv/service/service.h"
 #include "shardkv/service/space/disk_gate.h"
-#include "shardkv/service/metrics/slow_calls.h"
-#include "shardkv/service/migration/strain.h"
 
 #include <pthread.h>
 
@@ -43,6 +44,7 @@ struct kv_service {
     struct op_metrics *operations; /* NULL: without options.clock, as the next */
     struct shard_metrics *shards;
     struct slow_calls *slow_calls;
+    struct load_sampler *load;
     _Atomic uint64_t offload_until_ms; /* log time; see `validated` in snapshot.c */
     struct kv_scan_hints *scan_hints;
     struct budget fill_slots;       /* fill.c */

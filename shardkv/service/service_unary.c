@@ -55,6 +55,9 @@ static void reply(const struct unary *unary, const struct op_result *result, con
     if (unary->block != NULL) { /* else it is refused at once */
         service__note_slow(service, blob_view(unary->block), took_ns);
     }
+    if (unary->block != NULL && load_counts_result(result->error)) {
+        load_sampler_add_block(service->load, blob_view(unary->block), BYTES_EMPTY);
+    }
     rpc_call_outcome(unary->call, result->error);
     rpc_call_reply(unary->call, &bytes);
     buf_deinit(&bytes);

@@ -18,6 +18,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "base/vfs/vfs.h"
+#include "shardkv/store/space/memtable_sample.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
@@ -350,6 +351,14 @@ static int db_replace(void *store, const char *dir)
     return error;
 }
 
+static void sample_unflushed(void *store, store_sampled_fn take, void *context)
+{
+    struct store_rocksdb *db = store;
+    uint64_t count = store__property(db, "rocksdb.num-entries-active-mem-table") +
+                     store__property(db, "rocksdb.num-entries-imm-mem-tables");
+    memtable_sample_read(db->memtable_sample, count, take, context);
+}
+
 static uint64_t approximate_bytes(void *store, struct bytes from, struct bytes to)
 {
     struct store_rocksdb *db = store;
@@ -410,6 +419,7 @@ static const struct store_ops rocksdb_ops = {
     .check_copy = db_check_copy,
     .replace = db_replace,
     .approximate_bytes = approximate_bytes,
+    .sample_unflushed = sample_unflushed,
     .reclaim = reclaim,
 };
 
@@ -596,6 +606,7 @@ int store_rocksdb_open(const char *dir, const struct store_rocksdb_options *opti
     }
     pthread_mutex_init(&db->open_lock, NULL);
     pthread_mutex_init(&db->aside.mutex, NULL);
+    db->memtable_sample = memtable_sample_create();
     db->read = rocksdb_readoptions_create();
     db->write = rocksdb_writeoptions_create();
     rocksdb_writeoptions_disable_WAL(db->write, 1);
@@ -653,6 +664,7 @@ void store_rocksdb_close(struct store *store)
     rocksdb_readoptions_destroy(db->read);
     rocksdb_options_destroy(db->options);
     rocksdb_cache_destroy(db->blocks);
+    memtable_sample_destroy(db->memtable_sample);
     pthread_mutex_destroy(&db->open_lock);
     pthread_mutex_destroy(&db->space.mutex);
     pthread_mutex_destroy(&db->space.tuning_mutex);

@@ -108,6 +108,7 @@ struct store_rocksdb {
     uint32_t compaction_threads;
     struct store__aside aside;
     struct store__space space;
+    struct memtable_sample *memtable_sample;
 };
 
 /* The error that `message` stands for, which is logged; 0 when there is none.

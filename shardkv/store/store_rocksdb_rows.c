@@ -1,6 +1,7 @@
 /* How many rows get into RocksDB at once: as tables made beside it (store_rocksdb_ingest.c), through a memtable
  * when their values are large or too much waits to be merged. */
 #include "base/assert.h"
+#include "shardkv/store/space/memtable_sample.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 
 #include <stdlib.h>
@@ -27,6 +28,7 @@ static int write_batch(struct store_rocksdb *db, rocksdb_writebatch_t *batch,
     }
     char *message = NULL;
     rocksdb_write(db->db, db->write, batch, &message);
+    memtable_sample_add(db->memtable_sample, rows, count);
     /* An SST file that no write overlaps is never compacted, and keeps all newer blob files alive.
      * The empty key extends the next compaction to the files before these rows. */
     if (message == NULL && store__current_tuning(db).blob_gc_share > 0) {

@@ -640,6 +640,39 @@ static uint64_t approximate_bytes(void *store, struct bytes from, struct bytes t
     return buffer->below.ops->approximate_bytes(buffer->below.store, from, to);
 }
 
+/* Draws one row of each stretch. The seed is fixed, so an idle table always gives the same sample. */
+static void sample_table(const struct recent_rows *table, store_sampled_fn take, void *context)
+{
+    enum { SAMPLE_ROWS = 2048 };
+    size_t count = recent_rows_count(table);
+    size_t stretch = count / SAMPLE_ROWS + 1;
+    struct rng rng;
+    rng_init(&rng, 1);
+    for (size_t i = 0; i + stretch <= count; i += stretch) {
+        const struct store_row *row = recent_rows_at(table, i + rng_below(&rng, stretch));
+        if (!row->deleted) {
+            take(context, row, (row->key.size + row->value.size) * stretch);
+        }
+    }
+}
+
+static void sample_unflushed(void *store, store_sampled_fn take, void *context)
+{
+    struct write_buffer *buffer = store;
+    struct table_list tables = {0};
+    pthread_mutex_lock(&buffer->mutex);
+    list_tables(buffer, &tables);
+    sample_table(buffer->open, take, context);
+    pthread_mutex_unlock(&buffer->mutex);
+    for (size_t i = 1; i < tables.count; i++) {
+        sample_table(tables.tables[i], take, context);
+    }
+    table_list_deinit(&tables);
+    if (buffer->below.ops->sample_unflushed != NULL) {
+        buffer->below.ops->sample_unflushed(buffer->below.store, take, context);
+    }
+}
+
 static void reclaim(void *store, struct bytes from, struct bytes to)
 {
     struct write_buffer *buffer = store;
@@ -722,6 +755,7 @@ static const struct store_ops buffer_ops = {
     .check_copy = buffer_check_copy,
     .replace = buffer_replace,
     .approximate_bytes = approximate_bytes,
+    .sample_unflushed = sample_unflushed,
     .reclaim = reclaim,
 };
 

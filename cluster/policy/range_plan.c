@@ -1,0 +1,369 @@
+/* A round of the range planner, with its splits and merges. See range_plan.h. */
+#include "cluster/policy/range_plan_internal.h"
+
+#include "base/assert.h"
+
+enum {
+    TARGET_BYTES_MIN = 1 << 20, /* unless the setting is lower */
+    RANGES_PER_GROUP = 12,      /* at least, so that whole ranges can even out the bytes */
+    HOT_RANGES_PER_GROUP = 3,
+    COLD_DIVISOR = 8,  /* of the hot load */
+    MERGE_DIVISOR = 2, /* of the target size, for both neighbors together */
+    /* A restore may take hours to reach a range that it has prepared. */
+    UNUSED_WAIT_FACTOR = 100,
+    STAY_MS = 20000, /* after a move: two load windows */
+    WRITER_ARRIVAL_MS = 20000,
+    CLOCK_GAP_MAX_MS = 1000,
+};
+
+static uint64_t larger(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+struct range_policy range_plan_limits(struct range_policy policy, const struct range_totals *totals)
+{
+    uint64_t groups = larger(totals->group_count, 1);
+    uint64_t capacity = larger(totals->ranges_max, 1);
+    uint64_t bytes = larger((totals->range_bytes + totals->hash_bytes) / groups / RANGES_PER_GROUP,
+                            TARGET_BYTES_MIN);
+    uint64_t load = (totals->range_load + totals->hash_load) / groups / HOT_RANGES_PER_GROUP;
+    bytes = bytes < policy.target_bytes ? bytes : policy.target_bytes;
+    /* In a full map, average neighbors are small and cold enough to merge. */
+    policy.target_bytes = larger(bytes, totals->range_bytes / capacity * (2 * MERGE_DIVISOR + 1));
+    policy.hot_load =
+        larger(larger(load, policy.hot_load), totals->range_load * 2 * COLD_DIVISOR / capacity);
+    return policy;
+}
+
+/* ---- observing ---- */
+
+static bool group_remains(const struct range_cluster *cluster, uint64_t id)
+{
+    for (size_t i = 0; i < cluster->groups.count; i++) {
+        if (cluster->groups.items[i].id == id) {
+            return !cluster->groups.items[i].is_leaving;
+        }
+    }
+    return false;
+}
+
+static void observe_owner(const struct range_cluster *cluster, uint64_t group_id,
+                          struct range_memory *memory)
+{
+    if (memory->group_id != group_id && memory->group_id != 0) {
+        bool is_manual =
+            group_id != memory->planned_group_id && group_remains(cluster, memory->group_id);
+        memory->stays_until_ms =
+            cluster->now_ms + larger(STAY_MS, is_manual ? cluster->policy.merge_after_ms : 0);
+        memory->planned_group_id = 0;
+        memory->needs_group = false;
+    }
+    memory->group_id = group_id;
+}
+
+/* The neighbor that such writes reach next, or NULL. */
+static const struct range_view *neighbor(const struct range_cluster *cluster,
+                                         const struct range_view *range, enum write_order order)
+{
+    if (order == WRITES_DESCENDING) {
+        return range->starts_prefix ? NULL : range - 1;
+    }
+    bool is_last = range + 1 == cluster->ranges.items + cluster->ranges.count;
+    return is_last || range[1].starts_prefix ? NULL : range + 1;
+}
+
+static void observe_bounds(struct range_round *round, const struct range_view *range)
+{
+    const struct range_cluster *cluster = round->cluster;
+    struct range_memory *memory = range__memory(round, range);
+    if (memory->version != range->stats.version) {
+        const struct range_view *ahead = memory->planned_ahead == WRITES_ASCENDING
+                                             ? neighbor(cluster, range, WRITES_ASCENDING)
+                                             : range;
+        memory->version = range->stats.version;
+        memory->active_ms = cluster->now_ms;
+        memory->had_rows = memory->planned_merge;
+        if (memory->planned_ahead != WRITES_UNORDERED && ahead != NULL) {
+            range__memory(round, ahead)->needs_group = true;
+            range__memory(round, ahead)->stays_until_ms = 0;
+            range__memory(round, ahead)->awaits_writer_until_ms =
+                cluster->now_ms + WRITER_ARRIVAL_MS;
+        }
+    }
+    memory->planned_ahead = WRITES_UNORDERED;
+    memory->planned_merge = false;
+}
+
+static void observe_figures(struct range_round *round, const struct range_view *range)
+{
+    const struct range_stats *stats = &range->stats;
+    struct range_memory *memory = range__memory(round, range);
+    memory->is_taken = !range->is_ready || !stats->has_size;
+    if (!stats->has_size) {
+        return;
+    }
+    memory->weight[BY_BYTES] = (double)stats->bytes;
+    memory->weight[BY_LOAD] = (double)(stats->load - stats->sequential_load);
+    memory->had_rows |= stats->bytes > 0;
+    /* A bulk load shows only as growth. */
+    if (stats->load * COLD_DIVISOR > round->plan->limits.hot_load ||
+        stats->bytes / 2 > memory->active_bytes) {
+        memory->active_ms = round->cluster->now_ms;
+        memory->active_bytes = stats->bytes;
+    }
+}
+
+static void observe(struct range_round *round)
+{
+    const struct range_cluster *cluster = round->cluster;
+    struct range_totals totals = {.ranges_max = cluster->ranges_max};
+    for (size_t i = 0; i < cluster->groups.count; i++) {
+        const struct range_group *group = &cluster->groups.items[i];
+        round->groups[i] =
+            (struct group_tally){.weight = {(double)group->hash_bytes, (double)group->hash_load},
+                                 .usable_bytes = (double)group->usable_bytes,
+                                 .migrations = group->migrations};
+        totals.group_count += !group->is_leaving;
+        totals.hash_bytes += group->hash_bytes;
+        totals.hash_load += group->hash_load;
+    }
+    for (size_t i = 0; i < cluster->spares.count; i++) {
+        const struct range_spare *spare = &cluster->spares.items[i];
+        round->plan->memory.items[spare->shard] = (struct range_memory){0};
+        round->groups[spare->group].awaits_spare |= !spare->is_ready;
+        if (spare->is_ready) {
+            ARRAY_PUSH(&round->groups[spare->group].spares, spare->shard);
+        }
+    }
+    for (size_t i = 0; i < cluster->ranges.count; i++) {
+        const struct range_view *range = &cluster->ranges.items[i];
+        ASSERT_CMP(range->stats.shard, <, cluster->shard_count);
+        ASSERT_CMP(range->group, <, cluster->groups.count);
+        struct range_memory *memory = range__memory(round, range);
+        struct group_tally *group = &round->groups[range->group];
+        observe_owner(cluster, cluster->groups.items[range->group].id, memory);
+        observe_bounds(round, range);
+        observe_figures(round, range);
+        ARRAY_PUSH(&group->ranges, range);
+        group->weight[BY_BYTES] += memory->weight[BY_BYTES];
+        group->weight[BY_LOAD] += memory->weight[BY_LOAD];
+        totals.range_bytes += (uint64_t)memory->weight[BY_BYTES];
+        totals.range_load += (uint64_t)memory->weight[BY_LOAD];
+    }
+    round->plan->limits = range_plan_limits(cluster->policy, &totals);
+    round->mean_load =
+        (double)(totals.range_load + totals.hash_load) / (double)larger(totals.group_count, 1);
+}
+
+/* ---- splits ---- */
+
+/* Once all shard numbers are in use, a group can split only with a spare of another group. */
+static void fetch_spare(struct range_round *round, uint32_t to)
+{
+    if (round->groups[to].awaits_spare || !range__group_is_free(round, to)) {
+        return;
+    }
+    round->groups[to].awaits_spare = true;
+    struct group_tally *richest = &round->groups[to];
+    for (uint32_t i = 0; i < round->cluster->groups.count; i++) {
+        if (round->groups[i].spares.count > richest->spares.count &&
+            range__group_is_free(round, i)) {
+            richest = &round->groups[i];
+        }
+    }
+    if (richest->spares.count > 0) {
+        richest->migrations++;
+        round->groups[to].migrations++;
+        round->moves++;
+        ARRAY_PUSH(&round->plan->steps,
+                   (struct range_step){.kind = RANGE_STEP_MOVE,
+                                       .why = CONFIG_JOB_BALANCE,
+                                       .shard = richest->spares.items[--richest->spares.count],
+                                       .group = round->cluster->groups.items[to].id});
+    }
+}
+
+static bool wants_split(const struct range_round *round, const struct range_view *range,
+                        enum split_kind kind)
+{
+    const struct range_cluster *cluster = round->cluster;
+    const struct range_policy *limits = &round->plan->limits;
+    const struct range_stats *stats = &range->stats;
+    if (stats->split_keys[kind].size == 0 || range__memory(round, range)->is_taken ||
+        cluster->groups.items[range->group].is_leaving) {
+        return false;
+    }
+    if (kind == SPLIT_BY_SIZE) {
+        return stats->bytes > limits->target_bytes;
+    }
+    /* The other kinds only prepare a move, and leave the last quarter of the map to large ranges. */
+    if (cluster->groups.count == 1 ||
+        (cluster->ranges.count + round->splits) * 4 >= (size_t)cluster->ranges_max * 3) {
+        return false;
+    }
+    if (kind == SPLIT_BY_LOAD) {
+        return stats->load - stats->sequential_load > limits->hot_load;
+    }
+    const struct range_view *next = neighbor(cluster, range, stats->order);
+    return stats->bytes > limits->target_bytes / 4 * 3 &&
+           (next == NULL || cluster->now_ms >= range__memory(round, next)->awaits_writer_until_ms);
+}
+
+/* Returns false if the group has no shard for the new range. */
+static bool split(struct range_round *round, const struct range_view *range, enum split_kind kind)
+{
+    static const enum config_job_why reasons[SPLIT_KINDS] = {
+        [SPLIT_BY_SIZE] = CONFIG_JOB_SPLIT_SIZE,
+        [SPLIT_BY_LOAD] = CONFIG_JOB_SPLIT_LOAD,
+        [SPLIT_AHEAD] = CONFIG_JOB_SPLIT_AHEAD};
+    struct group_tally *group = &round->groups[range->group];
+    uint32_t to = RANGE_NEW_SHARD;
+    if (group->spares.count > 0) {
+        to = group->spares.items[--group->spares.count];
+    } else if (round->new_shards < round->cluster->new_shards_max) {
+        round->new_shards++;
+    } else {
+        return false;
+    }
+    struct range_memory *memory = range__memory(round, range);
+    memory->is_taken = true;
+    memory->planned_ahead = kind == SPLIT_AHEAD ? range->stats.order : WRITES_UNORDERED;
+    round->splits++;
+    ARRAY_PUSH(&round->plan->steps, (struct range_step){.kind = RANGE_STEP_SPLIT,
+                                                        .why = reasons[kind],
+                                                        .shard = range->stats.shard,
+                                                        .to = to,
+                                                        .key = range->stats.split_keys[kind]});
+    return true;
+}
+
+static void plan_splits(struct range_round *round)
+{
+    static const enum split_kind by_urgency[] = {SPLIT_AHEAD, SPLIT_BY_LOAD, SPLIT_BY_SIZE};
+    const struct range_cluster *cluster = round->cluster;
+    ARRAY(uint32_t) lacking = {0};
+    for (size_t k = 0; k < SPLIT_KINDS; k++) {
+        for (size_t i = 0; i < cluster->ranges.count && round->splits < RANGE_PLAN_TRANSFERS_MAX &&
+                           cluster->ranges.count + round->splits < cluster->ranges_max;
+             i++) {
+            const struct range_view *range = &cluster->ranges.items[i];
+            if (wants_split(round, range, by_urgency[k]) && !split(round, range, by_urgency[k])) {
+                ARRAY_PUSH(&lacking, range->group);
+            }
+        }
+    }
+    for (size_t i = 0; i < lacking.count; i++) {
+        fetch_spare(round, lacking.items[i]);
+    }
+    ARRAY_DEINIT(&lacking);
+}
+
+/* ---- merges ---- */
+
+static bool is_idle(const struct range_round *round, const struct range_view *range)
+{
+    const struct range_cluster *cluster = round->cluster;
+    const struct range_memory *memory = range__memory(round, range);
+    bool is_crowded = cluster->ranges.count * 4 >= (size_t)cluster->ranges_max * 3;
+    uint64_t factor = memory->had_rows || is_crowded ? 1 : UNUSED_WAIT_FACTOR;
+    return (cluster->now_ms - memory->active_ms) / factor >= cluster->policy.merge_after_ms;
+}
+
+/* A merge delays expiries by the gap between the clocks. */
+static bool clocks_agree(uint64_t a_ms, uint64_t b_ms)
+{
+    return a_ms == 0 || b_ms == 0 || (a_ms > b_ms ? a_ms - b_ms : b_ms - a_ms) <= CLOCK_GAP_MAX_MS;
+}
+
+/* Merges the ranges, or takes a step towards that. Returns false if it can do neither. */
+static bool merge(struct range_round *round, const struct range_view *lower,
+                  const struct range_view *upper)
+{
+    bool are_free =
+        !range__memory(round, lower)->is_taken && !range__memory(round, upper)->is_taken;
+    if (lower->group == upper->group) {
+        if (are_free && round->splits + round->merges < RANGE_PLAN_TRANSFERS_MAX) {
+            round->merges++;
+            range__memory(round, lower)->planned_merge = true;
+            ARRAY_PUSH(&round->plan->steps, (struct range_step){.kind = RANGE_STEP_MERGE,
+                                                                .why = CONFIG_JOB_MERGE,
+                                                                .shard = upper->stats.shard,
+                                                                .to = lower->stats.shard});
+        }
+        return true; /* if one is still migrating, the other waits for it */
+    }
+    const struct range_view *small = lower->stats.bytes < upper->stats.bytes ? lower : upper;
+    uint32_t to = small == lower ? upper->group : lower->group;
+    /* Half of a group's migrations are left for balancing. */
+    if (!are_free || !range__may_move(round, small, to) ||
+        round->moves >= RANGE_PLAN_MOVES_MAX / 2 ||
+        larger(round->groups[to].migrations, round->groups[small->group].migrations) >=
+            RANGE_PLAN_GROUP_MOVES_MAX / 2) {
+        return false;
+    }
+    range__move(round, small, to, CONFIG_JOB_MERGE);
+    return true;
+}
+
+static void plan_merges(struct range_round *round, bool across_groups)
+{
+    const struct range_cluster *cluster = round->cluster;
+    for (size_t i = 1; i < cluster->ranges.count; i++) {
+        const struct range_view *upper = &cluster->ranges.items[i];
+        const struct range_view *lower = upper - 1;
+        double bytes = range__memory(round, lower)->weight[BY_BYTES] +
+                       range__memory(round, upper)->weight[BY_BYTES];
+        if (!upper->starts_prefix && (lower->group != upper->group) == across_groups &&
+            bytes * MERGE_DIVISOR < (double)round->plan->limits.target_bytes &&
+            !cluster->groups.items[lower->group].is_leaving && is_idle(round, lower) &&
+            is_idle(round, upper) && clocks_agree(lower->ttl_clock_ms, upper->ttl_clock_ms) &&
+            merge(round, lower, upper)) {
+            range__memory(round, lower)->is_taken = true;
+            range__memory(round, upper)->is_taken = true;
+            i++;
+        }
+    }
+}
+
+/* ---- rounds ---- */
+
+void range_plan_round(const struct range_cluster *cluster, struct range_plan *plan)
+{
+    struct range_round round = {.cluster = cluster, .plan = plan};
+    round.groups = mem_calloc(cluster->groups.count + 1, sizeof(*round.groups));
+    ARRAY_RESIZE(&plan->memory, cluster->shard_count);
+    plan->steps.count = 0;
+    observe(&round);
+    range__place(&round);
+    plan_splits(&round);
+    range__balance(&round, BY_LOAD);
+    plan_merges(&round, false);
+    plan_merges(&round, true);
+    range__balance(&round, BY_BYTES);
+    for (size_t i = 0; i < cluster->groups.count; i++) {
+        ARRAY_DEINIT(&round.groups[i].ranges);
+        ARRAY_DEINIT(&round.groups[i].spares);
+    }
+    free(round.groups);
+}
+
+void range_plan_deinit(struct range_plan *plan)
+{
+    ARRAY_DEINIT(&plan->memory);
+    ARRAY_DEINIT(&plan->steps);
+    *plan = (struct range_plan){0};
+}
+
+bool range_job_is_routine(const struct config *config, const struct config_job *job)
+{
+    return shard_map_is_range(config->map, job->shard) && job->why >= CONFIG_JOB_BALANCE &&
+           !config_find_group(config, config->owners[job->shard])->leaving;
+}
+
+void range_cluster_deinit(struct range_cluster *cluster)
+{
+    ARRAY_DEINIT(&cluster->groups);
+    ARRAY_DEINIT(&cluster->ranges);
+    ARRAY_DEINIT(&cluster->spares);
+}
