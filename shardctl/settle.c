@@ -30,14 +30,14 @@ static void show(const struct settling *settling, bool terminal)
 }
 
 /* How it stands; CTL_UNREACHABLE when the controllers could not say, which is said only if `loud`. */
-static int look(struct ctl *ctl, bool loud, struct settling *out)
+static int look(struct ctl *ctl, bool loud, struct settling_goal *goal, struct settling *out)
 {
     struct view view;
     ctl->quiet = !loud;
     int code = view_take(ctl, SETTLE_STATUS_NS, VIEW_PLAIN, &view);
     ctl->quiet = false;
     if (code == CTL_DONE) {
-        *out = view_settling(&view);
+        *out = view_settling_towards(&view, goal);
     }
     view_deinit(&view);
     return code;
@@ -69,9 +69,10 @@ int settle_wait(struct ctl *ctl, uint64_t timeout_ns, bool reached)
     bool terminal = isatty(STDERR_FILENO) != 0;
     uint64_t deadline_ns = clock_now_ns(ctl->clock) + timeout_ns;
     uint64_t shown_ns = 0;
+    struct settling_goal goal = {0};
     for (;;) {
         struct settling settling = {0};
-        int code = look(ctl, !reached, &settling);
+        int code = look(ctl, !reached, &goal, &settling);
         bool known = code == CTL_DONE;
         if (!known && (!reached || code != CTL_UNREACHABLE)) {
             return code;
@@ -108,7 +109,8 @@ int ctl_wait(struct ctl *ctl, int argc, char **argv)
         .usage = "",
         .details = "Returns when every group has applied the latest config, serves the shards "
                    "that it owns and\n"
-                   "has deleted the others. The exit code is 7 if --wait-timeout expires first.",
+                   "has deleted the others. The exit code is 7 if --wait-timeout expires first.\n"
+                   "It does not wait for splits and moves of ranges that start later.",
         .flags = rows,
         .flag_count = 1,
     };

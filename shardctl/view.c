@@ -51,6 +51,7 @@ void view_ask(struct ctl *ctl, uint64_t timeout_ns, unsigned what, struct view_r
     uint64_t deadline_ns = clock_now_ns(ctl->clock) + timeout_ns;
     struct msg_status_request request = {.cluster_id = ctl->cluster_id,
                                          .with_ranges = true,
+                                         .with_range_stats = (what & VIEW_RANGES) != 0,
                                          .with_map = (what & VIEW_MAP) != 0,
                                          .without_sizes = (what & VIEW_SIZES) == 0,
                                          .with_operations = (what & VIEW_OPERATIONS) != 0};
@@ -421,9 +422,6 @@ static void look_at_group(const struct config *config, const struct config_group
                           struct settling *settling)
 {
     bool *served = mem_calloc(config->shard_count, sizeof(*served));
-    /* A group that has handed over everything may have lost access to the controllers. */
-    bool is_gone = view_may_be_gone(config, group) && status->shard_count == 0;
-    settling->groups_behind += !is_gone && status->config_number < config->number;
     for (uint32_t i = 0; i < status->shard_count; i++) {
         const struct msg_shard_status *shard = &status->shards[i];
         /* A copy that precedes the change of ownership is reported as absent. */
@@ -447,21 +445,39 @@ static void look_at_group(const struct config *config, const struct config_group
 
 struct settling view_settling(const struct view *view)
 {
+    return view_settling_towards(view, &(struct settling_goal){0});
+}
+
+struct settling view_settling_towards(const struct view *view, struct settling_goal *goal)
+{
     struct settling settling = {0};
     const struct config *config = view->config;
+    if (goal->shard_count == 0 || config->map->prefix_count == 0 ||
+        (goal->has_caught_up && !goal->is_final)) {
+        goal->config_number = config->number;
+    }
+    goal->shard_count = goal->shard_count != 0 ? goal->shard_count : config->shard_count;
     bool *moving = mem_calloc(config->shard_count, sizeof(*moving));
     for (uint32_t i = 0; i < config->group_count; i++) {
         const struct config_group *group = &config->groups[i];
         const struct view_replica *leader = view_leader(view, group->id);
         if (leader != NULL) {
+            /* A group that has handed over everything may have lost access to the controllers. */
+            bool is_gone = view_may_be_gone(config, group) && leader->status->shard_count == 0;
+            settling.groups_behind +=
+                !is_gone && leader->status->config_number < goal->config_number;
             look_at_group(config, group, leader->status, moving, &settling);
         } else {
             settling.groups_silent += view_may_be_gone(config, group) ? 0 : 1;
         }
     }
-    for (uint32_t i = 0; i < config->shard_count; i++) {
-        settling.shards_moving += moving[i];
+    goal->has_caught_up |= settling.groups_behind == 0 && settling.groups_silent == 0;
+    for (uint32_t i = 0; i < config->shard_count && i < goal->shard_count; i++) {
+        goal->is_settled[i] |= shard_map_is_range(config->map, i) && !moving[i] &&
+                               goal->has_caught_up && settling.groups_silent == 0;
+        settling.shards_moving += moving[i] && !goal->is_settled[i];
     }
+    goal->is_final = settling.shards_moving == 0;
     free(moving);
     return settling;
 }

@@ -24,6 +24,7 @@ enum {
     VIEW_PLAIN = 0,
     VIEW_SIZES = 1,      /* with keys and bytes of shards, which servers have to count */
     VIEW_OPERATIONS = 2, /* with what clients ask of them */
+    VIEW_RANGES = 4,     /* with range statistics */
     VIEW_MAP = 16,       /* with their shard maps */
 };
 
@@ -83,6 +84,16 @@ struct settling {
     uint32_t groups_behind; /* have not taken the newest config yet */
 };
 struct settling view_settling(const struct view *view);
+/* Ranges may split and move all the time. A command that waits therefore ignores each range once it
+ * has seen it settled. Zero this before the first view. */
+struct settling_goal {
+    uint64_t config_number; /* that the groups must reach */
+    uint32_t shard_count;   /* in the first view */
+    bool has_caught_up;     /* the groups have reached the first view's config */
+    bool is_final;          /* no shard was moving in the last view, so config_number stays */
+    bool is_settled[SHARD_COUNT_MAX];
+};
+struct settling view_settling_towards(const struct view *view, struct settling_goal *goal);
 static inline bool settling_is_over(const struct settling *settling)
 {
     return settling->shards_moving == 0 && settling->groups_silent == 0 &&

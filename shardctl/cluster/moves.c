@@ -509,7 +509,8 @@ int ctl_moves(struct ctl *ctl, int argc, char **argv)
                    "  history  List past migrations and how long each handover blocked requests.\n"
                    "  undo     Move the shard of a completed migration back, including all later "
                    "writes.\n\n"
-                   "Without an ID, cancel, pause and resume apply to all migrations.",
+                   "Without an ID, cancel, pause and resume apply to all migrations. Pause and\n"
+                   "resume then also apply to automatic splits and merges of ranges.",
         .positional_max = SHARD_COUNT_MAX,
         .flags = flags,
         .flag_count = 3,

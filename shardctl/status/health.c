@@ -210,6 +210,16 @@ static void tell_scrubs(const struct view *view, json_t *out)
     }
 }
 
+static void print_ranges(const struct view *view)
+{
+    const struct shard_map *map = view->config != NULL ? view->config->map : NULL;
+    if (map != NULL && map->prefix_count > 0) {
+        printf("%u range%s in %u ordered prefix%s\n", map->order_count,
+               map->order_count == 1 ? "" : "s", map->prefix_count,
+               map->prefix_count == 1 ? "" : "es");
+    }
+}
+
 static int tell(struct ctl *ctl, const char *address, const struct view *view,
                 const struct findings *findings)
 {
@@ -229,6 +239,10 @@ static int tell(struct ctl *ctl, const char *address, const struct view *view,
         (void)json_object_set_new(json, "healthy", json_boolean(well));
         (void)json_object_set_new(json, "problems", findings_json(findings, address, false));
         (void)json_object_set_new(json, "notes", findings_json(findings, address, true));
+        if (view->config != NULL && view->config->map->prefix_count > 0) {
+            (void)json_object_set_new(json, "range_count",
+                                      json_integer(view->config->map->order_count));
+        }
         json_t *scrubs = json_array();
         tell_scrubs(view, scrubs);
         (void)json_object_set_new(json, "scrubs", scrubs);
@@ -244,6 +258,7 @@ static int tell(struct ctl *ctl, const char *address, const struct view *view,
         printf("healthy: %u server%s, %u group%s\n", size.server_count,
                size.server_count == 1 ? "" : "s", size.group_count,
                size.group_count == 1 ? "" : "s");
+        print_ranges(view);
         tell_scrubs(view, NULL);
     }
     return well ? CTL_DONE : CTL_NOT_DONE;

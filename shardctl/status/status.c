@@ -4,6 +4,7 @@
 #include "shardctl/node/report.h"
 #include "shardctl/status/advice.h"
 #include "shardctl/status/judge.h"
+#include "shardctl/status/ranges.h"
 #include "shardctl/status/scrub.h"
 #include "shardctl/status/verdict.h"
 #include "shardctl/view.h"
@@ -12,10 +13,11 @@
 #include <string.h>
 #include <unistd.h>
 
+/* Hash shards only. */
 static uint32_t count_owned(const struct config *config, uint64_t owner)
 {
     uint32_t count = 0;
-    for (uint32_t i = 0; i < config->shard_count; i++) {
+    for (uint32_t i = 0; i < config->map->hash_count; i++) {
         count += config->owners[i] == owner;
     }
     return count;
@@ -146,13 +148,13 @@ static void print_json(const struct ctl *ctl, const struct view *view, const jso
     }
     struct settling settling = view_settling(view);
     ctl_print_json(json_pack(
-        "{s:s, s:O, s:s, s:I, s:I, s:b, s:I, s:o, s:o, s:O*}", "health", json_text(verdict, "health"),
-        "reasons", json_object_get(verdict, "reasons"), "cluster",
-        ctl->cluster != NULL ? ctl->cluster : json_text(verdict, "cluster"),
-        "config", (json_int_t)config->number, "shard_count", (json_int_t)config->shard_count,
-        "settled", settling_is_over(&settling), "shards_moving", (json_int_t)settling.shards_moving,
+        "{s:s, s:O, s:s, s:I, s:I, s:b, s:I, s:o, s:o, s:O*, s:O*}", "health",
+        json_text(verdict, "health"), "reasons", json_object_get(verdict, "reasons"), "cluster",
+        ctl->cluster != NULL ? ctl->cluster : json_text(verdict, "cluster"), "config",
+        (json_int_t)config->number, "shard_count", (json_int_t)config->map->hash_count, "settled",
+        settling_is_over(&settling), "shards_moving", (json_int_t)settling.shards_moving,
         "controllers", replicas_json(view, 0), "groups", groups, "backups",
-        json_object_get(verdict, "backups")));
+        json_object_get(verdict, "backups"), "ranges", json_object_get(verdict, "ranges")));
 }
 
 /* ---- for people ---- */
@@ -229,6 +231,17 @@ static bool knows_scrub(const struct msg_status_response *status)
            status->scrub.shards_total != 0;
 }
 
+static void print_range_count(const struct config *config, uint64_t group_id)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < config->map->order_count; i++) {
+        count += config->owners[config->map->order[i]] == group_id;
+    }
+    if (config->map->prefix_count > 0) {
+        printf("%u range%s, ", count, count == 1 ? "" : "s");
+    }
+}
+
 static void print_tables(const struct ctl *ctl, const struct view *view, const json_t *verdict)
 {
     const struct config *config = view->config;
@@ -241,8 +254,8 @@ static void print_tables(const struct ctl *ctl, const struct view *view, const j
     }
     printf("cluster %s, config %llu, %u shard%s, %u group%s: ",
            name[0] != '\0' ? name : "(unnamed)", (unsigned long long)config->number,
-           config->shard_count, config->shard_count == 1 ? "" : "s", view_size(view).group_count,
-           view_size(view).group_count == 1 ? "" : "s");
+           config->map->hash_count, config->map->hash_count == 1 ? "" : "s",
+           view_size(view).group_count, view_size(view).group_count == 1 ? "" : "s");
     if (settling_is_over(&settling)) {
         printf("settled\n");
     } else {
@@ -265,6 +278,7 @@ static void print_tables(const struct ctl *ctl, const struct view *view, const j
         }
         printf("group %llu, %u shard%s, ", (unsigned long long)group->id,
                count_owned(config, group->id), count_owned(config, group->id) == 1 ? "" : "s");
+        print_range_count(config, group->id);
         if (leader != NULL) {
             printf("about %llu key%s, %s", (unsigned long long)keys, keys == 1 ? "" : "s",
                    ctl_size_text(bytes, size));
@@ -279,6 +293,7 @@ static void print_tables(const struct ctl *ctl, const struct view *view, const j
             printf("  %s\n", scrub_text(&leader->status->scrub, text));
         }
     }
+    status_ranges_print(json_object_get(verdict, "ranges"), config);
     struct findings notes = {0};
     judge_unfinished(view, &notes);
     judge_exposure(view, NULL, &notes);
@@ -334,10 +349,14 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
     while (code == CTL_DONE) {
         struct view view;
         uint64_t each_ns = ctl->timeout_ns < 2 * NS_PER_S ? ctl->timeout_ns : 2 * NS_PER_S;
-        int taken = view_take(ctl, each_ns, VIEW_SIZES, &view);
+        int taken = view_take(ctl, each_ns, VIEW_SIZES | VIEW_RANGES, &view);
         code = watch && shown && taken == CTL_UNREACHABLE ? CTL_DONE : taken;
         if (taken == CTL_DONE) {
             json_t *verdict = verdict_create(ctl, &view);
+            bool is_paused = json_flag(json_object_get(verdict, "settings"), "paused");
+            (void)json_object_update_new(
+                verdict,
+                json_pack("{s:o*}", "ranges", status_ranges_create(ctl, &view, is_paused)));
             shown = true;
             if (watch && !ctl->json && isatty(STDOUT_FILENO)) {
                 printf("\033[H\033[2J");

@@ -194,12 +194,13 @@ static void put_shards(struct lines *lines, const struct top_screen *screen)
 {
     if (screen->busy_count > 0) {
         line(lines, "%s", "");
-        line(lines, "%5s %6s %12s", "SHARD", "GROUP", "OPERATIONS/S");
+        line(lines, "%5s %6s %12s%s", "SHARD", "GROUP", "OPERATIONS/S",
+             screen->range_count > 0 ? "  ORDERED PREFIX" : "");
     }
     for (size_t i = 0; i < screen->busy_count; i++) {
         const struct top_shard *shard = &screen->busy[i];
-        line(lines, "%5u %6llu %12.0f", shard->shard, (unsigned long long)shard->group_id,
-             shard->per_second);
+        line(lines, "%5u %6llu %12.0f%s%s", shard->shard, (unsigned long long)shard->group_id,
+             shard->per_second, shard->prefix[0] != '\0' ? "  " : "", shard->prefix);
     }
     if (screen->move_count > 0) {
         line(lines, "%s", "");
@@ -219,10 +220,15 @@ static void put_shards(struct lines *lines, const struct top_screen *screen)
 void top_screen_text(const struct top_screen *screen, const struct top_page *page, struct buf *out)
 {
     struct lines lines = {.out = out, .page = page, .cut_at = out->size};
+    char ranges[32] = "";
+    if (screen->range_count > 0) {
+        (void)snprintf(ranges, sizeof(ranges), ", %u range%s", screen->range_count,
+                       screen->range_count == 1 ? "" : "s");
+    }
     line(
-        &lines, "cluster %s, config %llu, %u shard%s, %zu group%s, %zu shard%s moving%s",
+        &lines, "cluster %s, config %llu, %u shard%s%s, %zu group%s, %zu shard%s moving%s",
         page->cluster, (unsigned long long)screen->config, screen->shard_count,
-        screen->shard_count == 1 ? "" : "s", screen->group_count,
+        screen->shard_count == 1 ? "" : "s", ranges, screen->group_count,
         screen->group_count == 1 ? "" : "s", screen->move_count, screen->move_count == 1 ? "" : "s",
         screen->controllers_answer ? "" : "; NO CONTROLLER ANSWERS: showing the last known config");
     line(&lines, "%s", "");
@@ -343,8 +349,9 @@ json_t *top_screen_json(const struct top_screen *screen)
     for (size_t i = 0; i < screen->busy_count; i++) {
         const struct top_shard *shard = &screen->busy[i];
         (void)json_array_append_new(
-            shards, json_pack("{s:I, s:I, s:f}", "shard", (json_int_t)shard->shard, "group",
-                              (json_int_t)shard->group_id, "per_second", shard->per_second));
+            shards, json_pack("{s:I, s:I, s:f, s:s*}", "shard", (json_int_t)shard->shard, "group",
+                              (json_int_t)shard->group_id, "per_second", shard->per_second,
+                              "prefix", shard->prefix[0] != '\0' ? shard->prefix : NULL));
     }
     for (size_t i = 0; i < screen->key_count; i++) {
         (void)json_array_append_new(keys, key_json(&screen->keys[i]));

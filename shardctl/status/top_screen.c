@@ -2,6 +2,7 @@
 #include "shardctl/status/top_screen.h"
 
 #include "base/metrics.h"
+#include "cluster/control/range_report.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -187,7 +188,7 @@ static void add_keys(struct top_key *keys, size_t *count, const struct view_repl
 static void offer_load(struct top_screen *screen, const struct view *before, const struct view *now,
                        const struct top_group *group)
 {
-    double *rates = mem_calloc(screen->shard_count + 1, sizeof(*rates));
+    double *rates = mem_calloc(now->config->shard_count + 1, sizeof(*rates));
     struct top_key *keys = NULL;
     size_t key_count = 0;
     for (size_t i = 0; i < now->count; i++) {
@@ -195,11 +196,11 @@ static void offer_load(struct top_screen *screen, const struct view *before, con
         if (replica->group_id == group->id && replica->error == 0) {
             size_t capacity = key_count + replica->status->hot_key_count + 1;
             keys = mem_realloc(keys, capacity * sizeof(*keys));
-            add_shards(rates, screen->shard_count, same_replica(before, replica), replica);
+            add_shards(rates, now->config->shard_count, same_replica(before, replica), replica);
             add_keys(keys, &key_count, same_replica(before, replica), replica);
         }
     }
-    for (uint32_t i = 0; i < screen->shard_count; i++) {
+    for (uint32_t i = 0; i < now->config->shard_count; i++) {
         if (rates[i] > 0) {
             offer(screen,
                   &(struct top_shard){.shard = i, .group_id = group->id, .per_second = rates[i]});
@@ -290,7 +291,7 @@ static void describe_group(const struct view *before, const struct view *now, ui
     const struct view_replica *leader = view_leader(now, group_id);
     struct sum sum = {0};
     *out = (struct top_group){.id = group_id, .leader_id = leader != NULL ? leader->id : 0};
-    for (uint32_t i = 0; i < now->config->shard_count; i++) {
+    for (uint32_t i = 0; i < now->config->map->hash_count; i++) {
         out->shards += now->config->owners[i] == group_id;
     }
     for (uint32_t i = 0; leader != NULL && i < leader->status->shard_count; i++) {
@@ -345,7 +346,8 @@ void top_screen_make(const struct view *before, const struct view *now, bool con
     const struct config *config = now->config;
     struct sum all = {0};
     *out = (struct top_screen){.config = config->number,
-                               .shard_count = config->shard_count,
+                               .shard_count = config->map->hash_count,
+                               .range_count = config->map->order_count,
                                .controllers_answer = controllers_answer};
     out->groups = mem_calloc(config->group_count + 1, sizeof(*out->groups));
     out->replicas = mem_calloc(now->count + 1, sizeof(*out->replicas));
@@ -364,6 +366,13 @@ void top_screen_make(const struct view *before, const struct view *now, bool con
         if (now->replicas[i].group_id != 0) {
             offer_slow_calls(out, &now->replicas[i]);
         }
+    }
+    for (size_t i = 0; i < out->busy_count; i++) {
+        struct buf text = {0};
+        range_prefix_text(config->map, out->busy[i].shard, &text);
+        (void)snprintf(out->busy[i].prefix, sizeof(out->busy[i].prefix), "%s",
+                       (const char *)text.data);
+        buf_deinit(&text);
     }
     out->all = rates_of(&all);
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {

@@ -50,6 +50,7 @@ struct top_group {
 
 struct top_shard {
     uint32_t shard;
+    char prefix[64]; /* of a range, possibly cut short; else "" */
     uint64_t group_id;
     double per_second;
 };
@@ -68,7 +69,8 @@ struct top_slow {
 
 struct top_screen {
     uint64_t config;
-    uint32_t shard_count;
+    uint32_t shard_count; /* hash shards, also in the groups */
+    uint32_t range_count;
     bool controllers_answer;
     struct top_rates all;
     size_t group_count;

@@ -6,11 +6,13 @@
 #include <inttypes.h>
 #include <string.h>
 
+/* Without spares. */
 static uint32_t count_owned(const struct config *config, uint64_t owner)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < config->shard_count; i++) {
-        count += config->owners[i] == owner;
+        count +=
+            config->owners[i] == owner && !key_interval_is_empty(shard_map_keys(config->map, i));
     }
     return count;
 }

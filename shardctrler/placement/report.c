@@ -85,6 +85,15 @@ static uint32_t count_shards(const struct config *config, uint64_t owner)
     return count;
 }
 
+static uint32_t count_hash_shards(const struct config *config, uint64_t group_id)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; group_id != 0 && i < config->map->hash_count; i++) {
+        count += config->owners[i] == group_id;
+    }
+    return count;
+}
+
 static void tally_member(struct report *report, const struct group_view *group,
                          const struct member_view *member, const struct topology_node *node)
 {
@@ -249,11 +258,11 @@ static json_t *groups_json(struct report *report)
             (void)json_array_append_new(replicas, member_json(report, group, &group->members[k]));
         }
         (void)json_array_append_new(
-            array,
-            json_pack("{s:I, s:s, s:i, s:I, s:I, s:o}", "id", (json_int_t)group->id, "health",
-                      health_names[judge_group(report, group, shards)], "shards", (int)shards,
-                      "keys", (json_int_t)observer_keys(placement->observer, group->id), "bytes",
-                      (json_int_t)group->bytes, "replicas", replicas));
+            array, json_pack("{s:I, s:s, s:i, s:I, s:I, s:o}", "id", (json_int_t)group->id,
+                             "health", health_names[judge_group(report, group, shards)], "shards",
+                             (int)count_hash_shards(placement->config, group->id), "keys",
+                             (json_int_t)observer_keys(placement->observer, group->id), "bytes",
+                             (json_int_t)group->bytes, "replicas", replicas));
     }
     return array;
 }

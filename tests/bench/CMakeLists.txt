@@ -4,6 +4,7 @@ skv_test_library(test-bench SOURCES load/*.c EXCEPT "main.c$" USES client m PkgC
 skv_test_program(shardkv-bench TOOL SOURCES load/main.c USES base-interpose test-bench)
 skv_test_program(shardkv-ycsb TOOL SOURCES large/ycsb.c USES base-interpose test-bench)
 skv_test_program(shardkv-scan-bench TOOL SOURCES scan.c USES client)
+skv_test_program(shardkv-range-plan-bench TOOL SOURCES range_plan.c USES cluster-policy)
 skv_test_program(shardkv-count-rows TOOL SOURCES count_rows.c USES client)
 skv_test_program(shardkv-watch-bench TOOL SOURCES watch.c USES client)
 

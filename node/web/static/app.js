@@ -16,6 +16,12 @@
  * @typedef {{replicas: number, repair_after_ms: number, repair_bytes_per_s: number, paused: boolean,
  *   certificate_ttl_ms?: number}} Settings
  * @typedef {{shard: number, group: number, operations_per_s: number, share: number}} HotShard
+ * @typedef {{prefix: string, ranges: number, bytes: number, operations_per_s: number}} Prefix
+ * @typedef {{shard: number, prefix: string, group: number, bytes: number, operations_per_s: number, hot: boolean,
+ *   write_order: string}} KeyRange
+ * @typedef {{config: number, kind: string, from: number, to: number, group: number, reason_text: string}} RangeJob
+ * @typedef {{paused: boolean, split_bytes: number, split_operations_per_s: number, prefixes?: Prefix[], busiest?: KeyRange[],
+ *   jobs?: RangeJob[]}} Ranges
  * @typedef {{ca_expires_at_ms: number, rotation: string, issued?: {user: string, expires_at_ms: number}[]}} Certificates
  * @typedef {{holder: string, atMs: number, leftMs: number, warnMs: number, remark?: string}} Expiry
  * @typedef {{destination: string, every_ms: number, retention_ms: number, node: string, last_backup_at_ms: number,
@@ -23,7 +29,7 @@
  * @typedef {{health: string, cluster?: string, reasons?: string[], notes?: string[], settings?: Settings, nodes?: Machine[],
  *   groups?: Group[], jobs?: Job[], migrations?: Migration[], samples?: Sample[], history?: Job[], at_ms?: number,
  *   tolerates_node_loss?: boolean, hot_shards?: HotShard[], certificates?: Certificates | null,
- *   backups?: Backups | null}} ClusterReport
+ *   backups?: Backups | null, ranges?: Ranges}} ClusterReport
  * @typedef {{field: string, label: string, style: string}} Series
  * @typedef {Node | string} Content
  */
@@ -322,6 +328,46 @@ const showHotShards = table('hot-shards', { empty: 'No shard reports operations.
   ['Share of all operations', '', (hot) => progress({ progress: hot.share })],
 ]);
 
+// ---- Ordered prefixes
+
+/** @type {(rows: Prefix[]) => void} */
+const showPrefixes = table('prefixes', { empty: 'There is no ordered prefix.', limit: 10 }, [
+  ['Prefix', 'wrap', (item) => item.prefix],
+  ['Ranges', 'number', (item) => count(item.ranges)],
+  ['Data', 'number', (item) => size(item.bytes)],
+  ['Operations', 'number', (item) => quantity(item.operations_per_s, '/s')],
+]);
+
+/** @type {(rows: KeyRange[]) => void} */
+const showRanges = table('ranges', { empty: 'There are no ranges.', limit: 5 }, [
+  ['Shard', '', (range) => String(range.shard)],
+  ['Prefix', 'wrap', (range) => range.prefix],
+  ['Group', '', (range) => String(range.group)],
+  ['State', 'badges', (range) => [range.hot ? badge('hot') : '', range.write_order ? badge(`${range.write_order} writes`) : '']],
+  ['Data', 'number', (range) => size(range.bytes)],
+  ['Operations', 'number', (range) => quantity(range.operations_per_s, '/s')],
+]);
+
+/** @type {(rows: RangeJob[]) => void} */
+const showRangeJobs = table('range-jobs', { empty: 'No range has split yet.', limit: 5 }, [
+  ['Job', '', (job) => job.kind],
+  ['Shards', '', (job) => `from ${job.from} to ${job.to}`],
+  ['Group', '', (job) => String(job.group)],
+  ['Reason', 'wrap', (job) => job.reason_text],
+  ['Config', 'number', (job) => String(job.config)],
+]);
+
+/** @param {Ranges | undefined} ranges */
+function showOrdered(ranges) {
+  byId('ordered').hidden = !ranges;
+  if (!ranges) return;
+  update(byId('split-limits'), [ranges.paused ? 'automatic splits, moves and merges are paused'
+    : `a range splits above ${size(ranges.split_bytes)} or ${quantity(ranges.split_operations_per_s, ' operations/s')}`]);
+  showPrefixes(ranges.prefixes ?? []);
+  showRanges(ranges.busiest ?? []);
+  showRangeJobs(ranges.jobs ?? []);
+}
+
 // ---- Certificates and backups
 
 /** @param {Expiry} expiry */
@@ -530,6 +576,7 @@ function showDetails(report, nowMs) {
   for (const replica of groups.flatMap((group) => group.replicas ?? [])) replica.unfit = unfit.has(replica.node);
   showGroups([...groups].sort((a, b) => groupRank(a) - groupRank(b) || a.id - b.id));
   showHotShards((report.hot_shards ?? []).map((hot) => ({ ...hot, owner: groups.find(({ id }) => id !== 0 && id === hot.group) })));
+  showOrdered(report.ranges);
   showCertificates(expiriesOf(report, nowMs));
   showBackups(report.backups, nowMs);
   showHistory([...(report.history ?? [])].reverse());

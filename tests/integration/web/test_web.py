@@ -81,6 +81,11 @@ def troubled_report() -> dict:
         sample["failed_per_s"] = 9000 if i > 250 else 0
     return {**report, "at_ms": NOW_MS, "tolerates_node_loss": False,
             "hot_shards": [{"shard": 211, "group": 1, "operations_per_s": 45_000, "share": 0.4}],
+            "ranges": {"paused": False, "split_bytes": 64 << 20, "split_operations_per_s": 250,
+                       "prefixes": [{"prefix": "log/", "ranges": 1200, "bytes": 5 << 30, "operations_per_s": 8000}],
+                       "busiest": [{"shard": 300, "prefix": "log/", "group": 1, "bytes": 1 << 20, "operations_per_s": 7000,
+                                    "hot": True, "write_order": "ascending"}],
+                       "jobs": [{"config": 9, "kind": "split", "from": 299, "to": 300, "group": 1, "reason_text": "the range was hot"}]},
             "certificates": {"ca_expires_at_ms": NOW_MS + 3000 * DAY_MS, "rotation": "reissue",
                              "issued": [{"user": "shop", "expires_at_ms": NOW_MS + 3 * DAY_MS}]},
             "backups": {"destination": "s3://backups/prod", "every_ms": DAY_MS, "retention_ms": 7 * DAY_MS, "node": "10.0.0.1:7000",
@@ -341,6 +346,8 @@ class Page(HostTest):
                                 "#nodes": ["unfit: disk space", "recovering", "37%", "51.0 GiB used", "1.25 ms"],
                                 "#nodes strong": ["1.0 MiB"], "#totals": ["2 of 5", "9K/s"], "#groups": ["10.0.0.4:7000 (unfit)"],
                                 "#hot-shards": ["211", "10.0.0.2:7000", "45K/s", "40%"], "#history": ["its target became unfit"],
+                                "#prefixes": ["64.0 MiB", "log/", "1,200"], "#ranges": ["hot", "ascending writes", "7K/s"],
+                                "#range-jobs": ["from 299 to 300", "the range was hot"],
                                 "#certificates": ["rotation: reissue", "3,000 days", "80 days"],
                                 "#backups": ["10 min ago", "24 h ago", "none yet", "kept for 7 days"]}.items():
             for text in texts:
