@@ -7,8 +7,9 @@
 /* A group gives to one that it exceeds by this factor: */
 static const double gap_ratios[DIMENSIONS] = {[BY_BYTES] = 1.15, [BY_LOAD] = 1.5};
 #define GAIN_MIN 0.3 /* of the range's weight; less could be a measuring error */
+#define LOAD_ERROR 0.1 /* of a group's load */
 /* Shares of a group's mean load: */
-#define LOAD_BAND       0.15 /* around the mean; well within the ratio above */
+#define LOAD_BAND       0.1 /* around the mean; well within the ratio above */
 #define LOAD_NEGLIGIBLE 0.005
 #define LOAD_MOVABLE    0.015
 #define BYTES_MOVABLE   0.05 /* of the target size */
@@ -23,13 +24,17 @@ bool range__group_is_free(const struct range_round *round, uint32_t group)
            round->groups[group].migrations < RANGE_PLAN_GROUP_MOVES_MAX;
 }
 
+static bool fits(const struct range_round *round, double bytes, uint32_t group)
+{
+    return bytes * SPACE_FACTOR < round->groups[group].usable_bytes;
+}
+
 bool range__may_move(const struct range_round *round, const struct range_view *range, uint32_t to)
 {
     const struct range_memory *memory = range__memory(round, range);
     return !memory->is_taken && round->cluster->now_ms >= memory->stays_until_ms &&
            to != range->group && range__group_is_free(round, range->group) &&
-           range__group_is_free(round, to) &&
-           memory->weight[BY_BYTES] * SPACE_FACTOR < round->groups[to].usable_bytes;
+           range__group_is_free(round, to) && fits(round, memory->weight[BY_BYTES], to);
 }
 
 void range__move(struct range_round *round, const struct range_view *range, uint32_t to,
@@ -86,11 +91,9 @@ static void place_ahead(struct range_round *round, const struct range_view *rang
 static void relieve(struct range_round *round, const struct group_tally *group)
 {
     const struct range_view *largest = NULL;
-    for (size_t i = 0; i < group->ranges.count; i++) {
-        const struct range_view *range = group->ranges.items[i];
-        const struct range_memory *memory = range__memory(round, range);
-        if (!memory->is_taken && round->cluster->now_ms >= memory->stays_until_ms &&
-            range->stats.split_keys[SPLIT_BY_SIZE].size == 0 &&
+    for (size_t i = 0; i < group->candidates.count; i++) {
+        const struct range_view *range = group->candidates.items[i].range;
+        if (range->stats.bytes <= 2 * round->plan->limits.target_bytes &&
             range->stats.bytes > (largest != NULL ? largest->stats.bytes : 0)) {
             largest = range;
         }
@@ -104,10 +107,8 @@ static void relieve(struct range_round *round, const struct group_tally *group)
 void range__place(struct range_round *round)
 {
     const struct range_cluster *cluster = round->cluster;
-    for (size_t i = 0; i < cluster->ranges.count; i++) {
-        if (range__memory(round, &cluster->ranges.items[i])->needs_group) {
-            place_ahead(round, &cluster->ranges.items[i]);
-        }
+    for (size_t i = 0; i < round->unplaced.count; i++) {
+        place_ahead(round, round->unplaced.items[i]);
     }
     for (size_t i = 0; i < cluster->groups.count; i++) {
         if (cluster->groups.items[i].is_full && round->groups[i].migrations == 0) {
@@ -127,10 +128,10 @@ static double larger(double a, double b)
     return a > b ? a : b;
 }
 
-static bool suits(const struct range_round *round, const struct range_view *range,
+static bool suits(const struct range_round *round, const struct candidate *candidate,
                   struct route route, enum dimension dimension)
 {
-    double load = range__memory(round, range)->weight[BY_LOAD];
+    double load = candidate->weight[BY_LOAD];
     double source = round->groups[route.from].weight[BY_LOAD];
     double destination = round->groups[route.to].weight[BY_LOAD];
     double mean = round->mean_load;
@@ -140,14 +141,14 @@ static bool suits(const struct range_round *round, const struct range_view *rang
         return false;
     }
     if (dimension == BY_LOAD) {
-        return load >= scale * LOAD_MOVABLE;
+        return load >= scale * LOAD_MOVABLE && destination + load < source * (1 - LOAD_ERROR);
     }
     /* A copy would have to catch up with the writer, which soon leaves the range anyway. */
-    if (range->stats.order != WRITES_UNORDERED ||
-        (double)range->stats.bytes < (double)round->plan->limits.target_bytes * BYTES_MOVABLE) {
+    if (candidate->has_ordered_writes ||
+        candidate->weight[BY_BYTES] < (double)round->plan->limits.target_bytes * BYTES_MOVABLE) {
         return false;
     }
-    return load <= scale * LOAD_NEGLIGIBLE || destination + load <= source ||
+    return load <= scale * LOAD_NEGLIGIBLE || destination + load <= source * (1 - LOAD_ERROR) ||
            (destination + load <= mean + scale * LOAD_BAND &&
             source - load >= mean - scale * LOAD_BAND);
 }
@@ -167,14 +168,16 @@ static const struct range_view *choose_range(const struct range_round *round, st
     }
     const struct range_view *best = NULL;
     double best_score = 0;
-    for (size_t i = 0; i < source->ranges.count; i++) {
-        const struct range_view *range = source->ranges.items[i];
-        const double *weights = range__memory(round, range)->weight;
+    for (size_t i = 0; i < source->candidates.count; i++) {
+        const struct candidate *candidate = &source->candidates.items[i];
+        const struct range_view *range = candidate->range;
+        const double *weights = candidate->weight;
         double weight = weights[dimension];
         double gain = weight < gap - weight ? weight : gap - weight;
         double score = dimension == BY_LOAD ? gain / (target_bytes + weights[BY_BYTES]) : gain;
         if (score > best_score && gain >= weight * GAIN_MIN &&
-            suits(round, range, route, dimension) && range__may_move(round, range, route.to)) {
+            fits(round, weights[BY_BYTES], route.to) && suits(round, candidate, route, dimension) &&
+            range__may_move(round, range, route.to)) {
             best = range;
             best_score = score;
         }

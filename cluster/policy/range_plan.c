@@ -12,7 +12,10 @@ enum {
     /* A restore may take hours to reach a range that it has prepared. */
     UNUSED_WAIT_FACTOR = 100,
     STAY_MS = 20000, /* after a move: two load windows */
+    STAY_DOUBLINGS_MAX = 7,
+    MOVES_REMEMBERED_MS = 10 * 60 * 1000,
     WRITER_ARRIVAL_MS = 20000,
+    PREFETCH_DISTANCE = 8,
     CLOCK_GAP_MAX_MS = 1000,
 };
 
@@ -54,8 +57,13 @@ static void observe_owner(const struct range_cluster *cluster, uint64_t group_id
     if (memory->group_id != group_id && memory->group_id != 0) {
         bool is_manual =
             group_id != memory->planned_group_id && group_remains(cluster, memory->group_id);
+        if (cluster->now_ms > memory->stays_until_ms + MOVES_REMEMBERED_MS) {
+            memory->recent_moves = 0;
+        }
+        uint64_t stay_ms = (uint64_t)STAY_MS << memory->recent_moves;
+        memory->recent_moves += memory->recent_moves < STAY_DOUBLINGS_MAX;
         memory->stays_until_ms =
-            cluster->now_ms + larger(STAY_MS, is_manual ? cluster->policy.merge_after_ms : 0);
+            cluster->now_ms + larger(stay_ms, is_manual ? cluster->policy.merge_after_ms : 0);
         memory->planned_group_id = 0;
         memory->needs_group = false;
     }
@@ -84,6 +92,7 @@ static void observe_bounds(struct range_round *round, const struct range_view *r
         memory->version = range->stats.version;
         memory->active_ms = cluster->now_ms;
         memory->had_rows = memory->planned_merge;
+        memory->recent_moves = 0;
         if (memory->planned_ahead != WRITES_UNORDERED && ahead != NULL) {
             range__memory(round, ahead)->needs_group = true;
             range__memory(round, ahead)->stays_until_ms = 0;
@@ -95,6 +104,13 @@ static void observe_bounds(struct range_round *round, const struct range_view *r
     memory->planned_merge = false;
 }
 
+/* Averages out sampling noise, but follows a real change at once. */
+static double smooth(double average, double value)
+{
+    bool is_noise = value > average * 0.75 && value < average / 0.75;
+    return is_noise ? average + (value - average) / 5 : value;
+}
+
 static void observe_figures(struct range_round *round, const struct range_view *range)
 {
     const struct range_stats *stats = &range->stats;
@@ -104,13 +120,25 @@ static void observe_figures(struct range_round *round, const struct range_view *
         return;
     }
     memory->weight[BY_BYTES] = (double)stats->bytes;
-    memory->weight[BY_LOAD] = (double)(stats->load - stats->sequential_load);
+    memory->weight[BY_LOAD] =
+        smooth(memory->weight[BY_LOAD], (double)(stats->load - stats->sequential_load));
     memory->had_rows |= stats->bytes > 0;
     /* A bulk load shows only as growth. */
     if (stats->load * COLD_DIVISOR > round->plan->limits.hot_load ||
         stats->bytes / 2 > memory->active_bytes) {
         memory->active_ms = round->cluster->now_ms;
         memory->active_bytes = stats->bytes;
+    }
+}
+
+static inline __attribute__((always_inline)) void prefetch(const struct range_round *round,
+                                                           size_t index)
+{
+    if (index < round->cluster->ranges.count) {
+        const struct range_memory *memory =
+            range__memory(round, &round->cluster->ranges.items[index]);
+        __builtin_prefetch(memory);
+        __builtin_prefetch(&memory->is_taken);
     }
 }
 
@@ -124,6 +152,7 @@ static void observe(struct range_round *round)
             (struct group_tally){.weight = {(double)group->hash_bytes, (double)group->hash_load},
                                  .usable_bytes = (double)group->usable_bytes,
                                  .migrations = group->migrations};
+        ARRAY_RESERVE(&round->groups[i].candidates, cluster->ranges.count / cluster->groups.count);
         totals.group_count += !group->is_leaving;
         totals.hash_bytes += group->hash_bytes;
         totals.hash_load += group->hash_load;
@@ -142,10 +171,19 @@ static void observe(struct range_round *round)
         ASSERT_CMP(range->group, <, cluster->groups.count);
         struct range_memory *memory = range__memory(round, range);
         struct group_tally *group = &round->groups[range->group];
+        prefetch(round, i + PREFETCH_DISTANCE);
         observe_owner(cluster, cluster->groups.items[range->group].id, memory);
         observe_bounds(round, range);
         observe_figures(round, range);
-        ARRAY_PUSH(&group->ranges, range);
+        if (memory->needs_group) {
+            ARRAY_PUSH(&round->unplaced, range);
+        }
+        if (!memory->is_taken && cluster->now_ms >= memory->stays_until_ms) {
+            ARRAY_PUSH(&group->candidates,
+                       (struct candidate){range,
+                                          {memory->weight[BY_BYTES], memory->weight[BY_LOAD]},
+                                          range->stats.order != WRITES_UNORDERED});
+        }
         group->weight[BY_BYTES] += memory->weight[BY_BYTES];
         group->weight[BY_LOAD] += memory->weight[BY_LOAD];
         totals.range_bytes += (uint64_t)memory->weight[BY_BYTES];
@@ -154,6 +192,23 @@ static void observe(struct range_round *round)
     round->plan->limits = range_plan_limits(cluster->policy, &totals);
     round->mean_load =
         (double)(totals.range_load + totals.hash_load) / (double)larger(totals.group_count, 1);
+}
+
+static void preselect(struct range_round *round)
+{
+    const struct range_policy *limits = &round->plan->limits;
+    for (size_t i = 0; i < round->cluster->ranges.count; i++) {
+        const struct range_view *range = &round->cluster->ranges.items[i];
+        const struct range_stats *stats = &range->stats;
+        if (stats->bytes > limits->target_bytes || stats->load > limits->hot_load ||
+            stats->order != WRITES_UNORDERED) {
+            ARRAY_PUSH(&round->oversized, range);
+        }
+        if (i > 0 &&
+            (range[-1].stats.bytes + stats->bytes) * MERGE_DIVISOR < limits->target_bytes) {
+            ARRAY_PUSH(&round->mergeable, range);
+        }
+    }
 }
 
 /* ---- splits ---- */
@@ -244,10 +299,10 @@ static void plan_splits(struct range_round *round)
     const struct range_cluster *cluster = round->cluster;
     ARRAY(uint32_t) lacking = {0};
     for (size_t k = 0; k < SPLIT_KINDS; k++) {
-        for (size_t i = 0; i < cluster->ranges.count && round->splits < RANGE_PLAN_TRANSFERS_MAX &&
+        for (size_t i = 0; i < round->oversized.count && round->splits < RANGE_PLAN_TRANSFERS_MAX &&
                            cluster->ranges.count + round->splits < cluster->ranges_max;
              i++) {
-            const struct range_view *range = &cluster->ranges.items[i];
+            const struct range_view *range = round->oversized.items[i];
             if (wants_split(round, range, by_urgency[k]) && !split(round, range, by_urgency[k])) {
                 ARRAY_PUSH(&lacking, range->group);
             }
@@ -309,19 +364,21 @@ static bool merge(struct range_round *round, const struct range_view *lower,
 static void plan_merges(struct range_round *round, bool across_groups)
 {
     const struct range_cluster *cluster = round->cluster;
-    for (size_t i = 1; i < cluster->ranges.count; i++) {
-        const struct range_view *upper = &cluster->ranges.items[i];
+    const struct range_view *paired = NULL;
+    for (size_t i = 0; i < round->mergeable.count; i++) {
+        const struct range_view *upper = round->mergeable.items[i];
         const struct range_view *lower = upper - 1;
         double bytes = range__memory(round, lower)->weight[BY_BYTES] +
                        range__memory(round, upper)->weight[BY_BYTES];
-        if (!upper->starts_prefix && (lower->group != upper->group) == across_groups &&
+        if (lower != paired && !upper->starts_prefix &&
+            (lower->group != upper->group) == across_groups &&
             bytes * MERGE_DIVISOR < (double)round->plan->limits.target_bytes &&
             !cluster->groups.items[lower->group].is_leaving && is_idle(round, lower) &&
             is_idle(round, upper) && clocks_agree(lower->ttl_clock_ms, upper->ttl_clock_ms) &&
             merge(round, lower, upper)) {
             range__memory(round, lower)->is_taken = true;
             range__memory(round, upper)->is_taken = true;
-            i++;
+            paired = upper;
         }
     }
 }
@@ -335,6 +392,7 @@ void range_plan_round(const struct range_cluster *cluster, struct range_plan *pl
     ARRAY_RESIZE(&plan->memory, cluster->shard_count);
     plan->steps.count = 0;
     observe(&round);
+    preselect(&round);
     range__place(&round);
     plan_splits(&round);
     range__balance(&round, BY_LOAD);
@@ -342,9 +400,12 @@ void range_plan_round(const struct range_cluster *cluster, struct range_plan *pl
     plan_merges(&round, true);
     range__balance(&round, BY_BYTES);
     for (size_t i = 0; i < cluster->groups.count; i++) {
-        ARRAY_DEINIT(&round.groups[i].ranges);
+        ARRAY_DEINIT(&round.groups[i].candidates);
         ARRAY_DEINIT(&round.groups[i].spares);
     }
+    ARRAY_DEINIT(&round.unplaced);
+    ARRAY_DEINIT(&round.oversized);
+    ARRAY_DEINIT(&round.mergeable);
     free(round.groups);
 }
 

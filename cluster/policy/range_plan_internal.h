@@ -15,6 +15,7 @@ struct range_memory {
     uint64_t active_ms;        /* when it last changed its bounds, grew or had load */
     uint64_t active_bytes;     /* its size then */
     uint64_t stays_until_ms;
+    uint32_t recent_moves;
     uint64_t awaits_writer_until_ms;
     enum write_order planned_ahead; /* a split ahead of such writes was planned */
     bool planned_merge;
@@ -23,12 +24,19 @@ struct range_memory {
     bool is_taken;    /* by a step of this round, or not ready for one */
 };
 
+/* A range that could move when the round began. The copies save a cache miss per comparison. */
+struct candidate {
+    const struct range_view *range;
+    double weight[DIMENSIONS];
+    bool has_ordered_writes;
+};
+
 struct group_tally {
     double weight[DIMENSIONS]; /* once all migrations have finished */
     double usable_bytes;
     uint32_t migrations;
     bool awaits_spare;
-    ARRAY(const struct range_view *) ranges;
+    ARRAY(struct candidate) candidates;
     ARRAY(uint32_t) spares; /* that are ready */
 };
 
@@ -37,6 +45,10 @@ struct range_round {
     struct range_plan *plan;
     struct group_tally *groups; /* parallel to the cluster's */
     double mean_load;
+    /* The few ranges that later steps examine, because a pass over all of them takes milliseconds. */
+    ARRAY(const struct range_view *) unplaced;  /* with needs_group */
+    ARRAY(const struct range_view *) oversized; /* in size or load, or with ordered writes */
+    ARRAY(const struct range_view *) mergeable; /* small enough to merge with the lower neighbor */
     uint32_t moves, splits, merges, new_shards;
 };
 

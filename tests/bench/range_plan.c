@@ -1,13 +1,19 @@
-/* Times rounds of the range planner for 1,000 groups and 100,000 ranges. */
+/* Measures the CPU time of rounds of the range planner for 1,000 groups and 100,000 ranges. */
 #include "cluster/policy/range_plan.h"
 
 #include "base/clock.h"
 #include "base/rng.h"
 
 #include <stdio.h>
+#include <time.h>
 
 enum { GROUPS = 1000, RANGES = 100000, ROUNDS = 20, TARGET_BYTES = 64 << 20 };
 enum scenario { EVEN, SKEWED, STUCK, SCENARIOS }; /* STUCK: skewed, but no range fits on a disk */
+
+static uint64_t cpu_ns(void)
+{
+    return (uint64_t)clock() * (NS_PER_S / CLOCKS_PER_SEC);
+}
 
 static void build(enum scenario scenario, struct range_cluster *cluster)
 {
@@ -52,9 +58,9 @@ int main(void)
         uint64_t longest_ns = 0;
         build(scenario, &cluster);
         for (uint32_t i = 0; i < ROUNDS; i++, cluster.now_ms += 2000) {
-            uint64_t began_ns = clock_now_ns(clock_system());
+            uint64_t began_ns = cpu_ns();
             range_plan_round(&cluster, &plan);
-            uint64_t took_ns = clock_now_ns(clock_system()) - began_ns;
+            uint64_t took_ns = cpu_ns() - began_ns;
             total_ns += took_ns;
             longest_ns = took_ns > longest_ns ? took_ns : longest_ns;
         }

@@ -1,10 +1,12 @@
 """Ranges of a hand-configured cluster split and move without an operator, unless that is paused."""
 import json
 import random
+import sys
 import time
 import unittest
 
 import ordered
+import shardkv
 from checks import run_tests
 from nodes import wait_for
 from two_groups import TwoGroups
@@ -13,7 +15,7 @@ from two_groups import TwoGroups
 class Automatic(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(TwoGroups())
-        self.client = self.enterContext(self.cluster.connect())
+        self.client = self.enterContext(shardkv.connect(self.cluster.controllers))
         self.random = random.Random(1)
         ordered.add(self.cluster, "t/", automatic=True)
 
@@ -76,4 +78,4 @@ class Automatic(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    run_tests()
+    run_tests(sys.argv[1:])
