@@ -120,6 +120,23 @@ static void test_late_result_does_not_end_a_newer_fence(void **unused)
     assert_int_equal(run(transfer(A, 0, "o/m")), ERR_VERSION_MISMATCH);
 }
 
+static void test_prefixes_stay_recent_until_the_newest_has_aged(void **unused)
+{
+    (void)unused;
+    assert_int_equal(CHANGE(AGE, .fence_version = 0), ERR_VERSION_MISMATCH);
+    add("o/");
+    uint64_t first = latest()->map->version;
+    assert_int_equal(fence("p/"), 0);
+    assert_int_equal(CHANGE(AGE, .fence_version = first), ERR_VERSION_MISMATCH);
+    add("p/");
+    assert_int_equal(CHANGE(AGE, .fence_version = first), ERR_VERSION_MISMATCH);
+    assert_true(shard_map_is_recent(latest()->map, bytes_of_string("o/1")));
+    assert_int_equal(CHANGE(AGE, .fence_version = latest()->map->version), 0);
+    add("q/");
+    assert_false(shard_map_is_recent(latest()->map, bytes_of_string("p/1")));
+    assert_true(shard_map_is_recent(latest()->map, bytes_of_string("q/1")));
+}
+
 static void test_older_group_and_prefix_exclude_each_other(void **unused)
 {
     (void)unused;
@@ -223,6 +240,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(test_late_result_does_not_end_a_newer_fence),
+        TEST(test_prefixes_stay_recent_until_the_newest_has_aged),
         TEST(test_older_group_and_prefix_exclude_each_other),
         TEST(test_report_from_before_a_round_trip_is_refused),
         TEST(test_one_config_takes_disjoint_steps_once),

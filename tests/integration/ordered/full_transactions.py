@@ -1,18 +1,36 @@
 """Transactions, request IDs and locks keep their guarantees when the shard map changes between two of their steps."""
+import signal
+import subprocess
 import sys
 import unittest
 
 import ordered
 import shardkv
 from checks import run_tests
+from cluster import is_stopped, wait_until
 from shardkv import if_absent, if_present, then_delete, then_incr, then_put
-from two_groups import TwoGroups
+from test_routing import Measured
+
+STALE_CLIENTS = """
+import shardkv
+clients = [shardkv.connect(timeout=60) for _ in range(36)]
+input("connected\\n")
+for stem, other in ("s/", "s/z"), ("t/", "t/z"), ("u/", "u0"):
+    for number, (name, count) in enumerate((("a{tag}", 1), ("b", 8), ("c", 520))):
+        keys = [f"{start}{name}{i}" for i in range(count) for start in (other, stem)]
+        for request_id in None, f"{stem}{number}":
+            clients.pop().txn(*map(shardkv.then_incr, keys), request_id=request_id)
+        assert {int(row) for row in clients.pop().snapshot(keys)} == {2}
+    assert len(list(clients.pop().scan(prefix=stem[0], consistent=True))) == 1058
+    clients.pop().transact(lambda tx: tx.put(stem, str(len(list(tx.scan(prefix=stem[0]))))))
+    assert int(clients.pop().get(stem)) == 1058
+"""
 
 
 class Transactions(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(TwoGroups(shards=4))
+        cls.cluster = cls.enterClassContext(Measured())
         cls.db = cls.enterClassContext(shardkv.connect(cls.cluster.controllers, timeout=60))
 
     def outcome(self, request_id, steps):
@@ -68,6 +86,28 @@ class Transactions(unittest.TestCase):
 
             self.db.transact(count)
             self.assertEqual((seen[0], int(self.db.get("total"))), (number, number + 1))
+
+    def test_clients_with_old_maps_plan_again_without_a_controller(self):
+        cluster = self.cluster
+        ordered.add(cluster, "s/")
+        ordered.add(cluster, "t/")
+        ordered.split(cluster, "t/m")
+        ordered.move(cluster, "t/m")
+        child = self.enterContext(subprocess.Popen([sys.executable, "-c", STALE_CLIENTS], env=cluster.environment,
+                                                   stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        self.addCleanup(child.kill)
+        self.assertEqual(child.stdout.readline(), b"connected\n")
+        child.send_signal(signal.SIGSTOP)
+        wait_until(lambda: is_stopped(child.pid), "the clients have stopped")
+        cluster.kill_controller()  # closes their config watches
+        cluster.start_controller()
+        for change, key in (ordered.split, "s/m"), (ordered.move, "s/m"), (ordered.merge, "t/m"), (ordered.add, "u/"):
+            change(cluster, key)
+        cluster.kill_controller()
+        self.addCleanup(cluster.start_controller)
+        child.send_signal(signal.SIGCONT)
+        child.communicate(b"\n", timeout=300)
+        self.assertEqual(child.returncode, 0)
 
     def test_lock_stays_held_and_its_token_grows(self):
         ordered.add(self.cluster, "l/")
