@@ -244,14 +244,14 @@ class Recovery(NodesTest):
             self.assert_fails(cluster.run(*self.add_reader(cluster), "ordered", "split", "row/2"), 1, "admin")
             split(cluster, "row/2")
             move(cluster, "row/2")
-            before = ranges(cluster)
             for number in (1, 2):
                 cluster[number].destroy()
             lose_replicas([cluster[3]], 0)
             use_only(cluster, cluster[3])
             self.assert_advice(cluster)
             self.recover(cluster[3])
-            self.assertEqual(ranges(cluster), before)
+            # The owners may change, because a single node retires its second group.
+            self.assertEqual([(item.shard, item.start) for item in ranges(cluster)], [(8, b"row/"), (9, b"row/2")])
             merge(cluster, "row/2")
             self.assert_rows(cluster)
 
