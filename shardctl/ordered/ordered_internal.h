@@ -13,11 +13,11 @@ struct ordered_run {
     struct ctl *ctl;
     struct bytes key;
     uint64_t timeout_ns;
-    bool asks;              /* before it adds the first prefix */
-    bool is_checked;        /* the new prefix had no keys, and the operator has agreed */
-    uint64_t fence_config;  /* a config that has this command's fence; 0: none yet */
+    bool asks;                    /* before it adds the first prefix */
+    bool is_checked;              /* the new prefix had no keys, and the operator has agreed */
+    uint64_t fence_config;        /* a config that has this command's fence; 0: none yet */
     uint64_t version_deadline_ns; /* of the wait for cluster version 0.4; 0: not begun */
-    struct buf merge_bound; /* the bound that a merge removes; empty until it is chosen */
+    struct buf merge_bound;       /* the bound that a merge removes; empty until it is chosen */
     char waits_for[RPC_ERROR_TEXT_BYTES_MAX];
     /* Results: */
     uint64_t config_number;

@@ -107,7 +107,7 @@ class Churn:
                 useful = [key for key in self.keys if (key in starts) != (step is split)]
                 step(self.cluster, self.random.choice(useful or self.keys), wait=step is move)
                 self.counts[step.__name__] += 1
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 (the main thread raises it)
             self.error = error
 
     def has_done(self, times=1):
