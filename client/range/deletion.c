@@ -9,10 +9,14 @@
  * After a mismatch, the deletion reads the version again. A key that keeps changing is finally
  * deleted whatever its version. If that attempt has an unknown outcome, the deletion cannot succeed.
  *
+ * Adjacent keys of a range shard are first tried as a *run*: one transaction with all their
+ * conditions. If it does not succeed, its keys continue singly.
+ *
  * Threads: the caller's, except for on_reply. */
 #include "client/range/deletion.h"
 
 #include "base/threads/condition.h"
+#include "client/batching.h"
 #include "client/client_internal.h"
 #include "client/reason.h"
 #include "client/sized_options.h"
@@ -28,6 +32,8 @@ enum {
     BATCH_BYTES_MAX = 256 * 1024, /* of the keys that one step adds */
     READ_AHEAD_BYTES = 8 * 1024 * 1024,
     CONDITIONAL_TRIES = 3,
+    RUN_KEYS_MAX = 256,
+    KEPT_BUFFER_BYTES_MAX = 256,
 };
 
 struct entry {
@@ -36,6 +42,8 @@ struct entry {
     struct buf steps;
     uint64_t version; /* 0: the next command reads it */
     uint32_t mismatches;
+    bool was_sent;
+    uint32_t command_keys; /* of the command in flight that starts with this entry */
     bool uncertain;     /* an attempt is in flight, or had an unknown outcome */
     bool was_uncertain; /* before the current attempt */
     enum skv_outcome outcome;
@@ -56,7 +64,9 @@ struct skv_deletion {
     uint64_t row_deadline_ns; /* 0: the scan is not waiting for a row */
     struct entry *entries;    /* [batch_keys]; the first `count` remain to be deleted */
     uint32_t count;
-    atomic_uint sent; /* the first `sent` entries belong to on_reply until all have replies */
+    atomic_uint sent;   /* commands; their entries belong to on_reply until all have replies */
+    uint32_t sent_keys; /* they cover so many entries, from the first */
+    bool sends_runs;
     struct skv_deletion_progress progress;
     int final_failure; /* an unconditional delete may still arrive */
 
@@ -93,6 +103,7 @@ static void add_key(struct skv_deletion *deletion, struct bytes key, uint64_t ve
     entry->deletion = deletion;
     entry->version = version;
     entry->mismatches = 0;
+    entry->was_sent = false;
     entry->uncertain = false;
     buf_clear(&entry->key);
     buf_append_bytes(&entry->key, key);
@@ -137,8 +148,10 @@ static void on_reply(void *context, const struct skv_result *result)
 {
     struct entry *entry = context;
     struct skv_deletion *deletion = entry->deletion;
-    entry->outcome = result->outcome;
-    entry->code = result->code;
+    for (uint32_t i = 0; i < entry->command_keys; i++) {
+        entry[i].outcome = result->outcome;
+        entry[i].code = result->code;
+    }
     entry->reply_version = result->version;
     pthread_mutex_lock(&deletion->mutex);
     bool last = ++deletion->replies == deletion->sent;
@@ -172,13 +185,19 @@ static struct skv_command next_command(struct entry *entry)
                                   .key_size = key.size,
                                   .timeout_ms = entry->deletion->timeout_ms};
     if (entry->version != 0) {
-        const struct txn_step steps[] = {
-            is_unconditional(entry)
-                ? (struct txn_step){.kind = TXN_IF_PRESENT, .key = key}
-                : (struct txn_step){.kind = TXN_IF_VERSION, .key = key, .version = entry->version},
-            {.kind = TXN_DELETE, .key = key}};
+        struct txn_step *steps = mem_alloc((size_t)entry->command_keys * 2 * sizeof(*steps));
+        for (size_t i = 0; i < entry->command_keys; i++) {
+            key = buf_view(&entry[i].key);
+            steps[2 * i] = is_unconditional(entry)
+                               ? (struct txn_step){.kind = TXN_IF_PRESENT, .key = key}
+                               : (struct txn_step){.kind = TXN_IF_VERSION,
+                                                   .key = key,
+                                                   .version = entry[i].version};
+            steps[2 * i + 1] = (struct txn_step){.kind = TXN_DELETE, .key = key};
+        }
         buf_clear(&entry->steps);
-        txn_put(&entry->steps, steps, 2);
+        txn_put(&entry->steps, steps, 2 * entry->command_keys);
+        free(steps);
         command.op = SKV_TXN;
         command.value = entry->steps.data;
         command.value_size = entry->steps.size;
@@ -186,20 +205,59 @@ static struct skv_command next_command(struct entry *entry)
     return command;
 }
 
+/* The length of the run that starts at entry `first`; 0: that key is sent singly. */
+static uint32_t run_length(const struct skv_deletion *deletion, const struct shard_map *map,
+                           uint32_t first)
+{
+    const struct entry *entries = &deletion->entries[first];
+    uint32_t shard = shard_map_find(map, buf_view(&entries->key));
+    uint32_t length = 0;
+    while (shard_map_is_range(map, shard) && length < RUN_KEYS_MAX &&
+           first + length < deletion->count && !entries[length].was_sent &&
+           key_interval_has(shard_map_keys(map, shard), buf_view(&entries[length].key))) {
+        length++;
+    }
+    return length;
+}
+
+/* Returns the number of commands, which are either all runs or all single. */
+static uint32_t plan_batch(struct skv_deletion *deletion, struct skv_command *commands,
+                           void **contexts)
+{
+    const struct shard_map *map = client_shard_map(deletion->client);
+    uint32_t count = 0;
+    deletion->sends_runs = run_length(deletion, map, 0) > 0;
+    for (uint32_t i = 0; i < deletion->count; i += deletion->entries[i].command_keys) {
+        struct entry *entry = &deletion->entries[i];
+        uint32_t length = run_length(deletion, map, i);
+        if ((length > 0) != deletion->sends_runs) {
+            break;
+        }
+        entry->command_keys = length > 0 ? length : 1;
+        contexts[count] = entry;
+        commands[count++] = next_command(entry);
+    }
+    shard_map_unref(map);
+    return count;
+}
+
 /* Sends as many entries as the client's limits allow. */
 static int send_batch(struct skv_deletion *deletion)
 {
     struct skv_command *commands = mem_calloc(deletion->count, sizeof(*commands));
     void **contexts = mem_calloc(deletion->count, sizeof(*contexts));
-    for (uint32_t i = 0; i < deletion->count; i++) {
-        struct entry *entry = &deletion->entries[i];
-        contexts[i] = entry;
-        commands[i] = next_command(entry);
-    }
-    int error = client__start_together(deletion->client, commands, NULL, deletion->count,
-                                       CLIENT_WAITS, on_reply, contexts, &deletion->sent);
+    uint32_t count = plan_batch(deletion, commands, contexts);
+    /* One locked key must not delay the rest of its run. */
+    uint32_t manner = CLIENT_WAITS | (deletion->sends_runs ? CLIENT_OUT_OF_ORDER : 0);
+    int error = client__start_together(deletion->client, commands, NULL, count, manner, on_reply,
+                                       contexts, &deletion->sent);
+    deletion->sent_keys = 0;
     for (uint32_t i = 0; i < deletion->sent; i++) {
+        deletion->sent_keys += deletion->entries[deletion->sent_keys].command_keys;
+    }
+    for (uint32_t i = 0; i < deletion->sent_keys; i++) {
         struct entry *entry = &deletion->entries[i];
+        entry->was_sent = true;
         entry->was_uncertain = entry->uncertain;
         set_uncertain(entry, entry->uncertain || entry->version != 0);
     }
@@ -240,6 +298,10 @@ static enum reply count_reply(struct entry *entry)
     if (entry->outcome == SKV_UNKNOWN && is_unconditional(entry)) {
         deletion->final_failure = entry->code;
     }
+    bool blames_one_key = entry->code == SKV_VERSION_MISMATCH || entry->code == SKV_BUSY;
+    if (entry->code == CLIENT_SHARD_RANGE || (deletion->sends_runs && blames_one_key)) {
+        return REPLY_CHANGED;
+    }
     if (entry->code != SKV_VERSION_MISMATCH) {
         return deleted ? REPLY_GONE : REPLY_FAILED;
     }
@@ -251,6 +313,15 @@ static enum reply count_reply(struct entry *entry)
     return REPLY_CHANGED;
 }
 
+/* Otherwise every entry would come to hold the memory of a long key or a run. */
+static void trim(struct buf *buffer)
+{
+    if (buffer->size > KEPT_BUFFER_BYTES_MAX) {
+        buf_deinit(buffer);
+        buf_init(buffer);
+    }
+}
+
 /* Counts the replies, and keeps the unfinished entries for the next step. */
 static int finish_batch(struct skv_deletion *deletion)
 {
@@ -259,10 +330,12 @@ static int finish_batch(struct skv_deletion *deletion)
     bool advanced = false;
     for (uint32_t i = 0; i < deletion->count; i++) {
         struct entry *entry = &deletion->entries[i];
-        if (i < deletion->sent) {
+        if (i < deletion->sent_keys) {
+            trim(&entry->steps);
             enum reply reply = count_reply(entry);
             advanced |= reply != REPLY_FAILED;
             if (reply == REPLY_GONE) {
+                trim(&entry->key);
                 continue;
             }
             if (reply == REPLY_FAILED && (failure == SKV_OK || is_throttled(failure))) {
@@ -309,13 +382,20 @@ int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
 
 /* ---- open and close ---- */
 
-/* NULL if the options are valid. skv_scan_open has checked the pointers and sizes. */
-static const char *find_mistake(const struct skv_deletion_options *options)
+static struct key_interval bounds_of(const struct skv_deletion_options *options)
 {
     struct bytes from = options->start_size > 0 ? bytes_of(options->start, options->start_size)
                                                 : bytes_of(options->from, options->from_size);
     struct bytes to = options->end_size > 0 ? bytes_of(options->end, options->end_size)
                                             : bytes_of(options->to, options->to_size);
+    return (struct key_interval){from, to};
+}
+
+/* NULL if the options are valid. skv_scan_open has checked the pointers and sizes. */
+static const char *find_mistake(const struct skv_deletion_options *options)
+{
+    struct bytes from = bounds_of(options).start;
+    struct bytes to = bounds_of(options).end;
     if (options->prefix_size == 0 && (from.size == 0 || to.size == 0) && !options->unbounded) {
         return "the range is unbounded; give a non-empty prefix or both of its ends, or set the "
                "option 'unbounded'";
@@ -324,6 +404,20 @@ static const char *find_mistake(const struct skv_deletion_options *options)
         return "the start of the range sorts after its end; keys are compared as bytes";
     }
     return options->batch_keys > BATCH_KEYS_MAX ? "batch_keys must be at most 4096" : NULL;
+}
+
+static uint32_t default_batch_keys(struct skv_client *client,
+                                   const struct skv_deletion_options *options)
+{
+    const struct shard_map *map = client_shard_map(client);
+    struct buf storage = {0};
+    struct key_interval keys = key_interval_intersect(
+        bounds_of(options),
+        key_interval_of_prefix(bytes_of(options->prefix, options->prefix_size), &storage));
+    bool is_ordered = !key_interval_is_empty(keys) && shard_map_prefix(map, keys) != NULL;
+    buf_deinit(&storage);
+    shard_map_unref(map);
+    return is_ordered ? BATCH_KEYS_MAX : BATCH_KEYS_DEFAULT;
 }
 
 int skv_deletion_open(struct skv_client *client, const struct skv_deletion_options *options,
@@ -364,7 +458,8 @@ int skv_deletion_open(struct skv_client *client, const struct skv_deletion_optio
     deletion->client = client;
     deletion->scan = scan;
     deletion->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_MS_DEFAULT;
-    deletion->batch_keys = options->batch_keys != 0 ? options->batch_keys : BATCH_KEYS_DEFAULT;
+    deletion->batch_keys =
+        options->batch_keys != 0 ? options->batch_keys : default_batch_keys(client, options);
     deletion->dry_run = options->dry_run != 0;
     deletion->entries = mem_calloc(deletion->batch_keys, sizeof(*deletion->entries));
     pthread_mutex_init(&deletion->mutex, NULL);

@@ -433,7 +433,7 @@ class Client:
 
         It needs a prefix, both ends, or `unbounded`. It works in batches, is not atomic, and calls progress(total)
         after each batch. `timeout` applies to each request. After Incomplete, call it again to delete the rest.
-        With `dry_run`, it only counts the keys. `batch_keys` is the size of a batch, up to 4096 (0: 512).
+        With `dry_run`, it only counts the keys. `batch_keys` is the size of a batch, up to 4096 (0: automatic).
         """
         timeout_s = self._seconds(timeout)
         options = to_deletion_options(

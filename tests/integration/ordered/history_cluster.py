@@ -1,0 +1,102 @@
+"""Single-replica groups, and a controller whose history a test can lengthen."""
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+
+import grpc
+from cluster import Cluster, free_ports
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from key_value_api import OPTIONS, PROTO_DIR
+from two_groups import BIN_DIR, TwoGroups
+
+RECENT_CONFIGS = 4096
+KEYS = [f"key{i}" for i in range(12)]
+
+
+def controller_methods():
+    with tempfile.NamedTemporaryFile() as out:
+        subprocess.run(["protoc", f"-I{PROTO_DIR}", f"-o{out.name}", "shardkv.proto"], check=True)
+        (file,) = descriptor_pb2.FileDescriptorSet.FromString(out.read()).file
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    class_of = message_factory.MessageFactory(pool).GetPrototype
+    return {method.name: (class_of(method.input_type), class_of(method.output_type))
+            for method in pool.FindServiceByName("shardkv.v1.Controller").methods}
+
+
+class HistoryCluster(Cluster):
+    must = TwoGroups.must
+
+    def __init__(self, bin_dir=BIN_DIR):
+        super().__init__(bin_dir, groups=False, shards=4)
+        self.addresses = {group: f"127.0.0.1:{port}" for group, port in enumerate(free_ports(4), 1)}
+        self.methods = controller_methods()
+        self.channel = grpc.insecure_channel(self.controllers, OPTIONS)
+
+    def start_controller(self):
+        self.start("c", "shardctrler", "--id", "1", "--peers", f"1={self.controllers}", "--shards", str(self.shards))
+        self.must("query")
+
+    def start_group(self, group):
+        self.start(f"g{group}", "shardkv", "--group", str(group), "--id", "1", "--peers", f"1={self.addresses[group]}")
+
+    def join(self, *groups):
+        for group in groups:
+            self.start_group(group)
+        self.must("join", *(f"{group}={self.addresses[group]}" for group in groups), "--wait")
+
+    def stop(self, name):
+        process = self.processes.pop(name)
+        process.terminate()
+        process.wait()
+
+    def path(self, name):
+        return os.path.join(self.work, name)
+
+    def copy_disk(self, source, destination):
+        shutil.rmtree(self.path(destination), ignore_errors=True)
+        shutil.copytree(self.path(source), self.path(destination))
+
+    def call(self, method, **fields):
+        request, response = self.methods[method]
+        stub = self.channel.stream_stream(f"/shardkv.v1.Controller/{method}", request.SerializeToString, response.FromString)
+        return next(stub(iter([request(**fields)]), timeout=60, wait_for_ready=True))
+
+    def latest(self):
+        return self.call("Query", latest=True).config
+
+    def shard_of(self, group):
+        return list(self.latest().owners).index(group)
+
+    def jump(self, number):
+        """Replaces the history with one that repeats the newest config up to `number`."""
+        first, last = self.latest(), self.latest()
+        last.number = number
+        last.sources[:] = last.owners
+        answer = self.call("Restore", configs=[first, last], replaces=first.number)
+        assert answer.config_number == number, answer
+
+    def lengthen(self, count):
+        """Adds configs that move nothing."""
+        shard = self.shard_of(1)
+        for _ in range(count):
+            assert self.call("Move", shard=shard, group_id=1).header.code == 0
+
+    def await_truncation(self, number):
+        self.must("query", accept=lambda _: "was truncated" in self.call("Query", number=number).header.message)
+
+    def repair_configs(self, *arguments):
+        """Runs `config rebuild` or `config restore`, and types the confirmation."""
+        done = self.ctl("config", *arguments, "--force")
+        if "Type '" in done.stderr:
+            done = self.ctl("config", *arguments, "--force", stdin=done.stderr.split("Type '")[1].split("'")[0] + "\n")
+        assert done.returncode == 0, done
+
+    def put_all(self, value):
+        for key in KEYS:
+            self.must("put", key, value)
+
+    def values(self):
+        return {json.loads(self.must("get", key, "--json"))["value"] for key in KEYS}
