@@ -44,8 +44,8 @@ struct entry {
     uint32_t mismatches;
     bool was_sent;
     uint32_t command_keys; /* of the command in flight that starts with this entry */
-    bool uncertain;     /* an attempt is in flight, or had an unknown outcome */
-    bool was_uncertain; /* before the current attempt */
+    bool uncertain;        /* an attempt is in flight, or had an unknown outcome */
+    bool was_uncertain;    /* before the current attempt */
     enum skv_outcome outcome;
     int code;
     uint64_t reply_version;

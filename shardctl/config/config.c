@@ -525,7 +525,7 @@ int ctl_config(struct ctl *ctl, int argc, char **argv)
                     "shardctl config rebuild --from=10.0.0.1:7101,10.0.0.4:7101 --dry-run",
         .details =
             "Actions:\n"
-            "  save     Write all configs to FILE, with a checksum. Run this daily.\n"
+            "  save     Write the configs to FILE, with a checksum. Run this daily.\n"
             "  restore  Load FILE into newly bootstrapped controllers that have no configs.\n"
             "  rebuild  Reconstruct the configs from the groups, without a file. The command "
             "queries the\n"

@@ -8,6 +8,10 @@
  * long gap are filled: they keep each change of an owner between consecutive configs. */
 static void fill_gap(struct history *history, const struct config *config)
 {
+    if (history->is_unlimited && history->latest->number == 0 &&
+        config->number >= HISTORY_FULL_INTERVAL) {
+        return; /* a lagging group can skip to `config`, but would refuse a config without owners */
+    }
     bool may_skip = config->number >= HISTORY_CONFIGS_MAX ||
                     (history->is_unlimited && config->map->version != SHARD_MAP_FIRST_VERSION);
     for (uint32_t copies = 0; history->latest->number + 1 < config->number; copies++) {

@@ -92,7 +92,8 @@ uint64_t history_skip(const struct history *history, uint64_t number, uint64_t g
     for (size_t i = 0; i < history->segments.count; i++) {
         const struct history_segment *segment = &history->segments.items[i];
         if (number < segment->first + segment->count &&
-            (group_id != 0 || history->latest->number < UNTOUCHED_CONFIGS ||
+            (group_id != 0 || !history->is_unlimited ||
+             history->latest->number < UNTOUCHED_CONFIGS ||
              i + RECENT_SEGMENTS_MIN >= history->segments.count || is_pinned(segment, NULL))) {
             return max_of(number, segment->first);
         }

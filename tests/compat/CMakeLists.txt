@@ -20,6 +20,9 @@ skv_test(cluster.ReleasedShardctl full ${with_0_1} COMMAND ${here}/released_shar
 skv_test(cluster.UpgradeFinish full ${with_0_1} COMMAND ${here}/upgrade_test.sh ${bin})
 skv_test(cluster.RevertToFirstRelease full ${with_0_1} COMMAND ${PYTHON3} -B ${here}/test_revert_to_0_1.py ${bin})
 skv_test(cluster.RecoverDuringUpgrade full ${with_0_3} COMMAND ${PYTHON3} -B ${here}/test_recover_from_0_3.py ${bin})
+skv_test(cluster.UpgradeFullHistory full TIMEOUT 600 ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin
+    PYTHONPATH=${here}/../support/python:${here}/../integration/ordered
+    PROPERTIES FIXTURES_REQUIRED v0_3 COMMAND ${PYTHON3} -B ${here}/test_full_history.py ${bin})
 skv_test(lock.Released full ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin SHARDKV_LIBRARY=${build}/lib/libshardkv.so
     PYTHONPATH=${PROJECT_SOURCE_DIR}/client/python
     PROPERTIES FIXTURES_REQUIRED v0_3 COMMAND ${PYTHON3} -B ${here}/../integration/locks/test_queue.py ${bin} Released)

@@ -3,9 +3,10 @@ import concurrent.futures
 import unittest
 
 import ordered
-import shardkv
 from cluster import CLUSTER
 from history_cluster import HistoryCluster
+
+import shardkv
 
 KEYS = [b"o/%05d" % i for i in range(6000)]
 

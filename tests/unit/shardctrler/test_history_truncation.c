@@ -174,7 +174,7 @@ static void test_restore_of_a_high_number_stores_no_gap(void **state)
     assert_int_equal(history_restore(&view, 1, false, &history, why, sizeof(why)), ERR_TABLE_FULL);
     assert_int_equal(history_restore(&view, 1, true, &history, why, sizeof(why)), 0);
     assert_in_range(restart(&history), 1, 1024);
-    assert_true(has(history, config->number - 1));
+    assert_int_equal(history_skip(history, 2, 3), config->number);
     buf_clear(&bytes);
     history_encode(history, &bytes);
     history_destroy(history);
