@@ -9,7 +9,8 @@ uint64_t config_holder(const struct config *config, uint32_t shard)
     return config->owners[shard] != 0 ? config->owners[shard] : config->sources[shard];
 }
 
-bool config_changes_keys(const struct config *before, const struct config *after, uint32_t shard)
+/* The keys of a hash shard depend on the prefixes and the fence. */
+static bool changes_keys(const struct config *before, const struct config *after, uint32_t shard)
 {
     const struct shard_map *a = before->map;
     const struct shard_map *b = after->map;
@@ -23,5 +24,5 @@ bool config_changes_shard(const struct config *before, const struct config *afte
 {
     return shard >= before->shard_count || before->owners[shard] != after->owners[shard] ||
            (after->owners[shard] == 0 && before->sources[shard] != after->sources[shard]) ||
-           (before->map != after->map && config_changes_keys(before, after, shard));
+           (before->map != after->map && changes_keys(before, after, shard));
 }

@@ -6,8 +6,6 @@
 
 /* The shard's owner, or else the group that keeps it frozen; 0: none, or there is no such shard. */
 uint64_t config_holder(const struct config *config, uint32_t shard);
-/* Whether the shard's keys differ. Those of a hash shard depend on the prefixes and the fence. */
-bool config_changes_keys(const struct config *before, const struct config *after, uint32_t shard);
 /* Whether a shard of `after` had another owner, holder or keys. */
 bool config_changes_shard(const struct config *before, const struct config *after, uint32_t shard);
 

@@ -177,6 +177,11 @@ static void read_owner(struct recovery_round *round, const struct config *config
 
 static bool keeps_keys(const struct kv_table *table, const struct config *config, uint32_t shard)
 {
+    /* A hash shard would accept the new prefix's keys from older clients. The ranges wait too, or a
+     * transfer could wait for a transaction whose coordinator is such a shard. */
+    if (config->map->prefix_count > table->map->prefix_count) {
+        return false;
+    }
     uint32_t first = 0;
     uint32_t count =
         shard_map_overlap(config->map, shard_bounds_keys(table->shards[shard].bounds), &first);
