@@ -292,12 +292,6 @@ int watch_start_filtered(struct skv_client *client, const struct skv_watch_optio
                  why_size);
 }
 
-int skv_watch_open(struct skv_client *client, const struct skv_watch_options *given,
-                   uint32_t timeout_ms, struct skv_watch **out, char *why, size_t why_size)
-{
-    return watch_open_bounded(client, given, NULL, timeout_ms, out, why, why_size);
-}
-
 static int start_and_wait(struct skv_client *client, const struct skv_watch_options *given,
                           struct watch_mode mode, uint32_t timeout_ms, struct skv_watch **out,
                           char *why, size_t why_size)
@@ -319,12 +313,10 @@ static int start_and_wait(struct skv_client *client, const struct skv_watch_opti
     return 0;
 }
 
-int watch_open_bounded(struct skv_client *client, const struct skv_watch_options *given,
-                       watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
-                       char *why, size_t why_size)
+int skv_watch_open(struct skv_client *client, const struct skv_watch_options *given,
+                   uint32_t timeout_ms, struct skv_watch **out, char *why, size_t why_size)
 {
-    const struct watch_mode mode = {.reserve = reserve};
-    return start_and_wait(client, given, mode, timeout_ms, out, why, why_size);
+    return start_and_wait(client, given, (struct watch_mode){0}, timeout_ms, out, why, why_size);
 }
 
 int watch_open_journal(struct skv_client *client, const struct skv_watch_options *given,

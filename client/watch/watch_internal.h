@@ -300,9 +300,7 @@ struct watch_place {
     uint64_t after; /* the program was given everything up to this one */
     uint64_t group; /* that told it; 0: none */
 };
-/* `out` has room for each of the cluster's shards. */
-void watch_places(struct skv_watch *watch, struct watch_place *out);
-/* Sends those places to the leaders, if they have changed. Large transactions then wait while this watch lags. Call it
+/* Sends its places to the leaders, if they have changed. Large transactions then wait while this watch lags. Call it
  * about ten times a second, and for only one watch of a client. `reader_id`: see WatchKeysRequest. */
 void watch_report_progress(struct skv_watch *watch, uint64_t reader_id);
 /* What was acknowledged by this moment is not behind the places at which the watch began; unix time, of the group whose

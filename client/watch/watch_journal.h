@@ -13,7 +13,8 @@
 
 struct watch_place;
 
-/* As watch_open_bounded, for all keys. A token must be from watch_token_of. It may lack newer shards. */
+/* As skv_watch_open, for all keys. `reserve` may be NULL.
+ * A token must be from watch_token_of. It may lack newer shards. */
 int watch_open_journal(struct skv_client *client, const struct skv_watch_options *given,
                        watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
                        char *why, size_t why_size);

@@ -20,10 +20,6 @@ int watch_start_bounded(struct skv_client *client, const struct skv_watch_option
 int watch_start_filtered(struct skv_client *client, const struct skv_watch_options *given,
                          watch_reserve_fn reserve, enum watch_filter filter, struct skv_watch **out,
                          char *why, size_t why_size);
-/* As watch_start_bounded, for skv_watch_open. */
-int watch_open_bounded(struct skv_client *client, const struct skv_watch_options *given,
-                       watch_reserve_fn reserve, uint32_t timeout_ms, struct skv_watch **out,
-                       char *why, size_t why_size);
 /* Frees the last change of skv_watch_next, returns unused memory, and resumes the paused shards whose
  * memory is now granted. While one is paused, skv_watch_next reports SKV_UNAVAILABLE. */
 void watch_adjust_memory(struct skv_watch *watch);

@@ -7,16 +7,6 @@
 #include "base/codec.h"
 #include <stdlib.h>
 
-void watch_places(struct skv_watch *watch, struct watch_place *out)
-{
-    pthread_mutex_lock(&watch->room->mutex);
-    for (uint32_t i = 0; i < watch->hash_count; i++) {
-        out[i] = (struct watch_place){.after = watch->parts.items[i]->given,
-                                      .group = watch->parts.items[i]->home};
-    }
-    pthread_mutex_unlock(&watch->room->mutex);
-}
-
 struct watch_place *watch_journal_places(struct skv_watch *watch, uint32_t *count)
 {
     ASSERT(watch->is_journal);
