@@ -573,7 +573,7 @@ enum msg_delay {
     MSG_DELAY_UNCONFIRMED = 16,
     MSG_DELAY_SUSPECT = 32,
 };
-enum msg_fence { MSG_FENCE_UNKNOWN, MSG_FENCE_CLEAR, MSG_FENCE_HAS_KEYS };
+enum msg_fence { MSG_FENCE_UNKNOWN, MSG_FENCE_CLEAR, MSG_FENCE_HAS_KEYS, MSG_FENCE_CLEAR_WATCHED };
 struct msg_shard_status {
     uint32_t shard;
     enum shard_state state;

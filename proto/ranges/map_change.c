@@ -23,15 +23,15 @@ int shard_map_fence(const struct shard_map *map, struct bytes prefix, const stru
     return error;
 }
 
-int shard_map_add_prefix(const struct shard_map *map, uint64_t first_row_version,
-                         const struct shard_map **out)
+static int add_prefix(const struct shard_map *map, uint64_t first_row_version, bool is_watched,
+                      const struct shard_map **out)
 {
     struct shard_range *prefixes = extend(map->prefixes, map->prefix_count);
     struct shard_range *ranges = extend(map->ranges, map->shard_count - map->hash_count);
     struct shard_map draft = *map;
     const struct shard_range added = {.keys = map->fence, .version = ++draft.version};
     prefixes[draft.prefix_count] = added;
-    prefixes[draft.prefix_count++].first_shard = map->shard_count;
+    prefixes[draft.prefix_count++].first_shard = is_watched ? map->shard_count : 0;
     ranges[draft.shard_count++ - map->hash_count] = added;
     draft.prefixes = prefixes;
     draft.ranges = ranges;
@@ -42,6 +42,18 @@ int shard_map_add_prefix(const struct shard_map *map, uint64_t first_row_version
     free(prefixes);
     free(ranges);
     return error;
+}
+
+int shard_map_add_prefix(const struct shard_map *map, uint64_t first_row_version,
+                         const struct shard_map **out)
+{
+    return add_prefix(map, first_row_version, false, out);
+}
+
+int shard_map_add_watched_prefix(const struct shard_map *map, uint64_t first_row_version,
+                                 const struct shard_map **out)
+{
+    return add_prefix(map, first_row_version, true, out);
 }
 
 int shard_map_age(const struct shard_map *map, const struct shard_map **out)

@@ -12,6 +12,9 @@ int shard_map_fence(const struct shard_map *map, struct bytes prefix,
 /* Makes the fenced prefix ordered. Its only range is a new shard. */
 int shard_map_add_prefix(const struct shard_map *map, uint64_t first_row_version,
                          const struct shard_map **out) MUST_USE;
+/* The same, and its owner keeps its changes from the first one on. */
+int shard_map_add_watched_prefix(const struct shard_map *map, uint64_t first_row_version,
+                                 const struct shard_map **out) MUST_USE;
 
 /* Records that no prefix is recent any more. */
 int shard_map_age(const struct shard_map *map, const struct shard_map **out) MUST_USE;

@@ -34,6 +34,7 @@ void msg_change_ranges_request_encode(const struct msg_change_ranges_request *me
     wire_put_bytes(&pb.prefix, &message->prefix);
     pb.fence_version = message->fence_version;
     pb.first_row_version = message->first_row_version;
+    pb.is_watched = message->is_watched;
     pb.has_keys = message->has_keys;
     pb.target_bytes = message->target_bytes;
     pb.hot_per_second = message->hot_per_second;
@@ -89,6 +90,7 @@ int msg_change_ranges_request_decode(struct bytes bytes, struct msg_change_range
     out->prefix = prefix.view;
     out->fence_version = pb.fence_version;
     out->first_row_version = pb.first_row_version;
+    out->is_watched = pb.is_watched;
     out->has_keys = pb.has_keys;
     out->target_bytes = pb.target_bytes;
     out->hot_per_second = pb.hot_per_second;

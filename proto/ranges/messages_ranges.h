@@ -41,6 +41,7 @@ struct msg_change_ranges_request {
     struct bytes prefix;        /* FENCE; changes nothing if it is already fenced or ordered */
     uint64_t fence_version;     /* ADD, UNFENCE: the version of the map that has the fence */
     uint64_t first_row_version; /* ADD */
+    bool is_watched;            /* ADD */
     bool has_keys;              /* UNFENCE: the reason; otherwise a timeout */
     uint64_t target_bytes;      /* SET, as the next; 0: unchanged */
     uint64_t hot_per_second;

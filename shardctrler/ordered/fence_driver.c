@@ -23,6 +23,7 @@ struct fence_check {
     uint32_t clear_count;
     uint64_t row_version_max;
     bool has_keys;
+    bool is_watched;
     bool is_clear[SHARD_COUNT_MAX];
 };
 
@@ -44,7 +45,8 @@ static void take_shard(struct fence_check *check, const struct msg_shard_status 
         return;
     }
     check->has_keys |= shard->fence == MSG_FENCE_HAS_KEYS;
-    if (shard->fence == MSG_FENCE_CLEAR) {
+    check->is_watched |= shard->fence == MSG_FENCE_CLEAR_WATCHED;
+    if (shard->fence == MSG_FENCE_CLEAR || shard->fence == MSG_FENCE_CLEAR_WATCHED) {
         check->is_clear[shard->shard] = true;
         check->clear_count++;
         check->row_version_max =
@@ -90,6 +92,7 @@ static void propose(struct fence_driver *driver, enum range_action action)
     submit(driver, &(struct msg_change_ranges_request){.action = action,
                                                        .fence_version = check->version,
                                                        .first_row_version = check->row_version_max,
+                                                       .is_watched = check->is_watched,
                                                        .has_keys = check->has_keys});
     log_event(LOG_INFO, "ordered.fence", "map=%" PRIu64 " result=%s shards_checked=%u",
               check->version,

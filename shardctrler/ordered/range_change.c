@@ -172,7 +172,10 @@ static int end_fence(struct range_change *change)
                              ? request->first_row_version
                              : map->first_row_version;
         error = first > FIRST_ROW_VERSION_MAX ? ERR_INVALID : check_groups(change);
-        error = error != 0 ? error : shard_map_add_prefix(map, first, &next);
+        if (error == 0) {
+            error = request->is_watched ? shard_map_add_watched_prefix(map, first, &next)
+                                        : shard_map_add_prefix(map, first, &next);
+        }
     } else {
         event.kind = request->has_keys ? RANGE_EVENT_NOT_EMPTY : RANGE_EVENT_TIMED_OUT;
         error = shard_map_fence(map, BYTES_EMPTY, &next);

@@ -59,7 +59,8 @@ void kv_fence_report(struct kv_machine *machine, uint64_t config_number,
     kv__apply_lock(machine);
     if (is_fenced(machine, config_number, status->shard,
                   &span)) { /* so it was not dropped meanwhile */
-        status->fence = result;
+        status->fence =
+            result == MSG_FENCE_CLEAR && machine->keeps_changes ? MSG_FENCE_CLEAR_WATCHED : result;
         status->version = result == MSG_FENCE_CLEAR ? machine->shards[status->shard].version : 0;
     }
     kv__apply_unlock(machine);

@@ -54,7 +54,9 @@ void kv__mark_prefix(struct kv_machine *machine, const struct shard_map *map)
 {
     const struct shard_range *prefix = &map->prefixes[map->prefix_count - 1];
     uint32_t shard = shard_map_find(map, prefix->keys.start);
-    kv__apply_keep(machine, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1});
+    if (prefix->first_shard != 0) {
+        kv__apply_keep(machine, &(struct kv_command){.kind = KV_COMMAND_KEEP, .number = 1});
+    }
     add_marker(machine, shard, number_above(machine, shard, map->first_row_version),
                (struct change_marker){
                    .type = MARKER_PREFIX, .keys = prefix->keys, .other_number = prefix->version});

@@ -11,7 +11,7 @@ struct kv_machine;
  * shard must still be at 0, and a spare at its last number. */
 void kv__mark_transfer(struct kv_machine *machine, const struct key_transfer *transfer);
 /* Apply thread. `map` has just added its newest prefix, whose shard this group serves. Raises that
- * shard above map->first_row_version. Turns the change log on, because other groups may have watchers. */
+ * shard above map->first_row_version. Turns the change log on if any group had watchers. */
 void kv__mark_prefix(struct kv_machine *machine, const struct shard_map *map);
 
 /* Any thread. As kv_machine_served_version. On success, gives the map that applies at *version. */

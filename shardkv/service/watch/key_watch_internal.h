@@ -144,6 +144,8 @@ bool watch__wants_value(const struct watch *watch, const struct kept_change *cha
 
 /* ---- watch_ranges.c ---- */
 bool watch__wants_marker(const struct watch *watch, const struct kept_change *change);
+/* A new watch waits for the prefix that is being added, because the controllers may have found no watchers. */
+bool watch__is_fenced(const struct watch *watch, const struct shard_map *map);
 /* True: it has ended the watch, whose client would miss the ordered keys of `map`. */
 bool watch__refuse_old_client(struct key_watch *hub, struct watch *watch,
                               const struct kv_table *table, const struct shard_map *map);

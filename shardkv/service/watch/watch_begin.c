@@ -211,6 +211,9 @@ static void begin(struct key_watch *hub, struct watch *watch, const struct kv_ta
         }
     } else if (watch__refuse_old_client(hub, watch, table, served->map)) {
         return;
+    } else if (watch__is_fenced(watch, served->map)) {
+        watch__refuse(hub, watch, table, ERR_SHARD_MOVING, NULL);
+        return;
     } else if (watch->resume) {
         lost = !change_log_covers(hub->changes, watch->shard, watch->after, newest);
     }

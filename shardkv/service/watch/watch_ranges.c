@@ -17,6 +17,13 @@ bool watch__wants_marker(const struct watch *watch, const struct kept_change *ch
            watch_scope_overlaps(scope_of(watch), kept_change_marker(change).keys);
 }
 
+bool watch__is_fenced(const struct watch *watch, const struct shard_map *map)
+{
+    return !watch->resume && !shard_map_is_range(map, watch->shard) &&
+           !key_interval_is_empty(map->fence) &&
+           watch_scope_reaches_prefix(scope_of(watch), &(struct shard_range){.keys = map->fence});
+}
+
 bool watch__refuse_old_client(struct key_watch *hub, struct watch *watch,
                               const struct kv_table *table, const struct shard_map *map)
 {

@@ -47,5 +47,17 @@ class WatchChurn(WatchCase):
         self.expect(unread, self.written)
 
 
+class UnwatchedOwner(WatchCase):
+    def test_a_new_prefix_keeps_changes_for_the_watchers_of_another_group(self):
+        for shard in range(self.cluster.shards):
+            self.cluster.must("move", str(shard), "2", "--force", "--wait")
+        with self.db.watch(prefix="o") as watch:
+            token = watch.token
+        ordered.add(self.cluster, "o/")
+        self.assertEqual(ordered.range_of(self.cluster, "o/").group, 1)
+        self.write(KEYS)
+        self.expect(self.watch(prefix="o", token=token), self.written)
+
+
 if __name__ == "__main__":
     run_tests(sys.argv[1:])

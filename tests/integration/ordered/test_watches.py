@@ -7,11 +7,12 @@ import sys
 import unittest
 
 import ordered
-import shardkv
 from checks import run_tests
 from key_value_api import KeyValue
 from redis_gateway import Gateway
 from two_groups import TwoGroups
+
+import shardkv
 
 TIMEOUT = 60
 HISTORY_BYTES = 1 << 20
