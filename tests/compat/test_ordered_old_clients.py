@@ -13,7 +13,7 @@ from two_groups import TwoGroups
 SHARDCTL = os.path.join(os.environ["SHARDKV_OLD_BIN_DIR"], "shardctl")
 VERSION = subprocess.check_output([SHARDCTL, "--version"], text=True)
 # Earlier libraries replace the server's text with their own.
-REFUSAL = "ordered prefix" if " 0.3." in VERSION else "ordered prefix|not supported|backward|too old"
+REFUSAL = "ordered prefix" if " 0.3." in VERSION else "ordered prefix|not supported|too old"
 
 
 class OldClients(unittest.TestCase):
@@ -39,7 +39,6 @@ class OldClients(unittest.TestCase):
 
     def assert_refused(self, process):
         out, error = process.communicate(timeout=50)
-        print(process.args[1:], error)
         self.assertGreater(process.returncode, 0, (process.args, out))
         self.assertRegex(error, REFUSAL, process.args)
         return out
