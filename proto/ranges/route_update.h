@@ -15,7 +15,7 @@ struct shard_place {
 };
 
 struct route_update {
-    uint64_t base_number; /* 0: it is partial */
+    uint64_t base_number;   /* 0: it is partial */
     uint64_t base_checksum; /* a rebuilt history may have another config under that number */
     uint64_t number;
     uint64_t instance_id; /* of the controllers */

@@ -100,10 +100,10 @@ static void finish(struct scan *scan, int error, struct msg_scan_response *respo
     } else {
         answer(scan->service, scan->call, scan->request.shard, error, NULL, response);
     }
-    free(empty);
-    if (response != NULL && response->row_count > 0) {
+    if (error == 0 && response->row_count > 0) {
         load_sampler_add_scan(scan->service->load, response->rows[0].key, response->row_count);
     }
+    free(empty);
     blob_unref(scan->owner);
     free(scan);
 }
