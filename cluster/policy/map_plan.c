@@ -294,6 +294,21 @@ static bool revert(struct builder *builder, uint32_t shard)
     return true;
 }
 
+/* A reverted copy may have been merged with a lost range, whose keys then need their shard again. */
+static void restore_lost_range(struct builder *builder, uint32_t shard)
+{
+    const struct shard_map *newest = builder->newest;
+    struct key_interval keys = shard_map_keys(builder->map, shard);
+    struct shard_range *range = &builder->ranges[shard - newest->hash_count];
+    bool is_gap = builder->holders[shard] == NULL && key_interval_is_empty(range->keys);
+    for (uint32_t i = 0; i < newest->shard_count - newest->hash_count && is_gap; i++) {
+        is_gap = !key_interval_overlaps(builder->ranges[i].keys, keys);
+    }
+    if (is_gap) {
+        range->keys = keys;
+    }
+}
+
 static bool refuse(struct builder *builder, uint64_t group_id)
 {
     (void)snprintf(builder->plan->problem, sizeof(builder->plan->problem),
@@ -334,6 +349,10 @@ static bool fit_group(struct builder *builder, size_t index)
             !same_keys(builder->map, newest, shard) && !revert(builder, shard)) {
             return refuse(builder, group->group.id);
         }
+    }
+    for (uint32_t shard = newest->hash_count;
+         shard < builder->map->shard_count && builder->reverted_group == group->group.id; shard++) {
+        restore_lost_range(builder, shard);
     }
     for (uint32_t shard = builder->map->shard_count; shard < newest->shard_count; shard++) {
         if (builder->holders[shard] == NULL && builder->plan->shards[shard].group == 0 &&

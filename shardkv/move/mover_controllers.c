@@ -16,6 +16,7 @@
 #include "base/mutant.h"
 #include "proto/instance_id.h"
 #include "shardkv/machine/migration/config_skip.h"
+#include "shardkv/machine/ranges/range_config.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -234,6 +235,13 @@ bool mover__follows(struct mover *mover, struct config *config)
                            i, config->owners[i], config->sources[i]);
             return refuse(mover, config, what);
         }
+    }
+    const struct config_step step = config_step_of(table, config);
+    uint32_t lost = config_step_lost_partner(&step);
+    if (lost != 0) {
+        (void)snprintf(what, sizeof(what), "it splits or merges shard %" PRIu32 ", which is lost",
+                       lost);
+        return refuse(mover, config, what);
     }
     mover->refused_number = 0;
     return true;

@@ -54,11 +54,7 @@ static struct task *take(struct mover *mover, uint64_t id)
 
 static bool must_wait(const struct kv_table *table, const struct config *config)
 {
-    const struct config_step step = {
-        .group_id = table->group_id,
-        .before = table->config != NULL ? config_share_get(table->config) : NULL,
-        .records = table->shards,
-        .after = config};
+    const struct config_step step = config_step_of(table, config);
     return !kv_table_lets_take(table, config) || config_step_waits(&step);
 }
 

@@ -3,6 +3,15 @@
 
 #include "base/mutant.h"
 
+struct config_step config_step_of(const struct kv_table *table, const struct config *after)
+{
+    return (struct config_step){.group_id = table->group_id,
+                                .before =
+                                    table->config != NULL ? config_share_get(table->config) : NULL,
+                                .records = table->shards,
+                                .after = after};
+}
+
 static const struct shard_record *record_of(const struct config_step *step, uint32_t shard)
 {
     static const struct shard_record absent = {0};
@@ -48,6 +57,25 @@ bool config_step_can_transfer(const struct config_step *step, const struct key_t
            (transfer->to >= step->before->shard_count ||
             is_complete(record_of(step, transfer->to))) &&
            is_only_change(step, transfer);
+}
+
+uint32_t config_step_lost_partner(const struct config_step *step)
+{
+    for (uint32_t i = step->after->map->hash_count; i < step->after->shard_count; i++) {
+        struct key_transfer transfer;
+        if (!config_step_transfer(step, i, &transfer)) {
+            continue;
+        }
+        const struct shard_record *from = record_of(step, transfer.from);
+        const struct shard_record *to = record_of(step, transfer.to);
+        if (shard_record_is_given_up(from) && is_complete(to)) {
+            return transfer.from;
+        }
+        if (shard_record_is_given_up(to) && is_complete(from)) {
+            return transfer.to;
+        }
+    }
+    return 0;
 }
 
 /* Whether the config starts a new copy of the shard here. */

@@ -6,7 +6,7 @@
 #define SHARDKV_MACHINE_RANGES_RANGE_CONFIG_H
 
 #include "proto/ranges/map_change.h"
-#include "shardkv/machine/shard_record.h"
+#include "shardkv/machine/kv_table.h"
 
 struct config_step {
     uint64_t group_id;
@@ -15,10 +15,14 @@ struct config_step {
     const struct config *after;
 };
 
+struct config_step config_step_of(const struct kv_table *table, const struct config *after);
+
 /* Whether `shard` receives keys from another shard of this group. */
 bool config_step_transfer(const struct config_step *step, uint32_t shard, struct key_transfer *out);
 /* Whether the group has the copies that this transfer needs. It lacks them only after a loss of data. */
 bool config_step_can_transfer(const struct config_step *step, const struct key_transfer *transfer);
+/* A shard that the group has lost, and whose transfer would make another shard unusable; 0: none. */
+uint32_t config_step_lost_partner(const struct config_step *step);
 /* Whether the config must wait for an inheritance, or for the deletion of an overlapping copy. */
 bool config_step_waits(const struct config_step *step);
 

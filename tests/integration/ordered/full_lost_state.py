@@ -114,6 +114,20 @@ class LostState(ControlCase):
         self.repair("rebuild")
         self.check(["o/", "o/d", "o/h", "o/m", "o/t"], newer=["o/d", "o/m"])
 
+    def test_range_survives_a_merge_with_a_lost_neighbor(self):
+        ordered.split(self.cluster, "o/m")
+        ordered.move(self.cluster, "o/m")
+        self.copy_group()
+        ordered.move(self.cluster, "o/m")
+        ordered.merge(self.cluster, "o/m")
+        self.revert_group(lose_controller=False)
+        wait_until(lambda: "which is lost" in self.cluster.ctl("health", self.cluster.replicas[1]).stdout,
+                   "group 1 refuses the merge")
+        self.ctl("config", "rebuild", "--force", "--from=" + ",".join(self.cluster.replicas[1:]), "--timeout=20s",
+                 stdin="lose 1\n")
+        ordered.settle(self.cluster)
+        self.assertEqual(self.read(), {key: b"1" for key in KEYS if key < "o/m"})
+
     def test_only_copy_under_a_reused_number_is_not_dropped(self):
         ordered.split(self.cluster, "o/m")
         self.copy_group()
