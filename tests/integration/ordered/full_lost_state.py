@@ -121,11 +121,13 @@ class LostState(ControlCase):
         ordered.move(self.cluster, "o/m")
         ordered.merge(self.cluster, "o/m")
         self.revert_group(lose_controller=False)
-        wait_until(lambda: "which is lost" in self.cluster.ctl("health", self.cluster.replicas[1]).stdout,
+        wait_until(lambda: "which is lost" in str(self.cluster.ctl("health", self.cluster.replicas[1], "--json")),
                    "group 1 refuses the merge")
-        self.ctl("config", "rebuild", "--force", "--from=" + ",".join(self.cluster.replicas[1:]), "--timeout=20s",
-                 stdin="lose 1\n")
-        ordered.settle(self.cluster)
+        rebuild = ("config", "rebuild", "--force", "--from=" + ",".join(self.cluster.replicas[1:]), "--timeout=4s")
+        phrase = self.cluster.ctl(*rebuild, stdin="").stderr.split("Type '")[1].split("'")[0]
+        self.assertIn("without 1 shard", phrase)
+        self.ctl(*rebuild, stdin=phrase + "\n")
+        ordered.move(self.cluster, "o/m", 1)  # it starts empty
         self.assertEqual(self.read(), {key: b"1" for key in KEYS if key < "o/m"})
 
     def test_only_copy_under_a_reused_number_is_not_dropped(self):
