@@ -150,7 +150,7 @@ struct skv_tx {
     uint64_t deadline_ns;
     uint64_t wake_ns;
     const struct shard_map *map; /* of the reservation, whose spans borrow its bounds */
-    uint32_t last_timeout_ms; /* of its latest commands */
+    uint32_t last_timeout_ms;    /* of its latest commands */
     struct hash_table keys;
     ARRAY(struct tx_range *) ranges;
     struct tx_reservation reservation;

@@ -37,8 +37,8 @@ struct snapshot_group {
 };
 
 struct cluster_snapshot {
-    uint64_t id;                         /* names its pins; keep it to renew or unpin */
-    struct roles_range range;            /* that of the options */
+    uint64_t id;              /* names its pins; keep it to renew or unpin */
+    struct roles_range range; /* that of the options */
     const struct shard_map
         *map;             /* one reference; it has the bounds of the shards in the snapshot */
     uint32_t shard_count; /* of `map` */

@@ -58,8 +58,8 @@ enum outcome { OUTCOME_VALID, OUTCOME_CONFLICT, OUTCOME_UNFINISHED_TXN, OUTCOME_
 struct run {
     struct skv_client *client;
     const struct snapshot_wanted *wanted;
-    uint32_t conflicts;   /* attempts that ended with one, or outlasted their pause */
-    uint64_t round_ns;    /* the fastest OBSERVE round so far; 0: none */
+    uint32_t conflicts; /* attempts that ended with one, or outlasted their pause */
+    uint64_t round_ns;  /* the fastest OBSERVE round so far; 0: none */
     uint64_t last_round_ns;
     uint32_t late_retries;
     /* A committed transaction that outlasted an attempt; {0}: none. */

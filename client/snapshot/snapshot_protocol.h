@@ -17,7 +17,7 @@ struct snapshot_part {
     bool has_barrier;               /* the group may have one for this attempt */
     bool has_pin;
     bool has_newer_map; /* than the attempt */
-    uint64_t moment; /* of its pinned view */
+    uint64_t moment;    /* of its pinned view */
     sem_t *answered;
     int error;
     char text[RPC_ERROR_TEXT_BYTES_MAX];

@@ -14,8 +14,8 @@
 enum { KV_WAITER_SLOTS = 128 };
 
 struct kv_waiters {
-    _Atomic uint64_t until_ms; /* the latest of the slots */
-    pthread_mutex_t mutex;     /* protects the rest */
+    _Atomic uint64_t until_ms;        /* the latest of the slots */
+    pthread_mutex_t mutex;            /* protects the rest */
     const struct shard_map *next_map; /* of a config that waits (kv_txn_ranges.h), or NULL */
     struct kv_waiter {
         uint32_t shard;

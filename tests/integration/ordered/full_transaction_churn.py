@@ -11,10 +11,11 @@ import time
 import unittest
 
 import ordered
-import shardkv
 from checks import run_tests
-from shardkv import then_incr
 from two_groups import TwoGroups
+
+import shardkv
+from shardkv import then_incr
 
 BANK = [f"bank/{kind}{i}{j}" for kind in "ho" for i in range(8) for j in "ab"]
 BULK = [f"bulk/{kind}{i:03}" for kind in "ho" for i in range(600)]

@@ -5,11 +5,12 @@ import sys
 import unittest
 
 import ordered
-import shardkv
 from checks import run_tests
 from cluster import is_stopped, wait_until
-from shardkv import if_absent, if_present, then_delete, then_incr, then_put
 from test_routing import Measured
+
+import shardkv
+from shardkv import if_absent, if_present, then_delete, then_incr, then_put
 
 STALE_CLIENTS = """
 import shardkv
