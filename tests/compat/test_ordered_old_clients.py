@@ -3,6 +3,7 @@
 SHARDKV_OLD_BIN_DIR has the released programs.
 """
 import os
+import select
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -28,6 +29,7 @@ class OldClients(unittest.TestCase):
     def start(self, *arguments):
         process = subprocess.Popen([SHARDCTL, *arguments, "--timeout=60s"], env=self.cluster.environment, text=True,
                                    stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        self.enterContext(process)
         self.addCleanup(process.kill)
         return process
 
@@ -83,7 +85,11 @@ class OldClients(unittest.TestCase):
             self.cluster.must("put", "w0", "v", accept=lambda _: line.done())
         self.assertIn("w0", line.result())
         ordered.add(self.cluster, "w/")
-        self.assert_refused(watch)
+        if " 0.2." in VERSION:  # it reports the code of any refusal, and keeps retrying
+            self.assertTrue(select.select([watch.stderr], [], [], 50)[0])
+            self.assertIn("no right to do this: not executed", watch.stderr.readline())
+        else:
+            self.assert_refused(watch)
 
     def test_put_races_with_a_new_prefix(self):
         """Either the put or the prefix is refused. The put starts later in each round."""

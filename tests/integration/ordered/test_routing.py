@@ -14,10 +14,11 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import ordered
-import shardkv
 from cluster import CLUSTER, free_ports, is_stopped, wait_until
 from key_value_api import KeyValue
 from two_groups import TwoGroups
+
+import shardkv
 
 STALE_CLIENTS = """
 import shardkv
