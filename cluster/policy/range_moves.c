@@ -153,6 +153,15 @@ static bool suits(const struct range_round *round, const struct candidate *candi
             source - load >= mean - scale * LOAD_BAND);
 }
 
+/* Its deleted rows may still be there, and would count towards its size. */
+static bool has_left(const struct range_round *round, const struct range_view *range,
+                     uint32_t group)
+{
+    return (range__memory(round, range)->former_groups >>
+                round->cluster->groups.items[group].id % 64 &
+            1) != 0;
+}
+
 /* The range that narrows the gap most, or NULL. */
 static const struct range_view *choose_range(const struct range_round *round, struct route route,
                                              enum dimension dimension)
@@ -177,7 +186,8 @@ static const struct range_view *choose_range(const struct range_round *round, st
         double score = dimension == BY_LOAD ? gain / (target_bytes + weights[BY_BYTES]) : gain;
         if (score > best_score && gain >= weight * GAIN_MIN &&
             fits(round, weights[BY_BYTES], route.to) && suits(round, candidate, route, dimension) &&
-            range__may_move(round, range, route.to)) {
+            range__may_move(round, range, route.to) &&
+            (dimension == BY_LOAD || !has_left(round, range, route.to))) {
             best = range;
             best_score = score;
         }

@@ -54,19 +54,21 @@ static bool group_remains(const struct range_cluster *cluster, uint64_t id)
 static void observe_owner(const struct range_cluster *cluster, uint64_t group_id,
                           struct range_memory *memory)
 {
-    if (memory->group_id != group_id && memory->group_id != 0) {
-        bool is_manual =
-            group_id != memory->planned_group_id && group_remains(cluster, memory->group_id);
         if (cluster->now_ms > memory->stays_until_ms + MOVES_REMEMBERED_MS) {
             memory->recent_moves = 0;
+            memory->former_groups = 0;
         }
-        uint64_t stay_ms = (uint64_t)STAY_MS << memory->recent_moves;
-        memory->recent_moves += memory->recent_moves < STAY_DOUBLINGS_MAX;
-        memory->stays_until_ms =
-            cluster->now_ms + larger(stay_ms, is_manual ? cluster->policy.merge_after_ms : 0);
-        memory->planned_group_id = 0;
-        memory->needs_group = false;
-    }
+        if (memory->group_id != group_id && memory->group_id != 0) {
+            bool is_manual =
+                group_id != memory->planned_group_id && group_remains(cluster, memory->group_id);
+            memory->former_groups |= UINT64_C(1) << memory->group_id % 64;
+            uint64_t stay_ms = (uint64_t)STAY_MS << memory->recent_moves;
+            memory->recent_moves += memory->recent_moves < STAY_DOUBLINGS_MAX;
+            memory->stays_until_ms =
+                cluster->now_ms + larger(stay_ms, is_manual ? cluster->policy.merge_after_ms : 0);
+            memory->planned_group_id = 0;
+            memory->needs_group = false;
+        }
     memory->group_id = group_id;
 }
 
@@ -92,6 +94,7 @@ static void observe_bounds(struct range_round *round, const struct range_view *r
         memory->version = range->stats.version;
         memory->active_ms = cluster->now_ms;
         memory->had_rows = memory->planned_merge;
+        memory->last_bytes = UINT64_MAX;
         memory->recent_moves = 0;
         if (memory->planned_ahead != WRITES_UNORDERED && ahead != NULL) {
             range__memory(round, ahead)->needs_group = true;
@@ -119,10 +122,13 @@ static void observe_figures(struct range_round *round, const struct range_view *
     if (!stats->has_size) {
         return;
     }
-    memory->weight[BY_BYTES] = (double)stats->bytes;
+    /* Rows count twice for a moment while they are flushed. */
+    memory->weight[BY_BYTES] =
+        (double)(stats->bytes < memory->last_bytes ? stats->bytes : memory->last_bytes);
+    memory->last_bytes = stats->order == WRITES_UNORDERED ? stats->bytes : UINT64_MAX;
     memory->weight[BY_LOAD] =
         smooth(memory->weight[BY_LOAD], (double)(stats->load - stats->sequential_load));
-    memory->had_rows |= stats->bytes > 0;
+    memory->had_rows |= stats->bytes > 0 || stats->load > 0;
     /* A bulk load shows only as growth. */
     if (stats->load * COLD_DIVISOR > round->plan->limits.hot_load ||
         stats->bytes / 2 > memory->active_bytes) {

@@ -15,6 +15,8 @@ struct range_memory {
     uint64_t active_ms;        /* when it last changed its bounds, grew or had load */
     uint64_t active_bytes;     /* its size then */
     uint64_t stays_until_ms;
+    uint64_t last_bytes;    /* the previous measurement; UINT64_MAX: none is comparable */
+    uint64_t former_groups; /* of the recent moves; a bit for each ID modulo 64 */
     uint32_t recent_moves;
     uint64_t awaits_writer_until_ms;
     enum write_order planned_ahead; /* a split ahead of such writes was planned */
