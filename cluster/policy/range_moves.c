@@ -6,7 +6,7 @@
 
 /* A group gives to one that it exceeds by this factor: */
 static const double gap_ratios[DIMENSIONS] = {[BY_BYTES] = 1.15, [BY_LOAD] = 1.5};
-#define GAIN_MIN 0.3 /* of the range's weight; less could be a measuring error */
+#define GAIN_MIN   0.3 /* of the range's weight; less could be a measuring error */
 #define LOAD_ERROR 0.1 /* of a group's load */
 /* Shares of a group's mean load: */
 #define LOAD_BAND       0.1 /* around the mean; well within the ratio above */

@@ -54,21 +54,21 @@ static bool group_remains(const struct range_cluster *cluster, uint64_t id)
 static void observe_owner(const struct range_cluster *cluster, uint64_t group_id,
                           struct range_memory *memory)
 {
-        if (cluster->now_ms > memory->stays_until_ms + MOVES_REMEMBERED_MS) {
-            memory->recent_moves = 0;
-            memory->former_groups = 0;
-        }
-        if (memory->group_id != group_id && memory->group_id != 0) {
-            bool is_manual =
-                group_id != memory->planned_group_id && group_remains(cluster, memory->group_id);
-            memory->former_groups |= UINT64_C(1) << memory->group_id % 64;
-            uint64_t stay_ms = (uint64_t)STAY_MS << memory->recent_moves;
-            memory->recent_moves += memory->recent_moves < STAY_DOUBLINGS_MAX;
-            memory->stays_until_ms =
-                cluster->now_ms + larger(stay_ms, is_manual ? cluster->policy.merge_after_ms : 0);
-            memory->planned_group_id = 0;
-            memory->needs_group = false;
-        }
+    if (cluster->now_ms > memory->stays_until_ms + MOVES_REMEMBERED_MS) {
+        memory->recent_moves = 0;
+        memory->former_groups = 0;
+    }
+    if (memory->group_id != group_id && memory->group_id != 0) {
+        bool is_manual =
+            group_id != memory->planned_group_id && group_remains(cluster, memory->group_id);
+        memory->former_groups |= UINT64_C(1) << memory->group_id % 64;
+        uint64_t stay_ms = (uint64_t)STAY_MS << memory->recent_moves;
+        memory->recent_moves += memory->recent_moves < STAY_DOUBLINGS_MAX;
+        memory->stays_until_ms =
+            cluster->now_ms + larger(stay_ms, is_manual ? cluster->policy.merge_after_ms : 0);
+        memory->planned_group_id = 0;
+        memory->needs_group = false;
+    }
     memory->group_id = group_id;
 }
 

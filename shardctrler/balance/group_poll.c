@@ -179,7 +179,8 @@ static void evaluate(struct polled_group *polled, const struct answer *answers)
     for (uint32_t i = 0; i < group->replica_count; i++) {
         const struct msg_status_response *status = &answers[i].status;
         if (answers[i].error != 0 || status->group_id != group->id ||
-            (group->foundation != 0 && status->foundation != group->foundation)) {
+            (group->foundation != 0 && status->foundation != 0 &&
+             status->foundation != group->foundation)) {
             continue;
         }
         polled->replicas[i] = status;

@@ -38,7 +38,7 @@ ROOMS = {
     "server/monitor": [*NODE, "base/interpose", "raft/runtime", "server", "server/monitor/http"],
     "node/web": [*NODE, "base/interpose", "raft/runtime", "server", "server/monitor/http", "server/monitor"],
     "client": CLIENT,
-    "cluster/control": CONTROL,
+    "cluster/control": [*CONTROL, "cluster/policy"],
     "backup/formats": ["base", "proto"],
     "backup": [*CLIENT, "client"],
     "node": [*NODE, *CONTROL, "base/interpose", "raft/runtime", "server", "server/monitor/http", "server/monitor", "cluster/control", "server/api", "node/web"],
@@ -86,12 +86,12 @@ HEADERS = {
 # What a room of shardkv shows to the others; the rest is for its own files.
 DOORS = {
     "shardkv/store": {"store.h", "store_failure.h", "write_buffer.h", "space/store_skips.h", "space/store_space.h",
-                      "memory/memory_governor.h"},
+                      "space/size_estimate.h", "memory/memory_governor.h"},
     "shardkv/machine": {"kv_machine.h", "kv_command.h", "watch/change_log.h", "read/kv_barrier.h", "read/kv_view.h", "checksum/kv_sample.h",
                         "migration/config_skip.h", "watch/kv_markers.h",
                         "migration/kv_ingest.h", "migration/kv_move_clock.h", "expiry_index.h", "transaction/kv_renewals.h",
                         "transaction/kv_txn_ranges.h", "ranges/range_config.h", "ranges/kv_fence.h",
-                        "read/kv_group_scan.h", "read/kv_scan.h", "read/kv_row_size.h", "checksum/kv_hash.h", "count/kv_count.h"},
+                        "read/kv_group_scan.h", "read/kv_scan.h", "read/kv_row_size.h", "read/kv_sizes.h", "checksum/kv_hash.h", "count/kv_count.h"},
     "shardkv/service": {"service.h", "checksum/comparison.h", "checksum/scrubber.h", "migration/strain.h", "space/reclaimer.h"},
     "shardkv/move": {"move_service.h", "mover_runtime.h", "founding_guard.h", "quota_exchange.h"},
 }

@@ -6,10 +6,11 @@ import time
 import unittest
 
 import ordered
-import shardkv
 from checks import run_tests
 from nodes import wait_for
 from two_groups import TwoGroups
+
+import shardkv
 
 
 class Automatic(unittest.TestCase):

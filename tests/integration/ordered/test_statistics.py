@@ -27,7 +27,9 @@ def main():
         cluster.join = cluster[1].host
         cluster.create(1, "--shards=4", "--replicas=1")
         assert "ranges" not in ordered.ctl(cluster, "status")
-        cluster.ctl("user", "add", "guest")
+        cluster.ctl("role", "add", "public")
+        cluster.ctl("role", "grant-permission", "public", "read", "public/")
+        cluster.ctl("user", "add", "guest", "--role=public")
         token = ordered.ctl(cluster, "user", "token", "guest")["token"]
         cluster.ctl("node", "pause")
         ordered.add(cluster, "t/", automatic=True)
