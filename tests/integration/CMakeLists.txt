@@ -360,7 +360,7 @@ mapreduce_tests(integration test_security.py Security SandboxedInputs)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
 mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)
-mapreduce_tests(full test_security.py Security LimitedWorkerWithToken LinkedCredentials)
+mapreduce_tests(full test_security.py Security LimitedWorkerWithToken PermissionsInOrderedPrefixes LinkedCredentials)
 mapreduce_tests(integration test_snapshots.py Bank InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
     SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap SnapshotsUnderTransfers)

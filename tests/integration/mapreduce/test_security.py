@@ -159,6 +159,15 @@ class Security(Jobs):
             self.assertEqual(self.rows(f"{{mapreduce:{job}"), {})
         self.assertTrue((self.certs / "worker.key").exists())
 
+    def test_PermissionsInOrderedPrefixes(self) -> None:
+        self.admin("ordered add {mapreduce --yes", "ordered add a --yes", "ordered split {mapreduce}m", "ordered split alice/in/b",
+                   "put alice/in/a word", "put alice/in/c word", "put another word")
+        self.start_worker()
+        job = self.submit("alice", "wc", "--split-size=1", source="key:alice/in/")
+        self.assertEqual(self.outcome(job), "done")
+        self.assertEqual(json.loads(self.ctl("alice", "export", "--prefix=alice/1/")), {"key": "alice/1/word", "value": "2"})
+        self.assertNotEqual(self.attempt("bob", "job", "status", job).returncode, 0)
+
     def test_SandboxedInputs(self) -> None:
         interpreter = shutil.copy("/bin/sh", self.path("hidden-sh"))
         self.start_worker(f"--hide={interpreter}")

@@ -23,6 +23,10 @@ def format_rows(rows):
     return "".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in rows)
 
 
+def until(seconds):
+    return time.strftime("--until=%Y-%m-%d %H:%M:%S", time.gmtime(seconds)) + f".{int(seconds % 1 * 1000):03} UTC"
+
+
 class BackupCase(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(TwoGroups(shards=4))
@@ -72,11 +76,10 @@ class BackupCase(unittest.TestCase):
         """The flag that restores the present state, and that state."""
         time.sleep(0.01)
         now = time.time()
-        flag = time.strftime("--until=%Y-%m-%d %H:%M:%S", time.gmtime(now)) + f".{int(now % 1 * 1000):03} UTC"
         while self.json("backup", "verify", self.saved)["journal"][-1]["to_unix_ms"] < now * 1000:
             self.assertLess(time.time(), now + 90, "the journal has stalled")
             time.sleep(0.2)
-        return flag, dict(self.rows)
+        return until(now), dict(self.rows)
 
     def stop_follower(self, follower):
         follower.terminate()
@@ -92,6 +95,6 @@ class BackupCase(unittest.TestCase):
         for number in (1, 2, 3):
             for group in (1, 2):
                 process = self.cluster.processes[f"g{group}r{number}"]
-                process.kill()
+                process.terminate()  # after SIGKILL, replaying the log could restore the views
                 process.wait()
                 self.cluster.start_member(group, number)

@@ -1,9 +1,12 @@
 """Backups, loads, exports and jobs during constant splits and merges, and after a lost snapshot."""
 import json
+import time
 import unittest
 
 import ordered
-from backup_case import BOUNDS, KEYS, BackupCase, parse_rows
+import shardkv
+from backup_case import BOUNDS, KEYS, BackupCase, parse_rows, until
+from cluster import CLUSTER
 from two_groups import TwoGroups
 
 
@@ -30,6 +33,25 @@ class Faults(BackupCase):
                 self.ctl("restore", self.saved, flag, "--rollback", "--yes")
                 self.assertEqual(self.export(), rows, flag)
                 self.assertEqual(self.export("--per-shard"), rows, flag)
+
+    def test_any_time_has_whole_transactions(self):
+        self.add_prefixes()
+        keys = ["h/0", "o/050", "o/150", "o/250", "o/350", "p/300"]
+        follower = self.start("backup", self.saved, "--follow")
+        self.assertIn("consistent", follower.stdout.readline())
+        acknowledged = []
+        with shardkv.connect(self.cluster.controllers, cluster=CLUSTER, timeout=60) as client, \
+                ordered.Churn(self.cluster, BOUNDS) as churn:
+            while len(acknowledged) < 20 or not churn.has_done(3):
+                client.txn(*(shardkv.then_put(key, str(len(acknowledged))) for key in keys))
+                acknowledged.append(time.time())
+        self.stop_follower(follower)
+        for number in self.random.sample(range(len(acknowledged) - 1), 12):
+            flag = until(self.random.uniform(acknowledged[number], acknowledged[number + 1]))
+            latest_ms = self.json("restore", self.saved, flag, "--rollback", "--yes")["latest_unix_ms"]
+            rows = self.export()
+            self.assertEqual(rows, dict.fromkeys(keys, rows["h/0"]))
+            self.assertIn(int(rows["h/0"]), range(number, 1 + sum(at * 1000 < latest_ms + 1 for at in acknowledged)))
 
     def test_large_load_and_restore_into_other_prefixes(self):
         self.add_prefixes()
@@ -59,7 +81,7 @@ class Faults(BackupCase):
         for is_lost, merged, split in (False, "o/300", "o/350"), (True, "o/100", "o/250"):
             export = self.start("--timeout=60s", "export")
             first = export.stdout.readline()
-            with self.cluster.paused_ctl(1, "--timeout=60s", "backup", self.saved, "--rate=1MB/s") as (backup, resume):
+            with self.cluster.paused_ctl(1, "--timeout=60s", "backup", self.saved, "--rate=100B/s") as (backup, resume):
                 ordered.merge(self.cluster, merged)
                 ordered.split(self.cluster, split)
                 ordered.move(self.cluster, split)
