@@ -1,3 +1,3 @@
 skv_room(NAME backup
-    USES backup/formats base proto base/rpc client
+    USES base proto base/rpc client
     LIBRARIES PkgConfig::JANSSON PkgConfig::CURL PkgConfig::CRYPTO)

@@ -2,7 +2,6 @@
 #include "backup/files/manifest.h"
 
 #include "backup/files/shard_file.h"
-#include "backup/formats/encoding.h"
 #include "base/crc32c.h"
 #include "base/mutant.h"
 #include "proto/access.h"
@@ -10,6 +9,7 @@
 #include "proto/shard_hash.h"
 #include <inttypes.h>
 #include <jansson.h>
+#include <openssl/evp.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -119,12 +119,12 @@ static void put_stored(json_t *line, const struct manifest_shard *shard)
 static json_t *json_of_map(const struct shard_map *map)
 {
     struct buf packed = {0};
-    struct buf text = {0};
     shard_map_encode(map, 0, &packed);
-    encoding_encode(ENCODING_BASE64, buf_view(&packed), &text);
-    json_t *json = json_stringn((const char *)text.data, text.size);
+    unsigned char *text = mem_alloc((packed.size + 2) / 3 * 4 + 1);
+    (void)EVP_EncodeBlock(text, packed.data, (int)packed.size);
+    json_t *json = json_string((const char *)text);
     buf_deinit(&packed);
-    buf_deinit(&text);
+    free(text);
     return json;
 }
 
@@ -281,11 +281,15 @@ static bool take_clock(const json_t *object, struct clock_sample *out)
 static bool take_map(const json_t *object, struct manifest *out)
 {
     const char *text = json_string_value(json_object_get(object, "shard_map"));
-    struct buf packed = {0};
-    bool good = text != NULL &&
-                encoding_decode(ENCODING_BASE64, bytes_of_string(text), &packed) == 0 &&
-                shard_map_decode(NULL, buf_view(&packed), &out->map) == 0;
-    buf_deinit(&packed);
+    size_t length = text != NULL ? strlen(text) : 0;
+    if (length < 4 || length > MANIFEST_BYTES_MAX) {
+        return false;
+    }
+    uint8_t *packed = mem_alloc(length);
+    int padding = (text[length - 1] == '=') + (text[length - 2] == '=');
+    int size = EVP_DecodeBlock(packed, (const unsigned char *)text, (int)length) - padding;
+    bool good = size > 0 && shard_map_decode(NULL, bytes_of(packed, (size_t)size), &out->map) == 0;
+    free(packed);
     return good && out->map->shard_count == out->shard_count;
 }
 

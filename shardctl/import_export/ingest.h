@@ -13,7 +13,7 @@ enum { INGEST_BATCH_BYTES_MIN = 512 * 1024 }; /* a smaller batch is not worth an
 struct ingest_options {
     struct skv_client *client;
     const struct shard_map *map; /* by which the rows are sorted; ranges may change afterwards */
-    uint64_t timeout_ns; /* of one call */
+    uint64_t timeout_ns;         /* of one call */
     size_t batch_bytes_min;
     /* Starts a put. `maybe_written`: an unanswered Fill may have written the row already. */
     void (*put)(void *context, const struct input_row *row, bool maybe_written);

@@ -14,8 +14,8 @@ size_t row_record_decode(const uint8_t *record, struct input_row *out);
 
 struct row_sort_options {
     const struct shard_map *map; /* borrowed */
-    size_t run_bytes;      /* at most 2 GiB */
-    const char *directory; /* borrowed */
+    size_t run_bytes;            /* at most 2 GiB */
+    const char *directory;       /* borrowed */
 };
 
 struct row_sort;

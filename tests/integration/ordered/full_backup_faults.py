@@ -1,13 +1,15 @@
 """Backups, loads, exports and jobs during constant splits and merges, and after a lost snapshot."""
+import glob
 import json
 import time
 import unittest
 
 import ordered
-import shardkv
 from backup_case import BOUNDS, KEYS, BackupCase, parse_rows, until
 from cluster import CLUSTER
 from two_groups import TwoGroups
+
+import shardkv
 
 
 class Faults(BackupCase):
@@ -67,8 +69,10 @@ class Faults(BackupCase):
             self.assertTrue(self.export(cluster=target) == self.rows)
             self.assertGreater(int(self.json("get", "o/396", cluster=target)["version"]), 10**15)
         with TwoGroups(shards=2) as target:
+            self.ctl("restore", self.saved, "--prefix=o/", cluster=target)
+            self.assertTrue(glob.glob(f"{target.work}/g*/state/*.sst"), "no rows were ingested")
             self.ctl("restore", self.saved, "--prefix=p/0", "--skip-ordering", cluster=target)
-            self.assertEqual(ordered.ranges(target), [])
+            self.assertEqual(ordered.ranges(target, "p/"), [])
             self.ctl("restore", self.saved, cluster=target)
             self.assertIn("has hashed keys", self.errors)
             self.assertTrue(self.export(cluster=target) == self.rows)

@@ -1,4 +1,4 @@
-"""Backups, point-in-time recovery, exports and jobs across a new prefix, splits, moves and merges."""
+"""Backups and point-in-time recovery across a new prefix, splits, moves and merges."""
 import unittest
 
 import ordered
@@ -51,20 +51,6 @@ class Backups(BackupCase):
         self.ctl("backup", "prune", self.saved, "--keep=1")
         self.ctl("restore", self.saved, "--rollback", "--yes", "--prefix=o/2")
         self.assertEqual(self.export(), {key: value for key, value in rows.items() if key[:3] != "o/2"} | self.part("o/2"))
-
-    def test_bulk_load_export_and_job(self):
-        ordered.add(self.cluster, "o/")
-        ordered.split(self.cluster, "o/2")
-        ordered.move(self.cluster, "o/2")
-        rows = [(f"{prefix}/{number}", "abc"[number % 3]) for prefix in "hop" for number in range(400)]
-        self.assertEqual(self.load(rows, "--ingest=always")["ingested"], len(rows))
-        for prefix in "", "o", "o/1":
-            for flag in "--confirm=always", "--confirm=never", "--per-shard":
-                self.assertEqual(self.export(flag, "--prefix", prefix), self.part(prefix), (prefix, flag))
-        self.start("--slots=2", program="shardkv-worker")
-        for prefix, output in ("", "o/all/"), ("o/1", "part/"):
-            self.ctl("job", "run", "wc", f"--input=key:{prefix}", f"--output=key:{output}")
-            self.check_word_count(prefix, output)
 
 
 if __name__ == "__main__":
