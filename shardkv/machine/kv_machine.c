@@ -466,11 +466,11 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_INSTALL:
         return machine->overlay.count > 0 && !MUTANT(handover_skips_barrier);
     case KV_COMMAND_CONFIG:
+    case KV_COMMAND_CONFIG_SKIP:
     case KV_COMMAND_CONFIG_ON: /* the overlay finds a row by its shard, which a transfer changes */
         return machine->map != NULL && machine->map->prefix_count > 0 &&
                kv__has_unwritten_rows(machine) && !MUTANT(transfer_skips_barrier);
     case KV_COMMAND_DROP:
-    case KV_COMMAND_CONFIG_SKIP:
     case KV_COMMAND_RELEASE:
     case KV_COMMAND_PULL_LIVE:
     case KV_COMMAND_PULL_BEHIND:

@@ -25,6 +25,7 @@ static struct world {
     const struct shard_map *map;
     uint64_t number;
     uint64_t owners[SHARDS_MAX], sources[SHARDS_MAX];
+    bool skips;
 } world;
 
 static struct kv_single *const a = &world.a;
@@ -42,8 +43,9 @@ static int apply_config(struct kv_single *group)
     }
     struct buf bytes = {0};
     config_encode(config, &bytes);
-    int answer = kv_single_run(
-        group, &(struct kv_command){.kind = KV_COMMAND_CONFIG_ON, .config = buf_view(&bytes)});
+    enum kv_command_kind kind = world.skips ? KV_COMMAND_CONFIG_SKIP : KV_COMMAND_CONFIG_ON;
+    int answer =
+        kv_single_run(group, &(struct kv_command){.kind = kind, .config = buf_view(&bytes)});
     buf_deinit(&bytes);
     config_free(config);
     return answer;
@@ -261,6 +263,17 @@ static void test_versions_rise_across_transfers(void **state)
         assert_int_equal(stored_rows(a, LOW), i % 2);
         assert_int_equal(stored_rows(a, HIGH), 1 - i % 2);
     }
+}
+
+/* The machine accepts a skip to the next config, which may have a transfer. */
+static void test_skip_transfers_keys_only_in_the_next_config(void **state)
+{
+    world.skips = true;
+    test_versions_rise_across_transfers(state);
+    world.number++;
+    list_transfer(LOW, HIGH, "k5");
+    assert_int_equal(apply_config(a), ERR_INVALID);
+    assert_int_equal(apply_config(b), 0);
 }
 
 static void test_retries_execute_once_in_every_step(void **state)
@@ -498,6 +511,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         RANGE_TEST(test_versions_rise_across_transfers),
+        RANGE_TEST(test_skip_transfers_keys_only_in_the_next_config),
         RANGE_TEST(test_retries_execute_once_in_every_step),
         RANGE_TEST(test_oversized_session_union_makes_the_oldest_stale),
         RANGE_TEST(test_transferred_keys_expire_during_and_after_inheritance),
