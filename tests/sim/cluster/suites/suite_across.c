@@ -95,19 +95,20 @@ static void cut_client(const struct shard_test *test, const struct clerk *clerk,
     }
 }
 
-/* All keys hold what the transaction writes, or none does: whoever asks is told soon, and what he is told stays. */
-static bool read_all(struct clerk *clerk, const char *written)
+/* Checks that all keys hold what the transaction writes, or that none does. Until its outcome is known,
+ * it may commit between two gets, so all keys are then read from the first hit on. */
+static bool read_all(struct clerk *clerk, const char *written, const struct answer *answer)
 {
     uint32_t found = 0;
     struct buf value = {0};
     uint64_t begun_ns = sim_now_ns();
-    /* A command that is in flight may commit between two gets, so all keys are read from the first hit on. */
+    bool may_commit = !answer->ended || answer->result.outcome == SKV_UNKNOWN;
     for (uint32_t i = 0, end = KEYS; i < end; i++) {
         char key[SIM_NAME_BYTES_MAX];
         clerk_key_of(i % KEYS, key);
         clerk_get(clerk, key, &value);
         bool holds = bytes_equal(buf_view(&value), bytes_of_string(written));
-        end = holds && found == 0 ? i + KEYS : end;
+        end = may_commit && holds && found == 0 ? i + KEYS : end;
         found += holds;
     }
     buf_deinit(&value);
@@ -140,14 +141,14 @@ static void disappear(struct shard_test *test, struct clerk *owner, struct clerk
     if (sim_between(0, 2) == 0) {
         disturb(test);
     }
-    bool done = read_all(other, written);
+    bool done = read_all(other, written, &answer);
     sim_sometimes_add(S_TXN_LEFT_DONE, done && !answer.ended);
     sim_sometimes_add(S_TXN_LEFT_UNDONE, !done && !answer.ended);
     sim_run(sim_between(0, GONE_MS) * SIM_MS);
     cut_client(test, owner, false);
     bool ended = sim_run_until(SETTLE_NS, has_answer, &answer);
     SIM_CHECK(ended);
-    done = read_all(other, written);
+    done = read_all(other, written, &answer);
     bool told = answer.result.outcome == SKV_UNKNOWN || (answer.result.outcome == SKV_DONE) == done;
     if (!told) {
         SIM_FAIL("%s is %s, and was said to be: %s", written, done ? "there" : "not there",
