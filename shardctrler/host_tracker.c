@@ -140,7 +140,8 @@ static int get_status(struct host_tracker *tracker, const char *address, uint64_
                     ? ERR_SHUTDOWN
                     : rpc_channel_create(tracker->rpc, address, &channel);
     if (error == 0) {
-        msg_status_request_encode(&(struct msg_status_request){.without_sizes = true}, &request);
+        msg_status_request_encode(
+            &(struct msg_status_request){.without_sizes = true, .with_ranges = true}, &request);
         instance_id_append(&request, instance_id);
         error = rpc_call_wait(channel, METHOD_ADMIN_STATUS, &request,
                               clock_now_ns(clock_system()) + STATUS_NS, reply, NULL, 0);
