@@ -9,6 +9,7 @@
 #include "shardkv/machine/checksum/kv_hash.h"
 #include "shardkv/machine/ranges/kv_fence.h"
 #include "shardkv/service/checksum/scrubber.h"
+#include "shardkv/service/ranges/hidden_ranges.h"
 #include "shardkv/service/ranges/range_survey.h"
 #include "shardkv/store/store_failure.h"
 
@@ -383,6 +384,9 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
              service->options.version);
     struct kv_table *table = kv_machine_table(service->options.machine);
     fill_shards(table, node_log_time(service->options.node), message.with_ranges, status->response);
+    if (!message.with_ranges && !message.with_map) {
+        status->response->config_number = hidden_ranges_config_number(table);
+    }
     fill_delays(service, table, status->response);
     fill_scrub(table, &status->response->scrub);
     bool has_ranges = table->map != NULL && table->map->prefix_count > 0;
