@@ -2,7 +2,7 @@
 #include "shardkv/service/ranges/hidden_ranges.h"
 
 #include "base/min_max.h"
-#include "shardkv/machine/kv_table.h"
+#include "shardkv/machine/kv_machine.h"
 
 uint64_t hidden_ranges_config_number(const struct kv_table *table)
 {
