@@ -10,7 +10,12 @@ set(copy_faults revert-to-alone,clone,revert,journal-faults)
 skv_test(mixed.CycleChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/test_dependency_cycles.py)
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick ${mixed_library})
+skv_test(mixed.Ordered full TIMEOUT 900
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --ordered ${mixed_library})
 if(SHARDKV_SANITIZE STREQUAL "address")
+    skv_test(mixed.SanitizedOrdered full TIMEOUT 1500 PROPERTIES RUN_SERIAL TRUE
+        COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes --ordered
+            --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
     skv_test(mixed.SanitizedNodes integration TIMEOUT 1500 LABELS sanitized-cluster PROPERTIES RUN_SERIAL TRUE
         COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --quick --nodes
             --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)

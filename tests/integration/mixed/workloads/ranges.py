@@ -8,7 +8,7 @@ import os
 import random
 from collections.abc import Callable
 
-from cluster import Cluster, expect
+from cluster import PATIENCE_S, Cluster, expect
 from keys import TAGS
 from workload import Image, Workload, Write, now
 
@@ -115,4 +115,7 @@ class Ranges(Workload):
         return all(self.done[step] >= 3 for step in STEPS)
 
     def finish(self) -> None:
+        rng, deadline = self.round.random("last ranges"), now() + PATIENCE_S
+        while not self.is_covered() and now() < deadline:
+            self.attempt(rng, 0)
         expect(self.is_covered(), f"too few ranges have changed: {dict(self.done)}")
