@@ -3,7 +3,8 @@
 
 #include "base/codec.h"
 
-#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 
 json_t *hex_key_encode(struct bytes key)
 {
@@ -20,10 +21,10 @@ struct buf hex_key_decode(const json_t *hex)
 {
     const char *text = json_string_value(hex);
     struct buf key = {0};
-    unsigned byte = 0;
-    for (size_t at = 0; at + 2 <= json_string_length(hex) && sscanf(text + at, "%2x", &byte) == 1;
-         at += 2) {
-        put_u8(&key, (uint8_t)byte);
+    size_t size = text != NULL ? strspn(text, "0123456789abcdefABCDEF") : 0;
+    for (size_t at = 0; at + 2 <= size; at += 2) {
+        const char digits[] = {text[at], text[at + 1], '\0'};
+        put_u8(&key, (uint8_t)strtoul(digits, NULL, 16));
     }
     return key;
 }

@@ -150,10 +150,10 @@ struct skv_tx {
     uint64_t deadline_ns;
     uint64_t wake_ns;
     const struct shard_map *map; /* of the reservation, whose spans borrow its bounds */
-    uint32_t last_timeout_ms;    /* of its latest commands */
     struct hash_table keys;
     ARRAY(struct tx_range *) ranges;
     struct tx_reservation reservation;
+    uint32_t last_timeout_ms; /* of its latest commands */
     uint32_t retry_count;
     bool is_pessimistic; /* it reserves all that it uses, until the attempt ends */
     uint32_t brief_reservation_count;

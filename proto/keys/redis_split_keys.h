@@ -21,7 +21,7 @@ static inline struct bytes redis_channels_bound(struct bytes key)
  * shard with its pages and events. */
 static inline struct bytes redis_split_key(struct bytes key)
 {
-    bool is_auxiliary = is_redis_page_key(key) || is_redis_event_key(key);
+    bool is_auxiliary = key.data != NULL && (is_redis_page_key(key) || is_redis_event_key(key));
     const uint8_t *head_end = is_auxiliary ? memmem(key.data, key.size, "\0\1", 2) : NULL;
     return redis_channels_bound(head_end != NULL ? bytes_of(key.data, (size_t)(head_end - key.data))
                                                  : key);

@@ -24,7 +24,7 @@ enum {
 
 struct shard_range {
     struct key_interval keys;
-    uint64_t version; /* of the map that last changed `keys` */
+    uint64_t version;     /* of the map that last changed `keys` */
     uint32_t first_shard; /* of a prefix: where its change history begins; 0: it was not kept */
 };
 

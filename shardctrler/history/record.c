@@ -141,11 +141,10 @@ static struct config_group *changed_group(const struct config *before, const str
 }
 
 /* Every shard belongs to one of these groups (ascending) or to nobody. */
-static bool owners_known(const uint64_t *owners, uint32_t shard_count,
-                         const struct config_group *groups, size_t group_count)
+static bool owners_known(const uint64_t *owners, uint32_t shard_count, struct config_group *groups,
+                         size_t group_count)
 {
-    const struct config listed = {.groups = (struct config_group *)(uintptr_t)groups,
-                                  .group_count = (uint32_t)group_count};
+    const struct config listed = {.groups = groups, .group_count = (uint32_t)group_count};
     for (uint32_t shard = 0; shard < shard_count; shard++) {
         bool checked = shard > 0 && owners[shard] == owners[shard - 1];
         if (!checked && owners[shard] != 0 && config_find_group(&listed, owners[shard]) == NULL) {
@@ -156,8 +155,8 @@ static bool owners_known(const uint64_t *owners, uint32_t shard_count,
 }
 
 /* gives *out = the config after `before` with these owners and groups (ascending). */
-static int follow(const struct config *before, const uint64_t *owners,
-                  const struct config_group *groups, size_t group_count, struct config **out)
+static int follow(const struct config *before, const uint64_t *owners, struct config_group *groups,
+                  size_t group_count, struct config **out)
 {
     if (!owners_known(owners, before->shard_count, groups, group_count)) {
         return ERR_CORRUPT;
@@ -248,50 +247,6 @@ static bool decode_sources(struct reader *reader, struct config *config)
     return true;
 }
 
-static int decode_map(struct bytes bytes, const struct config *before, struct config **out)
-{
-    struct reader reader = reader_of(bytes);
-    struct bytes changes = get_sized(&reader, RECORD_BYTES_MAX);
-    struct bytes rest = get_sized(&reader, RECORD_BYTES_MAX);
-    const struct shard_map *map = NULL;
-    if (reader.failed || rest.size == 0 || rest.data[0] == RECORD_MAP ||
-        shard_map_decode(before->map, changes, &map) != 0 ||
-        map->shard_count < before->shard_count || map->shard_count > SHARD_COUNT_MAX) {
-        shard_map_unref(map);
-        return ERR_CORRUPT;
-    }
-    struct config *grown = config_clone(before);
-    struct config *config = NULL;
-    config_set_map(grown, map);
-    shard_map_unref(map);
-    bool is_valid =
-        history_record_decode(rest, grown, &config) == 0 && decode_sources(&reader, config);
-    config_free(grown);
-    if (!is_valid) {
-        config_free(config);
-        return ERR_CORRUPT;
-    }
-    *out = config;
-    return 0;
-}
-
-static int decode_jobs(struct bytes bytes, const struct config *before, struct config **out)
-{
-    struct reader reader = reader_of(bytes);
-    struct config *config = NULL;
-    struct bytes tables = get_sized(&reader, RECORD_BYTES_MAX);
-    if (reader.failed || tables.size == 0 || tables.data[0] >= RECORD_JOBS ||
-        history_record_decode(tables, before, &config) != 0) {
-        return ERR_CORRUPT;
-    }
-    if (jobs_decode_difference(&reader, config) != 0 || !reader_done(&reader)) {
-        config_free(config);
-        return ERR_CORRUPT;
-    }
-    *out = config;
-    return 0;
-}
-
 static int decode_members(struct bytes bytes, const struct config *before, struct config **out)
 {
     struct config *bare = NULL;
@@ -308,7 +263,7 @@ static int decode_members(struct bytes bytes, const struct config *before, struc
     return fits ? 0 : ERR_CORRUPT;
 }
 
-int history_record_decode(struct bytes record, const struct config *before, struct config **out)
+static int decode_tables(struct bytes record, const struct config *before, struct config **out)
 {
     struct reader reader = reader_of(record);
     uint8_t kind = get_u8(&reader);
@@ -317,12 +272,6 @@ int history_record_decode(struct bytes record, const struct config *before, stru
     }
     if (before == NULL) {
         return ERR_CORRUPT;
-    }
-    if (kind == RECORD_MAP) {
-        return decode_map(get_bytes(&reader, reader_left(&reader)), before, out);
-    }
-    if (kind == RECORD_JOBS) {
-        return decode_jobs(get_bytes(&reader, reader_left(&reader)), before, out);
     }
     if (kind == RECORD_MEMBERS) {
         return decode_members(get_bytes(&reader, reader_left(&reader)), before, out);
@@ -361,6 +310,66 @@ int history_record_decode(struct bytes record, const struct config *before, stru
     }
     free(owners);
     return error;
+}
+
+static int decode_jobs(struct bytes bytes, const struct config *before, struct config **out)
+{
+    struct reader reader = reader_of(bytes);
+    struct config *config = NULL;
+    struct bytes tables = get_sized(&reader, RECORD_BYTES_MAX);
+    if (reader.failed || tables.size == 0 || tables.data[0] >= RECORD_JOBS ||
+        decode_tables(tables, before, &config) != 0) {
+        return ERR_CORRUPT;
+    }
+    if (jobs_decode_difference(&reader, config) != 0 || !reader_done(&reader)) {
+        config_free(config);
+        return ERR_CORRUPT;
+    }
+    *out = config;
+    return 0;
+}
+
+static int decode_without_map(struct bytes record, const struct config *before, struct config **out)
+{
+    if (before != NULL && record.size > 0 && record.data[0] == RECORD_JOBS) {
+        return decode_jobs(bytes_of(record.data + 1, record.size - 1), before, out);
+    }
+    return decode_tables(record, before, out);
+}
+
+static int decode_map(struct bytes bytes, const struct config *before, struct config **out)
+{
+    struct reader reader = reader_of(bytes);
+    struct bytes changes = get_sized(&reader, RECORD_BYTES_MAX);
+    struct bytes rest = get_sized(&reader, RECORD_BYTES_MAX);
+    const struct shard_map *map = NULL;
+    if (reader.failed || rest.size == 0 || rest.data[0] == RECORD_MAP ||
+        shard_map_decode(before->map, changes, &map) != 0 ||
+        map->shard_count < before->shard_count || map->shard_count > SHARD_COUNT_MAX) {
+        shard_map_unref(map);
+        return ERR_CORRUPT;
+    }
+    struct config *grown = config_clone(before);
+    struct config *config = NULL;
+    config_set_map(grown, map);
+    shard_map_unref(map);
+    bool is_valid =
+        decode_without_map(rest, grown, &config) == 0 && decode_sources(&reader, config);
+    config_free(grown);
+    if (!is_valid) {
+        config_free(config);
+        return ERR_CORRUPT;
+    }
+    *out = config;
+    return 0;
+}
+
+int history_record_decode(struct bytes record, const struct config *before, struct config **out)
+{
+    if (before != NULL && record.size > 0 && record.data[0] == RECORD_MAP) {
+        return decode_map(bytes_of(record.data + 1, record.size - 1), before, out);
+    }
+    return decode_without_map(record, before, out);
 }
 
 static bool same_config(const struct config *a, const struct config *b)

@@ -17,7 +17,7 @@ struct placement_options {
     struct auth *auth;
     struct node *node;
     struct config_machine *machine;
-    struct balancer *balancer;
+    struct balancer *balancer; /* NULL: reports have no ranges */
 };
 
 /* gives *out, and adds the methods to `server`, which has not started yet. */

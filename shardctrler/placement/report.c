@@ -609,9 +609,11 @@ int placement__report(struct placement *placement, struct request *request)
     (void)json_object_set_new(request->reply, "certificates",
                               placement__certificates_json(placement));
     (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
-    (void)json_object_update_new(
-        request->reply,
-        json_pack("{s:o*}", "ranges", balancer_range_report(placement->options.balancer)));
+    if (placement->options.balancer != NULL) {
+        (void)json_object_update_new(
+            request->reply,
+            json_pack("{s:o*}", "ranges", balancer_range_report(placement->options.balancer)));
+    }
     free(report.totals);
     return 0;
 }

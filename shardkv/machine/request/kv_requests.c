@@ -233,6 +233,15 @@ int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_
     return run(machine, op, result);
 }
 
+/* kv_run_fn. A request that has a record never runs. */
+static int run_nothing(struct kv_machine *machine, const struct op *op, struct op_result *result)
+{
+    (void)machine;
+    (void)op;
+    result->error = ERR_BUSY;
+    return 0;
+}
+
 int kv__replay_request(struct kv_machine *machine, const struct op *op, struct op_result *result)
 {
     struct txn_part part;
@@ -248,6 +257,5 @@ int kv__replay_request(struct kv_machine *machine, const struct op *op, struct o
     if (error != 0) {
         return error == ERR_NOT_FOUND ? 0 : error;
     }
-    return kv__run_once(machine, op, 0, NULL,
-                        result); /* with a record, it runs and stores nothing */
+    return kv__run_once(machine, op, 0, run_nothing, result);
 }

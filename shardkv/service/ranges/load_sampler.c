@@ -1,6 +1,7 @@
 /* See load_sampler.h. A request that is not sampled costs one atomic subtraction. */
 #include "shardkv/service/ranges/load_sampler.h"
 
+#include "base/assert.h"
 #include "base/rng.h"
 #include "proto/answered.h"
 #include "proto/keys/redis_split_keys.h"
@@ -89,6 +90,7 @@ static struct draw draw_samples(struct load_sampler *sampler, uint32_t operation
         uint64_t passed = (due - 1) * sampler->stride;
         draw.count = due < keys ? due : keys;
         draw.count = draw.count < BLOCK_SAMPLES_MAX ? draw.count : BLOCK_SAMPLES_MAX;
+        ASSERT(draw.count > 0);
         draw.weight = (due * sampler->stride + rng_below(&sampler->rng, draw.count)) / draw.count;
         draw.at_ns = clock_now_ns(sampler->clock);
         rng_init(&draw.rng, rng_next(&sampler->rng));

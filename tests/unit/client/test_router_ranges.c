@@ -46,10 +46,12 @@ static void give(struct fixture *fixture, const struct config *config)
 
 static void submit_key(struct fixture *fixture, enum op_kind kind, const char *key)
 {
+    /* NOLINTNEXTLINE(performance-no-int-to-ptr): the fixture's contexts are numbers */
+    void *context = (void *)(uintptr_t)++fixture->tag;
     const struct router_command command = {.kind = kind,
                                            .key = bytes_of_string(key),
                                            .deadline_ns = fixture->now_ns + 5 * NS_PER_S,
-                                           .context = (void *)(uintptr_t)++fixture->tag};
+                                           .context = context};
     assert_int_equal(router_submit(fixture->router, &command, fixture->now_ns), 0);
 }
 
@@ -67,8 +69,9 @@ static void refuse_with_map(struct fixture *fixture, struct flight *flight, stru
     results_put_count(&results, 1);
     results_put(&results, flight->ops[0].kind, &result);
     route_update_encode_partial(flight->request.map_version, config, &update);
-    send_response(fixture, flight,
-                  &(struct msg_batch_response){.results = buf_view(&results), .update = buf_view(&update)});
+    send_response(
+        fixture, flight,
+        &(struct msg_batch_response){.results = buf_view(&results), .update = buf_view(&update)});
     buf_deinit(&results);
     buf_deinit(&update);
     flight_end(flight);
@@ -136,7 +139,8 @@ static void test_hashed_write_switches_only_after_the_refusal(void **state)
     answer_all(&fixture, &flight, 0);
     expect_completion(&fixture, 2, OUTCOME_DONE, 0);
     refuse_with_map(&fixture, &hashed,
-                    (struct op_result){.error = ERR_UNSUPPORTED, .version = RESULT_ORDERED_KEY}, config);
+                    (struct op_result){.error = ERR_UNSUPPORTED, .version = RESULT_ORDERED_KEY},
+                    config);
     take(&fixture, &flight);
     assert_int_equal(flight.ops[0].shard, OP_SHARD_ORDERED);
     assert_int_equal(flight.ops[0].sequence, 3);

@@ -80,11 +80,12 @@ static double sum(const double *cells, const struct shard *shard)
 static int median(const double *cells, const struct shard *shard, double total)
 {
     double below = 0;
-    for (uint32_t i = shard->start; i < shard->end && total > 0; below += cells[i++]) {
+    for (uint32_t i = shard->start; i < shard->end && total > 0; i++) {
         double above = total - below - cells[i];
         if (above <= total / 2) {
             return below < total * 0.15 && above < total * 0.15 ? 0 : (int)i + (above > below);
         }
+        below += cells[i];
     }
     return 0;
 }

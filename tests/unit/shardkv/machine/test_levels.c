@@ -66,6 +66,8 @@ static const struct {
     {KV_COMMAND_HAND_OVER_LARGE, 0xea},
     {KV_COMMAND_RECOVERY_BEGIN, 0xeb},
     {KV_COMMAND_RECOVERY_VERDICTS, 0xec},
+    {KV_COMMAND_CONFIG_SKIP, 0xa9},
+    {KV_COMMAND_INHERIT, 0xb1},
 };
 
 static void test_levels_keep_their_numbers(void **state)
