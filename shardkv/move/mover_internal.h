@@ -118,6 +118,7 @@ struct task {
     /* of them, since the end was reached last; and until then, from the time before */
     uint64_t round_bytes;
     uint64_t last_round_bytes;
+    uint64_t bytes_before_round; /* of the copy */
     uint64_t ttl_prepared_ms; /* PULL: the state of kv_move_clock_add */
     struct piece_ahead ahead;
     struct totals_ahead totals;

@@ -253,6 +253,10 @@ static bool is_outrun(const struct mover *mover, const struct task *task, bool e
         uint64_t before = task->last_round_bytes;
         return task->round_bytes >= NEAR_BYTES && before != 0 && task->round_bytes >= before;
     }
+    /* New keys make the copy grow as fast as the round. Throttling alone is enough for them. */
+    if (!task->brakes && task->round_bytes > task->bytes_before_round + BRAKE_FROM_BYTES) {
+        return true;
+    }
     return task->round_bytes > (task->brakes ? 3 : 1) * mover->table->shards[task->shard].bytes;
 }
 
@@ -272,6 +276,9 @@ static void tell_outrun(const struct mover *mover, const struct task *task, cons
  * programs wait for the rest. */
 static bool is_near(const struct mover *mover, struct task *task, const struct mover_reply *reply)
 {
+    if (task->round_bytes == 0) {
+        task->bytes_before_round = mover->table->shards[task->shard].bytes;
+    }
     task->round_bytes += reply->rows.size;
     bool is_job = task->number >= KV_JOB_NAMES;
     bool outrun = !reply->frozen && is_outrun(mover, task, reply->end);

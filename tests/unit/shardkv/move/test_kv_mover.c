@@ -23,6 +23,7 @@ struct fixture {
     struct buf bytes; /* of next_bytes */
     uint64_t steps;   /* that whoever copies a shard from here has come forward */
     bool outrun;      /* was told */
+    bool inserts;     /* all changes are new keys */
     uint32_t braked;  /* calls for changes that asked to slow writes down */
 };
 
@@ -230,6 +231,7 @@ static uint32_t changes_until_hand_over(struct fixture *fixture, size_t size, bo
         tick(fixture);
         assert_int_equal(proposal(fixture).kind, KV_COMMAND_CHANGES);
         fixture->shards[0].noted_to = calls;
+        fixture->shards[0].bytes += fixture->inserts ? size : 0;
         mover_proposed(fixture->mover, find(fixture, MOVER_PROPOSE)->id, 0, 0, fixture->now_ns);
         tick(fixture);
     }
@@ -258,6 +260,14 @@ static void test_kv_mover_takes_a_shard_that_changes_faster_than_it_is_copied(vo
     assert_int_equal(changes_until_hand_over(*state, 256 * 1024, false), 21 + 61);
     assert_int_equal(((struct fixture *)*state)->braked, 61);
     assert_true(((struct fixture *)*state)->outrun);
+}
+
+static void test_kv_mover_throttles_inserts_that_outpace_the_copy(void **state)
+{
+    struct fixture *fixture = *state;
+    fixture->inserts = true;
+    uint32_t calls = changes_until_hand_over(fixture, 256 * 1024, false);
+    assert_int_equal(calls - fixture->braked, 23);
 }
 
 /* Its replicas may count a large shard for an hour before it can be handed over. */
@@ -1098,6 +1108,7 @@ int main(void)
         MOVER_TEST(test_kv_mover_asks_again_for_changes_that_did_not_get_into_the_log),
         MOVER_TEST(test_kv_mover_asks_for_a_hand_over_less_and_less_often),
         MOVER_TEST(test_kv_mover_takes_a_shard_that_changes_faster_than_it_is_copied),
+        MOVER_TEST(test_kv_mover_throttles_inserts_that_outpace_the_copy),
         MOVER_TEST(test_kv_mover_reads_sessions_ahead_piece_by_piece),
         MOVER_TEST(test_kv_mover_counts_rounds_of_this_copy_alone),
         MOVER_TEST(test_kv_mover_asks_a_source_anew_when_a_copy_did_not_add_up),
