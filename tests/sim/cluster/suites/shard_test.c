@@ -46,6 +46,11 @@ void shard_test_close_broken(struct shard_test *test)
 
 void shard_test_close(struct shard_test *test)
 {
+    /* Splits leave a backlog of configs. Each lost call then costs a timeout, so no deadline holds
+     * before the losses end. */
+    if (test->cluster->churn != NULL) {
+        sim_world()->net = sim_net_reliable();
+    }
     cluster_wait_settled(test->cluster, SETTLE_NS);
     shard_test_check_all(test);
     shard_test_close_broken(test);
