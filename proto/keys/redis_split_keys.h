@@ -13,7 +13,7 @@ static inline struct bytes redis_channels_bound(struct bytes key)
 {
     size_t size = sizeof(REDIS_CHANNELS_TAG) - 1;
     const uint8_t *tag =
-        key.size > size ? memmem(key.data, key.size, REDIS_CHANNELS_TAG, size) : NULL;
+        key.data != NULL ? memmem(key.data, key.size, REDIS_CHANNELS_TAG, size) : NULL;
     return tag != NULL ? bytes_of(key.data, (size_t)(tag - key.data) + size) : key;
 }
 
