@@ -106,7 +106,7 @@ void key_of_end(uint32_t shard, uint64_t end_ms, struct bytes key, struct store_
 /* The keys of one space and shard are [from, to). META: pass shard 0; pending drops are [from, to)
  * of key_range_pending. */
 void key_range(enum key_space space, uint32_t shard, struct store_key *from, struct store_key *to);
-/* Narrows [from, to), which lies in the data of one shard, to `keys`. It may become empty. */
+/* Narrows [from, to), which is within the data of one shard, to `keys`. It may become empty. */
 void key_range_clip(struct key_interval keys, struct store_key *from, struct store_key *to);
 void key_range_pending(struct store_key *from, struct store_key *to);
 void key_range_all_shards(struct store_key *from, struct store_key *to); /* of `h` */

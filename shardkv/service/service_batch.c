@@ -215,7 +215,7 @@ static void call_count(const struct block_call *call, int error, struct bytes re
     service__note_slow(service, call->block, took_ns);
 }
 
-/* A small question may have a large answer, so a client that asks and does not read is told BUSY;
+/* A small request may have a large reply, so a client that does not read its replies gets BUSY;
  * and what was asked over a stream that has ended is not looked up, so that others need not wait
  * for it. */
 static int check_answers_read(struct batch_stream *stream)

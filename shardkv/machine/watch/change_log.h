@@ -5,7 +5,7 @@
  *
  * Each change of a shard has the next number of that shard (shard_record.h, version), so the log knows whether it
  * has all changes between two numbers. A number that does not follow the one before it (the shard was elsewhere, or
- * changes were not kept for a while) begins the shard anew. Only a marker may skip numbers without that.
+ * changes were not kept for a while) restarts the shard's history, unless it belongs to a marker.
  *
  * Changes that a shard brings along from its former group are imported. They have a budget of their own, of the same
  * size, so that a migration evicts none of this group's changes. They have no place, and are read by shard only.
