@@ -1,4 +1,5 @@
 /* shardctl node: the machines of a cluster of nodes, its jobs and its settings. Thread: main. */
+#include "base/threads/thread.h"
 #include "cluster/control/issuer.h"
 #include "proto/methods.h"
 #include "shardctl/node/names.h"
@@ -7,6 +8,8 @@
 #include <string.h>
 
 #define DRAIN_TIMEOUT_NS (60 * NS_PER_S)
+#define HEARTBEAT_POLL_NS (200 * NS_PER_MS)
+#define REPORT_AGE_MS_MAX 100 /* the controllers reuse their observations for so long */
 #define UNSET            UINT64_MAX
 
 struct command {
@@ -98,11 +101,44 @@ static bool is_settled(const json_t *report, const void *context, char *missing,
     return json_flag(report, "settled");
 }
 
+/* Whether a node counts as up only because of a heartbeat that is older than `age_ms`. */
+static bool has_stale_node(const json_t *report, uint64_t age_ms)
+{
+    const json_t *nodes = json_object_get(report, "nodes");
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        const json_t *node = json_array_get(nodes, i);
+        if (strcmp(json_text(node, "state"), "up") == 0 &&
+            json_uint(node, "silent_ms") + REPORT_AGE_MS_MAX > age_ms) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A node that has just stopped still counts as up. This waits until each node has sent another
+ * heartbeat or counts as silent, which takes a few seconds at most. */
+static int await_heartbeats(struct ctl *ctl)
+{
+    uint64_t began_ns = clock_now_ns(ctl->clock);
+    json_t *report = NULL;
+    int code = report_fetch(ctl, &report); /* reports a wrong address at once */
+    uint64_t waited_ms = 0;
+    while (has_stale_node(report, waited_ms)) {
+        json_decref(report);
+        report = NULL;
+        thread_rest(HEARTBEAT_POLL_NS, HEARTBEAT_POLL_NS);
+        waited_ms = (clock_now_ns(ctl->clock) - began_ns) / NS_PER_MS;
+        ctl->quiet = true;
+        (void)report_fetch(ctl, &report); /* a new leader knows only new heartbeats */
+        ctl->quiet = false;
+    }
+    json_decref(report);
+    return code;
+}
+
 static int wait_until_settled(const struct command *command)
 {
-    json_t *report = NULL;
-    int code = report_fetch(command->ctl, &report); /* reports a wrong address at once */
-    json_decref(report);
+    int code = await_heartbeats(command->ctl);
     code = code != CTL_DONE ? code : await(command, is_settled, NULL, UNSET);
     return say_done(command, code, "the cluster is healthy and balanced");
 }

@@ -99,7 +99,12 @@ class Upgrade(NodesTest):
             cluster.settle(3)
             self.put_rows(cluster)
             with cluster.load():
-                self.roll(cluster, [1], cluster.bin)
+                cluster.ctl("node", "drain", cluster[1].host)
+                cluster.settle(3)
+                cluster[1].kill()  # the controllers do not notice this for seconds, but `node wait` must
+                self.assert_fails(cluster.run("node", "wait", "--wait-timeout=1s"), 7, "timed out")
+                self.start(cluster, 1, cluster.bin)
+                cluster.ctl("node", "wait")
                 self.assert_fails(cluster.run("upgrade", "finish"), 1, "older version")
                 self.roll(cluster, [2, 3], cluster.bin)
                 self.assertEqual(set(self.levels(cluster)), {("kept", OLD_LEVEL)})
