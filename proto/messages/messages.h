@@ -132,6 +132,7 @@ struct msg_batch_request {
     uint64_t instance_id; /* instance_id.h */
     uint64_t config_number;
     uint64_t map_version;
+    uint64_t map_view;
     bool reads;
     bool alone;         /* nothing follows before the answer */
     bool wants_notices; /* see next_bytes */
@@ -323,6 +324,7 @@ struct msg_watch_keys_response {
     uint64_t newest;
     struct key_interval range; /* an empty start: none */
     uint64_t prefix_version;
+    uint64_t map_view;
     uint32_t shard_count;
 };
 

@@ -213,6 +213,7 @@ void msg_batch_request_encode(const struct msg_batch_request *message, struct bu
     pb.instance_id = message->instance_id;
     pb.config_number = message->config_number;
     pb.map_version = message->map_version;
+    pb.map_view = message->map_view;
     pb.reads = message->reads;
     pb.alone = message->alone;
     pb.wants_notices = message->wants_notices;
@@ -237,6 +238,7 @@ int msg_batch_request_decode(struct bytes bytes, struct msg_batch_request *out)
     out->instance_id = pb.instance_id;
     out->config_number = pb.config_number;
     out->map_version = pb.map_version;
+    out->map_view = pb.map_view;
     out->reads = pb.reads;
     out->alone = pb.alone;
     out->wants_notices = pb.wants_notices;

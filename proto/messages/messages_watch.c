@@ -127,6 +127,7 @@ void msg_watch_keys_response_encode(const struct msg_watch_keys_response *messag
     wire_put_bytes(&pb.range_start, &message->range.start);
     wire_put_bytes(&pb.range_end, &message->range.end);
     pb.prefix_version = message->prefix_version;
+    pb.map_view = message->map_view;
     pb.shard_count = message->shard_count;
     wire_put_parts(&pb.changes, &changes, message->change_count, put_change, message);
     wire_put_parts(&pb.told, &told, message->told_count, put_told, message);
@@ -235,6 +236,7 @@ int msg_watch_keys_response_decode(struct bytes bytes, struct msg_watch_keys_res
     out->newest = pb.newest;
     out->range = (struct key_interval){start.view, end.view};
     out->prefix_version = pb.prefix_version;
+    out->map_view = pb.map_view;
     out->shard_count = pb.shard_count;
     error = error == 0 && pb.shard_count > SHARD_COUNT_MAX ? ERR_INVALID : error;
     out->change_count = changes_in.count;

@@ -32,6 +32,7 @@ struct shard_map {
     /* Increases with each change. Like config numbers, it is comparable only under one instance of the
      * controllers. */
     uint64_t version;
+    uint64_t view; /* the ID of the view that redacted it (map_view.h); 0: it has all bounds */
     uint32_t hash_count;
     uint32_t shard_count; /* of both kinds */
     uint32_t prefix_count;
@@ -74,7 +75,7 @@ int shard_map_check(const struct shard_map *map, uint32_t shard, struct key_inte
 /* Appends what has changed since `known_version`; with 0, the whole map. */
 void shard_map_encode(const struct shard_map *map, uint64_t known_version, struct buf *out);
 /* gives *out. `known` may be NULL for a whole map. ERR_CONFIG_BEHIND: the bytes update another version
- * than that of `known`. ERR_PROTOCOL. */
+ * or view than that of `known`. ERR_PROTOCOL. */
 int shard_map_decode(const struct shard_map *known, struct bytes bytes,
                      const struct shard_map **out) MUST_USE;
 
