@@ -1,8 +1,6 @@
 /* See range_figures.h. */
 #include "cluster/policy/range_figures.h"
 
-enum { MERGE_AFTER_MS = 10 * 60 * 1000 };
-
 void range_figures_init(struct range_figures *figures, const struct config *config)
 {
     const struct shard_map *map = config->map;
@@ -78,7 +76,7 @@ struct range_policy range_policy_of(const struct range_settings *settings)
 {
     return (struct range_policy){.target_bytes = settings->target_bytes,
                                  .hot_load = settings->hot_per_second,
-                                 .merge_after_ms = MERGE_AFTER_MS};
+                                 .merge_after_ms = settings->merge_after_ms};
 }
 
 uint32_t range_capacity(const struct shard_map *map)

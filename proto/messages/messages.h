@@ -667,6 +667,7 @@ struct msg_status_response {
     const struct shard_map *map; /* one reference; NULL: not requested, or never changed */
     uint64_t state_hash;
     uint64_t state_hash_applied;
+    uint64_t former_controllers;
     uint64_t foundation;            /* 0: belongs to no group yet */
     char attention[TEXT_BYTES_MAX]; /* "": nothing */
     char peers[TEXT_BYTES_MAX];     /* a controller's --peers: "host:port,host:port" */

@@ -178,6 +178,7 @@ static void status_put_numbers(shardkv_v1_StatusResponse *pb,
     pb->config_number = message->config_number;
     pb->state_hash = message->state_hash;
     pb->state_hash_applied = message->state_hash_applied;
+    pb->former_controllers = message->former_controllers;
     pb->foundation = message->foundation;
     pb->cluster_shards = message->cluster_shards;
     pb->roles_version = message->roles_version;
@@ -438,6 +439,7 @@ static void status_load_numbers(const shardkv_v1_StatusResponse *pb,
     out->config_number = pb->config_number;
     out->state_hash = pb->state_hash;
     out->state_hash_applied = pb->state_hash_applied;
+    out->former_controllers = pb->former_controllers;
     out->foundation = pb->foundation;
     out->cluster_shards = pb->cluster_shards;
     out->roles_version = pb->roles_version;

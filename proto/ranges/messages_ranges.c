@@ -38,6 +38,7 @@ void msg_change_ranges_request_encode(const struct msg_change_ranges_request *me
     pb.has_keys = message->has_keys;
     pb.target_bytes = message->target_bytes;
     pb.hot_per_second = message->hot_per_second;
+    pb.merge_after_ms = message->merge_after_ms;
     pb.manual = message->manual;
     wire_put_parts(&pb.steps, &steps, message->step_count, put_step, message->steps);
     wire_encode(shardkv_v1_ChangeRangesRequest_fields, &pb, out);
@@ -94,6 +95,7 @@ int msg_change_ranges_request_decode(struct bytes bytes, struct msg_change_range
     out->has_keys = pb.has_keys;
     out->target_bytes = pb.target_bytes;
     out->hot_per_second = pb.hot_per_second;
+    out->merge_after_ms = pb.merge_after_ms;
     out->manual = pb.manual;
     return 0;
 }

@@ -43,8 +43,9 @@ struct msg_change_ranges_request {
     uint64_t first_row_version; /* ADD */
     bool is_watched;            /* ADD */
     bool has_keys;              /* UNFENCE: the reason; otherwise a timeout */
-    uint64_t target_bytes;      /* SET, as the next; 0: unchanged */
+    uint64_t target_bytes;      /* SET, as the next two; 0: unchanged */
     uint64_t hot_per_second;
+    uint64_t merge_after_ms;
     bool manual; /* STEPS: also while paused */
     uint32_t step_count;
     struct range_step steps[RANGE_STEPS_MAX];

@@ -1,5 +1,5 @@
-/* The encoding is u8 paused, varint target_bytes, hot_per_second and count, then for each event:
- * u8 kind, u8 why, u32 from, u32 to, varint group, varint config_number. */
+/* The encoding is u8 paused, varint target_bytes, hot_per_second, merge_after_ms and count, then for
+ * each event: u8 kind, u8 why, u32 from, u32 to, varint group, varint config_number. */
 #include "proto/ranges/range_info.h"
 
 #include <string.h>
@@ -7,7 +7,8 @@
 void range_info_init(struct range_info *info)
 {
     *info = (struct range_info){.settings = {.target_bytes = RANGE_TARGET_BYTES_DEFAULT,
-                                             .hot_per_second = RANGE_HOT_PER_SECOND_DEFAULT}};
+                                             .hot_per_second = RANGE_HOT_PER_SECOND_DEFAULT,
+                                             .merge_after_ms = RANGE_MERGE_AFTER_MS_DEFAULT}};
 }
 
 void range_info_add(struct range_info *info, struct range_event event)
@@ -38,6 +39,7 @@ void range_info_encode(const struct range_info *info, struct buf *out)
     put_u8(out, info->settings.paused ? 1 : 0);
     put_varint(out, info->settings.target_bytes);
     put_varint(out, info->settings.hot_per_second);
+    put_varint(out, info->settings.merge_after_ms);
     put_varint(out, info->event_count);
     for (uint32_t i = 0; i < info->event_count; i++) {
         const struct range_event *event = &info->events[i];
@@ -60,6 +62,7 @@ int range_info_decode(struct bytes bytes, struct range_info *out)
     out->settings.paused = get_u8(&reader) != 0;
     out->settings.target_bytes = get_varint(&reader);
     out->settings.hot_per_second = get_varint(&reader);
+    out->settings.merge_after_ms = get_varint(&reader);
     for (uint64_t count = get_varint(&reader); out->event_count < count;) {
         uint8_t kind = get_u8(&reader);
         if (count > RANGE_EVENTS_MAX || kind < RANGE_EVENT_SPLIT || kind > RANGE_EVENT_TIMED_OUT) {

@@ -9,6 +9,9 @@ enum {
     RANGE_TARGET_BYTES_DEFAULT = 64 * 1024 * 1024,
     RANGE_TARGET_BYTES_MIN = 16 * 1024,
     RANGE_HOT_PER_SECOND_DEFAULT = 250,
+    RANGE_MERGE_AFTER_MS_DEFAULT = 10 * 60 * 1000,
+    /* If the TTL clocks of two ranges differ by more, their merge rewrites rows. */
+    RANGE_CLOCK_GAP_MS_MAX = 1000,
 };
 #define RANGE_SETTING_MAX (UINT64_C(1) << 40)
 
@@ -16,6 +19,7 @@ struct range_settings {
     bool paused;             /* only an operator splits and merges */
     uint64_t target_bytes;   /* a larger range splits */
     uint64_t hot_per_second; /* a range with more operations may split */
+    uint64_t merge_after_ms; /* small neighbors merge when they have been idle for this long */
 };
 
 enum range_event_kind {

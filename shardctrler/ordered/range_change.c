@@ -213,8 +213,12 @@ static int set(struct range_change *change)
     if (request->hot_per_second != 0) {
         settings.hot_per_second = request->hot_per_second;
     }
+    if (request->merge_after_ms != 0) {
+        settings.merge_after_ms = request->merge_after_ms;
+    }
     if (settings.target_bytes < RANGE_TARGET_BYTES_MIN ||
-        settings.target_bytes > RANGE_SETTING_MAX || settings.hot_per_second > RANGE_SETTING_MAX) {
+        settings.target_bytes > RANGE_SETTING_MAX || settings.hot_per_second > RANGE_SETTING_MAX ||
+        settings.merge_after_ms > RANGE_SETTING_MAX) {
         return range__refuse(
             change, ERR_INVALID,
             "the range size must be at least %d KiB, and no setting may exceed 2^40",

@@ -238,6 +238,7 @@ static void fill_shards(const struct kv_table *table, uint64_t now_ms, bool with
                         struct msg_status_response *response)
 {
     response->config_number = table->config_number;
+    response->former_controllers = table->is_recovering ? table->former_controllers : 0;
     response->cluster_shards = table->map != NULL ? table->map->hash_count : 0;
     uint32_t count = with_ranges ? table->shard_count : response->cluster_shards;
     response->shards = mem_calloc(count + 1, sizeof(*response->shards));
