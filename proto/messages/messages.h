@@ -665,6 +665,7 @@ struct msg_status_response {
     uint32_t cluster_shards; /* its hash shards; 0: not known yet */
     uint64_t roles_version;  /* by which it judges who may do what; 0: none */
     const struct shard_map *map; /* one reference; NULL: not requested, or never changed */
+    struct buf other_bounds;     /* with `map`: see shardkv.proto; deinit frees it */
     uint64_t state_hash;
     uint64_t state_hash_applied;
     uint64_t former_controllers;

@@ -240,6 +240,8 @@ void msg_status_response_encode(const struct msg_status_response *message, struc
     }
     const struct bytes map_bytes = buf_view(&map);
     wire_put_bytes(&pb.shard_map, &map_bytes);
+    const struct bytes other_bounds = buf_view(&message->other_bounds);
+    wire_put_bytes(&pb.other_bounds, &other_bounds);
     wire_encode(shardkv_v1_StatusResponse_fields, &pb, out);
     buf_deinit(&map);
 }
@@ -504,11 +506,14 @@ int msg_status_response_decode(struct bytes bytes, struct msg_status_response *o
     wire_bind_numbers(&pb.operations.writes.counts, &writes, &decoder, OPERATION_TIMES_COUNT);
     struct wire_bytes map;
     wire_bind_bytes(&pb.shard_map, &map, &decoder, MESSAGE_BYTES_MAX);
+    struct wire_bytes other_bounds;
+    wire_bind_bytes(&pb.other_bounds, &other_bounds, &decoder, MESSAGE_BYTES_MAX);
     int error = wire_decode(&decoder, shardkv_v1_StatusResponse_fields, &pb);
     if (error == 0 && map.view.size > 0 && shard_map_decode(NULL, map.view, &out->map) != 0) {
         error = ERR_PROTOCOL;
     }
     if (error == 0) {
+        buf_append_bytes(&out->other_bounds, other_bounds.view);
         status_load_operations(&pb.operations, &reads, &writes, &out->operations);
     }
     free(reads.items);
@@ -533,6 +538,7 @@ void msg_status_response_deinit(struct msg_status_response *message)
     message->shard_count = 0;
     shard_map_unref(message->map);
     message->map = NULL;
+    buf_deinit(&message->other_bounds);
 }
 
 /* ---- scrub, transfer, membership ---- */

@@ -159,7 +159,7 @@ static struct key_interval copy_keys(struct buf *bounds, struct key_interval key
 static int copy_items(struct counted_map *whole, const struct shard_map *draft)
 {
     size_t count = (size_t)draft->prefix_count + (draft->shard_count - draft->hash_count);
-    size_t bytes = bound_bytes(draft->fence);
+    size_t bytes = bound_bytes(draft->fence) + draft->repairs.size;
     whole->items = mem_calloc(count + 1, sizeof(*whole->items));
     for (size_t i = 0; i < count; i++) {
         struct shard_range item =
@@ -179,6 +179,8 @@ static int copy_items(struct counted_map *whole, const struct shard_map *draft)
         whole->items[i].keys = copy_keys(&whole->bounds, whole->items[i].keys);
     }
     whole->map.fence = copy_keys(&whole->bounds, draft->fence);
+    whole->map.repairs = bytes_of(whole->bounds.data + whole->bounds.size, draft->repairs.size);
+    buf_append_bytes(&whole->bounds, draft->repairs);
     whole->map.prefixes = whole->items;
     whole->map.ranges = whole->items + draft->prefix_count;
     return 0;

@@ -45,6 +45,7 @@ struct shard_map {
     const uint32_t *order;              /* the range shards that have keys, in key order */
     struct key_interval fence;          /* the prefix that is being added, or no keys */
     uint64_t first_row_version;         /* the newest prefix's rows have higher versions */
+    struct bytes repairs;               /* only in rebuilt configs: copy_repair.h */
 };
 
 const struct shard_map *shard_map_create(uint32_t hash_count);      /* gives */

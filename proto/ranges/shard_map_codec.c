@@ -1,7 +1,7 @@
 /* The encoding of a shard map, or of its changes since a known version:
  *
  *     varint known version (0: none), version, hash shards, first row version, recent prefixes; the fence's keys;
- *     the list of prefixes; the list of ranges
+ *     the list of prefixes; the list of ranges; the sized repairs, if there are any
  *
  *     list   varint length, then for each changed item: varint version, varint index, keys, varint first shard;
  *            then varint 0
@@ -54,6 +54,9 @@ void shard_map_encode(const struct shard_map *map, uint64_t known_version, struc
     key_interval_put(out, map->fence);
     put_list(out, prefixes_of(map), known_version);
     put_list(out, ranges_of(map), known_version);
+    if (map->repairs.size > 0) {
+        put_sized(out, map->repairs);
+    }
 }
 
 /* gives. An item that is neither known nor listed has version 0, which shard_map_build refuses. */
@@ -106,6 +109,10 @@ int shard_map_decode(const struct shard_map *known, struct bytes bytes,
     uint32_t range_count = 0;
     struct shard_range *prefixes = get_list(&reader, prefixes_of(known), &draft.prefix_count);
     struct shard_range *ranges = get_list(&reader, ranges_of(known), &range_count);
+    if (reader_left(&reader) > 0) {
+        draft.repairs = get_sized(&reader, SHARD_MAP_KEY_BYTES_MAX);
+        reader.failed |= draft.repairs.size == 0;
+    }
     draft.prefixes = prefixes;
     draft.ranges = ranges;
     draft.hash_count = (uint32_t)hash_count;
