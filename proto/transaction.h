@@ -60,7 +60,12 @@
  *     RESERVE   varint lease in milliseconds, sized key of this shard, u8 `extends`, spans (request/reservation.h).
  *               The ID is a secret nonzero number, and 0. It needs a session. With `extends`, it replaces and renews
  *               the reservation; NOT_FOUND: that is lost. CANCEL releases it, and then returns the version 1
- *     FENCE     nothing. As RESOLVE with VERSION_MISMATCH, but for a request with any fingerprint */
+ *     FENCE     nothing. As RESOLVE with VERSION_MISMATCH, but for a request with any fingerprint
+ *
+ * So does range deletion (docs/internals/range-deletion.md). Its ID is 0:
+ *
+ *     DELETE_RANGE   varint token in `epoch`, one span without its end. Token 0 registers an intent, and returns its
+ *                    token. That token then deletes the keys. VERSION_MISMATCH: the shard declines */
 #ifndef PROTO_TRANSACTION_H
 #define PROTO_TRANSACTION_H
 
@@ -177,6 +182,7 @@ enum txn_verb {
     TXN_RENEW = 9,
     TXN_RESERVE = 10,
     TXN_FENCE = 11,
+    TXN_DELETE_RANGE = 12,
 };
 enum { TXN_VERB_YIELDS = 0x20, TXN_VERB_USER = 0x40, TXN_VERB_LARGE = 0x80 };
 

@@ -14,6 +14,7 @@ enum change_marker_type {
     MARKER_OUT = 1,    /* the keys left for the other shard */
     MARKER_IN = 2,     /* they came from it */
     MARKER_PREFIX = 3, /* they are a new ordered prefix */
+    MARKER_DELETE = 4, /* a range tombstone has deleted them */
 };
 
 struct change_marker {

@@ -118,6 +118,7 @@ enum kv_command_kind {
     KV_COMMAND_RECOVERY_VERDICTS = 0xec,
     /* ranges/kv_inherit.c. shard: the receiver of a transfer, number: its config */
     KV_COMMAND_INHERIT = 0xb1,
+    KV_COMMAND_SWEEP = 0xb7, /* ranges/kv_tombstones.h. shard */
     /* As CONFIG_ON, for a config after the next one: migration/config_skip.h. */
     KV_COMMAND_CONFIG_SKIP = 0xa9,
 };

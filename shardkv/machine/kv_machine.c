@@ -441,6 +441,7 @@ static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind
     case KV_COMMAND_PRUNE_ENDS:
     case KV_COMMAND_EXPIRE_REQUESTS:
     case KV_COMMAND_INHERIT:
+    case KV_COMMAND_SWEEP:
     case KV_COMMAND_EXPIRE: /* scan rows, or write them directly after others */
     case KV_COMMAND_REMOVE_ENDED:
         return !MUTANT(scan_command_skips_barrier) &&
@@ -592,6 +593,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
         return kv__apply_sample(machine, command, answer);
     case KV_COMMAND_INHERIT:
         return kv__apply_inherit(machine, command);
+    case KV_COMMAND_SWEEP:
     case KV_COMMAND_BLOCK:
         break;
     }

@@ -47,6 +47,7 @@ struct kv_mark {
     uint64_t index;
     uint32_t shard;
     struct blob *bounds;  /* of the record in the view; one reference */
+    struct blob *tombstones; /* the same */
     bool live;            /* of a shard that is copied while it is served: only keys are counted */
     bool held;            /* for a reader; such a mark is live, too */
     struct kv_mark *next; /* of live ones */
@@ -306,6 +307,7 @@ struct kv_row_change {
     uint64_t txn;       /* for the change log, as msg_key_change.txn; 0: not in a transaction */
     uint32_t locked_ms; /* the same, as msg_key_change.locked_ms */
     bool ended;         /* DELETE: because that was over */
+    bool swept;         /* DELETE: a range tombstone already hides the row */
     bool skips_log; /* the change log would evict it before its transaction ends */
 };
 /* The one place where an operation changes a row. Each change takes the next number of its shard, and gives it

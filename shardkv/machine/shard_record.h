@@ -91,6 +91,9 @@ struct shard_record {
     /* The config gives the shard other keys than this copy has, so it is not served. */
     bool has_other_bounds;
     struct inheritance inheritance;
+    /* Lists of ranges/tombstones.h; one reference each. */
+    struct blob *tombstones;
+    struct blob *delete_intents;
 };
 
 void shard_record_encode(const struct shard_record *record, struct buf *out);

@@ -223,6 +223,7 @@ int kv__run_once(struct kv_machine *machine, const struct op *op, uint64_t time_
         part.failure = ERR_VERSION_MISMATCH;
         return run_resolve(&attempt, &part, result);
     case TXN_RESERVE:
+    case TXN_DELETE_RANGE:
     case TXN_CANCEL:
     case TXN_ASK:
     case TXN_FORGET:

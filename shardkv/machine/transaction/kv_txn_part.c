@@ -364,6 +364,7 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
     case TXN_RESERVE:
         kv_reserve(machine, op, &part, result);
         return 0;
+    case TXN_DELETE_RANGE:
     case TXN_RESOLVE:
     case TXN_FENCE:
         result->error = ERR_INVALID; /* it has no request tag */
