@@ -34,7 +34,8 @@ bool range__may_move(const struct range_round *round, const struct range_view *r
     const struct range_memory *memory = range__memory(round, range);
     return !memory->is_taken && round->cluster->now_ms >= memory->stays_until_ms &&
            to != range->group && range__group_is_free(round, range->group) &&
-           range__group_is_free(round, to) && fits(round, memory->weight[BY_BYTES], to);
+           range__group_is_free(round, to) && !round->cluster->groups.items[to].is_dropping &&
+           fits(round, memory->weight[BY_BYTES], to);
 }
 
 void range__move(struct range_round *round, const struct range_view *range, uint32_t to,

@@ -30,6 +30,8 @@ struct range_group {
     bool may_migrate;      /* it has a leader, and no repair or other job */
     bool is_leaving;
     bool is_full; /* it should give ranges away */
+    /* It is deleting a range. A config that brought it overlapping keys would wait for that. */
+    bool is_dropping;
 };
 
 struct range_view {

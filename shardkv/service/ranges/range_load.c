@@ -1,9 +1,12 @@
 /* See range_load.h. */
 #include "shardkv/service/ranges/range_load.h"
 
+#include "shardkv/service/ranges/key_forecast.h"
+
 #include <stdlib.h>
 
 #define BURST_NS NS_PER_S
+#define LEAD_NS  (4 * NS_PER_S) /* for a split, and the migration of the empty range */
 enum {
     ORDER_SAMPLES_MIN = 16,
     ORDERED_PERCENT = 90, /* of the compared pairs; concurrent writers overtake each other */
@@ -82,47 +85,6 @@ static bool is_steady(struct load_samples samples)
            order_of(samples) == WRITES_UNORDERED;
 }
 
-/* The first byte in which two keys differ, and by how much. */
-struct advance {
-    size_t at;
-    int distance;
-};
-
-static struct advance advance_between(struct bytes a, struct bytes b)
-{
-    size_t at = common_size(a, b);
-    return (struct advance){at, at < a.size && at < b.size ? abs(a.data[at] - b.data[at]) : 1};
-}
-
-/* Keeps text printable. The writer passes a clamped byte with its next carry. */
-static uint8_t add_to_byte(uint8_t byte, int step)
-{
-    bool is_text = byte >= '0' && byte < '~';
-    int low = is_text ? '0' : 0;
-    int high = is_text ? '~' : UINT8_MAX;
-    int sum = byte + step;
-    return (uint8_t)(sum < low ? low : sum > high ? high : sum);
-}
-
-/* A short key that the writer will reach in a few seconds. */
-static struct bytes key_ahead(struct load_samples writes, enum write_order order, struct buf *out)
-{
-    struct bytes middle = key_at(writes, writes.count / 2);
-    struct bytes last = key_at(writes, writes.count - 1);
-    struct advance early = advance_between(key_at(writes, 0), middle);
-    struct advance late = advance_between(middle, last);
-    /* A carry, as from 0999 to 1000, exaggerates the speed in one half only. */
-    struct advance advance = early.at > late.at ? early : late;
-    if (advance.at >= last.size) {
-        return BYTES_EMPTY;
-    }
-    int step = (advance.distance + 1) / 2;
-    buf_clear(out);
-    buf_append(out, last.data, advance.at);
-    put_u8(out, add_to_byte(last.data[advance.at], order == WRITES_ASCENDING ? step + 1 : -step));
-    return buf_view(out);
-}
-
 /* ---- the median ---- */
 
 static int by_key(const void *a, const void *b)
@@ -167,7 +129,7 @@ void range_load_evaluate(struct load_samples samples, struct buf *storage, struc
     struct load_samples writes = slice(samples, reads, samples.count);
     out->order = order_of(writes);
     if (out->order != WRITES_UNORDERED) {
-        out->split_keys[SPLIT_AHEAD] = key_ahead(writes, out->order, storage);
+        out->split_keys[SPLIT_AHEAD] = key_forecast(writes, LEAD_NS, storage);
     }
     struct load_samples steady = slice(samples, is_steady(slice(samples, 0, reads)) ? 0 : reads,
                                        is_steady(writes) ? samples.count : reads);

@@ -116,10 +116,41 @@ static void test_key_ahead_is_near_despite_a_carry(void **state)
     struct range_stats stats = run((struct writer){10, 88000, 1, 100});
     assert_int_equal(stats.order, WRITES_ASCENDING);
     assert_int_equal(stats.sequential_load, stats.load);
-    assert_between(stats.split_keys[SPLIT_AHEAD], "k103", "k11");
+    assert_between(stats.split_keys[SPLIT_AHEAD], "k105", "k107");
     stats = run((struct writer){10, 112000, -1, 100});
     assert_int_equal(stats.order, WRITES_DESCENDING);
-    assert_between(stats.split_keys[SPLIT_AHEAD], "k09", "k097");
+    assert_between(stats.split_keys[SPLIT_AHEAD], "k093", "k095");
+}
+
+/* A writer of 10,000 keys per second has been seen for half a second only. */
+static void test_key_ahead_is_seconds_away_in_every_notation(void **state)
+{
+    (void)state;
+    for (uint32_t round = 0; round < 600; round++) {
+        uint32_t start = round < 3 ? 997000 : (uint32_t)rng_below(&rng, 9000000);
+        struct load_sample items[107];
+        for (uint32_t i = 0; i < 107; i++) {
+            uint32_t number = start + (i < 100 ? i * 50 : 5000 + (i - 100) * 10000);
+            char key[24] = {'t',         '7', '/', 0, (char)(number >> 16), (char)(number >> 8),
+                            (char)number};
+            if (round % 3 == 0) {
+                snprintf(key, sizeof(key), "t7/%04u.%04u", number / 10000, number % 10000);
+            } else if (round % 3 == 1) {
+                snprintf(key, sizeof(key), "t7/%08x", number);
+            }
+            items[i] = (struct load_sample){.key = blob_copy(bytes_of(key, 12)),
+                                            .at_ns = 5 * NS_PER_MS * i,
+                                            .number = i,
+                                            .is_write = true};
+        }
+        struct range_stats stats = {0};
+        range_load_evaluate((struct load_samples){items, 100}, &storage, &stats);
+        assert_true(bytes_compare(stats.split_keys[SPLIT_AHEAD], blob_view(items[102].key)) > 0);
+        assert_true(bytes_compare(stats.split_keys[SPLIT_AHEAD], blob_view(items[106].key)) < 0);
+        for (uint32_t i = 0; i < 107; i++) {
+            blob_unref(items[i].key);
+        }
+    }
 }
 
 static void test_scans_count_and_keep_a_redis_key_together(void **state)
@@ -142,6 +173,7 @@ int main(void)
         cmocka_unit_test(test_rate_and_median_follow_the_load),
         cmocka_unit_test(test_single_key_has_no_split_key),
         cmocka_unit_test(test_key_ahead_is_near_despite_a_carry),
+        cmocka_unit_test(test_key_ahead_is_seconds_away_in_every_notation),
         cmocka_unit_test(test_scans_count_and_keep_a_redis_key_together),
     };
     return cmocka_run_group_tests(tests, set_up, tear_down);
