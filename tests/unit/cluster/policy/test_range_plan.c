@@ -332,6 +332,19 @@ static void test_hash_shards_space_and_jobs_are_respected(void **state)
     assert_true(of_group(world.bytes, 0) < 1);
 }
 
+static void test_group_receives_only_after_its_deletion(void **state)
+{
+    (void)state;
+    begin(2, 1);
+    fill(world.bytes, 1e9);
+    world.cluster.groups.items[1].is_dropping = true;
+    (void)run(2 * MINUTE);
+    assert_int_equal(world.steps[RANGE_STEP_MOVE], 0);
+    world.cluster.groups.items[1].is_dropping = false;
+    (void)run(2 * MINUTE);
+    assert_even(world.bytes, 20);
+}
+
 static void test_emptied_ranges_merge_and_their_shards_are_reused(void **state)
 {
     (void)state;
@@ -400,6 +413,7 @@ int main(void)
         cmocka_unit_test(test_zipfian_load_spreads_within_two_minutes),
         cmocka_unit_test(test_random_clusters_come_to_rest),
         cmocka_unit_test(test_hot_key_is_left_alone),
+        cmocka_unit_test(test_group_receives_only_after_its_deletion),
         cmocka_unit_test(test_hash_shards_space_and_jobs_are_respected),
         cmocka_unit_test(test_emptied_ranges_merge_and_their_shards_are_reused),
         cmocka_unit_test(test_manual_changes_are_kept),
