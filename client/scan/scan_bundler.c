@@ -9,8 +9,6 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-enum { EAGER_BUNDLES = 2 }; /* further ones leave only when they are full */
-
 struct bundled_scan {
     struct buf request;
     uint64_t deadline_ns;
@@ -117,9 +115,8 @@ static void answered(void *context, int error, const char *text, struct bytes re
     struct scan_bundler *bundler = bundle->bundler;
     pthread_mutex_lock(&bundler->mutex);
     bundler->flying_count--;
-    int refusal = bundler->waiting->count > 0 && bundler->flying_count < EAGER_BUNDLES
-                      ? send_waiting(bundler)
-                      : 0;
+    int refusal =
+        bundler->waiting->count > 0 && bundler->flying_count == 0 ? send_waiting(bundler) : 0;
     struct bundle *unsent = refusal != 0 ? take_waiting(bundler) : NULL;
     pthread_mutex_unlock(&bundler->mutex);
     finish(bundle, error, text, reply);
@@ -134,7 +131,7 @@ int scan_bundler_call(struct scan_bundler *bundler, struct buf *request, uint64_
     pthread_mutex_lock(&bundler->mutex);
     struct bundle *bundle = bundler->waiting;
     bundle->scans[bundle->count++] = (struct bundled_scan){*request, deadline_ns, done, context};
-    bool is_due = bundler->flying_count < EAGER_BUNDLES || bundle->count == SCAN_PARTS_MAX;
+    bool is_due = bundler->flying_count == 0 || bundle->count == SCAN_PARTS_MAX;
     int error = is_due ? send_waiting(bundler) : 0;
     if (error == 0) {
         *request = (struct buf){0};

@@ -52,6 +52,7 @@ static const struct workload workloads[] = {
     {"ten", SCAN_TEN, SCAN_TEN, 100, 1},       /* not in YCSB: the latency of a short scan */
     {"first", SCAN_FIRST, SCAN_FIRST, 100, 1}, /* the same from the first key */
     {"fifty", SCAN_FIFTY, SCAN_FIFTY, 100, 16},
+    {"fifty64", SCAN_FIFTY, SCAN_FIFTY, 100, 64},
     {"one-group", TXN_ONE_GROUP, TXN_ONE_GROUP, 100, 1}, /* two puts in different shards */
     {"two-groups", TXN_TWO_GROUPS, TXN_TWO_GROUPS, 100, 1},
 };
@@ -262,10 +263,11 @@ int main(int argc, char **argv)
     if (run.workload == NULL || parse_uint(argv[3], &run.key_count) != 0 || run.key_count == 0 ||
         parse_uint(argv[4], &seconds) != 0 || seconds == 0 ||
         (run.workload->main >= TXN_ONE_GROUP && argc == 5)) {
-        (void)fputs("usage: shardkv-ycsb CONTROLLERS A|B|C|D|E|F|ten|first|fifty KEYS SECONDS\n"
-                    "       shardkv-ycsb CONTROLLERS one-group|two-groups KEYS SECONDS "
-                    "GROUP_OF_EACH_SHARD...\n",
-                    stderr);
+        (void)fputs(
+            "usage: shardkv-ycsb CONTROLLERS A|B|C|D|E|F|ten|first|fifty|fifty64 KEYS SECONDS\n"
+            "       shardkv-ycsb CONTROLLERS one-group|two-groups KEYS SECONDS "
+            "GROUP_OF_EACH_SHARD...\n",
+            stderr);
         return 2;
     }
     server_abseil_disable_deadlock_detection();

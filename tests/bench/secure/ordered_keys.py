@@ -16,6 +16,7 @@ import deployments  # noqa: E402
 from workloads import KEYS, LARGE_KEYS, Workloads  # noqa: E402
 
 PREFIX = "0"  # of the load generators' keys
+WARM_UP_RUNS = 5
 
 
 def start_ordered(stack, args):
@@ -48,8 +49,11 @@ def rates(stack, args):
     spread_load(cluster, ordered)
     hashed = Workloads(deployments.secure(stack, args.build), args.build, args.seconds)
     etcd = Workloads(deployments.etcd(stack, args.build), args.build, args.seconds)
-    compare("50 rows, against etcd", args.runs, lambda: ordered.ycsb("fifty"),
-            lambda: etcd.bench("range", 16, "--range-rows=50")["per_second"])
+    for _ in range(WARM_UP_RUNS):  # ranges move when the load changes
+        ordered.ycsb("fifty")
+    for name, in_flight in (("fifty", 16), ("fifty64", 64)):
+        compare(f"50 rows, {in_flight} in flight, against etcd", args.runs, lambda name=name: ordered.ycsb(name),
+                lambda count=in_flight: etcd.bench("range", count, "--range-rows=50")["per_second"])
     compare("gets, against hashed keys", args.runs, lambda: ordered.rate("get", 1000), lambda: hashed.rate("get", 1000))
     compare("puts, against hashed keys", args.runs, lambda: ordered.rate("put", 1000), lambda: hashed.rate("put", 1000))
 
