@@ -376,30 +376,10 @@ static void seed_kv(const char *method, struct buf *out)
     }
 }
 
-static void seed_rest(const char *method, struct buf *out)
+static void seed_controller(const char *method, struct buf *out)
 {
     struct msg_request_header header = {.cluster_id = CLUSTER, .client_id = 5, .sequence = 1};
-    struct msg_peer_move_request move = {
-        .cluster_id = CLUSTER,
-        .shard = FROZEN_SHARD,
-        .config_number = 2,
-        .from_group = GROUP,
-        .to_group = OTHER,
-    };
-    if (IS(METHOD_ADMIN_STATUS)) {
-        msg_status_request_encode(&(struct msg_status_request){.cluster_id = CLUSTER,
-                                                               .with_hash = true,
-                                                               .with_operations = true,
-                                                               .with_ranges = true,
-                                                               .with_range_stats = true,
-                                                               .split_bytes = 1},
-                                  out);
-    } else if (IS(METHOD_SHARD_MOVE_READ)) {
-        msg_peer_read_request_encode(
-            &(struct msg_peer_read_request){.move = move, .bytes_max = 1000}, out);
-    } else if (strncmp(method, "/shardkv.peer.v1.ShardMove/", 27) == 0) {
-        msg_peer_move_request_encode(&move, out);
-    } else if (IS(METHOD_CONTROLLER_JOIN)) {
+    if (IS(METHOD_CONTROLLER_JOIN)) {
         struct config_group group = {.id = 4, .replica_count = 1};
         group.replicas[0].id = 1;
         snprintf(group.replicas[0].address, sizeof(group.replicas[0].address), "h:1");
@@ -467,6 +447,33 @@ static void seed_rest(const char *method, struct buf *out)
         msg_change_roles_request_encode(&request, out);
     } else if (IS(METHOD_CONTROLLER_QUERY_ROLES) || IS(METHOD_ADMIN_KNOWN_ROLES)) {
         msg_query_roles_request_encode(&(struct msg_query_roles_request){.header = header}, out);
+    }
+}
+
+static void seed_rest(const char *method, struct buf *out)
+{
+    struct msg_peer_move_request move = {
+        .cluster_id = CLUSTER,
+        .shard = FROZEN_SHARD,
+        .config_number = 2,
+        .from_group = GROUP,
+        .to_group = OTHER,
+    };
+    if (IS(METHOD_ADMIN_STATUS)) {
+        msg_status_request_encode(&(struct msg_status_request){.cluster_id = CLUSTER,
+                                                               .with_hash = true,
+                                                               .with_operations = true,
+                                                               .with_ranges = true,
+                                                               .with_range_stats = true,
+                                                               .split_bytes = 1},
+                                  out);
+    } else if (IS(METHOD_SHARD_MOVE_READ)) {
+        msg_peer_read_request_encode(
+            &(struct msg_peer_read_request){.move = move, .bytes_max = 1000}, out);
+    } else if (strncmp(method, "/shardkv.peer.v1.ShardMove/", 27) == 0) {
+        msg_peer_move_request_encode(&move, out);
+    } else {
+        seed_controller(method, out);
     }
 }
 
