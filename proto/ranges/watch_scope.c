@@ -1,7 +1,7 @@
 /* See watch_scope.h. */
 #include "proto/ranges/watch_scope.h"
 
-#include "proto/shard_hash.h"
+#include <string.h>
 
 struct key_interval watch_scope_keys(struct watch_scope scope, struct buf *storage)
 {
@@ -28,8 +28,16 @@ bool watch_scope_reaches_prefix(struct watch_scope scope, const struct shard_ran
     if (scope.what != WATCH_TAG) {
         return watch_scope_overlaps(scope, prefix->keys);
     }
-    struct bytes tag = shard_hash_tag(prefix->keys.start);
-    return tag.size == prefix->keys.start.size || bytes_equal(tag, scope.name);
+    struct bytes start = prefix->keys.start;
+    const uint8_t *open = start.size > 0 ? memchr(start.data, '{', start.size) : NULL;
+    if (open == NULL) {
+        return true; /* the rest of a key can have any tag */
+    }
+    struct bytes rest = bytes_of(open + 1, start.size - (size_t)(open + 1 - start.data));
+    const uint8_t *close = memchr(rest.data, '}', rest.size);
+    return close == NULL
+               ? bytes_has_prefix(scope.name, rest)
+               : bytes_equal(scope.name, bytes_of(rest.data, (size_t)(close - rest.data)));
 }
 
 uint64_t watch_scope_prefix_version(struct watch_scope scope, const struct shard_map *map)

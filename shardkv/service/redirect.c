@@ -2,8 +2,8 @@
 
 #include "proto/methods.h"
 #include "proto/ranges/route_update.h"
-#include "proto/transaction.h"
 #include "server/auth/auth.h"
+#include "shardkv/service/ranges/old_clients.h"
 
 const char service_ordered_keys_text[] =
     "the request includes keys of an ordered prefix, which this client cannot route: upgrade the "
@@ -36,12 +36,6 @@ static void add_shard(struct kv_service *service, const struct kv_table *table, 
     }
 }
 
-static bool has_ordered_key(const struct op_result *result)
-{
-    return result->error == ERR_UNSUPPORTED &&
-           (result->version == RESULT_ORDERED_KEY || result->version == RESULT_ORDERED_STEP);
-}
-
 bool service__add_routes(struct kv_service *service, const struct kv_table *table,
                          const struct answered_batch *batch, struct msg_batch_response *response)
 {
@@ -67,33 +61,11 @@ bool service__add_routes(struct kv_service *service, const struct kv_table *tabl
         if (is_elsewhere) {
             add_shard(service, table, op_shard(&op, map), response);
         }
-        needs_map |= is_elsewhere || has_ordered_key(&result) || result.error == ERR_SHARD_RANGE;
+        needs_map |=
+            is_elsewhere || result_has_ordered_key(&result) || result.error == ERR_SHARD_RANGE;
     }
     config_share_unref(newest);
     return needs_map;
-}
-
-static void explain_ordered_keys(const struct answered_batch *batch,
-                                 struct msg_batch_response *response, struct buf *results)
-{
-    struct block_reader block;
-    struct reader reader;
-    uint32_t count = 0;
-    if (block_open(batch->block, &block) != 0 ||
-        results_open(response->results, &reader, &count) != 0) {
-        return;
-    }
-    struct op op;
-    struct op_result result;
-    results_put_count(results, count);
-    while (block_next(&block, &op) == 0 && results_next(&reader, op.kind, &result) == 0) {
-        if (has_ordered_key(&result)) {
-            result = (struct op_result){.error = service__ordered_keys_error(batch->instance_id)};
-            msg_response_header_set(&response->header, 0, service_ordered_keys_text);
-        }
-        results_put(results, op.kind, &result);
-    }
-    response->results = buf_view(results);
 }
 
 void service__add_update(struct kv_service *service, const struct kv_table *table,
@@ -101,7 +73,7 @@ void service__add_update(struct kv_service *service, const struct kv_table *tabl
                          struct buf *storage)
 {
     if (batch->map_version == 0) {
-        explain_ordered_keys(batch, response, storage);
+        old_client_explain_batch(batch, response, storage);
         return;
     }
     struct config_share *newest = service__newest_config(service, table);

@@ -4,22 +4,15 @@
 
 #include "shardkv/service/service_internal.h"
 
-/* Explains ERR_UNSUPPORTED to a client that knows only hash shards. */
+/* Explains a refusal to a client that knows only hash shards. */
 extern const char service_ordered_keys_text[];
-
-/* The code that refuses ordered keys to such a client. Released libraries show the server's text only
- * with DENIED, and otherwise advise upgrading the servers. But 0.1 would retry after DENIED, so only a client
- * that names an instance ID (0.3) gets it. */
-static inline int service__ordered_keys_error(uint64_t instance_id)
-{
-    return instance_id != 0 ? ERR_DENIED : ERR_UNSUPPORTED;
-}
 
 struct answered_batch {
     const struct rpc_caller *caller;
     uint64_t map_version; /* the client's */
     uint64_t instance_id; /* that it named */
     struct bytes block;
+    atomic_bool *has_refused_ordered; /* on its stream */
     bool is_flagged; /* with KV_RESULT_REFUSED */
 };
 /* Adds routes for the operations that `response->results` refuse. Returns whether the client needs

@@ -1,6 +1,6 @@
 /* Kv's unary methods, one for each row of proto/operations.h. Each call is a block of one operation
  * and goes the way of all blocks. */
-#include "shardkv/service/redirect.h"
+#include "shardkv/service/ranges/old_clients.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -92,9 +92,7 @@ static void finish(struct unary *unary, int error, struct bytes answer)
             result = (struct op_result){.error = ERR_PROTOCOL};
         }
     }
-    bool is_ordered = result.error == ERR_UNSUPPORTED && (result.version == RESULT_ORDERED_KEY ||
-                                                          result.version == RESULT_ORDERED_STEP);
-    reply(unary, &result, is_ordered ? service_ordered_keys_text : NULL);
+    reply(unary, &result, result_has_ordered_key(&result) ? service_ordered_keys_text : NULL);
     unary_destroy(unary);
 }
 

@@ -3,7 +3,6 @@
  * OBSERVE and VALIDATE each put an entry into the log and answer when it is applied. The entry
  * proves that this replica still leads without relying on a lease, and the writes that were in
  * flight are applied before it. */
-#include "proto/instance_id.h"
 #include "shardkv/machine/read/kv_view.h"
 #include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
@@ -126,8 +125,7 @@ static int observe(struct snapshot_call *call)
     int error = kv_barrier_raise(service->options.machine, &call->request, barrier_call(call),
                                  &call->shard);
     if (error == ERR_UNSUPPORTED) {
-        error = service__ordered_keys_error(instance_id_of_request(blob_view(call->owner)));
-        finish(call, error, service_ordered_keys_text);
+        finish(call, ERR_DENIED, service_ordered_keys_text);
         return 0;
     }
     if (error != 0) {

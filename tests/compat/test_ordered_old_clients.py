@@ -2,8 +2,8 @@
 
 SHARDKV_OLD_BIN_DIR has the released programs.
 """
+import json
 import os
-import select
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -13,8 +13,8 @@ from two_groups import TwoGroups
 
 SHARDCTL = os.path.join(os.environ["SHARDKV_OLD_BIN_DIR"], "shardctl")
 VERSION = subprocess.check_output([SHARDCTL, "--version"], text=True)
-# Earlier libraries replace the server's text with their own.
-REFUSAL = "ordered prefix" if " 0.3." in VERSION else "ordered prefix|not supported|too old"
+# 0.1 replaces the server's text with its own.
+REFUSAL = "ordered prefix|not supported by this version" if " 0.1." in VERSION else "ordered prefix"
 
 
 class OldClients(unittest.TestCase):
@@ -43,6 +43,7 @@ class OldClients(unittest.TestCase):
         out, error = process.communicate(timeout=50)
         self.assertGreater(process.returncode, 0, (process.args, out))
         self.assertRegex(error, REFUSAL, process.args)
+        self.assertNotIn("outcome unknown", error)
         return out
 
     def need(self, command):
@@ -55,6 +56,12 @@ class OldClients(unittest.TestCase):
         for arguments in (("get", "o/a"), ("get", "o/none"), ("put", "o/a", "2"), ("delete", "o/a")):
             self.assert_refused(self.start(*arguments))
         self.assertEqual(self.cluster.must("get", "o/a").strip(), "v")
+
+    def test_transactions(self):
+        self.need("txn")
+        for steps in (["put o/a 2"], ["put {t} 2", "put o/x{t} 2"], ["if o/a absent", *(f"put h{i} 2" for i in range(8))]):
+            self.assert_refused(self.start("txn", *steps))
+        self.old("txn", "if {t} absent", "if h0 absent", "put h1 1")
 
     def test_status(self):
         self.old("status")
@@ -79,17 +86,28 @@ class OldClients(unittest.TestCase):
         self.need("watch")
         for arguments in (("o/a",), ("--prefix", "o"), ("--tag", "t")):
             self.assert_refused(self.start("watch", *arguments))
-        watch = self.start("watch", "--prefix", "w")
-        with ThreadPoolExecutor() as pool:
-            line = pool.submit(watch.stdout.readline)
-            self.cluster.must("put", "w0", "v", accept=lambda _: line.done())
-        self.assertIn("w0", line.result())
+        watch = self.start("watch", "w/a", "--json", "--tokens", "--limit=2")
+        token = json.loads(watch.stdout.readline())["token"]
         ordered.add(self.cluster, "w/")
-        if " 0.2." in VERSION:  # it reports the code of any refusal, and keeps retrying
-            self.assertTrue(select.select([watch.stderr], [], [], 50)[0])
-            self.assertIn("no right to do this: not executed", watch.stderr.readline())
-        else:
-            self.assert_refused(watch)
+        for process in (watch, self.start("watch", "w/a", "--json", "--limit=2", f"--from={token}")):
+            if " 0.2." in VERSION:  # no reply ends its watch
+                self.assertIn("no right to do this: not executed", process.stderr.readline())
+                process.kill()
+                self.assertEqual([json.loads(line)["change"] for line in process.stdout], ["lost"])
+            else:
+                self.assert_refused(process)
+
+    def test_tag_that_no_ordered_key_can_have(self):
+        self.need("watch")
+        self.cluster = self.enterContext(TwoGroups())
+        for prefix in ("a{other}", "b{x", "c{}", "d{t}"):
+            ordered.add(self.cluster, prefix)
+        for tag in ("other", "x", "xy"):
+            self.assert_refused(self.start("watch", "--tag", tag))
+        watch = self.start("watch", "--tag", "tag", "--json", "--tokens")
+        self.assertIn("begin", watch.stdout.readline())
+        self.cluster.must("put", "{tag}", "v")
+        self.assertIn("{tag}", watch.stdout.readline())
 
     def test_put_races_with_a_new_prefix(self):
         """Either the put or the prefix is refused. The put starts later in each round."""

@@ -184,6 +184,7 @@ static void watcher_close(struct key_watch *hub, struct watcher *watcher)
     }
     buf_deinit(&watcher->out);
     free(watcher->ids);
+    free(watcher->reported_losses);
     rpc_stream_unref(watcher->stream);
     free(watcher);
 }

@@ -147,6 +147,7 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
     if (request->name.size > 0) {
         memcpy(watch->name, request->name.data, request->name.size);
     }
+    watcher->names_instance = request->instance_id != 0;
     watch->next_of_watcher = watcher->watches;
     watch->link_of_watcher = &watcher->watches;
     if (watch->next_of_watcher != NULL) {

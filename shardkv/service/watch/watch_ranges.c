@@ -3,9 +3,6 @@
 
 #include "proto/ranges/watch_scope.h"
 
-static const char OLD_CLIENT_TEXT[] =
-    "the watch overlaps an ordered prefix; upgrade the client to 0.4 or later";
-
 static struct watch_scope scope_of(const struct watch *watch)
 {
     return (struct watch_scope){watch->what, bytes_of(watch->name, watch->name_size)};
@@ -22,19 +19,6 @@ bool watch__is_fenced(const struct watch *watch, const struct shard_map *map)
     return !watch->resume && !shard_map_is_range(map, watch->shard) &&
            !key_interval_is_empty(map->fence) &&
            watch_scope_reaches_prefix(scope_of(watch), &(struct shard_range){.keys = map->fence});
-}
-
-bool watch__refuse_old_client(struct key_watch *hub, struct watch *watch,
-                              const struct kv_table *table, const struct shard_map *map)
-{
-    if (watch->follows_ranges || (!shard_map_is_range(map, watch->shard) &&
-                                  watch_scope_prefix_version(scope_of(watch), map) == 0)) {
-        return false;
-    }
-    /* Once a watch has a position, released clients retry every other error and hide its text. */
-    bool has_position = watch->resume || watch->state != WATCH_ASKED;
-    watch__refuse(hub, watch, table, has_position ? ERR_DENIED : ERR_UNSUPPORTED, OLD_CLIENT_TEXT);
-    return true;
 }
 
 void watch__describe_shard(struct watch *watch, const struct shard_map *map, uint64_t newest,
