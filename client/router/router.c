@@ -501,6 +501,12 @@ bool router_next_completion(struct router *router, struct router_completion *out
         .value = command->value,
         .owner = command->owner,
     };
+    if (command->kind == OP_TXN && command->outcome == OUTCOME_NOT_DONE &&
+        command->error == ERR_SHARD_RANGE) {
+        /* Returns the steps, so that the caller needs no copy to plan again. */
+        out->owner = blob_copy(bytes_of(command->bytes + command->key_size, command->value_size));
+        out->value = blob_view(out->owner);
+    }
     free(command);
     return true;
 }

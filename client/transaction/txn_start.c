@@ -7,33 +7,22 @@
 #include "proto/transaction.h"
 
 #include <stdlib.h>
-#include <string.h>
 
-/* A transaction that is sent as one command. */
-struct single {
-    struct ended_txn txn;
-    size_t size;
-    uint8_t packed[];
-};
-
+/* For a transaction that was sent as one command. With CLIENT_SHARD_RANGE, the value is its steps. */
 static void on_single(void *context, const struct skv_result *result)
 {
-    struct single *single = context;
-    single->txn.result = *result;
+    struct ended_txn *txn = context;
+    txn->result = *result;
     if (result->code != CLIENT_SHARD_RANGE ||
-        !client__txn_restart(&single->txn, bytes_of(single->packed, single->size))) {
-        single->txn.done(single->txn.context, result);
+        !client__txn_restart(txn, bytes_of(result->value, result->value_size))) {
+        txn->done(txn->context, result);
     }
-    free(single);
+    free(txn);
 }
 
 static int start_single(const struct ended_txn *txn, const struct skv_command *command)
 {
-    struct single *single = mem_alloc(sizeof(*single) + command->value_size);
-    *single = (struct single){.txn = *txn, .size = command->value_size};
-    if (single->size > 0) {
-        memcpy(single->packed, command->value, single->size);
-    }
+    struct ended_txn *single = mem_dup(txn, sizeof(*txn));
     int error = client__start_once(txn->client, command, txn->request,
                                    txn->manner | CLIENT_ONE_COMMAND, on_single, single);
     if (error != 0) {
