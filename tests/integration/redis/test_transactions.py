@@ -6,9 +6,10 @@ import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster, wait_until
+from cluster import Cluster, free_ports, wait_until
 from page_rows import MeteredGateway, await_value
 from redis_gateway import BIN_DIR, Error, Gateway, encode
+from tripwire import Tripwire
 from two_groups import TwoGroups
 
 MANY = 1500  # needs a large transaction
@@ -225,19 +226,22 @@ class Transactions(unittest.TestCase):
 
 class Outcomes(unittest.TestCase):
     def test_outage_fails_a_read_and_closes_the_connection_of_a_write(self):
-        with Cluster(BIN_DIR) as cluster, Gateway(cluster, "--timeout=2s") as gateway:
+        """The outage starts with the write itself, because the gateway may read before it writes."""
+        port, value = free_ports(1)[0], b"starts the outage"
+        proxy = self.enterContext(Tripwire(port, value))
+        cluster = self.enterContext(Cluster(BIN_DIR, groups=False))
+        cluster.start("r1", "shardkv", "--group=1", "--id=1", f"--peers=1={proxy.address}", f"--listen=127.0.0.1:{port}")
+        wait_until(lambda: cluster.ctl("join", f"1={proxy.address}", "--wait").returncode == 0, "the group has joined")
+        with Gateway(cluster, "--timeout=2s") as gateway:
             reader, writer = self.enterContext(gateway.client()), self.enterContext(gateway.client())
             wait_until(lambda: reader("GET", "counter") is None, "the group serves")
-            with self.assertRaises(ConnectionError):
-                for _ in range(5):  # without a lease on the import's mark, the gateway refuses the writes instead of sending them
-                    await_value(lambda: writer("DEL", "key"), 0)
-                    with cluster.stopped_group():
-                        writer.socket.sendall(encode("SET", "key", 1) + encode("SELECT", 0) + encode("SET", "later", 1))
-                        selected, refused = reader.pipeline([("SELECT", 0), ("INCR", "counter")])
-                        self.assertEqual(selected, "OK")
-                        self.assertRegex(refused.text, "^TRYAGAIN .*not executed")
-                        for reply in [writer.read() for _ in range(3)][::2]:
-                            self.assertRegex(reply.text, "^TRYAGAIN .*not executed")
+            writer.socket.sendall(encode("SET", "key", value) + encode("SELECT", 0) + encode("SET", "later", 1))
+            wait_until(proxy.tripped.is_set, "the write is in flight")
+            selected, refused = reader.pipeline([("SELECT", 0), ("INCR", "counter")])
+            self.assertEqual(selected, "OK")
+            self.assertRegex(refused.text, "^TRYAGAIN .*not executed")
+            self.assertRaises(ConnectionError, writer.read)
+            proxy.released.set()
             wait_until(lambda: not isinstance(reader("GET", "counter"), Error), "the group serves again")
             self.assertEqual(reader("MGET", "counter", "later"), [None, None])
 
