@@ -4,6 +4,7 @@
 #include "cluster/policy/config_plan.h"
 
 #include "base/assert.h"
+#include "base/min_max.h"
 #include "base/mutant.h"
 #include "cluster/policy/map_plan.h"
 #include "proto/ranges/config_change.h"
@@ -26,6 +27,7 @@ struct planner {
     uint32_t hash_count;
     struct map_plan ranges;
     uint32_t shard_count;
+    uint32_t traced_count; /* the owners of the shards below it follow from the statuses */
     uint64_t first;     /* the lowest number that a group has */
     uint64_t newest;    /* the highest that there will be */
     struct fact *facts; /* by shard, then number; of one number those told last */
@@ -73,7 +75,8 @@ struct plan_group config_plan_group(const struct msg_status_response *leader)
                                .cluster_shards = leader->cluster_shards,
                                .shard_count = leader->shard_count,
                                .shards = leader->shards,
-                               .map = leader->map};
+                               .map = leader->map,
+                               .other_bounds = buf_view(&leader->other_bounds)};
     for (uint32_t i = 0; i < leader->member_count && i < GROUP_REPLICAS_MAX; i++) {
         if (!leader->members[i].learner) {
             struct config_replica *replica = &group.group.replicas[group.group.replica_count++];
@@ -85,14 +88,26 @@ struct plan_group config_plan_group(const struct msg_status_response *leader)
     return group;
 }
 
-static const struct plan_group *find_answer(const struct planner *planner, uint64_t id)
+const struct plan_group *plan_input_group(const struct plan_input *input, uint64_t id)
 {
-    for (size_t i = 0; i < planner->input->group_count; i++) {
-        if (planner->input->groups[i].group.id == id) {
-            return &planner->input->groups[i];
+    for (size_t i = 0; i < input->group_count; i++) {
+        if (input->groups[i].group.id == id) {
+            return &input->groups[i];
         }
     }
     return NULL;
+}
+
+bool plan_input_has_suspects(const struct plan_input *input)
+{
+    for (size_t i = 0; i < input->group_count; i++) {
+        for (uint32_t k = 0; k < input->groups[i].shard_count; k++) {
+            if ((input->groups[i].shards[k].delays & MSG_DELAY_SUSPECT) != 0) {
+                return true;
+            }
+        }
+    }
+    return false;
 }
 
 static const struct config *last_saved(const struct planner *planner)
@@ -101,10 +116,10 @@ static const struct config *last_saved(const struct planner *planner)
     return count == 0 ? NULL : planner->input->saved[count - 1];
 }
 
-static bool is_gone(const struct planner *planner, uint64_t id)
+bool plan_input_is_gone(const struct plan_input *input, uint64_t id)
 {
-    for (size_t i = 0; i < planner->input->gone_count; i++) {
-        if (planner->input->gone[i] == id) {
+    for (size_t i = 0; i < input->gone_count; i++) {
+        if (input->gone[i] == id) {
             return true;
         }
     }
@@ -114,8 +129,9 @@ static bool is_gone(const struct planner *planner, uint64_t id)
 /* As it answered, or as it was listed last; NULL: nothing is known of it. */
 static const struct config_group *find_group(const struct planner *planner, uint64_t id)
 {
-    const struct plan_group *answer = find_answer(planner, id);
-    const struct config *saved = is_gone(planner, id) ? NULL : last_saved(planner);
+    const struct plan_group *answer = plan_input_group(planner->input, id);
+    const struct config *saved =
+        plan_input_is_gone(planner->input, id) ? NULL : last_saved(planner);
     return answer != NULL ? &answer->group : saved != NULL ? config_find_group(saved, id) : NULL;
 }
 
@@ -123,7 +139,7 @@ static const struct config_group *find_group(const struct planner *planner, uint
 static bool is_given_up(const struct planner *planner, const struct msg_shard_status *shard)
 {
     return shard->state == SHARD_PULLING &&
-           (shard->peer_group == 0 || is_gone(planner, shard->peer_group));
+           (shard->peer_group == 0 || plan_input_is_gone(planner->input, shard->peer_group));
 }
 
 /* NULL: the group has nothing of the shard, and nothing to expect. */
@@ -202,7 +218,7 @@ static void add_return(struct planner *planner, const struct plan_group *group,
              ", which did not answer; it is reassigned to group %" PRIu64,
              shard->shard, group->group.id, shard->peer_group, group->group.id);
     add_fact(planner, shard->shard, UINT64_MAX, group->group.id, true);
-    if (shard->state == SHARD_FROZEN && is_gone(planner, shard->peer_group)) {
+    if (shard->state == SHARD_FROZEN && plan_input_is_gone(planner->input, shard->peer_group)) {
         const struct plan_reclaim reclaim = {group->group.id, shard->peer_group};
         ARRAY_PUSH(&planner->plan->reclaims, reclaim);
     }
@@ -226,7 +242,7 @@ static void add_facts(struct planner *planner, const struct plan_group *group)
     for (uint32_t i = 0; i < group->shard_count; i++) {
         const struct msg_shard_status *shard = &group->shards[i];
         uint64_t number = shard->config_number;
-        if (shard->shard >= planner->shard_count || number == 0 || is_given_up(planner, shard)) {
+        if (shard->shard >= planner->traced_count || number == 0 || is_given_up(planner, shard)) {
             continue;
         }
         switch ((enum shard_state)shard->state) {
@@ -260,6 +276,7 @@ static void add_planned(struct planner *planner)
     for (uint32_t shard = planner->hash_count; shard < planner->shard_count; shard++) {
         const struct planned_shard *planned = &planner->ranges.shards[shard];
         if (planned->number != 0) {
+            add_fact(planner, shard, planned->number - 1, planned->source, false);
             add_fact(planner, shard, planned->number, planned->group, false);
         } else if (planned->group != 0) { /* only a shard without a source starts empty */
             add_fact(planner, shard, planner->newest, 0, true);
@@ -296,6 +313,7 @@ static void sort_facts(struct planner *planner)
     }
     /* What is given back has the first number that nobody knows yet. */
     uint64_t next = planner->newest + 1;
+    planner->newest += planner->ranges.repair_map != NULL; /* the last config has no repairs */
     for (size_t i = 0; i < planner->fact_count; i++) {
         if (planner->facts[i].number == UINT64_MAX) {
             planner->facts[i].number = next;
@@ -322,8 +340,9 @@ static bool has_saved_owner(const struct planner *planner, uint32_t shard)
     if (saved == NULL || shard >= saved->shard_count) {
         return false;
     }
-    const struct plan_group *owner =
-        shard >= planner->hash_count ? find_answer(planner, saved->owners[shard]) : NULL;
+    const struct plan_group *owner = shard >= planner->hash_count
+                                         ? plan_input_group(planner->input, saved->owners[shard])
+                                         : NULL;
     return owner == NULL || owner->config_number <= saved->number ||
            find_status(planner, owner, shard) != NULL;
 }
@@ -428,7 +447,7 @@ static uint64_t find_silent_peer(const struct planner *planner, uint32_t shard,
         const struct msg_shard_status *status =
             find_status(planner, &planner->input->groups[i], shard);
         if (status != NULL && status->state == state && status->peer_group != 0 &&
-            find_answer(planner, status->peer_group) == NULL) {
+            plan_input_group(planner->input, status->peer_group) == NULL) {
             return status->peer_group;
         }
     }
@@ -439,11 +458,23 @@ static bool is_any_silent(const struct planner *planner)
 {
     const struct config *saved = last_saved(planner);
     for (uint32_t i = 0; saved != NULL && i < saved->group_count; i++) {
-        if (find_answer(planner, saved->groups[i].id) == NULL) {
+        if (plan_input_group(planner->input, saved->groups[i].id) == NULL) {
             return true;
         }
     }
     return false;
+}
+
+/* Escapes a bound, and shortens it so that two fit into a problem. */
+static void describe_key(struct bytes key, struct buf *out)
+{
+    size_t limit = out->size + 80;
+    size_t at = 0;
+    for (; at < key.size && out->size < limit; at++) {
+        bool is_plain = key.data[at] >= ' ' && key.data[at] <= '~' && key.data[at] != '\\';
+        buf_printf(out, is_plain ? "%c" : "\\x%02x", key.data[at]);
+    }
+    buf_printf(out, "%s", at < key.size ? "..." : "");
 }
 
 /* Nobody who answered has it. */
@@ -451,7 +482,17 @@ static void miss(struct planner *planner, uint32_t shard)
 {
     uint64_t taker = find_silent_peer(planner, shard, SHARD_DROPPING);
     planner->plan->shards_missing++;
-    if (taker != 0) {
+    struct key_interval keys = shard_map_keys(planner->ranges.map, shard);
+    if (shard >= planner->hash_count && !key_interval_is_empty(keys)) {
+        struct buf text = {0};
+        describe_key(keys.start, &text);
+        buf_printf(&text, "' up to '");
+        describe_key(keys.end, &text);
+        complain(planner, PLAN_MISSING,
+                 "shard %" PRIu32 ": no group that answered has the keys from '%.*s'", shard,
+                 (int)text.size, (const char *)text.data);
+        buf_deinit(&text);
+    } else if (taker != 0) {
         complain(planner, PLAN_MISSING,
                  "shard %" PRIu32 ": its owner, group %" PRIu64 ", did not answer", shard, taker);
     } else {
@@ -469,7 +510,7 @@ static bool will_be_created(const struct planner *planner, uint32_t shard)
     for (size_t i = 0; i < planner->input->saved_count && shard >= planner->hash_count; i++) {
         const struct config *saved = planner->input->saved[i];
         if (shard < saved->shard_count) {
-            const struct plan_group *owner = find_answer(planner, saved->owners[shard]);
+            const struct plan_group *owner = plan_input_group(planner->input, saved->owners[shard]);
             if (owner != NULL && owner->config_number < saved->number) {
                 return true;
             }
@@ -484,7 +525,7 @@ static void check_owner(struct planner *planner, uint32_t shard)
 {
     uint64_t owner = owner_under(planner, shard, planner->newest, false);
     uint64_t holder = owner_under(planner, shard, planner->newest, true);
-    const struct plan_group *group = find_answer(planner, owner);
+    const struct plan_group *group = plan_input_group(planner->input, owner);
     if (owner == 0 && holder != 0) {
         return; /* the last group has left, and the data waits where it is */
     }
@@ -508,12 +549,22 @@ static void check_owner(struct planner *planner, uint32_t shard)
     }
 }
 
+static void check_repaired(struct planner *planner)
+{
+    for (uint32_t shard = planner->traced_count; shard < planner->shard_count; shard++) {
+        planner->plan->shards_moving += planner->ranges.shards[shard].source != 0;
+        if (planner->ranges.shards[shard].group == 0) {
+            miss(planner, shard);
+        }
+    }
+}
+
 static void check_silent_groups(struct planner *planner)
 {
     const struct config *saved = last_saved(planner);
     for (uint32_t i = 0; saved != NULL && i < saved->group_count; i++) {
         const struct config_group *group = &saved->groups[i];
-        if (!group->departed && find_answer(planner, group->id) == NULL) {
+        if (!group->departed && plan_input_group(planner->input, group->id) == NULL) {
             complain(planner, PLAN_SILENT,
                      "group %" PRIu64 " did not answer; if it has applied a config after %" PRIu64
                      ", it will not follow new configs",
@@ -528,12 +579,13 @@ static uint64_t find_omitted(const struct planner *planner, const struct msg_sha
     const struct config *present = planner->input->present;
     for (uint32_t i = 0; present != NULL && i < present->group_count; i++) {
         uint64_t id = present->groups[i].id;
-        if (find_group(planner, id) == NULL && !is_gone(planner, id)) {
+        if (find_group(planner, id) == NULL && !plan_input_is_gone(planner->input, id)) {
             return id;
         }
     }
     uint64_t peer = suspect->peer_group;
-    return find_group(planner, peer) == NULL && !is_gone(planner, peer) ? peer : 0;
+    return find_group(planner, peer) == NULL && !plan_input_is_gone(planner->input, peer) ? peer
+                                                                                          : 0;
 }
 
 /* A recovered group stops waiting for a group that the configs omit, so that needs consent. */
@@ -586,7 +638,7 @@ static void consider_group(const struct planner *planner, struct config *config,
 {
     bool active = owns_any(config, group->id) || is_active_in(last_saved(planner), group->id) ||
                   (is_active_in(planner->input->present, group->id) &&
-                   find_answer(planner, group->id) != NULL);
+                   plan_input_group(planner->input, group->id) != NULL);
     if (config_find_group(config, group->id) != NULL ||
         (!active && !is_source(config, group->id))) {
         return;
@@ -622,7 +674,8 @@ static struct config *make_config(const struct planner *planner, const struct co
                                   uint64_t number)
 {
     struct config *config = config_create(number, planner->hash_count);
-    config_set_map(config, map_plan_at(&planner->ranges, number));
+    bool repairs = planner->ranges.repair_map != NULL && number < planner->newest;
+    config_set_map(config, repairs ? planner->ranges.repair_map : planner->ranges.map);
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
         config->owners[shard] = owner_under(planner, shard, number, false);
         if (before == NULL || shard >= before->shard_count) {
@@ -649,9 +702,6 @@ static uint64_t next_change(const struct planner *planner, uint64_t number)
     uint64_t next = planner->newest;
     bool has_map = planner->ranges.map->version != SHARD_MAP_FIRST_VERSION;
     if (has_map && last_saved(planner) != NULL && last_saved(planner)->number == number) {
-        return number + 1;
-    }
-    if (map_plan_at(&planner->ranges, number) != map_plan_at(&planner->ranges, number + 1)) {
         return number + 1;
     }
     for (size_t i = 0; has_map && i < planner->input->group_count; i++) {
@@ -708,6 +758,11 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
     }
     planner.shard_count = planner.ranges.map->shard_count;
     planner.newest += planner.ranges.is_new;
+    bool repairs = planner.ranges.repair_map != NULL;
+    planner.traced_count = repairs ? planner.hash_count : planner.shard_count;
+    if (repairs && input->present != NULL) {
+        planner.newest = max_of(planner.newest, input->present->number + 1);
+    }
     add_planned(&planner);
     for (size_t i = 0; i < input->group_count; i++) {
         add_facts(&planner, &input->groups[i]);
@@ -717,11 +772,12 @@ void config_plan_make(const struct plan_input *input, struct config_plan *out)
     if (input->present != NULL && planner.newest <= input->present->number) {
         planner.newest = input->present->number + 1; /* somebody may have seen that one */
     }
-    for (uint32_t shard = 0; shard < planner.shard_count; shard++) {
+    for (uint32_t shard = 0; shard < planner.traced_count; shard++) {
         check_claims(&planner, shard);
         check_facts(&planner, shard);
         check_owner(&planner, shard);
     }
+    check_repaired(&planner);
     check_silent_groups(&planner);
     out->needed_from = planner.first;
     if (!config_plan_has(out, PLAN_CLAIMED_TWICE) || MUTANT(config_rebuilt_with_two_owners)) {

@@ -22,6 +22,7 @@ struct plan_group {
     uint32_t shard_count;
     const struct msg_shard_status *shards; /* borrowed */
     const struct shard_map *map;           /* borrowed; NULL: it has never changed */
+    struct bytes other_bounds;             /* as in its status; borrowed */
 };
 /* The result borrows the shards of `leader`. */
 struct plan_group config_plan_group(const struct msg_status_response *leader);
@@ -38,6 +39,10 @@ struct plan_input {
     const uint64_t *gone;
     size_t gone_count;
 };
+const struct plan_group *plan_input_group(const struct plan_input *input,
+                                          uint64_t id); /* or NULL */
+bool plan_input_is_gone(const struct plan_input *input, uint64_t id);
+bool plan_input_has_suspects(const struct plan_input *input); /* copies of a recovered group */
 
 /* Worst first. */
 enum plan_problem_kind {

@@ -1,6 +1,7 @@
 /* See map_plan.h. */
 #include "cluster/policy/map_plan.h"
 
+#include "cluster/policy/map_repair.h"
 #include "proto/ranges/map_change.h"
 
 #include <inttypes.h>
@@ -16,8 +17,6 @@ struct builder {
     struct map_plan *plan;
     const struct shard_map *newest;
     uint64_t version_max;
-    struct shard_range *ranges; /* of the result */
-    uint64_t reverted_group;    /* one whose bounds replace the newest; 0: none */
     /* By shard: the group with the most recent complete copy, or NULL. */
     const struct plan_group *holders[SHARD_COUNT_MAX];
     uint64_t held_since[SHARD_COUNT_MAX];
@@ -170,150 +169,17 @@ static void plan_transfers(struct builder *builder)
             builder->copies[shard] = COPY_IN_TRANSFER;
             if (builder->plan->shards[shard].number == 0) {
                 builder->plan->shards[shard] =
-                    (struct planned_shard){builder->group->group.id, builder->number + 1};
+                    (struct planned_shard){builder->group->group.id, builder->number + 1, 0};
             }
         }
-    }
-}
-
-enum replaced { REPLACED_NONE, REPLACED_PART, REPLACED_ALL };
-
-/* How much of a copy, and of its shard number, other groups have. */
-static enum replaced replaced_of(const struct builder *builder, uint32_t shard)
-{
-    const struct shard_map *newest = builder->newest;
-    uint32_t first = 0;
-    uint32_t count = shard_map_overlap(newest, shard_map_keys(builder->map, shard), &first);
-    uint32_t elsewhere = is_elsewhere(builder, shard);
-    for (uint32_t i = 0; i < count; i++) {
-        elsewhere += is_elsewhere(builder, newest->order[first + i]);
-    }
-    return elsewhere == 0 ? REPLACED_NONE : elsewhere <= count ? REPLACED_PART : REPLACED_ALL;
-}
-
-/* Whether only this group will read its next config, and may own both shards under it. */
-static bool may_bridge(const struct builder *builder, const struct key_transfer *split)
-{
-    for (size_t i = 0; i < builder->input->group_count; i++) {
-        const struct plan_group *other = &builder->input->groups[i];
-        if (other == builder->group || other->config_number == 0) {
-            continue;
-        }
-        if (other->config_number <= builder->number) {
-            return false;
-        }
-        for (uint32_t k = 0; k < other->shard_count; k++) {
-            const struct msg_shard_status *status = &other->shards[k];
-            if ((status->shard == split->from || status->shard == split->to) &&
-                status->config_number != 0 && status->config_number <= builder->number + 1) {
-                return false;
-            }
-        }
-    }
-    /* The group could no longer create the shards whose numbers this split skips. */
-    for (uint32_t shard = builder->map->shard_count; shard < split->to; shard++) {
-        if (builder->holders[shard] == NULL) {
-            return false;
-        }
-    }
-    return split->to >= builder->map->shard_count || builder->copies[split->to] == COPY_OWNED;
-}
-
-/* gives; NULL: invalid. As shard_map_transfer, but the receiver may have any new number. */
-static const struct shard_map *split_map(const struct shard_map *map,
-                                         const struct key_transfer *split)
-{
-    struct shard_map draft = *map;
-    draft.shard_count = split->to > map->shard_count ? split->to : map->shard_count;
-    struct shard_range *ranges = mem_calloc(draft.shard_count, sizeof(*ranges));
-    for (uint32_t shard = map->hash_count; shard < draft.shard_count; shard++) {
-        ranges[shard - map->hash_count] =
-            (struct shard_range){.keys = shard_map_keys(map, shard), .version = map->version + 1};
-    }
-    draft.ranges = ranges;
-    const struct shard_map *after = NULL;
-    int error = shard_map_transfer(&draft, split, &after);
-    free(ranges);
-    return error == 0 ? after : NULL;
-}
-
-/* Splits a partly replaced copy at its first newer bound. False: it needs no bridge, or none fits. */
-static bool extend_bridge(struct builder *builder, uint32_t shard)
-{
-    const struct shard_map *newest = builder->newest;
-    struct map_plan *plan = builder->plan;
-    struct key_transfer split = {.from = shard, .keys = shard_map_keys(builder->map, shard)};
-    uint32_t first = 0;
-    if (builder->copies[shard] != COPY_OWNED || shard_map_overlap(newest, split.keys, &first) < 2 ||
-        replaced_of(builder, shard) != REPLACED_PART) {
-        return false;
-    }
-    split.to = newest->order[first + 1];
-    split.keys.start = shard_map_keys(newest, split.to).start;
-    const struct shard_map *after = !is_only_transfer(builder, split) && may_bridge(builder, &split)
-                                        ? split_map(builder->map, &split)
-                                        : NULL;
-    if (after == NULL) {
-        return false;
-    }
-    if (plan->bridge.count == 0) {
-        plan->bridge_number = builder->number;
-        ARRAY_PUSH(&plan->bridge, shard_map_ref(builder->map));
-    }
-    ARRAY_PUSH(&plan->bridge, after);
-    plan->shards[split.to] = (struct planned_shard){builder->group->group.id, ++builder->number};
-    plan->is_new = true;
-    builder->map = after;
-    builder->copies[split.to] = COPY_OWNED;
-    builder->version_max =
-        after->version > builder->version_max ? after->version : builder->version_max;
-    return true;
-}
-
-/* Gives a copy its own bounds back, unless other groups have replaced all of it. False: they have
- * replaced a part, so the group can neither serve nor drop it. */
-static bool revert(struct builder *builder, uint32_t shard)
-{
-    const struct shard_map *newest = builder->newest;
-    struct key_interval keys = shard_map_keys(builder->map, shard);
-    uint32_t first = 0;
-    uint32_t count = shard_map_overlap(newest, keys, &first);
-    enum replaced replaced = replaced_of(builder, shard);
-    if (replaced != REPLACED_NONE) {
-        return replaced == REPLACED_ALL;
-    }
-    for (uint32_t i = 0; i < count; i++) {
-        uint32_t lost = newest->order[first + i];
-        if (builder->copies[lost] == COPY_NONE) {
-            builder->ranges[lost - newest->hash_count].keys = KEY_INTERVAL_NONE;
-        }
-    }
-    builder->ranges[shard - newest->hash_count].keys = keys;
-    builder->reverted_group = builder->group->group.id;
-    builder->plan->is_new = true;
-    return true;
-}
-
-/* A reverted copy may have been merged with a lost range, whose keys then need their shard again. */
-static void restore_lost_range(struct builder *builder, uint32_t shard)
-{
-    const struct shard_map *newest = builder->newest;
-    struct key_interval keys = shard_map_keys(builder->map, shard);
-    struct shard_range *range = &builder->ranges[shard - newest->hash_count];
-    bool is_gap = builder->holders[shard] == NULL && key_interval_is_empty(range->keys);
-    for (uint32_t i = 0; i < newest->shard_count - newest->hash_count && is_gap; i++) {
-        is_gap = !key_interval_overlaps(builder->ranges[i].keys, keys);
-    }
-    if (is_gap) {
-        range->keys = keys;
     }
 }
 
 static bool refuse(struct builder *builder, uint64_t group_id)
 {
     (void)snprintf(builder->plan->problem, sizeof(builder->plan->problem),
-                   "the ranges of group %" PRIu64 " predate several splits and migrations; "
-                   "stop the group, rebuild --without it, and restore its keys from a backup",
+                   "the ranges of group %" PRIu64 " do not fit the saved configs; use "
+                   "'shardctl config rebuild'",
                    group_id);
     return false;
 }
@@ -336,27 +202,20 @@ static bool fit_group(struct builder *builder, size_t index)
     if (builder->map == NULL) {
         return true;
     }
-    if (builder->map->shard_count > newest->shard_count) {
+    if (builder->map->shard_count > newest->shard_count || newest->repairs.size > 0) {
         return refuse(builder, group->group.id);
-    }
-    for (uint32_t shard = newest->hash_count; shard < builder->map->shard_count;) {
-        shard = extend_bridge(builder, shard) ? newest->hash_count : shard + 1;
     }
     plan_transfers(builder);
     for (uint32_t shard = newest->hash_count; shard < builder->map->shard_count; shard++) {
         enum copy copy = builder->copies[shard];
         if ((copy == COPY_OWNED || copy == COPY_LEAVING) &&
-            !same_keys(builder->map, newest, shard) && !revert(builder, shard)) {
+            !same_keys(builder->map, newest, shard)) {
             return refuse(builder, group->group.id);
         }
     }
-    for (uint32_t shard = newest->hash_count;
-         shard < builder->map->shard_count && builder->reverted_group == group->group.id; shard++) {
-        restore_lost_range(builder, shard);
-    }
     for (uint32_t shard = builder->map->shard_count; shard < newest->shard_count; shard++) {
         if (builder->holders[shard] == NULL && builder->plan->shards[shard].group == 0 &&
-            key_interval_is_empty(builder->ranges[shard - newest->hash_count].keys)) {
+            key_interval_is_empty(shard_map_keys(newest, shard))) {
             builder->plan->shards[shard].group = group->group.id;
         }
     }
@@ -368,16 +227,34 @@ static bool fit_group(struct builder *builder, size_t index)
 static bool build(struct builder *builder)
 {
     struct shard_map draft = *builder->newest;
-    draft.ranges = builder->ranges;
+    uint32_t count = draft.shard_count - draft.hash_count;
+    struct shard_range *ranges = mem_calloc((size_t)count + 1, sizeof(*ranges));
+    memcpy(ranges, draft.ranges, count * sizeof(*ranges));
+    draft.ranges = ranges;
     if (builder->plan->is_new) { /* an update from any known version must carry all ranges */
         draft.version = builder->version_max + 1;
         draft.fence = KEY_INTERVAL_NONE;
-        for (uint32_t i = 0; i < draft.shard_count - draft.hash_count; i++) {
-            builder->ranges[i].version = draft.version;
+        for (uint32_t i = 0; i < count; i++) {
+            ranges[i].version = draft.version;
         }
     }
-    return shard_map_build(&draft, &builder->plan->map) == 0 ||
-           refuse(builder, builder->reverted_group);
+    int error = shard_map_build(&draft, &builder->plan->map);
+    free(ranges);
+    return error == 0;
+}
+
+/* Whether the groups may have lost data, although their bounds fit. */
+static bool shows_losses(const struct builder *builder)
+{
+    const struct plan_input *input = builder->input;
+    bool shows = plan_input_has_suspects(input) || input->gone_count > 0;
+    for (size_t i = 0; i < input->group_count; i++) {
+        shows |= input->groups[i].other_bounds.size > 0;
+    }
+    for (uint32_t i = builder->newest->hash_count; i < builder->newest->shard_count; i++) {
+        shows |= builder->holders[i] == NULL && builder->plan->shards[i].group == 0;
+    }
+    return shows;
 }
 
 bool map_plan_make(const struct plan_input *input, uint32_t hash_count, struct map_plan *out)
@@ -391,33 +268,27 @@ bool map_plan_make(const struct plan_input *input, uint32_t hash_count, struct m
     builder->newest = plain;
     find_newest(builder);
     find_holders(builder);
-    size_t range_count = builder->newest->shard_count - hash_count;
-    builder->ranges = mem_calloc(range_count + 1, sizeof(*builder->ranges));
-    memcpy(builder->ranges, builder->newest->ranges, range_count * sizeof(*builder->ranges));
     out->shards = mem_calloc(builder->newest->shard_count, sizeof(*out->shards));
     bool fits = true;
     for (size_t i = 0; i < input->group_count && fits; i++) {
         fits = fit_group(builder, i);
     }
-    fits = fits && build(builder);
-    free(builder->ranges);
+    if (builder->saved == NULL && builder->newest->prefix_count > 0 &&
+        (!fits || shows_losses(builder))) {
+        map_plan_deinit(out);
+        fits = map_repair_plan(input, builder->newest, builder->version_max + 1, out);
+    } else {
+        fits = fits && build(builder);
+    }
     free(builder);
     shard_map_unref(plain);
     return fits;
 }
 
-const struct shard_map *map_plan_at(const struct map_plan *plan, uint64_t config_number)
-{
-    uint64_t index = config_number > plan->bridge_number ? config_number - plan->bridge_number : 0;
-    return index < plan->bridge.count ? plan->bridge.items[index] : plan->map;
-}
-
 void map_plan_deinit(struct map_plan *plan)
 {
-    for (size_t i = 0; i < plan->bridge.count; i++) {
-        shard_map_unref(plan->bridge.items[i]);
-    }
-    ARRAY_DEINIT(&plan->bridge);
+    shard_map_unref(plan->repair_map);
     shard_map_unref(plan->map);
     free(plan->shards);
+    *plan = (struct map_plan){0};
 }

@@ -135,7 +135,8 @@ static void explain(const struct shards *shards)
         [LOST] = {"lost shards",
                   "Give them up with 'shardctl config rebuild --force', and repeat this command."},
         [UNASSIGNED] = {"unassigned shards", "Assign each with 'shardctl move SHARD GROUP'. It "
-                                             "restarts empty; restore its rows from a backup."},
+                                             "restarts empty; restore its rows from a backup. "
+                                             "'shardctl ordered list' shows the keys of a range."},
         [WAITING] = {"shards that wait for another group", "Repeat this command to keep waiting."},
     };
     server_main_complain("some shards are still unavailable");

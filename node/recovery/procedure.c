@@ -109,7 +109,8 @@ static void show_group(const struct survey_group *group)
     }
 }
 
-/* 0 also if a group has not reported its shards. */
+/* Hash shards only, because the keys of a lost range may survive in another shard. 0 also if a group has
+ * not reported its shards. */
 static uint32_t count_missing_shards(const struct survey *survey)
 {
     bool is_stored[SHARD_COUNT_MAX] = {0};
@@ -122,10 +123,7 @@ static uint32_t count_missing_shards(const struct survey *survey)
         }
         for (uint32_t k = 0; best != NULL && k < best->status->shard_count; k++) {
             const struct msg_shard_status *shard = &best->status->shards[k];
-            const struct shard_map *map = best->status->map;
-            uint32_t known = map != NULL ? map->shard_count : best->status->cluster_shards;
-            /* A group that lags may still create the newer range shards. */
-            shard_count = shard_count == 0 || known < shard_count ? known : shard_count;
+            shard_count = best->status->cluster_shards;
             if (shard->shard < SHARD_COUNT_MAX &&
                 (shard->state == SHARD_SERVING || shard->state == SHARD_FROZEN)) {
                 is_stored[shard->shard] = true;
@@ -318,7 +316,8 @@ static json_t *recover_controllers(struct survey *survey, bool abandons_shards)
     }
     if (reply != NULL && best == NULL) {
         printf("No backups are scheduled now, and the settings have their defaults. Repeat your\n"
-               "'shardctl backup schedule' and 'shardctl node set' commands.\n");
+               "'shardctl backup schedule' and 'shardctl node set' commands, and any\n"
+               "'shardctl ordered set' and 'shardctl ordered pause'.\n");
     }
     return reply;
 }

@@ -18,6 +18,7 @@
 #include "backup/restore/past.h"
 #include "backup/write/mark.h"
 #include "base/threads/condition.h"
+#include "client/batching.h"
 #include "client/watch/watch_journal.h"
 #include "client/watch/watch_memory.h"
 #include "proto/ranges/change_marker.h"
@@ -681,7 +682,7 @@ static int open_watch(struct follower *follower, const struct config *config)
         }
     }
     follower->wants_backup = true; /* main looks whether there is one */
-    clock_samples_take(follower->client, follower->ctl->clock, config->shard_count,
+    clock_samples_take(follower->client, follower->ctl->clock, client_shard_count(follower->client),
                        &follower->clocks);
     clock_samples_copy(&follower->clocks, &follower->mark.clocks); /* the first mark's standard */
     fprintf(stderr, "every change %s%s is recorded in %s/" JOURNAL_FOLDER "\n",

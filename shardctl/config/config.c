@@ -408,6 +408,10 @@ static int carry_out(struct ctl *ctl, const struct config_flags *flags, bool fro
     for (size_t i = 0; i < plan->reclaims.count && code == CTL_DONE; i++) {
         code = reclaim(ctl, &plan->reclaims.items[i]);
     }
+    if (code == CTL_DONE && plan->configs[plan->config_count - 1]->map->prefix_count > 0) {
+        fprintf(stderr, "note: new controllers split and merge ranges with the default settings; "
+                        "repeat any 'shardctl ordered set' and 'shardctl ordered pause'\n");
+    }
     if (code == CTL_DONE && ctl->json) {
         ctl_print_json(plan_json(plan, lost, "done"));
     } else if (code == CTL_DONE) {

@@ -218,6 +218,7 @@ struct older_restore {
     struct rpc_call *call;
     struct msg_request_header header;
     struct blob *request;
+    uint32_t group_count;
 };
 #define RESTORE_SURVEY_NS (800 * NS_PER_MS) /* less than one attempt of a client */
 
@@ -226,12 +227,19 @@ static void restore_surveyed(void *context, const struct msg_status_response *st
 {
     struct older_restore *restore = context;
     bool has_map = false;
+    bool is_known = count == restore->group_count ||
+                    node_members_level(restore->service->node) < NODE_LEVEL_V0_4;
     for (size_t i = 0; i < count; i++) {
         has_map |= statuses[i].map != NULL;
+        is_known |= statuses[i].shard_count > 0; /* each new prefix fences all hash shards */
     }
     if (has_map) {
         reply_change(restore->service, restore->call, ERR_UNSUPPORTED,
                      "the groups use ordered prefixes; restore with shardctl 0.4.0 or later");
+    } else if (!is_known) {
+        reply_change(restore->service, restore->call, ERR_UNSUPPORTED,
+                     "cannot check for ordered prefixes, because no group with shards answered; "
+                     "start the groups, or restore with shardctl 0.4.0 or later");
     } else {
         propose_change(restore->service, restore->call, CONFIG_COMMAND_RESTORE, &restore->header,
                        blob_view(restore->request));
@@ -251,7 +259,8 @@ static void propose_restore(struct service *service, struct rpc_call *call,
         refuse_level(service, call);
     } else if (is_valid && !message->keeps_ranges && service->options.rpc != NULL &&
                node_is_leader(service->node)) {
-        const struct older_restore restore = {service, call, message->header, blob_copy(request)};
+        const struct older_restore restore = {service, call, message->header, blob_copy(request),
+                                              newest->group_count};
         survey_start(&(struct survey_options){.rpc = service->options.rpc,
                                               .cluster_id = service->options.cluster_id,
                                               .timeout_ns = RESTORE_SURVEY_NS,

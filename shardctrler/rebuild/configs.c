@@ -71,6 +71,25 @@ static int replace_history(struct rebuild *rebuild, const struct config_plan *pl
     return error;
 }
 
+/* Replaying a split or merge needs copies that a group may have lost, but a rebuild does not. It cannot
+ * wait for a group, though. */
+static bool may_have_lost_transfers(const struct rebuild *rebuild, const struct config *present)
+{
+    for (uint32_t i = 0; i < present->group_count; i++) {
+        if (!has_survived(rebuild, present->groups[i].id)) {
+            return false;
+        }
+    }
+    for (size_t i = 0; i < rebuild->leaders.count && present->map->prefix_count > 0; i++) {
+        const struct msg_status_response *leader = &rebuild->leaders.items[i];
+        if (leader->config_number != 0 &&
+            (leader->map == NULL || leader->map->version != present->map->version)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 int rebuild__configs(struct rebuild *rebuild, struct history **history)
 {
     const struct config *present = *history != NULL ? history_latest(*history) : NULL;
@@ -82,7 +101,7 @@ int rebuild__configs(struct rebuild *rebuild, struct history **history)
     for (uint32_t i = 0; is_current && rebuild->abandons_shards && i < present->group_count; i++) {
         is_current = has_survived(rebuild, present->groups[i].id);
     }
-    if (is_current) {
+    if (is_current && !may_have_lost_transfers(rebuild, present)) {
         return 0;
     }
     struct config_plan *plan = mem_calloc(1, sizeof(*plan));

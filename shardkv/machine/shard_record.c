@@ -5,6 +5,7 @@
 #include "base/codec.h"
 #include "base/mutant.h"
 #include "shardkv/machine/keys.h"
+#include "shardkv/machine/ranges/range_config.h"
 
 #include <string.h>
 
@@ -323,7 +324,8 @@ bool shard_record_lets_take(const struct shard_record *record, const struct conf
     const struct config_job *job = config_find_job(config, shard);
     bool comes = config->owners[shard] == group || (job != NULL && job->to == group);
     bool goes_on = !comes && config_find_group(config, group) != NULL;
-    return shard_record_is_settled(record) || (shard_record_is_given_away(record) && goes_on);
+    return shard_record_is_settled(record) || (shard_record_is_given_away(record) && goes_on) ||
+           config_repairs_copy(config, group, shard, record);
 }
 
 void pending_source_encode(const struct config_group *group, struct buf *out)

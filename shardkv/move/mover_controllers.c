@@ -82,7 +82,8 @@ bool mover__wants_back(const struct mover *mover, uint32_t shard)
     }
     const struct config *newest = config_share_get(mover->newest);
     return shard < newest->shard_count && newest->owners[shard] == mover->options.group_id &&
-           find_namesake(mover, newest) == NULL;
+           find_namesake(mover, newest) == NULL &&
+           shard_record_fits_map(record, newest->map, shard);
 }
 
 /* All rows of the shard are here. */
@@ -137,6 +138,10 @@ static bool shard_fits(const struct mover *mover, const struct config *config, u
 {
     const struct kv_table *table = mover->table;
     uint64_t id = mover->options.group_id;
+    if (config_repairs_copy(config, id, shard, &table->shards[shard]) ||
+        (shard_map_is_range(config->map, shard) && table->shards[shard].state == SHARD_DROPPING)) {
+        return true;
+    }
     if (shard_record_is_given_away(&table->shards[shard]) && config->owners[shard] != id) {
         return config->sources[shard] != 0; /* an earlier config gave it to somebody */
     }
@@ -263,6 +268,21 @@ static uint32_t count_lost(const struct mover *mover, uint32_t *first)
     return count;
 }
 
+/* Whether the group has keys that only a rebuild can make available. */
+static bool has_stranded_range(const struct mover *mover)
+{
+    const struct shard_map *newest = config_share_get(mover->newest)->map;
+    for (uint32_t i = 0; i < mover->table->shard_count; i++) {
+        const struct shard_record *record = &mover->table->shards[i];
+        if ((record->has_other_bounds && record->state == SHARD_SERVING) ||
+            (record->is_suspect && mover->recovery.needs_return[i] &&
+             !shard_record_fits_map(record, newest, i))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool mover__is_of_others(const struct mover *mover)
 {
     if (mover->newest == NULL || mover->table == NULL || mover->table->config == NULL) {
@@ -331,5 +351,9 @@ void mover_attention(const struct mover *mover, char *out, size_t size)
                        "shard %" PRIu32 " (%" PRIu32 " in all) cannot be fetched: the source "
                        "group does not have it. See shardctl config rebuild --force --dry-run",
                        first, lost);
+    } else if (has_stranded_range(mover)) {
+        (void)snprintf(out, size,
+                       "the group's copy of a range has missed a split or merge, and is not "
+                       "served; see shardctl config rebuild --force --dry-run");
     }
 }

@@ -10,6 +10,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "proto/messages/messages.h"
+#include "shardkv/machine/ranges/range_config.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -253,7 +254,8 @@ static bool may_come_back(const struct mover *mover, uint32_t shard)
     bool held = shard_record_is_held(record);
     bool leaving = shard_record_is_leaving(record);
     if ((!held && !leaving) || newest->number < record->number || shard >= newest->shard_count ||
-        newest->owners[shard] == 0 || newest->owners[shard] == mover->options.group_id) {
+        !shard_record_fits_map(record, newest->map, shard) || newest->owners[shard] == 0 ||
+        newest->owners[shard] == mover->options.group_id) {
         return false;
     }
     if (record->is_suspect) {

@@ -12,6 +12,7 @@
  * least as a pending hop. Step 2 is then repeated. If no hop has changed, no copy is in transit. */
 #include "base/containers/array.h"
 #include "proto/messages/messages.h"
+#include "shardkv/machine/ranges/range_config.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <inttypes.h>
@@ -39,6 +40,8 @@ struct evidence {
     /* Keys of this range may have reached another group in another shard. The group must apply the
      * transfers first. */
     bool may_have_lost_keys;
+    bool has_new_bounds;   /* a newer copy of the shard may lack some of its keys */
+    bool awaits_repair;    /* by a rebuilt config */
     uint64_t silent_group; /* may have it, and has no leader that answers */
     bool has_newer_copy;
     bool has_newer_claim; /* another group has, expects or deletes a newer copy */
@@ -59,6 +62,7 @@ struct recovery_round {
     struct evidence *shards;
     uint64_t configs_read;
     uint64_t next_config;
+    uint64_t last_repair; /* the last config with repairs */
     bool has_all_configs;
     ARRAY(struct hop) hops;
     ARRAY(struct asked_group) groups;
@@ -201,8 +205,14 @@ static void read_config(struct recovery_round *round, const struct config *confi
         if (table->shards[i].is_suspect && config->number >= newer_from(table, i)) {
             read_owner(round, config, i);
             round->shards[i].may_have_lost_keys |= !keeps_keys(table, config, i);
+            round->shards[i].has_new_bounds |=
+                !shard_record_fits_map(&table->shards[i], config->map, i);
         }
+        round->shards[i].awaits_repair |=
+            config->number > table->config_number &&
+            config_repairs_copy(config, table->group_id, i, &table->shards[i]);
     }
+    round->last_repair = config->map->repairs.size > 0 ? config->number : round->last_repair;
     bool has_gap = config->foundation != table->former_controllers;
     /* Outdated controllers reuse config numbers, and may not know all groups of our own config. */
     if (has_gap && round->next_config <= table->config_number &&
@@ -253,6 +263,11 @@ static void read_claims(struct recovery_round *round, const struct msg_status_re
         if (!is_given_up && claim->shard < round->table->shard_count &&
             claim->config_number >= newer_from(round->table, claim->shard)) {
             struct evidence *evidence = &round->shards[claim->shard];
+            if (claim->config_number <= round->last_repair &&
+                shard_map_is_range(round->table->map, claim->shard) &&
+                status->group_id != round->table->shards[claim->shard].peer_group) {
+                continue; /* the rebuild has overruled it */
+            }
             evidence->has_newer_claim = true;
             evidence->has_newer_copy |=
                 claim->state == SHARD_SERVING || claim->state == SHARD_FROZEN;
@@ -356,7 +371,10 @@ static bool decide(const struct shard_record *record, const struct evidence *evi
         return !evidence->has_hops && !evidence->may_have_lost_keys && !evidence->has_newer_claim &&
                evidence->silent_group == 0;
     }
-    if (evidence->has_newer_copy) {
+    /* A recovered destination needs the copy to repeat the splits and merges that it has lost. */
+    bool may_be_needed = evidence->has_new_bounds && !record->has_other_bounds &&
+                         (evidence->is_awaited || evidence->silent_group == record->peer_group);
+    if (evidence->has_newer_copy && !may_be_needed) {
         *out = KV_VERDICT_STALE;
         return true;
     }
@@ -390,7 +408,7 @@ static void conclude(struct mover *mover, struct task *task)
                                      .peer_group = record->peer_group,
                                      .until = evidence->returns_in};
         is_done = is_done && !shard_record_delays_recovery(record);
-        if (!record->is_suspect) {
+        if (!record->is_suspect || evidence->awaits_repair) {
             continue;
         }
         state.trusts_configs = state.trusts_configs && !round->lacks_answer;
@@ -402,7 +420,7 @@ static void conclude(struct mover *mover, struct task *task)
             state.trusts_configs = false;
             state.wait = RECOVERY_WAIT_REBUILD;
         } else if (evidence->silent_group != 0 &&
-                   (!evidence->has_newer_copy || round->lacks_answer) &&
+                   (!evidence->has_newer_copy || evidence->has_new_bounds || round->lacks_answer) &&
                    state.wait != RECOVERY_WAIT_REBUILD) {
             state.wait = RECOVERY_WAIT_GROUP;
             state.shard = i;

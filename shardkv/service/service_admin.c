@@ -8,6 +8,7 @@
 #include "server/auth/auth.h"
 #include "shardkv/machine/checksum/kv_hash.h"
 #include "shardkv/machine/ranges/kv_fence.h"
+#include "shardkv/machine/ranges/range_config.h"
 #include "shardkv/service/checksum/scrubber.h"
 #include "shardkv/service/ranges/hidden_ranges.h"
 #include "shardkv/service/ranges/range_survey.h"
@@ -393,6 +394,7 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     bool has_ranges = table->map != NULL && table->map->prefix_count > 0;
     if (message.with_map && table->map != NULL && table->map->version != SHARD_MAP_FIRST_VERSION) {
         status->response->map = shard_map_ref(table->map);
+        kv_table_put_other_bounds(table, &status->response->other_bounds);
     }
     kv_table_unref(table);
     if (message.with_operations) {

@@ -144,7 +144,8 @@ nodes_tests(full test_lifecycle.py Lifecycle ReplicationFactorAndZones ManyShard
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
     SurvivorWithNewAddress RecoveryKeepsRanges)
-nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn MissedIncomingShard LostGroupIsStillListed)
+nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn MissedIncomingShard LostGroupIsStillListed
+    MissedSplitsAndMerges)
 nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders SlowNodeIsNotUnreachable)
 nodes_tests(full test_firewalls.py Firewalls BlockedReplicaPortsOfControllerLeader BlockedNewConnectionsToReplicas
     CutLinkToControllerLeader RejectedReplicaPorts)
@@ -162,7 +163,8 @@ nodes_tests(full test_addresses.py Addresses AddressesChange FiveAddressesChange
     InsecureAddressesChange OwnCaAddressesChange CloneDoesNotMove CopiesMoveOnlyWithConsent OldAddressIsNotDialed)
 nodes_tests(full test_clocks.py Clocks AllClocksWrong OneClockWrong OffForYears OwnCaWaitsForClock)
 nodes_tests(full test_backups.py Backups BackupsFailOver BackupsNeedSharedDirectory BackupsRetention BackupsToBucket
-    BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry)
+    BackupsLeaveWrongClock BackupsFollowCa BackupsBesideFollower BackupsKeepExistingObjects BackupsEndLongAncestry
+    BackupsOfOrderedKeys)
 nodes_tests(full test_backup_runner.py Runner RunnerPermissions RunnerBesideManualBackups RunnerSavesNextCa
     RunnerLosesBucket RunnerOutlivesFollower RunnerAfterRecovery RunnerSavesLostCa RunnerMarkers RunnerRetriesBucket)
 skv_test(nodes.RunnerFreesFullDestination full TIMEOUT 600 LABELS normal-priority

@@ -94,7 +94,7 @@ skv_test_library(test-raft-pump SOURCES raft/core/raft_pump*.c USES raft-core Pk
 skv_test_library(test-wal-fixture SOURCES raft/wal/wal_*.c USES raft-wal test-fake-vfs PkgConfig::CMOCKA)
 skv_test_library(test-node-fixture SOURCES raft/runtime/node_fixture.c USES test-node-harness test-suite PkgConfig::CMOCKA)
 skv_test_library(test-groups-fixture SOURCES shardkv/machine/kv_groups_fixture.c USES test-kv-harness)
-skv_test_library(test-move-world SOURCES shardkv/move/move_world.c USES test-kv-harness shardctrler)
+skv_test_library(test-move-world SOURCES shardkv/move/*_world.c USES test-kv-harness shardctrler)
 skv_test_library(test-service-fixture SOURCES shardkv/service/kv_service_fixture.c USES test-kv-harness)
 skv_test_library(test-store-faults SOURCES ../fault/store/faults.c USES base)
 skv_test_library(test-ctl-run SOURCES shardctl/ctl_run.c USES base PkgConfig::JANSSON PkgConfig::CMOCKA)

@@ -66,7 +66,7 @@ static bool receives_keys(const struct kv_machine *machine, const struct config 
 {
     const struct config_step step = kv__config_step(machine, config);
     struct key_transfer transfer;
-    return config_step_transfer(&step, shard, &transfer);
+    return config_step_transfer(&step, shard, &transfer) || config_step_creates(&step, shard);
 }
 
 /* A config that gives us back what is said to be here, while it is not, would serve an empty shard:

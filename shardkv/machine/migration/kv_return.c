@@ -18,6 +18,7 @@
 
 #include "base/log.h"
 #include "base/mutant.h"
+#include "shardkv/machine/ranges/range_config.h"
 
 #include <inttypes.h>
 
@@ -58,6 +59,7 @@ static void serve_on(struct kv_machine *machine, const struct kv_command *comman
     struct shard_record *record = &machine->shards[command->shard];
     record->number = command->until;
     record->generation = command->until;
+    record->has_other_bounds = !shard_record_fits_map(record, machine->map, command->shard);
     record->peer_group = 0;
     record->clearing = record->clearing || record->noted_from != 0;
     kv__note_end(machine, command->shard);

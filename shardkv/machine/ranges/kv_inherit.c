@@ -54,6 +54,12 @@ bool kv__pass_expiry(struct kv_machine *machine, uint32_t shard, uint64_t end_ms
     if (receiver == 0 || key_interval_has(kv__copy(machine, shard).keys, key)) {
         return false;
     }
+    if (machine->shards[shard].state == SHARD_FROZEN) { /* a repair may have several receivers */
+        receiver = shard_map_find(machine->map, key);
+        if (kv__donor(machine, receiver, INHERIT_EXPIRIES) != shard) {
+            return false;
+        }
+    }
     kv__file_end(machine, shard, key, end_ms, 0);
     kv__file_end(machine, receiver, key, 0, MUTANT(expiry_not_inherited) ? 0 : end_ms);
     return true;
@@ -192,7 +198,9 @@ static void finish(const struct step *step)
     struct shard_record *donor = &step->machine->shards[step->donor];
     step->machine->shards[step->receiver].inheritance = (struct inheritance){0};
     donor->inheritance = (struct inheritance){0};
-    if (key_interval_is_empty(shard_bounds_keys(donor->bounds))) {
+    if (donor->state == SHARD_FROZEN) {
+        kv__repair_continue(step->machine, step->donor);
+    } else if (key_interval_is_empty(shard_bounds_keys(donor->bounds))) {
         donor->first_end_ms = 0;
     }
     kv__shard_touch(step->machine, step->donor);

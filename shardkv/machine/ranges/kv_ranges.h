@@ -20,6 +20,18 @@ void kv__ranges_change(struct kv_machine *machine, const struct config *config, 
 /* After the shards have their new states. Gives new copies their bounds. */
 void kv__ranges_finish(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
 
+/* `keys` may borrow from the present bounds. */
+void kv__set_bounds(struct kv_machine *machine, uint32_t shard, struct key_interval keys);
+/* In a repair, the caller has already set the donor's bounds. */
+void kv__transfer_keys(struct kv_machine *machine, const struct config *config,
+                       const struct key_transfer *transfer);
+
+/* ---- kv_repair.c ---- */
+
+void kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
+/* Drops the frozen rest of a repaired copy, unless another shard still inherits from it. */
+void kv__repair_continue(struct kv_machine *machine, uint32_t shard);
+
 /* ---- kv_inherit.c ---- */
 
 void kv__inherit_begin(struct kv_machine *machine, const struct key_transfer *transfer);

@@ -141,10 +141,11 @@ int kv__ranges_prepare(struct kv_machine *machine, const struct config *config, 
 
 /* ---- the config ---- */
 
-static void set_bounds(struct kv_machine *machine, uint32_t shard, struct key_interval keys)
+void kv__set_bounds(struct kv_machine *machine, uint32_t shard, struct key_interval keys)
 {
+    struct blob *bounds = shard_bounds_create(keys);
     blob_unref(machine->shards[shard].bounds);
-    machine->shards[shard].bounds = shard_bounds_create(keys);
+    machine->shards[shard].bounds = bounds;
     kv__shard_touch(machine, shard);
 }
 
@@ -158,12 +159,12 @@ static void serve_keys(struct kv_machine *machine, const struct config *config, 
     kv__ahead_end(machine, shard);
     record->state = SHARD_SERVING;
     record->number = config->number;
-    set_bounds(machine, shard, shard_map_keys(config->map, shard));
+    kv__set_bounds(machine, shard, shard_map_keys(config->map, shard));
     key_index_reset_shard(&machine->key_index, shard);
 }
 
-static void transfer_keys(struct kv_machine *machine, const struct config *config,
-                          const struct key_transfer *transfer)
+void kv__transfer_keys(struct kv_machine *machine, const struct config *config,
+                       const struct key_transfer *transfer)
 {
     struct shard_record *from = &machine->shards[transfer->from];
     struct shard_record *to = &machine->shards[transfer->to];
@@ -172,7 +173,9 @@ static void transfer_keys(struct kv_machine *machine, const struct config *confi
     set_clock(machine, transfer->from,
               time_ms); /* it passes on each index entry when that is due */
     to->is_suspect = to->is_suspect || from->is_suspect;
-    serve_keys(machine, config, transfer->from);
+    if (config->map->repairs.size == 0) {
+        serve_keys(machine, config, transfer->from);
+    }
     serve_keys(machine, config, transfer->to);
     kv__sample_transfer(machine, transfer->from, transfer->to);
     kv_txns_transfer(machine, transfer, config->map);
@@ -210,9 +213,10 @@ void kv__ranges_change(struct kv_machine *machine, const struct config *config, 
         struct key_transfer transfer;
         if (config_step_transfer(&step, i, &transfer) &&
             config_step_can_transfer(&step, &transfer)) {
-            transfer_keys(machine, config, &transfer);
+            kv__transfer_keys(machine, config, &transfer);
         }
     }
+    kv__repair_copies(machine, config, clock_us);
     start_prefix(machine, config, clock_us);
 }
 
@@ -220,11 +224,14 @@ static void check_bounds(struct kv_machine *machine, const struct config *config
 {
     struct shard_record *record = &machine->shards[shard];
     bool differs = !shard_record_has_bounds(record, shard_map_keys(config->map, shard));
+    if (differs && record->peer_group != 0 && record->number < config->number) {
+        return; /* a recovered destination may still need it, with the bounds of that migration */
+    }
     if (differs != record->has_other_bounds) {
         record->has_other_bounds = differs;
         kv__shard_touch(machine, shard);
     }
-    if (differs && !shard_record_is_given_away(record)) {
+    if (differs && record->state == SHARD_SERVING && record->peer_group == 0) {
         log_event(LOG_ERROR, "range.bounds_differ", "shard=%" PRIu32 " config=%" PRIu64, shard,
                   config->number);
     }
@@ -237,7 +244,7 @@ void kv__ranges_finish(struct kv_machine *machine, const struct config *config, 
         if (record->bounds != NULL) {
             check_bounds(machine, config, i);
         } else if (record->state != SHARD_ABSENT && !shard_record_is_given_up(record)) {
-            set_bounds(machine, i, shard_map_keys(config->map, i));
+            kv__set_bounds(machine, i, shard_map_keys(config->map, i));
             if (record->state == SHARD_SERVING) {
                 start_clock(machine, i, clock_us);
             }

@@ -2,6 +2,7 @@
 #include "shardkv/machine/ranges/range_config.h"
 
 #include "base/mutant.h"
+#include "proto/ranges/copy_repair.h"
 
 struct config_step config_step_of(const struct kv_table *table, const struct config *after)
 {
@@ -18,10 +19,52 @@ static const struct shard_record *record_of(const struct config_step *step, uint
     return shard < step->before->shard_count ? &step->records[shard] : &absent;
 }
 
+static bool has_all_rows(const struct shard_record *record)
+{
+    return record->bounds != NULL &&
+           (record->state == SHARD_SERVING || record->state == SHARD_FROZEN);
+}
+
+bool config_repairs_copy(const struct config *config, uint64_t group_id, uint32_t shard,
+                         const struct shard_record *record)
+{
+    struct reader repairs = copy_repairs_find(config->map, group_id, shard);
+    struct copy_repair repair;
+    return has_all_rows(record) && copy_repair_next(&repairs, &repair) &&
+           repair.number == record->number;
+}
+
+bool config_step_creates(const struct config_step *step, uint32_t shard)
+{
+    struct reader repairs = reader_of(step->after->map->repairs);
+    struct copy_repair repair;
+    while (step->before != NULL && copy_repair_next(&repairs, &repair)) {
+        if (repair.group == step->group_id && repair.to == shard) {
+            return shard >= step->before->shard_count &&
+                   config_repairs_copy(step->after, step->group_id, repair.shard,
+                                       record_of(step, repair.shard));
+        }
+    }
+    return false;
+}
+
+void kv_table_put_other_bounds(const struct kv_table *table, struct buf *out)
+{
+    for (uint32_t i = 0; i < table->shard_count; i++) {
+        const struct shard_record *record = &table->shards[i];
+        if (has_all_rows(record) &&
+            !shard_record_has_bounds(record, shard_map_keys(table->map, i))) {
+            put_varint(out, i);
+            key_interval_put(out, shard_bounds_keys(record->bounds));
+        }
+    }
+}
+
 bool config_step_transfer(const struct config_step *step, uint32_t shard, struct key_transfer *out)
 {
     const struct config *after = step->after;
-    return step->before != NULL && after->owners[shard] == step->group_id &&
+    return step->before != NULL && after->map->repairs.size == 0 &&
+           after->owners[shard] == step->group_id &&
            (after->sources[shard] == 0 || after->sources[shard] == step->group_id) &&
            shard_map_find_transfer(step->before->map, after->map, shard, out) &&
            step->before->owners[out->from] == step->group_id &&
@@ -111,7 +154,8 @@ bool config_step_waits(const struct config_step *step)
         const struct shard_record *record = record_of(step, i);
         struct key_interval keys = shard_map_keys(after->map, i);
         if (record->inheritance.partner != 0 &&
-            (after->owners[i] != step->group_id || !shard_record_has_bounds(record, keys))) {
+            (after->owners[i] != step->group_id || record->state == SHARD_FROZEN ||
+             !shard_record_has_bounds(record, keys))) {
             return true;
         }
         if (arrives(step, i) && is_occupied(step, keys) && !MUTANT(range_copied_over_old_copy)) {

@@ -17,6 +17,14 @@ struct config_step {
 
 struct config_step config_step_of(const struct kv_table *table, const struct config *after);
 
+/* Whether a rebuilt config repairs this copy (proto/ranges/copy_repair.h). */
+bool config_repairs_copy(const struct config *config, uint64_t group_id, uint32_t shard,
+                         const struct shard_record *record);
+/* Whether such a repair creates `shard`. */
+bool config_step_creates(const struct config_step *step, uint32_t shard);
+/* Appends StatusResponse.other_bounds. */
+void kv_table_put_other_bounds(const struct kv_table *table, struct buf *out);
+
 /* Whether `shard` receives keys from another shard of this group. */
 bool config_step_transfer(const struct config_step *step, uint32_t shard, struct key_transfer *out);
 /* Whether the group has the copies that this transfer needs. It lacks them only after a loss of data. */
@@ -30,6 +38,13 @@ static inline bool shard_record_has_bounds(const struct shard_record *record,
                                            struct key_interval keys)
 {
     return key_interval_equal(shard_bounds_keys(record->bounds), keys);
+}
+
+/* True also for a hash shard. */
+static inline bool shard_record_fits_map(const struct shard_record *record,
+                                         const struct shard_map *map, uint32_t shard)
+{
+    return record->bounds == NULL || shard_record_has_bounds(record, shard_map_keys(map, shard));
 }
 
 #endif

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from fixture import NodesTest, main
 from nodes import is_alive, wait_for
+from ordered import add, merge, move, ranges, split
 from test_ca import create_key
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "backup"))
@@ -137,6 +138,36 @@ class Backups(BackupsTest):
             self.assertEqual(new.ctl("get", "step"), "frozen")
             self.assertNotIn("backup-runner", new.ctl("user", "list"))
             self.assert_fails(new.run("backup", "schedule", *destination, *DAILY), 1, "another cluster")
+
+    def test_BackupsOfOrderedKeys(self):
+        with self.cluster() as cluster, self.cluster() as new:
+            destination = f"{cluster.work}/backup"
+            cluster.create(3, "--shards=4")
+            add(cluster, "row/")
+            cluster.ctl("put", "row/8", "replaced later")
+            cluster.ctl("backup", "schedule", destination, *DAILY)
+            await_state(cluster, lambda found: found["verified_at_ms"], "a verification")
+            split(cluster, "row/3")
+            cluster.ctl("put", "row/7", "replaced later")
+            merge(cluster, "row/3")
+            split(cluster, "row/6")  # reuses the spare
+            move(cluster, "row/6")
+            self.put_rows(cluster)
+            point_ms = await_point(cluster)["restorable_at_ms"]
+            await_point(cluster)
+            merge(cluster, "row/6")
+            cluster.ctl("put", "row/7", "too late")
+            self.assertEqual(await_point(cluster)["error"], "")
+            for number in (1, 2, 3):
+                cluster[number].kill()
+
+            cluster.ctl("backup", "verify", destination)
+            self.assertEqual(len(listing(cluster, destination)["journal"]), 1, "the journal has a gap")
+            self.create_single(new)
+            new.ctl("ordered", "pause")
+            new.ctl("restore", destination, until(point_ms))
+            self.assert_rows(new, new[1].address)
+            self.assertEqual(ranges(new)[0].start, b"row/")
 
     def test_BackupsNeedSharedDirectory(self):
         with self.cluster() as cluster:

@@ -8,6 +8,8 @@ import subprocess
 
 from fixture import ROWS, NodesTest, main
 from nodes import Nodes, wait_for
+from ordered import add, merge, move, split
+from test_backups import DAILY, await_point
 from test_recovery import command, lose_replicas, read_until, run, use_only
 
 
@@ -85,6 +87,44 @@ class StaleSurvivor(NodesTest):
             assign_unowned(cluster)
             self.assertEqual(run(survivor).returncode, 0)
             self.put_rows(cluster)
+
+    def test_MissedSplitsAndMerges(self):
+        """The surviving controller is current, but group 1 alone has the keys of a range that it has passed on."""
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=8")
+            cluster.ctl("balance", "--auto=off")
+            add(cluster, "row/")
+            move(cluster, "row/", 1)
+            split(cluster, "row/5")
+            self.put_rows(cluster)
+            destination = f"{cluster.work}/backup"
+            cluster.ctl("backup", "schedule", destination, *DAILY)
+            await_point(cluster)
+            survivor, image = cluster[3], cluster.work / "image"
+            survivor.stop()
+            replica = survivor.stored()[1]
+            shutil.copytree(replica, image)
+            survivor.start()
+            merge(cluster, "row/5")
+            split(cluster, "row/6")
+            move(cluster, "row/6", 2)
+            split(cluster, "row/8")
+            cluster.ctl("put", "row/7x", "newer")
+            move(cluster, "row/8", 1)
+            await_point(cluster)
+            for number in (1, 2, 3):
+                cluster[number].kill()
+            shutil.rmtree(replica)
+            image.rename(replica)
+            use_only(cluster, survivor.start())
+            wait_for(lambda: run(survivor, "--dry-run").returncode == 0, "the node is back")
+
+            done = run(survivor, "--confirm=recover")
+            self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+            self.assert_rows(cluster)
+            self.assertEqual(cluster.ctl("get", "row/7x"), "newer")
+            await_point(cluster)
+            cluster.ctl("backup", "verify", destination)
 
     def test_LostGroupIsStillListed(self):
         """The surviving controller has the newest config, which lists the lost group."""

@@ -126,7 +126,7 @@ class LostState(ControlCase):
         rebuild = ("config", "rebuild", "--force", "--from=" + ",".join(self.cluster.replicas[1:]), "--timeout=4s")
         phrase = self.cluster.ctl(*rebuild, stdin="").stderr.split("Type '")[1].split("'")[0]
         self.assertIn("without 1 shard", phrase)
-        self.ctl(*rebuild, stdin=phrase + "\n")
+        self.assertIn("keys from 'o/m' up to 'o0'", self.ctl(*rebuild, stdin=phrase + "\n").stdout)
         ordered.move(self.cluster, "o/m", 1)  # it starts empty
         self.assertEqual(self.read(), {key: b"1" for key in KEYS if key < "o/m"})
 
@@ -136,9 +136,10 @@ class LostState(ControlCase):
         ordered.merge(self.cluster, "o/m")
         ordered.split(self.cluster, "o/t")
         ordered.move(self.cluster, "o/t")
+        self.ctl("put", "o/x", "2")
         self.revert_group()
-        refused = self.ctl("config", "rebuild", "--from=" + ",".join(self.cluster.replicas[1:]), code=1)
-        self.assertIn("predate", refused.stderr)
+        self.assertIn("ordered pause", self.repair("rebuild").stderr)
+        self.check(["o/", "o/m", "o/t"], newer=["o/x"])
 
 
 class Fence(ControlCase):

@@ -23,6 +23,13 @@ class ReleasedRestore(ControlCase):
             self.assertIn("format 2", self.ctl("config", "restore", self.path("new"), code=1).stderr)
             self.assertIn("0.4.0", self.repair("restore", self.path("old"), code=1).stderr)
             self.assertIn("0.4.0", self.repair("rebuild", code=1).stderr)
+            for name in "12":
+                self.kill(name)
+            restore = ("config", "restore", self.path("old"), "--timeout=4s")
+            phrase = self.cluster.ctl(*restore, stdin="").stderr.split("Type '")[1].split("'")[0]
+            self.assertIn("cannot check", self.ctl(*restore, stdin=phrase + "\n", code=1).stderr)
+        for name in "12":
+            self.start(name)
         self.assertIn("lack the ranges", self.ctl("config", "restore", self.path("old"), code=1).stderr)
         self.repair("restore", self.path("new"))
         self.assertEqual(self.read(), dict.fromkeys(KEYS, b"1"))

@@ -214,6 +214,8 @@ static int serve_live(struct world *world, uint32_t source, const struct mover_a
     struct kv_live_state state =
         kv_live_state(machine, action->shard, action->number, action->to_group);
     struct kv_live_changes changes = {0};
+    enum kv_command_kind hand_over =
+        action->large_txns ? KV_COMMAND_HAND_OVER_LARGE : KV_COMMAND_HAND_OVER;
     int error = kv_live_check(machine, action->shard, action->number, action->to_group);
     if (error != 0) {
         return error;
@@ -222,7 +224,7 @@ static int serve_live(struct world *world, uint32_t source, const struct mover_a
     case MOVER_OPEN:
         reply->live = state.leaving && action->live && !fault(world, 5);
         if (state.leaving && !reply->live && state.noted_from == 0) {
-            return log_verb(world, source, action, KV_COMMAND_HAND_OVER);
+            return log_verb(world, source, action, hand_over);
         }
         reply->live = state.leaving || state.ahead;
         reply->to_change = state.given_up_to;
@@ -249,7 +251,7 @@ static int serve_live(struct world *world, uint32_t source, const struct mover_a
         }
         return fault(world, 3) ? ERR_BUSY
                : state.ahead   ? 0 /* it could be done at once */
-                               : log_verb(world, source, action, KV_COMMAND_HAND_OVER);
+                               : log_verb(world, source, action, hand_over);
     case MOVER_READ:
     case MOVER_TOTALS:
     case MOVER_DROP:
@@ -408,7 +410,7 @@ struct msg_status_response get_status(const struct group *asked, struct msg_shar
     struct kv_table *table = kv_machine_table(asked->single.replica.machine);
     const struct msg_status_response status = {.group_id = table->group_id,
                                                .role = "leader",
-                                               .cluster_shards = table->shard_count,
+                                               .cluster_shards = table->map != NULL ? SHARDS : 0,
                                                .config_number = table->config_number,
                                                .shard_count = table->shard_count,
                                                .shards = shards};
@@ -433,7 +435,7 @@ static void on_status(struct world *world, const struct event *event)
         return;
     }
     const struct group *asked = &world->groups[event->action.from_group - 1];
-    struct msg_shard_status shards[SHARDS] = {0};
+    struct msg_shard_status shards[SHARDS_MAX] = {0};
     const struct msg_status_response status = get_status(asked, shards);
     mover_status_fetched(world->groups[event->group].mover, event->action.id,
                          asked->is_down || fault(world, 10) ? NULL : &status);

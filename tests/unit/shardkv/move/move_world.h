@@ -14,6 +14,7 @@
 
 enum {
     SHARDS = 6,
+    SHARDS_MAX = 128, /* with range shards */
     GROUPS = 3,
     CLIENTS = 4,
     CONFIGS_MAX = 1000,

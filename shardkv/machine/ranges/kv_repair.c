@@ -1,0 +1,92 @@
+/* Applies the repairs of a rebuilt config (proto/ranges/copy_repair.h). Like a split, a repair rewrites
+ * no row. A copy that has given parts to new shards stays frozen until they have inherited its state. */
+#include "shardkv/machine/ranges/kv_ranges.h"
+
+#include "base/log.h"
+#include "proto/ranges/copy_repair.h"
+#include "proto/version_floor.h"
+#include "shardkv/machine/transaction/kv_txn_ranges.h"
+
+#include <inttypes.h>
+
+static bool is_unused(const struct kv_machine *machine, uint32_t shard)
+{
+    return shard >= machine->map->shard_count && shard < machine->shard_count &&
+           machine->shards[shard].state == SHARD_ABSENT;
+}
+
+static void cut_part(struct kv_machine *machine, const struct config *config,
+                     const struct copy_repair *repair)
+{
+    const struct key_transfer transfer = {repair->shard, repair->to,
+                                          shard_map_keys(config->map, repair->to)};
+    struct key_interval had = kv__copy(machine, repair->shard).keys;
+    if (!is_unused(machine, repair->to) || key_interval_is_empty(transfer.keys) ||
+        !key_interval_covers(had, transfer.keys)) {
+        return;
+    }
+    if (!bytes_equal(had.end, transfer.keys.end) && is_unused(machine, repair->scratch) &&
+        repair->scratch != repair->to) {
+        machine->shards[repair->scratch].number = config->number;
+        kv__set_bounds(machine, repair->scratch, (struct key_interval){transfer.keys.end, had.end});
+        kv__drop_shard(machine, repair->scratch);
+    }
+    kv__set_bounds(machine, repair->shard, (struct key_interval){had.start, transfer.keys.start});
+    machine->shards[repair->shard].inheritance.partner = 0; /* it names one receiver at a time */
+    kv_txns_drop_blockers(machine, &transfer);
+    kv__transfer_keys(machine, config, &transfer);
+}
+
+static void dissolve(struct kv_machine *machine, const struct config *config, uint32_t shard)
+{
+    struct shard_record *record = &machine->shards[shard];
+    struct reader repairs = copy_repairs_find(config->map, machine->options.group_id, shard);
+    struct copy_repair repair;
+    kv__note_end(machine, shard);
+    while (copy_repair_next(&repairs, &repair)) {
+        cut_part(machine, config, &repair);
+    }
+    record->state = SHARD_FROZEN;
+    record->peer_group = 0;
+    record->generation = INT64_MAX; /* no config affects it */
+    record->clearing = false;
+    record->is_suspect = false;
+    shard_record_set_last_row(record, BYTES_EMPTY);
+    key_index_reset_shard(&machine->key_index, shard);
+    kv__repair_continue(machine, shard);
+}
+
+void kv__repair_continue(struct kv_machine *machine, uint32_t shard)
+{
+    for (uint32_t i = machine->map->hash_count; i < machine->shard_count; i++) {
+        if (machine->shards[i].inheritance.partner == shard) {
+            machine->shards[shard].inheritance.partner = i;
+            return;
+        }
+    }
+    machine->shards[shard].generation = 0;
+    kv__drop_shard(machine, shard);
+}
+
+void kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us)
+{
+    uint64_t group = machine->options.group_id;
+    for (uint32_t i = config->map->hash_count;
+         machine->map != NULL && i < machine->map->shard_count; i++) {
+        struct shard_record *record = &machine->shards[i];
+        if (!config_repairs_copy(config, group, i, record)) {
+            continue;
+        }
+        if (record->state == SHARD_FROZEN) { /* its destination may have issued further versions */
+            record->version = version_floor(record->version, clock_us);
+        }
+        bool is_kept = config->owners[i] == group;
+        log_event(LOG_INFO, "range.repaired", "shard=%" PRIu32 " config=%" PRIu64 " kept=%d", i,
+                  config->number, is_kept);
+        if (is_kept) {
+            kv__take_back(machine, &(struct kv_command){.shard = i, .until = config->number});
+        } else {
+            dissolve(machine, config, i);
+        }
+    }
+}
