@@ -26,6 +26,7 @@ import network  # noqa: E402
 import node_faults  # noqa: E402
 import quick  # noqa: E402
 import quick_nodes  # noqa: E402
+import ranges  # noqa: E402
 import scenarios  # noqa: E402
 from api_calls import ApiCalls  # noqa: E402
 from api_streams import ApiStreams  # noqa: E402
@@ -46,7 +47,7 @@ from locks import Locks  # noqa: E402
 from matrix import Matrix  # noqa: E402
 from node_cluster import NodeCluster  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
-from ranges import Ranges, Series, add_prefixes  # noqa: E402
+from ranges import Ranges, Series  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
 from redis_activity import RedisActivity  # noqa: E402
 from redis_caching import RedisCaching  # noqa: E402
@@ -144,8 +145,8 @@ def parse_arguments() -> argparse.Namespace:
     chosen = known if arguments.faults is None else names(arguments.faults, known + optional)
     arguments.faults = [name for name in chosen if name not in skipped]
     if arguments.quick:
-        if arguments.faults != known or arguments.minutes or arguments.old or arguments.require_overlap:
-            parser.error("--quick has a fixed schedule; it takes no choice of faults, --minutes, --old or --require-overlap")
+        if arguments.faults != known or arguments.minutes or arguments.require_overlap:
+            parser.error("--quick has a fixed schedule; it takes no choice of faults, --minutes or --require-overlap")
         arguments.faults = quick_nodes.FAULTS if arguments.nodes else quick.FAULTS
     if REDIS_WORKLOADS.isdisjoint(arguments.workloads):
         arguments.faults = [name for name in arguments.faults if name != KILL]
@@ -181,8 +182,11 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
     cluster = round_.cluster
     cluster.create()
     enable_authorization(cluster)
-    if arguments.ordered and not arguments.old:
-        add_prefixes(cluster)
+    if arguments.ordered and arguments.old:
+        round_.on_finalized = ranges.add_late_prefixes
+    elif arguments.ordered:
+        ranges.check_coverage(WORKLOADS.values())
+        ranges.add_prefixes(round_, ranges.PREFIXES)
     db = cleanup.enter_context(cluster.connect())
 
     def set_up(name: str) -> None:
@@ -300,6 +304,7 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
 def replay_command(arguments: argparse.Namespace, seed: int, seconds: float) -> str:
     command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}", *(["--nodes"] if arguments.nodes else [])]
     command += ["--ordered"] if arguments.ordered else []
+    command += [f"--old={arguments.old}"] if arguments.old else []
     if arguments.quick:
         return shlex.join([*command, "--quick", "--workloads=" + ",".join(arguments.workloads)])
     command.append(f"--minutes={seconds / 60:.3g}")
@@ -307,8 +312,6 @@ def replay_command(arguments: argparse.Namespace, seed: int, seconds: float) -> 
         command.append(f"--round-minutes={arguments.round_minutes:g}")
     if skipped := [name for name in [*WORKLOADS, *arguments.known_faults] if name not in arguments.workloads + arguments.faults]:
         command.append("--skip=" + ",".join(skipped))
-    if arguments.old:
-        command.append(f"--old={arguments.old}")
     return shlex.join(command)
 
 

@@ -116,6 +116,8 @@ class QuickManualSchedule(QuickSchedule):
 
     def inject_faults(self) -> None:
         first, second = self.cluster.data_groups()
+        if now() < self.round.upgraded_since:
+            self.upgrade(first, second)
         with self.leader_killed(first):
             self.await_steps()
         self.migrate(0, first.id, second.id)
@@ -126,6 +128,17 @@ class QuickManualSchedule(QuickSchedule):
             self.migrate(SHARD_COUNT - 2, first.id, second.id)
         if isinstance(ranges := self.round.workloads.get(Ranges.name), Ranges):
             ranges.fail_each_step(lambda group: self.leader_killed(self.cluster.groups[group]))
+
+    def upgrade(self, first: Group, second: Group) -> None:
+        """A shard migrates while the two groups run different releases."""
+        for group in (first, self.cluster.groups[CONTROLLERS], second):
+            with self.faults.injecting("upgrade", f"group {group.name}"):
+                self.faults.restart(group, self.cluster.bin_dir)
+            if group is first:
+                self.migrate(1, first.id, second.id)
+        self.cluster.server_bin_dir = self.cluster.bin_dir
+        self.round.new_binaries_since = now()
+        self.faults.finalize_upgrade()
 
     def await_leader(self, group: Group, other_than: Server | None = None) -> Server:
         leader = None

@@ -98,9 +98,5 @@ class Schedule:
         cluster.server_bin_dir = cluster.bin_dir
         self.round.new_binaries_since = now()
         self.episode(["migration", "kill"])
-        with self.round.disturbance(), self.faults.injecting("upgrade", "finish"):
-            self.round.finishing_since = now()
-            cluster.ctl.until_done("upgrade", "finish")
-        self.round.upgraded_since = now()
-        if self.round.gateways is not None:
-            self.round.gateways.start()
+        with self.round.disturbance():
+            self.faults.finalize_upgrade()

@@ -118,6 +118,8 @@ class Round:
         self.new_binaries_since = math.inf if upgrading else 0.0
         self.finishing_since = math.inf if upgrading else 0.0  # when `upgrade finish` was started
         self.upgraded_since = math.inf if upgrading else 0.0
+        self.on_finalized: Callable[[Round], None] = lambda _: None  # runs before upgraded_since is set
+        self.ordered_prefixes: list[str] = []
         self.restore_lock = threading.Lock()  # one scratch cluster at a time
         self._keep_going = keep_going
         self._lock = threading.Lock()

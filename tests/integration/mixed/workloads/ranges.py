@@ -6,21 +6,42 @@ import collections
 import contextlib
 import os
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
-from cluster import PATIENCE_S, Cluster, expect
+from cluster import PATIENCE_S, expect
 from keys import TAGS
-from workload import Image, Workload, Write, now
+from loads import Loads
+from range_deletes import RangeDeletes
+from workload import Image, Round, Workload, Write, now
 
 # Some accounts stay hashed, so that transactions and snapshots span both kinds of keys.
 PREFIXES = [*"acfilqrstw", "bulk/", *(f"bank/{{{tag}}}" for tag in TAGS[1:4])]
+# Only an empty prefix can become ordered. These get no keys until an upgrade is finalized.
+LATE_PREFIXES = ["redis:", "api-stream/", "tenant/rotations/", "absent/"]
+SWITCHING = (Loads, RangeDeletes)  # each step uses new keys, so they can continue in an ordered prefix
 BOUNDS_MAX = 6
 STEPS = ("split", "move", "merge")
 
 
-def add_prefixes(cluster: Cluster) -> None:
-    for prefix in PREFIXES:
-        cluster.ctl.until_done("ordered", "add", prefix, "--yes")
+def add_prefixes(round_: Round, prefixes: list[str]) -> None:
+    for prefix in prefixes:
+        round_.cluster.ctl.until_done("ordered", "add", prefix, "--yes")
+        round_.ordered_prefixes.append(prefix)
+
+
+def add_late_prefixes(round_: Round) -> None:
+    for workload in round_.workloads.values():
+        if isinstance(workload, SWITCHING):
+            prefix = workload.prefix + "ordered/"
+            add_prefixes(round_, [prefix])
+            workload.prefix = prefix
+    add_prefixes(round_, LATE_PREFIXES)
+
+
+def check_coverage(kinds: Iterable[type[Workload]]) -> None:
+    hashed = [kind.name for kind in kinds if not any(kind.prefix.startswith(prefix) or prefix.startswith(kind.prefix)
+                                                     for prefix in (*PREFIXES, Series.prefix))]
+    expect(not hashed, f"PREFIXES lacks the keys of {hashed}")
 
 
 def bound_at(key: bytes) -> str:
@@ -65,7 +86,6 @@ class Ranges(Workload):
     pause_s = 0.2
 
     def set_up(self) -> None:
-        self.prefixes = [Series.prefix, *(PREFIXES if now() > self.round.upgraded_since else [])]
         self.bounds: collections.deque[str] = collections.deque()
         self.done: collections.Counter[str] = collections.Counter()
 
@@ -76,7 +96,7 @@ class Ranges(Workload):
 
     def command(self, step: str, bound: str) -> list[object]:
         if step != "move":
-            return ["ordered", step, bound]
+            return ["ordered", step, bound, "--yes"]
         moved = self.range_of(bound)
         groups = sorted(set(self.cluster.owners()))
         return ["move", moved["shard"], next((group for group in groups if group > moved["group"]), groups[0]), "--force"]
@@ -92,7 +112,8 @@ class Ranges(Workload):
     def step(self, rng: random.Random, thread: int) -> bool:
         if len(self.bounds) == BOUNDS_MAX:
             return self.perform("merge", self.bounds.popleft())
-        rows = list(self.db.scan(prefix=rng.choice(self.prefixes), keys_only=True, limit=300, reverse=rng.random() < 0.5))
+        prefix = rng.choice([Series.prefix, *self.round.ordered_prefixes])
+        rows = list(self.db.scan(prefix=prefix, keys_only=True, limit=300, reverse=rng.random() < 0.5))
         if not rows or (bound := bound_at(rng.choice(rows).key)) in self.bounds or not self.perform("split", bound):
             return False
         self.bounds.append(bound)
@@ -100,7 +121,7 @@ class Ranges(Workload):
 
     def fail_each_step(self, leader_killed: Callable[[int], contextlib.AbstractContextManager[None]]) -> None:
         """Kills the owner's leader as soon as a config has each step."""
-        bound = "append/{3"
+        bound = "append/{3" if "a" in self.round.ordered_prefixes else "redis:0:d"
         for step in STEPS:
             before = self.range_of(bound)
             command = self.command(step, bound)
