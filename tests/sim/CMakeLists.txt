@@ -77,9 +77,23 @@ set(long_sim_tests sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.Bu
     sim.ChangesWhileJobsRun sim.LeaseAndADelayedOrder sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.KeysExpire
     sim.TtlThroughGroupRestarts sim.ScrubFindsNothing sim.JobStandsForLong sim.TablesOutliveFaults sim.LeasePause sim.CopyGoesOn
     sim.ControllersRebuilt sim.DestinationDiesAtHandOver sim.RequestsMigrateAndExpire
-    sim.WatchTellsEachChangeOnceOrdered sim.TransactionsWithoutOwnersOrdered sim.GroupTransactionsOrdered sim.NoWriteSkewOrdered
-    sim.TransactionsAmongOthersOrdered sim.RequestAttemptsRaceOrdered sim.KeysExpireOrdered sim.ScrubFindsNothingOrdered
-    sim.MultiKeyReadsOrdered sim.FollowerReadsOrdered)
+    sim.LargeTransactions sim.InteractiveScans)
+# These also run on ordered keys, as NAMEOrdered (cluster/ranges/churn.h).
+set(long_ordered sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.GroupTransactions sim.NoWriteSkew
+    sim.TransactionsAmongOthers sim.RequestAttemptsRace sim.KeysExpire sim.ScrubFindsNothing sim.MultiKeyReads sim.FollowerReads
+    sim.TablesOutliveFaults sim.LargeTransactions sim.InteractiveScans
+    kvraft.TestBasic shardkv.StaticShards shardkv.Rejection shardkv.Concurrent2 shardkv.Challenge2Partial)
+set(full_ordered ${sim_tests})
+list(FILTER full_ordered INCLUDE REGEX "^(kvraft|shardkv)\\.")
+list(REMOVE_ITEM full_ordered ${long_ordered}
+    kvraft.TestSpeed kvraft.TestOnePartition kvraft.TestSnapshotRPC kvraft.TestSnapshotSize shardkv.ProgressJoin)
+list(APPEND full_ordered sim.ManyTransactionsWithoutOwner sim.ShardsAreSwapped sim.ChangesWhileJobsRun sim.LastGroupLeaves)
+list(TRANSFORM long_ordered APPEND Ordered)
+list(TRANSFORM full_ordered APPEND Ordered)
+list(APPEND long_sim_tests ${long_ordered})
+foreach(name ${full_ordered})
+    skv_test(${name} full TIMEOUT 900 COMMAND sim_suite --test ${name})
+endforeach()
 foreach(name ${long_sim_tests})
     skv_test(${name} long TIMEOUT 600 COMMAND sim_suite --test ${name})
 endforeach()
@@ -87,7 +101,7 @@ skv_test(sim.ShardGoesThereAndBackSample long TIMEOUT 600 COMMAND sim_suite --te
 skv_test(sim.ShardGoesThereAndBack full TIMEOUT 600 COMMAND sim_suite --test sim.ShardGoesThereAndBack)
 skv_test(sim.AllRegistered default NO_SANITIZER
     COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/all_registered.sh $<TARGET_FILE:sim_suite> ${sim_tests} ${long_sim_tests}
-        sim.ShardGoesThereAndBack sim.Swarm sim.SwarmOrdered)
+        ${full_ordered} sim.ShardGoesThereAndBack sim.Swarm sim.SwarmOrdered)
 skv_test(sim.Deterministic long COMMAND ${CMAKE_COMMAND} -DPROGRAM=$<TARGET_FILE:sim_suite> -DTEST=sim.Swarm
     -DWORK_DIR=${CMAKE_BINARY_DIR}/sim-deterministic -P ${CMAKE_CURRENT_SOURCE_DIR}/cluster/deterministic.cmake)
 # It keeps a core busy, and this tier runs two tests per core.

@@ -6,6 +6,7 @@
 #include "raft/runtime/node.h"
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/applied.h"
+#include "sim/cluster/engine/sim_net.h"
 #include "sim/cluster/oracle.h"
 #include "sim/cluster/ranges/churn.h"
 #include "sim/cluster/sometimes.h"
@@ -318,6 +319,7 @@ void server_isolate(struct cluster *cluster, struct server *server, bool isolate
 struct settle_wait {
     struct cluster *cluster;
     const struct config *config;
+    uint64_t applied;
 };
 
 /* A group that was never in a config may have taken none. A later config than that one was made by
@@ -363,12 +365,23 @@ static bool all_settled(void *context)
     return true;
 }
 
+/* Grows whenever a group applies a config under churn.h. */
+static uint64_t configs_applied(const struct cluster *cluster)
+{
+    return cluster->churn != NULL ? oracle_config_sum(cluster->oracle) : 0;
+}
+
 /* The newest config, once it has no job. gives */
 static struct config *wait_for_jobs(struct cluster *cluster, uint64_t timeout_ns)
 {
     uint64_t deadline_ns = sim_now_ns() + timeout_ns;
+    uint64_t applied = configs_applied(cluster);
     struct config *config = cluster_query(cluster);
     while (config->job_count > 0) {
+        if (applied != configs_applied(cluster)) {
+            applied = configs_applied(cluster);
+            deadline_ns = sim_now_ns() + timeout_ns;
+        }
         if (sim_now_ns() > deadline_ns) {
             SIM_FAIL("%u jobs are not done after %.0f s; the first has shard %u for group %llu",
                      config->job_count, (double)timeout_ns / 1e9, config->jobs[0].shard,
@@ -381,14 +394,27 @@ static struct config *wait_for_jobs(struct cluster *cluster, uint64_t timeout_ns
     return config;
 }
 
+static bool has_progressed(void *context)
+{
+    struct settle_wait *wait = context;
+    return wait->applied != configs_applied(wait->cluster) || all_settled(wait);
+}
+
 void cluster_wait_settled(struct cluster *cluster, uint64_t timeout_ns)
 {
+    if (cluster->churn != NULL && sim_world()->net.loss_permille > 0) {
+        timeout_ns +=
+            SIM_KEEPALIVE_NS; /* among so many migrations, one meets a silent connection */
+    }
     churn_pause(cluster->churn);
     struct config *config = wait_for_jobs(cluster, timeout_ns);
     struct settle_wait wait = {.cluster = cluster, .config = config};
-    if (!sim_run_until(timeout_ns, all_settled, &wait)) {
-        SIM_FAIL("the groups have not settled config %llu after %.0f s",
-                 (unsigned long long)config->number, (double)timeout_ns / 1e9);
+    while (!all_settled(&wait)) {
+        wait.applied = configs_applied(cluster);
+        if (!sim_run_until(timeout_ns, has_progressed, &wait)) {
+            SIM_FAIL("the groups have not settled config %llu after %.0f s",
+                     (unsigned long long)config->number, (double)timeout_ns / 1e9);
+        }
     }
     config_free(config);
     churn_resume(cluster->churn);

@@ -58,6 +58,7 @@ struct cluster {
     char controller_addresses[CLUSTER_SERVERS_MAX * SIM_NAME_BYTES_MAX]; /* those not retired */
     struct admin *admin;
     bool ahead; /* administrators ask for shards to be copied before they are given */
+    bool is_ending_server; /* events run meanwhile, and must not crash another */
     struct sim_host *client_hosts[CLUSTER_CLIENTS_MAX];
     uint32_t client_host_count;
     struct oracle *oracle;
@@ -175,7 +176,7 @@ struct config *cluster_query_number(struct cluster *cluster, uint64_t number); /
 uint64_t cluster_restore(struct cluster *cluster, struct config *const *configs, size_t count,
                          uint64_t replaces);
 /* Every group has taken the newest config and settled all its shards. Fails the test after
- * `timeout_ns`. */
+ * `timeout_ns`. Under churn.h that time is for each config, because their number has no limit. */
 void cluster_wait_settled(struct cluster *cluster, uint64_t timeout_ns);
 
 /* ---- clients ---- */

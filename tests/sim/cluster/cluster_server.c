@@ -398,11 +398,13 @@ static void kv_end(struct server *server)
 static void process_end(struct server *server)
 {
     struct sim_host *former = sim_enter(server->host);
+    server->cluster->is_ending_server = true;
     if (server->controller != NULL) {
         controller_end(server);
     } else {
         kv_end(server);
     }
+    server->cluster->is_ending_server = false;
     sim_leave(former);
 }
 
@@ -430,7 +432,6 @@ static void tell_peers(struct server *server)
 
 static void end_now(struct server *server, enum fake_crash lose)
 {
-    range_count_failover(server);
     tell_peers(server);
     sim_world()->counters.crashes++;
     sim_host_die(server->host);

@@ -163,6 +163,15 @@ static uint64_t config_of(const struct oracle *oracle, uint64_t group)
     return 0;
 }
 
+uint64_t oracle_config_sum(const struct oracle *oracle)
+{
+    uint64_t sum = 0;
+    for (uint32_t i = 0; i < oracle->view_count; i++) {
+        sum += oracle->views[i].table != NULL ? oracle->views[i].table->config_number : 0;
+    }
+    return sum;
+}
+
 /* Drop: the destination has installed it. */
 static void check_drop(const struct oracle *oracle, const struct group_view *view, uint32_t shard,
                        const struct shard_record *from)
@@ -192,6 +201,7 @@ static void check_transition(const struct oracle *oracle, const struct group_vie
         return;
     }
     const struct shard_record *from = &view->table->shards[shard];
+    range_count_transfer(from, to);
     if (to->state != SHARD_ABSENT && to->number < from->number && from->number < KV_JOB_NAMES) {
         SIM_FAIL("shard %u of group %llu went back from config %llu to %llu", shard,
                  (unsigned long long)view->group->id, (unsigned long long)from->number,

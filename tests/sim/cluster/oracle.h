@@ -25,4 +25,7 @@ void oracle_forget(struct oracle *oracle, const struct group *group);
  * `timeout_ns`. */
 void oracle_check_equal(struct oracle *oracle, uint64_t timeout_ns);
 
+/* The sum of the config numbers that the groups have reached. */
+uint64_t oracle_config_sum(const struct oracle *oracle);
+
 #endif

@@ -26,6 +26,9 @@
 /* The largest that malloc takes from its heap; more it refuses to be told. */
 enum { HEAP_PIECE_BYTES_MAX = 32 << 20, HEAP_TRIM_BYTES = 1 << 30, HEAP_TOP_BYTES = 16 << 20 };
 
+/* An ordered test runs further seeds until it has covered every step, but at most so many. */
+enum { COVERAGE_SEEDS_MAX = 200 };
+
 /* Every seed that failed once stays. */
 static const struct regression {
     const char *test;
@@ -164,15 +167,20 @@ static void run_one(const struct suite_test *test, uint64_t seed)
     sim_world_deinit();
 }
 
+static _Noreturn void fail_missing(const char *name, const char *missing)
+{
+    fflush(stdout);
+    fprintf(stderr, "over all seeds of %s this never happened: %s\n", name, missing);
+    exit(1);
+}
+
 /* A search in which something never happened has tested less than it says. */
 static void require_counters(const char *name, bool only_often)
 {
     sim_sometimes_print(stdout);
     const char *missing = sim_sometimes_missing(only_often);
     if (missing != NULL) {
-        fflush(stdout);
-        fprintf(stderr, "over all seeds of %s this never happened: %s\n", name, missing);
-        exit(1);
+        fail_missing(name, missing);
     }
 }
 
@@ -185,7 +193,10 @@ static void run_test(const struct suite_test *test, const struct choice *choice)
         }
         return;
     }
-    for (uint32_t i = 0; i < (test->seeds == 0 ? 1 : test->seeds); i++) {
+    for (uint32_t i = 0; i == 0 || i < test->seeds || churn_missing() != NULL; i++) {
+        if (i == test->seeds + COVERAGE_SEEDS_MAX) {
+            fail_missing(test->name, churn_missing());
+        }
         run_one(test, seed_of(test->name) + i);
     }
     if (test->sees_everything) {
@@ -259,17 +270,17 @@ static uint32_t run_chosen(const struct choice *choice)
         suite_ingest(),      suite_clock(),           suite_watch_history(),
         suite_jobs(),        suite_hand_over(),       suite_fill(),
         suite_scrub(),       suite_watch(),           suite_swarm(),
-        suite_ranges()};
+        suite_ranges(),      suite_wide_txns()};
     uint32_t ran = 0;
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         for (size_t j = 0; j < lists[i].count; j++) {
             const struct suite_test *test = &lists[i].tests[j];
-            churn_enable(false);
+            churn_set_mode(CHURN_OFF);
             visit(choice, test, &ran);
             if (test->also_ordered) {
-                char name[SIM_NAME_BYTES_MAX];
+                char name[sizeof(sum.test)];
                 (void)snprintf(name, sizeof(name), "%sOrdered", test->name);
-                churn_enable(true);
+                churn_set_mode(CHURN_FAILOVERS);
                 visit(choice,
                       &(struct suite_test){
                           .name = name, .run = test->run, .seeds = test->seeds, .searched = true},

@@ -35,6 +35,12 @@ uint64_t sim_sometimes_count(enum sometimes what)
     return counts[what];
 }
 
+const char *sim_sometimes_name(enum sometimes what)
+{
+    ASSERT_CMP(what, <, SOMETIMES_COUNT);
+    return rows[what].name;
+}
+
 void sim_sometimes_print(FILE *out)
 {
     for (int i = 0; i < SOMETIMES_COUNT; i++) {

@@ -83,12 +83,14 @@
     X(MOVE_RETRIED, true, "calls to a source that failed and were made again")                     \
     X(DROP_LATE, true, "Drops that came late or twice and changed nothing")                        \
     X(SHARD_DROPPED, true, "shards dropped with all their rows")                                   \
-    X(RANGE_TRANSFERRED, false, "splits and merges applied")                                       \
+    X(RANGE_SPLIT, false, "splits applied")                                                        \
+    X(RANGE_MERGED, false, "merges applied")                                                       \
     X(RANGE_CONFIG_WAITED, false, "configs refused until a transaction or an old copy was gone")   \
     X(RETRY_AFTER_TRANSFER, false, "lost replies repeated after their key changed shards")         \
     X(PREFIX_ADDED, false, "prefixes that became ordered under load")                              \
     X(PREFIX_REFUSED, false, "prefixes that a write reached before their fence")                   \
     X(FAILOVER_FENCED, false, "leader crashes under a fence")                                      \
+    X(FAILOVER_LISTING, false, "controller leader crashes during a request to change ranges")      \
     X(FAILOVER_BEFORE_SPLIT, false, "leader crashes before a listed split was applied")            \
     X(FAILOVER_AFTER_SPLIT, false, "leader crashes during the inheritance of a split")             \
     X(FAILOVER_BEFORE_MERGE, false, "leader crashes before a listed merge was applied")            \
@@ -137,6 +139,7 @@ enum sometimes {
 void sim_sometimes(enum sometimes what);
 void sim_sometimes_add(enum sometimes what, uint64_t count);
 uint64_t sim_sometimes_count(enum sometimes what);
+const char *sim_sometimes_name(enum sometimes what);
 
 void sim_sometimes_print(FILE *out);
 /* {"LEADER_ELECTED": 12, ...}, one row a line. Appends. */

@@ -95,7 +95,6 @@ static const struct line_rule log_rules[] = {
     {"shard.frozen", S_SHARD_FROZEN},
     {"shard.handed_over", S_SHARD_FROZEN},
     {"shard.leaving", S_SHARD_LEAVING},
-    {"range.transferred", S_RANGE_TRANSFERRED},
     {"job.begun", S_JOB_BEGUN},
     {"move.outrun", S_MOVE_OUTRUN},
     {"job.given_over", S_JOB_GIVEN_OVER},

@@ -64,6 +64,8 @@ struct sim_net {
     uint32_t loss_permille;
     uint32_t duplicate_permille; /* of frames between replicas */
     bool long_reordering;        /* two answers in three are held back 200 .. 2200 ms */
+    bool
+        coalesces; /* as TCP: small messages of one instant share a packet, its delay and its loss */
 };
 struct sim_net sim_net_reliable(void);
 struct sim_net sim_net_unreliable(void);

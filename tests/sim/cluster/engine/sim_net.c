@@ -359,6 +359,16 @@ static void pipe_schedule(struct conn *conn, enum conn_side side)
               deliver_drop, conn_ref(conn), NULL);
 }
 
+static bool joins_packet(struct conn_pipe *pipe, size_t bytes)
+{
+    enum { PACKET_BYTES = 1400 };
+    bool joins = sim_world()->net.coalesces && pipe->last != NULL &&
+                 pipe->packet_ns == sim_now_ns() && pipe->packet_bytes + bytes <= PACKET_BYTES;
+    pipe->packet_ns = sim_now_ns();
+    pipe->packet_bytes = (joins ? pipe->packet_bytes : 0) + bytes;
+    return joins;
+}
+
 void conn_send(struct conn *conn, enum conn_side side, enum conn_kind kind, int error,
                const char *text, struct blob *payload)
 {
@@ -374,10 +384,11 @@ void conn_send(struct conn *conn, enum conn_side side, enum conn_kind kind, int 
     (void)snprintf(message->text, sizeof(message->text), "%s", text == NULL ? "" : text);
     bool carries =
         kind == CONN_DATA || (!conn->is_stream && (kind == CONN_OPEN || kind == CONN_CLOSE));
-    message->lost = carries && draw_loss();
+    bool joins = carries && joins_packet(pipe, payload_size(message));
+    message->lost = carries && !joins && draw_loss();
     uint64_t due_ns = world->clock.now_ns + draw_delay_ns(side == CONN_SERVER && carries) +
                       clog_ns(conn->ends[side].host, conn->ends[!side].host);
-    message->due_ns = due_ns > pipe->newest_ns ? due_ns : pipe->newest_ns;
+    message->due_ns = !joins && due_ns > pipe->newest_ns ? due_ns : pipe->newest_ns;
     pipe->newest_ns = message->due_ns;
     world->counters.rpcs += carries && side == CONN_CLIENT;
     world->counters.bytes += payload_size(message);

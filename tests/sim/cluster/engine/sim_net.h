@@ -54,6 +54,8 @@ struct conn_end {
 struct conn_pipe {
     struct conn_message *first, *last;
     uint64_t newest_ns;
+    uint64_t packet_ns; /* when the newest packet was sent */
+    size_t packet_bytes;
     uint64_t stalled_ns; /* since when; 0: not */
     bool scheduled;
     bool silent;

@@ -1,31 +1,60 @@
 /* See churn.h. Thread: one. */
 #include "sim/cluster/ranges/churn.h"
 
-#include "proto/ranges/messages_ranges.h"
 #include "shardkv/machine/kv_machine.h"
+#include "sim/cluster/ranges/range_checks.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 enum { PAUSE_MS_MAX = 120, STEPS_MAX = 3, DRAWS = 12, NEW_SHARDS_MAX = 12, FENCE_ATTEMPTS = 20 };
+
+#define STEP_WAIT_NS     (2 * SIM_S) /* for a step to occur; then the next one has its turn */
+#define FAILOVER_REST_NS SIM_S       /* lets the workload run between two crashes */
 
 struct churn {
     struct cluster *cluster;
     struct admin *admin;
     struct admin_change change;
-    bool paused;
+    uint64_t step_from_ns; /* 0: the workload has not begun */
+    uint64_t step_turn;    /* selects the step to interrupt */
+    uint32_t failover_count;
+    uint32_t pauses;
+    bool is_pinned;
 };
 
-static bool is_enabled;
+static struct {
+    enum churn_mode mode;
+    uint32_t step_count; /* the steps from S_FAILOVER_LISTING on that need a failover */
+    uint64_t counts_before[SOMETIMES_COUNT];
+} runs;
 
-void churn_enable(bool enabled)
+void churn_set_mode(enum churn_mode mode)
 {
-    is_enabled = enabled;
+    runs.mode = mode;
+    runs.step_count = 0;
+    for (enum sometimes what = 0; what < SOMETIMES_COUNT; what++) {
+        runs.counts_before[what] = sim_sometimes_count(what);
+    }
 }
 
 bool churn_is_enabled(void)
 {
-    return is_enabled;
+    return runs.mode != CHURN_OFF;
+}
+
+const char *churn_missing(void)
+{
+    for (enum sometimes what = 0; what < SOMETIMES_COUNT && runs.mode == CHURN_FAILOVERS; what++) {
+        bool is_required =
+            what == S_RANGE_SPLIT || what == S_RANGE_MERGED ||
+            (what >= S_FAILOVER_LISTING && what < S_FAILOVER_LISTING + runs.step_count);
+        if (is_required && sim_sometimes_count(what) == runs.counts_before[what]) {
+            return sim_sometimes_name(what);
+        }
+    }
+    return NULL;
 }
 
 /* ---- prefixes ---- */
@@ -119,7 +148,7 @@ static bool plan_step(const struct kv_table *table, struct range_step *step,
         .why = CONFIG_JOB_MOVE,
         .reported_config = config->number};
     uint64_t dice = sim_between(0, 19);
-    if (dice == 0) { /* also a spare, or a shard that is inheriting */
+    if (dice == 0 && config->group_count > 0) { /* also a spare, or a shard that is inheriting */
         step->group = config->groups[sim_between(0, config->group_count - 1)].id;
         return true;
     }
@@ -159,7 +188,7 @@ static void change_ranges(struct churn *churn)
     struct kv_table *table = kv_machine_table(server_machine(server));
     struct msg_change_ranges_request request = {.action = RANGE_ACTION_STEPS, .manual = true};
     char keys[STEPS_MAX][SIM_NAME_BYTES_MAX];
-    bool moves = may_move(churn->cluster);
+    bool moves = !churn->is_pinned && may_move(churn->cluster);
     bool has_ranges = table->map != NULL && table->map->prefix_count > 0;
     for (uint32_t i = 0; i < DRAWS && has_ranges && request.step_count < STEPS_MAX; i++) {
         struct range_step *step = &request.steps[request.step_count];
@@ -179,11 +208,96 @@ static void tick(void *context, void *unused)
 {
     (void)unused;
     struct churn *churn = context;
-    if (!churn->paused && churn->change.ended) {
+    if (churn->pauses == 0 && churn->change.ended) {
         change_ranges(churn);
     }
     sim_after(admin_host(churn->admin), sim_between(1, PAUSE_MS_MAX) * SIM_MS, tick, NULL, churn,
               NULL);
+}
+
+bool churn_is_requesting(const struct churn *churn)
+{
+    return !churn->change.ended;
+}
+
+void cluster_change_range(struct cluster *cluster, struct range_step step)
+{
+    struct config *config = cluster_query(cluster);
+    step.why = CONFIG_JOB_MOVE;
+    step.reported_config = config->number;
+    config_free(config);
+    struct msg_change_ranges_request request = {
+        .action = RANGE_ACTION_STEPS, .manual = true, .step_count = 1, .steps = {step}};
+    struct admin_change change;
+    admin_begin_change_ranges(cluster->admin, &request, &change);
+    SIM_CHECK(admin_wait(&change, SIM_TEST_LIMIT_NS));
+    SIM_CHECK_EQ(change.error, 0);
+}
+
+/* Returns the range shard that starts at the key. */
+static uint32_t split_at(struct cluster *cluster, struct bytes key)
+{
+    for (;;) {
+        cluster_wait_settled(cluster, SIM_TEST_LIMIT_NS);
+        struct config *config = cluster_query(cluster);
+        uint32_t shard = shard_map_find(config->map, key);
+        bool starts = bytes_equal(shard_map_keys(config->map, shard).start, key);
+        config_free(config);
+        if (starts) {
+            return shard;
+        }
+        cluster_change_range(
+            cluster, (struct range_step){.kind = RANGE_STEP_SPLIT, .shard = shard, .key = key});
+    }
+}
+
+void churn_pin_key(struct churn *churn, const char *key, uint64_t group)
+{
+    churn->is_pinned = true;
+    runs.step_count = 0;
+    churn_pause(churn);
+    (void)split_at(churn->cluster, bytes_of(key, strlen(key) + 1)); /* the next possible key */
+    (void)cluster_move(churn->cluster, split_at(churn->cluster, bytes_of_string(key)), group);
+    cluster_wait_settled(churn->cluster, SIM_TEST_LIMIT_NS);
+    churn_resume(churn);
+}
+
+/* ---- failovers ---- */
+
+/* The seed selects the first step, so that consecutive seeds of a short test cover all of them. */
+static void interrupt_step(struct churn *churn)
+{
+    enum sometimes step = S_FAILOVER_LISTING + (uint32_t)(churn->step_turn % runs.step_count);
+    struct server *leader = range_leader_in_step(churn->cluster, step);
+    if (leader != NULL && !leader->host->dying && !sim_host_is_paused(leader->host)) {
+        sim_trace("%s", sim_sometimes_name(step));
+        sim_sometimes(step);
+        server_crash(leader);
+        server_start(leader);
+        churn->failover_count++;
+        churn->step_turn++;
+        churn->step_from_ns = sim_now_ns() + FAILOVER_REST_NS;
+    } else if (sim_now_ns() > churn->step_from_ns + STEP_WAIT_NS) {
+        churn->step_turn++;
+        churn->step_from_ns = sim_now_ns();
+    }
+}
+
+static void poll_steps(void *context, void *unused)
+{
+    (void)unused;
+    struct churn *churn = context;
+    if (churn->failover_count >= runs.step_count) {
+        return;
+    }
+    if (churn->step_from_ns == 0 && churn->cluster->client_host_count > 0) {
+        churn->step_from_ns = sim_now_ns();
+    }
+    if (churn->step_from_ns != 0 && sim_now_ns() >= churn->step_from_ns && churn->pauses == 0 &&
+        !churn->cluster->is_ending_server) {
+        interrupt_step(churn);
+    }
+    sim_after(admin_host(churn->admin), SIM_MS, poll_steps, NULL, churn, NULL);
 }
 
 /* ---- life ---- */
@@ -194,18 +308,26 @@ struct churn *churn_start(struct cluster *cluster)
     add_prefix(cluster, "k");
     add_prefix(cluster, "bank");
     add_prefix(cluster, "{bank}");
-    sim_world()->limit_ns += sim_now_ns() - begun_ns;
+    /* The course's limit allows for neither the added migrations nor the added failovers. */
+    sim_world()->limit_ns += sim_now_ns() - begun_ns + SIM_TEST_LIMIT_NS;
     struct churn *churn = mem_calloc(1, sizeof(*churn));
     *churn = (struct churn){
         .cluster = cluster, .admin = admin_create(cluster, "churn"), .change.ended = true};
+    churn->step_turn = sim_world()->seed;
+    if (runs.mode == CHURN_FAILOVERS) {
+        enum sometimes last =
+            cluster->group_count > 1 ? S_FAILOVER_RANGE_DROP : S_FAILOVER_AFTER_MERGE;
+        runs.step_count = last - S_FAILOVER_LISTING + 1;
+    }
     tick(churn, NULL);
+    sim_after(admin_host(churn->admin), SIM_MS, poll_steps, NULL, churn, NULL);
     return churn;
 }
 
 void churn_pause(struct churn *churn)
 {
     if (churn != NULL) {
-        churn->paused = true;
+        churn->pauses++;
         SIM_CHECK(admin_wait(&churn->change, SIM_TEST_LIMIT_NS));
     }
 }
@@ -213,7 +335,7 @@ void churn_pause(struct churn *churn)
 void churn_resume(struct churn *churn)
 {
     if (churn != NULL) {
-        churn->paused = false;
+        churn->pauses--;
     }
 }
 

@@ -5,6 +5,7 @@
 #include "shardkv/machine/data_row.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"
+#include "sim/cluster/ranges/churn.h"
 
 #include <inttypes.h>
 
@@ -66,6 +67,16 @@ void range_check_rows(const struct kv_table *table, struct store store)
     store.ops->iterator_destroy(rows);
 }
 
+void range_count_transfer(const struct shard_record *before, const struct shard_record *after)
+{
+    struct key_interval had = shard_bounds_keys(before->bounds);
+    struct key_interval has = shard_bounds_keys(after->bounds);
+    if (before->state == SHARD_SERVING && after->state == SHARD_SERVING &&
+        !key_interval_is_empty(had) && !key_interval_covers(has, had)) {
+        sim_sometimes(key_interval_is_empty(has) ? S_RANGE_MERGED : S_RANGE_SPLIT);
+    }
+}
+
 /* ---- failovers ---- */
 
 /* SOMETIMES_COUNT: none. */
@@ -83,8 +94,11 @@ static enum sometimes step_of(const struct kv_table *table, const struct config 
                    ? S_FAILOVER_AFTER_MERGE
                    : S_FAILOVER_AFTER_SPLIT;
     }
+    if (newest == NULL || shard >= newest->shard_count) {
+        return SOMETIMES_COUNT;
+    }
     struct key_interval next = shard_map_keys(newest->map, shard);
-    if (newest->number <= table->config_number ||
+    if (newest->number <= table->config_number || key_interval_is_empty(keys_of(table, shard)) ||
         key_interval_covers(next, keys_of(table, shard))) {
         return SOMETIMES_COUNT;
     }
@@ -98,10 +112,11 @@ static bool range_step_is_active(const struct server *server, enum sometimes ste
         return false;
     }
     struct kv_table *table = kv_machine_table(server_machine(server));
-    struct config *newest = cluster_newest_config(server->cluster);
+    bool needs_newest = step == S_FAILOVER_BEFORE_SPLIT || step == S_FAILOVER_BEFORE_MERGE;
+    struct config *newest = needs_newest ? cluster_newest_config(server->cluster) : NULL;
     bool is_active = step == S_FAILOVER_FENCED && table->map != NULL &&
                      !key_interval_is_empty(table->map->fence);
-    for (uint32_t i = 0; i < table->shard_count && newest != NULL; i++) {
+    for (uint32_t i = 0; i < table->shard_count; i++) {
         is_active |= table->shards[i].bounds != NULL && step_of(table, newest, i) == step;
     }
     config_free(newest);
@@ -109,11 +124,20 @@ static bool range_step_is_active(const struct server *server, enum sometimes ste
     return is_active;
 }
 
-void range_count_failover(const struct server *server)
+struct server *range_leader_in_step(struct cluster *cluster, enum sometimes step)
 {
-    for (enum sometimes step = S_FAILOVER_FENCED; step <= S_FAILOVER_RANGE_DROP; step++) {
-        sim_sometimes_add(step, range_step_is_active(server, step));
+    if (step == S_FAILOVER_LISTING) {
+        return churn_is_requesting(cluster->churn) ? group_leader(&cluster->controllers) : NULL;
     }
+    for (uint32_t i = 0; i < cluster->group_count; i++) {
+        struct group *group = &cluster->groups[i];
+        for (uint32_t j = 0; j < group->server_count; j++) {
+            if (range_step_is_active(&group->servers[j], step)) {
+                return &group->servers[j];
+            }
+        }
+    }
+    return NULL;
 }
 
 struct search {
@@ -125,14 +149,7 @@ struct search {
 static bool find_leader(void *context)
 {
     struct search *search = context;
-    for (uint32_t i = 0; i < search->cluster->group_count; i++) {
-        struct group *group = &search->cluster->groups[i];
-        for (uint32_t j = 0; j < group->server_count; j++) {
-            if (range_step_is_active(&group->servers[j], search->step)) {
-                search->found = &group->servers[j];
-            }
-        }
-    }
+    search->found = range_leader_in_step(search->cluster, search->step);
     return search->found != NULL;
 }
 
@@ -141,6 +158,7 @@ struct server *range_crash_in_step(struct cluster *cluster, enum sometimes step,
 {
     struct search search = {.cluster = cluster, .step = step};
     if (sim_run_until(timeout_ns, find_leader, &search)) {
+        sim_sometimes(step);
         server_crash(search.found);
     }
     return search.found;

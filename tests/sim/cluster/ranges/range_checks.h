@@ -11,9 +11,12 @@ void range_check_overlaps(const struct kv_table *table, const struct kv_table *o
 /* Fails unless each ordered row is within a copy's bounds, and each TTL is in the right expiry index. */
 void range_check_rows(const struct kv_table *table, struct store store);
 
-/* Counts the steps, from S_FAILOVER_FENCED to S_FAILOVER_RANGE_DROP, that the end of this server interrupts. */
-void range_count_failover(const struct server *server);
-/* Crashes the first leader that is in this step, and returns it. NULL after the timeout. */
+/* Counts a split or merge in which a shard has given up keys between two of its records. */
+void range_count_transfer(const struct shard_record *before, const struct shard_record *after);
+
+/* A leader whose crash would interrupt this step, from S_FAILOVER_FENCED to S_FAILOVER_RANGE_DROP, or NULL. */
+struct server *range_leader_in_step(struct cluster *cluster, enum sometimes step);
+/* Waits for such a leader, crashes it, and returns it. NULL after the timeout. */
 struct server *range_crash_in_step(struct cluster *cluster, enum sometimes step,
                                    uint64_t timeout_ns);
 

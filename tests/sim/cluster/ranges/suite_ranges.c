@@ -14,7 +14,7 @@ enum { KEYS = 6, SCANS = 10, ROUNDS = 6, LOOPS = 3 };
 
 static struct shard_test *open_groups(void)
 {
-    churn_enable(true);
+    churn_set_mode(CHURN_RANGES);
     struct shard_test *test =
         shard_test_open(&(struct shard_test_options){.keys = KEYS, .snapshots = true});
     (void)cluster_join(test->cluster, (const uint64_t[]){100, 101, 102}, 3);
@@ -219,20 +219,6 @@ static void prefix_under_load(void)
 
 /* ---- a split that waits for an abandoned transaction ---- */
 
-static void change_range(struct shard_test *test, struct range_step step)
-{
-    struct config *config = cluster_query(test->cluster);
-    step.why = CONFIG_JOB_MOVE;
-    step.reported_config = config->number;
-    config_free(config);
-    struct msg_change_ranges_request request = {
-        .action = RANGE_ACTION_STEPS, .manual = true, .step_count = 1, .steps = {step}};
-    struct admin_change change;
-    admin_begin_change_ranges(test->cluster->admin, &request, &change);
-    SIM_CHECK(admin_wait(&change, SETTLE_NS));
-    SIM_CHECK_EQ(change.error, 0);
-}
-
 static void ignore_result(void *context, const struct skv_result *result)
 {
     (void)context;
@@ -279,8 +265,9 @@ static void split_waits(void)
 
     uint64_t waited = sim_sometimes_count(S_RANGE_CONFIG_WAITED);
     uint64_t begun_ns = sim_now_ns();
-    change_range(test, (struct range_step){
-                           .kind = RANGE_STEP_SPLIT, .shard = range, .key = bytes_of_string("ky")});
+    cluster_change_range(cluster, (struct range_step){.kind = RANGE_STEP_SPLIT,
+                                                      .shard = range,
+                                                      .key = bytes_of_string("ky")});
     (void)cluster_move(cluster, coordinator, 100);
     (void)cluster_move(cluster, (coordinator + 1) % SHARD_TEST_SHARDS, 102);
     (void)cluster_move(cluster, (coordinator + 1) % SHARD_TEST_SHARDS, 101);

@@ -31,13 +31,13 @@ struct run {
     struct linear_history *history;
     struct clerk clerks[CLUSTER_CLIENTS_MAX];
     struct loop loops[CLUSTER_CLIENTS_MAX];
-    char keys[CLUSTER_CLIENTS_MAX][8];
+    char keys[CLUSTER_CLIENTS_MAX][SIM_NAME_BYTES_MAX];
 };
 
 static void start_loops(struct run *run)
 {
     for (uint32_t i = 0; i < run->test->clients; i++) {
-        (void)snprintf(run->keys[i], sizeof(run->keys[i]), "%u", i);
+        clerk_key_of(i, run->keys[i]);
         struct loop_options options = {.number = i,
                                        .key = run->test->random_keys ? NULL : run->keys[i],
                                        .key_count = run->test->clients,

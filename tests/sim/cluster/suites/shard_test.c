@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "shardkv/machine/kv_machine.h"
+#include "sim/cluster/ranges/churn.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -46,11 +47,6 @@ void shard_test_close_broken(struct shard_test *test)
 
 void shard_test_close(struct shard_test *test)
 {
-    /* Splits leave a backlog of configs. Each lost call then costs a timeout, so no deadline holds
-     * before the losses end. */
-    if (test->cluster->churn != NULL) {
-        sim_world()->net = sim_net_reliable();
-    }
     cluster_wait_settled(test->cluster, SETTLE_NS);
     shard_test_check_all(test);
     shard_test_close_broken(test);
@@ -120,10 +116,19 @@ void shard_test_check_all(struct shard_test *test)
     }
 }
 
+void shard_test_pin_keys(struct shard_test *test)
+{
+    for (uint32_t i = 0; i < test->key_count && test->cluster->churn != NULL; i++) {
+        struct config *config = cluster_query(test->cluster);
+        churn_pin_key(test->cluster->churn, test->keys[i], config->owners[i % SHARD_TEST_SHARDS]);
+        config_free(config);
+    }
+}
+
 uint64_t shard_test_owner(struct shard_test *test, uint32_t key)
 {
     struct config *config = cluster_query(test->cluster);
-    uint64_t owner = config->owners[key % SHARD_TEST_SHARDS];
+    uint64_t owner = config->owners[shard_map_find(config->map, bytes_of_string(test->keys[key]))];
     config_free(config);
     return owner;
 }

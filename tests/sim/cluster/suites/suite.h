@@ -9,7 +9,7 @@ struct suite_test {
     void (*run)(void);
     uint32_t seeds;       /* run by default; 0: one */
     bool searched;        /* any seed will do: tests/soak.sh runs it for as long as it is told */
-    bool also_ordered;    /* "sim.NAMEOrdered" runs it on ordered keys (ranges/churn.h) */
+    bool also_ordered;    /* "NAMEOrdered" runs it on ordered keys (ranges/churn.h) */
     bool sees_everything; /* over its default seeds no counter of sometimes.h that happens `often`
                              may stay 0 */
 };
@@ -43,6 +43,7 @@ struct suite_list suite_fill(void);
 struct suite_list suite_scrub(void);
 struct suite_list suite_watch(void);
 struct suite_list suite_ranges(void);
+struct suite_list suite_wide_txns(void);
 struct suite_list suite_swarm(void);
 
 #endif

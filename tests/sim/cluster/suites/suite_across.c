@@ -95,24 +95,50 @@ static void cut_client(const struct shard_test *test, const struct clerk *clerk,
     }
 }
 
-/* Checks that all keys hold what the transaction writes, or that none does. Until its outcome is known,
- * it may commit between two gets, so all keys are then read from the first hit on. */
-static bool read_all(struct clerk *clerk, const char *written, const struct answer *answer)
+/* A snapshot sees all of the transaction or nothing, whenever it commits. */
+static bool snapshot_holds(struct clerk *clerk, const char *written)
+{
+    char names[KEYS][SIM_NAME_BYTES_MAX];
+    struct skv_key keys[KEYS];
+    struct skv_result results[KEYS];
+    for (uint32_t i = 0; i < KEYS; i++) {
+        clerk_key_of(i, names[i]);
+        keys[i] = (struct skv_key){names[i], strlen(names[i])};
+    }
+    struct sim_host *former = sim_enter(clerk->host);
+    SIM_CHECK_EQ(skv_snapshot(clerk->client, keys, KEYS, clerk->timeout_ms, results), SKV_OK);
+    sim_leave(former);
+    uint32_t found = 0;
+    for (uint32_t i = 0; i < KEYS; i++) {
+        found += bytes_equal(bytes_of(results[i].value, results[i].value_size),
+                             bytes_of_string(written));
+        skv_result_free(&results[i]);
+    }
+    SIM_CHECK(found == 0 || found == KEYS);
+    return found == KEYS;
+}
+
+/* Checks that the transaction takes effect at one instant: after one read has seen it, every key must
+ * hold its value. That instant may be between two gets only while the call is in flight or its outcome
+ * is unknown (docs/concepts/guarantees.md). */
+static bool read_all(struct clerk *clerk, const char *written, const struct answer *answer,
+                     bool was_seen)
 {
     uint32_t found = 0;
     struct buf value = {0};
     uint64_t begun_ns = sim_now_ns();
     bool may_commit = !answer->ended || answer->result.outcome == SKV_UNKNOWN;
+    was_seen = (sim_between(0, 2) == 0 && snapshot_holds(clerk, written)) || was_seen;
     for (uint32_t i = 0, end = KEYS; i < end; i++) {
         char key[SIM_NAME_BYTES_MAX];
         clerk_key_of(i % KEYS, key);
         clerk_get(clerk, key, &value);
         bool holds = bytes_equal(buf_view(&value), bytes_of_string(written));
-        end = may_commit && holds && found == 0 ? i + KEYS : end;
+        end = may_commit && !was_seen && holds && found == 0 ? i + KEYS : end;
         found += holds;
     }
     buf_deinit(&value);
-    if (found != 0 && found != KEYS) {
+    if ((was_seen || found != 0) && found != KEYS) {
         SIM_FAIL("%u of %d keys hold '%s'", found, KEYS, written);
     }
     SIM_CHECK_CMP(sim_now_ns() - begun_ns, <, FREE_MS * SIM_MS);
@@ -141,14 +167,14 @@ static void disappear(struct shard_test *test, struct clerk *owner, struct clerk
     if (sim_between(0, 2) == 0) {
         disturb(test);
     }
-    bool done = read_all(other, written, &answer);
+    bool done = read_all(other, written, &answer, false);
     sim_sometimes_add(S_TXN_LEFT_DONE, done && !answer.ended);
     sim_sometimes_add(S_TXN_LEFT_UNDONE, !done && !answer.ended);
     sim_run(sim_between(0, GONE_MS) * SIM_MS);
     cut_client(test, owner, false);
     bool ended = sim_run_until(SETTLE_NS, has_answer, &answer);
     SIM_CHECK(ended);
-    done = read_all(other, written, &answer);
+    done = read_all(other, written, &answer, done);
     bool told = answer.result.outcome == SKV_UNKNOWN || (answer.result.outcome == SKV_DONE) == done;
     if (!told) {
         SIM_FAIL("%s is %s, and was said to be: %s", written, done ? "there" : "not there",
@@ -185,7 +211,7 @@ static void many_at_once(void)
         char keys[2][SIM_NAME_BYTES_MAX];
         struct skv_step steps[2];
         for (uint32_t j = 0; j < 2; j++) {
-            (void)snprintf(keys[j], sizeof(keys[j]), "many%u.%u", i, j);
+            (void)snprintf(keys[j], sizeof(keys[j]), "k%u.%u", j * 5 + i % 5, i);
             steps[j] = (struct skv_step){.kind = SKV_THEN_PUT,
                                          .key = keys[j],
                                          .key_size = strlen(keys[j]),
@@ -201,7 +227,7 @@ static void many_at_once(void)
     for (uint32_t i = 0; i < MANY; i++) {
         for (uint32_t j = 0; j < 2; j++) {
             char key[SIM_NAME_BYTES_MAX];
-            (void)snprintf(key, sizeof(key), "many%u.%u", i, j);
+            (void)snprintf(key, sizeof(key), "k%u.%u", j * 5 + i % 5, i);
             clerk_get(&other, key, &values[j]);
         }
         SIM_CHECK_EQ(values[0].size, values[1].size);
@@ -674,6 +700,7 @@ struct suite_list suite_across(void)
          .searched = true},
         {.name = "sim.ManyTransactionsWithoutOwner",
          .run = many_at_once,
+         .also_ordered = true,
          .seeds = 3,
          .searched = true},
         {.name = "sim.TransactionsTogether", .run = crowd, .seeds = 3, .searched = true},

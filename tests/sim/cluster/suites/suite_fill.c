@@ -16,6 +16,8 @@
 enum { FILLS = 40, ROWS = 6, VALUE_BYTES = 700, KEY_TEXT_BYTES = 32, SHARD = 3 };
 
 struct attempt {
+    uint64_t map_version;
+    uint32_t shard;
     uint32_t number;
     bool ended;
     enum err_outcome outcome;
@@ -33,7 +35,11 @@ struct test {
 static const char *key_of(const struct test *test, uint32_t number, uint32_t row,
                           char out[KEY_TEXT_BYTES])
 {
-    snprintf(out, KEY_TEXT_BYTES, "%s%03u/%u", test->tag, number, row);
+    if (test->shards->cluster->churn != NULL) { /* splits at "k1" to "k9" divide some tables */
+        snprintf(out, KEY_TEXT_BYTES, "k%03u/", (number * ROWS + row) * 4);
+    } else {
+        snprintf(out, KEY_TEXT_BYTES, "%s%03u/%u", test->tag, number, row);
+    }
     return out;
 }
 
@@ -76,7 +82,8 @@ static struct rpc_channel *start_fill(struct test *test, const struct server *se
                                         bytes_of_string(value_of(attempt->number, value))});
     }
     msg_fill_request_encode(
-        &(struct msg_fill_request){.shard = SHARD,
+        &(struct msg_fill_request){.header.map_version = attempt->map_version,
+                                   .shard = attempt->shard,
                                    .rows = buf_view(&rows),
                                    .rows_crc32c = crc32c_extend(0, rows.data, rows.size)},
         &request);
@@ -92,7 +99,7 @@ static struct rpc_channel *start_fill(struct test *test, const struct server *se
 }
 
 /* Around the moment at which the table is on its way. */
-static void disturb(struct test *test, struct group *group)
+static void disturb(struct test *test, struct group *group, uint32_t shard)
 {
     struct server *server = &group->servers[sim_between(0, 2)];
     sim_run(sim_between(0, 8000) * (SIM_MS / 1000));
@@ -110,7 +117,7 @@ static void disturb(struct test *test, struct group *group)
         group_start(group);
         break;
     case 4:
-        (void)cluster_move(test->shards->cluster, SHARD, group->id == 100 ? 101 : 100);
+        (void)cluster_move(test->shards->cluster, shard, group->id == 100 ? 101 : 100);
         break;
     default:
         break;
@@ -120,11 +127,14 @@ static void disturb(struct test *test, struct group *group)
 static void run_attempt(struct test *test, struct attempt *attempt)
 {
     struct config *config = cluster_query(test->shards->cluster);
-    struct group *group = shard_test_group(test->shards, config->owners[SHARD]);
+    char key[KEY_TEXT_BYTES];
+    attempt->map_version = config->map->version;
+    attempt->shard =
+        shard_map_find(config->map, bytes_of_string(key_of(test, attempt->number, 0, key)));
+    struct group *group = shard_test_group(test->shards, config->owners[attempt->shard]);
     config_free(config);
     const struct server *leader = group_wait_leader(group);
     struct clerk_pending put = {.ended = true};
-    char key[KEY_TEXT_BYTES];
     attempt->written_to = sim_between(0, 4) == 0;
     if (attempt->written_to) { /* gets into the log before the table is made, or after */
         clerk_begin(&test->shards->clerk, SKV_PUT, key_of(test, attempt->number, 0, key),
@@ -132,7 +142,7 @@ static void run_attempt(struct test *test, struct attempt *attempt)
         sim_run(sim_between(0, 500) * (SIM_MS / 1000));
     }
     struct rpc_channel *channel = start_fill(test, leader, attempt);
-    disturb(test, group);
+    disturb(test, group, attempt->shard);
     bool ended = sim_run_until(SETTLE_NS, has_ended, attempt) && clerk_wait(&put, SETTLE_NS);
     SIM_CHECK_EQ(put.result.code, SKV_OK);
     clerk_pending_deinit(&put);
@@ -209,6 +219,7 @@ struct suite_list suite_fill(void)
     static const struct suite_test tests[] = {
         {.name = "sim.TablesOutliveFaults",
          .run = tables_outlive_faults,
+         .also_ordered = true,
          .seeds = 10,
          .searched = true},
     };

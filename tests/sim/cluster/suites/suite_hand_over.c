@@ -354,9 +354,9 @@ struct suite_list suite_hand_over(void)
         {.name = "sim.WritersAreSlowedDown", .run = writers_are_slowed_down},
         {.name = "sim.SilentReplicaHoldsUpNoHandOver", .run = silent_replica_holds_up_no_hand_over},
         {.name = "sim.ChangesAcrossHandOvers", .run = changes_across_hand_overs},
-        {.name = "sim.ShardsAreSwapped", .run = shards_are_swapped},
+        {.name = "sim.ShardsAreSwapped", .run = shards_are_swapped, .also_ordered = true},
         {.name = "sim.DestinationLeaves", .run = destination_leaves},
-        {.name = "sim.ChangesWhileJobsRun", .run = changes_while_jobs_run},
+        {.name = "sim.ChangesWhileJobsRun", .run = changes_while_jobs_run, .also_ordered = true},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

@@ -294,7 +294,7 @@ struct suite_list suite_kvraft_faults(void)
 {
     static const struct suite_test tests[] = {
         {.name = "kvraft.TestSpeed", .run = speed},
-        {.name = "kvraft.TestUnreliableOneKey", .run = unreliable_one_key},
+        {.name = "kvraft.TestUnreliableOneKey", .run = unreliable_one_key, .also_ordered = true},
         {.name = "kvraft.TestOnePartition", .run = one_partition},
         {.name = "kvraft.TestSnapshotRPC", .run = snapshot_rpc},
         {.name = "kvraft.TestSnapshotSize", .run = snapshot_size},

@@ -197,7 +197,10 @@ static void damaged_frame(void)
 struct suite_list suite_rare(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "sim.LastGroupLeaves", .run = last_group_leaves, .searched = true},
+        {.name = "sim.LastGroupLeaves",
+         .run = last_group_leaves,
+         .also_ordered = true,
+         .searched = true},
         {.name = "sim.RottenHeader", .run = rotten_header, .searched = true},
         {.name = "sim.DamagedFrame", .run = damaged_frame, .searched = true},
     };

@@ -1,12 +1,13 @@
 /* Replicas compare what their disks have, in a whole cluster: one lies, two lie, leaders change, a shard
  * leaves meanwhile. */
-#include "support/fake_store.h"
 #include "raft/runtime/node.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/kv_machine.h"
 #include "shardkv/service/checksum/scrubber.h"
+#include "sim/cluster/ranges/churn.h"
 #include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/suites/suite.h"
+#include "support/fake_store.h"
 
 #include "base/assert.h"
 
@@ -62,6 +63,7 @@ static void begin(struct group *group)
     struct kv_command command;
     struct buf payload = {0};
     bool done = false;
+    churn_pause(group->servers[0].cluster->churn); /* a failover would lose the command */
     struct server *leader = group_wait_leader(group);
     struct kv_table *table = kv_machine_table(server_machine(leader));
     int error = scrub_begin(table, 0, &command);
@@ -74,6 +76,7 @@ static void begin(struct group *group)
     SIM_CHECK_EQ(error, 0);
     bool ended = sim_run_until(SETTLE_NS, is_true, &done);
     SIM_CHECK(ended);
+    churn_resume(group->servers[0].cluster->churn);
 }
 
 /* A round is over, and nobody is known to differ. */

@@ -1,10 +1,11 @@
 /* The course's tests of shards: who serves what, and that moved shards are whole, gone at the
  * source, and in nobody's way. */
+#include "base/rpc/rpc.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/shard_hash.h"
 #include "raft/runtime/node.h"
-#include "base/rpc/rpc.h"
+#include "sim/cluster/ranges/churn.h"
 #include "sim/cluster/suites/shard_test.h"
 #include "sim/cluster/suites/suite.h"
 
@@ -32,6 +33,7 @@ static void static_shards(void)
     shard_test_put_all(test, 20);
     shard_test_check_all(test);
     cluster_wait_settled(test->cluster, SETTLE_NS);
+    shard_test_pin_keys(test);
     bool alive[KEYS];
     uint32_t alive_count = 0;
     for (uint32_t i = 0; i < KEYS; i++) {
@@ -74,6 +76,10 @@ static int ask_directly(struct rpc *rpc, const struct server *server, const char
     SIM_CHECK_EQ(error, 0);
     struct msg_get_request request = {.header = {.cluster_id = cluster_id_of_name(CLUSTER_NAME)},
                                       .key = bytes_of_string(key)};
+    struct config *config = cluster_newest_config(server->cluster);
+    SIM_CHECK(config != NULL);
+    request.header.map_version = config->map->version;
+    config_free(config);
     struct buf bytes = {0};
     msg_get_request_encode(&request, &bytes);
     buf_clear(reply);
@@ -137,6 +143,7 @@ static void ask_with_a_false_config(struct shard_test *test)
         sim_cut_both(clerk.host, controllers->servers[i].host, true);
     }
     (void)cluster_join_one(test->cluster, 101);
+    shard_test_pin_keys(test);
     cluster_wait_settled(test->cluster, SETTLE_NS);
     for (uint32_t i = 0; i < test->key_count; i++) {
         clerk_check(&clerk, test->keys[i], (const char *)test->values[i].data);
@@ -169,6 +176,9 @@ static void join_leave(void)
     shard_test_check_all(test);
     shard_test_append_all(test);
     sim_run(1 * SIM_S); /* the course's time for the shards to move */
+    if (test->cluster->churn != NULL) { /* a failover may have used up that time */
+        cluster_wait_settled(test->cluster, SETTLE_NS);
+    }
     group_crash(shard_test_group(test, 100));
     shard_test_check_all(test);
     group_start(shard_test_group(test, 100));
@@ -284,6 +294,7 @@ static void challenge_delete(void)
     }
     (void)cluster_join(cluster, (const uint64_t[]){101, 102}, 2);
     shard_test_check_all(test);
+    churn_pause(cluster->churn); /* a migrating range is stored twice */
     cluster_wait_settled(cluster, SETTLE_NS);
     sim_run(1 * SIM_S); /* followers apply the last of it */
     uint64_t total = 0;
@@ -310,6 +321,7 @@ static void challenge_unaffected(void)
         shard_test_put(test, i, "100");
     }
     (void)cluster_join_one(cluster, 101);
+    shard_test_pin_keys(test);
     bool owned[KEYS];
     for (uint32_t i = 0; i < KEYS; i++) {
         owned[i] = shard_test_owner(test, i) == 101;
@@ -342,6 +354,7 @@ static void challenge_partial(void)
     struct shard_test *test = open_test(KEYS, false);
     struct cluster *cluster = test->cluster;
     (void)cluster_join(cluster, (const uint64_t[]){100, 101, 102}, 3);
+    shard_test_pin_keys(test);
     sim_run(1 * SIM_S);
     bool owned[KEYS];
     uint32_t owned_count = 0;
@@ -370,14 +383,14 @@ static void challenge_partial(void)
 struct suite_list suite_shardkv(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "shardkv.StaticShards", .run = static_shards},
-        {.name = "shardkv.Rejection", .run = rejection},
-        {.name = "shardkv.JoinLeave", .run = join_leave},
-        {.name = "shardkv.Snapshot", .run = snapshot},
-        {.name = "shardkv.MissChange", .run = miss_change},
-        {.name = "shardkv.Challenge1Delete", .run = challenge_delete},
-        {.name = "shardkv.Challenge2Unaffected", .run = challenge_unaffected},
-        {.name = "shardkv.Challenge2Partial", .run = challenge_partial},
+        {.name = "shardkv.StaticShards", .run = static_shards, .also_ordered = true},
+        {.name = "shardkv.Rejection", .run = rejection, .also_ordered = true},
+        {.name = "shardkv.JoinLeave", .run = join_leave, .also_ordered = true},
+        {.name = "shardkv.Snapshot", .run = snapshot, .also_ordered = true},
+        {.name = "shardkv.MissChange", .run = miss_change, .also_ordered = true},
+        {.name = "shardkv.Challenge1Delete", .run = challenge_delete, .also_ordered = true},
+        {.name = "shardkv.Challenge2Unaffected", .run = challenge_unaffected, .also_ordered = true},
+        {.name = "shardkv.Challenge2Partial", .run = challenge_partial, .also_ordered = true},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

@@ -7,6 +7,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 enum { KEYS = 10 };
 
@@ -223,6 +224,7 @@ static void progress_shutdown(void)
     (void)cluster_join(cluster, (const uint64_t[]){100, 101, 102}, 3);
     shard_test_put_all(test, 10);
     cluster_wait_settled(cluster, SETTLE_NS);
+    shard_test_pin_keys(test);
     bool elsewhere[KEYS];
     for (uint32_t i = 0; i < KEYS; i++) {
         elsewhere[i] = shard_test_owner(test, i) != 102;
@@ -261,6 +263,22 @@ static void progress_join(void)
 
 /* ---- administrators ---- */
 
+/* Checks that exactly `count` configs follow config `first`. Under churn.h, only joins and leaves count. */
+static void check_changes(struct cluster *cluster, uint64_t first, uint64_t count)
+{
+    struct config *config = cluster_query(cluster);
+    uint64_t found = cluster->churn == NULL ? config->number - first : 0;
+    while (cluster->churn != NULL && config->number > first) {
+        struct config *before = cluster_query_number(cluster, config->number - 1);
+        found += memcmp(before->owners, config->owners,
+                        SHARD_TEST_SHARDS * sizeof(*config->owners)) != 0;
+        config_free(config);
+        config = before;
+    }
+    config_free(config);
+    SIM_CHECK_EQ(found, count);
+}
+
 /* A change is asked for and the controllers crash; when they are back it ends, and has been made
  * once. */
 static void recover_ctrler(void)
@@ -285,9 +303,9 @@ static void recover_ctrler(void)
         bool ended = admin_wait(&change, 30 * SIM_S);
         SIM_CHECK(ended);
         SIM_CHECK_EQ(change.error, 0);
-        number++;
+        check_changes(cluster, number, 1);
+        number = change.number;
         struct config *config = cluster_query(cluster);
-        SIM_CHECK_EQ(config->number, number);
         const struct config_group *group = config_find_group(config, id);
         SIM_CHECK_EQ(group != NULL && !group->departed, round % 2 == 0);
         config_free(config);
@@ -304,13 +322,13 @@ static void check_config(struct cluster *cluster, const uint64_t *ids, size_t co
     for (uint32_t shard = 0; shard < config->shard_count; shard++) {
         bool found = false;
         for (size_t i = 0; i < count; i++) {
-            shares[i] += config->owners[shard] == ids[i];
+            shares[i] += shard < SHARD_TEST_SHARDS && config->owners[shard] == ids[i];
             found = found || config->owners[shard] == ids[i];
         }
         SIM_CHECK(found);
     }
     for (size_t i = 0; i < count; i++) {
-        SIM_CHECK_CMP(shares[i], >=, config->shard_count / count);
+        SIM_CHECK_CMP(shares[i], >=, SHARD_TEST_SHARDS / count);
     }
     config_free(config);
 }
@@ -340,12 +358,9 @@ static void concurrent_reliable(void)
             SIM_CHECK_EQ(changes[i].error, 0);
         }
         SIM_CHECK_CMP(changes[0].number, !=, changes[1].number);
-        number += 2;
         sim_run(sim_between(0, 400) * SIM_MS);
     }
-    struct config *config = cluster_query(cluster);
-    SIM_CHECK_EQ(config->number, number);
-    config_free(config);
+    check_changes(cluster, number, 2ull * 9);
     check_config(cluster, (const uint64_t[]){100, 101, 102}, 3);
     shard_test_appenders_stop(test);
     admin_destroy(admins[0]);
@@ -381,9 +396,7 @@ static void partition_controller(void)
         SIM_CHECK(ended);
         SIM_CHECK_EQ(change.error, 0); /* the retries carried one sequence: made once, said once */
         SIM_CHECK_CMP(change.number, !=, number);
-        struct config *config = cluster_query(cluster);
-        SIM_CHECK_EQ(config->number, change.number > number ? change.number : number);
-        config_free(config);
+        check_changes(cluster, change.number > number ? change.number : number, 0);
         check_config(cluster, (const uint64_t[]){100, first, second}, 3);
         (void)cluster_leave(cluster, (const uint64_t[]){first, second}, 2);
         sim_run(sim_between(0, 500) * SIM_MS);
@@ -396,17 +409,17 @@ static void partition_controller(void)
 struct suite_list suite_shardkv_changes(void)
 {
     static const struct suite_test tests[] = {
-        {.name = "shardkv.Concurrent1", .run = concurrent_1},
-        {.name = "shardkv.Concurrent2", .run = concurrent_2},
-        {.name = "shardkv.Concurrent3", .run = concurrent_3},
-        {.name = "shardkv.Unreliable1", .run = unreliable_1},
-        {.name = "shardkv.Unreliable2", .run = unreliable_2},
-        {.name = "shardkv.Unreliable3", .run = unreliable_3},
-        {.name = "shardkv.ProgressShutdown", .run = progress_shutdown},
+        {.name = "shardkv.Concurrent1", .run = concurrent_1, .also_ordered = true},
+        {.name = "shardkv.Concurrent2", .run = concurrent_2, .also_ordered = true},
+        {.name = "shardkv.Concurrent3", .run = concurrent_3, .also_ordered = true},
+        {.name = "shardkv.Unreliable1", .run = unreliable_1, .also_ordered = true},
+        {.name = "shardkv.Unreliable2", .run = unreliable_2, .also_ordered = true},
+        {.name = "shardkv.Unreliable3", .run = unreliable_3, .also_ordered = true},
+        {.name = "shardkv.ProgressShutdown", .run = progress_shutdown, .also_ordered = true},
         {.name = "shardkv.ProgressJoin", .run = progress_join},
-        {.name = "shardkv.RecoverCtrler", .run = recover_ctrler},
-        {.name = "shardkv.ConcurrentReliable", .run = concurrent_reliable},
-        {.name = "shardkv.PartitionController", .run = partition_controller},
+        {.name = "shardkv.RecoverCtrler", .run = recover_ctrler, .also_ordered = true},
+        {.name = "shardkv.ConcurrentReliable", .run = concurrent_reliable, .also_ordered = true},
+        {.name = "shardkv.PartitionController", .run = partition_controller, .also_ordered = true},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
 }

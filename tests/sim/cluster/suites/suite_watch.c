@@ -448,9 +448,9 @@ static void watch_through_faults(void)
     struct shard_test *test = shard_test_open(
         &(struct shard_test_options){.snapshots = snapshots, .unreliable = unreliable});
     (void)cluster_join(test->cluster, (const uint64_t[]){100, 101}, 2);
-    if (churn_is_enabled()) { /* each loss breaks a stream, which has several times as many shards to resume */
-        sim_world()->net.loss_permille /= 8;
-    }
+    /* A watcher resumes with one message per shard. If each could break the stream by itself, the
+     * chance to resume would fall exponentially with the number of ranges. */
+    sim_world()->net.coalesces = churn_is_enabled();
     struct scene *scene = scene_open(test, unreliable || snapshots);
     for (uint32_t i = 0; i < FAULTS; i++) {
         sim_run(sim_between(100, 2500) * SIM_MS);
