@@ -116,6 +116,13 @@ void shard_test_check_all(struct shard_test *test)
     }
 }
 
+void shard_test_churn(struct shard_test *test)
+{
+    if (test->cluster->churn != NULL) {
+        sim_run(2 * SIM_S);
+    }
+}
+
 void shard_test_pin_keys(struct shard_test *test)
 {
     for (uint32_t i = 0; i < test->key_count && test->cluster->churn != NULL; i++) {

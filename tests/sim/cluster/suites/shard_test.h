@@ -52,6 +52,8 @@ void shard_test_check_all(struct shard_test *test);
 /* Large values in shard 0, so that it takes some time to copy. */
 void shard_test_fill(struct shard_test *test);
 void shard_test_check_filled(struct shard_test *test);
+/* On ordered keys, lets ranges change for a while. For tests whose own steps leave no time for that. */
+void shard_test_churn(struct shard_test *test);
 /* Gives each ordered key to the group that would have it if it were hashed (churn_pin_key). */
 void shard_test_pin_keys(struct shard_test *test);
 /* Which group the newest config gives the key's shard to. */

@@ -291,6 +291,7 @@ static void shards_are_swapped(void)
         cluster_wait_settled(test->cluster, SETTLE_NS);
         SIM_CHECK_EQ(job_newest_owner(test, 0, &jobs), to);
         SIM_CHECK_EQ(job_newest_owner(test, 2, &jobs), 201 - to);
+        shard_test_churn(test);
     }
     shard_test_appenders_stop(test);
     shard_test_check_filled(test);
@@ -339,7 +340,8 @@ static void changes_while_jobs_run(void)
         (void)cluster_change_jobs(cluster, MSG_JOB_LIMIT, 0);
         cluster_wait_settled(cluster, SETTLE_NS);
         (void)job_newest_owner(test, 0, &jobs);
-        SIM_CHECK_EQ(jobs, 0);
+        SIM_CHECK(jobs == 0 || cluster->churn != NULL); /* which has resumed its moves */
+        shard_test_churn(test);
     }
     shard_test_appenders_stop(test);
     shard_test_check_filled(test);

@@ -285,6 +285,7 @@ static void challenge_delete(void)
     shard_test_put_all(test, DELETE_VALUE_BYTES);
     for (uint32_t round = 0; round < 2; round++) {
         (void)cluster_join_one(cluster, 101);
+        shard_test_churn(test);
         shard_test_check_all(test);
         (void)cluster_leave_one(cluster, 100);
         shard_test_check_all(test);

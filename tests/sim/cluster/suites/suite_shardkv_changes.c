@@ -309,6 +309,7 @@ static void recover_ctrler(void)
         const struct config_group *group = config_find_group(config, id);
         SIM_CHECK_EQ(group != NULL && !group->departed, round % 2 == 0);
         config_free(config);
+        shard_test_churn(test);
     }
     shard_test_appenders_stop(test);
     shard_test_close(test);
