@@ -12,6 +12,7 @@ ROOT = HERE.parents[2]
 BUILD = Path(sys.argv[1]).resolve()
 sys.path += [str(ROOT / path) for path in ("tests/support/python", "tests/docs")]
 
+import ordered  # noqa: E402
 from checks import run_tests  # noqa: E402
 from nodes import Nodes, wait_for  # noqa: E402
 from pages import blocks  # noqa: E402
@@ -50,14 +51,21 @@ class Go(unittest.TestCase):
         self.environment |= {f"SHARDKV_TLS_{name.upper()}": str(path) for name, path in files.items()}
         self.environment |= {"SHARDKV_CONTROLLERS": cluster.addresses, "READER_TOKEN": token}
 
-    def run_suite(self, build_flags: list[str], test_flags: list[str]) -> None:
+    def run_suite(self, build_flags: list[str], test_flags: list[str], bounds: tuple[str, ...] = ()) -> None:
         self.run_program(ROOT / "client/go/go.sh", "test", "-c", "-vet=off", "-o", "suite", *build_flags, *sorted(HERE.glob("go/*.go")))
         self.run_program("protoc", f"-I{ROOT}/proto", "-oapi.descriptors", "shardkv_api.proto")
         self.start_cluster("go/")
+        if bounds:
+            ordered.add(self.cluster, "go/")
+        for bound in bounds:
+            ordered.split(self.cluster, bound)
         print(self.run_program("./suite", "-test.v", "-test.timeout=240s", *test_flags))
 
     def test_Client(self) -> None:
         self.run_suite([], ["-test.run=^Test[A-Z]"])  # test_Race also runs the cases named Test_Full...
+
+    def test_Ordered(self) -> None:
+        self.run_suite([], ["-test.run=^Test[A-Z]"], bounds=("go/TestL", "go/TestT"))
 
     def test_Race(self) -> None:
         self.run_suite(["-race"], [])

@@ -15,6 +15,7 @@ BUILD = Path(sys.argv[1]).resolve()
 sys.path += [str(ROOT / path) for path in ("tests/support", "tests/support/python", "client/python")]
 
 import node_package  # noqa: E402
+import ordered  # noqa: E402
 import secured_cluster  # noqa: E402
 from checks import run_tests  # noqa: E402
 from cluster import Cluster  # noqa: E402
@@ -107,6 +108,16 @@ class Node(Language):
     def test_Locks(self):
         self.start_cluster()
         self.run_program("node", "locks.test.mjs", ",".join(self.cluster.replicas), environment=self.cluster.environment)
+
+    def test_Ordered(self):
+        """The bounds divide the keys of the scans, watches and transactions."""
+        self.start_cluster()
+        for prefix, bound in (("row/", "row/01"), ("w/", "w/b"), ("bulk/", "bulk/02"), ("own/", "own/b"), ("many/", "many/001"),
+                              (b"p", b"p\xff\xff")):
+            ordered.add(self.cluster, prefix)
+            ordered.split(self.cluster, bound)
+        for suite in (["--test-name-pattern=^(scans|a watch|a cursor|bulk)", "calls.test.mjs"], ["transactions.test.mjs"]):
+            self.run_program("node", *suite, ",".join(self.cluster.replicas), environment=self.cluster.environment)
 
     def test_Failover(self):
         self.start_cluster()
