@@ -13,6 +13,7 @@
 
 #define LOOK_NS  (30 * NS_PER_S) /* servers count operations while they are asked once a minute */
 #define RANGE_NS (2 * NS_PER_S)
+#define POLL_NS  (5 * NS_PER_S)
 enum { FOLLOW_UP_SPEED = 3 }; /* a split is often followed by a move, or by further splits */
 
 struct balancer {
@@ -241,7 +242,8 @@ int balancer_create(const struct balancer_options *options, struct balancer **ou
 {
     struct balancer *balancer = mem_calloc(1, sizeof(*balancer));
     balancer->options = *options;
-    balancer->poller = group_poller_create(options->rpc, options->clock);
+    balancer->poller = group_poller_create(&(struct group_poller_options){
+        .rpc = options->rpc, .clock = options->clock, .timeout_ns = POLL_NS});
     balancer->hash = hash_balance_create(options->least);
     pthread_mutex_init(&balancer->mutex, NULL);
     int error = thread_start(&balancer->thread, "balancer", run, balancer);

@@ -4,9 +4,9 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/node/link.h"
+#include "shardctrler/balance/group_poll.h"
 #include "shardctrler/change.h"
 #include "shardctrler/history/truncator.h"
-#include "shardctrler/ordered/survey.h"
 #include "shardctrler/roles_request.h"
 
 #include <stdlib.h>
@@ -218,21 +218,25 @@ struct older_restore {
     struct rpc_call *call;
     struct msg_request_header header;
     struct blob *request;
-    uint32_t group_count;
+    struct config *config;
+    struct group_poller *poller;
 };
-#define RESTORE_SURVEY_NS (800 * NS_PER_MS) /* less than one attempt of a client */
+#define RESTORE_POLL_NS (800 * NS_PER_MS) /* less than one attempt of a client */
 
-static void restore_surveyed(void *context, const struct msg_status_response *statuses,
-                             size_t count)
+static void restore_polled(void *context, const struct group_poll *poll)
 {
     struct older_restore *restore = context;
     bool has_map = false;
-    bool is_known = count == restore->group_count ||
-                    node_members_level(restore->service->node) < NODE_LEVEL_V0_4;
-    for (size_t i = 0; i < count; i++) {
-        has_map |= statuses[i].map != NULL;
-        is_known |= statuses[i].shard_count > 0; /* each new prefix fences all hash shards */
+    bool all_answered = true;
+    bool is_known = node_members_level(restore->service->node) < NODE_LEVEL_V0_4;
+    for (size_t i = 0; i < poll->group_count; i++) {
+        const struct msg_status_response *status = polled_group_status(&poll->groups[i]);
+        has_map |= status != NULL && status->map != NULL;
+        all_answered &= status != NULL;
+        /* Each new prefix fences all hash shards. */
+        is_known |= status != NULL && status->shard_count > 0;
     }
+    is_known |= all_answered;
     if (has_map) {
         reply_change(restore->service, restore->call, ERR_UNSUPPORTED,
                      "the groups use ordered prefixes; restore with shardctl 0.4.0 or later");
@@ -245,7 +249,28 @@ static void restore_surveyed(void *context, const struct msg_status_response *st
                        blob_view(restore->request));
     }
     blob_unref(restore->request);
+    group_poller_destroy(restore->poller);
+    config_free(restore->config);
     free(restore);
+}
+
+/* takes `restore` */
+static void poll_before_restore(struct older_restore *restore)
+{
+    const struct service *service = restore->service;
+    const struct msg_status_request request = {
+        .cluster_id = service->options.cluster_id, .without_sizes = true, .with_map = true};
+    /* A group may have joined again, or been recovered, since the config was saved. */
+    for (uint32_t i = 0; i < restore->config->group_count; i++) {
+        restore->config->groups[i].departed = false;
+        restore->config->groups[i].foundation = 0;
+    }
+    restore->poller =
+        group_poller_create(&(struct group_poller_options){.rpc = service->options.rpc,
+                                                           .clock = clock_system(),
+                                                           .timeout_ns = RESTORE_POLL_NS,
+                                                           .leaders_suffice = true});
+    group_poller_start(restore->poller, restore->config, request, restore_polled, restore);
 }
 
 static void propose_restore(struct service *service, struct rpc_call *call,
@@ -259,14 +284,12 @@ static void propose_restore(struct service *service, struct rpc_call *call,
         refuse_level(service, call);
     } else if (is_valid && !message->keeps_ranges && service->options.rpc != NULL &&
                node_is_leader(service->node)) {
-        const struct older_restore restore = {service, call, message->header, blob_copy(request),
-                                              newest->group_count};
-        survey_start(&(struct survey_options){.rpc = service->options.rpc,
-                                              .cluster_id = service->options.cluster_id,
-                                              .timeout_ns = RESTORE_SURVEY_NS,
-                                              .done = restore_surveyed,
-                                              .context = mem_dup(&restore, sizeof(restore))},
-                     newest);
+        const struct older_restore restore = {.service = service,
+                                              .call = call,
+                                              .header = message->header,
+                                              .request = blob_copy(request),
+                                              .config = config_clone(newest)};
+        poll_before_restore(mem_dup(&restore, sizeof(restore)));
     } else {
         propose_change(service, call, CONFIG_COMMAND_RESTORE, &message->header, request);
     }

@@ -1,19 +1,18 @@
 /* See fence_driver.h. A shard that was clear under the fence stays so, because its later owners have the
- * fence too. The results of several surveys therefore add up. */
+ * fence too. The results of several polls therefore add up. */
 #include "shardctrler/ordered/fence_driver.h"
 
 #include "base/log.h"
 #include "base/threads/ticker.h"
 #include "proto/ranges/messages_ranges.h"
 #include "proto/request/request_id.h"
-#include "shardctrler/ordered/survey.h"
+#include "shardctrler/balance/group_poll.h"
 
 #include <inttypes.h>
-#include <semaphore.h>
 #include <stdlib.h>
 
 #define TICK_NS   (200 * NS_PER_MS)
-#define SURVEY_NS (4 * NS_PER_S)
+#define POLL_NS   (4 * NS_PER_S)
 #define FENCE_NS  (15 * NS_PER_S) /* scans that overlap the prefix wait for this long at most */
 
 struct fence_check {
@@ -28,11 +27,11 @@ struct fence_check {
 };
 
 struct fence_driver {
-    struct survey_options survey;
+    struct group_poller *poller;
+    uint64_t cluster_id;
     struct node *node;
     struct config_machine *machine;
     struct ticker *ticker;
-    sem_t surveyed;
     uint64_t unfenced_number; /* a config without a fence */
     struct fence_check check;
     uint64_t recent_version; /* of the newest prefix while it is recent; else 0 */
@@ -54,17 +53,19 @@ static void take_shard(struct fence_check *check, const struct msg_shard_status 
     }
 }
 
-static void take_statuses(void *context, const struct msg_status_response *statuses, size_t count)
+static void poll_groups(struct fence_driver *driver, const struct config *config)
 {
-    struct fence_driver *driver = context;
-    for (size_t i = 0; i < count; i++) {
-        const struct msg_status_response *status = &statuses[i];
-        bool has_fence = status->map != NULL && status->map->version == driver->check.version;
+    const struct msg_status_request request = {.cluster_id = driver->cluster_id, .with_map = true};
+    const struct group_poll *poll = group_poller_poll(driver->poller, config, request);
+    for (size_t i = 0; i < poll->group_count; i++) {
+        const struct msg_status_response *status = polled_group_status(&poll->groups[i]);
+        bool has_fence =
+            status != NULL && status->map != NULL && status->map->version == driver->check.version;
         for (uint32_t k = 0; has_fence && k < status->shard_count; k++) {
             take_shard(&driver->check, &status->shards[k]);
         }
     }
-    (void)sem_post(&driver->surveyed);
+    group_poller_disconnect(driver->poller);
 }
 
 static void proposed(void *context, int error, struct raft_position position, struct bytes result)
@@ -113,9 +114,7 @@ static void check_fence(struct fence_driver *driver, const struct config *config
     }
     bool is_late = now_ns >= check->deadline_ns;
     if (!is_late) {
-        survey_start(&driver->survey, config);
-        while (sem_wait(&driver->surveyed) != 0) {
-        }
+        poll_groups(driver, config);
     }
     if (is_late || check->has_keys) {
         propose(driver, RANGE_ACTION_UNFENCE);
@@ -169,15 +168,11 @@ int fence_driver_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
                         struct config_machine *machine, struct fence_driver **out)
 {
     struct fence_driver *driver = mem_calloc(1, sizeof(*driver));
-    driver->survey = (struct survey_options){.rpc = rpc,
-                                             .cluster_id = cluster_id,
-                                             .with_sizes = true,
-                                             .timeout_ns = SURVEY_NS,
-                                             .done = take_statuses,
-                                             .context = driver};
+    driver->poller = group_poller_create(&(struct group_poller_options){
+        .rpc = rpc, .clock = clock_system(), .timeout_ns = POLL_NS, .leaders_suffice = true});
+    driver->cluster_id = cluster_id;
     driver->node = node;
     driver->machine = machine;
-    (void)sem_init(&driver->surveyed, 0, 0);
     int error = ticker_create("fence", TICK_NS, tick, driver, &driver->ticker);
     if (error != 0) {
         fence_driver_destroy(driver);
@@ -190,8 +185,9 @@ int fence_driver_create(struct rpc *rpc, uint64_t cluster_id, struct node *node,
 void fence_driver_destroy(struct fence_driver *driver)
 {
     if (driver != NULL) {
+        group_poller_stop(driver->poller);
         ticker_destroy(driver->ticker);
-        (void)sem_destroy(&driver->surveyed);
+        group_poller_destroy(driver->poller);
         free(driver);
     }
 }
