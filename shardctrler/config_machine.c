@@ -7,9 +7,12 @@
 #include "base/log.h"
 #include "shardctrler/config_state.h"
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+enum { REPLAYED_CHANGES_MAX = 1024 };
 
 struct config_machine {
     const struct vfs *vfs;
@@ -18,6 +21,7 @@ struct config_machine {
     void *changed_context;
     config_machine_foundation_fn foundation;
     void *foundation_context;
+    atomic_uint unflushed_changes;
 
     pthread_mutex_t mutex; /* guards what follows */
     struct config_state state;
@@ -128,7 +132,10 @@ static int machine_apply(void *sm, const struct sm_batch *batch)
     bool changed = false;
     pthread_mutex_lock(&machine->mutex);
     for (size_t i = 0; i < batch->count; i++) {
-        changed |= config_state_apply(&machine->state, &batch->commands[i]);
+        if (config_state_apply(&machine->state, &batch->commands[i])) {
+            changed = true;
+            atomic_fetch_add(&machine->unflushed_changes, 1);
+        }
     }
     machine->state.applied = batch->last;
     pthread_mutex_unlock(&machine->mutex);
@@ -165,6 +172,7 @@ static int machine_flush(void *sm)
     struct buf bytes;
     buf_init(&bytes);
     pthread_mutex_lock(&machine->flush_mutex);
+    atomic_store(&machine->unflushed_changes, 0);
     struct raft_position position = encode_now(machine, &bytes);
     int error = vfs_write_atomic(machine->vfs, machine->dir, CONFIG_STATE_FILE, buf_view(&bytes));
     if (error == 0) {
@@ -175,6 +183,14 @@ static int machine_flush(void *sm)
     pthread_mutex_unlock(&machine->flush_mutex);
     buf_deinit(&bytes);
     return error;
+}
+
+/* Requests a flush. The size of the log alone would leave a million changes for a start to replay,
+ * and each of them rebuilds a whole config. */
+static uint64_t machine_freed_bytes(void *sm)
+{
+    struct config_machine *machine = sm;
+    return atomic_load(&machine->unflushed_changes) >= REPLAYED_CHANGES_MAX ? UINT64_MAX : 0;
 }
 
 /* ---- snapshots: the encoded state is the stream ---------------------------------------------- */
@@ -304,6 +320,7 @@ struct state_machine config_machine_interface(struct config_machine *machine)
         .applied = machine_applied,
         .durable = machine_durable,
         .flush = machine_flush,
+        .freed_bytes = machine_freed_bytes,
         .snapshot_open = snapshot_open,
         .snapshot_read = snapshot_read,
         .snapshot_close = snapshot_close,

@@ -10,8 +10,16 @@
 #include <cmocka.h>
 
 #include "proto/config.h"
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
+
+/* It does not change under a sanitizer, which has its own allocator. */
+static inline size_t test_heap_bytes(void)
+{
+    struct mallinfo2 info = mallinfo2();
+    return info.uordblks + info.hblkhd;
+}
 
 static inline struct config_group test_group(uint64_t id)
 {

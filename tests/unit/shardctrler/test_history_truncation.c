@@ -95,7 +95,6 @@ static size_t restart(struct history **history)
     return size;
 }
 
-/* The memory holds the encoded records, and a start reads them, so the size bounds both. */
 static void test_million_configs_with_a_dead_group_stay_bounded(void **state)
 {
     (void)state;
@@ -104,12 +103,14 @@ static void test_million_configs_with_a_dead_group_stay_bounded(void **state)
     catch_up(history, GROUPS);
     uint64_t needed = move(history, 1, 3);
     assert_int_equal(needed % HISTORY_FULL_INTERVAL, 0);
+    size_t heap_bytes = test_heap_bytes();
     for (int i = 0; i < 100; i++) {
         churn(history, 10000);
         catch_up(history, 2);
-        assert_in_range(restart(&history), 1, 48 * 1024);
+        assert_in_range(test_heap_bytes(), 0, heap_bytes + 256 * 1024);
         assert_true(history_has_room_for_jobs(history));
     }
+    assert_in_range(restart(&history), 1, 48 * 1024);
     assert_true(has(history, needed - 1) && has(history, needed));
     assert_false(has(history, 1) || has(history, 500000));
     assert_true(has(history, history_latest(history)->number - HISTORY_RECENT_CONFIGS));
