@@ -2,9 +2,12 @@
  * depend on the size of the shards. kv_inherit.c does the rest in the background. */
 #include "shardkv/machine/ranges/kv_ranges.h"
 
+#include "base/containers/array.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"
+#include "proto/ranges/range_info.h"
+#include "shardkv/machine/ranges/ttl_shift.h"
 #include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/watch/kv_markers.h"
 
@@ -25,12 +28,25 @@ struct config_step kv__config_step(const struct kv_machine *machine, const struc
  *
  * Rows store their expiry times in their shard's clock. The clocks of a prefix start as one, and drift
  * apart only while a shard migrates or its group is down. A merge keeps the slower clock of the shards
- * that have TTLs, so that no key expires early. The other shard must first remove its expired rows. */
+ * that have TTLs, so that no key expires early. The other shard must first remove its expired rows.
+ * If that would delay its keys by much, one shard converts its expiry times instead (ttl_shift.h). */
 
 static bool has_ttls(const struct kv_machine *machine, uint32_t shard)
 {
     return machine->shards[shard].first_end_ms != 0 ||
            txn_table_ttl_prepared_ms(&machine->txns, shard) != 0;
+}
+
+/* How much later keys expire if the transfer keeps the slower clock. */
+static uint64_t ttl_delay_ms(const struct kv_machine *machine, const struct key_transfer *transfer)
+{
+    if (key_interval_is_empty(kv__copy(machine, transfer->to).keys) ||
+        !has_ttls(machine, transfer->from) || !has_ttls(machine, transfer->to)) {
+        return 0;
+    }
+    uint64_t from_ms = kv__shard_time(machine, transfer->from);
+    uint64_t to_ms = kv__shard_time(machine, transfer->to);
+    return from_ms > to_ms ? from_ms - to_ms : to_ms - from_ms;
 }
 
 /* The receiver's time after the transfer. */
@@ -97,7 +113,8 @@ static void start_clock(struct kv_machine *machine, uint32_t shard, uint64_t clo
 /* ---- before the config ---- */
 
 static int prepare_transfer(struct kv_machine *machine, const struct config *config,
-                            const struct key_transfer *transfer, int *answer)
+                            const struct key_transfer *transfer, struct ttl_shift *shift,
+                            int *answer)
 {
     if (machine->shards[transfer->from].is_suspect) {
         kv_txns_drop_blockers(machine, transfer);
@@ -106,9 +123,42 @@ static int prepare_transfer(struct kv_machine *machine, const struct config *con
         *answer = ERR_BUSY;
         return 0;
     }
+    int error = ttl_delay_ms(machine, transfer) > RANGE_CLOCK_GAP_MS_MAX
+                    ? ttl_shift_plan(machine, transfer, shift)
+                    : 0;
+    if (error != 0 || shift->shard != 0) {
+        return error;
+    }
     uint64_t time_ms = merged_time_ms(machine, transfer);
-    int error = prepare_clock(machine, transfer->from, time_ms, answer);
+    error = prepare_clock(machine, transfer->from, time_ms, answer);
     return error != 0 ? error : prepare_clock(machine, transfer->to, time_ms, answer);
+}
+
+static int prepare_transfers(struct kv_machine *machine, const struct config_step *step,
+                             int *answer)
+{
+    const struct config *config = step->after;
+    ARRAY(struct ttl_shift) shifts = {0};
+    int error = 0;
+    for (uint32_t i = config->map->hash_count; i < config->shard_count && error == 0; i++) {
+        struct key_transfer transfer;
+        if (config_step_transfer(step, i, &transfer) && config_step_can_transfer(step, &transfer)) {
+            struct ttl_shift shift = {0};
+            error = prepare_transfer(machine, config, &transfer, &shift, answer);
+            ARRAY_PUSH(&shifts, shift);
+        }
+    }
+    /* Only now is it known whether this command applies the config. */
+    for (size_t i = 0; i < shifts.count; i++) {
+        struct ttl_shift *shift = &shifts.items[i];
+        if (error == 0 && *answer == 0 && shift->shard != 0) {
+            error = ttl_shift_apply(machine, shift);
+            set_clock(machine, shift->shard, shift->time_ms);
+        }
+        buf_deinit(&shift->entries);
+    }
+    ARRAY_DEINIT(&shifts);
+    return error;
 }
 
 int kv__ranges_prepare(struct kv_machine *machine, const struct config *config, int *answer)
@@ -128,15 +178,7 @@ int kv__ranges_prepare(struct kv_machine *machine, const struct config *config, 
         *answer = ERR_BUSY;
         return 0;
     }
-    int error = 0;
-    for (uint32_t i = config->map->hash_count; i < config->shard_count && error == 0; i++) {
-        struct key_transfer transfer;
-        if (config_step_transfer(&step, i, &transfer) &&
-            config_step_can_transfer(&step, &transfer)) {
-            error = prepare_transfer(machine, config, &transfer, answer);
-        }
-    }
-    return error;
+    return prepare_transfers(machine, &step, answer);
 }
 
 /* ---- the config ---- */
@@ -169,6 +211,7 @@ void kv__transfer_keys(struct kv_machine *machine, const struct config *config,
     struct shard_record *from = &machine->shards[transfer->from];
     struct shard_record *to = &machine->shards[transfer->to];
     uint64_t time_ms = merged_time_ms(machine, transfer);
+    uint64_t delay_ms = ttl_delay_ms(machine, transfer);
     set_clock(machine, transfer->to, time_ms);
     set_clock(machine, transfer->from,
               time_ms); /* it passes on each index entry when that is due */
@@ -182,8 +225,9 @@ void kv__transfer_keys(struct kv_machine *machine, const struct config *config,
     kv__mark_transfer(machine, transfer);
     kv__inherit_begin(machine, transfer);
     metric_add(&range_transfer_count, 1);
-    log_event(LOG_INFO, "range.transferred", "from=%" PRIu32 " to=%" PRIu32 " config=%" PRIu64,
-              transfer->from, transfer->to, config->number);
+    log_event(delay_ms > RANGE_CLOCK_GAP_MS_MAX ? LOG_WARN : LOG_INFO, "range.transferred",
+              "from=%" PRIu32 " to=%" PRIu32 " config=%" PRIu64 " ttl_delay_ms=%" PRIu64,
+              transfer->from, transfer->to, config->number, delay_ms);
 }
 
 static void start_prefix(struct kv_machine *machine, const struct config *config, uint64_t clock_us)

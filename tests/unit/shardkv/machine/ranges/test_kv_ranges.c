@@ -265,6 +265,39 @@ static void test_versions_rise_across_transfers(void **state)
     }
 }
 
+static size_t stored_bytes(struct kv_single *group)
+{
+    const struct store *store = &group->replica.store;
+    struct store_iterator *rows =
+        store->ops->iterator_create(store->store, NULL, BYTES_EMPTY, BYTES_EMPTY);
+    size_t bytes = 0;
+    for (; store->ops->iterator_valid(rows); store->ops->iterator_next(rows)) {
+        bytes += store->ops->iterator_key(rows).size + store->ops->iterator_value(rows).size;
+    }
+    store->ops->iterator_destroy(rows);
+    return bytes;
+}
+
+static void test_state_does_not_grow_with_configs(void **state)
+{
+    (void)state;
+    size_t early_bytes = 0;
+    (void)append(1, 1, "k7");
+    (void)append_with_id(1, "k7");
+    for (uint32_t i = 0; i < 50; i++) {
+        transfer(LOW, HIGH, "k5");
+        (void)inherit(a, HIGH);
+        move(a, b, HIGH);
+        run(b, KV_COMMAND_DROP_CONFIRMED, HIGH);
+        move(b, a, HIGH);
+        run(a, KV_COMMAND_DROP_CONFIRMED, HIGH);
+        transfer(HIGH, LOW, NULL);
+        (void)inherit(a, LOW);
+        early_bytes = i == 1 ? stored_bytes(a) + stored_bytes(b) : early_bytes;
+    }
+    assert_in_range(stored_bytes(a) + stored_bytes(b), 1, early_bytes + 64); /* longer varints */
+}
+
 /* The machine accepts a skip to the next config, which may have a transfer. */
 static void test_skip_transfers_keys_only_in_the_next_config(void **state)
 {
@@ -383,6 +416,42 @@ static void test_merge_neither_revives_a_key_nor_expires_one_early(void **state)
     assert_int_equal(get(a, "k7"), ERR_NOT_FOUND);
     pass_time(950);
     assert_int_equal(get(a, "k3"), ERR_NOT_FOUND);
+}
+
+/* Each of the two clocks is kept, and each range is the receiver. */
+static void test_merges_after_outages_change_no_ttl(void **state)
+{
+    (void)state;
+    enum { OUTAGE_MS = 3600 * 1000 };
+    for (uint32_t round = 0; round < 4; round++) {
+        split_clocks(OUTAGE_MS);
+        for (uint32_t i = 0; i < 300; i++) {
+            char key[16];
+            (void)snprintf(key, sizeof(key), "k%u%u", round % 2 == 0 ? 2 : 6, i);
+            put_ttl(key, 500);
+        }
+        put_ttl("k1", 10);
+        put_ttl("k9", 10);
+        put_ttl("k3", 500);
+        put_ttl("k7", 500);
+        put_ttl("k8", 100);
+        uint64_t version = kv_single_get(a, OP_SHARD_ORDERED, "k7", NULL).version;
+        assert_int_equal(kv_single_put(a, OP_SHARD_ORDERED, "k8", "stale entry").error, 0);
+        pass_time(20);
+        uint32_t to = round < 3 ? LOW : HIGH;
+        transfer(LOW + HIGH - to, to, NULL);
+        assert_int_equal(get(a, "k1"), ERR_NOT_FOUND);
+        assert_int_equal(get(a, "k9"), ERR_NOT_FOUND);
+        (void)inherit(a, to);
+        pass_time(450);
+        assert_int_equal(get(a, "k3"), 0);
+        assert_int_equal(kv_single_get(a, OP_SHARD_ORDERED, "k7", NULL).version, version);
+        pass_time(50);
+        assert_int_equal(get(a, "k3"), ERR_NOT_FOUND);
+        assert_int_equal(get(a, "k7"), ERR_NOT_FOUND);
+        run(a, KV_COMMAND_REMOVE_ENDED, to);
+        assert_int_equal(stored_rows(a, to), 1);
+    }
 }
 
 static void test_merge_ignores_the_clock_of_a_range_without_ttls(void **state)
@@ -511,11 +580,13 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         RANGE_TEST(test_versions_rise_across_transfers),
+        RANGE_TEST(test_state_does_not_grow_with_configs),
         RANGE_TEST(test_skip_transfers_keys_only_in_the_next_config),
         RANGE_TEST(test_retries_execute_once_in_every_step),
         RANGE_TEST(test_oversized_session_union_makes_the_oldest_stale),
         RANGE_TEST(test_transferred_keys_expire_during_and_after_inheritance),
         RANGE_TEST(test_merge_neither_revives_a_key_nor_expires_one_early),
+        RANGE_TEST(test_merges_after_outages_change_no_ttl),
         RANGE_TEST(test_merge_ignores_the_clock_of_a_range_without_ttls),
         RANGE_TEST(test_configs_wait_for_inheritance_and_for_old_copies),
         RANGE_TEST(test_frozen_range_is_served_as_soon_as_it_is_taken_back),
