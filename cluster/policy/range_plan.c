@@ -2,6 +2,7 @@
 #include "cluster/policy/range_plan_internal.h"
 
 #include "base/assert.h"
+#include "proto/ranges/range_info.h"
 
 enum {
     TARGET_BYTES_MIN = 1 << 20, /* unless the setting is lower */
@@ -16,7 +17,7 @@ enum {
     MOVES_REMEMBERED_MS = 10 * 60 * 1000,
     WRITER_ARRIVAL_MS = 20000,
     PREFETCH_DISTANCE = 8,
-    CLOCK_GAP_MAX_MS = 1000,
+    REWRITTEN_BYTES_MAX = 16 * 1024,
 };
 
 static uint64_t larger(uint64_t a, uint64_t b)
@@ -331,10 +332,16 @@ static bool is_idle(const struct range_round *round, const struct range_view *ra
     return (cluster->now_ms - memory->active_ms) / factor >= cluster->policy.merge_after_ms;
 }
 
-/* A merge delays expiries by the gap between the clocks. */
-static bool clocks_agree(uint64_t a_ms, uint64_t b_ms)
+/* If the clocks differ, the group's writes wait while it rewrites the expiry times of one range. That
+ * range must be tiny, and a round has at most one such merge. */
+static bool clocks_allow(const struct range_round *round, const struct range_view *a,
+                         const struct range_view *b)
 {
-    return a_ms == 0 || b_ms == 0 || (a_ms > b_ms ? a_ms - b_ms : b_ms - a_ms) <= CLOCK_GAP_MAX_MS;
+    bool agree = a->ttl_clock_ms == 0 || b->ttl_clock_ms == 0 ||
+                 (a->ttl_clock_ms <= b->ttl_clock_ms + RANGE_CLOCK_GAP_MS_MAX &&
+                  b->ttl_clock_ms <= a->ttl_clock_ms + RANGE_CLOCK_GAP_MS_MAX);
+    return agree || (round->merges == 0 && (a->stats.bytes <= REWRITTEN_BYTES_MAX ||
+                                            b->stats.bytes <= REWRITTEN_BYTES_MAX));
 }
 
 /* Merges the ranges, or takes a step towards that. Returns false if it can do neither. */
@@ -380,7 +387,7 @@ static void plan_merges(struct range_round *round, bool across_groups)
             (lower->group != upper->group) == across_groups &&
             bytes * MERGE_DIVISOR < (double)round->plan->limits.target_bytes &&
             !cluster->groups.items[lower->group].is_leaving && is_idle(round, lower) &&
-            is_idle(round, upper) && clocks_agree(lower->ttl_clock_ms, upper->ttl_clock_ms) &&
+            is_idle(round, upper) && clocks_allow(round, lower, upper) &&
             merge(round, lower, upper)) {
             range__memory(round, lower)->is_taken = true;
             range__memory(round, upper)->is_taken = true;
@@ -405,6 +412,7 @@ void range_plan_round(const struct range_cluster *cluster, struct range_plan *pl
     plan_merges(&round, false);
     plan_merges(&round, true);
     range__balance(&round, BY_BYTES);
+    plan->acted_ms = plan->steps.count > 0 ? cluster->now_ms : plan->acted_ms;
     for (size_t i = 0; i < cluster->groups.count; i++) {
         ARRAY_DEINIT(&round.groups[i].candidates);
         ARRAY_DEINIT(&round.groups[i].spares);

@@ -62,6 +62,7 @@ struct range_cluster {
 /* Zero it when a controller becomes the leader, and pass it to each round. */
 struct range_plan {
     ARRAY(struct range_memory) memory; /* by shard */
+    uint64_t acted_ms;                 /* the last round that had steps */
     /* Results of the last round: */
     struct range_policy limits;
     ARRAY(struct range_step) steps; /* without reported_config; the keys borrow from the views */

@@ -5,7 +5,6 @@
 
 #include <inttypes.h>
 
-enum { CLOCK_DIFFERENCE_MS_MAX = 1000 };
 #define ASK_NS (2 * NS_PER_S)
 
 /* A group's answers. Each replica reports committed state, so the most recent one serves. */
@@ -148,14 +147,20 @@ static int bring_together(struct ordered_run *run, const struct config *config,
     return code;
 }
 
-static void warn_of_clocks(const struct msg_shard_status *a, const struct msg_shard_status *b)
+static int check_clocks(const struct ordered_run *run, const struct msg_shard_status *a,
+                        const struct msg_shard_status *b)
 {
     uint64_t difference_ms = a->ttl_clock_ms > b->ttl_clock_ms ? a->ttl_clock_ms - b->ttl_clock_ms
                                                                : b->ttl_clock_ms - a->ttl_clock_ms;
-    if (a->ttl_clock_ms != 0 && b->ttl_clock_ms != 0 && difference_ms > CLOCK_DIFFERENCE_MS_MAX) {
-        fprintf(stderr, "warning: keys of the merged range may expire up to %" PRIu64 " ms late\n",
-                difference_ms);
+    if (run->is_confirmed || a->ttl_clock_ms == 0 || b->ttl_clock_ms == 0 ||
+        difference_ms <= RANGE_CLOCK_GAP_MS_MAX) {
+        return CTL_DONE;
     }
+    return ctl_usage(run->ctl,
+                     "the TTL clocks of these ranges differ by %" PRIu64
+                     " ms. If both have many keys with TTLs, a merge stalls writes, or keys expire "
+                     "that much later; add --yes to merge anyway",
+                     difference_ms);
 }
 
 static int merge_pair(struct ordered_run *run, const struct config *config, const uint32_t pair[2])
@@ -164,15 +169,12 @@ static int merge_pair(struct ordered_run *run, const struct config *config, cons
     owner_ask(run->ctl, config, pair[0], VIEW_PLAIN, &owner);
     const struct msg_shard_status *lower = find_ready(run, config, &owner, pair[0]);
     const struct msg_shard_status *upper = find_ready(run, config, &owner, pair[1]);
-    int code = ORDERED_AGAIN;
-    if (lower != NULL && upper != NULL) {
+    int code = lower != NULL && upper != NULL ? check_clocks(run, lower, upper) : ORDERED_AGAIN;
+    if (code == CTL_DONE) {
         code = send_step(
             run, config, &owner,
             (struct range_step){
                 .kind = RANGE_STEP_MERGE, .shard = pair[1], .to = pair[0], .why = CONFIG_JOB_MOVE});
-    }
-    if (code == CTL_DONE) {
-        warn_of_clocks(lower, upper);
     }
     owner_deinit(&owner);
     return code;

@@ -14,6 +14,7 @@ struct ordered_flags {
     uint64_t wait_timeout_ns;
     uint64_t range_bytes;
     uint64_t hot_per_second;
+    uint64_t merge_after_ns;
 };
 
 struct action {
@@ -44,10 +45,13 @@ static int change(struct ctl *ctl, const struct action *action, struct bytes key
     struct ordered_run run = {.ctl = ctl,
                               .key = key,
                               .timeout_ns = flags->wait_timeout_ns,
+                              .is_confirmed = flags->yes,
                               .asks = !flags->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO)};
     struct msg_change_ranges_request request = {.action = action->request,
                                                 .target_bytes = flags->range_bytes,
-                                                .hot_per_second = flags->hot_per_second};
+                                                .hot_per_second = flags->hot_per_second,
+                                                .merge_after_ms =
+                                                    flags->merge_after_ns / NS_PER_MS};
     bool has_key = action->attempt != NULL;
     int code = has_key ? ordered__repeat(&run, action->attempt) : ordered__send(&run, &request);
     if (code == CTL_DONE && flags->wait) {
@@ -66,7 +70,8 @@ static int change(struct ctl *ctl, const struct action *action, struct bytes key
 static int check_usage(const struct ctl *ctl, const struct action *action, char **words, int count,
                        const struct ordered_flags *flags)
 {
-    bool has_settings = flags->range_bytes != 0 || flags->hot_per_second != 0;
+    bool has_settings =
+        flags->range_bytes != 0 || flags->hot_per_second != 0 || flags->merge_after_ns != 0;
     if (count != (action->attempt != NULL ? 2 : 1)) {
         return ctl_usage(ctl, "usage: shardctl ordered %s%s", action->name, action->argument);
     }
@@ -74,9 +79,10 @@ static int check_usage(const struct ctl *ctl, const struct action *action, char 
         return ctl_usage(ctl, "the%s must not be empty", action->argument);
     }
     if (has_settings != (action->request == RANGE_ACTION_SET)) {
-        return ctl_usage(ctl, has_settings
-                                  ? "--range-size and --hot-ops apply only to 'ordered set'"
-                                  : "'ordered set' needs --range-size or --hot-ops");
+        return ctl_usage(
+            ctl, has_settings
+                     ? "--range-size, --hot-ops and --merge-after apply only to 'ordered set'"
+                     : "'ordered set' needs --range-size, --hot-ops or --merge-after");
     }
     return flags->hex && flags->base64 ? ctl_usage(ctl, "--hex and --base64 are mutually exclusive")
                                        : CTL_DONE;
@@ -115,11 +121,14 @@ int ctl_ordered(struct ctl *ctl, int argc, char **argv)
     struct ordered_flags flags = {.wait_timeout_ns = SETTLE_TIMEOUT_NS};
     const struct flag rows[] = {
         {"yes", FLAG_BOOL, &flags.yes, 0, 0, false, NULL, NULL,
-         "With add: do not ask for confirmation on a terminal."},
+         "With add: do not ask for confirmation on a terminal. With merge: proceed although the "
+         "ranges' TTL clocks differ."},
         {"range-size", FLAG_BYTES, &flags.range_bytes, RANGE_TARGET_BYTES_MIN, RANGE_SETTING_MAX,
          false, NULL, "SIZE", "With set: split ranges that grow beyond this size."},
         {"hot-ops", FLAG_UINT, &flags.hot_per_second, 1, RANGE_SETTING_MAX, false, NULL, "N",
          "With set: the operations per second from which a range may split for its load."},
+        {"merge-after", FLAG_DURATION, &flags.merge_after_ns, NS_PER_S, 365 * 86400 * NS_PER_S,
+         false, NULL, "TIME", "With set: merge small neighbors that have been idle for this long."},
         {"hex", FLAG_BOOL, &flags.hex, 0, 0, false, NULL, NULL, "Keys and PREFIX are hexadecimal."},
         {"base64", FLAG_BOOL, &flags.base64, 0, 0, false, NULL, NULL,
          "Keys and PREFIX are base64."},
@@ -144,7 +153,7 @@ int ctl_ordered(struct ctl *ctl, int argc, char **argv)
                    "next.\n"
                    "  pause   Stop automatic splits and merges.\n"
                    "  resume  Restart them.\n"
-                   "  set     Change when ranges split.",
+                   "  set     Change when ranges split and merge.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

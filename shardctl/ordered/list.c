@@ -78,10 +78,11 @@ static json_t *list_json(const struct config *config, const struct range_info *i
     for (uint32_t i = 0; i < info->event_count; i++) {
         (void)json_array_append_new(history, event_json(&info->events[i]));
     }
-    json_t *list = json_pack("{s:I, s:b, s:I, s:I, s:o, s:o, s:o}", "config",
+    json_t *list = json_pack("{s:I, s:b, s:I, s:I, s:I, s:o, s:o, s:o}", "config",
                              (json_int_t)config->number, "paused", info->settings.paused,
                              "range_bytes", (json_int_t)info->settings.target_bytes, "hot_ops",
-                             (json_int_t)info->settings.hot_per_second, "prefixes", prefixes,
+                             (json_int_t)info->settings.hot_per_second, "merge_after_ms",
+                             (json_int_t)info->settings.merge_after_ms, "prefixes", prefixes,
                              "spares", spares, "history", history);
     if (!key_interval_is_empty(map->fence)) {
         set_key(list, "adding", map->fence.start, encoding);
@@ -137,9 +138,11 @@ static void print_list(const struct config *config, const struct range_info *inf
         printf("no ordered prefixes; add one with 'shardctl ordered add PREFIX'\n");
     }
     char size[32];
-    printf("automatic splits and merges: %s (range size %s, hot from %" PRIu64 " operations/s)\n",
+    printf("automatic splits and merges: %s (range size %s, hot from %" PRIu64
+           " operations/s, merge after %" PRIu64 "s)\n",
            info->settings.paused ? "paused" : "on",
-           ctl_size_text(info->settings.target_bytes, size), info->settings.hot_per_second);
+           ctl_size_text(info->settings.target_bytes, size), info->settings.hot_per_second,
+           info->settings.merge_after_ms / 1000);
     uint32_t count = info->event_count;
     for (uint32_t i = count > EVENTS_PRINTED_MAX ? count - EVENTS_PRINTED_MAX : 0; i < count; i++) {
         const struct range_event *event = &info->events[i];

@@ -13,6 +13,7 @@ struct ordered_run {
     struct ctl *ctl;
     struct bytes key;
     uint64_t timeout_ns;
+    bool is_confirmed;            /* by --yes */
     bool asks;                    /* before it adds the first prefix */
     bool is_checked;              /* the new prefix had no keys, and the operator has agreed */
     uint64_t fence_config;        /* a config that has this command's fence; 0: none yet */

@@ -5,6 +5,7 @@
  * Below half of it, the group gives ranges away. */
 #define FREE_BYTES_MIN (UINT64_C(10) << 30)
 enum { FREE_SHARE_MIN = 10 };
+enum { RECOVERY_CHECK_MS = 10000 };
 
 static struct range_group describe_group(const struct polled_group *polled,
                                          const struct range_figures *figures)
@@ -85,18 +86,38 @@ static struct msg_shard_status *collect_shards(const struct group_poll *poll)
     return shards;
 }
 
-/* A recovered group serves its shards only once it has caught up with the newest config. */
-static bool is_recovering(const struct group_poll *poll)
+/* Plans nothing for a group with a suspect copy, or for that shard's destination and owner. */
+static void note_recoveries(const struct group_poll *poll, const struct range_plan *plan,
+                            struct range_cluster *cluster)
 {
+    const struct config *config = poll->config;
+    bool *waits = mem_calloc(poll->group_count + 1, sizeof(*waits)); /* the last: unlisted groups */
+    bool all_wait = false;
     for (size_t i = 0; i < poll->group_count; i++) {
         const struct msg_status_response *leader = poll->groups[i].leader;
         for (uint32_t k = 0; leader != NULL && k < leader->shard_count; k++) {
-            if ((leader->shards[k].delays & MSG_DELAY_SUSPECT) != 0) {
-                return true;
+            const struct msg_shard_status *copy = &leader->shards[k];
+            if ((copy->delays & MSG_DELAY_SUSPECT) == 0) {
+                continue;
             }
+            uint64_t owner = copy->shard < config->shard_count ? config->owners[copy->shard] : 0;
+            waits[i] = true;
+            waits[group_poll_index(poll, copy->peer_group)] = true;
+            waits[group_poll_index(poll, owner)] = true;
+            /* The group detects lost configs by their numbers, which new configs would reuse. */
+            all_wait |= leader->former_controllers != config->foundation ||
+                        leader->config_number > config->number;
+            /* Its check restarts if a config appears meanwhile. */
+            all_wait |= cluster->now_ms < plan->acted_ms + RECOVERY_CHECK_MS;
         }
     }
-    return false;
+    for (size_t i = 0; i < cluster->groups.count; i++) {
+        cluster->groups.items[i].may_migrate &= !waits[i];
+    }
+    for (size_t i = 0; i < cluster->ranges.count; i++) {
+        cluster->ranges.items[i].is_ready &= !all_wait && !waits[cluster->ranges.items[i].group];
+    }
+    free(waits);
 }
 
 static uint32_t future_group(const struct group_poll *poll, uint32_t shard)
@@ -113,8 +134,7 @@ static bool describe_ranges(const struct range_round_input *input,
     const struct shard_map *map = poll->config->map;
     struct msg_shard_status *shards = collect_shards(poll);
     /* A paused planner still observes, so that its waiting times stay correct. */
-    bool may_act =
-        !input->settings.paused && key_interval_is_empty(map->fence) && !is_recovering(poll);
+    bool may_act = !input->settings.paused && key_interval_is_empty(map->fence);
     bool are_owned = true;
     for (uint32_t i = 0; i < map->order_count; i++) {
         uint32_t shard = map->order[i];
@@ -168,6 +188,7 @@ void range_round_run(const struct range_round_input *input, struct range_plan *p
     plan->steps.count = 0;
     if (cluster.groups.count > 0 && describe_ranges(input, figures, &cluster)) {
         note_jobs(input, &cluster);
+        note_recoveries(poll, plan, &cluster);
         range_plan_round(&cluster, plan);
     }
     for (size_t i = 0; i < plan->steps.count; i++) {
