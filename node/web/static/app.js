@@ -343,7 +343,7 @@ const showRanges = table('ranges', { empty: 'There are no ranges.', limit: 5 }, 
   ['Shard', '', (range) => String(range.shard)],
   ['Prefix', 'wrap', (range) => range.prefix],
   ['Group', '', (range) => String(range.group)],
-  ['State', 'badges', (range) => [range.hot ? badge('hot') : '', range.write_order ? badge(`${range.write_order} writes`) : '']],
+  ['State', 'badges', (range) => [range.hot ? badge('hot', 'warn') : '', range.write_order ? badge(`${range.write_order} writes`) : '']],
   ['Data', 'number', (range) => size(range.bytes)],
   ['Operations', 'number', (range) => quantity(range.operations_per_s, '/s')],
 ]);

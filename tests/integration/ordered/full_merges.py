@@ -18,6 +18,8 @@ class Merges(ControlCase):
 
     def test_deleted_and_expired_ranges_merge(self):
         """Their rows are in SST files, so they seem large until the groups compact by themselves."""
+        self.ctl("ordered", "set", "--merge-after=2s", "--hot-ops=1000000")
+        self.assertEqual(self.listed()["merge_after_ms"], 2000)
         values = random.Random(1)
         client = self.enterContext(self.connect())
         for prefix in ("deleted/", "expired/", "kept/"):
@@ -25,8 +27,6 @@ class Merges(ControlCase):
             client.put_many({f"{prefix}{i:03}": values.randbytes(2000 if prefix == "kept/" else 7000) for i in range(1000)})
             client.put(prefix + "7-last", "v")
         self.ctl("compact", "--timeout=25s")
-        self.ctl("ordered", "set", "--merge-after=2s", "--hot-ops=1000000")
-        self.assertEqual(self.listed()["merge_after_ms"], 2000)
         time.sleep(5)  # the planner sees the rows
         client.delete_range("deleted/", "deleted/7")
         client.delete_range("deleted/70", "deleted0")
