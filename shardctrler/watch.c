@@ -13,6 +13,7 @@
 #include "proto/methods.h"
 #include "raft/runtime/node.h"
 #include "server/auth/auth.h"
+#include "server/auth/caller_view.h"
 #include "shardctrler/handlers/update_cache.h"
 #include "shardctrler/history/truncator.h"
 #include <pthread.h>
@@ -181,15 +182,16 @@ struct config_message {
     struct msg_known_config config; /* that it gives the watcher */
 };
 
-/* Needs no mutex. gives an empty message if the cluster is not created yet. */
+/* Needs no mutex. takes `view`. gives an empty message if the cluster is not created yet. */
 static struct config_message encode_config(struct watch_hub *hub, uint64_t number,
-                                           struct msg_known_config known)
+                                           struct msg_known_config known, struct map_view view)
 {
     struct config_message message = {0};
     struct config *config = NULL;
     if (config_machine_get(hub->machine, number, &config) == 0) {
         struct buf update = {0};
-        bool is_update = update_cache_encode(hub->updates, known, config, &update);
+        map_view_redact_config(&view, config);
+        bool is_update = update_cache_encode(hub->updates, known, &view, config, &update);
         struct msg_watch_response response = {.config = is_update ? NULL : config,
                                               .update = buf_view(&update)};
         if (number == config_machine_latest_number(hub->machine)) {
@@ -200,6 +202,7 @@ static struct config_message encode_config(struct watch_hub *hub, uint64_t numbe
         buf_deinit(&update);
         config_free(config);
     }
+    map_view_deinit(&view);
     return message;
 }
 
@@ -239,9 +242,10 @@ static bool serve_next(void *context, bool stopping)
     if (!is_done && prepare(hub, watcher)) {
         uint64_t number = watcher->next_number;
         struct msg_known_config known = watcher->known;
+        struct map_view view = auth_caller_view(hub->auth, watcher->caller);
         hub->current = watcher;
         pthread_mutex_unlock(&hub->mutex);
-        struct config_message message = encode_config(hub, number, known);
+        struct config_message message = encode_config(hub, number, known, view);
         pthread_mutex_lock(&hub->mutex);
         if (send_config(hub->current, message)) {
             make_due(hub, watcher);
@@ -261,7 +265,8 @@ static void advance(struct watch_hub *hub, struct watcher *watcher)
         return;
     }
     while (prepare(hub, watcher) &&
-           send_config(watcher, encode_config(hub, watcher->next_number, watcher->known))) {
+           send_config(watcher, encode_config(hub, watcher->next_number, watcher->known,
+                                              auth_caller_view(hub->auth, watcher->caller)))) {
     }
 }
 

@@ -179,8 +179,12 @@ static void restart(struct counting *counting)
     counting->missing_count = 0;
     struct buf storage = {0};
     struct key_interval keys = key_interval_of_prefix(counting->query.prefix, &storage);
+    /* A redacted map may hide the ranges of a database that the user has been granted since. */
+    uint32_t first = 0;
+    bool asks_all = map->view != 0 && shard_map_overlap(map, keys, &first) > 0;
     for (uint32_t shard = 0; shard < map->shard_count; shard++) {
-        counting->is_counted[shard] = !key_interval_overlaps(shard_map_keys(map, shard), keys);
+        counting->is_counted[shard] =
+            !asks_all && !key_interval_overlaps(shard_map_keys(map, shard), keys);
         counting->missing_count += !counting->is_counted[shard];
     }
     buf_deinit(&storage);

@@ -267,7 +267,8 @@ static bool take_foundation(struct router *router, const struct config *config)
     if (router->base != NULL) {
         router->base->foundation = router->foundation; /* it may come without a new number */
     }
-    return MUTANT(stale_config_accepted) || others || config->number > router->config_number;
+    return MUTANT(stale_config_accepted) || others || config->number > router->config_number ||
+           (config->number == router->config_number && config->map->view != router->map->view);
 }
 
 static int by_sequence(const void *a, const void *b)

@@ -88,15 +88,28 @@ static int take_partial(struct router *router, const struct route_update *update
             router__learn_place(router, update->number, update->places.items[i]);
         }
         router__rehome(router, now_ns);
+    } else if (error == 0 && map->version == router->map->version &&
+               map->view != router->map->view) {
+        router__set_map(router, map);
+        router__rehome(router, now_ns);
     }
     shard_map_unref(map);
     return error;
 }
 
+/* A change of permissions gives the same config another view. */
+static int check_view(const struct router *router, const struct route_update *update)
+{
+    const struct shard_map *map = NULL;
+    int error = shard_map_decode(router->map, update->map, &map);
+    shard_map_unref(map);
+    return error == 0 ? 0 : ERR_PROTOCOL;
+}
+
 static int take_complete(struct router *router, const struct route_update *update, uint64_t now_ns)
 {
     if (update->instance_id == router->foundation && update->number <= router->config_number) {
-        return 0;
+        return update->number == router->map_number ? check_view(router, update) : 0;
     }
     struct config *config = NULL;
     int error =

@@ -77,7 +77,7 @@ void snapshot_shards_deinit(struct snapshot_shards *shards)
 bool snapshot_shards_follow(struct snapshot_shards *shards, const struct shard_map *map)
 {
     struct snapshot_shards next = {.map = map};
-    bool fits = map->prefix_count == shards->map->prefix_count;
+    bool fits = map->prefix_count == shards->map->prefix_count && map->view == shards->map->view;
     for (size_t i = 0; i < hash_table_count(&shards->asked) && fits; i++) {
         const struct asked_shard *former = hash_table_at(&shards->asked, i);
         bool is_range = shard_map_is_range(map, former->shard);

@@ -125,6 +125,7 @@ struct skv_watch {
     struct watch_spans delivered;
     struct watch_prefixes prefixes;
     uint64_t replacements; /* router_identity's, for the spans */
+    uint64_t map_view;     /* that redacted the bounds of the spans; usually 0 */
     LIST_ENTRY(skv_watch) planned_link;
     uint64_t plan_ns; /* 0: it is not in room->planned */
     uint32_t plan_attempts;

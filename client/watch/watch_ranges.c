@@ -123,11 +123,23 @@ static void fill_gaps(struct watch_part *part, const struct msg_watch_keys_respo
     watch_spans_clear(&gaps);
 }
 
+/* Keys that were hidden may be in another shard than their span says. */
+static void change_view(struct skv_watch *watch, uint64_t view, struct skv_watch **ready)
+{
+    watch->map_view = view;
+    for (size_t i = watch__hash_part_count(watch); i < watch->parts.count; i++) {
+        lose_spans(watch->parts.items[i], ready);
+    }
+}
+
 void watch__range_begun(struct watch_part *part, const struct msg_watch_keys_response *message,
                         struct skv_watch **ready)
 {
     ASSERT(watch__reads_spans(part));
     part->after = part->placed ? part->after : message->after;
+    if (message->map_view != part->watch->map_view) {
+        change_view(part->watch, message->map_view, ready);
+    }
     if (message->lost) {
         lose_spans(part, ready);
     } else if (message->range.start.size > 0) {

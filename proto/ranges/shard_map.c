@@ -171,7 +171,9 @@ static int copy_items(struct counted_map *whole, const struct shard_map *draft)
         bytes += bound_bytes(item.keys);
         whole->items[i] = item;
     }
-    if (bytes > SHARD_MAP_KEY_BYTES_MAX || draft->prefix_count > ORDERED_PREFIXES_MAX) {
+    /* Redaction may lengthen bounds, but its result is never logged. */
+    if ((bytes > SHARD_MAP_KEY_BYTES_MAX && draft->view == 0) ||
+        draft->prefix_count > ORDERED_PREFIXES_MAX) {
         return ERR_TABLE_FULL;
     }
     (void)buf_reserve(&whole->bounds, bytes + 1);

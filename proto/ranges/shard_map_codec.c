@@ -1,7 +1,7 @@
 /* The encoding of a shard map, or of its changes since a known version:
  *
  *     varint known version (0: none), version, hash shards, first row version, recent prefixes; the fence's keys;
- *     the list of prefixes; the list of ranges; the sized repairs, if there are any
+ *     the list of prefixes; the list of ranges; if either is set: the sized repairs, varint view
  *
  *     list   varint length, then for each changed item: varint version, varint index, keys, varint first shard;
  *            then varint 0
@@ -54,8 +54,9 @@ void shard_map_encode(const struct shard_map *map, uint64_t known_version, struc
     key_interval_put(out, map->fence);
     put_list(out, prefixes_of(map), known_version);
     put_list(out, ranges_of(map), known_version);
-    if (map->repairs.size > 0) {
+    if (map->repairs.size > 0 || map->view != 0) {
         put_sized(out, map->repairs);
+        put_varint(out, map->view);
     }
 }
 
@@ -111,13 +112,20 @@ int shard_map_decode(const struct shard_map *known, struct bytes bytes,
     struct shard_range *ranges = get_list(&reader, ranges_of(known), &range_count);
     if (reader_left(&reader) > 0) {
         draft.repairs = get_sized(&reader, SHARD_MAP_KEY_BYTES_MAX);
-        reader.failed |= draft.repairs.size == 0;
+        draft.view = get_varint(&reader);
+        reader.failed |= draft.repairs.size == 0 && draft.view == 0;
     }
     draft.prefixes = prefixes;
     draft.ranges = ranges;
     draft.hash_count = (uint32_t)hash_count;
     draft.shard_count = draft.hash_count + range_count;
-    int error = reader_done(&reader) && shard_map_build(&draft, out) == 0 ? 0 : ERR_PROTOCOL;
+    int error = reader_done(&reader) ? 0 : ERR_PROTOCOL;
+    if (error == 0 && known_version != 0 && known->view != draft.view) {
+        error = ERR_CONFIG_BEHIND;
+    }
+    if (error == 0 && shard_map_build(&draft, out) != 0) {
+        error = ERR_PROTOCOL;
+    }
     free(prefixes);
     free(ranges);
     return error;

@@ -13,14 +13,14 @@ struct key_interval snapshot_keys(struct roles_range range, struct buf storage[2
     return key_interval_intersect(between, key_interval_of_prefix(range.prefix, &storage[1]));
 }
 
-static uint64_t extend_checksum(uint64_t checksum, const struct shard_map *map,
-                                const struct msg_numbers *shards)
+static uint64_t extend_checksum(uint64_t checksum, const struct map_view *view,
+                                const struct shard_map *map, const struct msg_numbers *shards)
 {
     for (uint32_t i = 0; i < shards->count; i++) {
         uint32_t shard = (uint32_t)shards->items[i];
         if (shard_map_is_range(map, shard)) {
-            struct key_interval keys = shard_map_keys(map, shard);
-            checksum += snapshot_shard_version(map, shard);
+            struct key_interval keys = map_view_redact_keys(view, map, shard_map_keys(map, shard));
+            checksum += snapshot_shard_version(map, shard) + (view->id != 0 ? view->id : map->view);
             checksum = request_fingerprint(request_fingerprint(checksum, keys.start), keys.end);
         }
     }
@@ -30,7 +30,14 @@ static uint64_t extend_checksum(uint64_t checksum, const struct shard_map *map,
 uint64_t snapshot_ranges_checksum(const struct shard_map *map,
                                   const struct msg_snapshot_request *request)
 {
-    return extend_checksum(extend_checksum(0, map, &request->shards), map, &request->coordinators);
+    return snapshot_redacted_checksum(&(struct map_view){0}, map, request);
+}
+
+uint64_t snapshot_redacted_checksum(const struct map_view *view, const struct shard_map *map,
+                                    const struct msg_snapshot_request *request)
+{
+    uint64_t checksum = extend_checksum(0, view, map, &request->shards);
+    return extend_checksum(checksum, view, map, &request->coordinators);
 }
 
 uint64_t snapshot_prefix_version(const struct shard_map *map)

@@ -131,6 +131,13 @@ static int run_save(struct ctl *ctl, const char *path)
     if (code == CTL_DONE) {
         code = fetch(ctl, &file);
     }
+    for (uint32_t i = 0; code == CTL_DONE && i < file.config_count; i++) {
+        if (file.configs[i]->map->view != 0) {
+            code = ctl_fail(ctl, CTL_NOT_DONE,
+                            "the configs contain range bounds, so saving them needs permission to "
+                            "read all keys");
+        }
+    }
     if (code == CTL_DONE) {
         code = check_former(ctl, path, &file);
     }

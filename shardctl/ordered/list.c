@@ -71,7 +71,7 @@ static json_t *list_json(const struct config *config, const struct range_info *i
         (void)json_array_append_new(prefixes, prefix_json(config, map->prefixes[i].keys, encoding));
     }
     for (uint32_t shard = map->hash_count; shard < map->shard_count; shard++) {
-        if (key_interval_is_empty(shard_map_keys(map, shard))) {
+        if (map->view == 0 && key_interval_is_empty(shard_map_keys(map, shard))) {
             (void)json_array_append_new(spares, shard_json(config, shard));
         }
     }
@@ -87,6 +87,7 @@ static json_t *list_json(const struct config *config, const struct range_info *i
     if (!key_interval_is_empty(map->fence)) {
         set_key(list, "adding", map->fence.start, encoding);
     }
+    (void)json_object_set_new(list, "redacted", json_boolean(map->view != 0));
     return list;
 }
 
@@ -130,6 +131,9 @@ static void print_list(const struct config *config, const struct range_info *inf
     const struct shard_map *map = config->map;
     for (uint32_t i = 0; i < map->prefix_count; i++) {
         print_prefix(config, map->prefixes[i].keys, encoding);
+    }
+    if (map->view != 0) {
+        printf("ranges and bounds outside your permissions are hidden\n");
     }
     if (!key_interval_is_empty(map->fence)) {
         print_key(map->fence.start, encoding);

@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/threads/worker.h"
 #include "proto/ranges/range_info.h"
+#include "server/auth/caller_view.h"
 #include "shardctrler/history/truncator.h"
 #include "shardctrler/quota_sums.h"
 #include "shardctrler/watch.h"
@@ -56,8 +57,9 @@ struct query_call {
     enum roles_format format;
 };
 
+/* Redacts `config` for the caller. */
 static void reply_query(struct service *service, struct rpc_call *call, int error, const char *why,
-                        const struct config *config, const struct query_call *query)
+                        struct config *config, const struct query_call *query)
 {
     struct msg_query_response response = {
         .config = config,
@@ -66,8 +68,14 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
         .has_nodes = config_machine_topology(service->machine, NULL) != 0};
     struct range_info ranges;
     struct buf update = {0};
+    struct map_view view = {0};
+    if (config != NULL && config->map->prefix_count > 0 && service->options.auth != NULL) {
+        view = auth_caller_view(service->options.auth, rpc_call_caller(call));
+        map_view_redact_config(&view, config);
+    }
     if (config != NULL && query != NULL &&
-        update_cache_encode(watch_hub_updates(service->hub), query->known, config, &update)) {
+        update_cache_encode(watch_hub_updates(service->hub), query->known, &view, config,
+                            &update)) {
         response.config = NULL;
         response.update = buf_view(&update);
     }
@@ -84,6 +92,7 @@ static void reply_query(struct service *service, struct rpc_call *call, int erro
     rpc_call_reply(call, &bytes);
     buf_deinit(&bytes);
     buf_deinit(&update);
+    map_view_deinit(&view);
     free(response.moved);
 }
 

@@ -11,6 +11,8 @@ struct update_cache {
     pthread_mutex_t mutex; /* guards the rest */
     struct msg_known_config known;
     uint64_t number;
+    struct config *base; /* of `known`, with all bounds; NULL: it was truncated */
+    uint64_t view;
     struct buf update; /* empty: none is possible */
 };
 
@@ -24,13 +26,28 @@ struct update_cache *update_cache_create(struct config_machine *machine)
 
 void update_cache_destroy(struct update_cache *cache)
 {
+    config_free(cache->base);
     buf_deinit(&cache->update);
     pthread_mutex_destroy(&cache->mutex);
     free(cache);
 }
 
+static void encode(struct update_cache *cache, const struct map_view *view,
+                   const struct config *config)
+{
+    cache->view = view->id;
+    buf_clear(&cache->update);
+    if (cache->base != NULL && route_update_builds_on(cache->base) &&
+        map_view_id(view, cache->base->map) == config->map->view) {
+        struct config base = *cache->base;
+        base.map = map_view_redact(view, base.map);
+        route_update_encode(&base, config, &cache->update);
+        shard_map_unref(base.map);
+    }
+}
+
 bool update_cache_encode(struct update_cache *cache, struct msg_known_config known,
-                         const struct config *config, struct buf *out)
+                         const struct map_view *view, const struct config *config, struct buf *out)
 {
     if (known.number == 0 || known.number > config->number ||
         known.instance_id != config->foundation || !route_update_builds_on(config)) {
@@ -41,17 +58,19 @@ bool update_cache_encode(struct update_cache *cache, struct msg_known_config kno
         return true;
     }
     pthread_mutex_lock(&cache->mutex);
-    if (cache->known.number != known.number || cache->known.instance_id != known.instance_id ||
-        cache->number != config->number) {
-        struct config *base = NULL;
+    bool is_cached = cache->known.number == known.number &&
+                     cache->known.instance_id == known.instance_id &&
+                     cache->number == config->number;
+    if (!is_cached) {
         cache->known = known;
         cache->number = config->number;
-        buf_clear(&cache->update);
-        if (config_machine_get(cache->machine, known.number, &base) == 0 &&
-            route_update_builds_on(base)) {
-            route_update_encode(base, config, &cache->update);
+        config_free(cache->base);
+        if (config_machine_get(cache->machine, known.number, &cache->base) != 0) {
+            cache->base = NULL;
         }
-        config_free(base);
+    }
+    if (!is_cached || cache->view != view->id) {
+        encode(cache, view, config);
     }
     bool is_possible = cache->update.size > 0;
     buf_append_bytes(out, buf_view(&cache->update));

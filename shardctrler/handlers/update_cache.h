@@ -4,14 +4,16 @@
 #define SHARDCTRLER_HANDLERS_UPDATE_CACHE_H
 
 #include "proto/messages/messages.h"
+#include "proto/ranges/map_view.h"
 
 struct config_machine;
 struct update_cache;
 
 struct update_cache *update_cache_create(struct config_machine *machine); /* gives */
 void update_cache_destroy(struct update_cache *cache);
-/* Appends the update from `known` to `config`. False: the client needs the whole config. */
+/* Appends the update from `known` to `config`, which `view` has redacted.
+ * False: the client needs the whole config. */
 bool update_cache_encode(struct update_cache *cache, struct msg_known_config known,
-                         const struct config *config, struct buf *out);
+                         const struct map_view *view, const struct config *config, struct buf *out);
 
 #endif

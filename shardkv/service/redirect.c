@@ -3,6 +3,7 @@
 #include "proto/methods.h"
 #include "proto/ranges/route_update.h"
 #include "server/auth/auth.h"
+#include "server/auth/caller_view.h"
 #include "shardkv/service/ranges/old_clients.h"
 
 const char service_ordered_keys_text[] =
@@ -68,6 +69,21 @@ bool service__add_routes(struct kv_service *service, const struct kv_table *tabl
     return needs_map;
 }
 
+/* A client whose view has changed gets all ranges. */
+static void encode_update(struct auth *auth, const struct answered_batch *batch,
+                          const struct config *config, struct buf *out)
+{
+    struct map_view view = auth_caller_view(auth, batch->caller);
+    uint64_t known = map_view_id(&view, config->map) == batch->map_view ? batch->map_version : 0;
+    if (known < config->map->version) {
+        struct config redacted = *config;
+        redacted.map = map_view_redact(&view, config->map);
+        route_update_encode_partial(known, &redacted, out);
+        shard_map_unref(redacted.map);
+    }
+    map_view_deinit(&view);
+}
+
 void service__add_update(struct kv_service *service, const struct kv_table *table,
                          const struct answered_batch *batch, struct msg_batch_response *response,
                          struct buf *storage)
@@ -77,9 +93,9 @@ void service__add_update(struct kv_service *service, const struct kv_table *tabl
         return;
     }
     struct config_share *newest = service__newest_config(service, table);
-    if (newest != NULL && batch->map_version < config_share_get(newest)->map->version &&
+    if (newest != NULL && batch->map_version <= config_share_get(newest)->map->version &&
         auth_still_admits(service->options.auth, METHOD_CONTROLLER_QUERY, batch->caller)) {
-        route_update_encode_partial(batch->map_version, config_share_get(newest), storage);
+        encode_update(service->options.auth, batch, config_share_get(newest), storage);
         response->update = buf_view(storage);
     }
     config_share_unref(newest);

@@ -10,6 +10,7 @@ extern const char service_ordered_keys_text[];
 struct answered_batch {
     const struct rpc_caller *caller;
     uint64_t map_version; /* the client's */
+    uint64_t map_view;    /* likewise */
     uint64_t instance_id; /* that it named */
     struct bytes block;
     atomic_bool *has_refused_ordered; /* on its stream */

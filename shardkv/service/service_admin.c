@@ -6,6 +6,7 @@
 #include "base/assert.h"
 #include "proto/methods.h"
 #include "server/auth/auth.h"
+#include "server/auth/caller_view.h"
 #include "shardkv/machine/checksum/kv_hash.h"
 #include "shardkv/machine/ranges/kv_fence.h"
 #include "shardkv/machine/ranges/range_config.h"
@@ -389,6 +390,8 @@ static void handle_status(void *context, struct rpc_call *call, struct bytes req
     if (!message.with_ranges && !message.with_map) {
         status->response->config_number = hidden_ranges_config_number(table);
     }
+    message.with_map =
+        message.with_map && auth_sees_all_bounds(service->options.auth, rpc_call_caller(call));
     fill_delays(service, table, status->response);
     fill_scrub(table, &status->response->scrub);
     bool has_ranges = table->map != NULL && table->map->prefix_count > 0;

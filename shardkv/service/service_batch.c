@@ -53,6 +53,7 @@ struct block_call {
     struct batch_stream *stream;
     uint64_t batch_id;
     uint64_t map_version;     /* the client's */
+    uint64_t map_view;
     uint64_t instance_id;     /* that it named */
     struct charge memory;     /* of the message */
     const char *refusal_text; /* NULL: the error's own */
@@ -243,6 +244,7 @@ static void call_finish(struct block_call *call, int error, struct bytes answer)
     struct kv_table *table = kv_machine_table(service->options.machine);
     const struct answered_batch batch = {call->caller,
                                          call->map_version,
+                                         call->map_view,
                                          call->instance_id,
                                          call->block,
                                          &call->stream->has_refused_ordered,
@@ -554,6 +556,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         .stream = stream,
         .batch_id = request.batch_id,
         .map_version = request.map_version,
+        .map_view = request.map_view,
         .instance_id = request.instance_id,
         .memory = charge_for_memory(rpc_stream_account(handle)),
         .reads = request.reads,

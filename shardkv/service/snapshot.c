@@ -3,6 +3,8 @@
  * OBSERVE and VALIDATE each put an entry into the log and answer when it is applied. The entry
  * proves that this replica still leads without relying on a lease, and the writes that were in
  * flight are applied before it. */
+#include "proto/ranges/snapshot_scope.h"
+#include "server/auth/caller_view.h"
 #include "shardkv/machine/read/kv_view.h"
 #include "shardkv/service/redirect.h"
 #include "shardkv/service/service_internal.h"
@@ -117,11 +119,33 @@ static void limit_pause(struct snapshot_call *call)
     request->defer_ms = (uint32_t)min_of(request->defer_ms, granted_ms);
 }
 
+/* The state machine compares true bounds. It must accept a restricted user's checksum only if that is
+ * of the user's current view, or else the answer would confirm a guess at a hidden bound. */
+static void translate_checksum(struct snapshot_call *call)
+{
+    struct msg_snapshot_request *request = &call->request;
+    if (request->ranges_checksum == 0 || !auth_is_on(call->service->guard)) {
+        return;
+    }
+    struct map_view view =
+        auth_caller_view(call->service->options.auth, rpc_call_caller(call->call));
+    if (view.id != 0) {
+        struct kv_table *table = kv_machine_table(call->service->options.machine);
+        bool matches =
+            table->map != NULL &&
+            request->ranges_checksum == snapshot_redacted_checksum(&view, table->map, request);
+        request->ranges_checksum = matches ? snapshot_ranges_checksum(table->map, request) : 0;
+        kv_table_unref(table);
+    }
+    map_view_deinit(&view);
+}
+
 static int observe(struct snapshot_call *call)
 {
     struct kv_service *service = call->service;
     call->begun_ms = node_log_time(service->options.node);
     limit_pause(call);
+    translate_checksum(call);
     int error = kv_barrier_raise(service->options.machine, &call->request, barrier_call(call),
                                  &call->shard);
     if (error == ERR_UNSUPPORTED) {

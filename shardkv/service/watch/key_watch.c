@@ -114,6 +114,7 @@ void watch__answer(struct key_watch *hub, const struct watch *watch, int error, 
     }
     hub->options.fill_header(hub->options.context, watch->shard, error, text, &response->header);
     response->watch_id = watch->id;
+    response->map_view = watch->map_view;
     msg_watch_keys_response_encode(response, &bytes);
     if (rpc_stream_send(watcher->stream, &bytes) != 0) {
         watcher->ended = true; /* it comes back, and goes on where it was */
@@ -184,6 +185,7 @@ static void watcher_close(struct key_watch *hub, struct watcher *watcher)
     }
     buf_deinit(&watcher->out);
     free(watcher->ids);
+    map_view_deinit(&watcher->view);
     free(watcher->reported_losses);
     rpc_stream_unref(watcher->stream);
     free(watcher);

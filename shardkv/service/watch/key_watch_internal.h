@@ -8,8 +8,9 @@
 #define SHARDKV_SERVICE_KEY_WATCH_INTERNAL_H
 
 #include "base/limits/fair_queue.h"
-#include "shardkv/machine/watch/change_log.h"
+#include "proto/ranges/map_view.h"
 #include "shardkv/machine/kv_command.h"
+#include "shardkv/machine/watch/change_log.h"
 #include "shardkv/service/limits/charges.h"
 #include "shardkv/service/watch/journal_readers.h"
 #include "shardkv/service/watch/key_watch.h"
@@ -23,6 +24,7 @@ struct watcher {
     struct watcher *next, **link;    /* of all, once something of it has come */
     struct rpc_stream *stream;       /* a reference */
     const struct rpc_caller *caller; /* the stream's */
+    struct map_view view;            /* the caller's, while it has watches */
     atomic_uint waiting; /* requests in the inbox; over REQUESTS_MAX the stream is not read */
     struct watch *watches;
     struct charge slots, names, memory; /* of `watches` */
@@ -142,6 +144,18 @@ void watch__judge_again(struct key_watch *hub);
 /* Ends the keeping when nobody has watched for long. */
 void watch__end_keeping(struct key_watch *hub);
 
+/* ---- watch_redaction.c ---- */
+/* Reads the caller's view. The watches whose bounds depend on it report a loss if it has changed. */
+void watch__refresh_view(struct key_watch *hub, struct watcher *watcher);
+/* Sets `map_view`. */
+void watch__adopt_view(struct watch *watch, const struct shard_map *map);
+/* The result may be empty, and borrows from all arguments. */
+struct key_interval watch__redact_keys(const struct watch *watch, const struct shard_map *map,
+                                       struct key_interval keys, struct buf *storage);
+/* The marker then borrows from the empty `storage`. False: none of its keys remain. */
+bool watch__redact_marker(const struct key_watch *hub, const struct watch *watch,
+                          struct kept_change *change, struct buf *storage);
+
 /* ---- watch_filter.c: for a change of a watched key ---- */
 bool watch__passes(const struct key_watch *hub, const struct watch *watch,
                    const struct kept_change *change);
@@ -151,9 +165,10 @@ bool watch__wants_value(const struct watch *watch, const struct kept_change *cha
 bool watch__wants_marker(const struct watch *watch, const struct kept_change *change);
 /* A new watch waits for the prefix that is being added, because the controllers may have found no watchers. */
 bool watch__is_fenced(const struct watch *watch, const struct shard_map *map);
-/* Completes a response whose `after` is set. The response borrows from `map`, which applies at `newest`. */
+/* Completes a response whose `after` is set. The response borrows from `storage`, and from `map`, which
+ * applies at `newest`. */
 void watch__describe_shard(struct watch *watch, const struct shard_map *map, uint64_t newest,
-                           struct msg_watch_keys_response *response);
+                           struct msg_watch_keys_response *response, struct buf *storage);
 /* The watch has become live, and may have missed an announcement. */
 void watch__note_live(struct key_watch *hub, const struct watch *watch,
                       const struct kv_table *table);

@@ -124,6 +124,7 @@ void watch__judge_again(struct key_watch *hub)
             }
             watch = next;
         }
+        watch__refresh_view(hub, watcher);
     }
     kv_table_unref(table);
 }
@@ -146,6 +147,9 @@ void watch__ask(struct key_watch *hub, struct watcher *watcher,
                             .name_size = request->name.size};
     if (request->name.size > 0) {
         memcpy(watch->name, request->name.data, request->name.size);
+    }
+    if (watcher->watches == NULL) {
+        watch__refresh_view(hub, watcher);
     }
     watcher->names_instance = request->instance_id != 0;
     watch->next_of_watcher = watcher->watches;
@@ -225,10 +229,13 @@ static void begin(struct key_watch *hub, struct watch *watch, const struct kv_ta
     watch__list_add(&hub->behind, watch);
     struct msg_watch_keys_response response = {
         .after = watch->after, .lost = lost, .time_ms = hub->read_ms, .prepared = served->prepared};
+    struct buf storage = {0};
+    watch__adopt_view(watch, table->map);
     if (served->map != NULL) {
-        watch__describe_shard(watch, served->map, newest, &response);
+        watch__describe_shard(watch, served->map, newest, &response, &storage);
     }
     watch__answer(hub, watch, 0, NULL, &response);
+    buf_deinit(&storage);
 }
 
 static void begin_all(struct key_watch *hub, const struct kv_table *table)

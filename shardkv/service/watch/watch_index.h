@@ -36,6 +36,7 @@ struct watch {
     bool charged;   /* to its watcher */
     uint64_t after; /* BEHIND: all up to it was told; LIVE: where that began */
     uint64_t prefix_version; /* of the newest ordered prefix that was announced to it */
+    uint64_t map_view;       /* as in WatchKeysResponse */
     enum watch_what what;
     enum watch_filter filter;
     size_t name_size;

@@ -11,7 +11,8 @@ static struct watch_scope scope_of(const struct watch *watch)
 bool watch__wants_marker(const struct watch *watch, const struct kept_change *change)
 {
     return watch->follows_ranges && watch->shard == change->shard &&
-           watch_scope_overlaps(scope_of(watch), kept_change_marker(change).keys);
+           (watch->map_view != 0 ||
+            watch_scope_overlaps(scope_of(watch), kept_change_marker(change).keys));
 }
 
 bool watch__is_fenced(const struct watch *watch, const struct shard_map *map)
@@ -22,10 +23,11 @@ bool watch__is_fenced(const struct watch *watch, const struct shard_map *map)
 }
 
 void watch__describe_shard(struct watch *watch, const struct shard_map *map, uint64_t newest,
-                           struct msg_watch_keys_response *response)
+                           struct msg_watch_keys_response *response, struct buf *storage)
 {
     if (shard_map_is_range(map, watch->shard)) {
-        struct key_interval keys = shard_map_keys(map, watch->shard);
+        struct key_interval keys =
+            watch__redact_keys(watch, map, shard_map_keys(map, watch->shard), storage);
         response->range = key_interval_is_empty(keys) ? (struct key_interval){0} : keys;
     } else {
         response->prefix_version = watch_scope_prefix_version(scope_of(watch), map);
@@ -50,8 +52,10 @@ static void announce(struct key_watch *hub, struct watch *watch, const struct kv
     watch->after = told > watch->after ? told : watch->after;
     if (!watch__refuse_old_client(hub, watch, table, table->map)) {
         struct msg_watch_keys_response response = {.after = watch->after};
-        watch__describe_shard(watch, table->map, watch->after, &response);
+        struct buf storage = {0};
+        watch__describe_shard(watch, table->map, watch->after, &response, &storage);
         watch__answer(hub, watch, 0, NULL, &response);
+        buf_deinit(&storage);
     }
 }
 

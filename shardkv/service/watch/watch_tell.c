@@ -226,6 +226,16 @@ static void put_change(const struct key_watch *hub, const struct kept_change *ch
     metric_add(&watch_told_count, id_count);
 }
 
+static void put_marker(const struct key_watch *hub, struct watch *watch, struct kept_change marker,
+                       struct buf *out)
+{
+    struct buf storage = {0};
+    if (watch__redact_marker(hub, watch, &marker, &storage)) {
+        put_change(hub, &marker, &watch->id, 1, true, out);
+    }
+    buf_deinit(&storage);
+}
+
 static void tell_change(struct key_watch *hub, struct shares *shares, uint32_t i)
 {
     const struct kept_change *change = &hub->piece.changes[i];
@@ -249,7 +259,9 @@ static void tell_change(struct key_watch *hub, struct shares *shares, uint32_t i
         hub->out_bytes -= watcher->out.size;
         size_t bytes =
             change->key.size + change->value.size + watcher->id_count * sizeof(*watcher->ids);
-        if (!take_share(hub, shares, watcher, bytes)) {
+        /* Each watch of a restricted user gets its own marker, when it catches up. */
+        bool needs_redaction = change->kind == KEY_MARKER && watcher->view.id != 0;
+        if (needs_redaction || !take_share(hub, shares, watcher, bytes)) {
             watcher->id_count = 0;
             buf_deinit(&watcher->out);
             watcher_falls_behind(hub, watcher, i + 1);
@@ -359,7 +371,9 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
         const struct kept_change *change = &piece->changes[done++];
         bool wanted = change->kind == KEY_MARKER ? watch__wants_marker(watch, change)
                                                  : watch_wants(watch, change->key);
-        if (wanted && watch__passes(hub, watch, change)) {
+        if (wanted && change->kind == KEY_MARKER) {
+            put_marker(hub, watch, *change, &out);
+        } else if (wanted && watch__passes(hub, watch, change)) {
             put_change(hub, change, &watch->id, 1, watch__wants_value(watch, change), &out);
         }
     }

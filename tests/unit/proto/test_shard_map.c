@@ -4,6 +4,7 @@
 #include "base/rng.h"
 #include "proto/config.h"
 #include "proto/ranges/map_change.h"
+#include "proto/ranges/map_view.h"
 #include "proto/shard_hash.h"
 
 enum { HASH_COUNT = 8, FIRST_RANGE = HASH_COUNT, MODEL_KEYS = 40 };
@@ -179,6 +180,61 @@ static void test_config_keeps_range_shards(void **state)
     config_free(config);
 }
 
+/* takes `map` */
+static const struct shard_map *with_bound(const struct shard_map *map, struct bytes key)
+{
+    uint32_t from = shard_map_find(map, key);
+    const struct key_transfer split = {
+        from, map->shard_count, {key, shard_map_keys(map, from).end}};
+    const struct shard_map *next = NULL;
+    assert_int_equal(shard_map_transfer(map, &split, &next), 0);
+    shard_map_unref(map);
+    return next;
+}
+
+static void test_redaction_hides_bounds_and_keeps_routes(void **state)
+{
+    (void)state;
+    static const char *const bounds[] = {"ta!key", "tb!key", "tb!key2",   "tc",
+                                         "td!key", "ua!key", "\377a!key", "\377z!key"};
+    static const char *const grants[] = {"s",  "ta", "tb",    "tbz",     "tc",
+                                         "te", "u",  "\377m", "\377\377"};
+    enum { BOUNDS = sizeof(bounds) / sizeof(*bounds), GRANTS = sizeof(grants) / sizeof(*grants) };
+    const struct shard_map *map =
+        with_prefix(with_prefix(with_prefix(shard_map_create(HASH_COUNT), "u"), "t"), "\377");
+    for (size_t i = 0; i < BOUNDS; i++) {
+        map = with_bound(map, bytes_of_string(bounds[i]));
+    }
+    for (unsigned chosen = 0; chosen < 1U << GRANTS; chosen++) {
+        struct map_view view = {0};
+        for (size_t i = 0; i < GRANTS; i++) {
+            if ((chosen >> i & 1) != 0) {
+                map_view_add(&view, bytes_of_string(grants[i]), BYTES_EMPTY);
+            }
+        }
+        map_view_finish(&view);
+        const struct shard_map *redacted = map_view_redact(&view, map);
+        struct buf encoded = {0};
+        shard_map_encode(redacted, SHARD_MAP_FIRST_VERSION, &encoded);
+        for (size_t i = 0; i < BOUNDS + GRANTS; i++) {
+            struct bytes key = bytes_of_string(i < BOUNDS ? bounds[i] : grants[i - BOUNDS]);
+            if (map_view_has(&view, key)) {
+                assert_int_equal(shard_map_find(redacted, key), shard_map_find(map, key));
+            } else if (i < BOUNDS) {
+                assert_null(memmem(encoded.data, encoded.size, key.data, key.size));
+            }
+        }
+        const struct shard_map *decoded = NULL;
+        assert_int_equal(shard_map_decode(map, buf_view(&encoded), &decoded), ERR_CONFIG_BEHIND);
+        assert_int_equal(shard_map_decode(redacted, buf_view(&encoded), &decoded), 0);
+        shard_map_unref(decoded);
+        shard_map_unref(redacted);
+        buf_deinit(&encoded);
+        map_view_deinit(&view);
+    }
+    shard_map_unref(map);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -187,6 +243,7 @@ int main(void)
         cmocka_unit_test(test_reads_that_could_miss_keys_are_refused),
         cmocka_unit_test(test_small_updates_follow_random_transfers),
         cmocka_unit_test(test_config_keeps_range_shards),
+        cmocka_unit_test(test_redaction_hides_bounds_and_keeps_routes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
