@@ -17,6 +17,7 @@ struct deletion_options {
     std::uint32_t batch_keys = 0;
     milliseconds timeout = default_timeout;
     std::string start{}, end{}; /* `from` and `to` are their aliases */
+    bool skip_count = false;
 };
 
 /* A deletion stopped before its end. `outcome` is about the keys that are not counted as deleted. */
@@ -53,6 +54,7 @@ class deletion
         raw.batch_keys = options.batch_keys;
         raw.unbounded = options.unbounded;
         raw.dry_run = options.dry_run;
+        raw.skip_count = options.skip_count;
         char why[SKV_ERROR_TEXT_BYTES] = "";
         skv_deletion *opened = nullptr;
         int code = skv_deletion_open(db.handle().get(), &raw, &opened, why, sizeof(why));

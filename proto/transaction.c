@@ -186,6 +186,9 @@ void txn_part_put(struct buf *out, const struct txn_part *part)
         put_sized(out, part->home);
         put_u8(out, part->extends);
         buf_append_bytes(out, part->spans);
+    } else if (part->verb == TXN_DELETE_RANGE) {
+        put_varint(out, part->epoch);
+        buf_append_bytes(out, part->spans);
     }
     buf_append_bytes(out, part->steps);
 }
@@ -231,6 +234,15 @@ static bool read_large_part(struct reader *reader, struct txn_part *out)
     return out->home.size > 0 && chunk < TXN_LARGE_STEPS_MAX;
 }
 
+static bool read_deleted_range(struct reader *reader, struct txn_part *out)
+{
+    out->epoch = get_varint(reader);
+    out->spans = get_bytes(reader, reader_left(reader));
+    struct bytes rest = out->spans;
+    struct lock_span span;
+    return span_next(&rest, &span) && rest.size == 0 && !span.includes_end && span.start.size > 0;
+}
+
 int txn_part_read(struct bytes packed, struct txn_part *out)
 {
     struct reader reader = reader_of(packed);
@@ -269,6 +281,8 @@ int txn_part_read(struct bytes packed, struct txn_part *out)
         out->spans = get_bytes(&reader, reader_left(&reader));
         right =
             right && out->id.part[0] != 0 && out->id.part[1] == 0 && spans_count(out->spans) > 0;
+    } else if (verb == TXN_DELETE_RANGE) {
+        right = read_deleted_range(&reader, out);
     }
     right = right && (out->user == 0 || packed.size <= VALUE_BYTES_MAX + sizeof(out->user));
     return right && reader_done(&reader) ? 0 : ERR_INVALID;

@@ -64,7 +64,8 @@ enum journal_kind {
     JOURNAL_CLOCK = 11, /* a clock sample */
     /* A range shard was created, or its bounds changed. No row changes, but its number jumps from `previous`. */
     JOURNAL_MARKER = 12,
-    JOURNAL_MAP = 13, /* only in files; readers return the map with the following points */
+    JOURNAL_MAP = 13,          /* only in files; readers return the map with the following points */
+    JOURNAL_DELETE_RANGE = 14, /* a change; its key and value are the bounds of a key_interval */
 };
 
 struct journal_item {
@@ -90,7 +91,8 @@ struct journal_item {
 
 static inline bool journal_is_change(enum journal_kind kind)
 {
-    return kind == JOURNAL_PUT || kind == JOURNAL_DELETE || kind == JOURNAL_EXPIRED;
+    return kind == JOURNAL_PUT || kind == JOURNAL_DELETE || kind == JOURNAL_EXPIRED ||
+           kind == JOURNAL_DELETE_RANGE;
 }
 
 /* Whether the item advances its shard's position, from journal_previous to its `number`. */

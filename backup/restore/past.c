@@ -45,6 +45,12 @@ static int by_key(const void *a, const void *b)
     return order != 0 ? order : (one->number > other->number ? -1 : 1);
 }
 
+static int by_start(const void *a, const void *b)
+{
+    return bytes_compare(buf_view(&((const struct past_deletion *)a)->start),
+                         buf_view(&((const struct past_deletion *)b)->start));
+}
+
 /* Sorts them, and keeps of each key the newest. */
 static void settle(struct past *past)
 {
@@ -63,6 +69,9 @@ static void settle(struct past *past)
     }
     past->count = kept;
     past->sorted = kept;
+    if (past->deletions.count > 1) {
+        qsort(past->deletions.items, past->deletions.count, sizeof(struct past_deletion), by_start);
+    }
 }
 
 /* Encrypts or decrypts a value in place. Its offset in the file is the nonce. */
@@ -147,6 +156,14 @@ static void add(struct past *past, struct past_change *change)
     past->changes[past->count++] = change;
 }
 
+static void add_deletion(struct past *past, const struct journal_item *item)
+{
+    struct past_deletion deletion = {.number = item->number};
+    buf_append_bytes(&deletion.start, item->key);
+    buf_append_bytes(&deletion.end, item->value);
+    ARRAY_PUSH(&past->deletions, deletion);
+}
+
 static void add_completing(void *context, struct past_change *change)
 {
     struct past *past = context;
@@ -182,6 +199,11 @@ static void forget(struct past *past)
     for (size_t i = 0; i < past->count; i++) {
         free(past->changes[i]);
     }
+    for (size_t i = 0; i < past->deletions.count; i++) {
+        buf_deinit(&past->deletions.items[i].start);
+        buf_deinit(&past->deletions.items[i].end);
+    }
+    past->deletions.count = 0;
     past->count = 0;
     past->sorted = 0;
     past->value_bytes = 0;
@@ -198,6 +220,7 @@ void past_deinit(struct past *past)
 {
     forget(past);
     free(past->changes);
+    ARRAY_DEINIT(&past->deletions);
     if (past->values > 0) {
         (void)close(past->values);
     }
@@ -266,6 +289,14 @@ static enum found take_change(struct reading *reading, struct journal_item *item
                                            : item->time_ms <= past->at_ms &&
                                                  item->number <= reading->limit[item->shard];
     if (!included && item->txn == CHANGE_TXN_NONE) {
+        return FOUND;
+    }
+    if (item->kind == JOURNAL_DELETE_RANGE) { /* it is never part of a transaction */
+        if (included) {
+            add_deletion(past, item);
+            txn_cut_include(&reading->cut, item);
+            reading->added[item->shard] = item->number;
+        }
         return FOUND;
     }
     struct past_change *change = change_create(past, item, clock_skew_time_ms(&reading->skew, item));

@@ -10,6 +10,13 @@
 #include "backup/files/shard_rows.h"
 #include "backup/restore/ttl_pauses.h"
 #include "backup/restore/txn_cut.h"
+#include "base/containers/array.h"
+
+/* A range tombstone: it removes the rows with lower versions. */
+struct past_deletion {
+    uint64_t number;
+    struct buf start, end;
+};
 
 struct past {
     uint64_t at_ms;
@@ -33,6 +40,7 @@ struct past {
     size_t capacity;
     size_t sorted;                /* so many were left when each key was last looked for twice */
     struct past_change **changes; /* the newest of each key, by backup_shard and key */
+    ARRAY(struct past_deletion) deletions; /* by start */
     int values;                   /* -1: none */
     uint64_t value_bytes;
     uint8_t value_key[32]; /* encrypts the file `values`; random, and never stored */
@@ -71,6 +79,8 @@ struct past_rows {
     bool used;            /* it is behind */
     uint64_t held_ms;     /* when the backup's rows were so */
     size_t next, end;     /* of the changes */
+    size_t next_deletion; /* the first that starts after the last row */
+    ARRAY(const struct past_deletion *) deletions; /* that cover the last row */
     struct buf value;
     char why[sizeof(((struct shard_rows *)0)->why)];
 };

@@ -87,6 +87,30 @@ static bool take_before(struct past_rows *rows, struct shard_row *row)
     return run_down(rows, row->key, rows->held_ms, &row->ttl_ms);
 }
 
+/* The keys must ascend from call to call. */
+static bool is_deleted(struct past_rows *rows, const struct shard_row *row)
+{
+    const struct past *past = rows->past;
+    for (; past != NULL && rows->next_deletion < past->deletions.count; rows->next_deletion++) {
+        const struct past_deletion *next = &past->deletions.items[rows->next_deletion];
+        if (bytes_compare(buf_view(&next->start), row->key) > 0) {
+            break;
+        }
+        ARRAY_PUSH(&rows->deletions, next);
+    }
+    bool deleted = false;
+    size_t kept = 0;
+    for (size_t i = 0; i < rows->deletions.count; i++) {
+        const struct past_deletion *deletion = rows->deletions.items[i];
+        if (key_interval_has((struct key_interval){.end = buf_view(&deletion->end)}, row->key)) {
+            rows->deletions.items[kept++] = deletion;
+            deleted |= row->version < deletion->number;
+        }
+    }
+    rows->deletions.count = kept;
+    return deleted;
+}
+
 enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)
 {
     for (;;) {
@@ -109,7 +133,8 @@ enum shard_step past_rows_next(struct past_rows *rows, struct shard_row *row)
                         : bytes_compare(rows->row.key, bytes_of(change->key, change->key_size));
         rows->used = order <= 0;
         rows->next += order >= 0;
-        if (order >= 0 ? take_changed(rows, change, row) : take_before(rows, row)) {
+        bool exists = order >= 0 ? take_changed(rows, change, row) : take_before(rows, row);
+        if (exists && !is_deleted(rows, row)) {
             return SHARD_FILE_ROW;
         }
         if (rows->why[0] != '\0') {
@@ -122,4 +147,5 @@ void past_rows_close(struct past_rows *rows)
 {
     shard_rows_close(&rows->before);
     buf_deinit(&rows->value);
+    ARRAY_DEINIT(&rows->deletions);
 }

@@ -10,14 +10,17 @@
  * deleted whatever its version. If that attempt has an unknown outcome, the deletion cannot succeed.
  *
  * Adjacent keys of a range shard are first tried as a *run*: one transaction with all their
- * conditions. If it does not succeed, its keys continue singly.
+ * conditions. If it does not succeed, its keys continue singly. After the first run, one tombstone
+ * usually deletes the rest of the shard (shard_deletion.h).
  *
  * Threads: the caller's, except for on_reply. */
 #include "client/range/deletion.h"
 
+#include "base/assert.h"
 #include "base/threads/condition.h"
 #include "client/batching.h"
 #include "client/client_internal.h"
+#include "client/range/shard_deletion.h"
 #include "client/reason.h"
 #include "client/sized_options.h"
 #include "proto/transaction.h"
@@ -58,6 +61,12 @@ struct skv_deletion {
     bool dry_run;
     deletion_keep_fn keep;
     void *keep_context;
+    struct key_interval kept; /* `keep` may return true only for these keys */
+    struct buf kept_end;
+    struct buf prefix;
+    struct buf end; /* of all keys to delete; empty: none */
+    bool uses_tombstones;
+    struct shard_deletion shard; /* it starts once `count` is 0; its commands use entries[0] */
 
     struct skv_scan *scan;
     bool scan_finished;
@@ -83,6 +92,10 @@ static void destroy(struct skv_deletion *deletion)
         buf_deinit(&deletion->entries[i].steps);
     }
     free(deletion->entries);
+    buf_deinit(&deletion->kept_end);
+    buf_deinit(&deletion->prefix);
+    buf_deinit(&deletion->end);
+    shard_deletion_deinit(&deletion->shard);
     pthread_cond_destroy(&deletion->batch_done);
     pthread_mutex_destroy(&deletion->mutex);
     free(deletion);
@@ -90,8 +103,18 @@ static void destroy(struct skv_deletion *deletion)
 
 /* ---- finding keys ---- */
 
-static void add_key(struct skv_deletion *deletion, struct bytes key, uint64_t version)
+static void add_key(struct skv_deletion *deletion, const struct shard_map *map, struct bytes key,
+                    uint64_t version)
 {
+    if (deletion->shard.phase == SHARD_DELETION_COUNT) {
+        deletion->shard.count++;
+        return;
+    }
+    const struct key_interval rest = {key, buf_view(&deletion->end)};
+    if (deletion->uses_tombstones &&
+        shard_deletion_offer(&deletion->shard, map, rest, deletion->kept)) {
+        return;
+    }
     if (deletion->keep != NULL && deletion->keep(deletion->keep_context, key)) {
         return;
     }
@@ -124,15 +147,21 @@ static int fill_batch(struct skv_deletion *deletion, uint32_t wait_ms)
     wait_ms = wait_ms < deletion->timeout_ms ? wait_ms : deletion->timeout_ms;
     int code = SKV_OK;
     uint32_t rows = 0;
-    for (size_t bytes = 0; rows < deletion->batch_keys && bytes < BATCH_BYTES_MAX; rows++) {
+    const struct shard_map *map = NULL;
+    for (size_t bytes = 0; rows < deletion->batch_keys && bytes < BATCH_BYTES_MAX &&
+                           deletion->shard.phase != SHARD_DELETION_INTENT;
+         rows++) {
         const struct skv_row *row = skv_scan_next(deletion->scan, rows == 0 ? wait_ms : 0);
         code = row->code;
         if (code != SKV_OK) {
             break;
         }
         bytes += row->key_size;
-        add_key(deletion, bytes_of(row->key, row->key_size), row->version);
+        map = map != NULL ? map
+                          : client_shard_map(deletion->client); /* the scan may have updated it */
+        add_key(deletion, map, bytes_of(row->key, row->key_size), row->version);
     }
+    shard_map_unref(map);
     deletion->scan_finished = code == SKV_NOT_FOUND;
     bool transient = code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || is_throttled(code);
     if (rows == 0 && transient && clock_now_ns(clock) < deletion->row_deadline_ns) {
@@ -356,14 +385,8 @@ static int finish_batch(struct skv_deletion *deletion)
     return advanced && is_throttled(failure) ? SKV_OK : failure;
 }
 
-int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
-                      struct skv_deletion_progress *progress)
+static int step_batch(struct skv_deletion *deletion, uint32_t wait_ms, uint64_t deadline_ns)
 {
-    if (client__is_inherited(deletion->client)) {
-        *progress = deletion->progress;
-        return SKV_SHUTDOWN;
-    }
-    uint64_t deadline_ns = clock_now_ns(deletion->client->clock) + wait_ms * NS_PER_MS;
     /* Its entry remains, so the deletion never finishes. A transient code would invite endless retries. */
     int code = deletion->final_failure != SKV_OK ? SKV_INVALID : SKV_OK;
     if (deletion->count == 0 && !deletion->scan_finished) {
@@ -375,8 +398,106 @@ int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
     if (deletion->sent > 0 && wait_for_batch(deletion, deadline_ns)) {
         code = finish_batch(deletion);
     }
-    deletion->progress.finished = deletion->scan_finished && deletion->count == 0;
+    return code;
+}
+
+/* ---- deleting the rest of a shard ---- */
+
+static void close_scan(struct skv_deletion *deletion)
+{
+    skv_scan_close(deletion->scan);
+    deletion->scan = NULL;
+}
+
+static int open_scan(struct skv_deletion *deletion, struct key_interval keys)
+{
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = deletion->prefix.data,
+                                             .prefix_size = deletion->prefix.size,
+                                             .bytes_max = READ_AHEAD_BYTES,
+                                             .keys_only = 1,
+                                             .start = keys.start.data,
+                                             .start_size = keys.start.size,
+                                             .end = keys.end.size > 0 ? keys.end.data : NULL,
+                                             .end_size = keys.end.size};
+    return skv_scan_open(deletion->client, &options, &deletion->scan, NULL, 0);
+}
+
+static int step_command(struct skv_deletion *deletion, uint64_t deadline_ns)
+{
+    struct entry *entry = deletion->entries;
+    if (deletion->sent == 0) {
+        close_scan(deletion);
+        struct skv_command command = shard_deletion_command(&deletion->shard, deletion->timeout_ms);
+        entry->deletion = deletion;
+        entry->command_keys = 1;
+        int error = client__start_together(deletion->client, &command, NULL, 1, CLIENT_WAITS,
+                                           on_reply, (void *[]){entry}, &deletion->sent);
+        if (error != 0) {
+            return client__code(error);
+        }
+    }
+    if (!wait_for_batch(deletion, deadline_ns)) {
+        return SKV_OK;
+    }
+    deletion->sent = 0;
+    deletion->replies = 0;
+    const struct skv_result result = {
+        .outcome = entry->outcome, .code = entry->code, .version = entry->reply_version};
+    return shard_deletion_reply(&deletion->shard, &result, &deletion->progress);
+}
+
+static int step_count(struct skv_deletion *deletion, uint32_t wait_ms)
+{
+    int code = deletion->scan == NULL ? open_scan(deletion, shard_deletion_keys(&deletion->shard))
+                                      : SKV_OK;
+    code = code != SKV_OK ? code : fill_batch(deletion, wait_ms);
+    if (deletion->scan_finished) {
+        deletion->scan_finished = false;
+        deletion->shard.phase = SHARD_DELETION_TOMBSTONE;
+    }
+    return code;
+}
+
+static int resume_scan(struct skv_deletion *deletion)
+{
+    const struct key_interval keys = shard_deletion_keys(&deletion->shard);
+    const struct key_interval rest = {deletion->shard.phase == SHARD_DELETION_DONE ? keys.end
+                                                                                   : keys.start,
+                                      buf_view(&deletion->end)};
+    deletion->scan_finished = bytes_equal(rest.start, rest.end);
+    int code = deletion->scan_finished ? SKV_OK : open_scan(deletion, rest);
+    if (code == SKV_OK) {
+        deletion->shard.phase = SHARD_DELETION_IDLE;
+    }
+    return code;
+}
+
+static int step(struct skv_deletion *deletion, uint32_t wait_ms)
+{
+    uint64_t deadline_ns = clock_now_ns(deletion->client->clock) + wait_ms * NS_PER_MS;
+    switch (deletion->count > 0 ? SHARD_DELETION_IDLE : deletion->shard.phase) {
+    case SHARD_DELETION_IDLE:
+        return step_batch(deletion, wait_ms, deadline_ns);
+    case SHARD_DELETION_INTENT:
+    case SHARD_DELETION_TOMBSTONE:
+        return step_command(deletion, deadline_ns);
+    case SHARD_DELETION_COUNT:
+        return step_count(deletion, wait_ms);
+    case SHARD_DELETION_DONE:
+    case SHARD_DELETION_DECLINED:
+        return resume_scan(deletion);
+    }
+    UNREACHABLE();
+}
+
+int skv_deletion_step(struct skv_deletion *deletion, uint32_t wait_ms,
+                      struct skv_deletion_progress *progress)
+{
+    int code = client__is_inherited(deletion->client) ? SKV_SHUTDOWN : step(deletion, wait_ms);
     *progress = deletion->progress;
+    progress->unknown += shard_deletion_unknown(&deletion->shard, deletion->sent > 0);
+    progress->finished = deletion->scan_finished && deletion->count == 0;
     return code;
 }
 
@@ -406,18 +527,28 @@ static const char *find_mistake(const struct skv_deletion_options *options)
     return options->batch_keys > BATCH_KEYS_MAX ? "batch_keys must be at most 4096" : NULL;
 }
 
-static uint32_t default_batch_keys(struct skv_client *client,
-                                   const struct skv_deletion_options *options)
+static void take_options(struct skv_deletion *deletion, const struct skv_deletion_options *options)
 {
-    const struct shard_map *map = client_shard_map(client);
+    struct bytes prefix = bytes_of(options->prefix, options->prefix_size);
     struct buf storage = {0};
-    struct key_interval keys = key_interval_intersect(
-        bounds_of(options),
-        key_interval_of_prefix(bytes_of(options->prefix, options->prefix_size), &storage));
+    struct key_interval keys =
+        key_interval_intersect(bounds_of(options), key_interval_of_prefix(prefix, &storage));
+    if (prefix.size > 0) {
+        buf_append_bytes(&deletion->prefix, prefix);
+    }
+    buf_append_bytes(&deletion->end, keys.end);
+    const struct shard_map *map = client_shard_map(deletion->client);
     bool is_ordered = !key_interval_is_empty(keys) && shard_map_prefix(map, keys) != NULL;
-    buf_deinit(&storage);
     shard_map_unref(map);
-    return is_ordered ? BATCH_KEYS_MAX : BATCH_KEYS_DEFAULT;
+    buf_deinit(&storage);
+
+    uint32_t default_keys = is_ordered ? BATCH_KEYS_MAX : BATCH_KEYS_DEFAULT;
+    deletion->batch_keys = options->batch_keys != 0 ? options->batch_keys : default_keys;
+    deletion->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_MS_DEFAULT;
+    deletion->dry_run = options->dry_run != 0;
+    deletion->uses_tombstones = !deletion->dry_run && options->batch_keys == 0;
+    deletion->shard.skips_count = options->skip_count != 0;
+    deletion->kept = KEY_INTERVAL_NONE;
 }
 
 int skv_deletion_open(struct skv_client *client, const struct skv_deletion_options *options,
@@ -457,10 +588,7 @@ int skv_deletion_open(struct skv_client *client, const struct skv_deletion_optio
     struct skv_deletion *deletion = mem_calloc(1, sizeof(*deletion));
     deletion->client = client;
     deletion->scan = scan;
-    deletion->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_MS_DEFAULT;
-    deletion->batch_keys =
-        options->batch_keys != 0 ? options->batch_keys : default_batch_keys(client, options);
-    deletion->dry_run = options->dry_run != 0;
+    take_options(deletion, options);
     deletion->entries = mem_calloc(deletion->batch_keys, sizeof(*deletion->entries));
     pthread_mutex_init(&deletion->mutex, NULL);
     condition_init(&deletion->batch_done);
@@ -468,8 +596,10 @@ int skv_deletion_open(struct skv_client *client, const struct skv_deletion_optio
     return SKV_OK;
 }
 
-void deletion_set_filter(struct skv_deletion *deletion, deletion_keep_fn keep, void *context)
+void deletion_set_filter(struct skv_deletion *deletion, struct bytes prefix, deletion_keep_fn keep,
+                         void *context)
 {
+    deletion->kept = key_interval_of_prefix(prefix, &deletion->kept_end);
     deletion->keep = keep;
     deletion->keep_context = context;
 }

@@ -8,7 +8,9 @@
 typedef bool (*deletion_keep_fn)(void *context, struct bytes key);
 
 /* The deletion neither deletes nor counts the keys for which `keep` returns true. Call it before
- * the first step. `keep` runs within skv_deletion_step, once for each key. */
-void deletion_set_filter(struct skv_deletion *deletion, deletion_keep_fn keep, void *context);
+ * the first step. `keep` runs within skv_deletion_step, once for each key. It may keep only keys with
+ * `prefix`, which is borrowed until the deletion is closed. */
+void deletion_set_filter(struct skv_deletion *deletion, struct bytes prefix, deletion_keep_fn keep,
+                         void *context);
 
 #endif

@@ -28,7 +28,7 @@ bool watch__journal_passes(struct watch_part *part, const struct change_marker *
     watch__grow_journal(part->watch, marker->other_shard + 1);
     part->awaited_shard = marker->other_shard;
     part->awaited_number = marker->other_number;
-    if (marker->type == MARKER_OUT || may_pass(part)) {
+    if (marker->type == MARKER_OUT || marker->type == MARKER_DELETE || may_pass(part)) {
         return true;
     }
     watch__part_stop(part, ready);

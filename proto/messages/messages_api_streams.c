@@ -58,6 +58,7 @@ int msg_api_delete_range_decode(struct bytes input, struct msg_api_delete_range 
     wire_bind_list(&pb.end, &views[2], &decoder, take_view, &out->end);
     int error = wire_decode(&decoder, shardkv_api_v1_DeleteRangeRequest_fields, &pb);
     out->all = pb.all;
+    out->skip_count = pb.skip_count;
     return error;
 }
 

@@ -22,6 +22,7 @@ int msg_api_watch_decode(struct bytes input, struct msg_api_watch *out) MUST_USE
 struct msg_api_delete_range {
     struct bytes prefix, start, end;
     bool all;
+    bool skip_count;
 };
 int msg_api_delete_range_decode(struct bytes input, struct msg_api_delete_range *out) MUST_USE;
 

@@ -23,7 +23,7 @@ bool change_marker_decode(uint64_t number, struct bytes key, struct bytes value,
     out->other_shard = (uint32_t)other_shard;
     out->other_number = get_varint(&reader);
     out->keys = (struct key_interval){key, get_sized(&reader, KEY_BYTES_MAX)};
-    return reader_done(&reader) && type >= MARKER_OUT && type <= MARKER_PREFIX &&
+    return reader_done(&reader) && type >= MARKER_OUT && type <= MARKER_DELETE &&
            out->previous < number && other_shard < SHARD_COUNT_MAX &&
            !key_interval_is_empty(out->keys);
 }

@@ -63,14 +63,13 @@ static int txn_claims(struct bytes packed, claim_fn take, void *context)
 }
 
 /* The bounds of a claim are exclusive, so those of a span are claimed as keys. */
-static bool claim_span(const struct lock_span *span, claim_fn take, void *context)
+static bool claim_span(const struct lock_span *span, enum right right, claim_fn take, void *context)
 {
-    const struct claim between = {.right = READ_OR_WRITE,
+    const struct claim between = {.right = right,
                                   .range = {.after = span->start, .before = span->end}};
     bool is_key = span->includes_end && bytes_equal(span->start, span->end);
-    return (is_key ||
-            (take(context, &between) && claim_key(span->start, READ_OR_WRITE, take, context))) &&
-           (!span->includes_end || claim_key(span->end, READ_OR_WRITE, take, context));
+    return (is_key || (take(context, &between) && claim_key(span->start, right, take, context))) &&
+           (!span->includes_end || claim_key(span->end, right, take, context));
 }
 
 /* The state machine keeps a command without steps to its user's transactions. Only servers need ASK,
@@ -87,8 +86,15 @@ static int txn_part_claims(const struct op *op, claim_fn take, void *context)
     }
     if (part.verb == TXN_RESERVE) {
         struct lock_span span;
-        while (span_next(&part.spans, &span) && claim_span(&span, take, context)) {
+        while (span_next(&part.spans, &span) && claim_span(&span, READ_OR_WRITE, take, context)) {
         }
+        return 0;
+    }
+    if (part.verb == TXN_DELETE_RANGE) { /* a canceled intent reveals a write, as a read would */
+        struct lock_span span;
+        (void)(span_next(&part.spans, &span) && claim_span(&span, RIGHT_READ, take, context) &&
+               claim_span(&span, RIGHT_WRITE, take, context) &&
+               claim_key(op->key, RIGHT_WRITE, take, context));
         return 0;
     }
     if (part.verb == TXN_ASK) {

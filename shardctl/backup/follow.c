@@ -269,9 +269,18 @@ static void take_change(struct follower *follower, const struct skv_change *chan
     const struct taken_change *given = watch_given(follower->watch);
     uint32_t shard = given->part->shard;
     add_shards(follower, shard + 1);
+    enum journal_kind kind = (enum journal_kind)change->kind;
+    struct bytes key = bytes_of(change->key, change->key_size);
+    struct bytes value = bytes_of(change->value, change->value_size);
     if ((int)change->kind == KEY_MARKER) {
-        take_marker(follower, shard, change);
-        return;
+        struct change_marker marker;
+        if (!change_marker_decode(change->version, key, value, &marker) ||
+            marker.type != MARKER_DELETE) {
+            take_marker(follower, shard, change);
+            return;
+        }
+        kind = JOURNAL_DELETE_RANGE;
+        value = marker.keys.end;
     }
     struct watch_place *place = &follower->now.places[shard];
     if (change->kind == SKV_CHANGE_LOST || change->version != place->after + 1) {
@@ -285,19 +294,18 @@ static void take_change(struct follower *follower, const struct skv_change *chan
         open_file(follower);
     }
     uint64_t txn = given->txn <= CHANGE_TXN_MAX ? given->txn : CHANGE_TXN_UNKNOWN;
-    journal_writer_put(
-        &follower->writer,
-        &(struct journal_item){.kind = (enum journal_kind)change->kind,
-                               .shard = shard,
-                               .number = change->version,
-                               .txn = txn,
-                               .locked_ms = given->locked_ms,
-                               .group = given->group,
-                               .stamp = given->stamp,
-                               .time_ms = time_of(follower, given),
-                               .ttl_ms = change->ttl_ms,
-                               .key = bytes_of(change->key, change->key_size),
-                               .value = bytes_of(change->value, change->value_size)});
+    journal_writer_put(&follower->writer,
+                       &(struct journal_item){.kind = kind,
+                                              .shard = shard,
+                                              .number = change->version,
+                                              .txn = txn,
+                                              .locked_ms = given->locked_ms,
+                                              .group = given->group,
+                                              .stamp = given->stamp,
+                                              .time_ms = time_of(follower, given),
+                                              .ttl_ms = change->ttl_ms,
+                                              .key = key,
+                                              .value = value});
     place->after = change->version;
     follower->changes++;
     atomic_fetch_add(&follower->item_count, 1);

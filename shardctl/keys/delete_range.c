@@ -18,7 +18,7 @@ static const char *const bound_aliases[BOUND_COUNT] = {NULL, "--from", "--to"};
 struct range_delete {
     struct ctl *ctl;
     const char *texts[BOUND_COUNT]; /* NULL: not given */
-    bool key_is_prefix, unbounded, dry_run, internal, hex, base64;
+    bool key_is_prefix, unbounded, dry_run, skip_count, internal, hex, base64;
 
     bool is_range;
     struct buf bounds[BOUND_COUNT];
@@ -56,7 +56,8 @@ static void report_success(const struct range_delete *run)
     if (run->ctl->json) {
         ctl_print_json(counts_json(run, "done"));
     } else {
-        printf("%s %llu key%s\n", run->dry_run ? "would delete" : "deleted", count,
+        const char *deleted = run->skip_count ? "deleted at least" : "deleted";
+        printf("%s %llu key%s\n", run->dry_run ? "would delete" : deleted, count,
                count == 1 ? "" : "s");
     }
     if (run->skipped > 0) {
@@ -141,7 +142,8 @@ static int execute(struct range_delete *run)
                                                  .timeout_ms =
                                                      (uint32_t)(run->ctl->timeout_ns / NS_PER_MS),
                                                  .unbounded = run->unbounded,
-                                                 .dry_run = run->dry_run};
+                                                 .dry_run = run->dry_run,
+                                                 .skip_count = run->skip_count};
     struct skv_client *client;
     int code = ctl_open(run->ctl, 0, &client);
     if (code != CTL_DONE) {
@@ -154,7 +156,7 @@ static int execute(struct range_delete *run)
         return ctl_usage(run->ctl, "%s", why);
     }
     if (!run->internal && !internal_keys_are_named(buf_view(&bounds[BOUND_PREFIX]))) {
-        deletion_set_filter(deletion, skip_internal, run);
+        deletion_set_filter(deletion, internal_keys_prefix(), skip_internal, run);
     }
     int failure = run_steps(run, deletion);
     if (failure == SKV_OK) {
@@ -218,6 +220,8 @@ static bool parse(struct range_delete *run, int argc, char **argv, char **words,
          "End of the range, exclusive."},
         {"dry-run", FLAG_BOOL, &run->dry_run, 0, 0, false, NULL, NULL,
          "Only count the keys of the prefix or range."},
+        {"skip-count", FLAG_BOOL, &run->skip_count, 0, 0, false, NULL, NULL,
+         "Delete ordered keys faster; the reported count is then a lower bound."},
         {"unbounded", FLAG_BOOL, &run->unbounded, 0, 0, false, NULL, NULL,
          "Allow an empty prefix, or a range without a start or an end."},
         {"internal", FLAG_BOOL, &run->internal, 0, 0, false, NULL, NULL,
@@ -258,6 +262,8 @@ static bool parse(struct range_delete *run, int argc, char **argv, char **words,
     } else if (!run->is_range && (run->dry_run || run->unbounded || run->internal)) {
         *code = ctl_usage(
             run->ctl, "--dry-run, --unbounded and --internal require --prefix, --start or --end");
+    } else if (!run->is_range && run->skip_count) {
+        *code = ctl_usage(run->ctl, "--skip-count requires --prefix, --start or --end");
     } else if (run->key_is_prefix) {
         run->texts[BOUND_PREFIX] = words[0];
     }

@@ -37,5 +37,10 @@ bool internal_keys_contain(struct bytes key)
 
 bool internal_keys_are_named(struct bytes prefix)
 {
-    return bytes_has_prefix(prefix, bytes_of(JOB_OWN_PREFIX, strlen(JOB_OWN_PREFIX)));
+    return bytes_has_prefix(prefix, internal_keys_prefix());
+}
+
+struct bytes internal_keys_prefix(void)
+{
+    return bytes_of_string(JOB_OWN_PREFIX);
 }

@@ -9,5 +9,7 @@
 bool internal_keys_contain(struct bytes key);
 /* Whether a key or prefix that the user gave asks for internal keys by name. */
 bool internal_keys_are_named(struct bytes prefix);
+/* All internal keys start with it. */
+struct bytes internal_keys_prefix(void);
 
 #endif

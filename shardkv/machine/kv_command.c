@@ -264,7 +264,7 @@ static bool is_known(uint8_t kind)
            kind == KV_COMMAND_HAND_OVER_LARGE || kind == KV_COMMAND_KEEP ||
            kind == KV_COMMAND_HAND_OVER_PARTS || is_config((enum kv_command_kind)kind) ||
            kind == KV_COMMAND_SHORT_STEP || kind == KV_COMMAND_FILL ||
-           kind == KV_COMMAND_CHUNK_SST || kind == KV_COMMAND_INHERIT ||
+           kind == KV_COMMAND_CHUNK_SST || kind == KV_COMMAND_INHERIT || kind == KV_COMMAND_SWEEP ||
            (kind >= KV_COMMAND_SAMPLE_ENABLE && kind <= KV_COMMAND_FILL_SAMPLED) ||
            (kind >= KV_COMMAND_FORGET && kind <= KV_COMMAND_PULL_ANEW);
 }

@@ -27,6 +27,7 @@
 #include "proto/keys/redis_event_keys.h"
 #include "shardkv/machine/expiry_index.h"
 #include "shardkv/machine/ranges/kv_ranges.h"
+#include "shardkv/machine/ranges/kv_tombstones.h"
 
 METRIC(key_expired_count, COUNTER, "keys removed because their TTL expired");
 
@@ -188,13 +189,17 @@ static int remove_ended(struct kv_machine *machine, struct kv_row_change change,
 
 int kv__remove_if_ended(struct kv_machine *machine, const struct kv_row_change *write)
 {
-    if (!machine->keeps_changes || !machine->block_is_v0_4 ||
-        !kv__has_ended(machine, write->shard, machine->shards[write->shard].first_end_ms)) {
+    if (!machine->keeps_changes) {
         return 0;
+    }
+    int error = kv__remove_if_hidden(machine, write);
+    if (error != 0 || !machine->block_is_v0_4 ||
+        !kv__has_ended(machine, write->shard, machine->shards[write->shard].first_end_ms)) {
+        return error;
     }
     struct kv_row_change change = *write;
     uint64_t bytes = 0;
-    int error = kv__filed_end(machine, change.shard, change.key, &change.filed_ms);
+    error = kv__filed_end(machine, change.shard, change.key, &change.filed_ms);
     if (error != 0 || !kv__has_ended(machine, change.shard, change.filed_ms)) {
         return error;
     }

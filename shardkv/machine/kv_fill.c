@@ -12,6 +12,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "proto/fill_rows.h"
+#include "shardkv/machine/ranges/tombstones.h"
 
 METRIC(fill_row_count, COUNTER, "rows restored by bulk load")
 
@@ -31,7 +32,8 @@ static int check_shard(struct kv_machine *machine, uint32_t shard)
         shard < machine->txns.shard_count && (machine->txns.shards[shard].prepared != NULL ||
                                               machine->txns.shards[shard].reserved != NULL);
     return (machine->keeps_changes && !MUTANT(ingest_bypasses_watch)) ||
-                   (record->noted_from != 0 && !MUTANT(ingest_bypasses_migration)) || locks
+                   (record->noted_from != 0 && !MUTANT(ingest_bypasses_migration)) || locks ||
+                   record->tombstones != NULL
                ? ERR_UNSUPPORTED
                : 0;
 }
@@ -71,6 +73,7 @@ int kv__apply_fill(struct kv_machine *machine, const struct kv_command *command,
     key_index_reset_shard(&machine->key_index, command->shard);
     int error = machine->store.ops->table_take(machine->store.store, &table);
     record->version += command->row_count;
+    tombstones_clear(&record->delete_intents);
     kv__barriers_note_fill(machine, command->shard);
     kv__sample_fill(machine, command);
     kv__shard_touch(machine, command->shard);
@@ -244,14 +247,15 @@ int kv_fill_make_floor(struct kv_machine *machine, uint32_t shard, uint64_t floo
 }
 
 static bool is_row(const struct store_ops *ops, const struct store_iterator *iterator,
-                   struct fill_row wanted)
+                   const struct blob *tombstones, struct fill_row wanted)
 {
     struct bytes key = ops->iterator_key(iterator);
     struct data_row row;
     return bytes_equal(bytes_of(key.data + KEY_PREFIX_BYTES, key.size - KEY_PREFIX_BYTES),
                        wanted.key) &&
            data_row_decode(ops->iterator_value(iterator), &row) == 0 && row.end_ms == 0 &&
-           bytes_equal(row.value, wanted.value);
+           bytes_equal(row.value, wanted.value) &&
+           !tombstones_hide(tombstones, wanted.key, row.version);
 }
 
 int kv_fill_compare(struct kv_machine *machine, const struct fill_rows *rows, bool *same)
@@ -261,18 +265,24 @@ int kv_fill_compare(struct kv_machine *machine, const struct fill_rows *rows, bo
     if (error != 0) {
         return error;
     }
+    kv__apply_lock(machine); /* an apply publishes its table last */
+    struct kv_table *table = kv_machine_table(machine);
+    kv__apply_unlock(machine);
     struct store_iterator *iterator = open_span(machine, rows);
     struct reader reader = reader_of(rows->packed);
     struct fill_row row;
-    *same = true;
+    *same = table->map != NULL;
     while (*same && fill_rows_next(&reader, &row)) {
-        *same = ops->iterator_valid(iterator) && is_row(ops, iterator, row);
+        *same = ops->iterator_valid(iterator) &&
+                is_row(ops, iterator, table->shards[shard_map_find(table->map, row.key)].tombstones,
+                       row);
         if (*same) {
             ops->iterator_next(iterator);
         }
     }
     error = ops->iterator_error(iterator);
     ops->iterator_destroy(iterator);
+    kv_table_unref(table);
     kv__gate_leave(machine);
     return error;
 }

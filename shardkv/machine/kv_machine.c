@@ -18,6 +18,7 @@
 #include "base/mutant.h"
 #include "shardkv/machine/expiry_index.h"
 #include "shardkv/machine/ranges/kv_ranges.h"
+#include "shardkv/machine/ranges/kv_tombstones.h"
 #include "shardkv/machine/request/kv_requests.h"
 
 #include <inttypes.h>
@@ -594,6 +595,7 @@ static int apply_lifecycle(struct kv_machine *machine, const struct kv_command *
     case KV_COMMAND_INHERIT:
         return kv__apply_inherit(machine, command);
     case KV_COMMAND_SWEEP:
+        return kv__apply_sweep(machine, command);
     case KV_COMMAND_BLOCK:
         break;
     }

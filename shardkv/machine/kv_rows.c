@@ -3,6 +3,7 @@
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/mutant.h"
+#include "shardkv/machine/ranges/kv_tombstones.h"
 
 void kv__row_apply_ttl(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
 {
@@ -10,6 +11,24 @@ void kv__row_apply_ttl(const struct kv_machine *machine, uint32_t shard, struct 
     if (kv__has_ended(machine, shard, out->row.end_ms)) {
         out->found = false;
         out->row = (struct data_row){0};
+    }
+}
+
+void kv__row_apply_tombstones(const struct kv_machine *machine, uint32_t shard, struct bytes key,
+                              struct kv_row_view *row)
+{
+    if (row->found && tombstones_hide(machine->shards[shard].tombstones, key, row->row.version)) {
+        row->found = false;
+        row->row = (struct data_row){0};
+    }
+}
+
+static void hide_if_gone(const struct kv_machine *machine, uint32_t shard, struct bytes key,
+                         struct kv_row_view *row)
+{
+    kv__row_apply_tombstones(machine, shard, key, row);
+    if (row->row.end_ms != 0) {
+        kv__row_apply_ttl(machine, shard, row);
     }
 }
 
@@ -22,7 +41,7 @@ static void count_read(const struct kv_machine *machine, struct kv_row_view *vie
     }
 }
 
-static int decode_pinned(const struct kv_machine *machine, uint32_t shard, struct kv_row_view *out)
+static int decode_pinned(const struct kv_machine *machine, struct kv_row_view *out)
 {
     out->found = true;
     int error = data_row_decode(out->pinned.bytes, &out->row);
@@ -30,14 +49,12 @@ static int decode_pinned(const struct kv_machine *machine, uint32_t shard, struc
     if (out->pinned.omitted_bytes > 0) {
         out->row.value = BYTES_EMPTY;
     }
-    if (error == 0 && out->row.end_ms != 0) {
-        kv__row_apply_ttl(machine, shard, out);
-    }
     return error;
 }
 
-static int get_row(struct kv_machine *machine, uint32_t shard, struct bytes key, bool header_only,
-                   struct kv_row_view *out)
+/* Also finds a row that is hidden or has expired. */
+static int get_stored(struct kv_machine *machine, uint32_t shard, struct bytes key,
+                      bool header_only, struct kv_row_view *out)
 {
     *out = (struct kv_row_view){0};
     const struct overlay_row *row =
@@ -47,9 +64,6 @@ static int get_row(struct kv_machine *machine, uint32_t shard, struct bytes key,
         out->row =
             (struct data_row){.version = row->version, .end_ms = row->end_ms, .value = row->value};
         count_read(machine, out);
-        if (row->end_ms != 0) {
-            kv__row_apply_ttl(machine, shard, out);
-        }
         return 0;
     }
     struct store_key store_key;
@@ -61,7 +75,17 @@ static int get_row(struct kv_machine *machine, uint32_t shard, struct bytes key,
     if (error == ERR_NOT_FOUND) {
         return 0;
     }
-    return error != 0 ? error : decode_pinned(machine, shard, out);
+    return error != 0 ? error : decode_pinned(machine, out);
+}
+
+static int get_row(struct kv_machine *machine, uint32_t shard, struct bytes key, bool header_only,
+                   struct kv_row_view *out)
+{
+    int error = get_stored(machine, shard, key, header_only, out);
+    if (error == 0) {
+        hide_if_gone(machine, shard, key, out);
+    }
+    return error;
 }
 
 int kv__row_get(struct kv_machine *machine, uint32_t shard, struct bytes key,
@@ -92,12 +116,35 @@ int kv__row_read(struct kv_machine *machine, uint32_t shard, struct bytes key,
     if (lookup->error != 0) {
         return lookup->error == ERR_NOT_FOUND ? 0 : lookup->error;
     }
-    return decode_pinned(machine, shard, out);
+    int error = decode_pinned(machine, out);
+    if (error == 0) {
+        hide_if_gone(machine, shard, key, out);
+    }
+    return error;
 }
 
 void kv__row_release(struct kv_machine *machine, struct kv_row_view *row)
 {
     machine->store.ops->value_release(machine->store.store, &row->pinned);
+}
+
+int kv__remove_if_hidden(struct kv_machine *machine, const struct kv_row_change *write)
+{
+    const struct blob *tombstones = machine->shards[write->shard].tombstones;
+    if (!tombstones_hide(tombstones, write->key, 0)) {
+        return 0;
+    }
+    struct kv_row_view row;
+    int error = get_stored(machine, write->shard, write->key, true, &row);
+    if (error == 0 && row.found && tombstones_hide(tombstones, write->key, row.row.version)) {
+        struct kv_row_change change = *write;
+        change.kind = KV_ROW_DELETE;
+        change.filed_ms = row.row.end_ms;
+        change.swept = true;
+        (void)kv__change_row(machine, &change);
+    }
+    kv__row_release(machine, &row);
+    return error;
 }
 
 static uint64_t next_version(struct kv_machine *machine, uint32_t shard)
@@ -121,6 +168,9 @@ uint64_t kv__change_row(struct kv_machine *machine, const struct kv_row_change *
     }
     if (atomic_load_explicit(&machine->barriers.count, memory_order_relaxed) > 0) {
         kv__barriers_note_change(machine, change);
+    }
+    if (machine->shards[change->shard].delete_intents != NULL && !change->ended && !change->swept) {
+        kv__cancel_intents(machine, change->shard, change->key);
     }
     if (change->end_ms != change->filed_ms) {
         kv__file_end(machine, change->shard, change->key, change->filed_ms, change->end_ms);

@@ -6,6 +6,7 @@
 #include "base/mutant.h"
 #include "shardkv/machine/keys.h"
 #include "shardkv/machine/ranges/range_config.h"
+#include "shardkv/machine/ranges/tombstones.h"
 
 #include <string.h>
 
@@ -30,6 +31,8 @@ enum extension_tag {
     /* These are followed by sized bytes. */
     TAG_BOUNDS = 0x80,
     TAG_INHERIT_CURSOR,
+    TAG_TOMBSTONES,
+    TAG_DELETE_INTENTS,
 };
 
 static void extensions_from_record(const struct shard_record *record, uint64_t values[TAG_COUNT])
@@ -103,6 +106,16 @@ static struct blob *get_bounds(struct reader *reader)
     return shard_bounds_create(keys);
 }
 
+static struct blob *get_tombstones(struct reader *reader)
+{
+    struct bytes packed = get_sized(reader, reader_left(reader));
+    struct reader list = reader_of(packed);
+    for (struct tombstone item; tombstones_next(&list, &item);) {
+    }
+    reader->failed = reader->failed || list.failed || packed.size == 0;
+    return blob_copy(packed);
+}
+
 static bool get_extensions(struct reader *reader, struct shard_record *out)
 {
     uint64_t values[TAG_COUNT] = {0};
@@ -114,6 +127,10 @@ static bool get_extensions(struct reader *reader, struct shard_record *out)
             out->bounds = get_bounds(reader);
         } else if (tag == TAG_INHERIT_CURSOR && out->inheritance.cursor == NULL) {
             out->inheritance.cursor = blob_copy(get_sized(reader, STORE_KEY_BYTES_MAX));
+        } else if (tag == TAG_TOMBSTONES && out->tombstones == NULL) {
+            out->tombstones = get_tombstones(reader);
+        } else if (tag == TAG_DELETE_INTENTS && out->delete_intents == NULL) {
+            out->delete_intents = get_tombstones(reader);
         } else {
             return false;
         }
@@ -159,6 +176,8 @@ void shard_record_encode(const struct shard_record *record, struct buf *out)
     put_extensions(extensions, out);
     put_blob_extension(TAG_BOUNDS, record->bounds, out);
     put_blob_extension(TAG_INHERIT_CURSOR, record->inheritance.cursor, out);
+    put_blob_extension(TAG_TOMBSTONES, record->tombstones, out);
+    put_blob_extension(TAG_DELETE_INTENTS, record->delete_intents, out);
 }
 
 int shard_record_decode(struct bytes bytes, struct shard_record *out)
@@ -213,6 +232,8 @@ void shard_record_copy(struct shard_record *to, const struct shard_record *from)
     to->last_row = blob_ref(from->last_row);
     to->bounds = blob_ref(from->bounds);
     to->inheritance.cursor = blob_ref(from->inheritance.cursor);
+    to->tombstones = blob_ref(from->tombstones);
+    to->delete_intents = blob_ref(from->delete_intents);
 }
 
 void shard_record_clear(struct shard_record *record)
@@ -220,6 +241,8 @@ void shard_record_clear(struct shard_record *record)
     blob_unref(record->last_row);
     blob_unref(record->bounds);
     blob_unref(record->inheritance.cursor);
+    blob_unref(record->tombstones);
+    blob_unref(record->delete_intents);
     *record = (struct shard_record){0};
 }
 
@@ -245,6 +268,8 @@ void shard_record_restart(struct shard_record *record)
     record->noted_to = 0;
     record->clock_ahead_ms = 0;
     record->first_end_ms = 0;
+    tombstones_clear(&record->tombstones);
+    tombstones_clear(&record->delete_intents);
     blob_unref(record->last_row);
     record->last_row = NULL;
 }

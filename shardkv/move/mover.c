@@ -7,6 +7,7 @@
 #include "base/assert.h"
 #include "base/backoff.h"
 #include "base/mutant.h"
+#include "shardkv/machine/ranges/tombstones.h"
 #include "shardkv/move/mover_internal.h"
 
 #include <stdio.h>
@@ -405,6 +406,27 @@ static void run_inherit(struct mover *mover, struct task *task)
     }
 }
 
+/* The shards take turns, unless a migration waits for one. This continues on a full disk, to free it. */
+static void run_sweep(struct mover *mover, struct task *task)
+{
+    const struct kv_table *table = mover->table;
+    uint32_t last = task->shard;
+    bool found = false;
+    for (uint32_t i = 1; i <= table->shard_count; i++) {
+        uint32_t shard = (last + i) % table->shard_count;
+        const struct shard_record *record = &table->shards[shard];
+        if (shard_record_sweeps(record) &&
+            (!found || record->peer_group != 0 || record->ahead_number != 0)) {
+            task->shard = shard;
+            found = true;
+        }
+    }
+    if (found) {
+        mover__propose(mover, task,
+                       &(struct kv_command){.kind = KV_COMMAND_SWEEP, .shard = task->shard});
+    }
+}
+
 static bool drop_is_pending(const struct kv_table *table, uint32_t shard, uint64_t number)
 {
     for (uint32_t i = 0; i < table->pending_count; i++) {
@@ -469,6 +491,9 @@ static void task_run(struct mover *mover, struct task *task, uint64_t now_ns)
         return;
     case TASK_INHERIT:
         run_inherit(mover, task);
+        return;
+    case TASK_SWEEP:
+        run_sweep(mover, task);
         return;
     case TASK_MEMBERS:
         mover__run_members(mover, task);
@@ -615,6 +640,7 @@ static void find_work(struct mover *mover, uint64_t now_ns)
     if (table->map != NULL && table->map->prefix_count > 0 &&
         mover__count_tasks(mover, TASK_INHERIT) == 0) {
         (void)mover__task_begin(mover, TASK_INHERIT, 0, 0, 0);
+        (void)mover__task_begin(mover, TASK_SWEEP, 0, 0, 0); /* neither task ever ends */
     }
     bool unnumbered = mover->level >= NODE_LEVEL_V0_2 && !table->deletes_numbered;
     bool endless = mover->level >= NODE_LEVEL_V0_2 && !table->rows_end;

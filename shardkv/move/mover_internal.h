@@ -43,6 +43,7 @@ enum task_kind {
     TASK_ENDED,
     TASK_RECOVERY,
     TASK_INHERIT,
+    TASK_SWEEP,
     TASK_BACK, /* a shard that nobody takes comes back */
 };
 

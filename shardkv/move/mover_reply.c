@@ -179,6 +179,11 @@ void mover_proposed(struct mover *mover, uint64_t id, int error, int answer, uin
         uint64_t rest_ns = (mover->strained ? 4u : 1u) * (now_ns - task->proposed_ns);
         task->not_before_ns = now_ns + (rest_ns < STEP_REST_MAX_NS ? rest_ns : STEP_REST_MAX_NS);
     }
+    if (task->kind == TASK_SWEEP) {
+        enum { WATCHED_PAUSE_MS = 10, PAUSE_MS = 1 }; /* watchers and journals must keep up */
+        task->not_before_ns =
+            now_ns + (mover->table->keeps_changes ? WATCHED_PAUSE_MS : PAUSE_MS) * NS_PER_MS;
+    }
     if (waited_from_ns != 0 && answer == 0) {
         mover__installed(mover, task, waited_from_ns, now_ns);
     }

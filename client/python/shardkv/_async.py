@@ -412,6 +412,7 @@ class AsyncClient:
         prefix: Text | None = None,
         unbounded: bool = False,
         dry_run: bool = False,
+        skip_count: bool = False,
         batch_keys: int = 0,
         progress: Progress | None = None,
         timeout: Duration | None = None,
@@ -423,6 +424,7 @@ class AsyncClient:
         options = to_deletion_options(
             unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to
         )
+        options.skip_count = bool(skip_count)
         with contextlib.closing(Deletion(await self._connected(), options)) as deletion:
             while not deletion.totals.finished:
                 if await self._threads.submit(deletion.step) and progress is not None:

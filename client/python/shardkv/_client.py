@@ -423,6 +423,7 @@ class Client:
         prefix: Text | None = None,
         unbounded: bool = False,
         dry_run: bool = False,
+        skip_count: bool = False,
         batch_keys: int = 0,
         progress: Progress | None = None,
         timeout: Duration | None = None,
@@ -434,11 +435,13 @@ class Client:
         It needs a prefix, both ends, or `unbounded`. It works in batches, is not atomic, and calls progress(total)
         after each batch. `timeout` applies to each request. After Incomplete, call it again to delete the rest.
         With `dry_run`, it only counts the keys. `batch_keys` is the size of a batch, up to 4096 (0: automatic).
+        With `skip_count`, an ordered prefix takes constant time per shard, and the result is a lower bound.
         """
         timeout_s = self._seconds(timeout)
         options = to_deletion_options(
             unbounded, dry_run, batch_keys, timeout_s, prefix=prefix, start=start, end=end, from_=from_, to=to
         )
+        options.skip_count = bool(skip_count)
         with contextlib.closing(Deletion(self._connection, options)) as deletion:
             while not deletion.totals.finished:
                 if deletion.connection.wait(partial(run_slice, deletion.step), timeout_s) and progress is not None:

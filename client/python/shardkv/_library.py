@@ -167,6 +167,11 @@ class DeletionOptions(ctypes.Structure):
         ("batch_keys", c_uint32),
         ("unbounded", c_int),
         ("dry_run", c_int),
+        ("start", c_char_p),
+        ("start_size", c_size_t),
+        ("end", c_char_p),
+        ("end_size", c_size_t),
+        ("skip_count", c_int64),
     ]
 
 

@@ -48,6 +48,7 @@ static uint64_t open_deletion(struct delete_task *self, uint64_t now_ns)
         .to_size = request.end.size,
         .timeout_ms = timeout_ms,
         .unbounded = 1,
+        .skip_count = request.skip_count,
     };
     char why[SKV_ERROR_TEXT_BYTES];
     int code = skv_deletion_open(api_client_library(task->client), &options, &self->deletion, why,

@@ -11,6 +11,7 @@
 #include "base/mutant.h"
 #include "proto/row_sum.h"
 #include "shardkv/machine/migration/move_rows.h"
+#include "shardkv/machine/ranges/tombstones.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -78,6 +79,7 @@ void kv__mark_unref(struct kv_machine *machine, struct kv_mark *mark)
         close_view(machine, view);
         buf_deinit(&mark->after);
         blob_unref(mark->bounds);
+        blob_unref(mark->tombstones);
         shard_map_unref(mark->map);
         free(mark);
     }
@@ -137,6 +139,7 @@ void kv__mark_hold(struct kv_machine *machine, uint64_t index, uint32_t shard, b
         .index = index, .shard = shard, .live = live, .references = 1, .space = KEY_SPACE_DATA};
     mark->view = kv__read_ahead(machine, kv__view_of_shard(machine, shard, live ? "d" : "dhqrs"));
     mark->bounds = blob_ref(machine->shards[shard].bounds);
+    mark->tombstones = blob_ref(machine->shards[shard].tombstones);
     mark->expected = kv__sample_expected(machine, shard);
     pthread_mutex_lock(&machine->state_mutex);
     if (live) {
@@ -215,6 +218,9 @@ static void add_row(struct kv_sums *sums, struct bytes key, struct bytes value, 
 static void add_key(const struct kv_mark *mark, struct kv_sums *sums, struct bytes key,
                     const struct data_row *row, uint64_t checksum)
 {
+    if (tombstones_hide(mark->tombstones, key, row->version)) {
+        return;
+    }
     if (mark->held && row->end_ms != 0) {
         if (row->end_ms <= mark->shard_ms) {
             return;

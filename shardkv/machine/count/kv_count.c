@@ -5,6 +5,7 @@
 #include "base/min_max.h"
 #include "shardkv/machine/count/key_page.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/ranges/tombstones.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
 #include <xxhash.h>
@@ -274,7 +275,9 @@ static void count_shards(struct kv_count *count, struct indexed_prefix *prefix)
         if (awaits_build(count, prefix)) {
             return;
         }
-        if (!awaits_transaction(count)) {
+        /* The index includes hidden rows until they are swept. */
+        const struct blob *tombstones = count->machine->shards[count->shard].tombstones;
+        if (!awaits_transaction(count) && !tombstones_overlap(tombstones, count->keys)) {
             add_shard(count, prefix);
         }
     }

@@ -271,6 +271,9 @@ int kv__source_check(const struct shard_record *record, uint64_t number_here, ui
         !shard_record_is_released(record)) {
         return ERR_BUSY;
     }
+    if (record->number == number && record->tombstones != NULL && record->state != SHARD_DROPPING) {
+        return ERR_BUSY; /* the destination would serve the hidden rows */
+    }
     if (shard_record_is_leaving(record) && record->number == number) {
         return record->peer_group == to_group ? ERR_CONFIG_BEHIND
                                               : ERR_INVALID; /* not frozen yet */

@@ -122,7 +122,8 @@ void kv__sum_row(struct kv_machine *machine, uint32_t shard, const struct store_
 int kv__live_check(const struct shard_record *record, uint64_t config_number, uint64_t number,
                    uint64_t to_group)
 {
-    bool waits = record->is_suspect || record->has_other_bounds || record->inheritance.partner != 0;
+    bool waits = record->is_suspect || record->has_other_bounds ||
+                 record->inheritance.partner != 0 || record->tombstones != NULL;
     if (number >= KV_JOB_NAMES) {
         return waits ? ERR_BUSY : kv__ahead_check(record, config_number, number, to_group);
     }

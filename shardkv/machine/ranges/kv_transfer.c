@@ -7,6 +7,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "proto/ranges/range_info.h"
+#include "shardkv/machine/ranges/kv_tombstones.h"
 #include "shardkv/machine/ranges/ttl_shift.h"
 #include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/watch/kv_markers.h"
@@ -222,6 +223,7 @@ void kv__transfer_keys(struct kv_machine *machine, const struct config *config,
     serve_keys(machine, config, transfer->to);
     kv__sample_transfer(machine, transfer->from, transfer->to);
     kv_txns_transfer(machine, transfer, config->map);
+    kv__transfer_tombstones(machine, transfer);
     kv__mark_transfer(machine, transfer);
     kv__inherit_begin(machine, transfer);
     metric_add(&range_transfer_count, 1);

@@ -6,6 +6,7 @@
 #include "base/rng.h"
 #include "proto/ranges/snapshot_scope.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/ranges/kv_tombstones.h"
 #include "shardkv/machine/read/barrier_scope.h"
 #include "shardkv/machine/read/key_filter.h"
 #include "shardkv/machine/user_usage.h"
@@ -577,6 +578,7 @@ static int read_keys(struct kv_machine *machine, const struct barrier *barrier,
         }
         const struct barrier_shard *shard = find_shard(barrier, shard_map_find(barrier->map, key));
         struct kv_row_view row = rows->list.items[i];
+        kv__row_apply_tombstones(machine, shard->shard, key, &row);
         kv__row_apply_ttl(machine, shard->shard, &row);
         bool known = row.row.version == request->known_versions.items[i];
         struct bytes value = known ? BYTES_EMPTY : row.row.value;
@@ -709,8 +711,8 @@ void kv__barriers_note_change(struct kv_machine *machine, const struct kv_row_ch
     struct barrier_set *set = &machine->barriers;
     pthread_mutex_lock(&set->mutex);
     for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
-        /* Only a barrier that returns the rows itself conflicts with an expiry. */
-        if (!change->ended || barrier->key_count > 0) {
+        /* Only a barrier that returns the rows itself conflicts with an expiry or a sweep. */
+        if (!(change->ended || change->swept) || barrier->key_count > 0) {
             note(barrier, has_key(barrier, change->key) || excludes_writes(barrier, change->shard));
         }
     }
@@ -723,6 +725,16 @@ void kv__barriers_note_fill(struct kv_machine *machine, uint32_t shard)
     pthread_mutex_lock(&set->mutex);
     for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
         note(barrier, excludes_writes(barrier, shard));
+    }
+    pthread_mutex_unlock(&set->mutex);
+}
+
+void kv__barriers_note_tombstone(struct kv_machine *machine, uint32_t shard)
+{
+    struct barrier_set *set = &machine->barriers;
+    pthread_mutex_lock(&set->mutex);
+    for (struct barrier *barrier = set->first; barrier != NULL; barrier = barrier->next) {
+        note(barrier, is_on_keys(barrier) || excludes_writes(barrier, shard));
     }
     pthread_mutex_unlock(&set->mutex);
 }

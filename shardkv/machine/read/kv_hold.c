@@ -142,6 +142,7 @@ static void hold_shard(struct kv_machine *machine, uint32_t shard, const struct 
     *hold = (struct kv_mark){.index = of->position.index,
                              .shard = shard,
                              .bounds = blob_ref(machine->shards[shard].bounds),
+                             .tombstones = blob_ref(machine->shards[shard].tombstones),
                              .live = true,
                              .held = true,
                              .references = 1,

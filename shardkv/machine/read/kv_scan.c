@@ -4,6 +4,7 @@
 #include "base/mutant.h"
 #include "proto/ranges/scan_bounds.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/ranges/tombstones.h"
 #include "shardkv/store/space/store_skips.h"
 
 enum {
@@ -107,6 +108,7 @@ struct kv_range kv_range_until_stop(const struct kv_range *range)
 struct scan_time {
     uint64_t shard_ms;
     uint64_t ahead_ms; /* of log time */
+    struct blob *tombstones; /* one reference */
     /* The next key that a transaction over several shards has locked: nothing is said of it, or of what is behind. */
     bool locked;
     struct buf locked_key;
@@ -184,6 +186,7 @@ static struct store_iterator *open_current(struct scan *scan, struct key_span *p
     *time = (struct scan_time){.refusal = check_current(scan)};
     if (record != NULL) {
         time->ahead_ms = record->clock_ahead_ms;
+        time->tombstones = blob_ref(record->tombstones);
         /* An arriving shard has no clock yet, and its rows must not be recorded as a gap. */
         time->shard_ms = record->state != SHARD_PULLING ? kv__shard_time(machine, scan->shard) : 0;
     }
@@ -212,7 +215,18 @@ static struct store_iterator *open_held(const struct scan *scan, const struct ke
 {
     const struct kv_mark *held = scan->held;
     *time = (struct scan_time){.shard_ms = held->shard_ms, .ahead_ms = held->shard_ms};
+    time->tombstones = blob_ref(held->tombstones);
     return create_iterator(scan, MUTANT(backup_reads_without_snapshot) ? NULL : held->view, piece);
+}
+
+static bool is_gone(const struct scan_time *time, struct bytes store_key,
+                    const struct data_row *row)
+{
+    struct bytes key =
+        bytes_of(store_key.data + KEY_PREFIX_BYTES, store_key.size - KEY_PREFIX_BYTES);
+    return (row->end_ms != 0 && row->end_ms <= time->shard_ms &&
+            !MUTANT(scan_returns_expired_key)) ||
+           tombstones_hide(time->tombstones, key, row->version);
 }
 
 /* The iterator's rows, up to the first that is locked. */
@@ -236,8 +250,7 @@ static int give_rows(struct scan *scan, struct store_iterator *iterator,
         }
         read_bytes += value.size;
         error = data_row_decode(value, &row);
-        if (error == 0 && row.end_ms != 0 && row.end_ms <= time->shard_ms &&
-            !MUTANT(scan_returns_expired_key)) {
+        if (error == 0 && is_gone(time, key, &row)) {
             error = kv__read_count_row(&scan->count, key, value);
             store_skips_add();
             ops->iterator_next(iterator); /* gone, and not removed yet */
@@ -272,6 +285,7 @@ static int scan_piece(struct scan *scan, struct key_span *piece, bool *end)
     *end = error == 0 && !time.locked && !ops->iterator_valid(iterator);
     error = error == 0 && time.locked && !scan->any ? ERR_BUSY : error; /* wait for that key */
     buf_deinit(&time.locked_key);
+    blob_unref(time.tombstones);
     ops->iterator_destroy(iterator);
     return error;
 }

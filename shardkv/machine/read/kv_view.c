@@ -3,12 +3,14 @@
 
 #include "proto/ranges/snapshot_scope.h"
 #include "shardkv/machine/kv_machine_internal.h"
+#include "shardkv/machine/ranges/tombstones.h"
 
 #include <stdlib.h>
 
 struct view_shard {
     bool held;
     uint64_t time_ms;
+    struct blob *tombstones; /* one reference */
 };
 
 struct view {
@@ -45,7 +47,9 @@ static int view_open(struct kv_machine *machine, const struct msg_snapshot_reque
     pthread_mutex_lock(&machine->state_mutex);
     for (const struct kv_mark *hold = machine->holds; hold != NULL; hold = hold->next) {
         if (hold->index == moment && hold->shared == out->hold->shared) {
-            out->shards[hold->shard] = (struct view_shard){true, hold->shard_ms};
+            blob_unref(out->shards[hold->shard].tombstones);
+            out->shards[hold->shard] =
+                (struct view_shard){true, hold->shard_ms, blob_ref(hold->tombstones)};
         }
     }
     pthread_mutex_unlock(&machine->state_mutex);
@@ -55,6 +59,9 @@ static int view_open(struct kv_machine *machine, const struct msg_snapshot_reque
 static void view_close(struct kv_machine *machine, struct view *view)
 {
     if (view->hold != NULL) {
+        for (uint32_t i = 0; i < view->hold->map->shard_count; i++) {
+            blob_unref(view->shards[i].tombstones);
+        }
         kv__mark_unref(machine, view->hold);
     }
     free(view->shards);
@@ -77,7 +84,8 @@ static int view_get(struct kv_machine *machine, const struct view *view, struct 
         return error == ERR_NOT_FOUND ? 0 : error;
     }
     error = data_row_decode(pinned->bytes, out);
-    if (error == 0 && out->end_ms != 0 && out->end_ms <= view->shards[shard].time_ms) {
+    if (error == 0 && ((out->end_ms != 0 && out->end_ms <= view->shards[shard].time_ms) ||
+                       tombstones_hide(view->shards[shard].tombstones, key, out->version))) {
         *out = (struct data_row){0};
     }
     return error;

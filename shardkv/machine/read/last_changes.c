@@ -32,6 +32,7 @@ static const uint8_t tracked_kinds[] = {
     KV_COMMAND_FORGET,
     KV_COMMAND_SHORT_STEP,
     KV_COMMAND_INHERIT,
+    KV_COMMAND_SWEEP,
     KV_COMMAND_PIN,
     KV_COMMAND_RENEW,
     KV_COMMAND_UNPIN,
@@ -68,6 +69,11 @@ static size_t slot_of(const struct last_changes *changes, struct bytes key)
 void last_changes_note(struct last_changes *changes, struct bytes key)
 {
     changes->slots[slot_of(changes, key)] = changes->command_index;
+}
+
+void last_changes_note_all(struct last_changes *changes)
+{
+    last_changes_raise_floor(changes, changes->command_index);
 }
 
 uint64_t last_changes_bound(const struct last_changes *changes, struct bytes key)

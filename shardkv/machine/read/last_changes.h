@@ -18,6 +18,7 @@ void last_changes_raise_floor(struct last_changes *changes, uint64_t index);
 void last_changes_begin(struct last_changes *changes, enum kv_command_kind kind, uint64_t index);
 /* That command changes this key. */
 void last_changes_note(struct last_changes *changes, struct bytes key);
+void last_changes_note_all(struct last_changes *changes);
 uint64_t last_changes_bound(const struct last_changes *changes, struct bytes key);
 
 #endif

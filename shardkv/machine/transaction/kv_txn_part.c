@@ -22,6 +22,7 @@
 #include "base/metrics.h"
 #include "base/mutant.h"
 #include "proto/command.h"
+#include "shardkv/machine/ranges/kv_tombstones.h"
 #include "shardkv/machine/transaction/kv_txn_ranges.h"
 
 #include <string.h>
@@ -199,7 +200,8 @@ static void check_user(const struct kv_machine *machine, uint32_t shard,
     if (part->verb == TXN_RESERVE || (on_locks && !is_of_another_user(entry, part))) {
         entry = txn_table_find(&machine->txns, shard, TXN_ROLE_RESERVED, part->id);
     }
-    if (part->verb == TXN_ASK || !is_of_another_user(entry, part)) {
+    if (part->verb == TXN_ASK || part->verb == TXN_DELETE_RANGE ||
+        !is_of_another_user(entry, part)) {
         return;
     }
     /* The other user may have taken this client's ID first. NOT_FOUND makes the client draw a new one. */
@@ -365,6 +367,8 @@ int kv__run_txn_part(struct kv_machine *machine, const struct op *op, struct op_
         kv_reserve(machine, op, &part, result);
         return 0;
     case TXN_DELETE_RANGE:
+        kv__delete_range(machine, op->shard, &part, result);
+        return 0;
     case TXN_RESOLVE:
     case TXN_FENCE:
         result->error = ERR_INVALID; /* it has no request tag */

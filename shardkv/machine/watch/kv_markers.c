@@ -50,6 +50,12 @@ void kv__mark_transfer(struct kv_machine *machine, const struct key_transfer *tr
                                       .other_number = out});
 }
 
+void kv__mark_deletion(struct kv_machine *machine, uint32_t shard, struct key_interval keys)
+{
+    add_marker(machine, shard, number_above(machine, shard, 0),
+               (struct change_marker){.type = MARKER_DELETE, .keys = keys});
+}
+
 void kv__mark_prefix(struct kv_machine *machine, const struct shard_map *map)
 {
     const struct shard_range *prefix = &map->prefixes[map->prefix_count - 1];

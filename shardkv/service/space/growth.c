@@ -64,7 +64,8 @@ void touched_init(struct touched *touched, const struct op *op)
                 op->key.size + (op->kind == OP_INCR ? COUNTER_BYTES_MAX : op->value.size);
         }
     } else if (txn_part_read(op->value, &part) == 0) {
-        touched->count = part.verb == TXN_BEGIN || part.spans.size > FREE_SPAN_BYTES ||
+        touched->count = part.verb == TXN_BEGIN || part.verb == TXN_DELETE_RANGE ||
+                         part.spans.size > FREE_SPAN_BYTES ||
                          spans_count(part.spans) > FREE_SPAN_COUNT;
         if (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE) {
             touch_steps(touched, part.steps);

@@ -68,6 +68,7 @@ static const struct {
     {KV_COMMAND_RECOVERY_VERDICTS, 0xec},
     {KV_COMMAND_CONFIG_SKIP, 0xa9},
     {KV_COMMAND_INHERIT, 0xb1},
+    {KV_COMMAND_SWEEP, 0xb7},
 };
 
 static void test_levels_keep_their_numbers(void **state)
