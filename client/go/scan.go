@@ -3,7 +3,9 @@ package shardkv
 import (
 	"context"
 	"fmt"
+	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	api "shardkv/api/v1"
@@ -153,6 +155,10 @@ type DeleteRangeOptions struct {
 	Unbounded bool
 	// DryRun only counts the keys.
 	DryRun bool
+	// SkipCount lets a server delete the range, in constant time per shard of an ordered prefix. The
+	// result is then a lower bound. An attempt whose outcome is unknown is not retried, and may still
+	// be running. BatchKeys overrides it.
+	SkipCount bool
 	// BatchKeys is the number of keys to delete at a time, up to 4,096. Zero selects the default.
 	BatchKeys int
 	// Progress receives the number of keys deleted so far.
@@ -167,6 +173,9 @@ func (c *Client) DeleteRange(ctx context.Context, options DeleteRangeOptions) (i
 	}
 	if options.BatchKeys < 0 || options.BatchKeys > batchKeysMax {
 		return 0, newError(ErrInvalid, "BatchKeys must be from 0 to 4096")
+	}
+	if options.SkipCount && options.BatchKeys == 0 && !options.DryRun {
+		return c.deleteOnServer(ctx, options)
 	}
 	if options.BatchKeys == 0 {
 		options.BatchKeys = chunkItems
@@ -183,6 +192,51 @@ func (c *Client) DeleteRange(ctx context.Context, options DeleteRangeOptions) (i
 		return deleted, partial
 	}
 	return deleted, err
+}
+
+func (c *Client) deleteOnServer(ctx context.Context, options DeleteRangeOptions) (int64, error) {
+	deleted := int64(0)
+	failure := c.admit(ctx, func(r *retry) *Error {
+		for r.next() {
+			failure := r.attemptDeletion(options, &deleted)
+			if failure == nil {
+				return nil
+			}
+			r.fail(failure)
+			if failure.unknown || deleted > 0 {
+				if ctx.Err() != nil {
+					failure = contextError(ctx)
+				}
+				return failure.withUnknown(true)
+			}
+		}
+		return r.failure.withUnknown(false)
+	})
+	return deleted, failure.orNil()
+}
+
+func (r *retry) attemptDeletion(options DeleteRangeOptions, deleted *int64) *Error {
+	call, failure := r.server.open(r.ctx, grpc.StreamDesc{StreamName: "DeleteRange", ServerStreams: true}, r.attemptTime())
+	if failure != nil {
+		return failure
+	}
+	defer call.cancel()
+	call.send(&api.DeleteRangeRequest{Prefix: []byte(options.Prefix), Start: []byte(options.Start), End: []byte(options.End),
+		All: options.Unbounded, SkipCount: true})
+	var response api.DeleteRangeResponse
+	for !response.Done {
+		timer := time.AfterFunc(r.timeout, call.expire)
+		failure = call.receive(&response)
+		timer.Stop()
+		if failure != nil {
+			return failure
+		}
+		*deleted = int64(response.Deleted)
+		if options.Progress != nil {
+			options.Progress(*deleted)
+		}
+	}
+	return nil
 }
 
 func (c *Client) deleteScanned(ctx context.Context, s *Scanner, batchKeys int, progress func(int64)) (int64, error) {

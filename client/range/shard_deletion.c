@@ -83,7 +83,7 @@ int shard_deletion_reply(struct shard_deletion *self, const struct skv_result *r
         return SKV_OK;
     }
     self->is_uncertain |= result->outcome == SKV_UNKNOWN && self->phase == SHARD_DELETION_TOMBSTONE;
-    /* A user may be allowed to write each existing key, but not the whole interval. */
+    /* DENIED: the user may not write the whole interval, or the group audits each key. */
     if (code != SKV_VERSION_MISMATCH && code != CLIENT_SHARD_RANGE && code != SKV_DENIED) {
         return code;
     }

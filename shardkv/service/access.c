@@ -29,6 +29,8 @@ static const char paused_text[] = "paused for a snapshot, a waiting writer or a 
 static const char transfer_text[] =
     "the range is being split or merged: not executed, try again shortly";
 
+static const char audited_text[] = "--audit-writes records each key, so delete the keys singly";
+
 const char service_snapshot_rate_text[] = "the snapshot exceeds the user's rate limit: slow down, "
                                           "or raise it with 'shardctl quota set'";
 
@@ -116,6 +118,13 @@ static bool is_paused(struct kv_service *service, const struct op *op, struct kv
            finish_pace_pauses(&service->finish_pace, op, time.now_ms, time.age_ms);
 }
 
+static bool evades_audit(const struct kv_service *service, const struct op *op)
+{
+    struct txn_part part;
+    return op->kind == OP_TXN_PART && auth_audits_writes(service->options.auth) &&
+           txn_part_of(op, &part) == 0 && part.verb == TXN_DELETE_RANGE;
+}
+
 static void refuse_writes(struct kv_service *service, const struct rpc_caller *caller,
                           struct block_reader reader, struct refusals *refusals)
 {
@@ -137,7 +146,11 @@ static void refuse_writes(struct kv_service *service, const struct rpc_caller *c
             continue;
         }
         /* The disk comes last, so that retries do not use up its overdraft. */
-        if (pauses && kv_txns_would_block_transfer(service->options.machine, &op, time.now_ms)) {
+        if (evades_audit(service, &op)) {
+            refusal->error = ERR_DENIED;
+            text = audited_text;
+        } else if (pauses &&
+                   kv_txns_would_block_transfer(service->options.machine, &op, time.now_ms)) {
             refusal->error = ERR_SHARD_RANGE;
             text = transfer_text;
         } else if (pauses && is_paused(service, &op, time)) {
@@ -174,9 +187,9 @@ static void count_refused(struct kv_service *service, struct bytes block,
 /* Those of `checks` that could refuse an operation now. */
 static unsigned active_checks(struct kv_service *service, unsigned checks)
 {
-    bool writes =
-        (checks & CHECK_WRITES) != 0 && (!node_stores_more(service->options.node) ||
-                                         brakes_are_on(service->brakes) || pauses_writes(service));
+    bool writes = (checks & CHECK_WRITES) != 0 &&
+                  (!node_stores_more(service->options.node) || brakes_are_on(service->brakes) ||
+                   pauses_writes(service) || auth_audits_writes(service->options.auth));
     return checks &
            ((auth_is_on(service->guard) ? CHECK_PERMISSIONS : 0u) | (writes ? CHECK_WRITES : 0u) |
             (quota_gate_is_on(service->quotas) ? CHECK_QUOTAS : 0u));

@@ -12,6 +12,7 @@ import type { CountOptions, DeleteRangeOptions, Entry, Scan, ScanOptions } from 
 
 const DELETE_BATCH_KEYS = 1024;
 const DELETE_BATCH_KEYS_MAX = 4096;
+const DELETE_OPTIONS = ['all', 'unbounded', 'dryRun', 'skipCount', 'batchKeys', 'onProgress'];
 
 function parseScan(options: ScanOptions) {
   check.object('options', options, [...SCAN_OPTIONS, 'consistent', 'cursor', ...CALL_OPTIONS]);
@@ -60,8 +61,22 @@ export async function count(connection: Connection, options: CountOptions): Prom
   return total;
 }
 
+async function deleteOnServer(connection: Connection, options: DeleteRangeOptions): Promise<number> {
+  const { prefix, start, end } = scanRequest(options);
+  const request = () => ({ prefix, start, end, all: true, skipCount: true });
+  const retry = new Retry(connection, options, connection.closing.signal);
+  let deleted = 0;
+  let done = false;
+  for await (const response of stream(retry, { method: service.DeleteRange, request, isComplete: () => done, writes: true })) {
+    deleted = Number(response.deleted);
+    done = response.done;
+    options.onProgress?.(deleted);
+  }
+  return deleted;
+}
+
 export async function deleteRange(connection: Connection, options: DeleteRangeOptions): Promise<number> {
-  check.object('options', options, [...RANGE_OPTIONS, 'all', 'unbounded', 'dryRun', 'batchKeys', 'onProgress', ...CALL_OPTIONS]);
+  check.object('options', options, [...RANGE_OPTIONS, ...DELETE_OPTIONS, ...CALL_OPTIONS]);
   const { onProgress } = options;
   check.optional(check.callback, 'onProgress', onProgress);
   const batchKeys = check.optional(check.integer, 'batchKeys', options.batchKeys, 1, DELETE_BATCH_KEYS_MAX) ?? DELETE_BATCH_KEYS;
@@ -75,6 +90,9 @@ export async function deleteRange(connection: Connection, options: DeleteRangeOp
   }
   const callOptions = { timeoutMs: options.timeoutMs, signal: options.signal };
   if (check.optional(check.boolean, 'dryRun', options.dryRun)) return count(connection, { prefix, start, end, ...callOptions });
+  if (check.optional(check.boolean, 'skipCount', options.skipCount) && options.batchKeys === undefined) {
+    return deleteOnServer(connection, options);
+  }
   // The servers' DeleteRange has no request ID. After a retry, its first attempt could go on and delete newer keys.
   let deleted = 0;
   let keys: Buffer[] = [];

@@ -16,6 +16,8 @@ export interface StreamPlan<Request, Response> {
   mayBeIdle?: boolean;
   /** The stream cannot be reopened after its first response. */
   pinned?: boolean;
+  /** The request is a write without a request ID. It is retried only if it was not executed. */
+  writes?: boolean;
 }
 
 /** Makes one attempt. Returns true if the stream is complete. Otherwise it has called retry.fail(). */
@@ -34,14 +36,14 @@ async function* attempt<Request, Response>(
     timedOut = true;
     call.cancel();
   };
-  let timer = setTimeout(expire, retry.attemptMs);
+  let timer = setTimeout(expire, plan.writes ? retry.leftMs : retry.attemptMs);
   try {
     for await (const response of call) {
       clearTimeout(timer); // The consumer's time does not count.
       started = true;
       yield response as Response;
       retry.restart();
-      if (!plan.mayBeIdle) timer = setTimeout(expire, plan.pinned ? retry.timeoutMs : retry.attemptMs);
+      if (!plan.mayBeIdle) timer = setTimeout(expire, plan.pinned || plan.writes ? retry.timeoutMs : retry.attemptMs);
     }
     if (plan.isComplete?.() ?? true) return true;
     if (started && plan.mayBeIdle) retry.restart();
@@ -66,11 +68,12 @@ async function* attempt<Request, Response>(
 
 /** Throws after a permanent failure, or when no server has responded for the whole timeout. */
 export async function* stream<Request, Response>(retry: Retry, plan: StreamPlan<Request, Response>): AsyncGenerator<Response, void> {
-  const outcome = new Outcome('read');
+  const outcome = new Outcome(plan.writes ? 'write' : 'read');
   retry.restart();
   for (let server = await retry.next(); server && !retry.aborted(); server = await retry.next()) {
     if (yield* attempt(retry, server, plan)) return;
     outcome.record(retry.failure);
+    if (plan.writes && !retry.failure.notExecuted) break;
   }
   throw outcome.error(retry.failure);
 }

@@ -121,6 +121,11 @@ export interface DeleteRangeOptions extends Range, CallOptions {
   unbounded?: boolean;
   /** Only counts the keys. */
   dryRun?: boolean;
+  /**
+   * Lets a server delete the range, in constant time per shard of an ordered prefix. The result is then a lower bound.
+   * An attempt whose outcome is unknown is not retried, and may still be running. `batchKeys` overrides it.
+   */
+  skipCount?: boolean;
   /** The keys in one request, up to 4,096. Default: 1,024. */
   batchKeys?: number;
   /** Receives the number of keys deleted so far. */

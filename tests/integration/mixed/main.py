@@ -46,6 +46,7 @@ from loads import Loads  # noqa: E402
 from locks import Locks  # noqa: E402
 from matrix import Matrix  # noqa: E402
 from node_cluster import NodeCluster  # noqa: E402
+from ordered_deletes import OrderedDeletes  # noqa: E402
 from range_deletes import RangeDeletes  # noqa: E402
 from ranges import Ranges, Series  # noqa: E402
 from readers import ConsistentScans, Exports, Jobs, Scans, image_of_export  # noqa: E402
@@ -89,7 +90,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
     LargeSnapshots, TokenRotations,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
-    LargeTransactions, Interactive, Ranges, Series,
+    LargeTransactions, Interactive, Ranges, Series, OrderedDeletes,
     RedisActivity, RedisCaching,
     RedisFieldTtls, RedisVisits, RedisDumps,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
@@ -139,7 +140,8 @@ def parse_arguments() -> argparse.Namespace:
     if arguments.nodes and arguments.old:
         parser.error("--nodes cannot be combined with --old")
     known = arguments.known_faults = node_faults.NAMES if arguments.nodes else FAULTS
-    skipped = names(arguments.skip, [*WORKLOADS, *known]) + ([] if arguments.ordered else [Ranges.name, Series.name])
+    skipped = names(arguments.skip, [*WORKLOADS, *known])
+    skipped += [] if arguments.ordered else [Ranges.name, Series.name, OrderedDeletes.name]
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
     optional = node_faults.OPTIONAL if arguments.nodes else []
     chosen = known if arguments.faults is None else names(arguments.faults, known + optional)

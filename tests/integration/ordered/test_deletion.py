@@ -30,6 +30,30 @@ class Deletion(unittest.TestCase):
         self.assertLess(self.db.stats()["commands"] - before, len(KEYS) / 50)
         self.assertEqual([row.key for row in self.db.scan(prefix="o/")], [KEYS[0], KEYS[-1]])
 
+    def test_commands_do_not_grow_with_the_keys(self):
+        for count, skip_count in (1000, False), (20000, False), (20000, True):
+            self.db.put_many({b"o/x%05d" % i: b"v" for i in range(count)})
+            before = self.db.stats()["commands"]
+            deleted = self.db.delete_range(prefix="o/x", skip_count=skip_count)
+            self.assertLessEqual(self.db.stats()["commands"] - before, 6)  # 3, unless the first pages are short
+            self.assertEqual(deleted, 256 if skip_count else count)
+            self.assertEqual(self.db.count(prefix="o/"), len(KEYS))
+
+    def test_write_auditing_prevents_tombstones(self):
+        with HistoryCluster() as cluster:
+            address = cluster.addresses[1]
+            cluster.start("g1", "shardkv", "--group=1", "--id=1", f"--peers=1={address}", "--audit-writes",
+                          "--audit-log", cluster.path("audit"))
+            cluster.must("join", f"1={address}", "--wait")
+            ordered.add(cluster, "o/")
+            with shardkv.connect(cluster.controllers, cluster=CLUSTER, timeout=60) as db:
+                db.put_many(dict.fromkeys(KEYS[:600], b"v"))
+                self.assertEqual(db.delete_range(prefix="o/", skip_count=True), 600)
+
+    def test_shardctl_skips_the_count(self):
+        self.assertLess(ordered.ctl(self.cluster, "delete", "--prefix=o/", "--skip-count")["deleted"], len(KEYS))
+        self.assertEqual(self.db.count(prefix="o/"), 0)
+
     def test_watcher_sees_each_key_of_both_kinds_once(self):
         hashed = [b"o-before", b"o0after"]
         self.db.put_many(dict.fromkeys(hashed, b"v"))

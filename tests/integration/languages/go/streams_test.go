@@ -66,6 +66,8 @@ func TestScanResumesAndRangeIsDeleted(t *testing.T) {
 	s = db.Scan(ctx, kv.ScanOptions{Prefix: p})
 	equal(t, keysOf(s), keys[:1])
 	equal(t, s.Changed(), false)
+	equal(t, must(db.DeleteRange(ctx, kv.DeleteRangeOptions{Prefix: p, SkipCount: true})), 1)
+	equal(t, must(db.Count(ctx, kv.ScanOptions{Prefix: p})), 0)
 }
 
 // nextChange skips the outages of a loaded machine.

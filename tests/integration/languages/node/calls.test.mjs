@@ -180,6 +180,8 @@ test('bulk calls, aliases and dry runs', async (t) => {
   assert.equal(await db.deleteRange({ prefix: 'bulk/', dryRun: true }), 4100);
   assert.equal(await db.deleteRange({ from: keys[1], to: keys[3] }), 2);
   assert.equal(await db.count({ prefix: 'bulk/' }), 4098);
+  assert.ok(await db.deleteRange({ prefix: 'bulk/', skipCount: true }) > 0);
+  assert.equal(await db.count({ prefix: 'bulk/' }), 0);
 });
 
 test('stale reads, and reads without the value', async (t) => {

@@ -210,6 +210,14 @@ test('a range deletion retries its deletes under their IDs, and a partial one is
   await assert.rejects(db.deleteRange({ prefix: 'p' }), { name: 'NotExecutedError' });
 });
 
+test('a range deletion on a server is not retried after an unknown outcome', async (t) => {
+  let calls = 0;
+  const DeleteRange = (call) => call.write({ deleted: ++calls }, () => call.end());
+  const db = connect(t, await mock(t, { DeleteRange }));
+  await assert.rejects(db.deleteRange({ prefix: 'p', skipCount: true }), { name: 'UnknownOutcomeError' });
+  assert.equal(calls, 1);
+});
+
 test('a putMany is "not executed" only if it wrote nothing', async (t) => {
   const denied = { status: 7, code: 15, outcome: 'OUTCOME_NOT_EXECUTED' };
   const db = connect(t, await mock(t, { Batch: replies({ results: [denied, { version: 1 }] }, { results: [denied, denied] }) }));

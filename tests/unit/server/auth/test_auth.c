@@ -1,8 +1,10 @@
 /* Who is let in, by the guard that stands before every handler: tokens, names of certificates,
  * servers, and what a restart goes by. Each method of the tables with each right:
  * tests/integration/cluster/auth_probe.c. */
-#include "support/keywords.h"
+#include "proto/request/reservation.h"
+#include "proto/transaction.h"
 #include "support/base_test.h"
+#include "support/keywords.h"
 
 #include "base/limits/budget.h"
 #include "proto/command.h"
@@ -223,6 +225,43 @@ static void test_a_block_is_judged_by_operation(void **state)
     buf_deinit(&block);
 }
 
+static bool may_delete(struct fixture *fixture, const char *start, const char *end)
+{
+    struct buf span = {0};
+    struct buf block = {0};
+    span_put(&span, &(struct lock_span){.mode = SPAN_EXCLUSIVE,
+                                        .start = bytes_of_string(start),
+                                        .end = bytes_of_string(end)});
+    block_put_header(&block, &(struct block_header){.count = 1});
+    txn_part_put_op(&block, &(struct op){.kind = OP_TXN_PART, .key = bytes_of_string("k/1")},
+                    &(struct txn_part){.verb = TXN_DELETE_RANGE, .spans = buf_view(&span)});
+    struct rpc_caller bob = named("bob", "");
+    bool refused = false;
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    (void)auth_judge_block(fixture->auth, &bob, buf_view(&block), &refused, text);
+    buf_deinit(&block);
+    buf_deinit(&span);
+    return !refused;
+}
+
+static void test_range_deletion_needs_write_permission_on_all_keys(void **state)
+{
+    struct fixture *fixture = *state;
+    assert_false(may_delete(fixture, "k/1", "k/2"));
+    const struct roles_change grant = {.kind = ROLES_ROLE_GRANT,
+                                       .rights = RIGHT_READ | RIGHT_WRITE,
+                                       .role = "r",
+                                       .prefix = bytes_of_string("k/1"),
+                                       .by = "root"};
+    char why[256] = "";
+    assert_int_equal(roles_change(&fixture->roles, &grant, why, sizeof(why)), 0);
+    tell(fixture, ROLES_USER_ADD, "carol", ""); /* publishes the grant */
+    assert_true(may_delete(fixture, "k/1", "k/2"));
+    assert_false(may_delete(fixture, "k/1", "k/20"));
+    assert_false(may_delete(fixture, "k/0", "k/2"));
+    assert_false(may_delete(fixture, "k/1", ""));
+}
+
 static void test_who_reads_all_keys_is_told_apart(void **state)
 {
     struct fixture *fixture = *state;
@@ -380,6 +419,7 @@ int main(void)
         TEST(test_servers_are_known_by_the_hosts_of_their_certificates),
         TEST(test_rules_survive_a_restart_and_older_ones_change_nothing),
         TEST(test_a_block_is_judged_by_operation),
+        TEST(test_range_deletion_needs_write_permission_on_all_keys),
         TEST(test_who_reads_all_keys_is_told_apart),
         TEST(test_unreadable_certificate_is_denied),
         TEST(test_each_scan_of_a_bundle_needs_permission),

@@ -3,6 +3,8 @@
 #include "support/kv_fixture.h"
 
 #include "proto/ranges/map_change.h"
+#include "proto/request/reservation.h"
+#include "proto/transaction.h"
 #include "raft/replica/session.h"
 #include "shardkv/machine/ranges/kv_fence.h"
 
@@ -574,6 +576,123 @@ static void test_hash_shard_delays_and_then_refuses_a_prefix(void **state)
     assert_int_equal(kv_single_get(a, HASHED, "n1", NULL).error, ERR_UNSUPPORTED);
 }
 
+/* ---- range deletion ---- */
+
+static struct op_result send_span(struct txn_part part, const char *start, const char *end)
+{
+    struct buf span = {0};
+    struct buf value = {0};
+    span_put(&span,
+             &(struct lock_span){.mode = SPAN_EXCLUSIVE, .start = KEY(start), .end = KEY(end)});
+    part.spans = buf_view(&span);
+    txn_part_put(&value, &part);
+    const struct op op = {.kind = OP_TXN_PART,
+                          .shard = OP_SHARD_ORDERED,
+                          .sequence = 1,
+                          .key = KEY(start),
+                          .value = buf_view(&value),
+                          .options = txn_op_options(OP_TXN_PART, buf_view(&value))};
+    struct op_result result = kv_single_op(a, a->log.last_index, &op);
+    buf_deinit(&value);
+    buf_deinit(&span);
+    return result;
+}
+
+static uint64_t intend(const char *start, const char *end)
+{
+    struct op_result result = send_span((struct txn_part){.verb = TXN_DELETE_RANGE}, start, end);
+    assert_int_equal(result.error, 0);
+    return result.version;
+}
+
+static int delete_range(const char *start, const char *end, uint64_t token)
+{
+    return send_span((struct txn_part){.verb = TXN_DELETE_RANGE, .epoch = token}, start, end).error;
+}
+
+static void test_tombstone_hides_older_rows_across_transfers(void **state)
+{
+    (void)state;
+    for (uint32_t i = 0; i < MANY; i++) {
+        char key[16];
+        (void)snprintf(key, sizeof(key), "k%04u", i);
+        put_ttl(key, 100000);
+    }
+    assert_int_equal(delete_range("k0001", "k1499", intend("k0001", "k1499")), 0);
+    assert_int_equal(stored_rows(a, LOW), MANY);
+    append(0, 0, "k1400");
+    for (uint32_t i = 0; i < 5; i++) {
+        assert_int_equal(get(a, "k0000"), 0);
+        assert_int_equal(get(a, "k0001"), ERR_NOT_FOUND);
+        assert_int_equal(get(a, "k1400"), 0);
+        assert_int_equal(get(a, "k1498"), ERR_NOT_FOUND);
+        assert_int_equal(get(a, "k1499"), 0);
+        if (i < 2) {
+            transfer(i == 0 ? LOW : HIGH, i == 0 ? HIGH : LOW, i == 0 ? "k1200" : NULL);
+            inherit(a, i == 0 ? HIGH : LOW);
+        } else {
+            run(a, KV_COMMAND_SWEEP, LOW);
+        }
+    }
+    assert_null(record_of(a, LOW).tombstones);
+    assert_int_equal(stored_rows(a, LOW), 3);
+    pass_time(100000);
+    assert_int_equal(get(a, "k1400"), 0); /* it has not kept the hidden row's TTL */
+}
+
+static void test_late_deletion_spares_newer_values(void **state)
+{
+    (void)state;
+    uint64_t canceled = intend("k1", "k5");
+    append(0, 0, "k1");
+    uint64_t token = intend("k1", "k5");
+    uint64_t rival = intend("k4", "k5");
+    append(0, 0, "k5");
+    assert_int_equal(delete_range("k1", "k5", canceled), ERR_VERSION_MISMATCH);
+    assert_int_equal(delete_range("k1", "k6", token), ERR_VERSION_MISMATCH);
+    assert_int_equal(delete_range("k1", "k5", token), 0);
+    assert_int_equal(delete_range("k1", "k5", token), ERR_VERSION_MISMATCH);
+    assert_int_equal(delete_range("k4", "k5", rival), ERR_VERSION_MISMATCH);
+    token = intend("k1", "k9");
+    transfer(LOW, HIGH, "k5");
+    assert_int_equal(delete_range("k1", "k9", token), ERR_SHARD_RANGE);
+    append(0, 0, "k7");
+    inherit(a, HIGH);
+    transfer(HIGH, LOW, NULL);
+    assert_int_equal(delete_range("k1", "k9", token), ERR_VERSION_MISMATCH);
+}
+
+static void test_deletion_declines_locked_keys(void **state)
+{
+    (void)state;
+    struct txn_part part = {.verb = TXN_RESERVE, .id = {{1}}, .home = KEY("k2")};
+    assert_int_equal(send_span(part, "k2", "k3").error, 0);
+    struct buf steps = {0};
+    txn_put(&steps, &(struct txn_step){.kind = TXN_APPEND, .key = KEY("k5")}, 1);
+    part = (struct txn_part){
+        .verb = TXN_PREPARE, .id = {{2}}, .home = KEY("a"), .steps = buf_view(&steps)};
+    assert_int_equal(send_span(part, "k5", "k6").error, 0);
+    buf_deinit(&steps);
+    assert_int_equal(delete_range("k1", "k4", intend("k1", "k4")), ERR_VERSION_MISMATCH);
+    assert_int_equal(delete_range("k4", "k6", intend("k4", "k6")), ERR_VERSION_MISMATCH);
+    assert_int_equal(delete_range("k3", "k5", intend("k3", "k5")), 0);
+}
+
+static void test_migration_waits_for_the_sweep(void **state)
+{
+    (void)state;
+    append(0, 0, "k1");
+    assert_int_equal(delete_range("k1", "k2", intend("k1", "k2")), 0);
+    uint64_t token = intend("k3", "k4");
+    list_move(LOW, B);
+    apply_both();
+    assert_int_equal(delete_range("k3", "k4", token), ERR_VERSION_MISMATCH);
+    assert_int_equal(kv_live_check(a->replica.machine, LOW, world.number, B), ERR_BUSY);
+    run(a, KV_COMMAND_SWEEP, LOW);
+    hand_over(a, b, LOW);
+    assert_int_equal(get(b, "k1"), ERR_NOT_FOUND);
+}
+
 #define RANGE_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -593,6 +712,10 @@ int main(void)
         RANGE_TEST(test_suspect_copy_stays_suspect_in_both_parts),
         RANGE_TEST(test_lost_keys_are_never_served_as_absent),
         RANGE_TEST(test_hash_shard_delays_and_then_refuses_a_prefix),
+        RANGE_TEST(test_tombstone_hides_older_rows_across_transfers),
+        RANGE_TEST(test_late_deletion_spares_newer_values),
+        RANGE_TEST(test_deletion_declines_locked_keys),
+        RANGE_TEST(test_migration_waits_for_the_sweep),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
