@@ -34,7 +34,7 @@ class Tombstones(BackupCase):
             time.sleep(0.01)
             after = until(time.time()), self.rows
             self.assertEqual(self.db.count(start=KEYS[-100], end="o0", consistent=True), 2)
-            self.assertEqual(self.json("backup", self.saved)["rows"], 3)
+            self.assertEqual(self.json("backup", self.saved + "-other")["rows"], 3)
             self.assertEqual(sum(1 for _ in earlier), len(KEYS) - 1)
         self.point()
         self.stop_follower(follower)
