@@ -283,7 +283,7 @@ static void take_change(struct follower *follower, const struct skv_change *chan
         value = marker.keys.end;
     }
     struct watch_place *place = &follower->now.places[shard];
-    if (change->kind == SKV_CHANGE_LOST || change->version != place->after + 1) {
+    if (!journal_is_change(kind) || change->version != place->after + 1) {
         lose(follower, shard, change->version);
         return;
     }

@@ -76,7 +76,7 @@ class BackupCase(unittest.TestCase):
         """The flag that restores the present state, and that state."""
         time.sleep(0.01)
         now = time.time()
-        while self.json("backup", "verify", self.saved)["journal"][-1]["to_unix_ms"] < now * 1000:
+        while all(span["to_unix_ms"] < now * 1000 for span in self.json("backup", "verify", self.saved)["journal"]):
             self.assertLess(time.time(), now + 90, "the journal has stalled")
             time.sleep(0.2)
         return until(now), dict(self.rows)
