@@ -269,6 +269,9 @@ static void fetch_done(void *context, int error, const char *text, struct bytes 
     if (event->error == 0 && response.config == NULL) {
         event->error = ERR_PROTOCOL;
     }
+    if (event->error == 0 && response.config->map->view != 0) {
+        event->error = ERR_DENIED; /* the controllers take this server for a restricted user */
+    }
     if (event->error == 0) {
         config_encode(response.config, &event->bytes);
     }

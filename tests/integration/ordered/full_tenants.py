@@ -3,6 +3,7 @@ import time
 import unittest
 
 import ordered
+from secured_cluster import eventually
 from tenants import HANG_S, TenantCase
 
 import shardkv
@@ -117,6 +118,21 @@ class Tenants(TenantCase):
         subscriber = subscribe()
         for _ in self.rounds(["redis:0:b", "redis:0:shop:5", "redis:0:t", "redis:0:u"]):
             notify("shop:1", "shop:9", "z:1", "z:9")
+
+
+class NewServer(TenantCase):
+    def test_group_applies_no_redacted_config(self):
+        self.add_user("bob", "t/bob/")
+        self.add_prefix("t/", ["alice/1"], [])
+        number = ordered.ctl(self.cluster, "ordered", "list")["config"]
+        applied = rf"config\.applied.* config={number}\b"
+        (guest,) = self.cluster.new_group(3, 1)
+        self.cluster.ctl(f"user add {guest.name} --role=bob")
+        guest.start()
+        time.sleep(3)  # it polls for configs
+        self.assertNotRegex(guest.log(), applied)
+        self.cluster.ctl(f"user grant-role {guest.name} node")
+        eventually(lambda: self.assertRegex(guest.log(), applied))
 
 
 if __name__ == "__main__":
