@@ -34,6 +34,9 @@ json_t *status_ranges_create(struct ctl *ctl, const struct view *view, bool are_
         }
     }
     json_t *report = code == CTL_DONE ? range_report(&figures, &info) : NULL;
+    if (report != NULL && view->config->map->view != 0) { /* hidden ranges look like spares */
+        (void)json_object_update_new(report, json_pack("{s:b, s:i}", "redacted", 1, "spares", 0));
+    }
     range_figures_deinit(&figures);
     return report;
 }
@@ -96,6 +99,9 @@ void status_ranges_print(const json_t *ranges, const struct config *config)
                json_uint(prefix, "ranges"), json_uint(prefix, "ranges") == 1 ? "" : "s");
         print_figures(prefix);
         printf("\n");
+    }
+    if (json_flag(ranges, "redacted")) {
+        printf("  ranges outside your permissions are not counted\n");
     }
     if (json_uint(ranges, "unmeasured") > 0) {
         printf("  ranges without a size yet: %" PRIu64 "\n", json_uint(ranges, "unmeasured"));

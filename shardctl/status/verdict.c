@@ -6,13 +6,15 @@
 #include <inttypes.h>
 #include <string.h>
 
-/* Without spares. */
+/* Without spares, unless a redacted map makes ranges look like them. */
 static uint32_t count_owned(const struct config *config, uint64_t owner)
 {
+    const struct config_group *group = config_find_group(config, owner);
+    bool may_hide_ranges = config->map->view != 0 && group != NULL && !group->departed;
     uint32_t count = 0;
     for (uint32_t i = 0; i < config->shard_count; i++) {
-        count +=
-            config->owners[i] == owner && !key_interval_is_empty(shard_map_keys(config->map, i));
+        count += config->owners[i] == owner &&
+                 (may_hide_ranges || !key_interval_is_empty(shard_map_keys(config->map, i)));
     }
     return count;
 }

@@ -1,4 +1,5 @@
 """Restricted users keep every feature with redacted bounds, also after their permissions change."""
+import json
 import time
 import unittest
 
@@ -133,6 +134,22 @@ class NewServer(TenantCase):
         self.assertNotRegex(guest.log(), applied)
         self.cluster.ctl(f"user grant-role {guest.name} node")
         eventually(lambda: self.assertRegex(guest.log(), applied))
+
+
+class Monitor(TenantCase):
+    def test_status_with_hidden_ranges(self):
+        self.add_user("bob", "t/bob/")
+        self.add_prefix("t/", ["carol/1"], ["carol/1"])
+        visible, hidden = ordered.ranges(self.cluster)
+        self.assertIn("outside your permissions", self.cluster.ctl("status", "bob"))
+        ranges = json.loads(self.cluster.ctl("status --json", "bob"))["ranges"]
+        self.assertEqual((ranges["redacted"], ranges["count"], ranges["spares"]), (True, 1, 0))
+        for shard in range(8):
+            self.cluster.run("move", str(shard), str(visible.group), "--force")
+            ordered.settle(self.cluster)
+        self.servers[hidden.group].kill()
+        status = json.loads(self.cluster.run("status", "--json", user="bob").stdout)
+        self.assertEqual(status["health"], "unavailable")
 
 
 if __name__ == "__main__":
