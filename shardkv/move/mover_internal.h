@@ -182,6 +182,7 @@ enum recovery_wait {
     RECOVERY_WAIT_CONTROLLERS,
     RECOVERY_WAIT_REBUILD,
     RECOVERY_WAIT_GROUP,
+    RECOVERY_WAIT_LAST_COPY,
 };
 struct recovery_state {
     /* Otherwise no config is applied: one from outdated controllers would make a stale copy look new. */
@@ -189,7 +190,7 @@ struct recovery_state {
     /* The shard's owner has lost it in another recovery, so this group has the only copy. */
     bool needs_return[SHARD_COUNT_MAX];
     enum recovery_wait wait;
-    uint32_t shard; /* WAIT_GROUP */
+    uint32_t shard; /* WAIT_GROUP, WAIT_LAST_COPY */
     uint64_t group;
 };
 

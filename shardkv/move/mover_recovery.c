@@ -44,6 +44,7 @@ struct evidence {
     bool awaits_repair;    /* by a rebuilt config */
     uint64_t silent_group; /* may have it, and has no leader that answers */
     bool has_newer_copy;
+    bool has_last_keys;   /* that copy lacks some keys, and so do all other newer copies */
     bool has_newer_claim; /* another group has, expects or deletes a newer copy */
     bool is_awaited;      /* the first hop is pending */
     bool is_in_transit;   /* the two passes may have missed a copy */
@@ -57,6 +58,12 @@ struct asked_group {
     char hint[ADDRESS_BYTES_MAX];
 };
 
+/* A complete copy of a range in another group. */
+struct range_copy {
+    struct blob *bounds;
+    uint64_t number;
+};
+
 struct recovery_round {
     struct kv_table *table; /* when the round began */
     struct evidence *shards;
@@ -66,6 +73,7 @@ struct recovery_round {
     bool has_all_configs;
     ARRAY(struct hop) hops;
     ARRAY(struct asked_group) groups;
+    ARRAY(struct range_copy) copies;
     size_t next_group;
     bool lacks_answer; /* of a group that may have any shard */
     bool needs_second_pass;
@@ -78,6 +86,10 @@ void mover__recovery_round_destroy(struct recovery_round *round)
         kv_table_unref(round->table);
         ARRAY_DEINIT(&round->hops);
         ARRAY_DEINIT(&round->groups);
+        for (size_t i = 0; i < round->copies.count; i++) {
+            blob_unref(round->copies.items[i].bounds);
+        }
+        ARRAY_DEINIT(&round->copies);
         free(round->shards);
         free(round);
     }
@@ -198,12 +210,28 @@ static bool keeps_keys(const struct kv_table *table, const struct config *config
     return true;
 }
 
+/* After a range has left, its keys may reach further groups in other shards. */
+static void list_key_owners(struct recovery_round *round, const struct config *config,
+                            const struct shard_record *record)
+{
+    uint32_t first = 0;
+    uint32_t count = shard_map_overlap(config->map, shard_bounds_keys(record->bounds), &first);
+    for (uint32_t i = first; i < first + count && record->peer_group != 0; i++) {
+        const struct config_group *owner =
+            config_find_group(config, config->owners[config->map->order[i]]);
+        if (owner != NULL) {
+            (void)list_group(round, owner, true);
+        }
+    }
+}
+
 static void read_config(struct recovery_round *round, const struct config *config)
 {
     const struct kv_table *table = round->table;
     for (uint32_t i = 0; i < table->shard_count && i < config->shard_count; i++) {
         if (table->shards[i].is_suspect && config->number >= newer_from(table, i)) {
             read_owner(round, config, i);
+            list_key_owners(round, config, &table->shards[i]);
             round->shards[i].may_have_lost_keys |= !keeps_keys(table, config, i);
             round->shards[i].has_new_bounds |=
                 !shard_record_fits_map(&table->shards[i], config->map, i);
@@ -271,6 +299,32 @@ static void read_claims(struct recovery_round *round, const struct msg_status_re
             evidence->has_newer_claim = true;
             evidence->has_newer_copy |=
                 claim->state == SHARD_SERVING || claim->state == SHARD_FROZEN;
+        }
+    }
+}
+
+/* The status must have a map. */
+static struct key_interval keys_of_copy(const struct msg_status_response *status, uint32_t shard)
+{
+    struct reader reader = reader_of(buf_view(&status->other_bounds));
+    while (reader_left(&reader) > 0 && !reader.failed) {
+        uint64_t listed = get_varint(&reader);
+        struct key_interval keys = key_interval_get(&reader);
+        if (listed == shard && !reader.failed) {
+            return keys;
+        }
+    }
+    return shard_map_keys(status->map, shard);
+}
+
+static void read_copies(struct recovery_round *round, const struct msg_status_response *status)
+{
+    for (uint32_t i = 0; status->map != NULL && i < status->shard_count; i++) {
+        const struct msg_shard_status *copy = &status->shards[i];
+        if (shard_map_is_range(status->map, copy->shard) &&
+            (copy->state == SHARD_SERVING || copy->state == SHARD_FROZEN)) {
+            struct blob *bounds = shard_bounds_create(keys_of_copy(status, copy->shard));
+            ARRAY_PUSH(&round->copies, (struct range_copy){bounds, copy->config_number});
         }
     }
 }
@@ -344,6 +398,7 @@ void mover_status_fetched(struct mover *mover, uint64_t id,
     bool is_member = status != NULL && status->group_id == group->listed.id;
     if (is_member && strcmp(status->role, "leader") == 0) {
         read_claims(round, status);
+        read_copies(round, status);
         for (uint32_t i = 0; i < round->table->shard_count && group->may_have_any; i++) {
             /* A config that the controllers have lost may have split any range. */
             round->shards[i].has_newer_claim |= round->table->shards[i].bounds != NULL &&
@@ -361,6 +416,40 @@ void mover_status_fetched(struct mover *mover, uint64_t id,
 
 /* ---- 3. verdicts ---- */
 
+static int by_start(const void *a, const void *b)
+{
+    return bytes_compare(shard_bounds_keys(((const struct range_copy *)a)->bounds).start,
+                         shard_bounds_keys(((const struct range_copy *)b)->bounds).start);
+}
+
+/* Whether newer copies have all ordered keys of the shard. The copies must be sorted. */
+static bool is_covered(const struct recovery_round *round, uint32_t shard)
+{
+    struct key_interval rest = shard_bounds_keys(round->table->shards[shard].bounds);
+    bool covered = key_interval_is_empty(rest);
+    for (size_t i = 0; i < round->copies.count && !covered; i++) {
+        const struct range_copy *copy = &round->copies.items[i];
+        struct key_interval keys = shard_bounds_keys(copy->bounds);
+        if (copy->number >= newer_from(round->table, shard) && key_interval_has(keys, rest.start)) {
+            covered = key_interval_covers(keys, rest);
+            rest.start = keys.end;
+        }
+    }
+    return covered;
+}
+
+static void find_last_keys(struct recovery_round *round)
+{
+    if (round->copies.count > 0) {
+        qsort(round->copies.items, round->copies.count, sizeof(struct range_copy), by_start);
+    }
+    for (uint32_t i = 0; i < round->table->shard_count; i++) {
+        const struct shard_record *record = &round->table->shards[i];
+        round->shards[i].has_last_keys = record->is_suspect && record->peer_group != 0 &&
+                                         round->shards[i].has_newer_copy && !is_covered(round, i);
+    }
+}
+
 /* False: there is no verdict yet. With RETURN, that is because no config returns the shard. */
 static bool decide(const struct shard_record *record, const struct evidence *evidence,
                    enum kv_verdict_kind *out)
@@ -376,7 +465,7 @@ static bool decide(const struct shard_record *record, const struct evidence *evi
                          (evidence->is_awaited || evidence->silent_group == record->peer_group);
     if (evidence->has_newer_copy && !may_be_needed) {
         *out = KV_VERDICT_STALE;
-        return true;
+        return !evidence->has_last_keys;
     }
     if (evidence->silent_group != 0 || evidence->is_in_transit ||
         (evidence->has_newer_claim && !evidence->has_hops)) {
@@ -425,6 +514,9 @@ static void conclude(struct mover *mover, struct task *task)
             state.wait = RECOVERY_WAIT_GROUP;
             state.shard = i;
             state.group = evidence->silent_group;
+        } else if (verdict.kind == KV_VERDICT_STALE && state.wait == RECOVERY_WAIT_NONE) {
+            state.wait = RECOVERY_WAIT_LAST_COPY;
+            state.shard = i;
         }
     }
     mover->recovery = state;
@@ -464,6 +556,7 @@ void mover__run_recovery(struct mover *mover, struct task *task)
         task->not_before_ns = mover->now_ns + SECOND_PASS_NS;
         return;
     }
+    find_last_keys(round);
     conclude(mover, task);
 }
 
@@ -482,6 +575,13 @@ bool mover__recovery_attention(const struct mover *mover, char *out, size_t size
         (void)snprintf(out, size,
                        "the recovered group cannot check its shards, because the controllers have "
                        "lost configs; see shardctl config rebuild --force --dry-run");
+        break;
+    case RECOVERY_WAIT_LAST_COPY:
+        (void)snprintf(out, size,
+                       "the group's old copy of shard %" PRIu32
+                       " has keys that no reachable group has; start any group that is down, or "
+                       "see shardctl config rebuild --force --dry-run",
+                       state->shard);
         break;
     case RECOVERY_WAIT_GROUP:
         (void)snprintf(out, size,

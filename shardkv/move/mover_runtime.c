@@ -403,8 +403,10 @@ static const char *encode_call(const struct mover_runtime *runtime,
                                const struct mover_action *action, struct buf *out)
 {
     if (action->kind == MOVER_FETCH_STATUS) {
-        const struct msg_status_request status = {
-            .cluster_id = runtime->options.cluster_id, .without_sizes = true, .with_ranges = true};
+        const struct msg_status_request status = {.cluster_id = runtime->options.cluster_id,
+                                                  .without_sizes = true,
+                                                  .with_ranges = true,
+                                                  .with_map = true};
         msg_status_request_encode(&status, out);
         return METHOD_ADMIN_STATUS;
     }

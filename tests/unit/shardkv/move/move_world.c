@@ -3,6 +3,7 @@
 
 #include "base/crc32c.h"
 #include "shardctrler/jobs.h"
+#include "shardkv/machine/ranges/range_config.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -436,9 +437,14 @@ static void on_status(struct world *world, const struct event *event)
     }
     const struct group *asked = &world->groups[event->action.from_group - 1];
     struct msg_shard_status shards[SHARDS_MAX] = {0};
-    const struct msg_status_response status = get_status(asked, shards);
+    struct msg_status_response status = get_status(asked, shards);
+    struct kv_table *table = kv_machine_table(asked->single.replica.machine);
+    status.map = table->map;
+    kv_table_put_other_bounds(table, &status.other_bounds);
     mover_status_fetched(world->groups[event->group].mover, event->action.id,
                          asked->is_down || fault(world, 10) ? NULL : &status);
+    buf_deinit(&status.other_bounds);
+    kv_table_unref(table);
     run_mover(world, event->group);
 }
 

@@ -7,6 +7,7 @@
 #include "shardkv/machine/ranges/range_config.h"
 
 #include <stdio.h>
+#include <string.h>
 
 enum { KEYS = 10, CHANGES = 20, SEEDS = 24, TTL_MS = 100000000 };
 
@@ -316,12 +317,67 @@ static void test_prefix_that_no_group_has_applied_starts_empty(void **state)
     world_close(world);
 }
 
+/* The range migrates from group 1 to 2, and its upper half on to 3. Group 1 then loses these changes. */
+static struct world *open_with_old_copy(struct seen *seen, bool loses_upper_half)
+{
+    struct world *world = open_with_prefix(1, seen);
+    write_keys(world);
+    size_t kept_by_first = world->groups[0].single.log.count;
+    size_t kept_by_third = world->groups[2].single.log.count;
+    move(world, SHARDS, 2);
+    struct key_transfer split = {SHARDS, SHARDS + 1, shard_map_keys(newest(world)->map, SHARDS)};
+    const struct shard_map *map = NULL;
+    split.keys.start = KEY("k5");
+    assert_int_equal(shard_map_transfer(newest(world)->map, &split, &map), 0);
+    next_config(world, map)->owners[split.to] = 2;
+    write_keys(world);
+    move(world, split.to, 3);
+    recover(world, 0, kept_by_first);
+    if (loses_upper_half) {
+        recover(world, 2, kept_by_third);
+    }
+    return world;
+}
+
+static void test_replay_keeps_the_last_copy_of_split_off_keys(void **state)
+{
+    (void)state;
+    struct seen seen = {0};
+    struct world *world = open_with_old_copy(&seen, true);
+    uint8_t lower = surviving_value(world, "k0");
+    uint8_t upper = surviving_value(world, "k9");
+    char text[TEXT_BYTES_MAX];
+    assert_in_range(upper, 1, lower - 1);
+    run_for(world, 120000);
+    mover_attention(world->groups[0].mover, text, sizeof(text));
+    assert_non_null(strstr(text, "config rebuild"));
+    assert_int_equal(rebuild(world, newest(world)), 0);
+    settle(world);
+    check_key(world, "k0", lower);
+    check_key(world, "k9", upper);
+    world_close(world);
+}
+
+static void test_replay_drops_a_copy_whose_parts_all_survive(void **state)
+{
+    (void)state;
+    struct seen seen = {0};
+    struct world *world = open_with_old_copy(&seen, false);
+    uint8_t wanted = (uint8_t)world->config_count;
+    settle(world);
+    check_key(world, "k0", wanted);
+    check_key(world, "k9", wanted);
+    world_close(world);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_rebuild_serves_all_surviving_keys),
         cmocka_unit_test(test_rebuild_after_a_replay_serves_all_surviving_keys),
         cmocka_unit_test(test_prefix_that_no_group_has_applied_starts_empty),
+        cmocka_unit_test(test_replay_keeps_the_last_copy_of_split_off_keys),
+        cmocka_unit_test(test_replay_drops_a_copy_whose_parts_all_survive),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
