@@ -1,11 +1,13 @@
 /* See kv_txn_ranges.h. */
 #include "shardkv/machine/transaction/kv_txn_ranges.h"
 
+#include "base/log.h"
 #include "base/min_max.h"
 #include "base/mutant.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 
 enum { PAUSE_MS = 1000 }; /* longer than the leader waits before it proposes a config again */
@@ -152,9 +154,17 @@ void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer
         while (rest != NULL) {
             struct txn_entry *entry = rest;
             rest = entry->next;
+            if (can_follow(machine, entry, transfer)) {
+                continue;
+            }
+            if (entry->role == TXN_ROLE_PREPARED) {
+                log_event(LOG_WARN, "txn.discarded",
+                          "shard=%" PRIu32 " txn=%016" PRIx64 "%016" PRIx64 " steps=%" PRIu32,
+                          entry->shard, entry->id.part[0], entry->id.part[1], entry->step_count);
+            }
             if (entry->chunks != NULL) {
                 kv__chunks_cancel(machine, entry);
-            } else if (!can_follow(machine, entry, transfer)) {
+            } else {
                 kv__txn_entry_remove(machine, entry);
             }
         }
