@@ -65,6 +65,41 @@ static void check_rows(struct clerk *clerk, uint32_t count, size_t value_size)
     sim_leave(former);
 }
 
+/* Keeps only the first key. Range shards with more than 256 keys use tombstones. */
+static void delete_large_range(struct clerk *clerk, bool skips_count)
+{
+    const struct skv_deletion_options options = {.size = sizeof(options),
+                                                 .prefix = "k",
+                                                 .prefix_size = 1,
+                                                 .timeout_ms = TIMEOUT_MS,
+                                                 .start = "k1",
+                                                 .start_size = 2,
+                                                 .skip_count = skips_count};
+    struct skv_deletion *deletion = NULL;
+    struct skv_deletion_progress progress = {0};
+    struct sim_host *former = sim_enter(clerk->host);
+    SIM_CHECK_EQ(skv_deletion_open(clerk->client, &options, &deletion, NULL, 0), SKV_OK);
+    while (!progress.finished) {
+        SIM_CHECK_EQ(skv_deletion_step(deletion, TIMEOUT_MS, &progress), SKV_OK);
+    }
+    skv_deletion_close(deletion);
+    sim_leave(former);
+    SIM_CHECK_EQ(progress.unknown, 0);
+    if (!skips_count) {
+        SIM_CHECK_EQ(progress.deleted, LARGE_KEYS - 1);
+    }
+}
+
+/* The appends may meet rows that are not swept yet, and must not see their values. */
+static void delete_and_refill(struct clerk *clerk, bool skips_count)
+{
+    clerk_put(clerk, "k0", "");
+    delete_large_range(clerk, skips_count);
+    check_rows(clerk, 1, 0);
+    append_to_all(clerk, LARGE_KEYS);
+    check_rows(clerk, LARGE_KEYS, 1);
+}
+
 static void large_transactions(void)
 {
     struct shard_test *test = open_slow_cluster();
@@ -73,6 +108,8 @@ static void large_transactions(void)
         check_rows(&test->clerk, LARGE_KEYS, round);
         sim_run(sim_between(0, 3000) * SIM_MS);
     }
+    delete_and_refill(&test->clerk, false);
+    delete_and_refill(&test->clerk, true);
     shard_test_close(test);
 }
 
