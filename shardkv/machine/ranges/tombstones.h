@@ -35,10 +35,12 @@ void tombstones_shrink_first(struct blob **list, struct key_interval keys);
 void tombstones_remove_overlapping(struct blob **list, struct key_interval keys);
 void tombstones_clear(struct blob **list);
 
-/* Whether KV_COMMAND_SWEEP has work. A frozen shard is swept too, because it cannot be copied before. */
+/* Whether KV_COMMAND_SWEEP has work. A frozen shard is swept too, because it cannot be copied before.
+ * That includes a released suspect copy, which stays suspect until its destination has installed it. */
 static inline bool shard_record_sweeps(const struct shard_record *record)
 {
-    return record->tombstones != NULL && !record->is_suspect &&
+    return record->tombstones != NULL &&
+           (!record->is_suspect || shard_record_is_released(record)) &&
            (record->state == SHARD_SERVING || record->state == SHARD_FROZEN);
 }
 

@@ -693,6 +693,48 @@ static void test_migration_waits_for_the_sweep(void **state)
     assert_int_equal(get(b, "k1"), ERR_NOT_FOUND);
 }
 
+static void test_recovered_source_sweeps_a_released_copy(void **state)
+{
+    (void)state;
+    append(0, 0, "k1");
+    append(0, 0, "k2");
+    assert_int_equal(delete_range("k1", "k2", intend("k1", "k2")), 0);
+    list_move(LOW, B);
+    apply_both();
+    run(a, KV_COMMAND_RECOVERY_BEGIN, HASHED);
+    run(a, KV_COMMAND_SWEEP, LOW);
+    assert_non_null(record_of(a, LOW).tombstones);
+    const struct kv_verdict release = {
+        .kind = KV_VERDICT_RELEASE, .shard = LOW, .number = world.number, .peer_group = B};
+    struct buf verdicts = {0};
+    kv_verdict_encode(&release, &verdicts);
+    const struct kv_command command = {
+        .kind = KV_COMMAND_RECOVERY_VERDICTS, .number = world.number, .rows = buf_view(&verdicts)};
+    assert_int_equal(kv_single_run(a, &command), 0);
+    buf_deinit(&verdicts);
+    run(a, KV_COMMAND_SWEEP, LOW);
+    hand_over(a, b, LOW);
+    assert_int_equal(get(b, "k1"), ERR_NOT_FOUND);
+    assert_int_equal(get(b, "k2"), 0);
+}
+
+static void test_merge_that_converts_ttls_revives_no_hidden_row(void **state)
+{
+    (void)state;
+    enum { OUTAGE_MS = 3600 * 1000 };
+    split_clocks(OUTAGE_MS);
+    put_ttl("k3", 500);
+    put_ttl("k7", 500);
+    put_ttl("k8", 500);
+    assert_int_equal(delete_range("k7", "k8", intend("k7", "k8")), 0);
+    transfer(HIGH, LOW, NULL);
+    assert_int_equal(get(a, "k7"), ERR_NOT_FOUND);
+    run(a, KV_COMMAND_SWEEP, LOW);
+    assert_null(record_of(a, LOW).tombstones);
+    assert_int_equal(get(a, "k7"), ERR_NOT_FOUND);
+    assert_int_equal(get(a, "k8"), 0);
+}
+
 #define RANGE_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -716,6 +758,8 @@ int main(void)
         RANGE_TEST(test_late_deletion_spares_newer_values),
         RANGE_TEST(test_deletion_declines_locked_keys),
         RANGE_TEST(test_migration_waits_for_the_sweep),
+        RANGE_TEST(test_recovered_source_sweeps_a_released_copy),
+        RANGE_TEST(test_merge_that_converts_ttls_revives_no_hidden_row),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
