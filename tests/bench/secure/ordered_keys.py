@@ -93,6 +93,10 @@ def growth(stack, args):
                "splits and merges": lambda: [cluster.ctl("ordered", step, bound) for step in ("split", "merge")]}
     for _ in range(args.runs):
         print("longest put in ms, during", {name: longest_put(ordered, args.keys, action) for name, action in actions.items()}, flush=True)
+    for start, flags in ((0, []), (args.keys // 2, ["--skip-count"])):
+        began, count = time.monotonic(), args.keys // 5
+        cluster.ctl("delete", f"--start={start:016}", f"--end={start + count:016}", *flags)
+        print(f"deleting {count:,} keys", *flags, f"takes {time.monotonic() - began:.2f} s", flush=True)
 
 
 def main():
