@@ -5,7 +5,7 @@ import random
 
 from cluster import expect
 from range_deletes import RangeDeletes
-from workload import Write
+from workload import Write, check_transient
 
 import shardkv
 
@@ -28,7 +28,8 @@ class OrderedDeletes(RangeDeletes):
     def clear(self, prefix: str) -> bool:
         try:
             return Write().perform(lambda: self.db.delete_range(prefix=prefix, skip_count=True))
-        except shardkv.Incomplete:
+        except shardkv.Incomplete as error:
+            check_transient(error)
             return False
 
     def fill(self, keys: list[str]) -> bool:
