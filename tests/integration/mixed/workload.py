@@ -43,7 +43,7 @@ class Outcome(enum.Enum):
 TRANSIENT = {shardkv.Code.BUSY, shardkv.Code.TIMEOUT, shardkv.Code.UNAVAILABLE, shardkv.Code.SESSION_EXPIRED}
 
 
-def check_transient(error: shardkv.NotDone) -> None:
+def check_transient(error: shardkv.NotDone | shardkv.Incomplete) -> None:
     expect(error.code in TRANSIENT, f"unexpected error {error.code.name}: {error}")
 
 
