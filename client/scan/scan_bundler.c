@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "proto/ranges/scan_parts.h"
+#include "proto/ranges/scan/scan_parts.h"
 
 #include <pthread.h>
 #include <stdlib.h>

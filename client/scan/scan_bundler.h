@@ -1,4 +1,4 @@
-/* Sends concurrent short scans of one group's range shards in bundles (proto/ranges/scan_parts.h),
+/* Sends concurrent short scans of one group's range shards in bundles (proto/ranges/scan/scan_parts.h),
  * because a gRPC call costs more than such a scan. A scan waits only while a bundle is in flight. One
  * that a bundle leaves unanswered is sent alone, so its retries delay no others. Any thread. */
 #ifndef CLIENT_SCAN_BUNDLER_H

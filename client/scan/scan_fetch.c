@@ -6,7 +6,7 @@
 #include "base/clock.h"
 #include "base/mutant.h"
 #include "client/scan/scan_segment.h"
-#include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan/scan_bounds.h"
 
 #include <stdlib.h>
 

@@ -8,7 +8,7 @@
 #include "base/mutant.h"
 #include "client/sized_options.h"
 #include "proto/limits.h"
-#include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan/scan_bounds.h"
 #include "proto/shard_hash.h"
 
 #include <stdio.h>

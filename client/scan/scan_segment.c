@@ -1,6 +1,6 @@
 #include "client/scan/scan_segment.h"
 
-#include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan/scan_bounds.h"
 
 struct key_interval scan_range_keys(const struct scan_range *range)
 {

@@ -1,7 +1,7 @@
 /* See snapshot_scope.h. */
 #include "proto/ranges/snapshot_scope.h"
 
-#include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan/scan_bounds.h"
 #include "proto/request/request_id.h"
 
 #include <string.h>

@@ -5,8 +5,8 @@
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_json.h"
 #include "proto/messages/messages_snapshot.h"
-#include "proto/ranges/scan_bounds.h"
-#include "proto/ranges/scan_parts.h"
+#include "proto/ranges/scan/scan_bounds.h"
+#include "proto/ranges/scan/scan_parts.h"
 #include "proto/request/reservation.h"
 #include "proto/transaction.h"
 #include <inttypes.h>

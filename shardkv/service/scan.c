@@ -19,7 +19,7 @@
 #include "shardkv/store/store_failure.h"
 
 #include "proto/methods.h"
-#include "proto/ranges/scan_parts.h"
+#include "proto/ranges/scan/scan_parts.h"
 
 #include <stdlib.h>
 

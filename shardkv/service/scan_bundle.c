@@ -1,6 +1,6 @@
 #include "shardkv/service/scan_bundle.h"
 
-#include "proto/ranges/scan_parts.h"
+#include "proto/ranges/scan/scan_parts.h"
 #include "shardkv/service/limits/charges.h"
 
 #include <pthread.h>

@@ -1,4 +1,4 @@
-/* Collects the answers to the parts of one Kv.Scan call (proto/ranges/scan_parts.h). Any thread. */
+/* Collects the answers to the parts of one Kv.Scan call (proto/ranges/scan/scan_parts.h). Any thread. */
 #ifndef SHARDKV_SERVICE_SCAN_BUNDLE_H
 #define SHARDKV_SERVICE_SCAN_BUNDLE_H
 

@@ -2,7 +2,7 @@
 #include "shardkv/machine/read/kv_scan.h"
 
 #include "base/mutant.h"
-#include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan/scan_bounds.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/ranges/tombstones.h"
 #include "shardkv/store/space/store_skips.h"

@@ -7,7 +7,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan/scan_bounds.h"
 
 #include <stdlib.h>
 

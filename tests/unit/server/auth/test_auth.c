@@ -11,7 +11,7 @@
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_json.h"
 #include "proto/methods.h"
-#include "proto/ranges/scan_parts.h"
+#include "proto/ranges/scan/scan_parts.h"
 #include "server/auth/audit.h"
 #include "server/auth/auth.h"
 #include "server/auth/request.h"

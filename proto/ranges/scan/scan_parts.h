@@ -1,6 +1,6 @@
 /* A bundle is one Kv.Scan call with several short scans as its `parts`. Pure. */
-#ifndef PROTO_RANGES_SCAN_PARTS_H
-#define PROTO_RANGES_SCAN_PARTS_H
+#ifndef PROTO_RANGES_SCAN_SCAN_PARTS_H
+#define PROTO_RANGES_SCAN_SCAN_PARTS_H
 
 #include "base/bytes.h"
 #include "base/error.h"

@@ -1,4 +1,4 @@
-#include "proto/ranges/scan_parts.h"
+#include "proto/ranges/scan/scan_parts.h"
 
 #include "base/codec.h"
 #include "proto/messages/messages_parts.h"

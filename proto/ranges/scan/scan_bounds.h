@@ -1,7 +1,7 @@
 /* Converts between the exclusive lower bound of a scan and the inclusive one of an interval. Keys have
  * at most KEY_BYTES_MAX bytes, so each has an immediate neighbor on either side. Pure. */
-#ifndef PROTO_RANGES_SCAN_BOUNDS_H
-#define PROTO_RANGES_SCAN_BOUNDS_H
+#ifndef PROTO_RANGES_SCAN_SCAN_BOUNDS_H
+#define PROTO_RANGES_SCAN_SCAN_BOUNDS_H
 
 #include "proto/ranges/key_interval.h"
 

@@ -1,4 +1,4 @@
-#include "proto/ranges/scan_bounds.h"
+#include "proto/ranges/scan/scan_bounds.h"
 
 #include "base/mutant.h"
 #include "proto/limits.h"
