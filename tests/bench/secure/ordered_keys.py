@@ -9,6 +9,7 @@ import contextlib
 import json
 import sys
 import time
+from pathlib import Path
 
 sys.dont_write_bytecode = True
 
@@ -84,29 +85,49 @@ def growth(stack, args):
         if max(abs(share - 1) for share in shares) <= 0.2:
             break
         time.sleep(15)
+
+
+def wait_for_idle_machine():
+    """Compactions and scrubs continue for minutes after a load."""
+    def ticks():
+        return [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
+
+    def is_idle():
+        before = ticks()
+        time.sleep(3)
+        spent = [new - old for new, old in zip(ticks(), before, strict=True)]
+        return spent[3] > 0.7 * sum(spent)
+    deployments.wait_for(is_idle, "the machine is idle", 900)
+
+
+def large(stack, args):
+    cluster, ordered = start_ordered(stack, args)
+    ordered.load(args.keys)
+    wait_for_idle_machine()
     command = [f"{ordered.bin}/shardkv-ycsb", ordered.deployment.controllers, "E", args.keys, args.seconds]
     print("YCSB E:", [round(json.loads(ordered.output(*command))["per_second"]) for _ in range(args.runs)], flush=True)
     cluster.ctl("ordered", "pause")
-    cluster.settle(5, seconds=900)
+    wait_for_idle_machine()
     bound = f"{args.keys // 2 + 7:016}"
     actions = {"queries": lambda: [ranges_of(cluster) for _ in range(2)],
                "splits and merges": lambda: [cluster.ctl("ordered", step, bound) for step in ("split", "merge")]}
     for _ in range(args.runs):
         print("longest put in ms, during", {name: longest_put(ordered, args.keys, action) for name, action in actions.items()}, flush=True)
-    for start, flags in ((0, []), (args.keys // 2, ["--skip-count"])):
-        began, count = time.monotonic(), args.keys // 5
+    for start, flags in ((args.keys // 2, ["--skip-count"]), (args.keys // 4 * 3, [])):
+        wait_for_idle_machine()
+        began, count = time.monotonic(), args.keys // 10
         cluster.ctl("delete", f"--start={start:016}", f"--end={start + count:016}", *flags)
         print(f"deleting {count:,} keys", *flags, f"takes {time.monotonic() - began:.2f} s", flush=True)
 
 
 def main():
-    parts = {"rates": rates, "growth": growth}
+    parts = {"rates": rates, "growth": growth, "large": large}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="+", choices=parts)
     parser.add_argument("--build", default="build/release")
     parser.add_argument("--seconds", type=int, default=3, help="of one measurement (3)")
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--keys", type=int, default=LARGE_KEYS, help="for `growth` (10 million)")
+    parser.add_argument("--keys", type=int, default=LARGE_KEYS, help="for `growth` and `large` (10 million)")
     args = parser.parse_args()
     for name in args.parts:
         with contextlib.ExitStack() as stack:
