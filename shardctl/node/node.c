@@ -7,10 +7,10 @@
 
 #include <string.h>
 
-#define DRAIN_TIMEOUT_NS (60 * NS_PER_S)
+#define DRAIN_TIMEOUT_NS  (60 * NS_PER_S)
 #define HEARTBEAT_POLL_NS (200 * NS_PER_MS)
 #define REPORT_AGE_MS_MAX 100 /* the controllers reuse their observations for so long */
-#define UNSET            UINT64_MAX
+#define UNSET             UINT64_MAX
 
 struct command {
     struct ctl *ctl;

@@ -11,9 +11,9 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define TICK_NS   (200 * NS_PER_MS)
-#define POLL_NS   (4 * NS_PER_S)
-#define FENCE_NS  (15 * NS_PER_S) /* scans that overlap the prefix wait for this long at most */
+#define TICK_NS  (200 * NS_PER_MS)
+#define POLL_NS  (4 * NS_PER_S)
+#define FENCE_NS (15 * NS_PER_S) /* scans that overlap the prefix wait for this long at most */
 
 struct fence_check {
     uint64_t version; /* of the map; 0: there is no check */

@@ -14,7 +14,7 @@ struct answered_batch {
     uint64_t instance_id; /* that it named */
     struct bytes block;
     atomic_bool *has_refused_ordered; /* on its stream */
-    bool is_flagged; /* with KV_RESULT_REFUSED */
+    bool is_flagged;                  /* with KV_RESULT_REFUSED */
 };
 /* Adds routes for the operations that `response->results` refuse. Returns whether the client needs
  * a newer map. */

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
-from ports import free_ports  # noqa: E402
+from ports import free_ports
 
 if TYPE_CHECKING:
     import shardkv
