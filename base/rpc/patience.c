@@ -271,8 +271,9 @@ void rpc__look(void *context)
     struct rpc_server *server = context;
     struct ended *ended = mem_calloc(ENDED_A_LOOK, sizeof(*ended));
     size_t count = 0;
-    uint64_t now_ns = clock_now_ns(clock_system());
     pthread_mutex_lock(&server->lock);
+    /* Under the lock, because a later reply's age would wrap around. */
+    uint64_t now_ns = clock_now_ns(clock_system());
     atomic_store(&server->looking, false); /* before the look: what comes behind it sets it anew */
     server->look++;
     bool found = look_at_streams_locked(server, now_ns, ended, &count);

@@ -27,8 +27,8 @@ enum {
 static bool is_unchanged(struct worker *worker, const char *id, int64_t beat)
 {
     uint64_t attempt = groups_hash(bytes_of_string(id));
-    uint64_t now_ns = clock_now_ns(clock_system());
     pthread_mutex_lock(&worker->mutex);
+    uint64_t now_ns = clock_now_ns(clock_system());
     struct seen_beat *seen = &worker->seen[0];
     for (size_t i = 0; i < SEEN_MAX && seen->attempt != attempt; i++) {
         struct seen_beat *other = &worker->seen[i];
@@ -115,8 +115,8 @@ static bool look_at_task(void *context, const struct skv_row *row)
 /* True once in every `every_ms`, for one of the slots. */
 static bool is_due(struct worker *worker, uint64_t *last_ns, uint64_t every_ms)
 {
-    uint64_t now_ns = clock_now_ns(clock_system());
     pthread_mutex_lock(&worker->mutex);
+    uint64_t now_ns = clock_now_ns(clock_system());
     bool due = now_ns - *last_ns >= every_ms * NS_PER_MS;
     *last_ns = due ? now_ns : *last_ns;
     pthread_mutex_unlock(&worker->mutex);

@@ -435,8 +435,8 @@ static bool may_end(struct follower *follower, uint64_t *since_ns)
     if (interrupted == 0) {
         return false;
     }
-    uint64_t now_ns = clock_now_ns(follower->ctl->clock);
     pthread_mutex_lock(&follower->mutex);
+    uint64_t now_ns = clock_now_ns(follower->ctl->clock);
     if (follower->last_marks == 0) {
         follower->last_marks = MARKS + 1;
         *since_ns = now_ns;

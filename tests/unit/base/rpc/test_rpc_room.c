@@ -1,6 +1,8 @@
 /* Clients that read more slowly than they are answered: large answers wait until there is room for
  * them, and nobody is ended who reads in the end. Who never does is. */
 #include "base/log.h"
+#include "base/rpc/rpc_internal.h"
+#include "base/threads/thread.h"
 #include "support/rpc/world.h"
 #include <dlfcn.h>
 #include <grpc/grpc.h>
@@ -345,6 +347,29 @@ static void test_shutdown_calls_who_waits_for_room(void **state)
     }
 }
 
+static void *check_replies(void *server)
+{
+    rpc__look(server);
+    return NULL;
+}
+
+static void test_reply_that_overtakes_the_check_is_not_canceled(void **state)
+{
+    struct rpc_server *server = ((struct fixture *)*state)->world.server;
+    pthread_t thread;
+    pthread_mutex_lock(&server->lock);
+    assert_int_equal(pthread_create(&thread, NULL, check_replies, server), 0);
+    thread_rest(100 * NS_PER_MS, NS_PER_S); /* the check reaches the lock */
+    struct rpc__reply reply = {.given_ns = now_ns()};
+    rpc__list_add(&server->replies, &reply.link);
+    pthread_mutex_unlock(&server->lock);
+    pthread_join(thread, NULL);
+    pthread_mutex_lock(&server->lock);
+    rpc__list_remove(&reply.link);
+    pthread_mutex_unlock(&server->lock);
+    assert_false(reply.evicted);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -355,6 +380,7 @@ int main(void)
                                         setup_impatient, teardown),
         TEST(test_calls_wait_for_room_and_are_answered),
         TEST(test_shutdown_calls_who_waits_for_room),
+        TEST(test_reply_that_overtakes_the_check_is_not_canceled),
     };
 #undef TEST
     return cmocka_run_group_tests(tests, NULL, NULL);
