@@ -29,7 +29,7 @@ static struct range_group describe_group(const struct polled_group *polled,
             group.is_full |= status->disk_free_bytes < reserve / 2;
         }
     }
-    for (uint32_t i = 0; polled->leader != NULL && i < polled->leader->shard_count; i++) {
+    for (uint32_t i = 0; polled->is_healthy && i < polled->leader->shard_count; i++) {
         const struct msg_shard_status *shard = &polled->leader->shards[i];
         group.is_dropping |= shard->state == SHARD_DROPPING &&
                              shard_map_is_range(figures->config->map, shard->shard);

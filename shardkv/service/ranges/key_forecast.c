@@ -31,7 +31,7 @@ static int64_t digit_at(const char *alphabet, struct bytes key, size_t at)
     if (at >= key.size || alphabet == NULL) {
         return at < key.size ? key.data[at] : -1;
     }
-    const char *found = memchr(alphabet, key.data[at], strlen(alphabet));
+    const char *found = key.data[at] != 0 ? strchr(alphabet, key.data[at]) : NULL;
     return found != NULL ? found - alphabet : -1;
 }
 
