@@ -103,11 +103,12 @@ static void destroy(struct skv_deletion *deletion)
 
 /* ---- finding keys ---- */
 
-static void add_key(struct skv_deletion *deletion, const struct shard_map *map, struct bytes key,
-                    uint64_t version)
+static void add_key(struct skv_deletion *deletion, const struct shard_map *map,
+                    const struct skv_row *row)
 {
+    const struct bytes key = bytes_of(row->key, row->key_size);
     if (deletion->shard.phase == SHARD_DELETION_COUNT) {
-        deletion->shard.count++;
+        shard_deletion_count(&deletion->shard, row->ttl_ms);
         return;
     }
     const struct key_interval rest = {key, buf_view(&deletion->end)};
@@ -124,7 +125,7 @@ static void add_key(struct skv_deletion *deletion, const struct shard_map *map, 
     }
     struct entry *entry = &deletion->entries[deletion->count++];
     entry->deletion = deletion;
-    entry->version = version;
+    entry->version = row->version;
     entry->mismatches = 0;
     entry->was_sent = false;
     entry->uncertain = false;
@@ -159,7 +160,7 @@ static int fill_batch(struct skv_deletion *deletion, uint32_t wait_ms)
         bytes += row->key_size;
         map = map != NULL ? map
                           : client_shard_map(deletion->client); /* the scan may have updated it */
-        add_key(deletion, map, bytes_of(row->key, row->key_size), row->version);
+        add_key(deletion, map, row);
     }
     shard_map_unref(map);
     deletion->scan_finished = code == SKV_NOT_FOUND;
@@ -442,6 +443,9 @@ static int step_command(struct skv_deletion *deletion, uint64_t deadline_ns)
     }
     deletion->sent = 0;
     deletion->replies = 0;
+    if (deletion->shard.phase == SHARD_DELETION_INTENT) {
+        deletion->shard.counted_from_ns = clock_now_ns(deletion->client->clock);
+    }
     const struct skv_result result = {
         .outcome = entry->outcome, .code = entry->code, .version = entry->reply_version};
     return shard_deletion_reply(&deletion->shard, &result, &deletion->progress);
@@ -465,6 +469,7 @@ static int resume_scan(struct skv_deletion *deletion)
     const struct key_interval rest = {deletion->shard.phase == SHARD_DELETION_DONE ? keys.end
                                                                                    : keys.start,
                                       buf_view(&deletion->end)};
+    close_scan(deletion);
     deletion->scan_finished = bytes_equal(rest.start, rest.end);
     int code = deletion->scan_finished ? SKV_OK : open_scan(deletion, rest);
     if (code == SKV_OK) {
@@ -475,7 +480,12 @@ static int resume_scan(struct skv_deletion *deletion)
 
 static int step(struct skv_deletion *deletion, uint32_t wait_ms)
 {
-    uint64_t deadline_ns = clock_now_ns(deletion->client->clock) + wait_ms * NS_PER_MS;
+    uint64_t now_ns = clock_now_ns(deletion->client->clock);
+    uint64_t deadline_ns = now_ns + wait_ms * NS_PER_MS;
+    if (deletion->sent == 0) {
+        shard_deletion_check_expiry(&deletion->shard, now_ns + deletion->timeout_ms * NS_PER_MS,
+                                    &deletion->progress);
+    }
     switch (deletion->count > 0 ? SHARD_DELETION_IDLE : deletion->shard.phase) {
     case SHARD_DELETION_IDLE:
         return step_batch(deletion, wait_ms, deadline_ns);

@@ -37,6 +37,7 @@ bool shard_deletion_offer(struct shard_deletion *self, const struct shard_map *m
     self->next_attempt *= BACKOFF_FACTOR;
     self->token = 0;
     self->count = 0;
+    self->shortest_ttl_ms = 0;
     self->is_uncertain = false;
     self->phase = SHARD_DELETION_INTENT;
     return true;
@@ -68,6 +69,30 @@ uint64_t shard_deletion_unknown(const struct shard_deletion *self, bool is_in_fl
     return is_open ? max_of(self->count, 1) : 0;
 }
 
+static void decline(struct shard_deletion *self, struct skv_deletion_progress *progress)
+{
+    progress->unknown += shard_deletion_unknown(self, false);
+    self->phase = SHARD_DELETION_DECLINED;
+}
+
+void shard_deletion_count(struct shard_deletion *self, uint64_t ttl_ms)
+{
+    self->count++;
+    if (ttl_ms != 0 && (self->shortest_ttl_ms == 0 || ttl_ms < self->shortest_ttl_ms)) {
+        self->shortest_ttl_ms = ttl_ms;
+    }
+}
+
+void shard_deletion_check_expiry(struct shard_deletion *self, uint64_t deadline_ns,
+                                 struct skv_deletion_progress *progress)
+{
+    bool has_count = self->phase == SHARD_DELETION_COUNT || self->phase == SHARD_DELETION_TOMBSTONE;
+    if (has_count && self->shortest_ttl_ms != 0 &&
+        self->counted_from_ns + (self->shortest_ttl_ms - 1) * NS_PER_MS <= deadline_ns) {
+        decline(self, progress);
+    }
+}
+
 int shard_deletion_reply(struct shard_deletion *self, const struct skv_result *result,
                          struct skv_deletion_progress *progress)
 {
@@ -87,8 +112,7 @@ int shard_deletion_reply(struct shard_deletion *self, const struct skv_result *r
     if (code != SKV_VERSION_MISMATCH && code != CLIENT_SHARD_RANGE && code != SKV_DENIED) {
         return code;
     }
-    progress->unknown += shard_deletion_unknown(self, false);
-    self->phase = SHARD_DELETION_DECLINED;
+    decline(self, progress);
     return SKV_OK;
 }
 

@@ -9,7 +9,7 @@
 enum shard_deletion_phase {
     SHARD_DELETION_IDLE,
     SHARD_DELETION_INTENT,    /* the caller sends shard_deletion_command */
-    SHARD_DELETION_COUNT,     /* it adds the keys to `count`, and sets the next phase */
+    SHARD_DELETION_COUNT,     /* it counts the keys, and sets the next phase */
     SHARD_DELETION_TOMBSTONE, /* it sends shard_deletion_command */
     SHARD_DELETION_DONE,      /* it resumes after the keys, and sets IDLE */
     SHARD_DELETION_DECLINED,  /* it resumes at their start, and sets IDLE */
@@ -24,6 +24,8 @@ struct shard_deletion { /* zeroed: idle */
     struct buf part;
     uint64_t token;
     uint64_t count;
+    uint64_t counted_from_ns; /* no counted key was read earlier */
+    uint64_t shortest_ttl_ms; /* of those keys; 0: none expires */
     bool skips_count;
     bool is_uncertain; /* an earlier attempt may have written the tombstone */
 };
@@ -33,6 +35,10 @@ struct shard_deletion { /* zeroed: idle */
 bool shard_deletion_offer(struct shard_deletion *self, const struct shard_map *map,
                           struct key_interval rest, struct key_interval kept);
 struct key_interval shard_deletion_keys(const struct shard_deletion *self);
+void shard_deletion_count(struct shard_deletion *self, uint64_t ttl_ms);
+/* Declines if a counted key can expire by then, because the count would be wrong. */
+void shard_deletion_check_expiry(struct shard_deletion *self, uint64_t deadline_ns,
+                                 struct skv_deletion_progress *progress);
 /* It borrows from `self`. */
 struct skv_command shard_deletion_command(struct shard_deletion *self, uint32_t timeout_ms);
 /* What to add to the progress's `unknown` at present. */

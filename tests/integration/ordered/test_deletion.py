@@ -1,5 +1,6 @@
 """Range deletion of ordered keys."""
 import concurrent.futures
+import time
 import unittest
 
 import ordered
@@ -60,6 +61,13 @@ class Deletion(unittest.TestCase):
         with self.db.watch(prefix="o") as watch:
             self.assertEqual(self.db.delete_prefix("o"), len(KEYS) + 2)
             self.assertCountEqual([next(watch).key for _ in range(len(KEYS) + 2)], KEYS + hashed)
+
+    def test_count_omits_keys_that_expire_meanwhile(self):
+        with self.db.watch(prefix="o/") as watch:
+            for number, key in enumerate(KEYS[-100:]):
+                self.db.put(key, b"v", ttl=0.5 + number / 50)
+            deleted = self.db.delete_range(start=KEYS[-700], end="o0", progress=lambda *_: time.sleep(0.2))
+            self.assertEqual([next(watch).kind for _ in range(800)].count("delete"), deleted)
 
     def test_deletion_passes_the_locks_of_transactions(self):
         def copy(tx):
