@@ -28,6 +28,8 @@ void kv__transfer_keys(struct kv_machine *machine, const struct config *config,
 
 /* ---- kv_repair.c ---- */
 
+/* Whether the config must wait for a transaction in a copy that is being served. */
+bool kv__repair_waits(struct kv_machine *machine, const struct config *config);
 void kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
 /* Drops the frozen rest of a repaired copy, unless another shard still inherits from it. */
 void kv__repair_continue(struct kv_machine *machine, uint32_t shard);

@@ -9,6 +9,9 @@
 
 #include <inttypes.h>
 
+/* A transaction that takes longer has a coordinator that itself needs the rebuild. */
+enum { TRANSACTION_WAIT_MS = 2 * TXN_LEASE_MS_MAX };
+
 static bool is_unused(const struct kv_machine *machine, uint32_t shard)
 {
     return shard >= machine->map->shard_count && shard < machine->shard_count &&
@@ -66,6 +69,38 @@ void kv__repair_continue(struct kv_machine *machine, uint32_t shard)
     }
     machine->shards[shard].generation = 0;
     kv__drop_shard(machine, shard);
+}
+
+static bool copy_waits(struct kv_machine *machine, const struct config *config, uint32_t shard)
+{
+    struct reader repairs = copy_repairs_find(config->map, machine->options.group_id, shard);
+    struct copy_repair repair;
+    while (copy_repair_next(&repairs, &repair)) {
+        if (repair.to == 0 || repair.to == shard) {
+            continue;
+        }
+        const struct key_transfer transfer = {shard, repair.to,
+                                              shard_map_keys(config->map, repair.to)};
+        uint64_t since_ms = kv_txns_newest_blocker_ms(machine, &transfer);
+        if (since_ms != 0 && machine->time_ms < since_ms + TRANSACTION_WAIT_MS) {
+            return !kv_txns_may_transfer(machine, &transfer, config->map);
+        }
+    }
+    return false;
+}
+
+bool kv__repair_waits(struct kv_machine *machine, const struct config *config)
+{
+    for (uint32_t i = config->map->hash_count;
+         machine->map != NULL && i < machine->map->shard_count; i++) {
+        const struct shard_record *record = &machine->shards[i];
+        if (record->state == SHARD_SERVING && !record->is_suspect &&
+            config_repairs_copy(config, machine->options.group_id, i, record) &&
+            copy_waits(machine, config, i)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 void kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us)

@@ -175,7 +175,7 @@ int kv__ranges_prepare(struct kv_machine *machine, const struct config *config, 
             *answer = ERR_BUSY;
         }
     }
-    if (*answer != 0 || config_step_waits(&step)) {
+    if (*answer != 0 || config_step_waits(&step) || kv__repair_waits(machine, config)) {
         *answer = ERR_BUSY;
         return 0;
     }

@@ -147,6 +147,20 @@ bool kv_txns_may_transfer(struct kv_machine *machine, const struct key_transfer 
     return may;
 }
 
+uint64_t kv_txns_newest_blocker_ms(const struct kv_machine *machine,
+                                   const struct key_transfer *transfer)
+{
+    uint64_t newest_ms = 0;
+    const struct txn_entry *entry =
+        txn_table_first(&machine->txns, transfer->from, TXN_ROLE_PREPARED);
+    for (; entry != NULL; entry = entry->next) {
+        if (!can_follow(machine, entry, transfer)) {
+            newest_ms = max_of(newest_ms, max_of(entry->since_ms, 1));
+        }
+    }
+    return newest_ms;
+}
+
 void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer *transfer)
 {
     for (size_t i = 0; i < ROLE_COUNT; i++) {

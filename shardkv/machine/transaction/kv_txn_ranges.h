@@ -12,6 +12,9 @@
  * of the group's transfers. It changes no replicated state. */
 bool kv_txns_may_transfer(struct kv_machine *machine, const struct key_transfer *transfer,
                           const struct shard_map *next);
+/* The log time of the newest prepared entry that cannot follow; 0: none. Equal on all replicas. */
+uint64_t kv_txns_newest_blocker_ms(const struct kv_machine *machine,
+                                   const struct key_transfer *transfer);
 /* Removes those entries from a suspect shard, which cannot finish them. The log that the recovery
  * discarded had finished them before this transfer. */
 void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer *transfer);

@@ -2,6 +2,7 @@
 #include "support/kv_fixture.h"
 
 #include "proto/messages/messages.h"
+#include "proto/ranges/copy_repair.h"
 #include "proto/ranges/snapshot_scope.h"
 #include "shardkv/machine/read/kv_view.h"
 #include "shardkv/machine/transaction/kv_reservations.h"
@@ -25,6 +26,10 @@ static int apply_map(const struct shard_map *next)
     for (uint32_t shard = 0; shard < next->shard_count; shard++) {
         config->owners[shard] = 1;
         config->sources[shard] = map != NULL && shard < map->shard_count;
+    }
+    if (next->repairs.size > 0) {
+        config->owners[LOWER] = config->sources[LOWER] = 0;
+        config->sources[UPPER] = 1;
     }
     struct buf bytes = {0};
     config_encode(config, &bytes);
@@ -263,6 +268,57 @@ static void test_large_transaction_delays_a_split_for_a_limited_time(void **stat
     }
 }
 
+/* A rebuilt config takes the number LOWER from the group, and gives its keys to UPPER. */
+static int renumber(void)
+{
+    struct kv_table *table = kv_machine_table(single.replica.machine);
+    struct buf repairs = {0};
+    copy_repair_encode(&(struct copy_repair){1, table->shards[LOWER].number, LOWER, UPPER, 0},
+                       &repairs);
+    kv_table_unref(table);
+    struct shard_map draft = *map;
+    draft.version++;
+    const struct shard_range ranges[] = {
+        {.keys = KEY_INTERVAL_NONE, .version = draft.version},
+        {.keys = shard_map_keys(map, LOWER), .version = draft.version}};
+    draft.shard_count = UPPER + 1;
+    draft.ranges = ranges;
+    draft.repairs = buf_view(&repairs);
+    const struct shard_map *next = NULL;
+    assert_int_equal(shard_map_build(&draft, &next), 0);
+    buf_deinit(&repairs);
+    return apply_map(next);
+}
+
+static void block_a_repair(void)
+{
+    const struct txn_part chunk = {
+        .verb = TXN_PREPARE, .large = true, .id = {{1}}, .home = KEY("h")};
+    EXPECT(with_steps(chunk, STEPS(PUT("o1"))), 0);
+    assert_int_equal(renumber(), ERR_BUSY);
+    restart();
+    assert_int_equal(renumber(), ERR_BUSY);
+}
+
+static void test_repair_of_a_served_copy_waits_for_a_large_transaction(void **state)
+{
+    (void)state;
+    block_a_repair();
+    const struct txn_part finish = {.verb = TXN_FINISH, .large = true, .id = {{1}}};
+    EXPECT(part_op(KEY("o1"), finish), 0);
+    assert_int_equal(renumber(), 0);
+    EXPECT(txn(STEPS({.kind = TXN_IF_PRESENT, .key = KEY("o1")})), 0);
+}
+
+static void test_repair_does_not_wait_for_a_lost_coordinator(void **state)
+{
+    (void)state;
+    block_a_repair();
+    single.log.time_ms += UINT64_C(3) * TXN_LEASE_MS_MAX;
+    assert_int_equal(renumber(), 0);
+    EXPECT(txn(STEPS({.kind = TXN_IF_PRESENT, .key = KEY("o1")})), ERR_VERSION_MISMATCH);
+}
+
 static void test_abort_is_final_with_any_epoch_that_was_known_before(void **state)
 {
     (void)state;
@@ -425,6 +481,8 @@ int main(void)
         TEST(test_split_waits_for_a_part_on_both_sides_and_admits_no_other),
         TEST(test_two_parts_of_one_transaction_never_share_a_shard),
         TEST(test_large_transaction_delays_a_split_for_a_limited_time),
+        TEST(test_repair_of_a_served_copy_waits_for_a_large_transaction),
+        TEST(test_repair_does_not_wait_for_a_lost_coordinator),
         TEST(test_abort_is_final_with_any_epoch_that_was_known_before),
         TEST(test_reservation_protects_all_its_keys_or_ends),
         TEST(test_every_step_respects_the_fence_and_the_prefix),
