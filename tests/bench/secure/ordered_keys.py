@@ -88,15 +88,15 @@ def growth(stack, args):
 
 
 def wait_for_idle_machine():
-    """Compactions and scrubs continue for minutes after a load."""
+    """Compactions and scrubs continue for minutes after a load, with pauses of 20 seconds."""
     def ticks():
         return [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
 
     def is_idle():
         before = ticks()
-        time.sleep(3)
+        time.sleep(25)
         spent = [new - old for new, old in zip(ticks(), before, strict=True)]
-        return spent[3] > 0.7 * sum(spent)
+        return spent[3] > 0.8 * sum(spent)
     deployments.wait_for(is_idle, "the machine is idle", 900)
 
 
