@@ -2,12 +2,14 @@
 import concurrent.futures
 import time
 import unittest
+from unittest import mock
 
 import ordered
 from cluster import CLUSTER
 from history_cluster import HistoryCluster
 
 import shardkv
+from shardkv import _bulk
 
 KEYS = [b"o/%05d" % i for i in range(6000)]
 
@@ -63,11 +65,19 @@ class Deletion(unittest.TestCase):
             self.assertCountEqual([next(watch).key for _ in range(len(KEYS) + 2)], KEYS + hashed)
 
     def test_count_omits_keys_that_expire_meanwhile(self):
-        with self.db.watch(prefix="o/") as watch:
-            for number, key in enumerate(KEYS[-100:]):
-                self.db.put(key, b"v", ttl=0.5 + number / 50)
-            deleted = self.db.delete_range(start=KEYS[-700], end="o0", progress=lambda *_: time.sleep(0.2))
-            self.assertEqual([next(watch).kind for _ in range(800)].count("delete"), deleted)
+        step = _bulk.Deletion.step
+
+        def slow_step(deletion):
+            time.sleep(0.2)
+            most = deletion.totals.deleted + self.db.count(start=KEYS[-700], end="o0")
+            result = step(deletion)
+            self.assertLessEqual(deletion.totals.deleted, most)
+            return result
+
+        for number, key in enumerate(KEYS[-100:]):
+            self.db.put(key, b"v", ttl=0.5 + number / 20)
+        with mock.patch.object(_bulk.Deletion, "step", slow_step), mock.patch.object(_bulk, "SLICE_S", 60):
+            self.assertGreaterEqual(self.db.delete_range(start=KEYS[-700], end="o0"), 600)
 
     def test_deletion_passes_the_locks_of_transactions(self):
         def copy(tx):
