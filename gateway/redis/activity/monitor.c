@@ -2,9 +2,9 @@
 #include "gateway/redis/activity/monitor.h"
 
 #include "base/codec.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/visibility.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/connection.h"
 #include "gateway/redis/storage/cluster_time.h"
 

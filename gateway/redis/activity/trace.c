@@ -2,9 +2,9 @@
 #include "gateway/redis/activity/trace.h"
 
 #include "base/clock.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/slowlog.h"
 #include "gateway/redis/dispatch/session.h"
-#include "gateway/redis/runtime/fiber.h"
 
 struct lookups {
     const struct call *call;

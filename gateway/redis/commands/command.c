@@ -2,12 +2,12 @@
 
 #include "base/assert.h"
 #include "base/containers/hash_table.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/trace.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/removals.h"
 #include "gateway/redis/events/misses.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/tracking/tracking.h"
 

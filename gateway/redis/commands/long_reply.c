@@ -1,7 +1,7 @@
 #include "gateway/redis/commands/long_reply.h"
 
 #include "base/min_max.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <stdio.h>
 

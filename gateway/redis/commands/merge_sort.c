@@ -1,6 +1,6 @@
 #include "gateway/redis/commands/merge_sort.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <string.h>
 

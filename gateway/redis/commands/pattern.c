@@ -1,7 +1,7 @@
 #include "gateway/redis/commands/pattern.h"
 
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <ctype.h>
 #include <errno.h>

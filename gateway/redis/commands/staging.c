@@ -3,8 +3,8 @@
 #include "gateway/redis/commands/staging.h"
 
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/merge_sort.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <endian.h>
 

@@ -4,9 +4,9 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/dispatch/placement.h"
 #include "gateway/redis/pubsub/space.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/tracking/tracking.h"
 
 /* How long a read may still compute after its client has left, or has only closed its side. */

@@ -2,7 +2,7 @@
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/containers/hash_table.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
 enum {

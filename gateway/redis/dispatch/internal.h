@@ -10,12 +10,12 @@
 #define REDIS_DISPATCH_INTERNAL_H
 
 #include "base/containers/array.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/activity/trace.h"
 #include "gateway/redis/commands/command.h"
 #include "gateway/redis/dispatch/gathering.h"
 #include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/runtime/loop.h"
 
 #include <sys/queue.h>
 

@@ -2,10 +2,10 @@
 #include "gateway/redis/dispatch/pause.h"
 
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/wait_queue.h"
 #include "gateway/redis/server/connection.h"
 
 enum { DRAIN_POLL_MS = 5, SLEEP_MS_MAX = 3600 * 1000 };

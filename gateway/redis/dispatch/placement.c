@@ -1,7 +1,7 @@
 #include "gateway/redis/dispatch/placement.h"
 
 #include "client/batching.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
 
 enum { CACHE_SLOTS = 251, REFRESH_MS = 100, GROUP_BITS = 64 };

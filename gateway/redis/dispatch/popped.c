@@ -4,8 +4,8 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/dispatch/internal.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/shortage.h"
 
 enum { RETRY_MS = 200, PATIENCE_MS = 5 * 60 * 1000 };

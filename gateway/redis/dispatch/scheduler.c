@@ -15,10 +15,10 @@
 #include "base/limits/budget.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/dispatch/placement.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/pubsub/pubsub.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/script/functions/call.h"
 #include "gateway/redis/storage/layout.h"
 

@@ -2,10 +2,10 @@
 
 #include "base/containers/hash_table.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/dispatch/session.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"

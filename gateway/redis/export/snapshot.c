@@ -3,9 +3,9 @@
 #include "base/codec.h"
 #include "client/scan/scan_pin.h"
 #include "client/snapshot/key_view.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/layout.h"
 

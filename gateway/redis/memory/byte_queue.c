@@ -2,7 +2,7 @@
 #include "gateway/redis/memory/byte_queue.h"
 
 #include "base/min_max.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -3,7 +3,7 @@
 
 #include "base/limits/budget.h"
 #include "base/min_max.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <malloc.h>
 #include <stdio.h>

@@ -3,12 +3,12 @@
 #include "gateway/redis/pubsub/directory.h"
 
 #include "base/codec.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/directory_replica.h"
 #include "gateway/redis/pubsub/message.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 
 #include <inttypes.h>

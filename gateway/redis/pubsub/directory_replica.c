@@ -3,11 +3,11 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/message.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <string.h>

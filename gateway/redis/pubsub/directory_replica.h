@@ -4,8 +4,8 @@
 #define REDIS_PUBSUB_DIRECTORY_REPLICA_H
 
 #include "base/limits/budget.h"
+#include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/pubsub/directory.h"
-#include "gateway/redis/runtime/wait_queue.h"
 #include "gateway/redis/storage/row_watch.h"
 
 enum { DIRECTORY_BUCKETS = 128 };

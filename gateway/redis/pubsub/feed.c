@@ -1,8 +1,8 @@
 #include "gateway/redis/pubsub/feed.h"
 
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/pubsub/subscriber.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/tracking/tracking.h"
 

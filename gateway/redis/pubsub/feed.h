@@ -4,10 +4,10 @@
 #ifndef REDIS_PUBSUB_FEED_H
 #define REDIS_PUBSUB_FEED_H
 
+#include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/events/source.h"
 #include "gateway/redis/pubsub/reorder.h"
 #include "gateway/redis/pubsub/space.h"
-#include "gateway/redis/runtime/wait_queue.h"
 
 /* A subscription's membership in a feed. */
 struct feed_member {

@@ -4,10 +4,10 @@
 #include "base/clock.h"
 #include "base/codec.h"
 #include "client/watch/watch_polling.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/pubsub/space.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
 
 enum {

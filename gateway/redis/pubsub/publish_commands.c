@@ -1,13 +1,13 @@
 /* PUBLISH, SPUBLISH and PUBSUB. */
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/pubsub/directory.h"
 #include "gateway/redis/pubsub/message.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 

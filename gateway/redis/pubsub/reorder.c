@@ -1,6 +1,6 @@
 #include "gateway/redis/pubsub/reorder.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 enum { ATTACHED_SORT_COUNT_MAX = 8192 };
 

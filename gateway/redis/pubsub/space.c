@@ -2,9 +2,9 @@
 #include "gateway/redis/pubsub/space.h"
 
 #include "base/rng.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/pubsub/message.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 

@@ -1,11 +1,11 @@
 /* SUBSCRIBE, UNSUBSCRIBE, and their variants for patterns and shard channels.
  *
  * They use no object, so they run once, and their reply is sent before any further message. */
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/pubsub/directory.h"
 #include "gateway/redis/pubsub/subscriber.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 
 enum {
     FLUSHED_COMMANDS_MAX = 16, /* in a burst */

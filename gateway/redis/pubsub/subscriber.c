@@ -1,8 +1,8 @@
 #include "gateway/redis/pubsub/subscriber.h"
 
 #include "base/metrics.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/pubsub/directory.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/warning.h"
 
 enum {

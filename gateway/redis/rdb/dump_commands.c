@@ -1,11 +1,11 @@
 /* DUMP and RESTORE. */
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/events/notify.h"
 #include "gateway/redis/rdb/loader.h"
 #include "gateway/redis/rdb/writer.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
 #include <stdio.h>

@@ -2,8 +2,8 @@
 
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "proto/counter.h"
 
 #include <lzf.h>

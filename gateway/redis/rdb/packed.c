@@ -2,7 +2,7 @@
 
 #include "base/codec.h"
 #include "base/min_max.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <string.h>
 

@@ -2,8 +2,8 @@
 
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/rdb/input.h"
-#include "gateway/redis/runtime/fiber.h"
 
 enum { CHECKSUM_BYTES = 8, CHECKED_PART_BYTES = 64 * 1024 };
 

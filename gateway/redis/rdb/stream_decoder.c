@@ -9,7 +9,7 @@
 #include "gateway/redis/rdb/packed.h"
 
 #include "base/codec.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <stdlib.h>
 

@@ -4,9 +4,9 @@
 
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/streams/group.h"
 #include "gateway/redis/rdb/packed.h"
-#include "gateway/redis/runtime/fiber.h"
 
 enum {
     /* The number of nodes precedes them, so it cannot depend on the sizes of the entries. */

@@ -4,10 +4,10 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 

@@ -1,8 +1,8 @@
 /* The `redis` table of a script. */
 #include "base/log.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/streams/xread.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/sources.h"
 

@@ -1,6 +1,6 @@
 /* The `cmsgpack` library: MessagePack without extension types. */
 #include "base/codec.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/script/libraries.h"
 
 #include <string.h>

@@ -3,9 +3,9 @@
 #include "base/containers/hash_table.h"
 #include "base/min_max.h"
 #include "client/batching.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
-#include "gateway/redis/runtime/wait_queue.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/server/login.h"
 #include "proto/access.h"
 

@@ -3,8 +3,8 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/long_reply.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 #include <stdlib.h>

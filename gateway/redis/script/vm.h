@@ -11,8 +11,8 @@
 #define REDIS_SCRIPT_VM_H
 
 #include "base/limits/budget.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/command.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <lauxlib.h>
 #include <lua.h>

@@ -2,11 +2,11 @@
 #ifndef REDIS_SERVER_CONNECTION_H
 #define REDIS_SERVER_CONNECTION_H
 
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/protocol/parser.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/server/receipts.h"
 #include "gateway/redis/server/socket.h"

@@ -2,8 +2,8 @@
 #include "gateway/redis/server/login_queue.h"
 
 #include "base/limits/budget.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 
 enum {
     RUNNING_MAX = 2, /* each occupies a pool thread */

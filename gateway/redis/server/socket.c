@@ -4,7 +4,7 @@
 #include "base/clock.h"
 #include "base/limits/attempts.h"
 #include "base/limits/peer.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/server/tls.h"
 #include "gateway/redis/server/warning.h"
 

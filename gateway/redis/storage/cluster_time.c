@@ -3,8 +3,8 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "client/cluster_clock.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 
 #include <stdlib.h>
 

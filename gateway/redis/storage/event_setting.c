@@ -2,9 +2,9 @@
 #include "gateway/redis/storage/event_setting.h"
 
 #include "base/containers/hash_table.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
-#include "gateway/redis/runtime/wait_queue.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/layout.h"

@@ -4,9 +4,9 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "client/count/redis_keys.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
-#include "gateway/redis/runtime/wait_queue.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/layout.h"
 

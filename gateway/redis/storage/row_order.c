@@ -1,7 +1,7 @@
 /* See row_order.h. */
 #include "gateway/redis/storage/row_order.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <stdlib.h>
 

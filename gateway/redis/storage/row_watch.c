@@ -10,9 +10,9 @@
 #include "base/min_max.h"
 #include "client/watch/watch_memory.h"
 #include "client/watch/watch_polling.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <event2/event.h>

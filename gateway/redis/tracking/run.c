@@ -2,8 +2,8 @@
 #include "gateway/redis/tracking/internal.h"
 
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/hash.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/edits.h"
 
 enum {

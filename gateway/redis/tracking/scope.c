@@ -1,7 +1,7 @@
 /* The watches of a table. They use the user's credentials, so the cluster decides what it may learn. */
 #include "gateway/redis/tracking/internal.h"
 
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/server/warning.h"
 #include "gateway/redis/storage/expiry_watch.h"

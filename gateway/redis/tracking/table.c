@@ -4,9 +4,9 @@
 
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/expiry_watch.h"
 
 enum {

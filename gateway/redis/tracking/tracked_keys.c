@@ -4,7 +4,7 @@
 #include "base/containers/heap.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/layout.h"
 

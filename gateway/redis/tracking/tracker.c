@@ -2,7 +2,7 @@
 #include "gateway/redis/tracking/internal.h"
 
 #include "base/min_max.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/loop.h"
 
 enum { PREFIX_OVERHEAD_BYTES = 128 };
 

@@ -1,7 +1,7 @@
 /* The CLIENT subcommands for tracking. They change only the settings of the session's turn. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/tracking/internal.h"
 

@@ -1,9 +1,9 @@
 /* See algebra.h. */
 #include "gateway/redis/commands/collections/algebra.h"
 
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
 #include <stdlib.h>

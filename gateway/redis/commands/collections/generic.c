@@ -1,9 +1,9 @@
 /* See generic.h. */
 #include "gateway/redis/commands/collections/generic.h"
 
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 void members_reply(struct reply *reply, struct members members, unsigned format)
 {

@@ -1,9 +1,9 @@
 #include "gateway/redis/commands/collections/hash.h"
 
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
 #include <string.h>

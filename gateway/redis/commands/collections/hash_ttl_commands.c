@@ -1,10 +1,10 @@
 /* The hash commands that end with "FIELDS count ...". Their errors are those of Redis 7.4, which
  * lacks HGETDEL, HGETEX and HSETEX. Those three have the options of Valkey 9. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/expiry.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
 #define ERROR_COUNT     "ERR Number of fields must be a positive integer"

@@ -1,8 +1,8 @@
 /* HSCAN, SSCAN and ZSCAN. The cursor is the next position (members.h) to visit, so a scan
  * returns a member that exists throughout exactly once, and can continue on another gateway. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/pattern.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 

@@ -2,9 +2,9 @@
 #include "gateway/redis/commands/collections/members.h"
 
 #include "base/codec.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/collections/zset.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <stdlib.h>
 #include <string.h>

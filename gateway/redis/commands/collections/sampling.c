@@ -1,8 +1,8 @@
 /* Random members, for HRANDFIELD, SRANDMEMBER, ZRANDMEMBER and SPOP. */
 #include "base/rng.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/hash.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 

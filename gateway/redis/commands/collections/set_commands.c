@@ -1,9 +1,9 @@
 /* The set commands. members.h describes the stored format. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/algebra.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 static bool add_member(struct object *set, struct bytes key)
 {

@@ -1,9 +1,9 @@
 /* ZUNION, ZINTER, ZDIFF and their variants. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/algebra.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <stdlib.h>
 

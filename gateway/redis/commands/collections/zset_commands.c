@@ -1,9 +1,9 @@
 /* The sorted-set commands on individual members. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
 

@@ -1,10 +1,10 @@
 /* The commands that pop the lowest or highest members of a sorted set. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/multi_pop.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 

@@ -1,10 +1,10 @@
 /* The sorted-set commands on ranges. Each converts its bounds into ranks first, so counting and
  * LIMIT's offset cost O(log n). */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
 #include <stdlib.h>

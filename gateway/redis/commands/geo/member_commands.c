@@ -1,8 +1,8 @@
 /* The geospatial commands on individual members of a sorted set. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/geo/values.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/runtime/fiber.h"
 
 static void run_geoadd(struct call *call)
 {

@@ -1,7 +1,7 @@
 #include "gateway/redis/commands/geo/query.h"
 
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/members.h"
-#include "gateway/redis/runtime/fiber.h"
 
 /* These parsers get the index of an option's first value. */
 

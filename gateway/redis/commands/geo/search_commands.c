@@ -1,12 +1,12 @@
 /* Finds the members in an area. It reads only the ranges of the cells that cover the area. */
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/generic.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/geo/query.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
 /* Reads grow from the first size to the second, because ANY may end the search early. */

@@ -1,6 +1,6 @@
 #include "gateway/redis/commands/geo/values.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <math.h>
 #include <stdio.h>

@@ -1,8 +1,8 @@
 /* Maps elements to registers, and registers to a count. The estimator is Otmar Ertl's, which Redis
  * also uses. */
 #include "base/codec.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/hyperloglog/sketch.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <math.h>
 

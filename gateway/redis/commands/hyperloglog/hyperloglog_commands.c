@@ -1,11 +1,11 @@
 /* The HyperLogLog commands. Each works on a copy of the key's string. */
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/hyperloglog/sketch.h"
 #include "gateway/redis/commands/server/config_commands.h"
 #include "gateway/redis/commands/strings/value.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <stdio.h>
 #include <string.h>

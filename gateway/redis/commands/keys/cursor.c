@@ -2,11 +2,11 @@
 
 #include "base/rng.h"
 #include "client/batching.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/dispatch/session.h"
 #include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
-#include "gateway/redis/runtime/wait_queue.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>

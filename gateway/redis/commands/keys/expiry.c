@@ -1,10 +1,10 @@
 /* Commands that set and read TTLs. */
 #include "gateway/redis/commands/keys/expiry.h"
 
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 bool expiry_is_relative(enum expiry_form form)
 {

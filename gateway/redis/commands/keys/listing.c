@@ -2,9 +2,9 @@
 
 #include "base/assert.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <stdlib.h>

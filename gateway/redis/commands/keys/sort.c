@@ -1,11 +1,11 @@
 /* SORT and SORT_RO. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/collections/zset.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/merge_sort.h"
 #include "gateway/redis/commands/strings/value.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <errno.h>

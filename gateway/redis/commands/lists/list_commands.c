@@ -1,9 +1,9 @@
 /* The commands that address list elements by index or by value. A list's object_tree is the sequence
  * of its elements, from the left. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 
 enum { WINDOW_ELEMENTS_MIN = 8, WINDOW_ELEMENTS_MAX = 32768, WINDOW_GROWTH = 4 };
 

@@ -1,7 +1,7 @@
 /* See common.h. */
 #include "gateway/redis/commands/server/common.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <ctype.h>
 #include <stdlib.h>

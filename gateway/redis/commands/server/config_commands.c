@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/containers/hash_table.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/slowlog.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
@@ -10,7 +11,6 @@
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/events/config.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/server/listener.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/layout.h"

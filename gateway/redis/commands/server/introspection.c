@@ -3,12 +3,12 @@
 
 #include "base/assert.h"
 #include "base/containers/array.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/reference.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <ctype.h>
 

@@ -1,10 +1,10 @@
 /* XCLAIM and XAUTOCLAIM. Both transfer pending entries to a consumer, and drop those that the stream
  * no longer has. If they find none, they write nothing. */
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/streams/group_calls.h"
 #include "gateway/redis/commands/streams/lag.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
 enum { COUNT_DEFAULT = 100, CANDIDATES_PER_RESULT = 10 };

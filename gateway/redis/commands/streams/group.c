@@ -3,7 +3,7 @@
 #include "base/codec.h"
 #include "base/min_max.h"
 #include "base/rng.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <string.h>
 

@@ -1,8 +1,8 @@
 /* XLEN, XRANGE, XREVRANGE and XREAD. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/streams/stream.h"
 #include "gateway/redis/commands/streams/xread.h"
-#include "gateway/redis/runtime/fiber.h"
 
 static void run_xlen(struct call *call)
 {

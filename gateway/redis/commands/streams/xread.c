@@ -1,7 +1,7 @@
 #include "gateway/redis/commands/streams/xread.h"
 
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #define ONLY_FOR_GROUPS " option is only supported by XREADGROUP. You called XREAD instead."
 

@@ -1,8 +1,8 @@
 /* LCS: the longest common subsequence of two strings, by dynamic programming. It keeps one row of
  * lengths, and one bit for each pair of positions to trace the result back. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/strings/value.h"
-#include "gateway/redis/runtime/fiber.h"
 
 #include <string.h>
 

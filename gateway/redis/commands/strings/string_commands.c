@@ -1,9 +1,9 @@
 /* Commands that read and write strings and counters. */
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/expiry.h"
 #include "gateway/redis/commands/strings/value.h"
 #include "gateway/redis/events/notify.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "proto/counter.h"
 
 #include <math.h>

@@ -1,5 +1,6 @@
 /* See protocol.h. */
 #include "base/codec.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/keys/listing.h"
 #include "gateway/redis/commands/removals.h"
@@ -7,7 +8,6 @@
 #include "gateway/redis/commands/streams/group_calls.h"
 #include "gateway/redis/import/target/lane.h"
 #include "gateway/redis/import/target/release.h"
-#include "gateway/redis/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/hold.h"
 #include "gateway/redis/storage/import_mark.h"

@@ -1,10 +1,10 @@
 #include "gateway/redis/import/target/release.h"
 
 #include "base/log.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/keys/listing.h"
 #include "gateway/redis/import/target/lane.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/hold.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/key_counts.h"

@@ -1,8 +1,8 @@
 #include "gateway/redis/script/functions/scopes.h"
 
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/dispatch/session.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/storage/layout.h"
 

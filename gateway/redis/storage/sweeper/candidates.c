@@ -1,6 +1,6 @@
 #include "gateway/redis/storage/sweeper/candidates.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/transaction/head.h"
 #include "proto/transaction.h"
 

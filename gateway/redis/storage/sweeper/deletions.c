@@ -6,9 +6,9 @@
 #include "base/codec.h"
 #include "base/containers/hash_table.h"
 #include "base/metrics.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/row_order.h"
 #include "gateway/redis/storage/sweeper/candidates.h"
 

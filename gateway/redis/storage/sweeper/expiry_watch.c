@@ -3,7 +3,7 @@
  * the user is known to read. */
 #include "gateway/redis/storage/expiry_watch.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/key_counts.h"
 #include "gateway/redis/storage/readable_prefix.h"

@@ -2,7 +2,7 @@
  * because the user may not write it or an import holds it. */
 #include "gateway/redis/storage/sweeper/late_heads.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/hold.h"
 #include "gateway/redis/storage/import_mark.h"

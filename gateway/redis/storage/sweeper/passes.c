@@ -5,8 +5,8 @@
 #include "base/codec.h"
 #include "base/containers/hash_table.h"
 #include "base/metrics.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 
 enum {
     WHOLE_PREFIX = LAYOUT_DATABASES,

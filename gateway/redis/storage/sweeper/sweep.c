@@ -5,8 +5,8 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/sweeper/candidates.h"
 
 enum {

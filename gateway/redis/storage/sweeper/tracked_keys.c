@@ -8,9 +8,9 @@
 #include "base/containers/heap.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 
 #include <event2/event.h>

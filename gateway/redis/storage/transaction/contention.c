@@ -12,8 +12,8 @@
 
 #include "base/codec.h"
 #include "base/rng.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 
 enum {
     CONFLICTS_BEFORE_CLAIM = 2,

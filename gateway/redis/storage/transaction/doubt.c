@@ -5,8 +5,8 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/rng.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 
 enum { SETTLE_MS_MAX = REQUEST_WINDOW_MS / 2, RETRY_MS = 200 };
 

@@ -3,7 +3,7 @@
 
 #include "base/metrics.h"
 #include "base/min_max.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/event_row.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/tx_events.h"

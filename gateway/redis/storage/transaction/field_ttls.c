@@ -1,7 +1,7 @@
 /* Decides which fields of a hash have expired (docs/internals/redis-collections.md). */
 #include "gateway/redis/storage/transaction/internal.h"
 
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 
 enum { RECENT_MS = 100 };

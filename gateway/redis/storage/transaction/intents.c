@@ -11,8 +11,8 @@
  * their decision. So no decision is ever deleted here. */
 #include "gateway/redis/storage/transaction/internal.h"
 
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 
 #define PENDING bytes_of_string("pending")
 

@@ -2,7 +2,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/assert.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/edits.h"
 #include "gateway/redis/storage/hold.h"

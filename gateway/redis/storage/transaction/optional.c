@@ -2,7 +2,7 @@
  * again without the optional writes. */
 #include "gateway/redis/storage/transaction/internal.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/hold.h"
 
 /* The cluster logs each denial, so a read-only user does not try again at every read. */

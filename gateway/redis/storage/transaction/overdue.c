@@ -7,8 +7,8 @@
  * The deletion stores nothing, so a full disk or quota does not refuse it. */
 #include "gateway/redis/storage/transaction/internal.h"
 
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/sweeper.h"
 

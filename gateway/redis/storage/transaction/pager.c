@@ -2,7 +2,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/rng.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 /* Pages can be megabytes each, so the memory limit is checked after this many. */
 enum { LOAD_WINDOW = 128 };

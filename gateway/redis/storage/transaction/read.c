@@ -3,7 +3,7 @@
 
 #include "base/min_max.h"
 #include "client/client_internal.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 enum {
     READ_WINDOW = 2048,

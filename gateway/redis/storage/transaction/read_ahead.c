@@ -3,7 +3,7 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/min_max.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 enum { TIMEOUT_DIVISOR = 4, WAIT_MS_MAX = 1000 };
 

@@ -1,7 +1,7 @@
 /* The rows of a run that are neither heads nor pages. */
 #include "gateway/redis/storage/transaction/internal.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/storage/row_order.h"
 
 void tx_put_row(struct tx *tx, struct bytes row_key, struct bytes value, uint64_t ttl_ms)

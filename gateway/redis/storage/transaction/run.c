@@ -4,8 +4,8 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/metrics.h"
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 
 #include <stdarg.h>

@@ -5,7 +5,7 @@
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/assert.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <string.h>
 

@@ -15,7 +15,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <string.h>
 

@@ -2,7 +2,7 @@
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/assert.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 /* How many of the records the next leaf takes. */
 static uint32_t count_for_leaf(struct tree *tree, const struct tree_record *records, size_t count)

@@ -2,7 +2,7 @@
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/assert.h"
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 /* Makes `rank` relative to the child. The position after the last entry belongs to the last child. */
 static uint32_t child_of_rank(const struct tree_node *node, uint64_t *rank)

@@ -1,7 +1,7 @@
 /* The gateway's table of logins at its limit, with a fake cluster and fake stores. */
 #include "support/base_test.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/server/credentials.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/server/options.h"

@@ -1,7 +1,7 @@
 /* A semaphore that the fibers' accounts share as a budget. An account that holds no permit always
  * gets one, so it never waits for other accounts. */
-#ifndef REDIS_RUNTIME_PERMITS_H
-#define REDIS_RUNTIME_PERMITS_H
+#ifndef GATEWAY_RUNTIME_PERMITS_H
+#define GATEWAY_RUNTIME_PERMITS_H
 
 #include "base/limits/budget.h"
 

@@ -1,4 +1,4 @@
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/loop.h"
 
 #include "base/assert.h"
 #include "base/clock.h"

@@ -1,6 +1,6 @@
-#include "gateway/redis/runtime/permits.h"
+#include "gateway/common/runtime/permits.h"
 
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include <stdlib.h>
 #include <sys/queue.h>

@@ -1,15 +1,15 @@
 /* A fiber is entered once with setcontext. Later switches use _longjmp, because swapcontext makes a
  * system call for the signal mask. The fortified _longjmp would refuse to change stacks. */
 #undef _FORTIFY_SOURCE
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/containers/array.h"
 #include "base/limits/fair_queue.h"
-#include "gateway/redis/runtime/loop.h"
-#include "gateway/redis/runtime/permits.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/common/runtime/permits.h"
 
 #include <event2/event.h>
 #include <setjmp.h>

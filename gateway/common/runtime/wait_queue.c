@@ -1,7 +1,7 @@
-#include "gateway/redis/runtime/wait_queue.h"
+#include "gateway/common/runtime/wait_queue.h"
 
-#include "gateway/redis/runtime/fiber.h"
-#include "gateway/redis/runtime/loop.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 
 #include <event2/event.h>
 

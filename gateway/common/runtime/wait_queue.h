@@ -1,6 +1,6 @@
 /* A condition variable for fibers. A zeroed queue is empty. */
-#ifndef REDIS_RUNTIME_WAIT_QUEUE_H
-#define REDIS_RUNTIME_WAIT_QUEUE_H
+#ifndef GATEWAY_RUNTIME_WAIT_QUEUE_H
+#define GATEWAY_RUNTIME_WAIT_QUEUE_H
 
 #include <stdbool.h>
 #include <stdint.h>

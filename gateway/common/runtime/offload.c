@@ -1,9 +1,9 @@
 /* The thread pool behind fiber_offload. It grows on demand, because its jobs wait for the network. */
-#include "gateway/redis/runtime/fiber.h"
+#include "gateway/common/runtime/fiber.h"
 
 #include "base/assert.h"
 #include "base/threads/thread.h"
-#include "gateway/redis/runtime/permits.h"
+#include "gateway/common/runtime/permits.h"
 
 #include <sys/queue.h>
 

@@ -1,7 +1,7 @@
 /* The gateway's event loop. One thread runs it and all fibers, so the gateway's state needs no
- * locks. Every function in gateway/redis/ belongs to that thread unless its comment says otherwise. */
-#ifndef REDIS_RUNTIME_LOOP_H
-#define REDIS_RUNTIME_LOOP_H
+ * locks. Every function in gateway/ belongs to that thread unless its comment says otherwise. */
+#ifndef GATEWAY_RUNTIME_LOOP_H
+#define GATEWAY_RUNTIME_LOOP_H
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -3,8 +3,8 @@
  * and event handlers run before it returns.
  *
  * Each fiber has an account (base/limits/budget.h), and accounts get equal shares of the thread. */
-#ifndef REDIS_RUNTIME_FIBER_H
-#define REDIS_RUNTIME_FIBER_H
+#ifndef GATEWAY_RUNTIME_FIBER_H
+#define GATEWAY_RUNTIME_FIBER_H
 
 #include <stdbool.h>
 #include <stddef.h>
