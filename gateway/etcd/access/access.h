@@ -1,0 +1,22 @@
+/* Maps a client's certificate to a keyspace. The cluster decides, and the gateway asks again every second. */
+#ifndef GATEWAY_ETCD_ACCESS_ACCESS_H
+#define GATEWAY_ETCD_ACCESS_ACCESS_H
+
+#include "gateway/etcd/wire/errors.h"
+#include "proto/etcd/rows.h"
+
+#include <openssl/types.h>
+
+/* Connections with the same certificate share one. Its fields change when the access rules do. */
+struct etcd_access {
+    struct etcd_status refusal; /* code 0: the client may read the keyspace */
+    bool may_write;
+    uint64_t account;
+    char keyspace[ETCD_NAME_BYTES_MAX + 1];
+};
+
+/* Suspends, and gives a reference. The TLS handshake has verified `certificate`; NULL: there is none. */
+struct etcd_access *etcd_access_acquire(X509 *certificate);
+void etcd_access_release(struct etcd_access *access);
+
+#endif

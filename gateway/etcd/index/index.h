@@ -1,0 +1,63 @@
+/* A keyspace's records in memory, without their values. It does no I/O, and never suspends.
+ * Pointers to records are valid until the index changes, so callers copy them before they suspend. */
+#ifndef GATEWAY_ETCD_INDEX_INDEX_H
+#define GATEWAY_ETCD_INDEX_INDEX_H
+
+#include "proto/etcd/rows.h"
+
+struct etcd_index;
+
+/* As in the API: an empty `end` means one key, and "\0" all keys from `key` on. */
+struct etcd_keys {
+    struct bytes key, end;
+};
+bool etcd_keys_contain(struct etcd_keys keys, struct bytes key);
+
+struct etcd_index *etcd_index_create(void);
+void etcd_index_destroy(struct etcd_index *index);
+uint64_t etcd_index_memory_bytes(const struct etcd_index *index);
+uint64_t
+etcd_index_stored_bytes(const struct etcd_index *index); /* keys and values of all records */
+
+/* Copies the record. Positions must rise, and revisions must not fall. Earlier records of its key or
+ * lease may be missing. It is *tentative* until it is committed or rolled back. */
+void etcd_index_append(struct etcd_index *index, const struct etcd_record *record);
+/* Commits the records before `position`. */
+void etcd_index_commit(struct etcd_index *index, uint64_t position);
+/* Removes the tentative records from `position` on. */
+void etcd_index_roll_back(struct etcd_index *index, uint64_t position);
+
+/* Gets a temporary record, whose key lives until the index changes. False stops the visit. */
+typedef bool (*etcd_visit_fn)(void *context, const struct etcd_record *record);
+
+/* ---- keys at a revision that is not compacted ---- */
+
+bool etcd_index_get(const struct etcd_index *index, struct bytes key, int64_t revision,
+                    struct etcd_record *out);
+/* In key order. */
+void etcd_index_range(const struct etcd_index *index, struct etcd_keys keys, int64_t revision,
+                      etcd_visit_fn visit, void *context);
+/* Takes logarithmic time, plus the lesser of the keys and the changes since `revision`. */
+int64_t etcd_index_count(const struct etcd_index *index, struct etcd_keys keys, int64_t revision);
+
+/* ---- history ---- */
+
+/* Where etcd_index_changes finds the first change with at least this revision. */
+uint64_t etcd_index_position_of(const struct etcd_index *index, int64_t revision);
+/* The committed puts and deletes from `position` on, in their order. */
+void etcd_index_changes(const struct etcd_index *index, uint64_t position, etcd_visit_fn visit,
+                        void *context);
+
+/* ---- leases ---- */
+
+enum etcd_view { ETCD_COMMITTED, ETCD_TENTATIVE };
+/* Finds the grant of a lease that is not revoked. */
+bool etcd_index_lease(const struct etcd_index *index, enum etcd_view view, int64_t id,
+                      struct etcd_record *out);
+void etcd_index_leases(const struct etcd_index *index, enum etcd_view view, etcd_visit_fn visit,
+                       void *context);
+/* In key order. */
+void etcd_index_lease_keys(const struct etcd_index *index, enum etcd_view view, int64_t id,
+                           etcd_visit_fn visit, void *context);
+
+#endif

@@ -1,0 +1,61 @@
+/* The rows of an etcd keyspace (docs/internals/etcd-gateway.md). Pure. */
+#ifndef PROTO_ETCD_ROWS_H
+#define PROTO_ETCD_ROWS_H
+
+#include "base/bytes.h"
+
+#define ETCD_DEFAULT_KEYSPACE "default"
+enum { ETCD_NAME_BYTES_MAX = 63 };
+
+/* Letters, digits, '-', '_' and '.'. */
+bool etcd_name_is_valid(struct bytes name);
+
+enum etcd_row_kind {
+    ETCD_ROW_HEAD = 'h',
+    ETCD_ROW_LEASE = 'l',  /* by lease ID */
+    ETCD_ROW_RECORD = 'r', /* by position */
+    ETCD_ROW_TURN = 't',   /* by gateway ID */
+    ETCD_ROW_VALUE = 'v',  /* by position */
+};
+/* These append. The prefix is "etcd:{NAME}". The head has no number. */
+void etcd_row_prefix(struct bytes name, struct buf *out);
+void etcd_row_key(struct bytes name, enum etcd_row_kind kind, uint64_t number, struct buf *out);
+bool etcd_row_parse(struct bytes key, struct bytes *name, enum etcd_row_kind *kind,
+                    uint64_t *number);
+
+struct etcd_head {
+    uint64_t id;       /* etcd's cluster ID; constant */
+    uint64_t epoch;    /* random; a gateway reloads when it changes */
+    uint64_t position; /* of the next record */
+    int64_t revision;
+    int64_t compacted;
+    bool is_restoring; /* gateways refuse all calls */
+};
+/* That of an empty keyspace. */
+struct etcd_head etcd_head_first(uint64_t id);
+void etcd_head_encode(const struct etcd_head *head, struct buf *out);
+bool etcd_head_decode(struct bytes bytes, struct etcd_head *out);
+
+enum etcd_record_kind {
+    ETCD_RECORD_PUT = 1,
+    ETCD_RECORD_DELETE,
+    ETCD_RECORD_GRANT,
+    ETCD_RECORD_REVOKE
+};
+
+struct etcd_record {
+    uint64_t position;
+    int64_t revision; /* GRANT, REVOKE: the keyspace's at that time */
+    struct bytes key;
+    int64_t create_revision;
+    int64_t version;
+    int64_t lease;
+    int64_t ttl_s; /* GRANT */
+    uint32_t value_size;
+    enum etcd_record_kind kind;
+};
+/* The position is in the row's key. */
+void etcd_record_encode(const struct etcd_record *record, struct buf *out);
+bool etcd_record_decode(struct bytes bytes, struct etcd_record *out);
+
+#endif
