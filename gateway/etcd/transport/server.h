@@ -22,8 +22,7 @@ void etcd_server_tick(void);
 void etcd_server_drain(void);
 size_t etcd_server_connection_count(void);
 
-struct metrics;
-/* Call it once, before etcd_server_open. */
-void etcd_server_register_metrics(struct metrics *metrics);
+/* Appends the metrics that have labels. Any thread. */
+void etcd_server_metrics(struct buf *out);
 
 #endif
