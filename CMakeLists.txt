@@ -22,7 +22,7 @@ include(cmake/Rooms.cmake)         # skv_room(), skv_binary()
 set(rooms base base/interpose base/rpc proto raft/core raft/wal raft/replica raft/runtime client
     cluster/policy cluster/placement cluster/control server/auth server server/monitor/http server/monitor server/api
     backup/formats backup shardctrler shardctrler/rebuild node/web node shardkv mapreduce shardctl
-    gateway/common gateway/redis)
+    gateway/common gateway/redis gateway/etcd)
 if(NOT SHARDKV_PROGRAMS)
     set(rooms base proto base/rpc client)
 endif()

@@ -132,6 +132,7 @@ unit_tests(shardkv/service test-service-fixture)
 unit_tests(shardkv/move test-move-world)
 unit_tests(mapreduce mapreduce)
 unit_tests(gateway/redis gateway-redis)
+unit_tests(gateway/etcd gateway-etcd)
 unit_tests(bench test-bench)
 unit_tests(lin test-lin-brute test-lin-generate)
 

@@ -1,0 +1,27 @@
+# The etcd gateway. No other module depends on it.
+pkg_check_modules(NGHTTP2 REQUIRED IMPORTED_TARGET GLOBAL libnghttp2) # libnghttp2-dev
+find_library(HTTP_PARSER_LIBRARY http_parser REQUIRED)                # libhttp-parser-dev
+
+set(generated ${CMAKE_CURRENT_BINARY_DIR}/generated)
+set(wire ${generated}/gateway/etcd/wire)
+file(MAKE_DIRECTORY ${wire})
+add_custom_command(
+    OUTPUT ${wire}/messages.c ${wire}/messages.h
+    COMMAND ${PROTOC} --descriptor_set_out=${generated}/etcd.bin etcd.proto
+    COMMAND ${PYTHON3} generate.py ${generated}/etcd.bin ${wire}
+    DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/wire/etcd.proto ${CMAKE_CURRENT_SOURCE_DIR}/wire/generate.py
+    WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}/wire
+    COMMENT "etcd messages"
+    VERBATIM)
+add_custom_target(etcd-messages DEPENDS ${wire}/messages.h) # all that clang-tidy needs
+
+skv_room(NAME gateway/etcd GENERATED ${wire}/messages.c
+    USES base base/rpc proto client server/monitor/http gateway/common
+    LIBRARIES PkgConfig::NGHTTP2 ${HTTP_PARSER_LIBRARY} PkgConfig::JANSSON nanopb::protobuf-nanopb-static PkgConfig::EVENT
+              PkgConfig::SSL PkgConfig::CRYPTO PkgConfig::ZLIB PkgConfig::XXHASH)
+skv__room_target(gateway/etcd target)
+add_dependencies(${target} etcd-messages)
+target_include_directories(${target} SYSTEM PUBLIC ${generated})
+if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/main.c)
+skv_binary(NAME shardkv-etcd SOURCES main.c USES gateway/etcd base/interpose)
+endif()
