@@ -5,7 +5,7 @@
 #include "base/bytes.h"
 
 #define ETCD_DEFAULT_KEYSPACE "default"
-enum { ETCD_NAME_BYTES_MAX = 63 };
+enum { ETCD_NAME_BYTES_MAX = 63, ETCD_TURNS_MAX = 8 };
 
 /* Letters, digits, '-', '_' and '.'. */
 bool etcd_name_is_valid(struct bytes name);
@@ -17,7 +17,7 @@ enum etcd_row_kind {
     ETCD_ROW_TURN = 't',   /* by gateway ID */
     ETCD_ROW_VALUE = 'v',  /* by position */
 };
-/* These append. The prefix is "etcd:{NAME}". The head has no number. */
+/* These append. The prefix is "etcd:{NAME}". A number has 16 hex digits; the head has none. */
 void etcd_row_prefix(struct bytes name, struct buf *out);
 void etcd_row_key(struct bytes name, enum etcd_row_kind kind, uint64_t number, struct buf *out);
 bool etcd_row_parse(struct bytes key, struct bytes *name, enum etcd_row_kind *kind,
@@ -29,10 +29,19 @@ struct etcd_head {
     uint64_t position; /* of the next record */
     int64_t revision;
     int64_t compacted;
-    bool is_restoring; /* gateways refuse all calls */
+    uint64_t swept;    /* the rows that records before this position have superseded are deleted */
+    uint64_t recovery; /* identifies the last forced recovery that `revision` accounts for */
+    uint64_t commit;   /* random; lets a gateway recognize its own commit */
+    uint32_t turns[ETCD_TURNS_MAX]; /* the IDs of the gateways that write next, then zeros */
+    bool is_restoring;              /* gateways refuse all calls */
+    bool is_importing;              /* the same, but the importer may write */
 };
 /* That of an empty keyspace. */
 struct etcd_head etcd_head_first(uint64_t id);
+/* Starts an epoch after history was lost. The revision exceeds `known_revision` and every lost one. */
+void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revision,
+                     uint64_t clock_us);
+/* The size is constant, so a full quota or disk admits a change. */
 void etcd_head_encode(const struct etcd_head *head, struct buf *out);
 bool etcd_head_decode(struct bytes bytes, struct etcd_head *out);
 

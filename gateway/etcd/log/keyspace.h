@@ -11,6 +11,15 @@ struct etcd_keyspace;
 
 /* The client has the gateway's own credentials. */
 void etcd_keyspaces_init(struct skv_client *client, uint32_t timeout_ms);
+/* Neither may suspend. */
+struct etcd_keyspace_hooks {
+    void (*opened)(struct etcd_keyspace *keyspace); /* once, after its first load */
+    /* A hint, which may be late or missing. ID 0: hints were lost, or the keyspace was reloaded. */
+    void (*lease_expired)(struct etcd_keyspace *keyspace, int64_t id);
+};
+void etcd_keyspaces_set_hooks(struct etcd_keyspace_hooks hooks);
+/* Lets this process use keyspaces that are marked as importing. Others get ETCD_RESTORING. */
+void etcd_keyspaces_act_as_importer(void);
 /* Suspends until it is loaded. It creates only the default keyspace. *out stays valid until the exit. */
 enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out);
 struct bytes etcd_keyspace_name(const struct etcd_keyspace *keyspace);
@@ -35,6 +44,7 @@ struct etcd_listener *etcd_keyspace_listen(struct etcd_keyspace *keyspace,
                                            void (*changed)(void *context), void *context);
 void etcd_listener_remove(struct etcd_listener *listener);
 
+/* A position is valid only in the epoch in which the index returned it. */
 struct etcd_value {
     uint64_t position;
     uint32_t size;

@@ -37,4 +37,13 @@ void etcd_batch_grant(struct etcd_batch *batch, int64_t id, int64_t ttl_s);
 /* Also deletes its keys. With `if_expired`, the write fails with ETCD_LEASE_EXISTS if the lease's row exists. */
 void etcd_batch_revoke(struct etcd_batch *batch, int64_t id, bool if_expired);
 
+/* ---- for the importer ---- */
+
+/* The keyspace, and this write's further changes, get this revision, unless it is below the current one. */
+void etcd_batch_raise_revision(struct etcd_batch *batch, int64_t revision);
+/* A put with the key, create_revision, version and lease of `record`. */
+void etcd_batch_import(struct etcd_batch *batch, const struct etcd_record *record,
+                       struct bytes value);
+void etcd_batch_set_importing(struct etcd_batch *batch, bool is_importing);
+
 #endif

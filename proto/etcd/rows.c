@@ -1,0 +1,178 @@
+#include "proto/etcd/rows.h"
+
+#include "base/codec.h"
+#include "base/min_max.h"
+#include "proto/version_floor.h"
+
+#include <string.h>
+
+#define KEY_START  "etcd:{"
+#define HEAD_START "etcd\x01" /* the magic and the format version of all rows */
+
+enum { NUMBER_DIGITS = 16, FLAG_RESTORING = 1, FLAG_IMPORTING = 2 };
+
+static const char digits[] = "0123456789abcdef";
+
+bool etcd_name_is_valid(struct bytes name)
+{
+    for (size_t i = 0; i < name.size; i++) {
+        uint8_t c = name.data[i];
+        bool is_letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        if (!is_letter && (c < '0' || c > '9') && c != '-' && c != '_' && c != '.') {
+            return false;
+        }
+    }
+    return name.size > 0 && name.size <= ETCD_NAME_BYTES_MAX;
+}
+
+void etcd_row_prefix(struct bytes name, struct buf *out)
+{
+    buf_append(out, KEY_START, strlen(KEY_START));
+    buf_append_bytes(out, name);
+    put_u8(out, '}');
+}
+
+void etcd_row_key(struct bytes name, enum etcd_row_kind kind, uint64_t number, struct buf *out)
+{
+    char suffix[1 + NUMBER_DIGITS] = {(char)kind};
+    for (size_t i = NUMBER_DIGITS; i > 0; i--, number >>= 4) {
+        suffix[i] = digits[number & 15];
+    }
+    etcd_row_prefix(name, out);
+    buf_append(out, suffix, kind == ETCD_ROW_HEAD ? 1 : sizeof(suffix));
+}
+
+static bool parse_number(struct bytes text, uint64_t *number)
+{
+    for (size_t i = 0; i < text.size; i++) {
+        unsigned digit = text.data[i] - (text.data[i] >= 'a' ? 'a' - 10U : '0');
+        if (digit > 15 || (uint8_t)digits[digit] != text.data[i]) {
+            return false;
+        }
+        *number = *number << 4 | digit;
+    }
+    return text.size == NUMBER_DIGITS;
+}
+
+bool etcd_row_parse(struct bytes key, struct bytes *name, enum etcd_row_kind *kind,
+                    uint64_t *number)
+{
+    if (!bytes_has_prefix(key, bytes_of_string(KEY_START))) {
+        return false;
+    }
+    const uint8_t *brace = memchr(key.data, '}', key.size - 1);
+    if (brace == NULL) {
+        return false;
+    }
+    size_t brace_at = (size_t)(brace - key.data);
+    struct bytes rest = bytes_of(brace + 2, key.size - brace_at - 2);
+    *name = bytes_of(key.data + strlen(KEY_START), brace_at - strlen(KEY_START));
+    *kind = (enum etcd_row_kind)brace[1];
+    *number = 0;
+    switch (*kind) {
+    case ETCD_ROW_HEAD:
+        return etcd_name_is_valid(*name) && rest.size == 0;
+    case ETCD_ROW_LEASE:
+    case ETCD_ROW_RECORD:
+    case ETCD_ROW_TURN:
+    case ETCD_ROW_VALUE:
+        return etcd_name_is_valid(*name) && parse_number(rest, number);
+    }
+    return false;
+}
+
+struct etcd_head etcd_head_first(uint64_t id)
+{
+    return (struct etcd_head){.id = id, .epoch = id, .position = 1, .revision = 1};
+}
+
+void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revision,
+                     uint64_t clock_us)
+{
+    uint64_t known = max_of((uint64_t)head->revision, (uint64_t)known_revision);
+    head->epoch = epoch;
+    head->revision = (int64_t)version_floor(known, clock_us);
+    head->compacted = head->revision;
+    memset(head->turns, 0, sizeof(head->turns));
+}
+
+void etcd_head_encode(const struct etcd_head *head, struct buf *out)
+{
+    buf_append(out, HEAD_START, strlen(HEAD_START));
+    put_u8(out, (uint8_t)((head->is_restoring ? FLAG_RESTORING : 0) |
+                          (head->is_importing ? FLAG_IMPORTING : 0)));
+    put_u64(out, head->id);
+    put_u64(out, head->epoch);
+    put_u64(out, head->position);
+    put_u64(out, (uint64_t)head->revision);
+    put_u64(out, (uint64_t)head->compacted);
+    put_u64(out, head->swept);
+    put_u64(out, head->recovery);
+    put_u64(out, head->commit);
+    for (size_t i = 0; i < ETCD_TURNS_MAX; i++) {
+        put_u32(out, head->turns[i]);
+    }
+}
+
+bool etcd_head_decode(struct bytes bytes, struct etcd_head *out)
+{
+    struct reader reader = reader_of(bytes);
+    struct bytes start = get_bytes(&reader, strlen(HEAD_START));
+    uint8_t flags = get_u8(&reader);
+    *out = (struct etcd_head){.is_restoring = (flags & FLAG_RESTORING) != 0,
+                              .is_importing = (flags & FLAG_IMPORTING) != 0};
+    out->id = get_u64(&reader);
+    out->epoch = get_u64(&reader);
+    out->position = get_u64(&reader);
+    out->revision = (int64_t)get_u64(&reader);
+    out->compacted = (int64_t)get_u64(&reader);
+    out->swept = get_u64(&reader);
+    out->recovery = get_u64(&reader);
+    out->commit = get_u64(&reader);
+    for (size_t i = 0; i < ETCD_TURNS_MAX; i++) {
+        out->turns[i] = get_u32(&reader);
+    }
+    return reader_done(&reader) && bytes_equal(start, bytes_of_string(HEAD_START)) &&
+           flags <= (FLAG_RESTORING | FLAG_IMPORTING) && out->revision > 0 &&
+           out->revision < INT64_MAX / 2 && out->compacted <= out->revision &&
+           out->position < INT64_MAX && out->swept <= out->position;
+}
+
+void etcd_record_encode(const struct etcd_record *record, struct buf *out)
+{
+    put_u8(out, (uint8_t)record->kind);
+    put_varint(out, (uint64_t)record->revision);
+    put_varint(out, (uint64_t)record->create_revision);
+    put_varint(out, (uint64_t)record->version);
+    put_varint(out, (uint64_t)record->lease);
+    put_varint(out, (uint64_t)record->ttl_s);
+    put_varint(out, record->value_size);
+    put_sized(out, record->key);
+}
+
+bool etcd_record_decode(struct bytes bytes, struct etcd_record *out)
+{
+    struct reader reader = reader_of(bytes);
+    *out = (struct etcd_record){.kind = (enum etcd_record_kind)get_u8(&reader)};
+    out->revision = (int64_t)get_varint(&reader);
+    out->create_revision = (int64_t)get_varint(&reader);
+    out->version = (int64_t)get_varint(&reader);
+    out->lease = (int64_t)get_varint(&reader);
+    out->ttl_s = (int64_t)get_varint(&reader);
+    uint64_t value_size = get_varint(&reader);
+    out->value_size = (uint32_t)value_size;
+    out->key = get_sized(&reader, bytes.size);
+    if (!reader_done(&reader) || out->revision <= 0 || value_size > UINT32_MAX) {
+        return false;
+    }
+    switch (out->kind) {
+    case ETCD_RECORD_PUT:
+        return out->key.size > 0 && out->version > 0;
+    case ETCD_RECORD_DELETE:
+        return out->key.size > 0 && value_size == 0;
+    case ETCD_RECORD_GRANT:
+    case ETCD_RECORD_REVOKE:
+        return out->key.size == 0 && value_size == 0 && out->lease != 0;
+    }
+    return false;
+}
