@@ -31,9 +31,9 @@ configure() {
 
 # build NAME TARGET: it waits for another build of NAME, which .ci/run may have started in the background.
 build() {
-    echo "== build $1: $2 ($SECONDS s)"
+    echo "== build $1: ${*:2} ($SECONDS s)"
     mkdir -p build
-    { flock 9 && configure "$1" && ninja --quiet -C "build/$1" "$2"; } 9>"build/$1.lock"
+    { flock 9 && configure "$1" && ninja --quiet -C "build/$1" "${@:2}"; } 9>"build/$1.lock"
 }
 
 # Debian 12 has promtool only in the server's package, which would start a service. So the package is unpacked, not installed.
