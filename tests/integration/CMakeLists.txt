@@ -374,6 +374,7 @@ mapreduce_tests(integration test_snapshots.py Bank InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce
     SnapshotSurvivesMigrationAndFailover LostSnapshotDuringMap SnapshotsUnderTransfers)
 
+add_subdirectory(etcd)
 add_subdirectory(ordered)
 add_subdirectory(redis)
 

@@ -30,7 +30,7 @@ static void reserve_keys(struct call *call, const struct bytes *keys, size_t cou
     for (size_t i = 0; i < count; i++) {
         cost += cost_of(keys[i]) + 2 * keys[i].size;
     }
-    const struct gateway_options *options = gateway_options();
+    const struct redis_options *options = redis_options();
     if (cost > min_of(options->client_bytes_max, options->all_clients_bytes_max)) {
         tx_abort(call->tx,
                  "OOM blocking on %zu keys would exceed --client-memory or "

@@ -15,7 +15,7 @@
 #include "gateway/redis/commands/command.h"
 #include "gateway/redis/dispatch/gathering.h"
 #include "gateway/redis/dispatch/session.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 
 #include <sys/queue.h>
 

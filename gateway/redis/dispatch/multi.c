@@ -1,9 +1,9 @@
 /* MULTI, EXEC and WATCH. The session queues the commands, and clears the queue after EXEC's reply. */
 #include "gateway/redis/dispatch/internal.h"
 
+#include "gateway/common/memory/byte_queue.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
-#include "gateway/redis/memory/byte_queue.h"
 
 enum { IMMEDIATE_REMOVALS_MAX = 16 * 1024, IMMEDIATE_BYTES_MAX = 32 * 1024 * 1024 };
 

@@ -4,9 +4,9 @@
 #include "base/assert.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/memory/byte_queue.h"
 #include "gateway/redis/dispatch/internal.h"
 #include "gateway/redis/dispatch/pause.h"
-#include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/tracking/tracking.h"
 

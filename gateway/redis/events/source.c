@@ -9,7 +9,7 @@
 #include "gateway/common/runtime/wait_queue.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/events/sequencer.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/event_setting.h"
 #include "gateway/redis/storage/expiry_watch.h"

@@ -7,9 +7,9 @@
 #include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/export/library_names.h"
 #include "gateway/redis/export/snapshot.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/rdb/writer.h"
 #include "gateway/redis/script/functions/catalog.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <ctype.h>

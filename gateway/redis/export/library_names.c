@@ -1,8 +1,8 @@
 #include "gateway/redis/export/library_names.h"
 
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/script/functions/catalog.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <stdio.h>

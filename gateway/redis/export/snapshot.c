@@ -5,7 +5,7 @@
 #include "client/snapshot/key_view.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/layout.h"
 

@@ -8,12 +8,12 @@
 #include "base/log.h"
 #include "base/min_max.h"
 #include "base/rng.h"
+#include "gateway/common/process/log.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/export/export.h"
-#include "gateway/redis/server/warning.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <inttypes.h>

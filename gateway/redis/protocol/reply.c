@@ -1,6 +1,6 @@
 #include "gateway/redis/protocol/reply.h"
 
-#include "gateway/redis/memory/byte_queue.h"
+#include "gateway/common/memory/byte_queue.h"
 
 #include <stdarg.h>
 #include <stdio.h>

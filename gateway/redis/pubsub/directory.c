@@ -6,10 +6,10 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/pattern.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/directory_replica.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/server/login.h"
+#include "gateway/redis/storage/accounting.h"
 
 #include <inttypes.h>
 #include <string.h>

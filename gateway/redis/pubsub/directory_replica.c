@@ -6,8 +6,8 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/commands/pattern.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/message.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <string.h>

@@ -7,8 +7,8 @@
 #define REDIS_PUBSUB_REORDER_H
 
 #include "base/containers/array.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/message.h"
+#include "gateway/redis/storage/accounting.h"
 
 struct open_commit {
     uint64_t txn;

@@ -1,9 +1,9 @@
 #include "gateway/redis/pubsub/subscriber.h"
 
 #include "base/metrics.h"
+#include "gateway/common/process/log.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/pubsub/directory.h"
-#include "gateway/redis/server/warning.h"
 
 enum {
     BACKLOG_BYTES_MAX = 32 * 1024 * 1024,

@@ -5,10 +5,10 @@
 #include "base/min_max.h"
 #include "base/rng.h"
 #include "gateway/common/runtime/permits.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/rate_limit.h"
 #include "gateway/redis/script/script.h"
+#include "gateway/redis/storage/accounting.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

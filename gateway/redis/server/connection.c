@@ -12,9 +12,9 @@
 #include "base/limits/port_gate.h"
 #include "base/min_max.h"
 #include "base/rng.h"
+#include "gateway/common/process/log.h"
 #include "gateway/redis/server/eviction.h"
 #include "gateway/redis/server/options.h"
-#include "gateway/redis/server/warning.h"
 
 #include <event2/event.h>
 #include <unistd.h>
@@ -443,7 +443,7 @@ static struct redis_connection *create(int fd)
     connection->id = ++last_id;
     connection->opened_ms = loop_monotonic_ms();
     connection->active_ms = connection->opened_ms;
-    connection->parser.request_bytes_max = options->client_bytes_max;
+    connection->parser.request_bytes_max = redis_options()->client_bytes_max;
     connection->parser.turn_bytes_max = SUBMITTED_BYTES_MAX;
     connection->parser.admit = admit_request;
     connection->parser.context = connection;

@@ -2,14 +2,14 @@
 #ifndef REDIS_SERVER_CONNECTION_H
 #define REDIS_SERVER_CONNECTION_H
 
+#include "gateway/common/memory/byte_queue.h"
+#include "gateway/common/net/socket.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/dispatch/session.h"
-#include "gateway/redis/memory/accounting.h"
-#include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/protocol/parser.h"
 #include "gateway/redis/server/login.h"
 #include "gateway/redis/server/receipts.h"
-#include "gateway/redis/server/socket.h"
+#include "gateway/redis/storage/accounting.h"
 
 /* A connection only moves down this list, and may skip states. */
 enum connection_state {

@@ -61,7 +61,7 @@ static int check_authorization(struct credentials_check *check)
  * the key, because a refusal says whether the token was valid. */
 static int check_with_group(struct credentials_check *check)
 {
-    const char *key = gateway_options()->key_prefix;
+    const char *key = redis_options()->key_prefix;
     struct skv_result result;
     int code = skv_get(check->client, key, strlen(key), timeout_ms(), &result);
     skv_result_free(&result);

@@ -112,7 +112,7 @@ void eviction_enforce_limits(struct redis_connection *connection)
     if (size <= SMALL_CLIENT_BYTES) {
         return;
     }
-    const struct gateway_options *options = gateway_options();
+    const struct redis_options *options = redis_options();
     if (!connection->parser.authenticated && size > UNAUTHENTICATED_BYTES_MAX) {
         eviction_disconnect(connection, "unauthenticated");
     } else if (size > options->client_bytes_max) {

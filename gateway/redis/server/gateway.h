@@ -1,13 +1,11 @@
-/* The life of the gateway's process: startup, signals, metrics and shutdown. */
+/* What the Redis gateway does at startup, every second and at shutdown. */
 #ifndef REDIS_SERVER_GATEWAY_H
 #define REDIS_SERVER_GATEWAY_H
 
-#include <stdint.h>
+#include "gateway/common/process/process.h"
 
 #define GATEWAY_REDIS_VERSION "7.0.15" /* the release whose behavior the gateway follows */
 
-/* After gateway_options_load and loop_init. Returns the exit code; other threads may still run. */
-int redis_gateway_run(void);
-uint64_t redis_gateway_uptime_ms(void);
+extern const struct gateway_service redis_service;
 
 #endif

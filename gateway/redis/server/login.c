@@ -8,12 +8,12 @@
 #include "base/limits/budget.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/process/log.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/server/credentials.h"
 #include "gateway/redis/server/options.h"
-#include "gateway/redis/server/warning.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/key_counts.h"
 #include "gateway/redis/storage/sweeper.h"
@@ -399,7 +399,7 @@ struct store *login_store(const struct login *login)
     if (login != NULL) {
         return login->store;
     }
-    return !logins_are_supported() || gateway_options()->allow_anonymous ? own_store : NULL;
+    return !logins_are_supported() || redis_options()->allow_anonymous ? own_store : NULL;
 }
 
 const char *login_user(const struct login *login)

@@ -8,8 +8,8 @@
 #define REDIS_SERVER_RECEIPTS_H
 
 #include "base/containers/array.h"
+#include "gateway/common/net/socket.h"
 #include "gateway/redis/dispatch/popped.h"
-#include "gateway/redis/server/socket.h"
 
 struct receipt {
     struct popped *popped;

@@ -12,7 +12,7 @@
 #include "client/watch/watch_polling.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <event2/event.h>

@@ -7,7 +7,7 @@
 #include "client/request_id.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "proto/access.h"
 #include "proto/command.h"
 #include "proto/keys/redis_event_keys.h"

@@ -9,8 +9,8 @@
 #define REDIS_TRACKING_INTERNAL_H
 
 #include "gateway/common/runtime/wait_queue.h"
-#include "gateway/redis/memory/accounting.h"
 #include "gateway/redis/pubsub/topic.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/tracking/tracking.h"
 
 /* Changes may be late for this many checks of a table, as in a failover. It is then reset. */

@@ -1,9 +1,9 @@
 /* The watches of a table. They use the user's credentials, so the cluster decides what it may learn. */
 #include "gateway/redis/tracking/internal.h"
 
+#include "gateway/common/process/log.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/server/login.h"
-#include "gateway/redis/server/warning.h"
 #include "gateway/redis/storage/expiry_watch.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/readable_prefix.h"

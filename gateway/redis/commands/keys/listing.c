@@ -4,7 +4,7 @@
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/pattern.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <stdlib.h>

@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/containers/hash_table.h"
+#include "gateway/common/net/listener.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/slowlog.h"
 #include "gateway/redis/commands/arguments.h"
@@ -11,7 +12,6 @@
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/commands/server/introspection.h"
 #include "gateway/redis/events/config.h"
-#include "gateway/redis/server/listener.h"
 #include "gateway/redis/server/options.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/tracking/tracking.h"
@@ -34,12 +34,12 @@ struct parameter {
 
 static uint64_t read_port(void)
 {
-    return gateway_options()->listen_tls.key == NULL ? redis_listener_port() : 0;
+    return gateway_options()->listen_tls.key == NULL ? gateway_listener_port() : 0;
 }
 
 static uint64_t read_tls_port(void)
 {
-    return gateway_options()->listen_tls.key != NULL ? redis_listener_port() : 0;
+    return gateway_options()->listen_tls.key != NULL ? gateway_listener_port() : 0;
 }
 
 static uint64_t read_clients_max(void)
@@ -49,17 +49,17 @@ static uint64_t read_clients_max(void)
 
 static uint64_t read_client_memory(void)
 {
-    return gateway_options()->client_bytes_max;
+    return redis_options()->client_bytes_max;
 }
 
 static uint64_t read_total_client_memory(void)
 {
-    return gateway_options()->all_clients_bytes_max;
+    return redis_options()->all_clients_bytes_max;
 }
 
 static uint64_t read_script_timeout(void)
 {
-    return gateway_options()->script_timeout_ns / NS_PER_MS;
+    return redis_options()->script_timeout_ns / NS_PER_MS;
 }
 
 static struct parameter parameters[] = {

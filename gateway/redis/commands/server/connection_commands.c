@@ -1,5 +1,6 @@
 /* Commands that set up and test a connection. */
 #include "base/metrics.h"
+#include "gateway/common/process/log.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
@@ -7,7 +8,6 @@
 #include "gateway/redis/commands/server/common.h"
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/server/gateway.h"
-#include "gateway/redis/server/warning.h"
 #include "gateway/redis/storage/layout.h"
 
 #include <stdlib.h>

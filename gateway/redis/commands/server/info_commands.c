@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/min_max.h"
 #include "base/rng.h"
+#include "gateway/common/net/listener.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/statistics.h"
 #include "gateway/redis/activity/visibility.h"
@@ -15,7 +16,6 @@
 #include "gateway/redis/pubsub/pubsub.h"
 #include "gateway/redis/script/script.h"
 #include "gateway/redis/server/gateway.h"
-#include "gateway/redis/server/listener.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/tracking/tracking.h"
 
@@ -41,7 +41,7 @@ static struct sample {
 void info_tick(void)
 {
     earlier = latest;
-    latest = (struct sample){redis_gateway_uptime_ms(), session_totals().commands,
+    latest = (struct sample){gateway_uptime_ms(), session_totals().commands,
                              connections_totals().received_bytes, connections_totals().sent_bytes};
 }
 
@@ -89,7 +89,7 @@ static const char *process_run_id(void)
 
 static void write_server(struct buf *out)
 {
-    uint64_t uptime_s = redis_gateway_uptime_ms() / 1000;
+    uint64_t uptime_s = gateway_uptime_ms() / 1000;
     struct utsname system;
     add_text(out, "redis_version", GATEWAY_REDIS_VERSION);
     add_text(out, "shardkv_version", SHARDKV_VERSION);
@@ -100,7 +100,7 @@ static void write_server(struct buf *out)
     add_number(out, "arch_bits", 8 * sizeof(void *));
     add_number(out, "process_id", (uint64_t)getpid());
     add_text(out, "run_id", process_run_id());
-    add_number(out, "tcp_port", redis_listener_port());
+    add_number(out, "tcp_port", gateway_listener_port());
     add_number(out, "server_time_usec", (uint64_t)cluster_time_us());
     add_number(out, "uptime_in_seconds", uptime_s);
     add_number(out, "uptime_in_days", uptime_s / (24 * 3600));

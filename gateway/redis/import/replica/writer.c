@@ -5,7 +5,7 @@
 #include "base/rng.h"
 #include "base/threads/thread.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/event_setting.h"
 
 enum {

@@ -8,7 +8,7 @@
 #include "base/metrics.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/row_order.h"
 #include "gateway/redis/storage/sweeper/candidates.h"
 

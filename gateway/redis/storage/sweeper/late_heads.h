@@ -4,7 +4,7 @@
 
 #include "base/containers/hash_table.h"
 #include "base/containers/heap.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/expiry_watch.h"
 #include "gateway/redis/storage/layout.h"
 

@@ -10,7 +10,7 @@
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/cluster_time.h"
 
 #include <event2/event.h>

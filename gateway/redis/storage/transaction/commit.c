@@ -5,9 +5,9 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "client/batching.h"
+#include "gateway/common/memory/byte_queue.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/byte_queue.h"
 #include "gateway/redis/storage/import_mark.h"
 #include "gateway/redis/storage/sweeper.h"
 

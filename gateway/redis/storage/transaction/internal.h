@@ -3,7 +3,7 @@
 #define REDIS_STORAGE_TRANSACTION_INTERNAL_H
 
 #include "base/containers/hash_table.h"
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
 #include "gateway/redis/storage/shortage.h"
 #include "gateway/redis/storage/transaction/head.h"

@@ -2,9 +2,9 @@
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/min_max.h"
+#include "gateway/common/memory/byte_queue.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/memory/byte_queue.h"
 
 enum {
     ALIGNMENT = _Alignof(max_align_t),

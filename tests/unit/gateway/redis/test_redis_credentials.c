@@ -18,7 +18,7 @@ void __wrap_skv_close(struct skv_client *client);
 
 const struct gateway_options *__wrap_gateway_options(void)
 {
-    static const struct gateway_options options = {.key_prefix = "redis:"};
+    static const struct gateway_options options = {0};
     return &options;
 }
 

@@ -1,5 +1,5 @@
 /* See resident.h. The *surplus* is the resident memory that is not charged. */
-#include "gateway/redis/memory/resident.h"
+#include "gateway/common/memory/resident.h"
 
 #include "base/limits/budget.h"
 #include "base/min_max.h"

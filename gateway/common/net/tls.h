@@ -1,7 +1,7 @@
-/* The credentials for TLS connections from Redis clients. Changed files apply to the next
+/* The credentials for TLS connections from clients. Changed files apply to the next
  * connection. While they are unusable, the previous ones stay in use. */
-#ifndef REDIS_SERVER_TLS_H
-#define REDIS_SERVER_TLS_H
+#ifndef GATEWAY_NET_TLS_H
+#define GATEWAY_NET_TLS_H
 
 #include "base/rpc/rpc.h"
 

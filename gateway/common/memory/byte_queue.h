@@ -1,6 +1,6 @@
 /* Buffers whose size a client decides, so a failed allocation must not stop the process. */
-#ifndef REDIS_MEMORY_BYTE_QUEUE_H
-#define REDIS_MEMORY_BYTE_QUEUE_H
+#ifndef GATEWAY_MEMORY_BYTE_QUEUE_H
+#define GATEWAY_MEMORY_BYTE_QUEUE_H
 
 #include "base/bytes.h"
 #include "base/error.h"

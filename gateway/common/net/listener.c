@@ -1,9 +1,10 @@
 /* See listener.h. */
-#include "gateway/redis/server/listener.h"
+#include "gateway/common/net/listener.h"
 
 #include "base/containers/array.h"
-#include "gateway/redis/server/connection.h"
-#include "gateway/redis/server/warning.h"
+#include "gateway/common/net/socket.h"
+#include "gateway/common/process/log.h"
+#include "gateway/common/runtime/loop.h"
 
 #include <errno.h>
 #include <event2/listener.h>
@@ -13,12 +14,13 @@
 enum { ACCEPTS_PER_TURN = 64 };
 
 static ARRAY(struct evconnlistener *) listeners;
+static gateway_accept_fn accept_client;
 static _Atomic uint16_t port;
 
 static void resume(void *context)
 {
     (void)context;
-    redis_listener_tick();
+    gateway_listener_tick();
 }
 
 static void on_accept(struct evconnlistener *listener, evutil_socket_t fd, struct sockaddr *peer,
@@ -29,7 +31,7 @@ static void on_accept(struct evconnlistener *listener, evutil_socket_t fd, struc
     (void)peer;
     (void)peer_size;
     (void)context;
-    connection_accept(fd);
+    accept_client(fd);
     /* libevent accepts until the backlog is empty, which a flood prevents. */
     if (++count % ACCEPTS_PER_TURN == 0) {
         evconnlistener_disable(listener);
@@ -41,7 +43,7 @@ static void on_accept(struct evconnlistener *listener, evutil_socket_t fd, struc
 static void on_error(struct evconnlistener *listener, void *context)
 {
     (void)context;
-    LOG_WARN_LIMITED("redis.accept_failed", "why=\"%s\"", strerror(errno));
+    LOG_WARN_LIMITED(gateway_event("accept_failed"), "why=\"%s\"", strerror(errno));
     evconnlistener_disable(listener);
 }
 
@@ -58,7 +60,7 @@ static int listen_on(const struct addrinfo *address)
     ARRAY_PUSH(&listeners, listener);
     char text[SOCKET_ADDRESS_BYTES];
     port = socket_local_address(evconnlistener_get_fd(listener), text);
-    log_event(LOG_INFO, "redis.listening", "address=%s version=%s", text, SHARDKV_VERSION);
+    log_event(LOG_INFO, gateway_event("listening"), "address=%s version=%s", text, SHARDKV_VERSION);
     return 0;
 }
 
@@ -73,8 +75,10 @@ static bool is_repeated(const struct addrinfo *list, const struct addrinfo *addr
     return false;
 }
 
-bool redis_listener_open(const char *address, char *why, size_t why_size)
+bool gateway_listener_open(const char *address, gateway_accept_fn on_client, char *why,
+                           size_t why_size)
 {
+    accept_client = on_client;
     const char *colon = strrchr(address, ':');
     int bracket = address[0] == '[';
     char host[NI_MAXHOST];
@@ -93,13 +97,13 @@ bool redis_listener_open(const char *address, char *why, size_t why_size)
     if (listeners.count == 0 || error == EADDRINUSE) {
         snprintf(why, why_size, "cannot listen on %s: %s; check --listen", address,
                  strerror(error));
-        redis_listener_close();
+        gateway_listener_close();
         return false;
     }
     return true;
 }
 
-void redis_listener_close(void)
+void gateway_listener_close(void)
 {
     for (size_t i = 0; i < listeners.count; i++) {
         evconnlistener_free(listeners.items[i]);
@@ -107,14 +111,14 @@ void redis_listener_close(void)
     ARRAY_DEINIT(&listeners);
 }
 
-void redis_listener_tick(void)
+void gateway_listener_tick(void)
 {
     for (size_t i = 0; i < listeners.count; i++) {
         evconnlistener_enable(listeners.items[i]);
     }
 }
 
-uint16_t redis_listener_port(void)
+uint16_t gateway_listener_port(void)
 {
     return port;
 }

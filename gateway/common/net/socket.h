@@ -1,6 +1,6 @@
 /* A client's non-blocking socket, with or without TLS. The process must ignore SIGPIPE. */
-#ifndef REDIS_SERVER_SOCKET_H
-#define REDIS_SERVER_SOCKET_H
+#ifndef GATEWAY_NET_SOCKET_H
+#define GATEWAY_NET_SOCKET_H
 
 #include "base/bytes.h"
 

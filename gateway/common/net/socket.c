@@ -1,12 +1,12 @@
 /* See socket.h. */
-#include "gateway/redis/server/socket.h"
+#include "gateway/common/net/socket.h"
 
 #include "base/clock.h"
 #include "base/limits/attempts.h"
 #include "base/limits/peer.h"
+#include "gateway/common/net/tls.h"
+#include "gateway/common/process/log.h"
 #include "gateway/common/runtime/loop.h"
-#include "gateway/redis/server/tls.h"
-#include "gateway/redis/server/warning.h"
 
 #include <errno.h>
 #include <linux/sockios.h>
@@ -116,7 +116,7 @@ static void check_tls_error(struct client_socket *socket, int error)
     socket->failed |= error != SSL_ERROR_WANT_READ && error != SSL_ERROR_WANT_WRITE &&
                       error != SSL_ERROR_WANT_CLIENT_HELLO_CB;
     if (error == SSL_ERROR_SSL) {
-        LOG_WARN_LIMITED("redis.tls_failed", "peer=%s why=\"%s\"", socket->peer,
+        LOG_WARN_LIMITED(gateway_event("tls_failed"), "peer=%s why=\"%s\"", socket->peer,
                          listen_tls_take_error());
     }
 }

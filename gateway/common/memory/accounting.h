@@ -2,15 +2,10 @@
  *
  * - A user at its limit can still run small commands, such as those that free its memory.
  * - A user that holds much less than the heaviest one takes memory back from that one's clients. */
-#ifndef REDIS_MEMORY_ACCOUNTING_H
-#define REDIS_MEMORY_ACCOUNTING_H
+#ifndef GATEWAY_MEMORY_ACCOUNTING_H
+#define GATEWAY_MEMORY_ACCOUNTING_H
 
 #include "base/limits/budget.h"
-#include "gateway/redis/storage/store.h"
-
-#define ERROR_NO_MEMORY                                                                            \
-    "OOM the gateway has too little memory left for this user; try again, process the data in "    \
-    "parts, or raise --memory"
 
 /* Disconnects the account's largest client, and returns its size. 0: all of them are small. */
 typedef size_t (*accounting_evict_fn)(uint64_t account);
@@ -20,13 +15,13 @@ void accounting_init(uint64_t process_bytes, uint64_t fallback_bytes, accounting
 /* The size of a cache that all users share: `usual_bytes`, or less in a small budget. */
 size_t accounting_cache_bytes(size_t usual_bytes);
 
-/* An empty charge of the store's user. NULL stands for all clients that are not authenticated. */
-struct charge accounting_charge_of(const struct store *store);
 /* As charge_set, with the rules above. It neither suspends nor frees a connection. */
 bool accounting_set(struct charge *charge, uint64_t amount) MUST_USE;
 /* The same for a connection's buffers. They are refused last, because that disconnects a client. */
 bool accounting_set_buffers(struct charge *charge, uint64_t amount) MUST_USE;
 /* Whether the account should stop reading ahead. */
 bool accounting_is_tight(uint64_t account);
+/* How many charges it has refused. */
+uint64_t accounting_refusals(void);
 
 #endif

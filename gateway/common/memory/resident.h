@@ -1,6 +1,6 @@
 /* Returns freed memory to the system, so that the resident size follows what is charged. */
-#ifndef REDIS_MEMORY_RESIDENT_H
-#define REDIS_MEMORY_RESIDENT_H
+#ifndef GATEWAY_MEMORY_RESIDENT_H
+#define GATEWAY_MEMORY_RESIDENT_H
 
 #include <stdint.h>
 

@@ -1,5 +1,5 @@
 /* See byte_queue.h. */
-#include "gateway/redis/memory/byte_queue.h"
+#include "gateway/common/memory/byte_queue.h"
 
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"

@@ -1,10 +1,9 @@
 /* See accounting.h. */
-#include "gateway/redis/memory/accounting.h"
+#include "gateway/common/memory/accounting.h"
 
 #include "base/log.h"
-#include "base/metrics.h"
 #include "base/min_max.h"
-#include "gateway/redis/memory/resident.h"
+#include "gateway/common/memory/resident.h"
 
 #include <inttypes.h>
 
@@ -15,8 +14,7 @@ enum {
     EVICTIONS_MAX = 32, /* for one charge, because each one searches all connections */
 };
 
-METRIC(redis_memory_refusals_count, COUNTER, "allocations that the memory budget refused")
-
+static uint64_t refusal_count;
 static uint64_t limit_bytes = BUDGET_UNLIMITED;
 static accounting_evict_fn evict_largest;
 
@@ -40,11 +38,9 @@ size_t accounting_cache_bytes(size_t usual_bytes)
     return min_of(usual_bytes, limit_bytes / 12);
 }
 
-struct charge accounting_charge_of(const struct store *store)
+uint64_t accounting_refusals(void)
 {
-    return (struct charge){.budget = budget_client_memory(),
-                           .account = store != NULL ? store_account(store)
-                                                    : account_of_address(BYTES_EMPTY)};
+    return refusal_count;
 }
 
 /* The heaviest account if the charge had this amount. */
@@ -82,7 +78,7 @@ static bool set(struct charge *charge, uint64_t amount, uint64_t overdraft)
         if (amount > limit_bytes ||
             (budget_total(charge->budget) + growth > limit_bytes + overdraft &&
              !reclaim(charge, amount))) {
-            metric_add(&redis_memory_refusals_count, 1);
+            refusal_count++;
             return false;
         }
         charge_force(charge, amount);

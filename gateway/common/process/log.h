@@ -1,11 +1,16 @@
-/* Warnings that clients can trigger at any rate. */
-#ifndef REDIS_SERVER_WARNING_H
-#define REDIS_SERVER_WARNING_H
+/* Log events of the gateways. */
+#ifndef GATEWAY_PROCESS_LOG_H
+#define GATEWAY_PROCESS_LOG_H
 
 #include "base/clock.h"
 #include "base/log.h"
 
-/* Each use logs at most one line per second. */
+/* `name` is "redis" or "etcd", and must stay valid. */
+void gateway_log_set_name(const char *name);
+/* Puts that name before an event of shared code. The result is valid until the next call. */
+const char *gateway_event(const char *event);
+
+/* For warnings that clients can trigger at any rate. Each use logs at most one line per second. */
 #define LOG_WARN_LIMITED(event, ...)                                                               \
     do {                                                                                           \
         static uint64_t last_ns;                                                                   \

@@ -1,8 +1,8 @@
 /* See tls.h. */
-#include "gateway/redis/server/tls.h"
+#include "gateway/common/net/tls.h"
 
-#include "base/log.h"
 #include "base/rpc/tls/file_watch.h"
+#include "gateway/common/process/log.h"
 
 #include <openssl/err.h>
 #include <openssl/ssl.h>
@@ -23,7 +23,7 @@ const char *listen_tls_take_error(void)
 
 static void configure(SSL_CTX *context)
 {
-    static const unsigned char name[] = "shardkv-redis";
+    static const unsigned char name[] = "shardkv-gateway";
     static char no_password[] = ""; /* OpenSSL would otherwise prompt for one */
     SSL_CTX_set_default_passwd_cb_userdata(context, no_password);
     SSL_CTX_set_session_id_context(context, name, sizeof(name) - 1);
@@ -84,9 +84,9 @@ SSL *listen_tls_accept(int fd)
     if (tls_watch_poll(&watch, paths)) {
         char why[512];
         if (replace_context(why, sizeof(why))) {
-            log_event(LOG_INFO, "redis.tls_renewed", "file=%s", paths->certificate);
+            log_event(LOG_INFO, gateway_event("tls_renewed"), "file=%s", paths->certificate);
         } else {
-            log_event(LOG_WARN, "redis.tls_not_renewed", "why=\"%s\"", why);
+            log_event(LOG_WARN, gateway_event("tls_not_renewed"), "why=\"%s\"", why);
         }
     }
     SSL *tls = SSL_new(current);

@@ -1,0 +1,40 @@
+/* See metrics.h. */
+#include "gateway/common/process/metrics.h"
+
+#include "base/metrics.h"
+#include "gateway/common/net/listener.h"
+#include "gateway/common/process/options.h"
+#include "gateway/common/runtime/loop.h"
+#include "server/monitor/http/exporter.h"
+#include "server/monitor/http/process_metrics.h"
+
+static struct exporter *exporter; /* runs until the process exits */
+static double started_unix_s;
+
+static void write_metrics(void *context, struct buf *out)
+{
+    (void)context;
+    const struct process_metrics process = {
+        .version = SHARDKV_VERSION,
+        .port = gateway_listener_port(),
+        .started_unix_s = started_unix_s,
+    };
+    metrics_text(out);
+    process_metrics_text(&process, out);
+}
+
+bool gateway_metrics_open(char *why, size_t why_size)
+{
+    const struct gateway_options *options = gateway_options();
+    const struct exporter_tls tls = {options->cluster_tls.certificate, options->cluster_tls.key};
+    started_unix_s = (double)loop_unix_ms() / 1000;
+    int error = exporter_open(options->metrics, options->metrics_tls ? &tls : NULL, write_metrics,
+                              NULL, &exporter);
+    if (error != 0) {
+        snprintf(why, why_size, "cannot serve --metrics=%s: %s", options->metrics,
+                 error == ERR_EXISTS        ? "the address is in use"
+                 : error == ERR_UNSUPPORTED ? "--tls-cert or --tls-key is unusable"
+                                            : "it is not an address of this machine");
+    }
+    return error == 0;
+}
