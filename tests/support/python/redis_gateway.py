@@ -5,15 +5,9 @@ import os
 import shutil
 import socket
 import subprocess
-import sys
-import tempfile
-import time
 from dataclasses import dataclass
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
-from ports import free_ports
-
-BIN_DIR = os.environ.get("SHARDKV_BIN_DIR", "build/release/bin")
+from server_process import BIN_DIR, ServerProcess, free_ports  # noqa: F401  (tests import free_ports from here)
 
 
 @dataclass(frozen=True)
@@ -73,47 +67,7 @@ class Client(contextlib.AbstractContextManager):
         return value if kind in "$*" else (kind, value)
 
 
-class Server(contextlib.AbstractContextManager):
-    """A subclass sets `command`. The process exits with the test, however the test exits."""
-
-    def __init__(self, environment=None):
-        self.port = free_ports(1)[0]
-        self.environment = environment
-        self.work = tempfile.mkdtemp(prefix="shardkv-redis-")
-        self.process = None
-
-    def __enter__(self):
-        self.start()
-        return self
-
-    def __exit__(self, *error):
-        code = self.process and self.process.poll()
-        self.kill()
-        log = self.log()
-        shutil.rmtree(self.work)
-        assert not code, f"{self.command[0]} exited with {code}:\n{log[-8000:]}"
-
-    def start(self):
-        with open(os.path.join(self.work, "log"), "ab") as log:
-            self.process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", *self.command], env=self.environment,
-                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        deadline = time.monotonic() + 60
-        while True:
-            with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", self.port)):
-                return
-            assert self.process.poll() is None and time.monotonic() < deadline, self.log()
-            time.sleep(0.02)
-
-    def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-            self.process = None
-
-    def log(self):
-        with open(os.path.join(self.work, "log"), errors="replace") as log:
-            return log.read()
-
+class Server(ServerProcess):
     def client(self, **options):
         return Client(self.port, **options)
 

@@ -1,0 +1,68 @@
+"""A server process on a loopback port of its own."""
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
+from cluster import is_stopped, wait_until
+from ports import free_ports
+
+BIN_DIR = os.environ.get("SHARDKV_BIN_DIR", "build/release/bin")
+
+
+class ServerProcess(contextlib.AbstractContextManager):
+    """A subclass sets `command`. The process exits with the test, however the test exits."""
+
+    def __init__(self, environment=None):
+        self.port = free_ports(1)[0]
+        self.environment = environment
+        self.work = tempfile.mkdtemp(prefix="shardkv-server-")
+        self.process = None
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *error):
+        code = self.process and self.process.poll()
+        self.kill()
+        log = self.log()
+        shutil.rmtree(self.work)
+        assert not code, f"{self.command[0]} exited with {code}:\n{log[-8000:]}"
+
+    def start(self):
+        with open(os.path.join(self.work, "log"), "ab") as log:
+            self.process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", *self.command], env=self.environment,
+                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        deadline = time.monotonic() + 60
+        while True:
+            with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", self.port)):
+                return
+            assert self.process.poll() is None and time.monotonic() < deadline, self.log()
+            time.sleep(0.02)
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+            self.process = None
+
+    def log(self):
+        with open(os.path.join(self.work, "log"), errors="replace") as log:
+            return log.read()
+
+    @contextlib.contextmanager
+    def paused(self):
+        process = self.process
+        process.send_signal(signal.SIGSTOP)
+        try:
+            wait_until(lambda: is_stopped(process.pid), "every thread of the server has stopped")
+            yield
+        finally:
+            process.send_signal(signal.SIGCONT)
