@@ -9,7 +9,7 @@
 #define KEY_START  "etcd:{"
 #define HEAD_START "etcd\x01" /* the magic and the format version of all rows */
 
-enum { NUMBER_DIGITS = 16, FLAG_RESTORING = 1, FLAG_IMPORTING = 2 };
+enum { NUMBER_DIGITS = 16, FLAG_RESTORING = 1, FLAG_REWOUND = 2 };
 
 static const char digits[] = "0123456789abcdef";
 
@@ -91,6 +91,7 @@ void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revis
 {
     uint64_t known = max_of((uint64_t)head->revision, (uint64_t)known_revision);
     head->epoch = epoch;
+    head->is_rewound = false;
     head->revision = (int64_t)version_floor(known, clock_us);
     head->compacted = head->revision;
     memset(head->turns, 0, sizeof(head->turns));
@@ -100,14 +101,14 @@ void etcd_head_encode(const struct etcd_head *head, struct buf *out)
 {
     buf_append(out, HEAD_START, strlen(HEAD_START));
     put_u8(out, (uint8_t)((head->is_restoring ? FLAG_RESTORING : 0) |
-                          (head->is_importing ? FLAG_IMPORTING : 0)));
+                          (head->is_rewound ? FLAG_REWOUND : 0)));
     put_u64(out, head->id);
     put_u64(out, head->epoch);
     put_u64(out, head->position);
     put_u64(out, (uint64_t)head->revision);
     put_u64(out, (uint64_t)head->compacted);
     put_u64(out, head->swept);
-    put_u64(out, head->recovery);
+    put_u64(out, head->importing_from);
     put_u64(out, head->commit);
     for (size_t i = 0; i < ETCD_TURNS_MAX; i++) {
         put_u32(out, head->turns[i]);
@@ -120,20 +121,20 @@ bool etcd_head_decode(struct bytes bytes, struct etcd_head *out)
     struct bytes start = get_bytes(&reader, strlen(HEAD_START));
     uint8_t flags = get_u8(&reader);
     *out = (struct etcd_head){.is_restoring = (flags & FLAG_RESTORING) != 0,
-                              .is_importing = (flags & FLAG_IMPORTING) != 0};
+                              .is_rewound = (flags & FLAG_REWOUND) != 0};
     out->id = get_u64(&reader);
     out->epoch = get_u64(&reader);
     out->position = get_u64(&reader);
     out->revision = (int64_t)get_u64(&reader);
     out->compacted = (int64_t)get_u64(&reader);
     out->swept = get_u64(&reader);
-    out->recovery = get_u64(&reader);
+    out->importing_from = get_u64(&reader);
     out->commit = get_u64(&reader);
     for (size_t i = 0; i < ETCD_TURNS_MAX; i++) {
         out->turns[i] = get_u32(&reader);
     }
     return reader_done(&reader) && bytes_equal(start, bytes_of_string(HEAD_START)) &&
-           flags <= (FLAG_RESTORING | FLAG_IMPORTING) && out->revision > 0 &&
+           flags <= (FLAG_RESTORING | FLAG_REWOUND) && out->revision > 0 &&
            out->revision < INT64_MAX / 2 && out->compacted <= out->revision &&
            out->position < INT64_MAX && out->swept <= out->position;
 }

@@ -29,12 +29,12 @@ struct etcd_head {
     uint64_t position; /* of the next record */
     int64_t revision;
     int64_t compacted;
-    uint64_t swept;    /* the rows that records before this position have superseded are deleted */
-    uint64_t recovery; /* identifies the last forced recovery that `revision` accounts for */
-    uint64_t commit;   /* random; lets a gateway recognize its own commit */
+    uint64_t swept; /* the rows that records before this position have superseded are deleted */
+    uint64_t importing_from; /* a source cluster's ID: only the importer may use the keyspace */
+    uint64_t commit;         /* random; lets a gateway recognize its own commit */
     uint32_t turns[ETCD_TURNS_MAX]; /* the IDs of the gateways that write next, then zeros */
     bool is_restoring;              /* gateways refuse all calls */
-    bool is_importing;              /* the same, but the importer may write */
+    bool is_rewound; /* a forced recovery may have lost commits: a gateway must renew the head */
 };
 /* That of an empty keyspace. */
 struct etcd_head etcd_head_first(uint64_t id);

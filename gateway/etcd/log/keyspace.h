@@ -11,15 +11,10 @@ struct etcd_keyspace;
 
 /* The client has the gateway's own credentials. */
 void etcd_keyspaces_init(struct skv_client *client, uint32_t timeout_ms);
-/* Neither may suspend. */
-struct etcd_keyspace_hooks {
-    void (*opened)(struct etcd_keyspace *keyspace); /* once, after its first load */
-    /* A hint, which may be late or missing. ID 0: hints were lost, or the keyspace was reloaded. */
-    void (*lease_expired)(struct etcd_keyspace *keyspace, int64_t id);
-};
-void etcd_keyspaces_set_hooks(struct etcd_keyspace_hooks hooks);
-/* Lets this process use keyspaces that are marked as importing. Others get ETCD_RESTORING. */
-void etcd_keyspaces_act_as_importer(void);
+/* `opened` runs once for each keyspace, after its first load. It must not suspend. */
+void etcd_keyspaces_on_open(void (*opened)(struct etcd_keyspace *keyspace));
+/* Lets this process use keyspaces that are being imported. */
+void etcd_keyspaces_allow_importing(void);
 /* Suspends until it is loaded. It creates only the default keyspace. *out stays valid until the exit. */
 enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out);
 struct bytes etcd_keyspace_name(const struct etcd_keyspace *keyspace);
@@ -30,6 +25,8 @@ enum etcd_error etcd_keyspace_health(const struct etcd_keyspace *keyspace);
 /* The newest committed state that is known. A reload replaces both, so ask again after suspending. */
 const struct etcd_head *etcd_keyspace_head(const struct etcd_keyspace *keyspace);
 const struct etcd_index *etcd_keyspace_index(const struct etcd_keyspace *keyspace);
+/* The oldest revision whose state and changes are still stored. It follows a compaction after a delay. */
+int64_t etcd_keyspace_retained(const struct etcd_keyspace *keyspace);
 struct etcd_response_header etcd_keyspace_header(const struct etcd_keyspace *keyspace,
                                                  int64_t revision);
 

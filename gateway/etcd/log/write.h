@@ -40,10 +40,10 @@ void etcd_batch_revoke(struct etcd_batch *batch, int64_t id, bool if_expired);
 /* ---- for the importer ---- */
 
 /* The keyspace, and this write's further changes, get this revision, unless it is below the current one. */
-void etcd_batch_raise_revision(struct etcd_batch *batch, int64_t revision);
-/* A put with the key, create_revision, version and lease of `record`. */
+void etcd_batch_raise(struct etcd_batch *batch, int64_t revision);
+/* Raises the revision to that of `record`, a put or delete, and adds it with its other fields. */
 void etcd_batch_import(struct etcd_batch *batch, const struct etcd_record *record,
                        struct bytes value);
-void etcd_batch_set_importing(struct etcd_batch *batch, bool is_importing);
+void etcd_batch_set_importing(struct etcd_batch *batch, uint64_t source_id);
 
 #endif
