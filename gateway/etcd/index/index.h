@@ -15,6 +15,8 @@ bool etcd_keys_contain(struct etcd_keys keys, struct bytes key);
 
 struct etcd_index *etcd_index_create(void);
 void etcd_index_destroy(struct etcd_index *index);
+/* Frees a part, in about a millisecond. Repeat it, and call nothing else, until it returns true. */
+bool etcd_index_destroy_step(struct etcd_index *index);
 uint64_t etcd_index_memory_bytes(const struct etcd_index *index);
 uint64_t
 etcd_index_stored_bytes(const struct etcd_index *index); /* keys and values of all records */
@@ -24,7 +26,7 @@ etcd_index_stored_bytes(const struct etcd_index *index); /* keys and values of a
 void etcd_index_append(struct etcd_index *index, const struct etcd_record *record);
 /* Commits the records before `position`. */
 void etcd_index_commit(struct etcd_index *index, uint64_t position);
-/* Removes the tentative records from `position` on. */
+/* Removes the tentative records from `position` on. Each takes about as long as its append. */
 void etcd_index_roll_back(struct etcd_index *index, uint64_t position);
 
 /* Gets a temporary record, whose key lives until the index changes. False stops the visit. */
@@ -37,8 +39,14 @@ bool etcd_index_get(const struct etcd_index *index, struct bytes key, int64_t re
 /* In key order. */
 void etcd_index_range(const struct etcd_index *index, struct etcd_keys keys, int64_t revision,
                       etcd_visit_fn visit, void *context);
-/* Takes logarithmic time, plus the lesser of the keys and the changes since `revision`. */
+/* Takes logarithmic time, plus time for each change to `keys` since `revision`. */
 int64_t etcd_index_count(const struct etcd_index *index, struct etcd_keys keys, int64_t revision);
+/* These do about a millisecond of the same work. They return the key at which to continue, which
+ * lives until the index changes. It is empty at the end, and if `visit` has returned false. */
+struct bytes etcd_index_range_step(const struct etcd_index *index, struct etcd_keys keys,
+                                   int64_t revision, etcd_visit_fn visit, void *context);
+struct bytes etcd_index_count_step(const struct etcd_index *index, struct etcd_keys keys,
+                                   int64_t revision, int64_t *total); /* adds to *total */
 
 /* ---- history ---- */
 
@@ -59,5 +67,20 @@ void etcd_index_leases(const struct etcd_index *index, enum etcd_view view, etcd
 /* In key order. */
 void etcd_index_lease_keys(const struct etcd_index *index, enum etcd_view view, int64_t id,
                            etcd_visit_fn visit, void *context);
+/* To continue a visit that has stopped. Both include `first`. Leases are in the order of their IDs. */
+void etcd_index_leases_from(const struct etcd_index *index, enum etcd_view view, int64_t first,
+                            etcd_visit_fn visit, void *context);
+void etcd_index_lease_keys_from(const struct etcd_index *index, enum etcd_view view, int64_t id,
+                                struct bytes first, etcd_visit_fn visit, void *context);
+
+/* ---- garbage ---- */
+
+/* Visits the records that no read or watch from revision `compacted` on needs: superseded puts, deletes,
+ * and the records of revoked leases. Only committed records before `position` make others unnecessary.
+ * Deleting any prefix of them leaves a valid log. Takes constant time for each visited record. */
+void etcd_index_garbage(const struct etcd_index *index, int64_t compacted, uint64_t position,
+                        etcd_visit_fn visit, void *context);
+/* Frees a record that etcd_index_garbage has visited. Call it after the visit, in the same order. */
+void etcd_index_drop(struct etcd_index *index, uint64_t position);
 
 #endif
