@@ -11,7 +11,7 @@
 
 enum { STEP_ENTRIES = 8192, STEP_LEAVES = 256, ALLOCATOR_BYTES = 16 };
 
-/* Only KEYS, LEASES and ATTACHED keep their summaries current. */
+/* Only LEASE_LOG, KEYS, LEASES and ATTACHED keep their summaries current. */
 enum tree {
     KEY_LOG,   /* owns the puts and deletes */
     LEASE_LOG, /* owns the grants and revocations */
@@ -208,10 +208,11 @@ static void set_end(struct etcd_index *index, struct entry *entry,
     }
     entry->end = end;
     entry_tree_toggled(&index->trees[TREES_OF[entry->kind].versions], cursor);
-    if (is_attached(entry)) {
-        struct entry_cursor attached;
-        seek(index, ATTACHED, entry, &attached);
-        entry_tree_toggled(&index->trees[ATTACHED], &attached);
+    if (is_attached(entry) || entry->kind == ETCD_RECORD_GRANT) {
+        enum tree tree = is_attached(entry) ? ATTACHED : LEASE_LOG;
+        struct entry_cursor other;
+        seek(index, tree, entry, &other);
+        entry_tree_toggled(&index->trees[tree], &other);
     }
 }
 
@@ -458,6 +459,14 @@ void etcd_index_lease_keys(const struct etcd_index *index, enum etcd_view view, 
                            etcd_visit_fn visit, void *context)
 {
     etcd_index_lease_keys_from(index, view, id, BYTES_EMPTY, visit, context);
+}
+
+void etcd_index_grants(const struct etcd_index *index, uint64_t position, etcd_visit_fn visit,
+                       void *context)
+{
+    struct entry_probe from = {.order = ENTRY_BY_POSITION, .position = position};
+    struct reader reader = reader_of(index, ETCD_COMMITTED, visit, context);
+    read_tree(&index->trees[LEASE_LOG], &from, NULL, &reader);
 }
 
 /* ---- garbage ---- */

@@ -72,6 +72,9 @@ void etcd_index_leases_from(const struct etcd_index *index, enum etcd_view view,
                             etcd_visit_fn visit, void *context);
 void etcd_index_lease_keys_from(const struct etcd_index *index, enum etcd_view view, int64_t id,
                                 struct bytes first, etcd_visit_fn visit, void *context);
+/* The committed, unrevoked grants from `position` on, in their order. */
+void etcd_index_grants(const struct etcd_index *index, uint64_t position, etcd_visit_fn visit,
+                       void *context);
 
 /* ---- garbage ---- */
 
