@@ -47,6 +47,8 @@ enum method_for {
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)                               \
     METHOD(KV_COUNT_KEYS, count_keys, "/shardkv.v1.Kv/CountRedisKeys",                             \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)                               \
+    METHOD(KV_ETCD_ACCESS, etcd_access, "/shardkv.v1.Kv/CheckEtcdAccess",                          \
+           METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_USER)                               \
     METHOD(KV_FILL, fill, "/shardkv.v1.Kv/Fill",                                                   \
            METHOD_BY_REPLICAS, METHOD_NEEDS_LEADER, METHOD_FOR_KEYS)                               \
     METHOD(KV_WATCH, watch, "/shardkv.v1.Kv/Watch",                                                 \

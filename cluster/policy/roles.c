@@ -165,6 +165,11 @@ static bool begins_within(struct bytes prefix, struct bytes start)
     return right;
 }
 
+const struct roles_role *roles_find_role(const struct roles *roles, const char *name)
+{
+    return find_role(roles, name);
+}
+
 bool roles_range_is_within(const struct roles_range *range, struct bytes prefix)
 {
     return prefix.size == 0 || bytes_has_prefix(range->prefix, prefix) ||

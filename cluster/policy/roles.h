@@ -99,6 +99,7 @@ bool roles_follow(const struct roles *next, const struct roles *known);
 
 /* NULL: there is none. */
 const struct roles_user *roles_find_user(const struct roles *roles, const char *name);
+const struct roles_role *roles_find_role(const struct roles *roles, const char *name);
 /* All that a user may do with some key; 0 for NULL. Those of an administrator include READ and
  * WRITE. */
 uint32_t roles_rights(const struct roles *roles, const struct roles_user *user);

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "cluster/policy/backup_user.h"
+#include "proto/etcd/prefix.h"
 #include "proto/keys/redis_event_keys.h"
 #include "proto/keys/redis_guard_keys.h"
 #include "server/auth/audit.h"
@@ -357,14 +358,22 @@ struct judgement {
     struct bytes key;
 };
 
+/* A node's etcd gateway has the node's certificate, and serves every keyspace. */
+static bool may_access(const struct rules *rules, const struct who *who, enum right right,
+                       const struct roles_range *range)
+{
+    return roles_may_range(&rules->roles, who->user, right, range) ||
+           ((rights_of(rules, who) & RIGHT_NODE) != 0 &&
+            roles_range_is_within(range, bytes_of_string(ETCD_ALL_KEYSPACES)));
+}
+
 /* claim_fn */
 static bool judge_claim(void *context, const struct claim *claim)
 {
     struct judgement *judgement = context;
     judgement->refused = !MUTANT(key_permission_not_checked) &&
                          !(claim->or_server && judgement->who->is_server) &&
-                         !roles_may_range(&judgement->rules->roles, judgement->who->user,
-                                          claim->right, &claim->range);
+                         !may_access(judgement->rules, judgement->who, claim->right, &claim->range);
     if (judgement->refused) {
         judgement->key = claim->range.prefix;
         refuse_claim(judgement->who, claim, judgement->text);
@@ -766,8 +775,7 @@ bool auth_may_use_part(struct auth *auth, const struct rpc_caller *caller, struc
 static bool judge_as_write(void *context, const struct claim *claim)
 {
     struct judgement *judgement = context;
-    judgement->refused = !roles_may_range(&judgement->rules->roles, judgement->who->user,
-                                          RIGHT_WRITE, &claim->range);
+    judgement->refused = !may_access(judgement->rules, judgement->who, RIGHT_WRITE, &claim->range);
     return !judgement->refused;
 }
 

@@ -6,7 +6,6 @@
 #include "server/auth/auth.h"
 
 #include <ctype.h>
-#include <stdlib.h>
 
 enum { DATABASE_DIGITS_MAX = 2 };
 
@@ -35,18 +34,12 @@ struct user_view {
     struct map_view view;
 };
 
-static int compare_role(const void *name, const void *role)
-{
-    return strcmp(name, ((const struct roles_role *)role)->name);
-}
-
 static void add_permissions(void *context, const struct roles *roles)
 {
     struct user_view *out = context;
     const struct roles_user *user = roles_find_user(roles, out->name);
-    for (uint32_t i = 0; user != NULL && roles->role_count > 0 && i < user->role_count; i++) {
-        const struct roles_role *role =
-            bsearch(user->roles[i], roles->roles, roles->role_count, sizeof(*role), compare_role);
+    for (uint32_t i = 0; user != NULL && i < user->role_count; i++) {
+        const struct roles_role *role = roles_find_role(roles, user->roles[i]);
         for (uint32_t k = 0; role != NULL && k < role->permission_count; k++) {
             const struct roles_permission *permission = &role->permissions[k];
             struct bytes granted = bytes_of(permission->prefix, permission->prefix_size);

@@ -189,6 +189,7 @@ int service__add_hold(struct kv_service *service, struct rpc_server *server);
 int service__add_snapshot(struct kv_service *service, struct rpc_server *server);
 int service__add_clock(struct kv_service *service, struct rpc_server *server);
 int service__add_count_keys(struct kv_service *service, struct rpc_server *server);
+int service__add_etcd_access(struct kv_service *service, struct rpc_server *server);
 int service__add_fill(struct kv_service *service, struct rpc_server *server);
 int service__add_watch(struct kv_service *service, struct rpc_server *server);
 

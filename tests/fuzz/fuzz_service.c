@@ -10,6 +10,7 @@
 
 #include "base/crc32c.h"
 #include "fuzz/service_host.h"
+#include "proto/etcd/messages_access.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_clock.h"
@@ -230,6 +231,8 @@ static void check_answer(const char *method, struct bytes answer)
         CHECK_ANSWER(hold_response);
     } else if (IS(METHOD_KV_SNAPSHOT)) {
         CHECK_ANSWER_DEINIT(snapshot_response);
+    } else if (IS(METHOD_KV_ETCD_ACCESS)) {
+        CHECK_ANSWER(etcd_access_response);
     } else if (IS(METHOD_KV_CLOCK)) {
         CHECK_ANSWER(clock_response);
     } else if (IS(METHOD_KV_COUNT_KEYS)) {
@@ -344,6 +347,8 @@ static void seed_kv(const char *method, struct buf *out)
                                                                    .shards = shards,
                                                                    .coordinators = shards},
                                     out);
+    } else if (IS(METHOD_KV_ETCD_ACCESS)) {
+        msg_etcd_access_request_encode(&(struct msg_etcd_access_request){header, key, key}, out);
     } else if (IS(METHOD_KV_CLOCK)) {
         msg_clock_request_encode(&(struct msg_clock_request){header}, out);
     } else if (IS(METHOD_KV_COUNT_KEYS)) {

@@ -7,6 +7,14 @@
 
 #include <openssl/types.h>
 
+struct etcd_access_options {
+    struct skv_client *client;
+    const char *default_keyspace; /* must stay valid */
+    bool allows_anonymous;
+    uint32_t timeout_ms;
+};
+void etcd_access_init(const struct etcd_access_options *options);
+
 /* Connections with the same certificate share one. Its fields change when the access rules do. */
 struct etcd_access {
     struct etcd_status refusal; /* code 0: the client may read the keyspace */

@@ -70,6 +70,7 @@ def inputs():
             {"parts": [bytes([2 << 3, SHARD, 8 << 3 | 2]) + sized(PREFIX + b"large")] * 32}],
         "CountRedisKeys": [{"shard": SHARD, "shards": b"\xff" * 2048, "prefix": PREFIX, "databases": 0xffff,
                             "excluded": sized(PREFIX + b"0:") * 8000}],
+        "CheckEtcdAccess": [{"default_keyspace": b"default", "clients": sized(b"\1" * 500) * 64}],
         "Hold": [{"shard": SHARD}],
         "Snapshot": [{**observe, "keys": KEYS}, {**observe, "prefix": PREFIX},
                      {"step": "SNAPSHOT_STEP_ADD_KEYS", "id": 2, "keys": KEYS, "key_count": 4 * MIB}],
