@@ -11,6 +11,8 @@
 
 struct message_type;
 
+enum { MESSAGE_DEPTH_MAX = 64 }; /* levels of submessages; a nested transaction takes two */
+
 /* Memory that is freed together. A zeroed arena is empty. */
 struct message_arena {
     struct message_chunk *chunks;
@@ -20,7 +22,8 @@ void *message_arena_alloc(struct message_arena *arena, size_t size); /* zeroed *
 struct bytes message_arena_copy(struct message_arena *arena, struct bytes bytes);
 void message_arena_deinit(struct message_arena *arena);
 
-/* The result borrows from `bytes` and `arena`. NULL: it is malformed or exceeds a limit; see *why. */
+/* The result borrows from `bytes` and `arena`. NULL: it is malformed or exceeds a limit, and
+ * *why says so until the thread decodes again. The result takes at most 12 times the input, plus 256 KiB. */
 void *message_decode(const struct message_type *type, struct bytes bytes,
                      struct message_arena *arena, const char **why);
 void *message_decode_json(const struct message_type *type, struct bytes bytes,
