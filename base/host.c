@@ -63,3 +63,8 @@ enum host_scope host_scope_of(const char *address)
     }
     return local ? HOST_LOCAL : HOST_REMOTE;
 }
+
+bool host_is_wildcard(const char *address)
+{
+    return strncmp(address, "0.0.0.0:", 8) == 0 || strncmp(address, "[::]:", 5) == 0;
+}

@@ -3,6 +3,8 @@
 #ifndef BASE_HOST_H
 #define BASE_HOST_H
 
+#include <stdbool.h>
+
 enum host_scope {
     HOST_LOOPBACK,      /* a loopback IP address, or a name that means one, such as localhost */
     HOST_LOOPBACK_NAME, /* any other name that this machine resolves only to loopback addresses */
@@ -11,5 +13,7 @@ enum host_scope {
 };
 
 enum host_scope host_scope_of(const char *address);
+/* Whether it stands for all interfaces. */
+bool host_is_wildcard(const char *address);
 
 #endif

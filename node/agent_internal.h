@@ -7,6 +7,7 @@
  *     replicas/G-R/       the --data of replica R of group G; group 0 is the controllers
  *     replicas/G-R.conf   its --config, generated
  *     gateway.conf        the --config of the Redis gateway, generated
+ *     etcd-gateway.conf   the same for the etcd gateway
  *     sync-probe          rewritten to measure the disk
  *     copy                empty; the directory is a clone, and may not change its address
  *     recoveries.json     the records of recoveries (recovery/fence.h)

@@ -1,6 +1,7 @@
 /* See child.h. */
 #include "node/child.h"
 
+#include "base/host.h"
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
 #include "base/min_max.h"
@@ -17,7 +18,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { SETTINGS_BYTES_MAX = 128 * 1024, EXIT_NOT_STARTED = 127 };
+enum { SETTINGS_BYTES_MAX = 128 * 1024, GATEWAY_BYTES_MIN = 96 << 20, EXIT_NOT_STARTED = 127 };
 
 /* The flags that the node sets. Neither a settings file nor the environment may. */
 static const char *const reserved[] = {
@@ -31,9 +32,11 @@ static const char *const reserved[] = {
 static const char *const memory_flags[] = {"memory", NULL};
 static const char *const compaction_flags[] = {"compaction-threads", NULL};
 
-/* The gateway has the node's certificate, so its clients must never act as its own user. */
+/* A gateway has the node's certificate, so its clients must never act as its own user. */
 static const char *const anonymous_flags[] = {"allow-anonymous", NULL};
 static const char *const listen_tls_flags[] = {"listen-tls-cert", "listen-tls-key", NULL};
+static const char *const client_ca_flags[] = {"listen-tls-ca", NULL};
+static const char *const advertise_flags[] = {"advertise-client-url", NULL};
 
 /* Heartbeats are most of an idle replica's work, and a node has several replicas, so it sends them
  * less often than a lone server. It leaves the timing alone if the operator sets any part of it. That
@@ -152,8 +155,9 @@ static pid_t spawn(struct words *arguments, int log_fd, int ring_fd)
 void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
                 char out[VFS_PATH_BYTES_MAX])
 {
-    if (child_kind_of(name) == CHILD_GATEWAY) {
-        (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/gateway%s", common->options.dir, suffix);
+    if (child_is_gateway(name)) {
+        (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/%s%s", common->options.dir,
+                       node_gateways[name.group_id].file, suffix);
         return;
     }
     (void)snprintf(out, VFS_PATH_BYTES_MAX, "%s/replicas/%" PRIu64 "-%" PRIu64 "%s",
@@ -189,13 +193,27 @@ static void add_replica_arguments(const struct child_common *common,
     }
 }
 
-static void add_gateway_arguments(const struct supervisor_options *options, const struct buf *extra,
-                                  struct words *words)
+static void add_gateway_arguments(const struct supervisor_options *options, uint64_t id,
+                                  const struct buf *extra, struct words *words)
 {
-    add(words, "--listen=%s", options->settings->redis_listen);
-    if (options->tls->ca != NULL && find_setting(extra, listen_tls_flags).size == 0) {
+    const char *listen = options->settings->gateways[id].listen;
+    bool is_secure = options->tls->ca != NULL;
+    bool has_own_tls = find_setting(extra, listen_tls_flags).size > 0;
+    add(words, "--listen=%s", listen);
+    if (is_secure && !has_own_tls) {
         add(words, "--listen-tls-cert=%s", options->tls->certificate);
         add(words, "--listen-tls-key=%s", options->tls->key);
+    }
+    if (is_secure && node_gateways[id].identifies_by_certificate) {
+        add(words, "--listen-tls-ca=%s", options->tls->ca);
+    }
+    /* The node's certificate is valid for the host of its address. */
+    if (node_gateways[id].advertises_url && host_is_wildcard(listen) &&
+        find_setting(extra, advertise_flags).size == 0) {
+        add(words, "--advertise-client-url=%s://%.*s%s",
+            is_secure || has_own_tls ? "https" : "http",
+            (int)(strrchr(options->address, ':') - options->address), options->address,
+            strrchr(listen, ':'));
     }
 }
 
@@ -216,8 +234,8 @@ static void add_arguments(const struct child_common *common, const struct replic
     const struct agent_settings *settings = options->settings;
     enum child_kind kind = child_kind_of(spec->name);
     add(words, "%s", common->programs[kind]);
-    if (kind == CHILD_GATEWAY) {
-        add_gateway_arguments(options, extra, words);
+    if (child_is_gateway(spec->name)) {
+        add_gateway_arguments(options, spec->name.group_id, extra, words);
     } else {
         add_replica_arguments(common, spec, words);
     }
@@ -298,17 +316,25 @@ bool child_find_programs(struct child_common *common)
     char self[SELF_BYTES_MAX];
     find_self(self);
     memcpy(common->programs[CHILD_SERVER], self, strlen(self) + 1);
-    return find_sibling(self, "shardctrler", common->programs[CHILD_CONTROLLER]) &&
-           (common->options.settings->redis_listen == NULL ||
-            find_sibling(self, "shardkv-redis", common->programs[CHILD_GATEWAY]));
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        if (common->options.settings->gateways[id].listen != NULL &&
+            !find_sibling(self, node_gateways[id].program,
+                          common->programs[CHILD_FIRST_GATEWAY + id])) {
+            return false;
+        }
+    }
+    return find_sibling(self, "shardctrler", common->programs[CHILD_CONTROLLER]);
 }
 
 static bool program_accepts(const struct child_common *common, enum child_kind kind,
                             const char *path, const struct buf *text)
 {
     struct words words = {0};
-    const struct replica_spec spec = {.name = {kind == CHILD_SERVER, kind != CHILD_GATEWAY},
-                                      .port_offset = TOPOLOGY_PORT_FIRST};
+    struct replica_spec spec = {.name = {kind == CHILD_SERVER, 1},
+                                .port_offset = TOPOLOGY_PORT_FIRST};
+    if (kind >= CHILD_FIRST_GATEWAY) {
+        spec.name = (struct replica_name){.group_id = kind - CHILD_FIRST_GATEWAY};
+    }
     add_arguments(common, &spec, text, &words);
     add(&words, "--config=%s", path);
     add(&words, "--check");
@@ -320,7 +346,9 @@ static bool program_accepts(const struct child_common *common, enum child_kind k
 static bool read_settings(const struct child_common *common, enum child_kind kind, struct buf *out)
 {
     const struct agent_settings *settings = common->options.settings;
-    const char *path = kind == CHILD_GATEWAY      ? settings->redis_config
+    const struct node_gateway *gateway =
+        kind >= CHILD_FIRST_GATEWAY ? &node_gateways[kind - CHILD_FIRST_GATEWAY] : NULL;
+    const char *path = gateway != NULL ? settings->gateways[kind - CHILD_FIRST_GATEWAY].config
                        : kind == CHILD_CONTROLLER ? settings->controller_config
                                                   : settings->server_config;
     if (path == NULL) {
@@ -334,15 +362,19 @@ static bool read_settings(const struct child_common *common, enum child_kind kin
     *buf_reserve(out, 1) = '\0';
     struct bytes name = find_setting(out, reserved);
     name = name.size == 0 && kind == CHILD_SERVER ? find_setting(out, memory_flags) : name;
+    if (name.size == 0 && gateway != NULL && gateway->identifies_by_certificate &&
+        common->options.tls->ca != NULL) {
+        name = find_setting(out, client_ca_flags);
+    }
     if (name.size > 0) {
         server_main_complain("%s: the node sets '%.*s' itself; remove that line", path,
                              (int)name.size, (const char *)name.data);
         return false;
     }
-    if (kind == CHILD_GATEWAY && find_setting(out, anonymous_flags).size > 0) {
+    if (gateway != NULL && find_setting(out, anonymous_flags).size > 0) {
         server_main_complain("%s: with 'allow-anonymous', clients would act as this node; run "
-                             "shardkv-redis separately, with a user of its own",
-                             path);
+                             "%s separately, with a user of its own",
+                             path, gateway->program);
         return false;
     }
     return program_accepts(common, kind, path, out);
@@ -384,16 +416,33 @@ uint64_t child_disk_reserve(const struct child_common *common)
                         SERVER_DISK_RESERVE_DEFAULT);
 }
 
+/* The gateways divide their default share equally. */
+static uint64_t gateway_memory(const struct child_common *common, enum child_kind kind)
+{
+    const struct agent_settings *settings = common->options.settings;
+    const struct buf *extra = &common->extra_settings[kind];
+    uint64_t count = 0;
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        count += settings->gateways[id].listen != NULL;
+    }
+    uint64_t share = memory_shares_default(settings->memory_bytes).gateway / max_of(count, 1);
+    /* A gateway's budget must not undercut a limit that the operator has set. */
+    uint64_t client_bytes = max_of(size_setting(extra, "total-client-memory", 0),
+                                   size_setting(extra, "client-memory", 0));
+    return size_setting(extra, "memory",
+                        max_of(max_of(share, GATEWAY_BYTES_MIN), 2 * client_bytes));
+}
+
 struct memory_shares child_memory_shares(const struct child_common *common)
 {
     const struct agent_settings *settings = common->options.settings;
-    const struct buf *gateway = &common->extra_settings[CHILD_GATEWAY];
     struct memory_shares shares = memory_shares_default(settings->memory_bytes);
-    /* The gateway's budget must not undercut a limit that the operator has set. */
-    uint64_t client_bytes = max_of(size_setting(gateway, "total-client-memory", 0),
-                                   size_setting(gateway, "client-memory", 0));
-    shares.gateway = size_setting(gateway, "memory", max_of(shares.gateway, 2 * client_bytes));
-    shares.gateway = settings->redis_listen != NULL ? shares.gateway : 0;
+    shares.gateway = 0;
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        if (settings->gateways[id].listen != NULL) {
+            shares.gateway += gateway_memory(common, CHILD_FIRST_GATEWAY + id);
+        }
+    }
     shares.controller =
         size_setting(&common->extra_settings[CHILD_CONTROLLER], "memory", shares.controller);
     return shares;
@@ -408,17 +457,17 @@ int child_write_settings(const struct child_common *common, struct replica_name 
     const struct buf *extra = &common->extra_settings[kind];
     buf_append_bytes(&text, buf_view(extra));
     buf_printf(&text, "\n# This file is generated by shardkv node.\n");
-    if (kind != CHILD_GATEWAY) {
+    if (!child_is_gateway(name)) {
         buf_printf(&text, "snapshot-rate = %" PRIu64 "\n", common->snapshot_bytes_per_s);
     }
-    if (kind != CHILD_GATEWAY && find_setting(extra, timing_flags).size == 0) {
+    if (!child_is_gateway(name) && find_setting(extra, timing_flags).size == 0) {
         buf_append_bytes(&text, bytes_of_string(TIMING));
     }
     if (find_setting(extra, memory_flags).size == 0) {
-        const uint64_t shares[] = {[CHILD_SERVER] = common->memory.replica,
-                                   [CHILD_CONTROLLER] = common->memory.controller,
-                                   [CHILD_GATEWAY] = common->memory.gateway};
-        buf_printf(&text, "memory = %" PRIu64 "\n", shares[kind]);
+        uint64_t share = kind == CHILD_SERVER       ? common->memory.replica
+                         : kind == CHILD_CONTROLLER ? common->memory.controller
+                                                    : gateway_memory(common, kind);
+        buf_printf(&text, "memory = %" PRIu64 "\n", share);
     }
     child_path(common, name, ".conf", path);
     int error = 0;

@@ -1,4 +1,4 @@
-/* The command line, environment and settings file of a replica or the Redis gateway. Main thread. */
+/* The command line, environment and settings file of a replica or a gateway. Main thread. */
 #ifndef AGENT_CHILD_H
 #define AGENT_CHILD_H
 
@@ -7,12 +7,25 @@
 
 #include <sys/types.h>
 
-enum child_kind { CHILD_SERVER, CHILD_CONTROLLER, CHILD_GATEWAY, CHILD_KIND_COUNT };
+enum child_kind {
+    CHILD_SERVER,
+    CHILD_CONTROLLER,
+    CHILD_FIRST_GATEWAY, /* plus an enum node_gateway_id */
+    CHILD_KIND_COUNT = CHILD_FIRST_GATEWAY + NODE_GATEWAY_COUNT
+};
 
-/* No replica has the ID 0, so the zeroed name stands for the gateway. */
+/* No replica has the ID 0, so such a name stands for the gateway whose ID is its `group_id`. */
+static inline bool child_is_gateway(struct replica_name name)
+{
+    return name.id == 0;
+}
+
 static inline enum child_kind child_kind_of(struct replica_name name)
 {
-    return name.id == 0 ? CHILD_GATEWAY : name.group_id == 0 ? CHILD_CONTROLLER : CHILD_SERVER;
+    if (child_is_gateway(name)) {
+        return (enum child_kind)(CHILD_FIRST_GATEWAY + name.group_id);
+    }
+    return name.group_id == 0 ? CHILD_CONTROLLER : CHILD_SERVER;
 }
 
 /* What the processes of a node have in common. */
@@ -38,7 +51,7 @@ struct memory_shares child_memory_shares(const struct child_common *common);
 /* The --disk-reserve of the data replicas. */
 uint64_t child_disk_reserve(const struct child_common *common);
 
-/* DIR/replicas/GROUP-ID or DIR/gateway, followed by `suffix`. */
+/* DIR/replicas/GROUP-ID or a gateway's DIR/FILE, followed by `suffix`. */
 void child_path(const struct child_common *common, struct replica_name name, const char *suffix,
                 char out[VFS_PATH_BYTES_MAX]);
 int child_write_settings(const struct child_common *common, struct replica_name name) MUST_USE;

@@ -38,9 +38,11 @@ static json_t *list_files(const struct agent *agent)
         (void)json_array_append_new(
             files, json_sprintf("%" PRIu64 "-%" PRIu64 ".conf", name.group_id, name.id));
     }
-    if (agent->settings.redis_listen != NULL) {
-        (void)json_array_append_new(files, json_string("gateway.conf"));
-        (void)json_array_append_new(files, json_string("gateway.prom"));
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        if (agent->settings.gateways[id].listen != NULL) {
+            (void)json_array_append_new(files, json_sprintf("%s.conf", node_gateways[id].file));
+            (void)json_array_append_new(files, json_sprintf("%s.prom", node_gateways[id].file));
+        }
     }
     return files;
 }
@@ -106,7 +108,8 @@ static int read_config(const struct agent *agent, const char *file, struct buf *
     char path[VFS_PATH_BYTES_MAX];
     struct buf text = {0};
     (void)snprintf(path, sizeof(path), "%.3900s/%s%s", agent->dir,
-                   strcmp(file, "gateway.conf") == 0 ? "" : "replicas/", file);
+                   node_gateway_of_file(file, ".conf") < NODE_GATEWAY_COUNT ? "" : "replicas/",
+                   file);
     int error = vfs_read_all(vfs_system(), path, CONFIG_BYTES_MAX, &text);
     buf_append(&text, "", 1);
     for (char *rest = (char *)text.data; error == 0 && rest != NULL;) {
@@ -134,9 +137,12 @@ static bool run_job(void *context, bool stopping)
     } else if (strcmp(job->file, "node.prom") == 0) {
         rpc_server_metrics(job->diagnostics->server, &text);
         metrics_text(&text);
-    } else if (strcmp(job->file, "gateway.prom") == 0) {
-        int port = rpc_server_port(job->diagnostics->server) + TOPOLOGY_PORT_METRICS;
-        metrics_merge(&(struct metrics_source){.port = (uint16_t)port}, 1, &text);
+    } else if (node_gateway_of_file(job->file, ".prom") < NODE_GATEWAY_COUNT) {
+        enum node_gateway_id id = node_gateway_of_file(job->file, ".prom");
+        int port = rpc_server_port(job->diagnostics->server) + TOPOLOGY_PORT_METRICS + (int)id;
+        metrics_merge(
+            &(struct metrics_source){.gateway = node_gateways[id].name, .port = (uint16_t)port}, 1,
+            &text);
     } else {
         error = read_config(agent, job->file, &text);
     }
@@ -166,7 +172,8 @@ static void serve_file(const struct diagnostics *diagnostics, struct rpc_call *c
         reply_text(call, 0, &text);
     } else if (!is_listed(diagnostics->agent, file)) {
         refusal = (struct json_reply){.error = ERR_NOT_FOUND, .text = "the node has no such file"};
-    } else if (strcmp(file, "gateway.prom") == 0 && diagnostics->agent->settings.metrics == NULL) {
+    } else if (node_gateway_of_file(file, ".prom") < NODE_GATEWAY_COUNT &&
+               diagnostics->agent->settings.metrics == NULL) {
         refusal = (struct json_reply){.error = ERR_NOT_FOUND,
                                       .text = "the gateway's metrics need --metrics on the node"};
     } else {

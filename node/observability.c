@@ -67,7 +67,7 @@ static void merge_metrics(void *context, struct buf *out)
 {
     struct agent *agent = context;
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
-    struct metrics_source sources[TOPOLOGY_NODE_REPLICAS_MAX + 1];
+    struct metrics_source sources[TOPOLOGY_NODE_REPLICAS_MAX + NODE_GATEWAY_COUNT];
     size_t count = supervisor_list(agent->supervisor, replicas);
     unsigned long base = strtoul(strrchr(agent->address, ':') + 1, NULL, 10);
     bool has_controller = false;
@@ -75,11 +75,14 @@ static void merge_metrics(void *context, struct buf *out)
         has_controller |= replicas[i].name.group_id == 0;
         sources[i] = (struct metrics_source){
             replicas[i].name.group_id, replicas[i].name.id,
-            (uint16_t)(base + replicas[i].port_offset + TOPOLOGY_PORT_METRICS)};
+            (uint16_t)(base + replicas[i].port_offset + TOPOLOGY_PORT_METRICS), NULL};
     }
-    if (agent->settings.redis_listen != NULL) {
-        sources[count++] =
-            (struct metrics_source){.port = (uint16_t)(base + TOPOLOGY_PORT_METRICS)};
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        if (agent->settings.gateways[id].listen != NULL) {
+            sources[count++] =
+                (struct metrics_source){.gateway = node_gateways[id].name,
+                                        .port = (uint16_t)(base + TOPOLOGY_PORT_METRICS + id)};
+        }
     }
     metrics_merge(sources, count, out);
     metrics_one(out, "shardkv_node_heartbeat_ok", METRIC_GAUGE,

@@ -33,8 +33,10 @@ static struct recent_log *find(const char *file)
 
 static struct recent_log log_of(struct replica_name name)
 {
-    struct recent_log log = {.file = "gateway.log"};
-    if (child_kind_of(name) != CHILD_GATEWAY) {
+    struct recent_log log = {0};
+    if (child_is_gateway(name)) {
+        (void)snprintf(log.file, sizeof(log.file), "%s.log", node_gateways[name.group_id].file);
+    } else {
         (void)snprintf(log.file, sizeof(log.file), "%" PRIu64 "-%" PRIu64 ".log", name.group_id,
                        name.id);
     }

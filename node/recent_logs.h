@@ -16,7 +16,7 @@ int recent_logs_open(struct replica_name name);
 /* The replica is deleted, so its ring may be dropped. Main thread. */
 void recent_logs_retire(struct replica_name name);
 
-/* gives an array of file names: "node.log", "gateway.log" and "GROUP-ID.log". */
+/* gives an array of file names: "node.log", "GROUP-ID.log" and those of the gateways. */
 json_t *recent_logs_list(void);
 /* False: there is no such log. */
 bool recent_logs_read(const char *file, struct buf *out);

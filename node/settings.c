@@ -11,7 +11,7 @@
 #include <netdb.h>
 #include <unistd.h>
 
-enum { FLAG_COUNT = 23, WHY_BYTES = 2048 };
+enum { FLAG_COUNT = 25, WHY_BYTES = 2048 };
 #define MEMORY_BYTES_MIN (TOPOLOGY_NODE_OVERHEAD_BYTES + TOPOLOGY_REPLICA_BYTES_MIN)
 
 static const char EXAMPLES[] =
@@ -32,6 +32,8 @@ struct texts {
 static void describe_flags(struct agent_settings *s, struct texts *texts,
                            struct flag rows[FLAG_COUNT])
 {
+    struct gateway_settings *redis = &s->gateways[NODE_GATEWAY_REDIS];
+    struct gateway_settings *etcd = &s->gateways[NODE_GATEWAY_ETCD];
     const struct flag flags[] = {
         {"data", FLAG_STRING, &s->data, 0, 0, true, "SHARDKV_DATA", "DIR",
          "directory for all data and credentials of this node, created if missing"},
@@ -71,11 +73,16 @@ static void describe_flags(struct agent_settings *s, struct texts *texts,
          "further settings for the data replicas, in the format of `shardkv --config`"},
         {"controller-config", FLAG_STRING, &s->controller_config, 0, 0, false, NULL, "FILE",
          "further settings for a controller, in the format of `shardctrler --config`"},
-        {"redis-listen", FLAG_STRING, &s->redis_listen, 0, 0, false, "SHARDKV_REDIS_LISTEN", "ADDR",
+        {"redis-listen", FLAG_STRING, &redis->listen, 0, 0, false, "SHARDKV_REDIS_LISTEN", "ADDR",
          "HOST:PORT on which to run a gateway for Redis clients; disabled if not set. In a secure "
          "cluster, it requires TLS and AUTH"},
-        {"redis-config", FLAG_STRING, &s->redis_config, 0, 0, false, NULL, "FILE",
+        {"redis-config", FLAG_STRING, &redis->config, 0, 0, false, NULL, "FILE",
          "further settings for that gateway, in the format of `shardkv-redis --config`"},
+        {"etcd-listen", FLAG_STRING, &etcd->listen, 0, 0, false, "SHARDKV_ETCD_LISTEN", "ADDR",
+         "HOST:PORT on which to run a gateway for etcd clients; disabled if not set. In a secure "
+         "cluster, clients need a certificate from the cluster's CA"},
+        {"etcd-config", FLAG_STRING, &etcd->config, 0, 0, false, NULL, "FILE",
+         "further settings for that gateway, in the format of `shardkv-etcd --config`"},
         {"log-level", FLAG_STRING, &s->log_level, 0, 0, false, "SHARDKV_LOG_LEVEL", "WORD",
          "log level of the node and its replicas: debug, info, warn or error"},
         {"log-format", FLAG_STRING, &s->log_format, 0, 0, false, "SHARDKV_LOG_FORMAT", "WORD",
@@ -156,9 +163,21 @@ static bool is_zone(const char *zone)
     return valid;
 }
 
-static bool is_wildcard(const char *address)
+static const char *find_gateway_problem(const struct agent_settings *s)
 {
-    return strncmp(address, "0.0.0.0:", 8) == 0 || strncmp(address, "[::]:", 5) == 0;
+    static char text[64];
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        const char *name = node_gateways[id].name;
+        if (s->gateways[id].listen != NULL && parse_address(s->gateways[id].listen) != 0) {
+            (void)snprintf(text, sizeof(text), "--%s-listen: expected HOST:PORT", name);
+            return text;
+        }
+        if (s->gateways[id].config != NULL && s->gateways[id].listen == NULL) {
+            (void)snprintf(text, sizeof(text), "--%s-config requires --%s-listen", name, name);
+            return text;
+        }
+    }
+    return NULL;
 }
 
 /* Returns a static sentence, or NULL. */
@@ -178,7 +197,7 @@ static const char *find_problem(const struct agent_settings *s)
     if (s->listen != NULL && topology_parse_address(bytes_of_string(s->listen), address) != 0) {
         return "--listen: expected HOST or HOST:PORT with a port up to 65436";
     }
-    if (s->listen != NULL && is_wildcard(address)) {
+    if (s->listen != NULL && host_is_wildcard(address)) {
         return "--listen: other machines connect to this address, so use this machine's name or "
                "IP address; with a name, the node listens on all interfaces";
     }
@@ -192,11 +211,8 @@ static const char *find_problem(const struct agent_settings *s)
     if (s->metrics != NULL && parse_listen_address(s->metrics) != 0) {
         return "--metrics: expected HOST:PORT";
     }
-    if (s->redis_listen != NULL && parse_address(s->redis_listen) != 0) {
-        return "--redis-listen: expected HOST:PORT";
-    }
-    if (s->redis_config != NULL && s->redis_listen == NULL) {
-        return "--redis-config requires --redis-listen";
+    if (find_gateway_problem(s) != NULL) {
+        return find_gateway_problem(s);
     }
     if (s->zone != NULL && !is_zone(s->zone)) {
         return "--zone: use up to 63 bytes of UTF-8 text, without control characters";

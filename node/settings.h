@@ -6,11 +6,17 @@
 #include "base/rpc/rpc.h"
 #include "cluster/control/join_token.h"
 #include "cluster/placement/topology.h"
+#include "node/gateways/gateways.h"
 #include "server/server_main.h"
 
 #include <jansson.h>
 
 enum { AGENT_JOIN_MAX = 16 };
+
+struct gateway_settings {
+    const char *listen; /* NULL: it does not run */
+    const char *config;
+};
 
 struct agent_settings {
     struct flag_file config; /* some of the texts point into it */
@@ -26,8 +32,7 @@ struct agent_settings {
     bool insecure;
     const char *server_config;
     const char *controller_config;
-    const char *redis_listen; /* NULL: no gateway */
-    const char *redis_config;
+    struct gateway_settings gateways[NODE_GATEWAY_COUNT];
     const char *log_level;
     const char *log_format;
     uint64_t cpu_priority;

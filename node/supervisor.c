@@ -46,7 +46,8 @@ struct supervisor {
     struct worker *deleter;
     pthread_mutex_t mutex; /* held while the main thread changes the array or a status */
     ARRAY(struct child) children;
-    struct child gateway; /* not among `children`, because the controllers do not assign it */
+    /* Not among `children`, because the controllers do not assign them. */
+    struct child gateways[NODE_GATEWAY_COUNT];
 };
 
 static struct child *find(struct supervisor *supervisor, struct replica_name name)
@@ -62,14 +63,15 @@ static struct child *find(struct supervisor *supervisor, struct replica_name nam
 
 static bool is_gateway(const struct child *child)
 {
-    return child_kind_of(child->status.name) == CHILD_GATEWAY;
+    return child_is_gateway(child->status.name);
 }
 
 static void log_child(enum log_level level, const char *event, const struct child *child,
                       const char *more)
 {
     if (is_gateway(child)) {
-        log_event(level, event, "program=shardkv-redis%s", more);
+        log_event(level, event, "program=%s%s", node_gateways[child->status.name.group_id].program,
+                  more);
         return;
     }
     log_event(level, event, "group=%" PRIu64 " replica=%" PRIu64 "%s", child->status.name.group_id,
@@ -281,16 +283,21 @@ bool supervisor_interrupt(struct supervisor *supervisor, struct replica_name nam
 
 void supervisor_reload(struct supervisor *supervisor)
 {
-    const struct buf *gateway_settings = &supervisor->common.extra_settings[CHILD_GATEWAY];
-    struct blob *former = blob_copy(buf_view(gateway_settings));
+    const struct buf *settings = &supervisor->common.extra_settings[CHILD_FIRST_GATEWAY];
+    struct blob *former[NODE_GATEWAY_COUNT];
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        former[id] = blob_copy(buf_view(&settings[id]));
+    }
     if (!child_read_settings(&supervisor->common)) {
         log_event(LOG_ERROR, "reload.refused", "why=\"a settings file is invalid\"");
     }
-    /* The gateway notices renewed certificates by itself, but reads its settings only once. */
-    if (!bytes_equal(blob_view(former), buf_view(gateway_settings))) {
-        request_stop(&supervisor->gateway, clock_now_ns(clock_system()));
+    /* A gateway notices renewed certificates by itself, but reads its settings only once. */
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        if (!bytes_equal(blob_view(former[id]), buf_view(&settings[id]))) {
+            request_stop(&supervisor->gateways[id], clock_now_ns(clock_system()));
+        }
+        blob_unref(former[id]);
     }
-    blob_unref(former);
     supervisor->must_reload = true;
 }
 
@@ -352,11 +359,12 @@ static void reload_children(struct supervisor *supervisor)
     }
 }
 
-/* The gateway starts once the node has joined a cluster, and so has its certificate. */
-static uint64_t tend_gateway(struct supervisor *supervisor, uint64_t now_ns, uint64_t wait_ns)
+/* A gateway starts once the node has joined a cluster, and so has its certificate. */
+static uint64_t tend_gateway(struct supervisor *supervisor, enum node_gateway_id id,
+                             uint64_t now_ns, uint64_t wait_ns)
 {
-    struct child *gateway = &supervisor->gateway;
-    if (supervisor->common.options.settings->redis_listen == NULL ||
+    struct child *gateway = &supervisor->gateways[id];
+    if (supervisor->common.options.settings->gateways[id].listen == NULL ||
         supervisor->common.cluster == NULL) {
         return wait_ns;
     }
@@ -391,7 +399,10 @@ uint64_t supervisor_tend(struct supervisor *supervisor)
     for (size_t i = 0; i < supervisor->children.count; i++) {
         wait_ns = start_if_due(supervisor, &supervisor->children.items[i], now_ns, wait_ns);
     }
-    return tend_gateway(supervisor, now_ns, wait_ns);
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        wait_ns = tend_gateway(supervisor, id, now_ns, wait_ns);
+    }
+    return wait_ns;
 }
 
 /* Snapshots are hard links to the store's files, so each link counts its share. */
@@ -447,6 +458,10 @@ bool supervisor_create(const struct supervisor_options *options, struct supervis
 {
     struct supervisor *supervisor = mem_calloc(1, sizeof(*supervisor));
     supervisor->common.options = *options;
+    for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
+        supervisor->gateways[id].status =
+            (struct replica_status){.name.group_id = id, .port_offset = id};
+    }
     pthread_mutex_init(&supervisor->mutex, NULL);
     bool usable =
         child_find_programs(&supervisor->common) && child_read_settings(&supervisor->common);
@@ -470,8 +485,8 @@ void supervisor_destroy(struct supervisor *supervisor)
     if (supervisor == NULL) {
         return;
     }
-    /* The gateway's commands in flight may need this node's replicas. */
-    stop_and_wait(supervisor, &supervisor->gateway, 1);
+    /* The gateways' requests in flight may need this node's replicas. */
+    stop_and_wait(supervisor, supervisor->gateways, NODE_GATEWAY_COUNT);
     stop_and_wait(supervisor, supervisor->children.items, supervisor->children.count);
     for (size_t i = 0; i < supervisor->children.count; i++) {
         free(supervisor->children.items[i].peers);

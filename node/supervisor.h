@@ -1,4 +1,4 @@
-/* Runs a node's replicas and its Redis gateway as child processes, and restarts those that exit.
+/* Runs a node's replicas and its gateways as child processes, and restarts those that exit.
  * The children stop when the node's process dies. All functions but supervisor_list are for the
  * main thread. */
 #ifndef AGENT_SUPERVISOR_H
@@ -37,7 +37,7 @@ struct replica_status {
 
 /* gives *out. False: the message is printed, because a program or a settings file is unusable. */
 bool supervisor_create(const struct supervisor_options *options, struct supervisor **out) MUST_USE;
-/* Stops the gateway and then all replicas, and waits for them. NULL is fine. */
+/* Stops the gateways and then all replicas, and waits for them. NULL is fine. */
 void supervisor_destroy(struct supervisor *supervisor);
 
 /* What all replicas share. Before the first supervisor_tend. */
@@ -49,7 +49,7 @@ void supervisor_assign(struct supervisor *supervisor, const struct replica_spec 
 void supervisor_delete(struct supervisor *supervisor, struct replica_name name);
 /* Stops a replica and waits for it. The next supervisor_tend starts it again. False: there is none. */
 bool supervisor_interrupt(struct supervisor *supervisor, struct replica_name name);
-/* Makes the replicas read their TLS files and the operator's settings again. Restarts the gateway
+/* Makes the replicas read their TLS files and the operator's settings again. Restarts a gateway
  * if its settings have changed. */
 void supervisor_reload(struct supervisor *supervisor);
 

@@ -9,7 +9,7 @@
 struct memory_shares {
     uint64_t node;
     uint64_t controller;
-    uint64_t gateway;
+    uint64_t gateway; /* of all gateways together */
     uint64_t backups;
     uint64_t replica; /* of each */
 };

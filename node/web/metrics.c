@@ -97,10 +97,12 @@ static void scrape_all(const struct metrics_source *sources, size_t count, struc
 
 static struct exposition_labels labels_of(const struct metrics_source *source)
 {
-    if (source->replica_id == 0) {
-        return (struct exposition_labels){"redis", "redis"};
-    }
     struct exposition_labels labels;
+    if (source->gateway != NULL) {
+        (void)snprintf(labels.group, sizeof(labels.group), "%s", source->gateway);
+        (void)snprintf(labels.server, sizeof(labels.server), "%s", source->gateway);
+        return labels;
+    }
     (void)snprintf(labels.group, sizeof(labels.group), "%" PRIu64, source->group_id);
     if (source->group_id == 0) {
         (void)snprintf(labels.server, sizeof(labels.server), "c%" PRIu64, source->replica_id);

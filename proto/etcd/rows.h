@@ -5,6 +5,8 @@
 #include "base/bytes.h"
 
 #define ETCD_DEFAULT_KEYSPACE "default"
+/* The rows in which gateways advertise their URLs. No keyspace can have this name. */
+#define ETCD_MEMBERS_PREFIX "etcd:{@gateways}"
 enum { ETCD_NAME_BYTES_MAX = 63, ETCD_TURNS_MAX = 8 };
 
 /* Letters, digits, '-', '_' and '.'. */

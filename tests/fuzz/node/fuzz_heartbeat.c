@@ -169,7 +169,7 @@ static void check_restart(struct agent *agent)
         ASSERT_CMP(after[i].port_offset, ==, before[i].port_offset);
         ASSERT_CMP(after[i].port_offset, >=, TOPOLOGY_PORT_FIRST);
         ASSERT_CMP(after[i].port_offset, <, TOPOLOGY_PORT_METRICS);
-        ASSERT(child_kind_of(after[i].name) != CHILD_GATEWAY);
+        ASSERT(!child_is_gateway(after[i].name));
     }
     stop_node(&restarted);
     json_decref(file);

@@ -113,7 +113,7 @@ static void test_merge_reports_which_sources_answered(void **state)
     struct exporter *healthy = serve(valid);
     struct exporter *broken = serve(truncated);
     struct metrics_source sources[] = {
-        {0, 2, exporter_port(healthy)}, {1, 3, exporter_port(broken)}, {4, 5, 0}};
+        {0, 2, exporter_port(healthy), NULL}, {1, 3, exporter_port(broken), NULL}, {4, 5, 0, NULL}};
     int refusing = reserve_port(&sources[2].port);
     struct buf proxy = {0};
     buf_printf(&proxy, "http://127.0.0.1:%u%c", (unsigned)sources[2].port, '\0');
@@ -148,8 +148,10 @@ static void test_merge_silent_sources_share_one_deadline(void **state)
     uint16_t port = 0;
     int silent = reserve_port(&port);
     assert_int_equal(listen(silent, 8), 0);
-    const struct metrics_source sources[] = {
-        {1, 1, port}, {2, 1, port}, {3, 1, port}, {4, 1, exporter_port(healthy)}};
+    const struct metrics_source sources[] = {{1, 1, port, NULL},
+                                             {2, 1, port, NULL},
+                                             {3, 1, port, NULL},
+                                             {4, 1, exporter_port(healthy), NULL}};
     struct buf out = {0};
     uint64_t start_ns = clock_now_ns(clock_system());
     metrics_merge(sources, 4, &out);

@@ -1,0 +1,138 @@
+/* The Cluster, Maintenance and Auth calls that ordinary clients make. */
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/etcd/log/keyspace.h"
+#include "gateway/etcd/server/members.h"
+#include "gateway/etcd/server/options.h"
+#include "gateway/etcd/transport/call.h"
+
+enum { CODE_FAILED_PRECONDITION = 9, CODE_UNIMPLEMENTED = 12 };
+
+static struct etcd_response_header header_of(const struct etcd_call *call)
+{
+    const struct etcd_keyspace *keyspace = etcd_call_keyspace(call);
+    return etcd_keyspace_header(keyspace, etcd_keyspace_head(keyspace)->revision);
+}
+
+static void reply(struct etcd_call *call, const void *response)
+{
+    etcd_call_send(call, response);
+    etcd_call_end(call, ETCD_OK);
+}
+
+static void list_members(void *call)
+{
+    struct message_arena arena = {0};
+    struct etcd_response_header header = header_of(call);
+    struct etcd_member_list_response response = {.header = &header};
+    enum etcd_error error = etcd_members_list(&arena, &response);
+    if (error == ETCD_OK) {
+        etcd_call_send(call, &response);
+    }
+    etcd_call_end(call, error);
+    message_arena_deinit(&arena);
+}
+
+static void handle_member_list(struct etcd_call *call, const void *request)
+{
+    (void)request;
+    fiber_start_for(etcd_call_account(call), list_members, call);
+}
+
+/* Every gateway accepts writes, so each one that reaches the cluster calls itself the leader. */
+static void handle_status(struct etcd_call *call, const void *request)
+{
+    (void)request;
+    const struct etcd_keyspace *keyspace = etcd_call_keyspace(call);
+    struct etcd_response_header header = header_of(call);
+    int64_t size = (int64_t)etcd_index_stored_bytes(etcd_keyspace_index(keyspace));
+    struct etcd_status_response response = {
+        .header = &header,
+        .version = bytes_of_string(ETCD_SERVER_VERSION),
+        .db_size = size,
+        .db_size_in_use = size,
+        .leader = header.member_id,
+        .raft_term = header.raft_term,
+        .raft_index = etcd_keyspace_head(keyspace)->position,
+        .raft_applied_index = etcd_keyspace_head(keyspace)->position,
+    };
+    enum etcd_error health = etcd_keyspace_health(keyspace);
+    struct bytes problem;
+    if (health != ETCD_OK) {
+        problem = bytes_of_string(etcd_status_of(health).message);
+        response.leader = 0;
+        response.errors = &problem;
+        response.errors_count = 1;
+    }
+    reply(call, &response);
+}
+
+static void handle_alarm(struct etcd_call *call, const void *request)
+{
+    enum etcd_alarm_action action = ((const struct etcd_alarm_request *)request)->action;
+    if (action != ETCD_ALARM_ACTION_GET && action != ETCD_ALARM_ACTION_DEACTIVATE) {
+        etcd_call_end_status(
+            call, (struct etcd_status){
+                      CODE_UNIMPLEMENTED,
+                      "shardkv: alarms cannot be raised; limit a keyspace with a quota"});
+        return;
+    }
+    struct etcd_response_header header = header_of(call);
+    reply(call, &(struct etcd_alarm_response){.header = &header});
+}
+
+/* The servers reclaim space by themselves. */
+static void handle_defragment(struct etcd_call *call, const void *request)
+{
+    (void)request;
+    struct etcd_response_header header = header_of(call);
+    reply(call, &(struct etcd_defragment_response){.header = &header});
+}
+
+/* Clients recognize this error, and continue without a token. */
+static void handle_authenticate(struct etcd_call *call, const void *request)
+{
+    (void)request;
+    etcd_call_end_status(call, (struct etcd_status){CODE_FAILED_PRECONDITION,
+                                                    "etcdserver: authentication is not enabled"});
+}
+
+static void handle_auth_status(struct etcd_call *call, const void *request)
+{
+    (void)request;
+    struct etcd_response_header header = header_of(call);
+    reply(call, &(struct etcd_auth_status_response){.header = &header, .auth_revision = 1});
+}
+
+const struct etcd_method etcd_cluster_methods[] = {
+    {.path = "/etcdserverpb.Cluster/MemberList",
+     .json_path = "cluster/member/list",
+     .request = &etcd_member_list_request_type,
+     .response = &etcd_member_list_response_type,
+     .handle = handle_member_list},
+    {.path = "/etcdserverpb.Maintenance/Status",
+     .json_path = "maintenance/status",
+     .request = &etcd_status_request_type,
+     .response = &etcd_status_response_type,
+     .handle = handle_status},
+    {.path = "/etcdserverpb.Maintenance/Alarm",
+     .json_path = "maintenance/alarm",
+     .request = &etcd_alarm_request_type,
+     .response = &etcd_alarm_response_type,
+     .handle = handle_alarm},
+    {.path = "/etcdserverpb.Maintenance/Defragment",
+     .json_path = "maintenance/defragment",
+     .request = &etcd_defragment_request_type,
+     .response = &etcd_defragment_response_type,
+     .handle = handle_defragment},
+    {.path = "/etcdserverpb.Auth/Authenticate",
+     .json_path = "auth/authenticate",
+     .request = &etcd_authenticate_request_type,
+     .response = &etcd_authenticate_response_type,
+     .handle = handle_authenticate},
+    {.path = "/etcdserverpb.Auth/AuthStatus",
+     .json_path = "auth/status",
+     .request = &etcd_auth_status_request_type,
+     .response = &etcd_auth_status_response_type,
+     .handle = handle_auth_status},
+    {0},
+};

@@ -1,0 +1,198 @@
+/* See members.h. A key is ETCD_MEMBERS_PREFIX, a hash of what the members have in common, and a URL. */
+#include "gateway/etcd/server/members.h"
+
+#include "base/host.h"
+#include "gateway/common/net/listener.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/common/runtime/wait_queue.h"
+#include "gateway/etcd/server/options.h"
+#include "proto/etcd/rows.h"
+
+#include <inttypes.h>
+#include <limits.h>
+#include <string.h>
+#include <unistd.h>
+#include <xxhash.h>
+
+enum {
+    TTL_MS = 60 * 1000,
+    RENEW_MS = 15 * 1000,
+    TIMEOUT_MS = 1000,
+    FRESH_MS = 100, /* limits the scans that clients can cause */
+    MEMBERS_MAX = 256,
+    URL_BYTES = 320,
+};
+
+/* Constant after etcd_members_join. */
+static struct skv_client *cluster;
+static char own_url[URL_BYTES];
+static uint64_t own_id = 1;
+static struct buf own_key;
+static size_t prefix_size;
+
+struct listing {
+    struct buf urls; /* of the other gateways; a NUL follows each */
+    size_t count;
+    bool is_complete;
+};
+
+static struct listing known;
+static uint64_t fresh_until_ms;
+static bool is_scanning;
+static struct wait_queue scanned;
+
+static uint64_t id_of(struct bytes url)
+{
+    return XXH64(url.data, url.size, 0) | 1;
+}
+
+uint64_t etcd_member_id(void)
+{
+    return own_id;
+}
+
+static const char *address_of(const char *url)
+{
+    const char *separator = strstr(url, "://");
+    return separator != NULL ? separator + 3 : url;
+}
+
+static void choose_url(const char *machine)
+{
+    const struct gateway_options *options = gateway_options();
+    if (etcd_options()->advertise_url != NULL) {
+        snprintf(own_url, sizeof(own_url), "%s", etcd_options()->advertise_url);
+        return;
+    }
+    struct bytes host =
+        host_is_wildcard(options->listen)
+            ? bytes_of_string(machine)
+            : bytes_of(options->listen, (size_t)(strrchr(options->listen, ':') - options->listen));
+    snprintf(own_url, sizeof(own_url), "%s://%.*s:%u",
+             options->listen_tls.key != NULL ? "https" : "http", (int)host.size,
+             (const char *)host.data, (unsigned)gateway_listener_port());
+}
+
+/* Another gateway is an alternative only if the same client can reach it, and gets the same keyspace. */
+static uint64_t hash_settings(const char *machine)
+{
+    const struct rpc_tls_files *tls = &gateway_options()->listen_tls;
+    struct buf text = {0};
+    buf_printf(&text, "%s %d %d %s", etcd_options()->keyspace, tls->key != NULL, tls->ca != NULL,
+               host_scope_of(address_of(own_url)) == HOST_LOOPBACK ? machine : "");
+    uint64_t hash = XXH64(text.data, text.size, 0);
+    buf_deinit(&text);
+    return hash;
+}
+
+/* Pool thread. */
+static void put_row(void *code)
+{
+    struct skv_result result;
+    *(int *)code =
+        skv_put_ttl(cluster, own_key.data, own_key.size, "", 0, TTL_MS, RENEW_MS, &result);
+}
+
+static void renew(void *context)
+{
+    (void)context;
+    for (int code = SKV_OK;;) {
+        int previous = code;
+        fiber_offload(put_row, &code);
+        if (code != SKV_OK && code != previous) {
+            log_event(LOG_WARN, "etcd.not_advertised", "url=%s why=\"%s\"", own_url,
+                      skv_code_text(code));
+        }
+        fiber_sleep_ms(code == SKV_OK || code == previous ? RENEW_MS : TIMEOUT_MS);
+    }
+}
+
+void etcd_members_join(struct skv_client *client)
+{
+    char machine[HOST_NAME_MAX + 1] = "localhost";
+    (void)gethostname(machine, sizeof(machine) - 1);
+    cluster = client;
+    choose_url(machine);
+    own_id = id_of(bytes_of_string(own_url));
+    buf_printf(&own_key, ETCD_MEMBERS_PREFIX "%016" PRIx64 "/", hash_settings(machine));
+    prefix_size = own_key.size;
+    buf_append_bytes(&own_key, bytes_of_string(own_url));
+    fiber_start(renew, NULL);
+}
+
+/* Pool thread. A gateway without permission for these rows is alone. */
+static void scan_rows(void *context)
+{
+    struct listing *listing = context;
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = own_key.data,
+                                             .prefix_size = prefix_size,
+                                             .limit = MEMBERS_MAX,
+                                             .keys_only = 1};
+    struct skv_scan *scan = NULL;
+    char why[SKV_ERROR_TEXT_BYTES];
+    if (skv_scan_open(cluster, &options, &scan, why, sizeof(why)) != SKV_OK) {
+        return;
+    }
+    const struct skv_row *row = NULL;
+    while ((row = skv_scan_next(scan, TIMEOUT_MS))->code == SKV_OK) {
+        size_t size = row->key_size - prefix_size;
+        if (size < URL_BYTES &&
+            !bytes_equal(bytes_of(row->key, row->key_size), buf_view(&own_key))) {
+            buf_printf(&listing->urls, "%.*s", (int)size, (const char *)row->key + prefix_size);
+            buf_append(&listing->urls, "", 1);
+            listing->count++;
+        }
+    }
+    listing->is_complete = row->code == SKV_NOT_FOUND || row->code == SKV_DENIED;
+    skv_scan_close(scan);
+}
+
+static void refresh(void)
+{
+    if (is_scanning) {
+        (void)wait_queue_wait(&scanned, UINT64_MAX);
+    } else if (loop_monotonic_ms() >= fresh_until_ms) {
+        struct listing listing = {0};
+        is_scanning = true;
+        fiber_offload(scan_rows, &listing);
+        is_scanning = false;
+        buf_deinit(listing.is_complete ? &known.urls : &listing.urls);
+        known = listing.is_complete ? listing : known;
+        fresh_until_ms = loop_monotonic_ms() + FRESH_MS;
+        wait_queue_wake_all(&scanned);
+    }
+}
+
+static struct etcd_member member_of(struct message_arena *arena, const char *text)
+{
+    struct bytes *url = message_arena_alloc(arena, sizeof(*url));
+    *url = message_arena_copy(arena, bytes_of_string(text));
+    /* Tools expect every member to have a peer URL. */
+    return (struct etcd_member){.id = id_of(*url),
+                                .name =
+                                    message_arena_copy(arena, bytes_of_string(address_of(text))),
+                                .peer_urls = url,
+                                .peer_urls_count = 1,
+                                .client_urls = url,
+                                .client_urls_count = 1};
+}
+
+enum etcd_error etcd_members_list(struct message_arena *arena,
+                                  struct etcd_member_list_response *response)
+{
+    refresh();
+    if (!known.is_complete) {
+        return ETCD_NO_LEADER; /* a shorter list would make the client drop endpoints */
+    }
+    response->members_count = known.count + 1;
+    response->members =
+        message_arena_alloc(arena, response->members_count * sizeof(struct etcd_member));
+    response->members[0] = member_of(arena, own_url);
+    const char *url = (const char *)known.urls.data;
+    for (size_t i = 1; i <= known.count; i++, url += strlen(url) + 1) {
+        response->members[i] = member_of(arena, url);
+    }
+    return ETCD_OK;
+}
