@@ -45,6 +45,8 @@ bool etcd_call_is_full(const struct etcd_call *call);
 void etcd_call_send(struct etcd_call *call, const void *response);
 /* The same for a response in protobuf, given as parts to concatenate. */
 void etcd_call_send_encoded(struct etcd_call *call, const struct bytes *parts, size_t count);
+/* The same, but it empties `response`, and does not copy a large one. */
+void etcd_call_send_buffer(struct etcd_call *call, struct buf *response);
 /* Both take the call. */
 void etcd_call_end(struct etcd_call *call, enum etcd_error error);
 void etcd_call_end_status(struct etcd_call *call, struct etcd_status status);
