@@ -9,6 +9,7 @@
 #include <string.h>
 
 static const struct rpc_tls_files *paths;
+static struct bytes offered;
 static SSL_CTX *current;
 static struct tls_watch watch; /* polling it costs far less than a handshake */
 
@@ -19,6 +20,21 @@ const char *listen_tls_take_error(void)
     const char *text =
         ERR_SYSTEM_ERROR(error) ? strerror(ERR_GET_REASON(error)) : ERR_reason_error_string(error);
     return text != NULL ? text : "unknown error";
+}
+
+void listen_tls_offer(const char *protocols)
+{
+    offered = bytes_of_string(protocols);
+}
+
+static int select_protocol(SSL *tls, const unsigned char **name, unsigned char *name_size,
+                           const unsigned char *wanted, unsigned wanted_size, void *unused)
+{
+    (void)tls;
+    (void)unused;
+    int result = SSL_select_next_proto((unsigned char **)name, name_size, offered.data,
+                                       (unsigned)offered.size, wanted, wanted_size);
+    return result == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_NOACK;
 }
 
 static void configure(SSL_CTX *context)
@@ -33,6 +49,9 @@ static void configure(SSL_CTX *context)
     SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
                                   SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_read_ahead(context, 1);
+    if (offered.size > 0) {
+        SSL_CTX_set_alpn_select_cb(context, select_protocol, NULL);
+    }
     if (paths->ca != NULL) {
         SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
     }

@@ -7,6 +7,8 @@
 
 #include <openssl/types.h>
 
+/* The ALPN protocols, best first, each after its length. Call it before listen_tls_load. */
+void listen_tls_offer(const char *protocols);
 /* `files` must stay valid. With a CA, clients need a certificate. */
 bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_size);
 /* Gives the server's side of a new connection, or NULL if OpenSSL fails. */

@@ -1,25 +1,18 @@
-/* Serves gRPC and JSON on one port. */
+/* Serves gRPC and JSON on one port. No function here suspends. */
 #ifndef GATEWAY_ETCD_TRANSPORT_SERVER_H
 #define GATEWAY_ETCD_TRANSPORT_SERVER_H
 
 #include "base/bytes.h"
 
-#define ETCD_API_VERSION "3.5.21"
-#define ETCD_CLUSTER_VERSION "3.5.0"
-
-struct etcd_server_options {
-    const char *address; /* has passed parse_listen_address */
-    uint64_t clients_max;
-    uint64_t request_bytes_max; /* etcd's --max-request-bytes */
-    bool uses_tls;              /* the caller has called listen_tls_load */
-};
-
-/* Copies `options`, and starts listening. */
-bool etcd_server_open(const struct etcd_server_options *options, char *why, size_t why_size);
-/* Call it about once a second, outside fibers. */
+/* Call it after accounting_init. False: it cannot start a thread. */
+bool etcd_server_init(uint64_t clients_max);
+void etcd_server_accept(int fd); /* takes */
+/* Call it about once a second. */
 void etcd_server_tick(void);
-/* Stops listening, and ends the streams. Each connection closes after its last call. */
+/* Ends the streams. Each connection closes after its last call. */
 void etcd_server_drain(void);
+/* An accounting_evict_fn. */
+size_t etcd_server_evict(uint64_t account);
 size_t etcd_server_connection_count(void);
 
 /* Appends the metrics that have labels. Any thread. */

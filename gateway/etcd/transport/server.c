@@ -1,0 +1,139 @@
+/* See server.h. */
+#include "base/limits/port_gate.h"
+#include "base/min_max.h"
+#include "gateway/common/net/tls.h"
+#include "gateway/common/process/log.h"
+#include "gateway/etcd/transport/internal.h"
+
+#include <inttypes.h>
+
+enum {
+    PENDING_PER_ADDRESS_MAX = 1024,
+    BUDGET_BYTES_PER_PENDING = 512 * 1024,
+    EVICTED_BYTES_MIN = 256 * 1024,
+};
+
+METRIC(etcd_clients, GAUGE, "open connections of etcd clients")
+METRIC(etcd_connections_count, COUNTER, "connections accepted")
+
+static LIST_HEAD(, etcd_connection) connections;
+static size_t connection_count;
+static struct port_gate *gate;
+static bool is_draining;
+
+void etcd_server_accept(int fd)
+{
+    port_gate_add(gate, fd);
+    struct etcd_connection *connection = etcd_connection__create(fd);
+    LIST_INSERT_HEAD(&connections, connection, link);
+    metric_set(&etcd_clients, ++connection_count);
+    metric_add(&etcd_connections_count, 1);
+}
+
+void etcd_server__forget(struct etcd_connection *connection)
+{
+    port_gate_remove(gate, connection->socket.fd);
+    LIST_REMOVE(connection, link);
+    metric_set(&etcd_clients, --connection_count);
+}
+
+bool etcd_server__admit(struct etcd_connection *connection)
+{
+    if (connection->is_admitted) {
+        return true;
+    }
+    struct charge charge = {.budget = connection->charge.budget,
+                            .account = connection->access->account};
+    if (!accounting_set(&charge, connection->charge.amount) ||
+        !port_gate_admit(gate, connection->socket.fd, charge.account)) {
+        charge_release(&charge);
+        LOG_WARN_LIMITED("etcd.too_many_clients", "peer=%s max_clients=%" PRIu64,
+                         connection->socket.peer, gateway_options()->clients_max);
+        return false;
+    }
+    charge_release(&connection->charge);
+    connection->charge = charge;
+    connection->is_admitted = true;
+    return true;
+}
+
+bool etcd_server_init(uint64_t clients_max)
+{
+    listen_tls_offer("\002h2\010http/1.1");
+    etcd_routes_init();
+    uint64_t affordable = 1 + budget_limit(budget_client_memory()) / BUDGET_BYTES_PER_PENDING;
+    const struct port_gate_options gate_options = {
+        .name = "etcd",
+        .pending_per_address_max = (uint32_t)min_of(affordable, PENDING_PER_ADDRESS_MAX)};
+    if (port_gate_create(&gate_options, &gate) != 0) {
+        return false;
+    }
+    port_gate_set_slots(gate, clients_max);
+    return true;
+}
+
+void etcd_server_tick(void)
+{
+    for (struct etcd_connection *at = LIST_FIRST(&connections); at != NULL;
+         at = LIST_NEXT(at, link)) {
+        etcd_connection__tick(at);
+    }
+}
+
+void etcd_server_drain(void)
+{
+    is_draining = true;
+    for (struct etcd_connection *at = LIST_FIRST(&connections); at != NULL;
+         at = LIST_NEXT(at, link)) {
+        if (at->protocol == NULL) {
+            etcd_connection__advance(at, ETCD_CONNECTION_CLOSED);
+        } else if (at->state == ETCD_CONNECTION_OPEN) {
+            etcd_connection__tick(at); /* ends its streams */
+            at->protocol->drain(at);
+            loop_defer(&at->task);
+        }
+    }
+}
+
+size_t etcd_server_connection_count(void)
+{
+    return connection_count;
+}
+
+static size_t charged_bytes(const struct etcd_connection *connection)
+{
+    size_t size = connection->charge.amount;
+    for (struct etcd_call *at = TAILQ_FIRST(&connection->calls); at != NULL;
+         at = TAILQ_NEXT(at, link)) {
+        size += at->charge.amount;
+    }
+    return size;
+}
+
+size_t etcd_server_evict(uint64_t account)
+{
+    struct etcd_connection *largest = NULL;
+    size_t largest_bytes = EVICTED_BYTES_MIN;
+    for (struct etcd_connection *at = LIST_FIRST(&connections); at != NULL;
+         at = LIST_NEXT(at, link)) {
+        size_t size = at->charge.account == account && at->state == ETCD_CONNECTION_OPEN
+                          ? charged_bytes(at)
+                          : 0;
+        if (size > largest_bytes) {
+            largest = at;
+            largest_bytes = size;
+        }
+    }
+    if (largest == NULL) {
+        return 0;
+    }
+    LOG_WARN_LIMITED("etcd.client_evicted", "peer=%s bytes=%zu", largest->socket.peer,
+                     largest_bytes);
+    etcd_connection__advance(largest, ETCD_CONNECTION_CLOSED);
+    return largest_bytes;
+}
+
+bool etcd_server__is_draining(void)
+{
+    return is_draining;
+}
