@@ -10,7 +10,6 @@ import tempfile
 import time
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
-from cluster import is_stopped, wait_until
 from ports import free_ports
 
 BIN_DIR = os.environ.get("SHARDKV_BIN_DIR", "build/release/bin")
@@ -59,6 +58,8 @@ class ServerProcess(contextlib.AbstractContextManager):
 
     @contextlib.contextmanager
     def paused(self):
+        from cluster import is_stopped, wait_until  # not at the top: the mixed workload has its own module of this name
+
         process = self.process
         process.send_signal(signal.SIGSTOP)
         try:
