@@ -1,6 +1,7 @@
 #include "gateway/etcd/kv/selection.h"
 
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/etcd/wire/key_value.h"
 
 enum { PAGE_ROWS = 1024, PAGE_BYTES = 1 << 20, BLOB_BYTES = 64 };
 
@@ -74,10 +75,7 @@ static bool add_record(void *context, const struct etcd_record *record)
     selection->seen_count++;
     if (passes(selection->filter, record)) {
         struct selected row = {
-            .kv = {.create_revision = record->create_revision,
-                   .mod_revision = record->revision,
-                   .version = record->version,
-                   .lease = record->lease},
+            .kv = etcd_key_value_of(record, BYTES_EMPTY),
             .value = {.position = record->position, .size = record->value_size},
         };
         row.kv.key = selection->rest.end.size == 0
