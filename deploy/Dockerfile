@@ -20,7 +20,7 @@ RUN groupadd --system --gid 999 shardkv \
         systemd-standalone-sysusers /tmp/packages/*.deb \
     && rm -rf /tmp/packages /var/lib/apt/lists/* /var/cache/apt/* /var/cache/debconf/*-old /var/log/apt /var/log/dpkg.log \
     && ln -s /usr/bin/shardkv /usr/bin/shardctrler /usr/bin/shardctl /usr/bin/shardkv-worker /usr/bin/shardkv-redis \
-        /usr/local/bin/
+        /usr/bin/shardkv-etcd /usr/local/bin/
 COPY deploy/join-once.sh /usr/local/bin/shardkv-join-once
 COPY deploy/health-check.sh /usr/local/bin/shardkv-health-check
 # Large buffers in large pages: with values of megabytes half of the time went into bringing in small ones.

@@ -204,6 +204,13 @@ services:
     tmpfs: /var/lib/shardkv
     command: >-
       shardkv-redis --listen ${SHARDKV_REDIS_LISTEN:-127.0.0.1:6379}
+  # Only with --profile etcd: a gateway for etcd clients.
+  etcd:
+    <<: *replica
+    profiles: [etcd]
+    tmpfs: /var/lib/shardkv
+    command: >-
+      shardkv-etcd --listen ${SHARDKV_ETCD_LISTEN:-127.0.0.1:2379}
   # Only with --profile watch.
   prometheus:
     image: prom/prometheus:v2.42.0

@@ -81,17 +81,17 @@ JOIN = """\
     depends_on: [controller-1]
 {volumes}\
 """
-REDIS = """\
-  # Only with --profile redis: a gateway for Redis clients.
-  redis:
+GATEWAY = """\
+  # Only with --profile {name}: a gateway for {title} clients.
+  {name}:
     <<: *replica
-    profiles: [redis]
+    profiles: [{name}]
     tmpfs: /var/lib/shardkv
     command: >-
-      shardkv-redis --listen ${{SHARDKV_REDIS_LISTEN:-127.0.0.1:6379}}
+      shardkv-{name} --listen ${{SHARDKV_{upper}_LISTEN:-127.0.0.1:{port}}}
 {tls}\
 """
-REDIS_TLS = """\
+GATEWAY_TLS = """\
       --listen-tls-cert /etc/shardkv/tls/{name}.pem --listen-tls-key /etc/shardkv/tls/{name}.key
     volumes: [{mount}]
 """
@@ -247,7 +247,9 @@ def main():
         tls_environment=TLS_ENVIRONMENT.format(name=options.tls_name) if options.tls else "",
     )
     text += cluster.services()
-    text += REDIS.format(tls=REDIS_TLS.format(name=options.tls_name, mount=cluster.tls_mount) if options.tls else "")
+    for title, listen_port, client_ca in (("Redis", 6379, ""), ("etcd", 2379, "      --listen-tls-ca /etc/shardkv/tls/ca.pem\n")):
+        tls = client_ca + GATEWAY_TLS.format(name=options.tls_name, mount=cluster.tls_mount) if options.tls else ""
+        text += GATEWAY.format(title=title, name=title.lower(), upper=title.upper(), port=listen_port, tls=tls)
     volumes = cluster.volumes()
     if not options.machines:
         text += WATCH

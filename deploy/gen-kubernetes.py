@@ -223,7 +223,7 @@ spec:
             - --join=$(SHARDKV_CONTROLLERS)
             - --memory=3GiB  # keep it at about three quarters of the memory request
             - --metrics=0.0.0.0:7500
-            - --web=127.0.0.1:7580  # for kubectl port-forward
+            - --web=127.0.0.1:7580  # for kubectl port-forward{etcd_listen}
           env:
             - name: POD
               valueFrom: {{fieldRef: {{fieldPath: metadata.name}}}}
@@ -368,6 +368,7 @@ class Cluster:
             pod=NODES_POD,
             container=NODES_CONTAINER.format(**values),
             token=NODES_TOKEN,
+            etcd_listen="\n            - --etcd-listen=0.0.0.0:2379" if self.options.etcd else "",
         )
 
     def manifests(self, arguments):
@@ -402,7 +403,10 @@ def main():
     parser.add_argument(
         "--may-share", action="store_true", help="let nodes, or replicas of a group, share a machine"
     )
+    parser.add_argument("--etcd", action="store_true", help="serve etcd clients on port 2379 of each node")
     options = parser.parse_args()
+    if options.etcd and options.nodes is None:
+        parser.error("--etcd requires --nodes")
     parser.set_defaults(groups=3)
     if options.nodes is not None and not REPLICAS <= options.nodes <= 99:
         parser.error(f"--nodes: {options.nodes} is not from {REPLICAS} to 99")

@@ -5,7 +5,7 @@
 #   deploy/install-packages.sh [build|quickstart|unit|test|apps|lint|go|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl, Lua and the small libraries
-#   quickstart  also redis-cli
+#   quickstart  also redis-cli and etcdctl
 #   unit    also what the default test tier uses: cmocka, binutils and openssl
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables, Go, Node.js and Chromium
@@ -47,7 +47,7 @@ wanted=()
 for set in "${sets[@]}"; do
     case "$set" in
     build) wanted+=("${build[@]}") ;;
-    quickstart) wanted+=(redis-tools) ;;
+    quickstart) wanted+=(redis-tools etcd-client) ;;
     unit) wanted+=("${unit[@]}") ;;
     test) wanted+=("${test[@]}") ;;
     apps) wanted+=("${apps[@]}") ;;

@@ -9,10 +9,10 @@
 #
 # The demo starts three nodes and loads this machine's package database. While a client writes, it adds a fourth node,
 # kills another and waits for the repair. It verifies that no write was lost or duplicated. The cluster keeps running
-# afterwards, without TLS. The first node runs a gateway for Redis clients.
+# afterwards, without TLS. The first node runs gateways for Redis and etcd clients.
 #
 # Environment: SHARDKV_QUICKSTART_DIR (default var/quickstart), SHARDKV_QUICKSTART_PORT (first port, default 7000),
-# SHARDKV_QUICKSTART_REDIS_PORT (default 6379; if it is in use, the next free port),
+# SHARDKV_QUICKSTART_REDIS_PORT and SHARDKV_QUICKSTART_ETCD_PORT (default 6379 and 2379; if in use, the next free port),
 # SHARDKV_QUICKSTART_BUILD (a finished build directory to use instead of building).
 set -euo pipefail
 
@@ -45,7 +45,7 @@ peers() { echo "1=$(address "$1" 1),2=$(address "$1" 2),3=$(address "$1" 3)"; }
 
 # The user's settings and profile belong to other clusters.
 unset SHARDKV_TLS_CA SHARDKV_TLS_CERT SHARDKV_TLS_KEY SHARDKV_JOIN SHARDKV_JOIN_TOKEN SHARDKV_METRICS SHARDKV_WEB
-unset SHARDKV_REDIS_LISTEN SHARDKV_REDIS_METRICS
+unset SHARDKV_REDIS_LISTEN SHARDKV_REDIS_METRICS SHARDKV_ETCD_LISTEN SHARDKV_ETCD_METRICS
 export SHARDKV_CONTROLLERS SHARDKV_CLUSTER=$cluster SHARDKV_PROFILE=$dir/profile
 if has_explicit_groups; then
     SHARDKV_CONTROLLERS=$(addresses 0)
@@ -77,22 +77,24 @@ start_process() { # name program argument...
     disown # it outlives this script, which has nothing to say about its end
 }
 
-# Empty if the cluster was started without a gateway.
-redis_port() { cat "$dir/redis-port" 2>/dev/null || true; }
+# Empty if the cluster was started without that gateway.
+gateway_port() { cat "$dir/$1-port" 2>/dev/null || true; }
 
-choose_redis_port() {
-    local wanted=${SHARDKV_QUICKSTART_REDIS_PORT:-6379}
-    "$data" free-port "$wanted" >"$dir/redis-port" || die "set SHARDKV_QUICKSTART_REDIS_PORT to a free port"
-    [ "$(redis_port)" = "$wanted" ] || note "port $wanted is in use, so the Redis gateway listens on port $(redis_port)"
+choose_gateway_port() { # title wanted
+    local name=${1,,}
+    "$data" free-port "$2" >"$dir/$name-port" || die "set SHARDKV_QUICKSTART_${1^^}_PORT to a free port"
+    [ "$(gateway_port "$name")" = "$2" ] || note "port $2 is in use, so the $1 gateway listens on port $(gateway_port "$name")"
 }
 
-gateway_listens() { (exec 3<>"/dev/tcp/127.0.0.1/$(redis_port)"); }
+gateway_is_ready() { [ -z "$(gateway_port "$1")" ] || (exec 3<>"/dev/tcp/127.0.0.1/$(gateway_port "$1")"); }
 
 start_node() { # number
     local services=()
     if [ "$1" = 1 ] && ! is_running node1; then
-        choose_redis_port
-        services=(--web "127.0.0.1:$port" --redis-listen "127.0.0.1:$(redis_port)")
+        choose_gateway_port Redis "${SHARDKV_QUICKSTART_REDIS_PORT:-6379}"
+        choose_gateway_port etcd "${SHARDKV_QUICKSTART_ETCD_PORT:-2379}"
+        services=(--web "127.0.0.1:$port" --redis-listen "127.0.0.1:$(gateway_port redis)"
+            --etcd-listen "127.0.0.1:$(gateway_port etcd)")
     fi
     start_process "node$1" shardkv node --listen "$(node_address "$1")" --join "$SHARDKV_CONTROLLERS" --insecure \
         --memory 1GiB --cpu-priority 0 "${services[@]}"
@@ -163,7 +165,8 @@ start_nodes() {
         touch "$dir/initialized"
     fi
     wait_process node1 ctl health
-    [ -z "$(redis_port)" ] || wait_process node1 gateway_listens
+    wait_process node1 gateway_is_ready redis
+    wait_process node1 gateway_is_ready etcd
     ctl node list | sed 's/^/   /'
     note "logs are in $dir/log"
 }
@@ -309,7 +312,8 @@ farewell() {
     if has_explicit_groups; then
         last="shardctl leave 3 --wait" page=
     fi
-    [ -z "$(redis_port)" ] || last+=$'\n'"     redis-cli -p $(redis_port) incr visits"
+    [ -z "$(gateway_port redis)" ] || last+=$'\n'"     redis-cli -p $(gateway_port redis) incr visits"
+    [ -z "$(gateway_port etcd)" ] || last+=$'\n'"     etcdctl --endpoints=127.0.0.1:$(gateway_port etcd) put color blue"
     cat <<TEXT
    Try it:
 

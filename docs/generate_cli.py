@@ -19,12 +19,13 @@ SERVERS = {
     "Shard controller": ["shardctrler", "shardctrler recover"],
     "MapReduce worker": ["shardkv-worker"],
     "Redis gateway": ["shardkv-redis", "shardkv-redis import", "shardkv-redis export"],
+    "etcd gateway": ["shardkv-etcd", "shardkv-etcd import"],
 }
 SYNTAX = """\
 - Write a flag as `--name=value` or `--name value`, before or after the arguments. `--` ends the flags.
 - Turn a boolean flag on with `--name` and off with `--no-name`.
 - Durations need a unit: `250ms`, `10s`, `5m`, `1h`. Sizes are in bytes unless they have a unit: `64KiB`, `1GiB`.
-- `shardkv`, `shardctrler` and `shardkv-redis` also read `name = value` lines from the file named by `--config`.
+- `shardkv`, `shardctrler` and the gateways also read `name = value` lines from the file named by `--config`.
 - The command line overrides the environment, which overrides the config file."""
 
 

@@ -12,7 +12,7 @@ import subprocess
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-PROGRAMS = ["shardkv", "shardctrler", "shardctl", "shardkv-worker", "shardkv-redis"]
+PROGRAMS = ["shardkv", "shardctrler", "shardctl", "shardkv-worker", "shardkv-redis", "shardkv-etcd"]
 
 
 def read_counts(build):

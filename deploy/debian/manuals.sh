@@ -30,16 +30,21 @@ The settings of shardkv\-node.service. Only root and the group shardkv can read 
 .SH "SEE ALSO"
 .BR shardctl (1),
 .BR shardkv (1),
+.BR shardkv\-etcd (1),
 .BR shardkv\-redis (1),
 .BR shardctrler (1)
 END
 
-{
-    echo "[IMPORT]"
-    "$bin/shardkv-redis" import --help | verbatim
-    printf '%s\n' "[FILES]" ".TP" ".I /etc/shardkv/redis.conf" 'The settings of shardkv\-redis.service.'
-} >"$out/shardkv-redis.h2m"
-page shardkv-redis "serve Redis clients from a shardkv cluster" --include="$out/shardkv-redis.h2m"
+gateway_page() { # name title
+    {
+        echo "[IMPORT]"
+        "$bin/shardkv-$1" import --help | verbatim
+        printf '%s\n' "[FILES]" ".TP" ".I /etc/shardkv/$1.conf" "The settings of shardkv\\-$1.service."
+    } >"$out/shardkv-$1.h2m"
+    page "shardkv-$1" "serve $2 clients from a shardkv cluster" --include="$out/shardkv-$1.h2m"
+}
+gateway_page redis Redis
+gateway_page etcd etcd
 
 # Each command of shardctl has more to say than the list of them.
 {

@@ -7,6 +7,7 @@
 # whenever the cluster is started. docs/operations/containers.md has the other tasks.
 #
 # With SHARDKV_REDIS_LISTEN=127.0.0.1:6379, the first node also runs a gateway for Redis clients.
+# With SHARDKV_ETCD_LISTEN=127.0.0.1:2379, it runs one for etcd clients.
 #
 # The containers use the host's network, so that the nodes' addresses mean the same to peers and to clients.
 
@@ -61,6 +62,7 @@ services:
     environment:
       <<: *environment
       SHARDKV_REDIS_LISTEN:  # from the shell, if it is set there
+      SHARDKV_ETCD_LISTEN:
     command: shardkv node --config=/run/shardkv/token.conf --data=/var/lib/shardkv --listen=${SHARDKV_HOST:-127.0.0.1}:7400
     volumes: ["node-1:/var/lib/shardkv", "token:/run/shardkv:ro"]
     healthcheck:

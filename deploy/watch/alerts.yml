@@ -4,7 +4,7 @@ groups:
   - name: shardkv
     rules:
       - alert: ShardkvServerDown
-        expr: up{job="shardkv",server!="redis"} == 0 or shardkv_replica_up{server!="redis"} == 0
+        expr: up{job="shardkv",server!~"redis|etcd"} == 0 or shardkv_replica_up{server!~"redis|etcd"} == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -15,6 +15,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the Redis gateway on {{ $labels.instance }} is down: its clients need another gateway; no data is at risk"
+      - alert: ShardkvEtcdGatewayDown
+        expr: up{job="shardkv",server="etcd"} == 0 or shardkv_replica_up{server="etcd"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the etcd gateway on {{ $labels.instance }} is down: its clients need another gateway; no data is at risk"
       - alert: ShardkvNoLeader
         expr: max by (group) (shardkv_raft_is_leader) == 0
         for: 30s

@@ -37,6 +37,7 @@ python3 -c "import http.client as h; c = h.HTTPConnection('127.0.0.1:7000'); c.r
 shardctl --controllers "$documented" put greeting hello
 [ "$(shardctl --controllers $explicit --cluster quickstart get greeting)" = hello ]
 [ "$(redis-cli incr visits)" = 1 ]
+etcdctl --endpoints=127.0.0.1:2379 put color blue
 run status
 said healthy
 
@@ -53,6 +54,7 @@ said "checksum matches"
 said "port 6379 is in use"
 said "redis-cli -p 6380 "
 [ "$(redis-cli -p 6380 incr visits)" = 2 ]
+[ "$(etcdctl --endpoints=127.0.0.1:2379 get color --print-value-only)" = blue ]
 kill $redis
 wait $redis
 [ "$(shardctl --controllers "$documented" get greeting)" = hello ]

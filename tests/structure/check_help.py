@@ -12,7 +12,8 @@ import unittest
 from pathlib import Path
 
 BINARIES = Path(sys.argv[1]).resolve()
-SERVERS = ["shardkv", "shardkv recover", "shardctrler", "shardctrler recover", "shardkv-worker", "shardkv-redis", "shardkv-redis import"]
+SERVERS = ["shardkv", "shardkv recover", "shardctrler", "shardctrler recover", "shardkv-worker", "shardkv-redis", "shardkv-redis import",
+           "shardkv-etcd", "shardkv-etcd import"]
 GLOBAL_FLAGS = {"controllers", "cluster", "timeout", "json", "tls-ca", "tls-cert", "tls-key", "token-file"}
 ALIASES = [
     ("shardkv", "keep-way-back", "allow-downgrade"),

@@ -48,7 +48,9 @@ ROOMS = {
     "shardkv/service": [*NODE, "base/interpose", "raft/runtime", "shardkv/store", "shardkv/machine"],
     "shardkv/move": [*NODE, "base/interpose", "raft/runtime", "client", "shardkv/store", "shardkv/machine", "shardkv/service"],
     "mapreduce": [*CLIENT, "client", "backup"],
-    "gateway/redis/protocol": [*CLIENT, "client", "server/monitor/http", "gateway/redis"],
+    "gateway/redis/protocol": [*CLIENT, "client", "server/monitor/http", "gateway/common", "gateway/redis"],
+    "gateway/common": [*CLIENT, "client", "server/monitor/http"],
+    "gateway/etcd/server": [*CLIENT, "client", "cluster/policy", "server/auth", "server/monitor/http", "gateway/common", "gateway/etcd"],
     "shardctl": [*CONTROL, "cluster/control", "cluster/policy", "server/auth", "backup/formats", "backup"],
 }
 HEADERS = {
@@ -80,6 +82,8 @@ HEADERS = {
     "shardkv/move": "shardkv/move/mover.h",
     "mapreduce": "mapreduce/job.h",
     "shardctl": "shardctl/ctl.h",
+    "gateway/common": "gateway/common/runtime/loop.h",
+    "gateway/etcd": "gateway/etcd/wire/errors.h",
     "gateway/redis": "gateway/redis/protocol/parser.h",
 }
 

@@ -9,6 +9,7 @@
 #include "server/monitor/http/process_metrics.h"
 
 static struct exporter *exporter; /* runs until the process exits */
+static void (*append_labeled)(struct buf *out);
 static double started_unix_s;
 
 static void write_metrics(void *context, struct buf *out)
@@ -20,13 +21,17 @@ static void write_metrics(void *context, struct buf *out)
         .started_unix_s = started_unix_s,
     };
     metrics_text(out);
+    if (append_labeled != NULL) {
+        append_labeled(out);
+    }
     process_metrics_text(&process, out);
 }
 
-bool gateway_metrics_open(char *why, size_t why_size)
+bool gateway_metrics_open(void (*append)(struct buf *out), char *why, size_t why_size)
 {
     const struct gateway_options *options = gateway_options();
     const struct exporter_tls tls = {options->cluster_tls.certificate, options->cluster_tls.key};
+    append_labeled = append;
     started_unix_s = (double)loop_unix_ms() / 1000;
     int error = exporter_open(options->metrics, options->metrics_tls ? &tls : NULL, write_metrics,
                               NULL, &exporter);

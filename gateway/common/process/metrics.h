@@ -4,6 +4,7 @@
 
 #include "base/bytes.h"
 
-bool gateway_metrics_open(char *why, size_t why_size);
+/* `append` adds the metrics that have labels, and may be NULL. */
+bool gateway_metrics_open(void (*append)(struct buf *out), char *why, size_t why_size);
 
 #endif

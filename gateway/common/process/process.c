@@ -160,7 +160,7 @@ static int serve(void)
     }
     if ((options->listen_tls.key != NULL &&
          !listen_tls_load(&options->listen_tls, why, sizeof(why))) ||
-        (options->metrics != NULL && !gateway_metrics_open(why, sizeof(why)))) {
+        (options->metrics != NULL && !gateway_metrics_open(gateway->metrics, why, sizeof(why)))) {
         log_start_failure(why);
         return EXIT_FAILURE;
     }

@@ -15,6 +15,7 @@ struct gateway_service {
     void (*tick)(void); /* in a fiber, about once a second */
     /* The port is closed. Suspends until the clients have left, or the deadline (loop_monotonic_ms). */
     void (*drain)(uint64_t deadline_ms);
+    void (*metrics)(struct buf *out); /* see gateway_metrics_open */
 };
 
 /* Call it after gateway_options_load. It exits the process. */

@@ -15,12 +15,13 @@ use_packages() {
     ip link set lo up
     echo "== the units"
     local said unit
-    said=$(systemd-analyze verify --man=no shardkv-node.service shardkv-redis.service shardctrler.service shardkv@1.service 2>&1) && [ -z "$said" ] || fail "$said"
-    for unit in shardkv-node.service shardkv-redis.service shardctrler.service shardkv@.service; do
+    said=$(systemd-analyze verify --man=no shardkv-node.service shardkv-etcd.service shardkv-redis.service shardctrler.service shardkv@1.service 2>&1) && [ -z "$said" ] || fail "$said"
+    for unit in shardkv-node.service shardkv-etcd.service shardkv-redis.service shardctrler.service shardkv@.service; do
         systemd-analyze security --offline=true --threshold=30 "/lib/systemd/system/$unit" | tail -n 1
     done
     [ "$(systemctl is-enabled shardkv-node)" = disabled ] || fail "the node is enabled before it has settings"
     systemctl enable shardkv-node shardctrler shardkv@1
+    shardkv-etcd --config /usr/share/doc/shardkv/examples/etcd.conf --check
     shardkv-redis --config /usr/share/doc/shardkv/examples/redis.conf --check
 
     echo "== a node, as install.md sets it up"

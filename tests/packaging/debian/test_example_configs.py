@@ -40,5 +40,6 @@ def check(program, example):
 
 check([BINARIES / "shardkv", "node"], SOURCE / "deploy/systemd/node.conf")
 check([BINARIES / "shardkv"], SOURCE / "deploy/systemd/group.conf")
+check([BINARIES / "shardkv-etcd"], SOURCE / "deploy/systemd/etcd.conf")
 check([BINARIES / "shardkv-redis"], SOURCE / "deploy/systemd/redis.conf")
 check([BINARIES / "shardctrler"], SOURCE / "deploy/systemd/shardctrler.conf")

@@ -78,10 +78,10 @@ if gensymbols "$work/more.symbols" >"$work/said" 2>&1; then
 fi
 
 step "the units"
-for unit in shardkv-redis.service shardkv@.service shardctrler.service; do
+for unit in shardkv-etcd.service shardkv-redis.service shardkv@.service shardctrler.service; do
     grep -q '^InaccessiblePaths=.*-/etc/shardkv/node.conf' "$root/lib/systemd/system/$unit" || fail "$unit can read the join token"
 done
-for unit in shardkv-node.service shardkv-redis.service shardkv@.service shardctrler.service; do
+for unit in shardkv-node.service shardkv-etcd.service shardkv-redis.service shardkv@.service shardctrler.service; do
     user=$(sed -n 's/^User=//p' "$root/lib/systemd/system/$unit")
     grep -q "^u $user " "$root/usr/lib/sysusers.d/shardkv.conf" || fail "the package does not create the user of $unit"
     if ! command -v systemd-analyze >/dev/null; then

@@ -97,7 +97,7 @@ images+=("$SHARDKV_IMAGE")
 docker-compose -f "$file" build | tail -n 1
 docker run --rm --network none $SHARDKV_IMAGE sh -exc '
     test "$(id -u):$(id -g) $(id -un) $(stat -c %u:%g /var/lib/shardkv)" = "999:999 shardkv 999:999"
-    for name in shardkv shardctrler shardctl shardkv-worker shardkv-redis; do
+    for name in shardkv shardctrler shardctl shardkv-worker shardkv-redis shardkv-etcd; do
         dpkg -S /usr/bin/$name
         /usr/local/bin/$name --help >/dev/null
     done
