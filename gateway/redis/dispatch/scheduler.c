@@ -15,6 +15,7 @@
 #include "base/limits/budget.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/process/cluster.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/dispatch/placement.h"
 #include "gateway/redis/pubsub/message.h"
@@ -33,7 +34,7 @@ enum {
     MEMORY_BYTES_PER_BATCH = 96 * 1024, /* a small budget allows fewer, so a burst is not refused */
     CLASS_BATCHES_MIN = 16,
     /* Pipelines for a group that is down must not fill the client's window. */
-    CLASS_KEYS_MAX = STORE_OUTSTANDING_MAX / 4,
+    CLASS_KEYS_MAX = GATEWAY_OUTSTANDING_MAX / 4,
     REVIEW_MS = 20,
     STALLED_MS = 100, /* an older batch may be waiting for a group that is down */
 };

@@ -8,9 +8,6 @@
 #include "client/shardkv.h"
 #include "proto/request/request_id.h"
 
-/* Open the client with these limits. */
-enum { STORE_OUTSTANDING_MAX = 16384, STORE_OUTSTANDING_BYTES_MAX = 256 * 1024 * 1024 };
-
 /* The event loop leaves the copying of a larger write to a pool thread. */
 enum { STORE_QUICK_WRITE_BYTES = 1024 * 1024 };
 

@@ -1,0 +1,94 @@
+"""The gateway's flags, signals and metrics, and the calls that describe it."""
+import http.client
+import json
+import signal
+import subprocess
+import unittest
+from pathlib import Path
+
+import grpc
+from etcd_client import Etcd
+from etcd_gateway import PROGRAM, Gateway, SmallCluster, free_ports
+from nodes import wait_for
+
+
+def urls(client):
+    return {url for member in json.loads(client.etcdctl("member", "list", "-wjson"))["members"] for url in member["clientURLs"]}
+
+
+class Process(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(SmallCluster())
+
+    def start(self, *flags):
+        return self.enterContext(Gateway(self.cluster, f"--keyspace={self._testMethodName[:63]}", "--timeout=1m", *flags))
+
+    def test_invalid_settings_name_their_flag(self):
+        for flags, text in (("--keyspace=a{b", "--keyspace"), ("--advertise-client-url=127.0.0.1:1", "--advertise-client-url"),
+                            ("--max-txn-ops=0", "--max-txn-ops"), ("--tls-ca=a --tls-cert=b --tls-key=c", "--listen-tls-ca"),
+                            ("--listen-tls-ca=a --listen-tls-cert=b --listen-tls-key=c --allow-anonymous", "--allow-anonymous")):
+            done = subprocess.run([PROGRAM, "--check", *flags.split()], env=self.cluster.environment, capture_output=True,
+                                  text=True, timeout=60, check=False)
+            self.assertEqual(done.returncode, 2, flags)
+            self.assertIn(text, done.stderr)
+
+    def test_members_are_the_gateways_of_the_same_keyspace(self):
+        other, first, second = self.start("--keyspace=other"), self.start(), self.start()
+        both = {first.url, second.url}
+        wait_for(lambda: urls(first) == both == urls(second), "the gateways list each other")
+        self.assertEqual(urls(other), {other.url})
+        first.etcdctl("endpoint", "health", "--cluster")
+        statuses = [item["Status"] for item in json.loads(first.etcdctl("endpoint", "status", "--cluster", "-wjson"))]
+        members = json.loads(first.etcdctl("member", "list", "-wjson"))["members"]
+        self.assertCountEqual([status["header"]["member_id"] for status in statuses], [member["ID"] for member in members])
+        self.assertGreaterEqual([int(part) for part in statuses[0]["version"].split(".")], [3, 5, 13])
+        with self.cluster.stopped_group():
+            self.assertEqual(urls(first), both)
+
+    def test_routine_maintenance_succeeds(self):
+        gateway = self.start()
+        self.assertEqual(gateway.etcdctl("alarm", "list"), "")
+        gateway.etcdctl("defrag")
+        self.assertEqual(gateway.etcdctl("--user=name:unused", "put", "a", "1"), "OK")
+
+    def test_reload_changes_only_the_log_level(self):
+        config = Path(self.cluster.work, "etcd.conf")
+        config.write_text("keyspace = before\n")
+        gateway = self.enterContext(Gateway(self.cluster, f"--config={config}", "--timeout=1m"))
+        gateway.etcdctl("put", "a", "1")
+        config.write_text("keyspace = after\nlog-level = debug\n")
+        gateway.process.send_signal(signal.SIGHUP)
+        wait_for(lambda: "etcd.reloaded log_level=debug" in gateway.log(), "the reload")
+        self.assertEqual(gateway.etcdctl("get", "a"), "a\n1")
+
+    def test_shutdown_finishes_writes_and_ends_watches(self):
+        gateway = self.start("--stop-grace=10m")
+        client = Etcd(gateway.address)
+        watch = client.Watch(create_request={"key": b"w"})
+        self.assertTrue(watch.receive(60).created)
+        with self.cluster.stopped_group():
+            put = client.Put.future(key=b"a", timeout=90)
+            client.Status()  # follows the put on the same connection
+            gateway.process.terminate()
+            with self.assertRaises(grpc.RpcError) as raised:
+                watch.receive(60)
+            self.assertEqual(raised.exception.code(), grpc.StatusCode.UNAVAILABLE)
+        self.assertEqual(put.result().header.revision, 2)
+        self.assertEqual(gateway.process.wait(60), 0)
+
+    def test_metrics_are_documented(self):
+        address = f"127.0.0.1:{free_ports(1)[0]}"
+        self.start(f"--metrics={address}").etcdctl("put", "a", "1")
+        connection = http.client.HTTPConnection(address, timeout=60)
+        self.addCleanup(connection.close)
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+        names = [line.split()[2] for line in lines if line.startswith(("# TYPE shardkv_etcd", "# TYPE shardkv_redis"))]
+        self.assertIn("shardkv_etcd_charged_memory_bytes", names)
+        page = (Path(__file__).resolve().parents[3] / "docs/reference/metrics.md").read_text()
+        self.assertEqual([name for name in names if f"`{name}" not in page or "redis" in name], [])
+
+
+if __name__ == "__main__":
+    unittest.main()
