@@ -22,6 +22,4 @@ skv_room(NAME gateway/etcd GENERATED ${wire}/messages.c
 skv__room_target(gateway/etcd target)
 add_dependencies(${target} etcd-messages)
 target_include_directories(${target} SYSTEM PUBLIC ${generated})
-if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/main.c)
 skv_binary(NAME shardkv-etcd SOURCES main.c USES gateway/etcd base/interpose)
-endif()

@@ -11,6 +11,7 @@
 static const struct rpc_tls_files *paths;
 static struct bytes offered;
 static SSL_CTX *current;
+static uint32_t ca_removal_count;
 static struct tls_watch watch; /* polling it costs far less than a handshake */
 
 const char *listen_tls_take_error(void)
@@ -73,6 +74,18 @@ static const char *use_files(SSL_CTX *context)
     return NULL;
 }
 
+static bool keeps_all_cas(const SSL_CTX *next)
+{
+    STACK_OF(X509_OBJECT) *before = X509_STORE_get0_objects(SSL_CTX_get_cert_store(current));
+    STACK_OF(X509_OBJECT) *after = X509_STORE_get0_objects(SSL_CTX_get_cert_store(next));
+    for (int i = 0; i < sk_X509_OBJECT_num(before); i++) {
+        if (X509_OBJECT_retrieve_match(after, sk_X509_OBJECT_value(before, i)) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
 static bool replace_context(char *why, size_t why_size)
 {
     const char *unusable = "OpenSSL";
@@ -86,6 +99,7 @@ static bool replace_context(char *why, size_t why_size)
         SSL_CTX_free(context);
         return false;
     }
+    ca_removal_count += current != NULL && !keeps_all_cas(context);
     SSL_CTX_free(current); /* open connections hold their own references */
     current = context;
     return true;
@@ -98,9 +112,9 @@ bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_si
     return replace_context(why, why_size);
 }
 
-SSL *listen_tls_accept(int fd)
+void listen_tls_poll(void)
 {
-    if (tls_watch_poll(&watch, paths)) {
+    if (paths != NULL && tls_watch_poll(&watch, paths)) {
         char why[512];
         if (replace_context(why, sizeof(why))) {
             log_event(LOG_INFO, gateway_event("tls_renewed"), "file=%s", paths->certificate);
@@ -108,6 +122,16 @@ SSL *listen_tls_accept(int fd)
             log_event(LOG_WARN, gateway_event("tls_not_renewed"), "why=\"%s\"", why);
         }
     }
+}
+
+uint32_t listen_tls_ca_removals(void)
+{
+    return ca_removal_count;
+}
+
+SSL *listen_tls_accept(int fd)
+{
+    listen_tls_poll();
     SSL *tls = SSL_new(current);
     if (tls == NULL || SSL_set_fd(tls, fd) != 1) {
         SSL_free(tls);

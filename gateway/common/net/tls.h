@@ -11,6 +11,10 @@
 void listen_tls_offer(const char *protocols);
 /* `files` must stay valid. With a CA, clients need a certificate. */
 bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_size);
+/* Loads the files if they have changed, as each new connection does. */
+void listen_tls_poll(void);
+/* How many reloads have removed a CA. A connection from before one may have an untrusted certificate. */
+uint32_t listen_tls_ca_removals(void);
 /* Gives the server's side of a new connection, or NULL if OpenSSL fails. */
 SSL *listen_tls_accept(int fd);
 /* Describes OpenSSL's oldest queued error, and clears the queue. */

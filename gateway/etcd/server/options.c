@@ -53,6 +53,10 @@ static const char *check(void)
         return "in a cluster with TLS, clients need certificates: set --listen-tls-ca, "
                "--listen-tls-cert and --listen-tls-key, or --allow-anonymous";
     }
+    if (options->listen_tls.ca != NULL && parsed.allow_anonymous) {
+        return "--allow-anonymous cannot be used with --listen-tls-ca, which requires a "
+               "certificate";
+    }
     return NULL;
 }
 

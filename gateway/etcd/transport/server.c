@@ -21,10 +21,26 @@ static size_t connection_count;
 static struct port_gate *gate;
 static bool is_draining;
 
+/* A certificate is verified only in the handshake, so all clients must repeat that. */
+static void close_if_ca_removed(void)
+{
+    static uint32_t known_removals;
+    if (known_removals == listen_tls_ca_removals()) {
+        return;
+    }
+    known_removals = listen_tls_ca_removals();
+    log_event(LOG_INFO, "etcd.ca_removed", "disconnected=%zu", connection_count);
+    for (struct etcd_connection *at = LIST_FIRST(&connections); at != NULL;
+         at = LIST_NEXT(at, link)) {
+        etcd_connection__advance(at, ETCD_CONNECTION_CLOSED);
+    }
+}
+
 void etcd_server_accept(int fd)
 {
     port_gate_add(gate, fd);
     struct etcd_connection *connection = etcd_connection__create(fd);
+    close_if_ca_removed(); /* the new connection already has the new files */
     LIST_INSERT_HEAD(&connections, connection, link);
     metric_set(&etcd_clients, ++connection_count);
     metric_add(&etcd_connections_count, 1);
@@ -74,6 +90,8 @@ bool etcd_server_init(uint64_t clients_max)
 
 void etcd_server_tick(void)
 {
+    listen_tls_poll();
+    close_if_ca_removed();
     for (struct etcd_connection *at = LIST_FIRST(&connections); at != NULL;
          at = LIST_NEXT(at, link)) {
         etcd_connection__tick(at);

@@ -1,0 +1,88 @@
+"""A secure node that runs both gateways."""
+import os
+import shutil
+import signal
+import ssl
+import unittest
+import urllib.request
+from pathlib import Path
+
+import grpc
+from etcd_client import Etcd
+from etcd_gateway import EtcdNodes, etcdctl, free_ports
+from nodes import is_alive, wait_for
+
+BASE_PORT = 8700  # unique among the tests, because the children serve their metrics on 127.0.0.1
+
+
+def get(url, context=None):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
+    with opener.open(url, timeout=60) as page:
+        return page.read().decode()
+
+
+class Node(unittest.TestCase):
+    def setUp(self):
+        self.nodes = self.enterContext(EtcdNodes())
+        self.node = self.nodes[1]
+        self.settings = self.nodes.work / "etcd.conf"
+        self.settings.write_text("timeout = 1m\n")
+        self.nodes.join = f"{self.node.host}:{BASE_PORT}"
+        self.node.flags += [f"--join={self.nodes.join}", f"--listen={self.nodes.join}", f"--etcd-config={self.settings}"]
+
+    def read(self):
+        return etcdctl(self.nodes.url(1), "get", "a", tls=self.nodes.root_tls)
+
+    def test_settings_cannot_weaken_authentication(self):
+        for name, value in (("allow-anonymous", "on"), ("listen-tls-ca", "other.pem")):
+            self.settings.write_text(f"{name} = {value}\n")
+            done = self.node.refuses(*self.node.flags, "--check")
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn(f"'{name}'", done.stderr)
+
+    def test_supervision_and_ca_rotation(self):
+        nodes, node = self.nodes, self.node
+        redis_port, metrics_port = free_ports(2)
+        node.flags += [f"--redis-listen={node.host}:{redis_port}", f"--metrics=127.0.0.1:{metrics_port}"]
+        nodes.create(1, "--replicas=1")
+        etcdctl(nodes.url(1), "put", "a", "1", tls=nodes.root_tls)
+        with self.assertRaises(OSError):
+            get(nodes.url(1) + "/version", ssl.create_default_context(cafile=nodes.root_tls[0]))
+        samples = [f'shardkv_{name}_clients{{group="{name}",server="{name}"}}' for name in ("etcd", "redis")]
+        wait_for(lambda: all(sample in get(f"http://127.0.0.1:{metrics_port}/metrics") for sample in samples), "the metrics")
+        for name in ("gateway.conf", "etcd-gateway.conf"):
+            self.assertIn(f"memory = {128 << 20}\n", (node.data / name).read_text())
+        self.check_restarts()
+        self.check_rotation()
+        pid = nodes.gateway_pid(1)
+        self.assertEqual(node.stop(), 0)
+        self.assertFalse(is_alive(pid))
+        self.assertEqual(node.log.read_text().count("redis.listening"), 1)
+
+    def check_restarts(self):
+        self.settings.write_text("timeout = 2m\n")
+        self.node.process.send_signal(signal.SIGHUP)
+        wait_for(lambda: self.node.log.read_text().count("etcd.listening") == 2, "a restart with the new settings")
+        os.kill(self.nodes.gateway_pid(1), signal.SIGKILL)
+        wait_for(lambda: self.node.log.read_text().count("etcd.listening") == 3, "a restart after the crash")
+        self.assertEqual(self.read(), "a\n1")
+
+    def check_rotation(self):
+        nodes = self.nodes
+        old = Path(shutil.copytree(nodes.profile, nodes.work / "old"))
+        client = Etcd(f"{self.node.host}:{nodes.port}", ca=old / "ca.pem", cert=old / "root.pem", key=old / "root.key")
+        watch = client.Watch(create_request={"key": b"a"})
+        self.assertTrue(watch.receive(60).created)
+        nodes.ctl("cert", "rotate", "begin")
+        self.assertEqual(self.read(), "a\n1")
+        self.assertEqual(client.Range(key=b"a").count, 1)
+        nodes.ctl("cert", "rotate", "finish", "--force")
+        self.assertEqual(self.read(), "a\n1")
+        with self.assertRaises(grpc.RpcError):
+            watch.receive(60)
+        with self.assertRaises(grpc.RpcError):
+            client.Range(key=b"a", timeout=1)
+
+
+if __name__ == "__main__":
+    unittest.main()
