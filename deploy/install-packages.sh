@@ -26,7 +26,8 @@ unit=(libcmocka-dev binutils openssl)
 test=("${unit[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn python3-gevent python3-eventlet
     mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client)
-apps=(python3-celery python3-rq python3-django-redis python3-limits ruby-sidekiq ruby-activesupport)
+apps=(python3-etcd3 python3-pytest python3-hypothesis python3-mock
+    python3-celery python3-rq python3-django-redis python3-limits ruby-sidekiq ruby-activesupport)
 lint=(clang-tidy clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client redis-server rocksdb-tools)
 coverage=(llvm)
