@@ -281,7 +281,7 @@ grpc_call *rpc__channel_call(struct rpc_channel *channel, const char *method, gp
 void rpc__channel_credentials(const struct rpc_channel *channel,
                               const struct rpc__connection *connection, grpc_op *op)
 {
-    if (channel->rpc->tls != NULL && !connection->plan.plaintext) {
+    if (channel->owner->is_foreign || (channel->rpc->tls != NULL && !connection->plan.plaintext)) {
         op->data.send_initial_metadata.count = channel->owner->credential_count;
         op->data.send_initial_metadata.metadata = channel->owner->credentials;
     }

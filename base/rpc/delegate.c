@@ -16,15 +16,35 @@ void rpc__add_token(struct rpc *rpc, const char *token)
     buf_deinit(&value);
 }
 
-struct rpc *rpc_delegate_create(struct rpc *base, const char *token, struct bytes forwarded)
+static struct rpc *create(struct rpc *base)
 {
     ASSERT(base->base == NULL);
-    ASSERT(token[0] != '\0'); /* without a token, the calls would have the server's permissions */
     struct rpc *rpc = mem_calloc(1, sizeof(*rpc));
     rpc->base = base;
     rpc->timers = base->timers;
     pthread_mutex_init(&rpc->lock, NULL);
     pthread_cond_init(&rpc->idle, NULL);
+    return rpc;
+}
+
+struct rpc *rpc_delegate_create_foreign(struct rpc *base, const char *key, struct bytes value)
+{
+    grpc_slice slice = grpc_slice_from_copied_buffer((const char *)value.data, value.size);
+    if (!grpc_header_nonbin_value_is_legal(slice)) {
+        grpc_slice_unref(slice);
+        return NULL;
+    }
+    struct rpc *rpc = create(base);
+    rpc->is_foreign = true;
+    rpc->credentials[rpc->credential_count++] =
+        (grpc_metadata){.key = grpc_slice_from_static_string(key), .value = slice};
+    return rpc;
+}
+
+struct rpc *rpc_delegate_create(struct rpc *base, const char *token, struct bytes forwarded)
+{
+    ASSERT(token[0] != '\0'); /* without a token, the calls would have the server's permissions */
+    struct rpc *rpc = create(base);
     rpc__add_token(rpc, token);
     rpc->credentials[rpc->credential_count++] = (grpc_metadata){
         .key = grpc_slice_from_static_string(RPC__FORWARDED_KEY),

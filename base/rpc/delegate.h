@@ -10,5 +10,8 @@
  * Its calls carry `token` and `forwarded` (see struct rpc_caller), except over plaintext, where
  * every caller is anonymous. Both are copied. Does not block. */
 struct rpc *rpc_delegate_create(struct rpc *base, const char *token, struct bytes forwarded);
+/* The same for a server that is not shardkv. Its calls carry the metadata `key`, a static string, even
+ * over plaintext. NULL: `value` is not valid in metadata. */
+struct rpc *rpc_delegate_create_foreign(struct rpc *base, const char *key, struct bytes value);
 
 #endif

@@ -123,6 +123,7 @@ struct rpc {
     struct rpc *base;     /* of a delegate (delegate.h), which has no queues or TLS of its own */
     grpc_metadata credentials[2]; /* sent with every call over TLS */
     size_t credential_count;
+    bool is_foreign; /* the credentials are for another system, and also sent in plaintext */
     struct rpc__timers *timers;
     _Atomic(struct rpc_guard *) server_check; /* or NULL */
 

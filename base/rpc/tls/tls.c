@@ -72,7 +72,9 @@ static grpc_channel_credentials *channel_credentials_of(const struct rpc__tls *t
     const grpc_ssl_verify_peer_options verify = {
         .verify_peer_callback = tls->allows_user_servers ? NULL : refuse_user};
     grpc_ssl_pem_key_cert_pair pair = pair_of(texts);
-    return grpc_ssl_credentials_create_ex(text_of(&texts->ca), &pair, &verify, NULL);
+    /* Our servers require a certificate, but the source of an import may not. */
+    bool has_pair = texts->certificate.size > 0 || texts->key.size > 0;
+    return grpc_ssl_credentials_create_ex(text_of(&texts->ca), has_pair ? &pair : NULL, &verify, NULL);
 }
 
 void rpc_allow_user_servers(struct rpc *rpc)

@@ -1,0 +1,260 @@
+/* Compares the target with one revision of the source, and copies the differences. */
+#include "gateway/etcd/import/internal.h"
+
+#include <inttypes.h>
+
+#define ALL_KEYS ((struct etcd_keys){IMPORT_UNBOUNDED, IMPORT_UNBOUNDED})
+#define NEWEST   (INT64_MAX - 1)
+
+void import__records_deinit(struct import_records *records)
+{
+    ARRAY_DEINIT(&records->list);
+    message_arena_deinit(&records->arena);
+}
+
+static void add_record(struct import_records *records, struct etcd_record record)
+{
+    record.key = message_arena_copy(&records->arena, record.key);
+    ARRAY_PUSH(&records->list, record);
+}
+
+static void sort_records(struct import_records *records, int (*compare)(const void *, const void *))
+{
+    if (records->list.count > 0) {
+        qsort(records->list.items, records->list.count, sizeof(struct etcd_record), compare);
+    }
+}
+
+static bool matches(const struct etcd_record *record, const struct etcd_key_value *kv)
+{
+    return record->revision == kv->mod_revision && record->create_revision == kv->create_revision &&
+           record->version == kv->version && record->lease == kv->lease;
+}
+
+/* ---- copying ---- */
+
+struct differences {
+    struct import_records missing, surplus;
+    const struct etcd_range_response *page;
+    size_t next; /* in the page */
+};
+
+static void add_missing(struct differences *differences, const struct etcd_key_value *kv)
+{
+    import__target_expect(kv->mod_revision);
+    add_record(&differences->missing,
+               (struct etcd_record){.key = kv->key, .revision = kv->mod_revision});
+}
+
+/* Merges the target's keys with the page. */
+static bool compare_key(void *context, const struct etcd_record *record)
+{
+    struct differences *differences = context;
+    while (differences->next < differences->page->kvs_count) {
+        const struct etcd_key_value *kv = &differences->page->kvs[differences->next];
+        int order = bytes_compare(kv->key, record->key);
+        if (order > 0) {
+            break;
+        }
+        differences->next++;
+        if (order < 0 || !matches(record, kv)) {
+            add_missing(differences, kv);
+        }
+        if (order == 0) {
+            return true;
+        }
+    }
+    add_record(&differences->surplus, *record);
+    return true;
+}
+
+static bool find_differences(int64_t revision, struct differences *differences)
+{
+    struct etcd_range_request request = {.key = IMPORT_UNBOUNDED,
+                                         .range_end = IMPORT_UNBOUNDED,
+                                         .revision = revision,
+                                         .keys_only = true};
+    for (bool has_more = true; has_more;) {
+        struct message_arena arena = {0};
+        const struct etcd_range_response *page = import__source_range(request, &arena);
+        if (page == NULL) {
+            message_arena_deinit(&arena);
+            return false;
+        }
+        struct etcd_keys keys = {request.key, IMPORT_UNBOUNDED};
+        has_more = page->more && page->kvs_count > 0;
+        if (has_more) {
+            struct bytes last = page->kvs[page->kvs_count - 1].key;
+            void *successor = message_arena_alloc(&differences->missing.arena, last.size + 1);
+            keys.end = bytes_of(memcpy(successor, last.data, last.size), last.size + 1);
+            request.key = keys.end;
+            import__progress("listing: %" PRId64 " keys left", page->count);
+        }
+        differences->page = page;
+        differences->next = 0;
+        etcd_index_range(import__target_index(), keys, NEWEST, compare_key, differences);
+        while (differences->next < page->kvs_count) {
+            add_missing(differences, &page->kvs[differences->next++]);
+        }
+        message_arena_deinit(&arena);
+    }
+    return true;
+}
+
+static void delete_keys(const struct etcd_record *records, size_t count)
+{
+    struct etcd_key_value changes[IMPORT_FETCH_KEYS];
+    size_t pending = 0;
+    for (size_t i = 0; i < count; i++) {
+        changes[pending++] = (struct etcd_key_value){.key = records[i].key};
+        if (pending == IMPORT_FETCH_KEYS || i + 1 == count) {
+            import__target_write(changes, pending, 0);
+            pending = 0;
+        }
+    }
+}
+
+/* Returns how many of them it has copied. */
+static size_t copy_some(int64_t revision, const struct etcd_record *records, size_t count)
+{
+    struct message_arena arena = {0};
+    struct etcd_key_value changes[IMPORT_FETCH_KEYS];
+    import__progress("copying: %zu keys left", count);
+    count = import__source_fetch(revision, records, count, changes, &arena);
+    for (size_t i = 0; i < count; i++) {
+        if (changes[i].mod_revision != records[i].revision) {
+            count = i; /* a compaction has overtaken the read */
+        }
+    }
+    import__target_write(changes, count, 0);
+    message_arena_deinit(&arena);
+    return count;
+}
+
+static int by_revision(const void *left, const void *right)
+{
+    const struct etcd_record *a = left, *b = right;
+    return (a->revision > b->revision) - (a->revision < b->revision);
+}
+
+bool import__copy(int64_t revision)
+{
+    struct differences differences = {0};
+    struct import_records *missing = &differences.missing;
+    import__target_expect(revision);
+    bool ok = find_differences(revision, &differences);
+    if (ok) {
+        delete_keys(differences.surplus.list.items, differences.surplus.list.count);
+        sort_records(missing, by_revision);
+    }
+    for (size_t done = 0; ok && done < missing->list.count;) {
+        size_t count = copy_some(revision, missing->list.items + done, missing->list.count - done);
+        ok = count > 0;
+        done += count;
+    }
+    if (ok) {
+        import__target_write(NULL, 0, revision);
+    }
+    import__records_deinit(missing);
+    import__records_deinit(&differences.surplus);
+    return ok;
+}
+
+/* ---- verification ---- */
+
+static bool add_if_current(void *context, const struct etcd_record *record)
+{
+    struct import_records *records = context;
+    struct etcd_record current;
+    if (etcd_index_get(import__target_index(), record->key, NEWEST, &current) &&
+        current.position == record->position) {
+        add_record(records, current);
+    }
+    return records->list.count < IMPORT_FETCH_KEYS;
+}
+
+/* Returns how many of them it has compared. */
+static size_t verify_some(int64_t revision, struct import_records *records)
+{
+    const struct etcd_record *copies = records->list.items;
+    struct etcd_key_value originals[IMPORT_FETCH_KEYS];
+    struct skv_result values[IMPORT_FETCH_KEYS];
+    size_t count =
+        import__source_fetch(revision, copies, records->list.count, originals, &records->arena);
+    if (count > 0) {
+        import__target_read(copies, count, values);
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (!matches(&copies[i], &originals[i]) ||
+            copies[i].value_size != originals[i].value.size ||
+            !bytes_equal(bytes_of(values[i].value, values[i].value_size), originals[i].value)) {
+            import__fail(
+                "the copy of '%s' differs from the source; to start over, " IMPORT_START_OVER,
+                import__show(copies[i].key));
+        }
+        skv_result_free(&values[i]);
+    }
+    return count;
+}
+
+bool import__verify(int64_t revision)
+{
+    static uint64_t position; /* earlier records are verified or superseded */
+    for (;;) {
+        struct import_records records = {0};
+        etcd_index_changes(import__target_index(), position, add_if_current, &records);
+        size_t found = records.list.count;
+        size_t count = found > 0 ? verify_some(revision, &records) : 0;
+        if (count > 0) {
+            position = records.list.items[count - 1].position + 1;
+        }
+        import__records_deinit(&records);
+        if (count == 0) {
+            return found == 0;
+        }
+    }
+}
+
+int64_t import__key_count(void)
+{
+    return etcd_index_count(import__target_index(), ALL_KEYS, NEWEST);
+}
+
+bool import__verify_count(int64_t revision)
+{
+    struct message_arena arena = {0};
+    const struct etcd_range_request request = {.key = IMPORT_UNBOUNDED,
+                                               .range_end = IMPORT_UNBOUNDED,
+                                               .revision = revision,
+                                               .count_only = true};
+    const struct etcd_range_response *response = import__source_range(request, &arena);
+    /* A watch from the compacted revision lacks that revision's deletions. The next pass finds them. */
+    bool is_equal = response != NULL && response->count == import__key_count();
+    message_arena_deinit(&arena);
+    return is_equal;
+}
+
+static int by_lease(const void *left, const void *right)
+{
+    const struct etcd_record *a = left, *b = right;
+    return (a->lease > b->lease) - (a->lease < b->lease);
+}
+
+static bool check_lease(void *context, const struct etcd_record *record)
+{
+    const struct import_records *leases = context;
+    if (record->lease != 0 &&
+        (leases->list.count == 0 || bsearch(record, leases->list.items, leases->list.count,
+                                            sizeof(*record), by_lease) == NULL)) {
+        import__fail("the source lacks lease %" PRIx64
+                     " of its key '%s'; rewrite or delete that key, and run the import again",
+                     (uint64_t)record->lease, import__show(record->key));
+    }
+    return true;
+}
+
+void import__verify_leases(struct import_records *leases)
+{
+    sort_records(leases, by_lease);
+    etcd_index_range(import__target_index(), ALL_KEYS, NEWEST, check_lease, leases);
+}
