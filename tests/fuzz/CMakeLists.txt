@@ -8,7 +8,7 @@ endif()
 if(SHARDKV_FUZZ)
     # libFuzzer sees which way an input goes only through code compiled for it.
     foreach(library base raft-core raft-wal raft-replica raft-runtime proto cluster-policy client backup-formats shardctrler shardkv-store
-            shardkv-machine shardkv-service shardkv-move gateway-redis test-lin backup cluster-control
+            shardkv-machine shardkv-service shardkv-move gateway-redis gateway-etcd test-lin backup cluster-control
             cluster-placement node node-web server-auth server-monitor-http shardctl mapreduce)
         target_compile_options(${library} PRIVATE -fsanitize=fuzzer-no-link)
     endforeach()
@@ -60,6 +60,7 @@ skv_fuzz(replica 4000 test-node-harness)
 skv_fuzz(service 6000 test-service-host test-fake-store)
 skv_fuzz(rdb 4000 gateway-redis -Wl,--wrap=cluster_feature_level,--wrap=cluster_time_ms,--wrap=store_was_limited)
 skv_fuzz(resp 100000 gateway-redis)
+skv_fuzz(etcd_wire 100000 gateway-etcd)
 skv_fuzz(hyperloglog 3000 gateway-redis)
 skv_fuzz(redis_rows 10000 gateway-redis)
 skv_fuzz(records 50000 shardctl mapreduce gateway-redis server-auth -Wl,--wrap=crc32c_extend)
