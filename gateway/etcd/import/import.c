@@ -121,7 +121,7 @@ static const char *load_password(void)
     } else if (vfs_read_all(vfs_system(), password_file, PASSWORD_BYTES_MAX, password) != 0) {
         return "cannot read --from-password-file";
     }
-    while (password->size > 0 && memchr("\r\n", password->data[password->size - 1], 2) != NULL) {
+    while (password->size > 0 && strchr("\r\n", password->data[password->size - 1]) != NULL) {
         password->size--;
     }
     return (options.user == NULL) != (password->size == 0)

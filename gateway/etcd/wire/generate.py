@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from google.protobuf.descriptor_pb2 import DescriptorProto as Message
+from google.protobuf.descriptor_pb2 import DescriptorProto as Message  # type: ignore[import]
 from google.protobuf.descriptor_pb2 import EnumDescriptorProto as Enum
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
