@@ -13,7 +13,7 @@
 #include "gateway/etcd/lease/row.h"
 #include "gateway/etcd/log/write.h"
 
-METRIC(etcd_leases_expired, COUNTER, "expired etcd leases that this gateway revoked");
+METRIC(etcd_leases_expired_count, COUNTER, "expired etcd leases that this gateway revoked")
 
 enum {
     TICK_MS = 250,
@@ -154,7 +154,7 @@ static enum etcd_error evaluate_expiry(void *context, struct etcd_batch *batch)
 
 static void on_revoked(void *context, enum etcd_error error)
 {
-    metric_add(&etcd_leases_expired, error == ETCD_OK);
+    metric_add(&etcd_leases_expired_count, error == ETCD_OK);
     finish_check(context, TICK_MS);
 }
 

@@ -12,7 +12,7 @@
 #include <event2/event.h>
 #include <xxhash.h>
 
-enum { REPLAYS_MAX = 16, REPLAY_KEEP_MS = 1000, REPLAY_BYTES_MAX = 4 * 1024 * 1024 };
+enum { REPLAYS_MAX = 16, REPLAY_KEEP_MS = 1000 };
 enum { DELIVERY_WORK = 2000 };
 
 struct topic {
@@ -264,7 +264,7 @@ static enum etcd_error replay_page(struct subscriber *subscriber, int64_t last, 
         *is_accepted = offer(subscriber, page, &(struct event_run){0, page->events.count}, 1);
     }
     if (error == ETCD_OK && page == &fresh && topic->reference_count > 1 &&
-        fresh.charge.amount <= REPLAY_BYTES_MAX) {
+        fresh.charge.amount <= LARGE_DELIVERY_BYTES) {
         replay_keep(topic, &fresh);
     } else {
         event_page_deinit(&fresh);

@@ -26,6 +26,9 @@ struct subscription {
     bool omits_puts, omits_deletes;
 };
 
+/* As an exception, `deliver` may suspend for more bytes than this if the subscriber is behind. */
+enum { LARGE_DELIVERY_BYTES = 4 * 1024 * 1024 };
+
 /* One or more events. */
 struct delivery {
     const struct event_page *page;

@@ -5,7 +5,9 @@
 #include "gateway/etcd/transport/call.h"
 #include "gateway/etcd/watch/feed.h"
 
-/* False: the response does not fit into the client's budget, and nothing was sent. */
+size_t delivery_bytes(const struct delivery *delivery);
+/* Suspends for a large delivery. The stream must send nothing else meanwhile, because clients expect
+ * fragments in a row. False: the response exceeds the client's budget, and nothing was sent. */
 bool watch_send_events(struct etcd_call *call, int64_t watch_id, bool may_fragment,
                        const struct delivery *delivery);
 

@@ -9,8 +9,8 @@
 
 #include <sys/queue.h>
 
-METRIC(etcd_watchers, GAUGE, "open etcd watches");
-METRIC(etcd_slow_watchers, GAUGE, "etcd watches that are catching up from the history");
+METRIC(etcd_watchers, GAUGE, "open etcd watches")
+METRIC(etcd_slow_watchers, GAUGE, "etcd watches that are catching up from the history")
 
 enum { WORKERS_MAX = 8, REQUESTS_MAX = 256, NOTIFY_INTERVAL_MS = 5000, TICK_MS = 500 };
 enum { WATCHER_BYTES = 512, WATCHER_WORK = 2000 }; /* including its topic */
@@ -52,7 +52,7 @@ struct stream {
     LIST_ENTRY(stream) link, progress_link;
     STAILQ_ENTRY(stream) ready_link;
     enum etcd_error error; /* ends the stream */
-    bool is_scheduled, has_sync_failed;
+    bool is_scheduled, is_sending, has_sync_failed;
 };
 
 /* The streams of one keyspace. */
@@ -80,7 +80,7 @@ static void fail(struct stream *stream, enum etcd_error error)
 
 static bool can_send(const struct stream *stream)
 {
-    return stream->error == ETCD_OK && !etcd_call_is_full(stream->call);
+    return stream->error == ETCD_OK && !stream->is_sending && !etcd_call_is_full(stream->call);
 }
 
 static const struct etcd_head *head_of(const struct stream *stream)
@@ -233,10 +233,14 @@ static bool deliver(struct subscriber *subscriber, const struct delivery *delive
     struct watcher *watcher = (struct watcher *)subscriber;
     struct stream *stream = watcher->stream;
     /* A replayed page is always sent. Otherwise live watchers could starve the others. */
-    if (subscriber->is_live && !can_send(stream)) {
+    if (subscriber->is_live &&
+        (!can_send(stream) || delivery_bytes(delivery) > LARGE_DELIVERY_BYTES)) {
         return false;
     }
-    if (!watch_send_events(stream->call, watcher->id, watcher->may_fragment, delivery)) {
+    stream->is_sending = true;
+    bool is_sent = watch_send_events(stream->call, watcher->id, watcher->may_fragment, delivery);
+    stream->is_sending = false;
+    if (!is_sent) {
         fail(stream, ETCD_NO_MEMORY);
         return false;
     }
