@@ -19,6 +19,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "proto/version_floor.h"
+#include "shardkv/machine/migration/kv_rewind.h"
 
 #include <inttypes.h>
 
@@ -93,6 +94,7 @@ int kv__apply_recovered(struct kv_machine *machine, const struct kv_command *com
     for (uint32_t i = 0; i < machine->shard_count; i++) {
         if (machine->shards[i].state == SHARD_SERVING) {
             raise_recovered(machine, i);
+            kv__rewind_note(machine, i);
         }
     }
     return 0;
@@ -109,6 +111,7 @@ void kv__floor_shard_served(struct kv_machine *machine, uint32_t shard)
     if (!may_have_been_served(machine, machine->shards[shard].number)) {
         return;
     }
+    kv__rewind_note(machine, shard);
     /* A shard may arrive with a later floor than this recovery. That does not show a wrong clock,
      * and a margin would put its versions ahead of the floor of the next restore. */
     if (version_clock_is_plausible(machine->recovered_us)) {

@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "shardkv/machine/expiry_index.h"
+#include "shardkv/machine/migration/kv_rewind.h"
 #include "shardkv/machine/ranges/kv_ranges.h"
 #include "shardkv/machine/ranges/kv_tombstones.h"
 #include "shardkv/machine/request/kv_requests.h"
@@ -429,6 +430,11 @@ void kv__apply_unlock(struct kv_machine *machine)
 
 static bool needs_barrier(const struct kv_machine *machine, enum kv_command_kind kind)
 {
+    bool may_mark_heads =
+        kind == KV_COMMAND_RECOVERY_BEGIN || (machine->is_recovering && kind != KV_COMMAND_BLOCK);
+    if (may_mark_heads && kv__has_unwritten_rows(machine)) {
+        return true;
+    }
     switch (kind) {
     case KV_COMMAND_BLOCK: /* reads single rows: overlay and cache know all but what was put
                               directly */
@@ -634,6 +640,7 @@ static int apply_command(struct kv_machine *machine, const struct sm_command *co
         if (error == 0) {
             apply_cost_reset(&machine->cost);
             error = apply_lifecycle(machine, &decoded, command, &answer);
+            error = error != 0 ? error : kv__rewind_mark_heads(machine);
         }
     }
     if (error == 0 && command->result != NULL) {
@@ -767,6 +774,7 @@ void kv_machine_destroy(struct kv_machine *machine)
     buf_deinit(&machine->read_ages);
     buf_deinit(&machine->scratch);
     buf_deinit(&machine->ended);
+    buf_deinit(&machine->rewound_shards);
     kv__reads_deinit(machine);
     buf_deinit(&machine->reclaim);
     free(machine->notes);

@@ -107,6 +107,7 @@ struct kv_machine {
     uint64_t recovered_config;
     bool is_recovering; /* these two: as in kv_table.h */
     uint64_t former_controllers;
+    struct buf rewound_shards; /* kv_rewind.c; empty between commands */
     /* The log has said that deletes take change numbers: see kv__change_row. */
     bool deletes_numbered;
     bool rows_end;      /* rows may expire: see kv_command.h */

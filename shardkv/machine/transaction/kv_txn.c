@@ -15,6 +15,7 @@
 #include "proto/command.h"
 #include "proto/counter.h"
 #include "proto/transaction.h"
+#include "shardkv/machine/migration/kv_rewind.h"
 #include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/transaction/txn_chunks.h"
 
@@ -369,7 +370,15 @@ static int change(const struct txn_run *run, const struct txn_step *step, uint64
         kv__let_rows_end(run->machine);
         made.end_ms = kv__shard_time(run->machine, shard) + step->ttl_ms;
     }
+    struct buf marked = {0};
+    if (run->locked_ms != 0 && step->kind == TXN_PUT) {
+        int error = kv__rewind_keep_mark(run->machine, &made, &marked);
+        if (error != 0) {
+            return error;
+        }
+    }
     uint64_t number = kv__change_row(run->machine, &made);
+    buf_deinit(&marked);
     *version = step->kind == TXN_DELETE ? *version : number;
     kv__row_release(run->machine, &row);
     return 0;
