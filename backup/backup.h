@@ -49,6 +49,7 @@ enum {
     BACKUP_FORMAT = 1,
     BACKUP_FORMAT_CHANGES = 2, /* of a backup with a parent, and of its files with changes */
     BACKUP_FORMAT_ORDERED = 3, /* of a manifest with a shard map */
+    BACKUP_FORMAT_KEYSPACE = 4, /* of a manifest of one etcd keyspace */
     BACKUP_BLOCK_BYTES = 1024 * 1024,
     BACKUP_NAME_BYTES_MAX = 32, /* of a file, and of a backup's folder */
     BACKUP_PATH_BYTES_MAX = 2 * BACKUP_NAME_BYTES_MAX,

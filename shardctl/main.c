@@ -4,6 +4,7 @@
 #include "shardctl/access/redis_app.h"
 #include "shardctl/completion.h"
 #include "shardctl/ctl.h"
+#include "shardctl/etcd/command.h"
 #include "shardctl/ordered/ordered.h"
 #include "shardctl/support/bundle.h"
 #include "shardctl/words.h"
@@ -58,6 +59,7 @@ static const struct ctl_command commands[] = {
     {"user", "manage users, their roles and their tokens", ctl_user},
     {"role", "manage roles and their permissions", ctl_role},
     {"redis", "give an application a Redis database", ctl_redis},
+    {"etcd", "manage the keyspaces of the etcd gateway", ctl_etcd},
     {"cert", "issue and revoke certificates", ctl_cert},
     {"quota", "manage storage quotas and rate limits", ctl_quota},
 };

@@ -28,6 +28,7 @@ enum {
 void manifest_deinit(struct manifest *manifest)
 {
     free(manifest->cluster);
+    free(manifest->keyspace);
     free(manifest->shards);
     free(manifest->ca);
     shard_map_unref(manifest->map);
@@ -131,9 +132,10 @@ static json_t *json_of_map(const struct shard_map *map)
 void manifest_encode(const struct manifest *manifest, struct buf *out)
 {
     size_t start = out->size;
-    int format = manifest->map != NULL   ? BACKUP_FORMAT_ORDERED
-                 : manifest->parent != 0 ? BACKUP_FORMAT_CHANGES
-                                         : BACKUP_FORMAT;
+    int format = manifest->keyspace != NULL ? BACKUP_FORMAT_KEYSPACE
+                 : manifest->map != NULL    ? BACKUP_FORMAT_ORDERED
+                 : manifest->parent != 0    ? BACKUP_FORMAT_CHANGES
+                                            : BACKUP_FORMAT;
     json_t *cluster = manifest->cluster != NULL ? json_string(manifest->cluster) : json_null();
     json_t *header = json_pack(
         "{s:i, s:o, s:o, s:I, s:I, s:s, s:I, s:I, s:I, s:s}", "shardkv_backup", format, "id",
@@ -143,6 +145,9 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
         (json_int_t)manifest->total.bytes, "moments", moments);
     if (manifest->parent != 0) {
         (void)json_object_set_new(header, "parent", hex(manifest->parent));
+    }
+    if (manifest->keyspace != NULL) {
+        (void)json_object_set_new(header, "keyspace", json_string(manifest->keyspace));
     }
     if (manifest->foundation != 0) {
         (void)json_object_set_new(header, "foundation", hex(manifest->foundation));
@@ -298,11 +303,13 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
     uint64_t shards = 0;
     const json_t *cluster = json_object_get(object, "cluster");
     const json_t *policy = json_object_get(object, "policy");
+    const char *keyspace = json_string_value(json_object_get(object, "keyspace"));
     out->parent = 0;
     bool has_parent =
         format == BACKUP_FORMAT_CHANGES ||
         (format == BACKUP_FORMAT_ORDERED && json_object_get(object, "parent") != NULL);
     bool good = take_hex(object, "id", &out->id) &&
+                (format == BACKUP_FORMAT_KEYSPACE) == (keyspace != NULL) &&
                 (!has_parent || (take_hex(object, "parent", &out->parent) && out->parent != 0)) &&
                 take_number(object, "begun_unix_ms", &out->begun_ms) &&
                 take_number(object, "ended_unix_ms", &out->ended_ms) &&
@@ -316,6 +323,7 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
                 (policy == NULL || saved_policy_from_text(json_string_value(policy), &out->policy));
     if (good) {
         out->cluster = json_is_string(cluster) ? mem_strdup(json_string_value(cluster)) : NULL;
+        out->keyspace = keyspace != NULL ? mem_strdup(keyspace) : NULL;
         const char *ca = json_string_value(json_object_get(object, "ca"));
         out->ca = ca != NULL ? mem_strdup(ca) : NULL;
         out->consistent = json_is_true(json_object_get(object, "consistent"));
@@ -332,12 +340,12 @@ static int take_lines(struct bytes text, struct manifest *out, char *why, size_t
     uint64_t format = 0;
     json_t *header = next_object(text, &at);
     bool good = take_number(header, "shardkv_backup", &format);
-    if (good && (format < BACKUP_FORMAT || format > BACKUP_FORMAT_ORDERED)) {
+    if (good && (format < BACKUP_FORMAT || format > BACKUP_FORMAT_KEYSPACE)) {
         json_decref(header);
         return say(ERR_UNSUPPORTED, why, why_size,
                    "the backup has format %" PRIu64 ", but this shardctl supports formats up to "
                    "%d",
-                   format, BACKUP_FORMAT_ORDERED);
+                   format, BACKUP_FORMAT_KEYSPACE);
     }
     good = good && take_header(header, format, out) &&
            (format != BACKUP_FORMAT_ORDERED || take_map(header, out));

@@ -27,6 +27,8 @@
  * With ordered prefixes, the format is 3, and the first line has "shard_map": the snapshot's map in base64. "parent" and
  * its fields are optional. A spare has an empty file.
  *
+ * Format 4 is format 1 with "keyspace": the backup has only that etcd keyspace, as a single shard.
+ *
  * Pure, but for the two that read and write the file. */
 #ifndef CLIENT_CTL_BACKUP_MANIFEST_H
 #define CLIENT_CTL_BACKUP_MANIFEST_H
@@ -61,6 +63,7 @@ struct manifest {
     uint64_t parent;     /* the backup that its changes stand on; 0: none has changes */
     uint64_t foundation; /* the controllers'; 0: not known */
     char *cluster;       /* NULL: it was not named */
+    char *keyspace;      /* NULL: it has all keys */
     uint64_t begun_ms, ended_ms;
     bool consistent;          /* all shards are of one cluster snapshot */
     bool linearizable;        /* which is the exact state at manifest_time_ms */

@@ -164,7 +164,7 @@ void point_report(const struct restore_point *point)
     }
     if (point->uses_journal) {
         report_past(&point->past);
-    } else if (!point->backup->manifest.linearizable) {
+    } else if (!point->backup->manifest.linearizable && point->backup->manifest.keyspace == NULL) {
         fprintf(stderr,
                 "note: the real point is between %s and %s, because the backup was taken with a "
                 "version before 0.4\n",

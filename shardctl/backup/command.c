@@ -4,6 +4,7 @@
 #include "backup/when.h"
 #include "cluster/control/backup_schedule.h"
 #include "shardctl/backup/schedule/schedule.h"
+#include "shardctl/etcd/keyspace.h"
 #include <stdlib.h>
 #include <string.h>
 
@@ -46,6 +47,7 @@ struct flags {
     const char *endpoint;
     const char *key_file;
     const char *keep_within;
+    const char *keyspace;
     uint64_t keep;
     uint64_t every_ns;
     bool node_credentials;
@@ -127,7 +129,13 @@ static int run_one(struct ctl *ctl, const struct ctl_spec *spec, const struct fl
 {
     static const char *const verbs[] = {"verify", "ls", "prune"};
     const struct place_address address = {words[count - 1], flags->endpoint, flags->key_file, NULL};
-    struct backup_options options = {.whole = flags->whole};
+    struct backup_options options = {.keyspace = flags->keyspace, .whole = flags->whole};
+    if (flags->keyspace != NULL && (count == 2 || flags->follow)) {
+        return ctl_usage(ctl, "--keyspace does not apply to --follow or to a subcommand");
+    }
+    if (flags->keyspace != NULL && keyspace_check_name(ctl, flags->keyspace) != CTL_DONE) {
+        return CTL_USAGE;
+    }
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
         if (strcmp(words[0], verbs[i]) == 0 && count != 2) {
             return ctl_usage(ctl,
@@ -180,6 +188,8 @@ int ctl_backup(struct ctl *ctl, int argc, char **argv)
          "URL of the S3 server, when DIR is s3://bucket/prefix."},
         {"full", FLAG_BOOL, &flags.whole, 0, 0, false, NULL, NULL,
          "Take a full backup, which does not depend on earlier ones."},
+        {"keyspace", FLAG_STRING, &flags.keyspace, 0, 0, false, NULL, "NAME",
+         "Take a full backup of only this etcd keyspace."},
         {"follow", FLAG_BOOL, &flags.follow, 0, 0, false, NULL, NULL,
          "Keep running and record every change, for restore --until."},
         {"keep", FLAG_UINT, &flags.keep, 1, UINT32_MAX, false, NULL, "N",

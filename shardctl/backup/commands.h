@@ -9,6 +9,7 @@
 
 struct backup_options {
     struct rate rate;
+    const char *keyspace; /* NULL: all keys */
     bool whole; /* all rows, whatever was saved before */
     /* Memory for reading earlier backups; a shard that needs more is saved in full. 0: no limit. */
     uint64_t merge_bytes_max;
@@ -38,8 +39,8 @@ struct place *backup_open_place(struct ctl *ctl, const struct place_address *add
 /* Makes the place if there is none, keeps other writers out until it is closed, reads what is there, and takes away
  * what a backup that did not get to its end has left; in a place->shared one that may still be under way is left alone.
  * A place with other things in it, or with another cluster's backups, is refused. In any case catalog_deinit. */
-int backup_prepare(struct ctl *ctl, struct place *place, struct catalog *out);
-/* Whether it is a place for backups, of this cluster. */
-int backup_check_place(struct ctl *ctl, const struct catalog *catalog);
+int backup_prepare(struct ctl *ctl, struct place *place, const char *keyspace, struct catalog *out);
+/* Whether it is a place for backups, of this cluster, and of this etcd keyspace or, with NULL, of all keys. */
+int backup_check_place(struct ctl *ctl, const struct catalog *catalog, const char *keyspace);
 
 #endif

@@ -552,7 +552,7 @@ static int open_place(struct follower *follower)
     follower->place = code == CTL_DONE ? backup_open_place(ctl, follower->address, &code) : NULL;
     if (code == CTL_DONE) {
         code = catalog_read(follower->place, &catalog)
-                   ? backup_check_place(ctl, &catalog)
+                   ? backup_check_place(ctl, &catalog, NULL)
                    : ctl_usage(ctl, "cannot read %s: %s", follower->address->path,
                                follower->place->why);
     }

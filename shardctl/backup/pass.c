@@ -10,6 +10,7 @@
 #include "proto/fill_rows.h"
 #include "proto/keys/redis_page_key.h"
 #include "proto/row_sum.h"
+#include "shardctl/etcd/restore.h"
 #include "shardctl/progress.h"
 #include <errno.h>
 #include <inttypes.h>
@@ -20,6 +21,7 @@
 enum {
     BYTES_UNDER_WAY_MAX = 64 * 1024 * 1024,
     SCAN_AHEAD_BYTES = 512 * 1024 * 1024, /* at most; so 64 shards come in pieces of a megabyte */
+    ETCD_ROWS_IGNORED = 256,
     TTL_TOLERANCE_MS = 1000,
     ROWS_A_LOOK = 256,          /* then it is another shard's turn, */
     BYTES_A_LOOK = 1024 * 1024, /* or sooner */
@@ -429,7 +431,8 @@ static bool step_lane(struct runner *runner, struct lane *lane)
             break;
         }
         bytes += row.key.size + row.value.size;
-        if (bytes_has_prefix(row.key, runner->pass->prefix)) {
+        if (bytes_has_prefix(row.key, runner->pass->prefix) &&
+            !etcd_restore_takes_saved(runner->pass->etcd, &row)) {
             take_row(runner, lane, &row);
         }
     }
@@ -599,12 +602,12 @@ int pass_run(const struct pass *pass, struct pass_counts *out)
 
 /* ---- the cluster's rows ---- */
 
-int pass_find_key(const struct pass *pass, struct bytes prefix, bool *found)
+static int find_key(const struct pass *pass, struct bytes prefix, uint64_t etcd_rows, bool *found)
 {
     const struct skv_scan_options options = {.size = sizeof(options),
                                              .prefix = prefix.data,
                                              .prefix_size = prefix.size,
-                                             .limit = 1,
+                                             .limit = etcd_rows + 1,
                                              .keys_only = 1};
     struct skv_scan *scan;
     char why[SKV_ERROR_TEXT_BYTES];
@@ -612,6 +615,11 @@ int pass_find_key(const struct pass *pass, struct bytes prefix, bool *found)
         return ctl_usage(pass->ctl, "--prefix: %s", why);
     }
     const struct skv_row *row = skv_scan_next(scan, pass_timeout_ms(pass));
+    for (; etcd_rows > 0 && row->code == SKV_OK &&
+           etcd_restore_takes_key(pass->etcd, bytes_of(row->key, row->key_size));
+         etcd_rows--) {
+        row = skv_scan_next(scan, pass_timeout_ms(pass));
+    }
     *found = row->code == SKV_OK;
     int code = row->code == SKV_OK || row->code == SKV_NOT_FOUND
                    ? CTL_DONE
@@ -621,13 +629,26 @@ int pass_find_key(const struct pass *pass, struct bytes prefix, bool *found)
     return code;
 }
 
+int pass_find_key(const struct pass *pass, struct bytes prefix, bool *found)
+{
+    return find_key(pass, prefix, 0, found);
+}
+
+int pass_check_empty(struct pass *pass)
+{
+    bool found = false;
+    int code = find_key(pass, pass->prefix, ETCD_ROWS_IGNORED, &found);
+    pass->was_empty = !found;
+    return code;
+}
+
 int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
 {
     struct ctl *ctl = pass->ctl;
     const struct skv_scan_options options = {.size = sizeof(options),
                                              .prefix = pass->prefix.data,
                                              .prefix_size = pass->prefix.size,
-                                             .limit = of->rows + 1,
+                                             .limit = of->rows + ETCD_ROWS_IGNORED + 1,
                                              .bytes_max = SCAN_AHEAD_BYTES};
     struct skv_scan *scan;
     char why[SKV_ERROR_TEXT_BYTES];
@@ -640,6 +661,9 @@ int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
     uint64_t sum = 0;
     const struct skv_row *row;
     while ((row = skv_scan_next(scan, pass_timeout_ms(pass)))->code == SKV_OK) {
+        if (etcd_restore_takes_key(pass->etcd, bytes_of(row->key, row->key_size))) {
+            continue;
+        }
         sum += row_sum(bytes_of(row->key, row->key_size), row->ttl_ms != 0,
                        bytes_of(row->value, row->value_size));
         rate_wait(&rate, row->key_size + row->value_size, ctl->clock);

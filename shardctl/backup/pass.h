@@ -50,6 +50,7 @@ struct pass {
     bool same_cluster; /* the cluster is the one that was backed up */
     uint64_t point_ms; /* the Unix time from which the rows' TTLs count */
     uint64_t start_ns; /* of the restore */
+    struct etcd_restore *etcd; /* takes the rows of etcd keyspaces, which a pass skips */
     struct intents *intents;
     struct expiries *expiries; /* ADD and OVERWRITE fill it for READ_BACK */
     const char *what;  /* for the progress: "rows compared" */
@@ -66,6 +67,8 @@ int pass_scan(const struct pass *pass, const struct pass_counts *of, bool *same)
 
 /* Whether the cluster has a key with `prefix`. Returns an exit code. */
 int pass_find_key(const struct pass *pass, struct bytes prefix, bool *found);
+/* Sets pass->was_empty. The few rows of idle etcd gateways do not count. */
+int pass_check_empty(struct pass *pass);
 uint32_t pass_timeout_ms(const struct pass *pass);
 /* Printable, and cut to fit. */
 void pass_show_key(struct bytes key, char out[PASS_KEY_SHOWN_MAX]);

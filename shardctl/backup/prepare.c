@@ -11,7 +11,7 @@ struct place *backup_open_place(struct ctl *ctl, const struct place_address *add
     return place;
 }
 
-int backup_check_place(struct ctl *ctl, const struct catalog *catalog)
+int backup_check_place(struct ctl *ctl, const struct catalog *catalog, const char *keyspace)
 {
     const struct catalog_entry *newest = catalog_newest(catalog);
     const char *path = catalog->place->path;
@@ -23,6 +23,13 @@ int backup_check_place(struct ctl *ctl, const struct catalog *catalog)
     }
     if (!catalog_check_key(catalog)) {
         return ctl_usage(ctl, "%s: %s", path, catalog->place->why);
+    }
+    /* Otherwise a prune could keep one keyspace's backup in place of the whole cluster's. */
+    const char *saved = newest != NULL ? newest->manifest.keyspace : keyspace;
+    if (saved == NULL || keyspace == NULL ? saved != keyspace : strcmp(saved, keyspace) != 0) {
+        return ctl_usage(ctl, "%s has backups of %s%s; choose another destination", path,
+                         saved != NULL ? "the etcd keyspace " : "all keys",
+                         saved != NULL ? saved : "");
     }
     const char *cluster = newest != NULL ? newest->manifest.cluster : NULL;
     if (cluster != NULL && ctl->cluster != NULL && strcmp(cluster, ctl->cluster) != 0) {
@@ -57,7 +64,7 @@ static int backup_clear(struct ctl *ctl, struct catalog *catalog)
                : ctl_usage(ctl, "cannot read %s: %s", place->path, place->why);
 }
 
-int backup_prepare(struct ctl *ctl, struct place *place, struct catalog *out)
+int backup_prepare(struct ctl *ctl, struct place *place, const char *keyspace, struct catalog *out)
 {
     if (!place->ops->claim(place)) {
         return ctl_usage(ctl, "%s", place->why);
@@ -65,6 +72,6 @@ int backup_prepare(struct ctl *ctl, struct place *place, struct catalog *out)
     if (!catalog_read(place, out)) {
         return ctl_usage(ctl, "cannot read %s: %s", place->path, place->why);
     }
-    int code = backup_check_place(ctl, out);
+    int code = backup_check_place(ctl, out, keyspace);
     return code == CTL_DONE ? backup_clear(ctl, out) : code;
 }

@@ -8,7 +8,7 @@
  *              more, if each came in a table that was read back, and nothing else was written
  *
  * A rollback always compares first, and deletes the extra keys before it adds (rollback.h). Users come before the rows,
- * and quotas after them (restore_policy.h).
+ * and quotas after them (restore_policy.h). etcd keyspaces follow the other rows (shardctl/etcd/restore.h).
  *
  * So it needs no memory of what it has done: begun again after an interruption, it finds the rows that are there.
  * Thread: main. */
@@ -24,12 +24,15 @@
 #include "shardctl/backup/restore_policy.h"
 #include "shardctl/backup/rollback.h"
 #include "shardctl/backup/saved_ca.h"
+#include "shardctl/etcd/keyspace.h"
+#include "shardctl/etcd/restore.h"
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
 struct restore_flags {
     const char *prefix;
+    const char *keyspace; /* NULL: not only one etcd keyspace */
     const char *backup; /* "": `until` selects the point */
     const char *until;  /* NULL: the newest point */
     enum policy_mode users;
@@ -54,6 +57,7 @@ struct restorer {
     struct extra_keys extra; /* as last counted */
     uint64_t deleted;
     uint64_t kept_ttls; /* keys that keep a different TTL, for lack of --overwrite */
+    struct etcd_restore etcd;
     struct intents intents;
     struct expiries expiries;
 };
@@ -92,6 +96,7 @@ static void print_counts(const struct restorer *restorer, const char *outcome,
                         (json_int_t)pass->point_ms, "backup", pass->backup->name, "journal",
                         pass->past != NULL, "users",
                         policy_action_name(restorer->policy.action, restorer->flags->dry_run)));
+    (void)json_object_set_new(json, "keyspaces", etcd_restore_json(&restorer->etcd));
     (void)json_object_set_new(json, "ca", json_string(restorer->policy.ca_outcome));
     (void)json_object_set_new(json, "missing_users", policy_plan_missing_json(&restorer->policy));
     (void)json_object_update_new(
@@ -125,6 +130,10 @@ static int fail_with_counts(const struct restorer *restorer, const struct pass_c
 static void print_plan(const struct restorer *restorer, const struct pass_counts *compared,
                        FILE *out)
 {
+    etcd_restore_print(&restorer->etcd, out);
+    if (restorer->flags->keyspace != NULL && compared->rows == 0 && restorer->extra.count == 0) {
+        return;
+    }
     fprintf(out,
             "%" PRIu64 " rows as of %s: the cluster has %" PRIu64 " of them, %" PRIu64 " are "
             "absent, %" PRIu64 " have a different TTL, and %" PRIu64 " keys have a different "
@@ -196,6 +205,9 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
                        restorer->point);
         return fail_with_counts(restorer, added, compared, why);
     }
+    if (etcd_restore_check_skipped(&restorer->etcd) != CTL_DONE) {
+        return CTL_NOT_DONE;
+    }
     if (restorer->ctl->json) {
         print_counts(restorer, "done", added, compared, NULL);
         return CTL_DONE;
@@ -203,6 +215,10 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
     double seconds =
         (double)(clock_now_ns(restorer->ctl->clock) - restorer->pass.start_ns) / (double)NS_PER_S;
     policy_plan_print(&restorer->policy, "restored", stdout);
+    etcd_restore_print(&restorer->etcd, stdout);
+    if (restorer->flags->keyspace != NULL && compared->rows == 0 && restorer->deleted == 0) {
+        return CTL_DONE;
+    }
     if (restorer->flags->rollback) {
         printf("%" PRIu64 " key%s deleted\n", restorer->deleted, restorer->deleted == 1 ? "" : "s");
     }
@@ -252,7 +268,11 @@ static int refresh_config(struct restorer *restorer)
 /* Deletes come first: the extra keys may have filled a quota or a disk. */
 static int write_rows(struct restorer *restorer, struct pass_counts *added)
 {
-    int code = restore_raise_floor(&restorer->pass);
+    /* The clients of a keyspace never see the versions of its rows. */
+    int code = restorer->flags->keyspace == NULL ? restore_raise_floor(&restorer->pass) : CTL_DONE;
+    if (code == CTL_DONE && restorer->flags->rollback) { /* the confirmation may have taken long */
+        code = etcd_restore_survey(&restorer->etcd);
+    }
     if (code == CTL_DONE && restorer->extra.count > 0) {
         code = rollback_delete(&restorer->pass, &restorer->extra);
         restorer->deleted = restorer->extra.deleted;
@@ -275,6 +295,7 @@ static int apply(struct restorer *restorer)
     int code = policy_restore_users(&restorer->policy, restorer->ctl);
     code = code == CTL_DONE ? write_rows(restorer, &added) : code;
     code = code == CTL_DONE ? read_back(restorer, &added, &compared) : code;
+    code = code == CTL_DONE ? etcd_restore_apply(&restorer->etcd) : code;
     if (code == CTL_DONE && restorer->flags->rollback) {
         code = rollback_count(&restorer->pass, &restorer->extra);
     }
@@ -294,9 +315,13 @@ static int restore_rows(struct restorer *restorer)
 {
     const struct restore_flags *flags = restorer->flags;
     struct pass_counts compared = {0};
-    bool found = false;
-    int code = pass_find_key(&restorer->pass, restorer->pass.prefix, &found);
-    restorer->pass.was_empty = !found;
+    int code = etcd_restore_survey(&restorer->etcd);
+    if (code == CTL_DONE && flags->keyspace != NULL) {
+        code = etcd_restore_require(&restorer->etcd, flags->keyspace);
+    }
+    code = code == CTL_DONE ? etcd_restore_check(&restorer->etcd, flags->dry_run) : code;
+    code = code == CTL_DONE ? pass_check_empty(&restorer->pass) : code;
+    bool found = !restorer->pass.was_empty;
     /* This reads and checks every file of the backup, whatever the prefix. */
     if (code == CTL_DONE && (flags->dry_run || flags->rollback || (found && !flags->overwrite))) {
         code = run(restorer, PASS_COMPARE, "rows compared", &compared);
@@ -376,10 +401,13 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
                                   .past = point->uses_journal ? &point->past : NULL,
                                   .point_ms = point->time_ms,
                                   .start_ns = clock_now_ns(ctl->clock),
+                                  .etcd = &restorer.etcd,
                                   .intents = &restorer.intents,
                                   .expiries = &restorer.expiries,
                                   .rate = flags->rate,
                                   .prefix = bytes_of_string(flags->prefix)};
+    restorer.etcd = (struct etcd_restore){
+        .pass = &restorer.pass, .overwrite = flags->overwrite, .rollback = flags->rollback};
     restorer.intents =
         (struct intents){.past = restorer.pass.past, .catalog = catalog, .backup = backup};
     (void)past_time_text(point->time_ms, restorer.point);
@@ -406,11 +434,32 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
     }
     code = code == CTL_DONE ? restore_rows(&restorer) : code;
     policy_plan_deinit(&restorer.policy);
+    etcd_restore_deinit(&restorer.etcd);
     intents_deinit(&restorer.intents);
     expiries_deinit(&restorer.expiries);
     config_free(restorer.config);
     skv_close(restorer.pass.client);
     return code;
+}
+
+/* The backup of one keyspace implies --keyspace, so a rollback cannot delete other keys. */
+static int restore_selected(struct ctl *ctl, const struct catalog *catalog,
+                            const struct restore_point *point, struct restore_flags flags)
+{
+    char prefix[sizeof(ETCD_ALL_KEYSPACES "}") + ETCD_NAME_BYTES_MAX];
+    flags.keyspace = flags.keyspace != NULL ? flags.keyspace : point->backup->manifest.keyspace;
+    if (flags.keyspace != NULL) {
+        if (keyspace_check_name(ctl, flags.keyspace) != CTL_DONE) {
+            return CTL_USAGE;
+        }
+        (void)snprintf(prefix, sizeof(prefix), ETCD_ALL_KEYSPACES "%s}", flags.keyspace);
+        if (flags.users == POLICY_REPLACE || flags.prefix[0] != '\0') {
+            return ctl_usage(ctl, "--prefix and --users do not apply to a single etcd keyspace");
+        }
+        flags.prefix = prefix;
+        flags.users = POLICY_SKIP;
+    }
+    return restore_backup(ctl, catalog, point, &flags);
 }
 
 /* What is there without a manifest may be a newer backup, which somebody expects to get. */
@@ -475,7 +524,7 @@ static int restore_from(struct ctl *ctl, const struct place_address *address,
     code = code == CTL_DONE ? find_point(ctl, &catalog, flags, &point) : code;
     if (code == CTL_DONE) {
         tell_unfinished(&catalog);
-        code = restore_backup(ctl, &catalog, &point, flags);
+        code = restore_selected(ctl, &catalog, &point, *flags);
     }
     point_deinit(&point);
     catalog_deinit(&catalog);
@@ -515,6 +564,8 @@ int ctl_restore(struct ctl *ctl, int argc, char **argv)
     const struct flag rows[] = {
         {"prefix", FLAG_STRING, &flags.prefix, 0, 0, false, NULL, "TEXT",
          "Restore only the keys with this prefix."},
+        {"keyspace", FLAG_STRING, &flags.keyspace, 0, 0, false, NULL, "NAME",
+         "Restore only this etcd keyspace, without its users."},
         {"backup", FLAG_STRING, &flags.backup, 0, 0, false, NULL, "NAME",
          "Restore this backup without the journal. Give its name, a prefix of its name, its "
          "time, or latest."},

@@ -4,6 +4,7 @@
 #include "backup/restore/class_rows.h"
 #include "backup/restore/spread.h"
 #include "proto/keys/redis_page_key.h"
+#include "shardctl/etcd/restore.h"
 #include "shardctl/progress.h"
 #include <string.h>
 #include <unistd.h>
@@ -54,6 +55,9 @@ static int add_extra(struct sweep *sweep, struct bytes key)
 {
     /* Intents outside the prefix may depend on it. A gateway deletes it when none is left. */
     if (sweep->pass->prefix.size > 0 && is_redis_decision_key(key)) {
+        return CTL_DONE;
+    }
+    if (etcd_restore_takes_key(sweep->pass->etcd, key)) {
         return CTL_DONE;
     }
     if (sweep->extra->count++ == 0) {

@@ -11,6 +11,9 @@ json_t *backup_add_json(json_t *object, const struct manifest *manifest)
                               json_integer((json_int_t)manifest_time_ms(manifest)));
     (void)json_object_set_new(object, "linearizable", json_boolean(manifest->linearizable));
     (void)json_object_set_new(object, "has_users", json_boolean(manifest->policy.data.size > 0));
+    if (manifest->keyspace != NULL) {
+        (void)json_object_set_new(object, "keyspace", json_string(manifest->keyspace));
+    }
     return object;
 }
 
@@ -61,6 +64,11 @@ void backup_summary_print(const struct backup_summary *summary, bool as_json)
             (json_int_t)manifest_file_bytes(manifest), "saved_whole_again", json_of_whole(summary),
             "consistent", manifest->consistent);
         ctl_print_json(backup_add_json(json, manifest));
+        return;
+    }
+    if (manifest->keyspace != NULL) {
+        printf("the etcd keyspace %s, %s, in %s: one consistent snapshot\n", manifest->keyspace,
+               ctl_size_text(manifest->total.bytes, size), summary->path);
         return;
     }
     printf("%" PRIu64 " rows of %" PRIu32 " shards, %s, in %s: %s, verified against the "

@@ -22,6 +22,7 @@
 #include "shardctl/backup/policy_fetch.h"
 #include "shardctl/backup/saved_ca.h"
 #include "shardctl/backup/summary.h"
+#include "shardctl/etcd/backup.h"
 #include "shardctl/progress.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -601,6 +602,20 @@ static int take_snapshots(struct taker *taker)
                     catalog_newest(&taker->catalog) != NULL ? "new " : "");
 }
 
+static int take_keyspace(struct taker *taker, const char *name)
+{
+    struct keyspace *keyspace = keyspace_create(taker->ctl, taker->client, bytes_of_string(name));
+    taker->manifest.keyspace = mem_strdup(name);
+    taker->manifest.shard_count = 1;
+    set_begun(taker);
+    int code = make_folder(taker);
+    if (code == CTL_DONE) {
+        code = keyspace_save(keyspace, taker->place, taker->folder, taker->rate, &taker->manifest);
+    }
+    keyspace_destroy(keyspace);
+    return code;
+}
+
 /* What the new backup can stand on. */
 static void find_parent(struct taker *taker, bool whole)
 {
@@ -675,7 +690,7 @@ static int seal(struct taker *taker)
     return manifest_write(manifest, taker->place, taker->folder) ? CTL_DONE : fail_manifest(taker);
 }
 
-static int take_all(struct taker *taker, bool whole)
+static int take_all(struct taker *taker, const struct backup_options *options)
 {
     struct ctl *ctl = taker->ctl;
     struct manifest *manifest = &taker->manifest;
@@ -686,9 +701,10 @@ static int take_all(struct taker *taker, bool whole)
                                   .shard_count = taker->config->map->hash_count};
     manifest->shards = mem_calloc(manifest->shard_count, sizeof(*manifest->shards));
     taker->states = mem_calloc(manifest->shard_count, sizeof(*taker->states));
-    find_parent(taker, whole);
+    find_parent(taker, options->whole || options->keyspace != NULL);
     taker->progress = progress_start("rows", start_ns);
-    int code = take_snapshots(taker);
+    int code =
+        options->keyspace != NULL ? take_keyspace(taker, options->keyspace) : take_snapshots(taker);
     code = code == CTL_DONE ? seal(taker) : code;
     if (code == CTL_UNKNOWN || !taker->has_folder) {
         return code;
@@ -756,13 +772,14 @@ int backup_take(struct ctl *ctl, const struct place_address *address,
     }
     if (code == CTL_DONE) { /* last: what is wrong with the cluster leaves the place alone */
         taker.place = place_open(address, true, why, sizeof(why));
-        code = taker.place != NULL ? backup_prepare(ctl, taker.place, &taker.catalog)
-                                   : ctl_usage(ctl, "%s", why);
+        code = taker.place != NULL
+                   ? backup_prepare(ctl, taker.place, options->keyspace, &taker.catalog)
+                   : ctl_usage(ctl, "%s", why);
     }
     if (code == CTL_DONE) {
         taker.catalog.merge_bytes_max = options->merge_bytes_max / taker.lane_count;
         turns_init(&taker.turns, taker.config);
-        code = take_all(&taker, options->whole);
+        code = take_all(&taker, options);
     }
     free_taker(&taker);
     return code;

@@ -33,7 +33,7 @@ static void check_owner(struct ctl *ctl, struct place *place, const struct place
     struct catalog catalog = {0};
     struct config *config = NULL;
     require(place, catalog_read(place, &catalog));
-    if (backup_check_place(ctl, &catalog) != CTL_DONE ||
+    if (backup_check_place(ctl, &catalog, NULL) != CTL_DONE ||
         ctl_query(ctl, UINT64_MAX, &config) != CTL_DONE) {
         lease_fail("%s", ctl_last_failure());
     }

@@ -334,7 +334,7 @@ static void remove_unfinished(struct ctl *ctl, const struct runner *runner)
 {
     struct place *place = marker_open_place(&runner->address, runner->marker);
     struct catalog catalog = {0};
-    (void)backup_prepare(ctl, place, &catalog); /* the next backup reports an error */
+    (void)backup_prepare(ctl, place, NULL, &catalog); /* the next backup reports an error */
     catalog_deinit(&catalog);
     place_close(place);
 }

@@ -1,0 +1,148 @@
+/* See users.h. A role is complete before a user gets it, and is deleted after its users. So a
+ * repeated command continues an interrupted one. */
+#include "shardctl/etcd/users.h"
+
+#include "shardctl/node/issue.h"
+#include "shardctl/node/report.h"
+
+static struct roles_change role_change(const struct keyspace *keyspace, bool read_only,
+                                       enum roles_change_kind kind)
+{
+    struct roles_change change = {.kind = kind};
+    (void)snprintf(change.role, sizeof(change.role), "etcd:%s%s", keyspace->name,
+                   read_only ? ":read" : "");
+    if (kind == ROLES_ROLE_GRANT) {
+        change.rights = read_only ? RIGHT_READ : RIGHT_READ | RIGHT_WRITE;
+        change.prefix = buf_view(&keyspace->prefix);
+    }
+    return change;
+}
+
+static const struct roles_role *find_role(const struct keyspace *keyspace,
+                                          const struct roles *roles, bool read_only)
+{
+    const struct roles_change change = role_change(keyspace, read_only, ROLES_ROLE_ADD);
+    return roles_find_role(roles, change.role);
+}
+
+static bool holds_role(const struct roles_user *user, const struct roles_role *role)
+{
+    bool found = false;
+    for (uint32_t i = 0; role != NULL && i < user->role_count; i++) {
+        found |= strcmp(user->roles[i], role->name) == 0;
+    }
+    return found;
+}
+
+int keyspace_check_user(const struct keyspace *keyspace, const struct roles *roles,
+                        const struct keyspace_user *user)
+{
+    const struct roles_change grant = role_change(keyspace, user->read_only, ROLES_ROLE_GRANT);
+    const struct roles_role *role = roles_find_role(roles, grant.role);
+    const struct roles_user *existing = roles_find_user(roles, user->name);
+    if (existing != NULL && existing->role_count > (holds_role(existing, role) ? 1U : 0U)) {
+        return ctl_fail(keyspace->ctl, CTL_NOT_DONE,
+                        "user '%s' exists with other roles; choose another --user", user->name);
+    }
+    for (uint32_t i = 0; role != NULL && i < role->permission_count; i++) {
+        const struct roles_permission *granted = &role->permissions[i];
+        if (granted->rights != grant.rights ||
+            !bytes_equal(bytes_of(granted->prefix, granted->prefix_size), grant.prefix)) {
+            return ctl_fail(keyspace->ctl, CTL_NOT_DONE,
+                            "role '%s' exists with other permissions; see 'shardctl role list'",
+                            role->name);
+        }
+    }
+    return CTL_DONE;
+}
+
+/* A server that is down must not fail the command. */
+static void await_servers(const struct ctl *ctl)
+{
+    struct ctl quiet = *ctl;
+    struct roles roles;
+    quiet.quiet = true;
+    roles_init(&roles);
+    if (ctl_fetch_roles(&quiet, &roles, NULL, NULL) != CTL_DONE ||
+        ctl_await_roles(&quiet, &roles) != CTL_DONE) {
+        fprintf(
+            stderr,
+            "warning: some servers have not confirmed the user yet; see 'shardctl auth status'\n");
+    }
+    roles_deinit(&roles);
+}
+
+static int issue_if_possible(struct ctl *ctl, const struct keyspace_user *user, bool *has_ca)
+{
+    struct msg_query_response response = {0};
+    json_t *report = NULL;
+    int code = ctl_query_more(ctl, (struct msg_query_request){.latest = true}, &response);
+    code = code == CTL_DONE && response.has_nodes ? report_fetch(ctl, &report) : code;
+    *has_ca = json_is_object(json_object_get(report, "certificates"));
+    json_decref(report);
+    msg_query_response_deinit(&response);
+    const struct issue_options options = {
+        .user = user->name, .dir = user->dir, .ttl_ns = user->ttl_ns, .is_silent = true};
+    return *has_ca ? issue_certificate(ctl, &options) : code;
+}
+
+int keyspace_add_user(const struct keyspace *keyspace, const struct roles *roles,
+                      const struct keyspace_user *user, bool *has_certificate)
+{
+    struct ctl *ctl = keyspace->ctl;
+    const struct roles_role *role = find_role(keyspace, roles, user->read_only);
+    const struct roles_user *existing = roles_find_user(roles, user->name);
+    struct roles_change change = role_change(keyspace, user->read_only, ROLES_ROLE_ADD);
+    int code = role == NULL ? ctl_change_roles(ctl, &change) : CTL_DONE;
+    if (code == CTL_DONE && (role == NULL || role->permission_count == 0)) {
+        change = role_change(keyspace, user->read_only, ROLES_ROLE_GRANT);
+        code = ctl_change_roles(ctl, &change);
+    }
+    if (code == CTL_DONE && existing == NULL) {
+        code = ctl_add_user(ctl, user->name, change.role, BYTES_EMPTY, 0);
+    } else if (code == CTL_DONE && existing->role_count == 0) {
+        change = role_change(keyspace, user->read_only, ROLES_USER_GRANT);
+        memcpy(change.user, existing->name, sizeof(change.user));
+        code = ctl_change_roles(ctl, &change);
+    }
+    if (code != CTL_DONE) {
+        return code;
+    }
+    await_servers(ctl);
+    return issue_if_possible(ctl, user, has_certificate);
+}
+
+bool keyspace_has_policy(const struct keyspace *keyspace, const struct roles *roles)
+{
+    return roles->enabled &&
+           (find_role(keyspace, roles, false) != NULL || find_role(keyspace, roles, true) != NULL);
+}
+
+int keyspace_remove_policy(const struct keyspace *keyspace, const struct roles *roles)
+{
+    struct ctl *ctl = keyspace->ctl;
+    const struct roles_role *own[] = {find_role(keyspace, roles, false),
+                                      find_role(keyspace, roles, true)};
+    struct roles_change change = {.kind = ROLES_QUOTA_REMOVE,
+                                  .prefix = buf_view(&keyspace->prefix)};
+    int code = quotas_find(&roles->quotas, "", change.prefix) != NULL
+                   ? ctl_change_roles(ctl, &change)
+                   : CTL_DONE;
+    if (!roles->enabled) {
+        fprintf(stderr, "note: its users and roles remain. Authorization is off, so their clients "
+                        "would otherwise get the default keyspace\n");
+        return code;
+    }
+    for (uint32_t i = 0; i < roles->user_count && code == CTL_DONE; i++) {
+        const struct roles_user *user = &roles->users[i];
+        uint32_t held = (uint32_t)holds_role(user, own[0]) + holds_role(user, own[1]);
+        change = (struct roles_change){.kind = ROLES_USER_DELETE};
+        memcpy(change.user, user->name, sizeof(change.user));
+        code = held > 0 && held == user->role_count ? ctl_change_roles(ctl, &change) : code;
+    }
+    for (size_t i = 0; i < 2 && code == CTL_DONE; i++) {
+        change = role_change(keyspace, i == 1, ROLES_ROLE_DELETE);
+        code = own[i] != NULL ? ctl_change_roles(ctl, &change) : code;
+    }
+    return code;
+}

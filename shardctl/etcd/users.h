@@ -1,0 +1,26 @@
+/* The users, roles, quota and certificates of a keyspace. The functions return an exit code, and have
+ * reported any failure. `roles` is the controllers' state before the command. Thread: main. */
+#ifndef SHARDCTL_ETCD_USERS_H
+#define SHARDCTL_ETCD_USERS_H
+
+#include "shardctl/access/roles.h"
+#include "shardctl/etcd/keyspace.h"
+
+struct keyspace_user {
+    const char *name;
+    const char *dir;
+    uint64_t ttl_ns;
+    bool read_only;
+};
+
+/* Changes nothing. It refuses a user or role that exists with other permissions. */
+int keyspace_check_user(const struct keyspace *keyspace, const struct roles *roles,
+                        const struct keyspace_user *user);
+/* Also issues a certificate, if the cluster has its built-in CA. */
+int keyspace_add_user(const struct keyspace *keyspace, const struct roles *roles,
+                      const struct keyspace_user *user, bool *has_certificate);
+bool keyspace_has_policy(const struct keyspace *keyspace, const struct roles *roles);
+/* Removes the quota, the roles, and the users that have no other role. */
+int keyspace_remove_policy(const struct keyspace *keyspace, const struct roles *roles);
+
+#endif
