@@ -24,6 +24,7 @@ class Deployment:
     controllers: str = ""
     owners: list[int] = dataclasses.field(default_factory=list)
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
+    pids: dict[str, int] = dataclasses.field(default_factory=dict)  # by address
 
     def redis_option(self, flag, default=None):
         return self.redis_flags[self.redis_flags.index(flag) + 1] if flag in self.redis_flags else default
@@ -41,6 +42,7 @@ class Deployment:
 def start(stack, *command, **options):
     process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options))
     stack.callback(process.kill)
+    return process.pid
 
 
 def succeeds(*command):
@@ -108,11 +110,14 @@ def etcd(stack, _build):
     tls = [f"--{side}{flag}" for side in ("", "peer-")
            for flag in (f"cert-file={certificate}", f"key-file={key}", f"trusted-ca-file={certificate}", "client-cert-auth")]
     members = ",".join(f"n{number}=https://{peer}" for number, peer in enumerate(peers))
+    pids = {}
     for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
-        start(stack, "etcd", f"--name=n{number}", f"--data-dir={work}/{number}", f"--initial-cluster={members}", *tls,
-              f"--listen-client-urls=https://{client}", f"--advertise-client-urls=https://{client}",
-              f"--listen-peer-urls=https://{peer}", f"--initial-advertise-peer-urls=https://{peer}")
-    return Deployment(["--target=etcd", f"--endpoints={','.join(clients)}"], environment=tls_environment(certificate, certificate, key))
+        pids[client] = start(
+            stack, "etcd", f"--name=n{number}", f"--data-dir={work}/{number}", f"--initial-cluster={members}", *tls,
+            f"--listen-client-urls=https://{client}", f"--advertise-client-urls=https://{client}",
+            f"--listen-peer-urls=https://{peer}", f"--initial-advertise-peer-urls=https://{peer}")
+    return Deployment(["--target=etcd", f"--endpoints={','.join(clients)}"], environment=tls_environment(certificate, certificate, key),
+                      pids=pids)
 
 
 def valkey(stack, _build):

@@ -1,0 +1,145 @@
+#!/usr/bin/env python3
+"""Compares the etcd gateways of three secure nodes with etcd. docs/development/etcd-benchmarks.md has the method."""
+from __future__ import annotations
+
+import argparse
+import concurrent.futures
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+ROOT = Path(__file__).resolve().parents[3]
+os.environ.setdefault("SHARDKV_BIN_DIR", str(ROOT / "build/release/bin"))
+
+import deployments  # noqa: E402
+from etcd_gateway import EtcdNodes, etcdctl  # noqa: E402
+
+CLIENT = ROOT / "build/go/etcd-bench"
+RATES = (("latency", 1), ("get", 64), ("get", 1000), ("list", 1), ("watch", 1), ("put", 64), ("put", 1000), ("txn", 64), ("txn", 1000))
+
+
+class System:
+    def run(self, workload, *flags):
+        return float(subprocess.check_output([CLIENT, f"-endpoints={self.endpoints}", *flags, workload],
+                                             env=os.environ | self.environment, timeout=7200))
+
+    def gap(self, pid):
+        return round(self.run("gap", f"-kill={pid}", "-duration=5s"))
+
+
+class Gateways(System):
+    def __init__(self, stack):
+        self.nodes = stack.enter_context(EtcdNodes())
+        self.nodes.common_flags = ["--memory=6GiB"]
+        self.nodes.create()
+        certs = self.nodes.work / "certs"
+        made = json.loads(self.nodes.ctl("etcd", "create", "bench", f"--dir={certs}", "--json"))
+        self.environment = deployments.tls_environment(made["ca"], made["certificate"], made["key"])
+        self.endpoints = ",".join(self.nodes.url(number).removeprefix("https://") for number in (1, 2, 3))
+
+    def leader(self):
+        keyspaces = json.loads(self.nodes.ctl("etcd", "list", "--json"))["keyspaces"]
+        [number] = [keyspace["group"] for keyspace in keyspaces if keyspace["name"] == "bench"]
+        [group] = [group for group in self.nodes.settle(3)["groups"] if group["id"] == number]
+        return next(self.nodes.at(replica["node"]).replicas()[number] for replica in group["replicas"] if replica["role"] == "leader")
+
+    def restart_gateway(self):
+        """Returns the time to its first answer, and its resident bytes then."""
+        former = self.nodes.gateway_pid(1)
+        os.kill(former, signal.SIGKILL)
+        deployments.wait_for(lambda: self.nodes.gateway_pid(1) not in (None, former), "the gateway restarts")
+        began = time.monotonic()
+        self.nodes.wait_for_gateway(1)
+        self.run("ready")
+        pages = int(Path(f"/proc/{self.nodes.gateway_pid(1)}/statm").read_text().split()[1])
+        return time.monotonic() - began, pages * os.sysconf("SC_PAGE_SIZE")
+
+
+class Etcd(System):
+    def __init__(self, stack):
+        deployment = deployments.etcd(stack, None)
+        self.pids, self.environment, self.endpoints = deployment.pids, deployment.environment, ",".join(deployment.pids)
+        deployments.wait_for(lambda: self.ctl("endpoint", "health").returncode == 0, "etcd serves")
+
+    def ctl(self, *arguments):
+        return etcdctl(self.endpoints, *arguments, tls=self.environment.values(), check=False)
+
+    def leader(self):
+        return next(self.pids[member["Endpoint"]] for member in json.loads(self.ctl("endpoint", "status", "-w", "json").stdout)
+                    if member["Status"]["leader"] == member["Status"]["header"]["member_id"])
+
+
+def rates(stack, args):
+    systems = Gateways(stack), Etcd(stack)
+    for system in systems:
+        system.run("load")
+    for workload, in_flight in RATES:
+        pairs = [[system.run(workload, f"-in-flight={in_flight}", f"-duration={args.seconds}s") for system in systems]
+                 for _ in range(args.runs)]
+        print(f"{workload}, {in_flight} in flight:", ", ".join(f"{a:,.2f}/{b:,.2f} = {a / b:.2f}" for a, b in pairs), flush=True)
+
+
+def failover(stack, args):
+    ours = Gateways(stack)
+    for _ in range(args.runs):
+        gaps = {"leader": ours.gap(ours.leader()), "gateway": ours.gap(ours.nodes.gateway_pid(1))}
+        with contextlib.ExitStack() as members:
+            peer = Etcd(members)
+            gaps["etcd's leader"] = peer.gap(peer.leader())
+        print("ms without writes after killing", gaps, flush=True)
+
+
+def startup(stack, args):
+    ours = Gateways(stack)
+    _, empty_bytes = ours.restart_gateway()
+    ours.run("load", "-keys=1000000", "-value-size=16")
+    for _ in range(args.runs):
+        seconds, resident_bytes = ours.restart_gateway()
+        print(f"a million keys: {seconds:.1f} s, {(resident_bytes - empty_bytes) / 1e6:.0f} bytes per key", flush=True)
+
+
+def longest_sync_ms(path, until):
+    longest = 0
+    with path.open("wb", buffering=0) as file:
+        while not concurrent.futures.wait([until], timeout=0.01).done:
+            began = time.monotonic()
+            file.write(b"x")
+            os.fdatasync(file.fileno())
+            longest = max(longest, time.monotonic() - began)
+    return longest * 1000
+
+
+def large(stack, args):
+    ours = Gateways(stack)
+    shape = f"-keys={args.gigabytes * 50000}", "-value-size=20000"
+    print(f"{args.gigabytes} GB: loaded in {ours.run('load', *shape):.0f} s", flush=True)
+    pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor())
+    for _ in range(args.runs):
+        pause = pool.submit(ours.run, "churn", *shape, "-duration=60s")
+        stall = longest_sync_ms(ours.nodes.work / "probe", pause)
+        size = subprocess.run(["du", "-sm", ours.nodes[1].data], capture_output=True, text=True, check=False).stdout.split()[0]
+        print(f"longest pause {pause.result():.0f} ms, longest sync {stall:.0f} ms, {size} MiB on one node", flush=True)
+
+
+def main():
+    parts = {"rates": rates, "failover": failover, "startup": startup, "large": large}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("parts", nargs="+", choices=parts)
+    parser.add_argument("--seconds", type=int, default=2, help="of one measurement (2)")
+    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--gigabytes", type=int, default=10, help="for `large` (10)")
+    args = parser.parse_args()
+    subprocess.run([ROOT / "client/go/go.sh", "build", "-o", CLIENT, *ROOT.glob("tests/bench/etcd/*.go")], check=True)
+    for name in args.parts:
+        with contextlib.ExitStack() as stack:
+            parts[name](stack, args)
+
+
+if __name__ == "__main__":
+    main()
