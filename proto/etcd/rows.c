@@ -94,6 +94,8 @@ void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revis
     head->is_rewound = false;
     head->revision = (int64_t)version_floor(known, clock_us);
     head->compacted = head->revision;
+    head->swept_revision = 0;
+    head->swept = 0;
     memset(head->turns, 0, sizeof(head->turns));
 }
 
@@ -107,6 +109,7 @@ void etcd_head_encode(const struct etcd_head *head, struct buf *out)
     put_u64(out, head->position);
     put_u64(out, (uint64_t)head->revision);
     put_u64(out, (uint64_t)head->compacted);
+    put_u64(out, (uint64_t)head->swept_revision);
     put_u64(out, head->swept);
     put_u64(out, head->importing_from);
     put_u64(out, head->commit);
@@ -127,6 +130,7 @@ bool etcd_head_decode(struct bytes bytes, struct etcd_head *out)
     out->position = get_u64(&reader);
     out->revision = (int64_t)get_u64(&reader);
     out->compacted = (int64_t)get_u64(&reader);
+    out->swept_revision = (int64_t)get_u64(&reader);
     out->swept = get_u64(&reader);
     out->importing_from = get_u64(&reader);
     out->commit = get_u64(&reader);
@@ -136,7 +140,8 @@ bool etcd_head_decode(struct bytes bytes, struct etcd_head *out)
     return reader_done(&reader) && bytes_equal(start, bytes_of_string(HEAD_START)) &&
            flags <= (FLAG_RESTORING | FLAG_REWOUND) && out->revision > 0 &&
            out->revision < INT64_MAX / 2 && out->compacted <= out->revision &&
-           out->position < INT64_MAX && out->swept <= out->position;
+           out->position < INT64_MAX && out->swept <= out->position &&
+           out->swept_revision <= out->compacted;
 }
 
 void etcd_record_encode(const struct etcd_record *record, struct buf *out)

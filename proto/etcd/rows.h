@@ -31,7 +31,9 @@ struct etcd_head {
     uint64_t position; /* of the next record */
     int64_t revision;
     int64_t compacted;
-    uint64_t swept; /* the rows that records before this position have superseded are deleted */
+    /* The garbage at this revision and position (etcd_index_garbage) has been deleted. */
+    int64_t swept_revision;
+    uint64_t swept;
     uint64_t importing_from; /* a source cluster's ID: only the importer may use the keyspace */
     uint64_t commit;         /* random; lets a gateway recognize its own commit */
     uint32_t turns[ETCD_TURNS_MAX]; /* the IDs of the gateways that write next, then zeros */

@@ -19,7 +19,7 @@ void etcd_keyspaces_allow_importing(void);
 enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out);
 struct bytes etcd_keyspace_name(const struct etcd_keyspace *keyspace);
 struct skv_client *etcd_keyspace_client(const struct etcd_keyspace *keyspace);
-/* ETCD_OK, or why it has not been current for some seconds. */
+/* ETCD_OK, why it refuses calls, or why it has not been current for some seconds. */
 enum etcd_error etcd_keyspace_health(const struct etcd_keyspace *keyspace);
 
 /* The newest committed state that is known. A reload replaces both, so ask again after suspending. */
@@ -52,5 +52,9 @@ bool etcd_values_find(struct etcd_keyspace *keyspace, struct etcd_value *values,
 /* Sets all blobs, and suspends if necessary. ETCD_COMPACTED: a compaction or restore has removed one. */
 enum etcd_error etcd_values_load(struct etcd_keyspace *keyspace, struct etcd_value *values,
                                  size_t count);
+/* A list will ask for the first `count` of these keys next. If lists have recently missed the cache, this
+ * starts to load their values. It does not suspend. */
+void etcd_values_read_ahead(struct etcd_keyspace *keyspace, struct etcd_keys keys, int64_t revision,
+                            size_t count);
 
 #endif

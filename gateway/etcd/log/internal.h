@@ -1,0 +1,142 @@
+/* The state of a keyspace, for the files of this directory.
+ *
+ * 1. One fiber per keyspace, the *driver*, changes `head` and `index`. Others only update `seen`.
+ * 2. Every commit is conditional on the head's version. So is every deletion of a row.
+ * 3. Within an epoch, a position's rows never change. Versions rise across the whole shard. A row
+ *    therefore belongs to an epoch if it is read after a head of that epoch and has no higher version,
+ *    or if it is read between two such heads. */
+#ifndef GATEWAY_ETCD_LOG_INTERNAL_H
+#define GATEWAY_ETCD_LOG_INTERNAL_H
+
+#include "base/limits/budget.h"
+#include "base/limits/fair_queue.h"
+#include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
+#include "gateway/common/runtime/wait_queue.h"
+#include "gateway/etcd/log/cache.h"
+#include "gateway/etcd/log/turns.h"
+#include "gateway/etcd/log/write.h"
+
+enum { ETCD_TICK_MS = 1000, ETCD_SWEEP_DELAY_TICKS = 3 };
+
+struct etcd_head_row {
+    struct etcd_head head;
+    uint64_t version;
+    enum etcd_error refusal; /* why the keyspace cannot be served */
+};
+
+struct etcd_syncs {
+    ARRAY(struct etcd_sync) list;
+};
+
+struct etcd_sweep_limit {
+    int64_t compacted;
+    uint64_t position;
+};
+
+struct etcd_keyspace {
+    struct etcd_cluster cluster;
+    char *name;
+
+    struct etcd_head head;
+    struct etcd_index *index;
+    uint64_t version;       /* of the head's row, or less if that is not known */
+    uint64_t epoch_version; /* of the first head that was loaded in this epoch */
+    uint64_t changed_ms;
+    int64_t loaded_compacted;
+    struct charge index_share, index_memory;
+    LIST_HEAD(, etcd_listener) listeners;
+    struct etcd_listener *next_listener; /* during a notification */
+
+    struct etcd_head_row seen; /* the newest head that is known to exist */
+    uint64_t seen_count;       /* rises when the driver must follow */
+    uint64_t followed_count;
+    enum etcd_error follow_error;
+    uint32_t silent_ticks; /* since a sync has succeeded */
+    struct wait_queue driver, followed;
+    struct etcd_syncs syncs;
+    struct skv_watch *watch;
+    struct loop_task drain;
+    struct event *ticker;
+
+    struct fair_queue writes;
+    TAILQ_HEAD(, fair_item) retries; /* they come before `writes` */
+    struct etcd_batch *batch;        /* or NULL */
+    size_t batch_writes_max;
+    uint64_t own_commit;
+    uint64_t foreign_ms; /* when another gateway's commit was last followed */
+    struct etcd_turns turns;
+
+    struct etcd_sweep_limit
+        sweep_limits[ETCD_SWEEP_DELAY_TICKS]; /* of the last ticks; oldest first */
+    uint64_t sweep_debt;                      /* in rows */
+
+    uint64_t cold_until_ms;
+    struct wait_queue read_ahead_done;
+
+    bool is_loaded, was_opened, is_syncing, is_watching, is_reading_ahead;
+    bool is_resting; /* a commit without writes has failed since the last tick */
+};
+
+static inline struct etcd_cache_key etcd_log__cache_key(const struct etcd_keyspace *keyspace,
+                                                        enum etcd_row_kind kind, uint64_t position)
+{
+    return (struct etcd_cache_key){keyspace, keyspace->head.epoch, position, kind};
+}
+
+/* ---- keyspace.c ---- */
+uint64_t etcd_log__random(void); /* its low 32 bits are not 0 */
+/* Commits the index up to `head`, and notifies the listeners. */
+void etcd_log__publish(struct etcd_keyspace *keyspace, const struct etcd_head *head,
+                       uint64_t version);
+void etcd_log__charge_index(struct etcd_keyspace *keyspace);
+bool etcd_log__may_grow(const struct etcd_keyspace *keyspace);
+/* The size above which a loading index would exhaust the process's memory. */
+uint64_t etcd_log__load_bytes_max(const struct etcd_keyspace *keyspace);
+
+/* ---- sync.c ---- */
+struct etcd_head_row etcd_log__decode_head(struct bytes value, uint64_t version);
+/* Suspends, and makes `seen` at least as new as the head was at the call. */
+enum etcd_error etcd_log__read_head(struct etcd_keyspace *keyspace, uint32_t timeout_ms);
+/* For a head that may be outdated. */
+void etcd_log__hint_head(struct etcd_keyspace *keyspace, const struct etcd_head_row *row);
+bool etcd_log__is_in_epoch(const struct etcd_head_row *row, uint64_t epoch);
+/* Starts a sync, unless one is waiting. */
+void etcd_log__poll(struct etcd_keyspace *keyspace);
+
+struct etcd_awaited {
+    struct fiber *fiber;
+    enum etcd_error error;
+};
+void etcd_log__wake(void *awaited, enum etcd_error error);
+
+/* ---- feed.c ---- */
+/* Starts the watch, unless it is running. */
+void etcd_log__watch(struct etcd_keyspace *keyspace);
+
+/* ---- values.c ---- */
+/* Suspends. As etcd_cluster_get, for rows of the current epoch, which has a head with `version`.
+ * ETCD_COMPACTED: one is missing, or the epoch has ended. */
+enum etcd_error etcd_log__fetch(struct etcd_keyspace *keyspace, enum etcd_row_kind kind,
+                                struct etcd_row *rows, size_t count, uint64_t version);
+
+/* ---- follow.c; these suspend ---- */
+/* Brings the index up to `seen`, or sets `follow_error`. */
+void etcd_log__follow(struct etcd_keyspace *keyspace);
+void etcd_log__roll_back(struct etcd_index *index, uint64_t position, uint64_t end);
+
+/* ---- write.c ---- */
+/* Suspends. Takes a step towards the next commit. False: there is nothing to do. */
+bool etcd_log__write(struct etcd_keyspace *keyspace, bool was_idle);
+
+/* ---- sweep.c ---- */
+void etcd_sweep_tick(struct etcd_keyspace *keyspace);
+bool etcd_sweep_is_due(const struct etcd_keyspace *keyspace);
+/* Whether the next commit should carry no writes, so that the sweep keeps up with them. */
+bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace);
+/* Adds deletions to the batch's free steps. */
+void etcd_sweep_add(struct etcd_batch *batch, bool has_writes);
+/* Suspends. Removes what any gateway has swept from the index. */
+void etcd_sweep_forget(struct etcd_keyspace *keyspace);
+
+#endif

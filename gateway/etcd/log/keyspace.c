@@ -1,0 +1,254 @@
+/* Opens keyspaces, and runs their drivers. */
+#include "gateway/etcd/log/internal.h"
+
+#include "base/metrics.h"
+#include "base/min_max.h"
+#include "base/rng.h"
+#include "gateway/etcd/server/members.h"
+#include "gateway/etcd/server/options.h"
+
+#include <event2/event.h>
+#include <xxhash.h>
+
+enum { SILENT_TICKS_MAX = 3 };
+
+METRIC(etcd_index_bytes, GAUGE, "memory of the keyspaces' indexes")
+
+struct etcd_listener {
+    LIST_ENTRY(etcd_listener) link;
+    struct etcd_keyspace *keyspace;
+    void (*changed)(void *context);
+    void *context;
+};
+
+static struct etcd_cluster common; /* without a name */
+static struct hash_table keyspaces;
+static struct budget indexes = BUDGET_INITIALIZER(BUDGET_UNLIMITED);
+static struct rng rng;
+static void (*on_open)(struct etcd_keyspace *keyspace);
+
+void etcd_keyspaces_init(struct skv_client *client, uint32_t timeout_ms)
+{
+    common = (struct etcd_cluster){.client = client, .timeout_ms = timeout_ms};
+    rng_init(&rng, rng_seed_from_system());
+    if (gateway_options()->memory_bytes != 0) {
+        /* With the budget's reserve, this leaves a quarter for requests. */
+        budget_set_limit(&indexes, budget_limit(budget_client_memory()) / 3 * 2);
+    }
+}
+
+void etcd_keyspaces_on_open(void (*opened)(struct etcd_keyspace *keyspace))
+{
+    on_open = opened;
+}
+
+uint64_t etcd_log__random(void)
+{
+    return rng_next(&rng) | 1;
+}
+
+/* ---- opening ---- */
+
+static void drive(void *context)
+{
+    struct etcd_keyspace *keyspace = context;
+    for (bool is_idle = false;;) {
+        etcd_log__follow(keyspace);
+        if (keyspace->is_loaded && !keyspace->was_opened && on_open != NULL) {
+            keyspace->was_opened = true;
+            on_open(keyspace);
+        }
+        is_idle = !etcd_log__write(keyspace, is_idle);
+        if (is_idle && keyspace->followed_count == keyspace->seen_count) {
+            (void)wait_queue_wait(&keyspace->driver, UINT64_MAX);
+        }
+        fiber_yield_if_due();
+    }
+}
+
+static void tick(evutil_socket_t fd, short events, void *context)
+{
+    (void)fd;
+    (void)events;
+    struct etcd_keyspace *keyspace = context;
+    keyspace->silent_ticks++;
+    keyspace->is_resting = false;
+    etcd_log__watch(keyspace);
+    if (keyspace->follow_error != ETCD_NO_MEMORY) { /* only a client's call repeats that load */
+        etcd_log__poll(keyspace);
+    }
+    etcd_sweep_tick(keyspace);
+    wait_queue_wake_all(&keyspace->driver);
+}
+
+static bool has_name(const void *keyspace, const void *name)
+{
+    return bytes_equal(etcd_keyspace_name(keyspace), *(const struct bytes *)name);
+}
+
+static struct etcd_keyspace *find(struct bytes name)
+{
+    return hash_table_find(&keyspaces, XXH3_64bits(name.data, name.size), has_name, &name);
+}
+
+static struct etcd_keyspace *add(struct bytes name)
+{
+    struct etcd_keyspace *keyspace = mem_calloc(1, sizeof(*keyspace));
+    keyspace->name = memcpy(mem_calloc(name.size + 1, 1), name.data, name.size);
+    keyspace->cluster = common;
+    keyspace->cluster.name = bytes_of(keyspace->name, name.size);
+    keyspace->index = etcd_index_create();
+    keyspace->index_share = (struct charge){&indexes, (uintptr_t)keyspace, 0};
+    keyspace->index_memory = (struct charge){budget_client_memory(), (uintptr_t)keyspace, 0};
+    keyspace->seen.refusal = keyspace->follow_error = ETCD_NO_KEYSPACE;
+    keyspace->batch_writes_max = TXN_STEPS_MAX;
+    keyspace->turns.id = (uint32_t)etcd_log__random();
+    TAILQ_INIT(&keyspace->retries);
+    hash_table_add(&keyspaces, XXH3_64bits(name.data, name.size), keyspace);
+    const struct timeval interval = loop_timeval(ETCD_TICK_MS);
+    keyspace->ticker = event_new(loop_base(), -1, EV_PERSIST, tick, keyspace);
+    event_add(keyspace->ticker, &interval);
+    etcd_log__watch(keyspace);
+    fiber_start(drive, keyspace);
+    return keyspace;
+}
+
+static enum etcd_error ensure_head(struct bytes name)
+{
+    const struct etcd_cluster cluster = {common.client, name, common.timeout_ms};
+    struct etcd_row row = {0};
+    enum etcd_error error = etcd_cluster_get(&cluster, ETCD_ROW_HEAD, &row, 1);
+    if (error != ETCD_OK || row.blob != NULL) {
+        blob_unref(row.blob);
+        return error;
+    }
+    if (!bytes_equal(name, bytes_of_string(etcd_options()->keyspace))) {
+        return ETCD_NO_KEYSPACE;
+    }
+    const struct etcd_head head = etcd_head_first(etcd_log__random());
+    return etcd_cluster_replace_head(&cluster, 0, &head);
+}
+
+enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out)
+{
+    struct etcd_keyspace *keyspace = find(name);
+    enum etcd_error error = ETCD_OK;
+    if (keyspace == NULL || !keyspace->is_loaded) {
+        error = etcd_name_is_valid(name) ? ensure_head(name) : ETCD_NO_KEYSPACE;
+        if (error != ETCD_OK) {
+            return error;
+        }
+        keyspace = find(name);
+        keyspace = keyspace != NULL ? keyspace : add(name);
+        error = etcd_keyspace_await_sync(keyspace);
+    }
+    if (error == ETCD_OK) {
+        *out = keyspace;
+    }
+    return error;
+}
+
+/* ---- state ---- */
+
+struct bytes etcd_keyspace_name(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->cluster.name;
+}
+
+struct skv_client *etcd_keyspace_client(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->cluster.client;
+}
+
+enum etcd_error etcd_keyspace_health(const struct etcd_keyspace *keyspace)
+{
+    if (!keyspace->is_loaded) {
+        return keyspace->follow_error != ETCD_OK ? keyspace->follow_error : ETCD_RESTORING;
+    }
+    return keyspace->silent_ticks > SILENT_TICKS_MAX ? ETCD_NO_LEADER : ETCD_OK;
+}
+
+const struct etcd_head *etcd_keyspace_head(const struct etcd_keyspace *keyspace)
+{
+    return &keyspace->head;
+}
+
+const struct etcd_index *etcd_keyspace_index(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->index;
+}
+
+int64_t etcd_keyspace_retained(const struct etcd_keyspace *keyspace)
+{
+    int64_t swept = keyspace->head.swept_revision;
+    return swept > keyspace->loaded_compacted ? swept : keyspace->loaded_compacted;
+}
+
+struct etcd_response_header etcd_keyspace_header(const struct etcd_keyspace *keyspace,
+                                                 int64_t revision)
+{
+    return (struct etcd_response_header){.cluster_id = keyspace->head.id,
+                                         .member_id = etcd_member_id(),
+                                         .revision = revision,
+                                         .raft_term = 1};
+}
+
+struct etcd_listener *etcd_keyspace_listen(struct etcd_keyspace *keyspace,
+                                           void (*changed)(void *context), void *context)
+{
+    struct etcd_listener *listener = mem_alloc(sizeof(*listener));
+    *listener =
+        (struct etcd_listener){.keyspace = keyspace, .changed = changed, .context = context};
+    LIST_INSERT_HEAD(&keyspace->listeners, listener, link);
+    return listener;
+}
+
+void etcd_listener_remove(struct etcd_listener *listener)
+{
+    if (listener->keyspace->next_listener == listener) {
+        listener->keyspace->next_listener = LIST_NEXT(listener, link);
+    }
+    LIST_REMOVE(listener, link);
+    free(listener);
+}
+
+void etcd_log__publish(struct etcd_keyspace *keyspace, const struct etcd_head *head,
+                       uint64_t version)
+{
+    etcd_index_commit(keyspace->index, head->position);
+    keyspace->head = *head;
+    keyspace->version = version;
+    keyspace->changed_ms = loop_monotonic_ms();
+    etcd_log__charge_index(keyspace);
+    for (struct etcd_listener *at = LIST_FIRST(&keyspace->listeners); at != NULL;
+         at = keyspace->next_listener) {
+        keyspace->next_listener = LIST_NEXT(at, link);
+        at->changed(at->context);
+    }
+}
+
+/* ---- memory ---- */
+
+void etcd_log__charge_index(struct etcd_keyspace *keyspace)
+{
+    uint64_t bytes = etcd_index_memory_bytes(keyspace->index);
+    charge_force(&keyspace->index_share, bytes);
+    metric_set(&etcd_index_bytes, budget_total(&indexes));
+    if (gateway_options()->memory_bytes != 0) {
+        /* Other gateways can grow an index further. The requests that shrink it must still fit. */
+        uint64_t excess =
+            budget_total(&indexes) - min_of(budget_total(&indexes), budget_limit(&indexes));
+        charge_force(&keyspace->index_memory, bytes - min_of(bytes, excess));
+    }
+}
+
+bool etcd_log__may_grow(const struct etcd_keyspace *keyspace)
+{
+    return budget_available(&indexes, keyspace->index_share.account) > 0;
+}
+
+uint64_t etcd_log__load_bytes_max(const struct etcd_keyspace *keyspace)
+{
+    uint64_t limit = budget_limit(&indexes) * 2;
+    return limit - min_of(limit, budget_total(&indexes) - keyspace->index_share.amount);
+}

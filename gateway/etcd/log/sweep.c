@@ -1,0 +1,138 @@
+/* Deletes the rows that a compaction has made garbage. The deletions are part of ordinary commits, and
+ * the head records their progress, so any gateway can continue them.
+ *
+ * Garbage stays for a few ticks, so that running reads can finish and other gateways need no reload. */
+#include "gateway/etcd/log/batch.h"
+
+#include "base/min_max.h"
+
+enum {
+    ROWS_MIN = 64,     /* so many do not delay a write noticeably */
+    DEBT_PER_STEP = 2, /* the sweep must be faster than the writes */
+    FORGET_RECORDS = 512,
+};
+
+struct tally {
+    size_t rows, rows_max;
+};
+
+static bool count_record(void *context, const struct etcd_record *record)
+{
+    struct tally *tally = context;
+    tally->rows += record->value_size > 0 ? 2 : 1;
+    return tally->rows <= tally->rows_max;
+}
+
+/* It stops counting above `rows_max`. */
+static size_t count_rows(const struct etcd_keyspace *keyspace, struct etcd_sweep_limit limit,
+                         size_t rows_max)
+{
+    struct tally tally = {0, rows_max};
+    etcd_index_garbage(keyspace->index, limit.compacted, limit.position, count_record, &tally);
+    return tally.rows;
+}
+
+static struct etcd_sweep_limit limit_of(const struct etcd_keyspace *keyspace)
+{
+    struct etcd_sweep_limit limit = keyspace->sweep_limits[0];
+    if (limit.compacted < keyspace->head.swept_revision) {
+        limit.compacted = keyspace->head.swept_revision;
+    }
+    return limit;
+}
+
+void etcd_sweep_tick(struct etcd_keyspace *keyspace)
+{
+    struct etcd_sweep_limit *limits = keyspace->sweep_limits;
+    memmove(limits, limits + 1, (ETCD_SWEEP_DELAY_TICKS - 1) * sizeof(*limits));
+    limits[ETCD_SWEEP_DELAY_TICKS - 1] =
+        (struct etcd_sweep_limit){keyspace->head.compacted, keyspace->head.position};
+}
+
+bool etcd_sweep_is_due(const struct etcd_keyspace *keyspace)
+{
+    return count_rows(keyspace, limit_of(keyspace), 0) > 0;
+}
+
+bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->sweep_debt >= TXN_STEPS_MAX && etcd_sweep_is_due(keyspace);
+}
+
+/* Bisects for a position whose garbage nearly fills `rows_max`. */
+static struct etcd_sweep_limit fit(const struct etcd_keyspace *keyspace, size_t rows_max)
+{
+    struct etcd_sweep_limit limit = limit_of(keyspace);
+    uint64_t low = 0;
+    for (uint64_t high = limit.position; low < high; limit.position = high - (high - low) / 2) {
+        size_t rows = count_rows(keyspace, limit, rows_max);
+        if (rows > rows_max) {
+            high = limit.position - 1;
+        } else if (rows < rows_max / 4 * 3) {
+            low = limit.position;
+        } else {
+            break;
+        }
+    }
+    return limit;
+}
+
+static bool delete_rows(void *batch, const struct etcd_record *record)
+{
+    etcd_batch__step(batch, TXN_DELETE, ETCD_ROW_RECORD, record->position, BYTES_EMPTY);
+    if (record->value_size > 0) {
+        etcd_batch__step(batch, TXN_DELETE, ETCD_ROW_VALUE, record->position, BYTES_EMPTY);
+    }
+    return true;
+}
+
+void etcd_sweep_add(struct etcd_batch *batch, bool has_writes)
+{
+    struct etcd_keyspace *keyspace = batch->keyspace;
+    if (!etcd_sweep_is_due(keyspace)) {
+        keyspace->sweep_debt = 0;
+        return;
+    }
+    size_t used = batch->steps.count;
+    keyspace->sweep_debt += DEBT_PER_STEP * min_of(used, TXN_STEPS_MAX);
+    if (used + ROWS_MIN >= TXN_STEPS_MAX) {
+        return;
+    }
+    size_t wanted = has_writes ? max_of(keyspace->sweep_debt, ROWS_MIN) : TXN_STEPS_MAX;
+    struct etcd_sweep_limit limit = fit(keyspace, min_of(wanted, TXN_STEPS_MAX - 1 - used));
+    etcd_index_garbage(keyspace->index, limit.compacted, limit.position, delete_rows, batch);
+    batch->head.swept_revision = limit.compacted;
+    batch->head.swept = limit.position;
+    keyspace->sweep_debt -= min_of(keyspace->sweep_debt, batch->steps.count - used);
+}
+
+struct positions {
+    size_t count;
+    uint64_t items[FORGET_RECORDS];
+};
+
+static bool list_position(void *context, const struct etcd_record *record)
+{
+    struct positions *positions = context;
+    positions->items[positions->count++] = record->position;
+    return positions->count < FORGET_RECORDS;
+}
+
+void etcd_sweep_forget(struct etcd_keyspace *keyspace)
+{
+    for (;;) {
+        struct positions swept;
+        swept.count = 0;
+        etcd_index_garbage(keyspace->index, keyspace->head.swept_revision, keyspace->head.swept,
+                           list_position, &swept);
+        if (swept.count == 0) {
+            return;
+        }
+        for (size_t i = 0; i < swept.count; i++) {
+            etcd_index_drop(keyspace->index, swept.items[i]);
+            etcd_cache_remove(etcd_log__cache_key(keyspace, ETCD_ROW_VALUE, swept.items[i]));
+        }
+        etcd_log__charge_index(keyspace);
+        fiber_yield_if_due();
+    }
+}

@@ -1,0 +1,388 @@
+/* Evaluates waiting writes, and commits them. A write is evaluated again only if its commit has surely
+ * failed. A commit that lands after its timeout is followed like one of another gateway. */
+#include "gateway/etcd/log/batch.h"
+
+#include "base/clock.h"
+#include "base/metrics.h"
+#include "base/min_max.h"
+
+enum {
+    BATCH_BYTES = 1024 * 1024,
+    BATCH_MS = 10, /* of evaluation */
+    STEP_COST_BYTES = BATCH_BYTES / TXN_STEPS_MAX,
+    RESOLVE_MS = 500,
+    SHARED_MS = 100, /* so long after another gateway's commit, the head is likely to be outdated */
+    TURN_POLL_MS = 2,
+    TURN_TTL_MS = 1000,
+};
+
+METRIC(etcd_commit_count, COUNTER, "successful commits, each with any number of writes")
+METRIC(etcd_commit_lost_count, COUNTER, "commits that failed because another gateway was first")
+METRIC(etcd_commit_unknown_count, COUNTER, "commits whose outcome stayed unknown")
+
+struct pending {
+    struct fair_item item;
+    struct etcd_write write;
+    void *done_context;
+    uint64_t deadline_ms;
+    size_t step_end; /* its steps come before this index */
+    enum etcd_error result;
+    bool is_synced; /* the head has been read since it arrived */
+    bool retries;
+};
+
+struct attempt {
+    struct etcd_batch batch;
+    ARRAY(struct pending *) writes;
+};
+
+/* ---- the queue ---- */
+
+static void enqueue(struct etcd_keyspace *keyspace, const struct etcd_write *write,
+                    void *done_context)
+{
+    struct pending *pending = mem_alloc(sizeof(*pending));
+    *pending = (struct pending){.item = {.account = write->account, .context = pending},
+                                .write = *write,
+                                .done_context = done_context,
+                                .deadline_ms = loop_monotonic_ms() + keyspace->cluster.timeout_ms};
+    fair_queue_push(&keyspace->writes, &pending->item);
+    if (keyspace->writes.count == 1) {
+        wait_queue_wake_all(&keyspace->driver);
+    }
+}
+
+void etcd_write_start(struct etcd_keyspace *keyspace, const struct etcd_write *write)
+{
+    enqueue(keyspace, write, write->context);
+}
+
+enum etcd_error etcd_write_run(struct etcd_keyspace *keyspace, const struct etcd_write *write)
+{
+    struct etcd_awaited awaited = {.fiber = fiber_current()};
+    struct etcd_write copy = *write;
+    copy.done = etcd_log__wake;
+    enqueue(keyspace, &copy, &awaited);
+    fiber_suspend();
+    return awaited.error;
+}
+
+static bool has_writes(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->writes.count > 0 || !TAILQ_EMPTY(&keyspace->retries);
+}
+
+static struct pending *dequeue(struct etcd_keyspace *keyspace)
+{
+    struct fair_item *item = TAILQ_FIRST(&keyspace->retries);
+    if (item != NULL) {
+        TAILQ_REMOVE(&keyspace->retries, item, link);
+    } else {
+        item = fair_queue_pop(&keyspace->writes);
+    }
+    return item->context;
+}
+
+static void finish(struct pending *pending, enum etcd_error error)
+{
+    pending->write.done(pending->done_context, error);
+    free(pending);
+    fiber_yield_if_due();
+}
+
+static void fail_waiting(struct etcd_keyspace *keyspace, enum etcd_error error)
+{
+    for (size_t left = keyspace->writes.count; left > 0 || !TAILQ_EMPTY(&keyspace->retries);) {
+        left -= TAILQ_EMPTY(&keyspace->retries);
+        finish(dequeue(keyspace), error);
+    }
+}
+
+/* ---- evaluation ---- */
+
+/* False: it does not fit into this batch. */
+static bool evaluate(struct attempt *attempt, struct pending *pending, bool may_grow)
+{
+    struct etcd_batch *batch = &attempt->batch;
+    const struct etcd_batch_mark mark = etcd_batch__begin_write(batch);
+    enum etcd_error result = pending->write.evaluate(pending->write.context, batch);
+    result = result == ETCD_OK ? batch->error : result;
+    if (result == ETCD_OK && !may_grow && batch->growth_count > mark.growth_count) {
+        result = ETCD_NO_MEMORY;
+    }
+    size_t step_count = batch->steps.count - mark.step_count;
+    fair_queue_bill(&batch->keyspace->writes, pending->write.account,
+                    batch->bytes - mark.bytes + (step_count + 1) * STEP_COST_BYTES);
+    /* Only a write that needs a large transaction by itself may cause one. */
+    bool fits = attempt->writes.count == 0 || step_count >= TXN_STEPS_MAX ||
+                !etcd_cluster_is_large(batch->steps.count + 1, batch->bytes);
+    if (result != ETCD_OK || !fits) {
+        etcd_batch__undo(batch, &mark);
+    }
+    pending->result = result;
+    pending->retries = false;
+    pending->step_end = batch->steps.count;
+    return fits;
+}
+
+static void fill(struct attempt *attempt)
+{
+    const struct etcd_batch *batch = &attempt->batch;
+    struct etcd_keyspace *keyspace = batch->keyspace;
+    bool may_grow = etcd_log__may_grow(keyspace);
+    int64_t start_ns = fiber_times().used_ns;
+    uint64_t now_ms = loop_monotonic_ms();
+    while (has_writes(keyspace) && attempt->writes.count < keyspace->batch_writes_max &&
+           batch->bytes < BATCH_BYTES && batch->steps.count + 2 < TXN_STEPS_MAX) {
+        struct pending *pending = dequeue(keyspace);
+        if (now_ms > pending->deadline_ms) {
+            finish(pending, ETCD_NO_LEADER);
+            continue;
+        }
+        if (!evaluate(attempt, pending, may_grow)) {
+            TAILQ_INSERT_HEAD(&keyspace->retries, &pending->item, link);
+            return;
+        }
+        ARRAY_PUSH(&attempt->writes, pending);
+        fiber_yield_if_due();
+        if (fiber_times().used_ns - start_ns > (int64_t)(BATCH_MS * NS_PER_MS)) {
+            return;
+        }
+    }
+}
+
+/* ---- outcomes ---- */
+
+static void fail_all(struct attempt *attempt, enum etcd_error error)
+{
+    for (size_t i = 0; i < attempt->writes.count; i++) {
+        attempt->writes.items[i]->result = error;
+    }
+    attempt->batch.keyspace->is_resting |= attempt->writes.count == 0;
+}
+
+static void retry_all(struct attempt *attempt)
+{
+    for (size_t i = 0; i < attempt->writes.count; i++) {
+        attempt->writes.items[i]->retries = true;
+    }
+}
+
+/* If one write may be the cause, smaller batches isolate it. */
+static void refuse(struct attempt *attempt, enum etcd_error error)
+{
+    struct etcd_keyspace *keyspace = attempt->batch.keyspace;
+    bool has_culprit =
+        error == ETCD_NO_SPACE || error == ETCD_REQUEST_TOO_LARGE || error == ETCD_CORRUPT;
+    if (has_culprit && attempt->writes.count > 1) {
+        keyspace->batch_writes_max = attempt->writes.count / 2;
+        retry_all(attempt);
+    } else {
+        fail_all(attempt, error);
+    }
+    if (error == ETCD_NO_SPACE) {
+        keyspace->sweep_debt = TXN_STEPS_MAX;
+    }
+}
+
+static bool is_current(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->seen.version == keyspace->version;
+}
+
+/* The results of a batch without changes are valid if its state was current after they arrived. */
+static void confirm(struct attempt *attempt)
+{
+    struct etcd_keyspace *keyspace = attempt->batch.keyspace;
+    enum etcd_error error = etcd_log__read_head(keyspace, keyspace->cluster.timeout_ms);
+    if (error != ETCD_OK) {
+        fail_all(attempt, error);
+        return;
+    }
+    bool may_lack_values = !etcd_log__is_in_epoch(&keyspace->seen, keyspace->head.epoch) ||
+                           keyspace->seen.head.swept_revision > keyspace->head.compacted;
+    for (size_t i = 0; i < attempt->writes.count; i++) {
+        struct pending *pending = attempt->writes.items[i];
+        pending->retries = !is_current(keyspace) && (!pending->is_synced || may_lack_values);
+        pending->is_synced = true;
+    }
+}
+
+static void handle_mismatch(struct attempt *attempt, uint64_t step)
+{
+    struct etcd_keyspace *keyspace = attempt->batch.keyspace;
+    if (step == 0) {
+        metric_add(&etcd_commit_lost_count, 1);
+        enum etcd_error error = is_current(keyspace)
+                                    ? etcd_log__read_head(keyspace, keyspace->cluster.timeout_ms)
+                                    : ETCD_OK;
+        if (error != ETCD_OK) {
+            fail_all(attempt, error);
+            return;
+        }
+    }
+    retry_all(attempt);
+    for (size_t i = 0; step > 0 && i < attempt->writes.count; i++) {
+        struct pending *pending = attempt->writes.items[i];
+        if (step < pending->step_end) { /* all other conditions are those of expired leases */
+            pending->result = ETCD_LEASE_EXISTS;
+            pending->retries = false;
+            return;
+        }
+    }
+}
+
+static void commit(struct attempt *attempt)
+{
+    struct etcd_batch *batch = &attempt->batch;
+    struct etcd_keyspace *keyspace = batch->keyspace;
+    uint64_t start_ms = loop_monotonic_ms();
+    etcd_turns_pass(&keyspace->turns, &batch->head,
+                    attempt->writes.count > 0 || has_writes(keyspace), start_ms);
+    etcd_batch__seal(batch);
+    struct skv_result result = etcd_cluster_commit(&keyspace->cluster, batch->steps.items,
+                                                   batch->steps.count, batch->growth_count == 0);
+    etcd_turns_note_commit(&keyspace->turns, result.code == SKV_VERSION_MISMATCH,
+                           loop_monotonic_ms() - start_ms);
+    if (result.outcome == SKV_UNKNOWN) {
+        (void)etcd_log__read_head(keyspace, RESOLVE_MS);
+        if (keyspace->seen.head.commit != batch->head.commit) {
+            metric_add(&etcd_commit_unknown_count, 1);
+            fail_all(attempt, ETCD_TIMEOUT);
+            return;
+        }
+        result = (struct skv_result){.code = SKV_OK};
+    }
+    if (result.code == SKV_OK) {
+        metric_add(&etcd_commit_count, 1);
+        keyspace->batch_writes_max = min_of(keyspace->batch_writes_max * 2, TXN_STEPS_MAX);
+        etcd_batch__publish(batch, max_of(result.version, keyspace->version + 1));
+    } else if (result.code == SKV_VERSION_MISMATCH) {
+        handle_mismatch(attempt, result.version);
+    } else {
+        refuse(attempt, etcd_cluster_error(result.code));
+    }
+}
+
+static bool has_turn(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->head.turns[0] == keyspace->turns.id;
+}
+
+static void submit(struct attempt *attempt)
+{
+    struct etcd_batch *batch = &attempt->batch;
+    struct etcd_keyspace *keyspace = batch->keyspace;
+    enum etcd_error error = etcd_batch__load_wanted(batch);
+    if (error == ETCD_COMPACTED && !is_current(keyspace)) {
+        retry_all(attempt);
+        return;
+    }
+    if (error != ETCD_OK) {
+        refuse(attempt, error == ETCD_COMPACTED ? ETCD_CORRUPT : error);
+        return;
+    }
+    etcd_sweep_add(batch, attempt->writes.count > 0);
+    if (etcd_batch__has_changes(batch) || has_turn(keyspace)) {
+        commit(attempt);
+    } else {
+        confirm(attempt);
+    }
+}
+
+static void run_attempt(struct etcd_keyspace *keyspace)
+{
+    struct attempt attempt = {0};
+    etcd_batch__init(&attempt.batch, keyspace);
+    if (keyspace->is_resting || !etcd_sweep_is_behind(keyspace)) {
+        fill(&attempt);
+    }
+    submit(&attempt);
+    etcd_batch__deinit(&attempt.batch);
+    for (size_t i = attempt.writes.count; i-- > 0;) {
+        if (attempt.writes.items[i]->retries) {
+            TAILQ_INSERT_HEAD(&keyspace->retries, &attempt.writes.items[i]->item, link);
+        }
+    }
+    for (size_t i = 0; i < attempt.writes.count; i++) {
+        if (!attempt.writes.items[i]->retries) {
+            finish(attempt.writes.items[i], attempt.writes.items[i]->result);
+        }
+    }
+    ARRAY_DEINIT(&attempt.writes);
+}
+
+/* ---- when to commit ---- */
+
+static void request_turn(void *context)
+{
+    const struct etcd_keyspace *keyspace = context;
+    struct buf key = {0};
+    etcd_row_key(keyspace->cluster.name, ETCD_ROW_TURN, keyspace->turns.id, &key);
+    const struct txn_step step = {
+        .kind = TXN_PUT_TTL, .key = buf_view(&key), .ttl_ms = TURN_TTL_MS};
+    (void)etcd_cluster_commit(&keyspace->cluster, &step, 1, true);
+    buf_deinit(&key);
+}
+
+/* False: it has waited instead. */
+static bool take_turn(struct etcd_keyspace *keyspace, bool was_idle)
+{
+    uint64_t now_ms = loop_monotonic_ms();
+    struct etcd_turn_advice advice =
+        etcd_turns_advise(&keyspace->turns, &keyspace->head, now_ms - keyspace->changed_ms, now_ms);
+    if (advice.requests) {
+        fiber_start(request_turn, keyspace);
+    }
+    if (advice.waits) {
+        if (is_current(keyspace)) {
+            (void)wait_queue_wait(&keyspace->driver, now_ms + TURN_POLL_MS);
+        }
+        if (is_current(keyspace) && loop_monotonic_ms() >= now_ms + TURN_POLL_MS) {
+            etcd_log__poll(keyspace);
+        }
+        return false;
+    }
+    if (was_idle && !has_turn(keyspace) && now_ms - keyspace->foreign_ms < SHARED_MS) {
+        (void)etcd_log__read_head(keyspace, RESOLVE_MS); /* cheaper than a lost commit */
+        return false;
+    }
+    return true;
+}
+
+/* The last writer sweeps, and the others only if it has stopped. */
+static bool has_upkeep(const struct etcd_keyspace *keyspace)
+{
+    bool is_sweeper =
+        (keyspace->head.commit == keyspace->own_commit && keyspace->head.turns[0] == 0) ||
+        loop_monotonic_ms() - keyspace->changed_ms > ETCD_TICK_MS;
+    return !keyspace->is_resting &&
+           (has_turn(keyspace) || (is_sweeper && etcd_sweep_is_due(keyspace)));
+}
+
+/* Writes are refused only for a reason that is still true. */
+static void recheck(struct etcd_keyspace *keyspace)
+{
+    enum etcd_error error = etcd_log__read_head(keyspace, keyspace->cluster.timeout_ms);
+    if (error == ETCD_OK) {
+        keyspace->seen_count++;
+        etcd_log__follow(keyspace);
+        error = keyspace->follow_error;
+    }
+    if (error != ETCD_OK) {
+        fail_waiting(keyspace, error);
+    }
+}
+
+bool etcd_log__write(struct etcd_keyspace *keyspace, bool was_idle)
+{
+    if (!has_writes(keyspace) && (keyspace->follow_error != ETCD_OK || !has_upkeep(keyspace))) {
+        return false;
+    }
+    if (keyspace->follow_error != ETCD_OK) {
+        recheck(keyspace);
+    } else if (!has_writes(keyspace) || take_turn(keyspace, was_idle)) {
+        run_attempt(keyspace);
+    }
+    return true;
+}
