@@ -363,14 +363,9 @@ int keyspace_unmark(struct keyspace *keyspace, struct etcd_head saved)
 {
     /* The shard's version floor also reflects newer backups and forced recoveries. */
     int64_t revision = (int64_t)max_of((uint64_t)keyspace->head.revision, keyspace->version);
-    const struct etcd_head head = {.id = saved.id,
-                                   .epoch = random_id(),
-                                   .position = saved.position,
-                                   .revision = revision,
-                                   .compacted = revision,
-                                   .swept = saved.swept,
-                                   .importing_from = saved.importing_from};
-    struct skv_result result = try_write_head(keyspace, head);
+    etcd_head_renew(&saved, random_id(), 0, 0);
+    saved.revision = saved.compacted = revision;
+    struct skv_result result = try_write_head(keyspace, saved);
     return result.code == SKV_OK ? CTL_DONE : fail(keyspace, result.outcome, result.code);
 }
 
