@@ -22,7 +22,7 @@ uint64_t etcd_call__cost(const struct etcd_call *call, size_t more)
     const struct call_request *request = &call->request;
     const struct call_reply *reply = &call->reply;
     size_t size = STATE_BYTES + more + byte_queue_resident_bytes(&request->input) +
-                  request->arena.bytes + request->inflated.capacity + reply->converting_bytes +
+                  request->parsed.arena.bytes + request->copy.capacity + reply->converting_bytes +
                   byte_queue_resident_bytes(&reply->output) +
                   byte_queue_resident_bytes(&reply->unconverted);
     return (size / CHARGE_STEP_BYTES + 1) * CHARGE_STEP_BYTES;
@@ -77,7 +77,7 @@ static void destroy(struct etcd_call *call)
 static bool wants_request(const struct etcd_call *call)
 {
     return call->route != NULL && !call->is_finished && !call->is_paused &&
-           call->connection->state == ETCD_CONNECTION_OPEN &&
+           !call->request.is_parsing && call->connection->state == ETCD_CONNECTION_OPEN &&
            (!call->is_started ||
             (call->route->method->streams_requests && byte_queue_size(&call->request.input) > 0 &&
              etcd_reply__unsent_bytes(call) < UNSENT_BYTES_MAX));
@@ -152,13 +152,14 @@ static void step(void *context)
     if (call->is_owned && call->on_event != NULL) {
         report_events(call);
     }
-    if (call->is_finished && !call->is_owned) {
+    bool is_borrowed = call->is_owned || call->request.is_parsing;
+    if (call->is_finished && !is_borrowed) {
         etcd_request__release(call);
         byte_queue_deinit(&call->request.input);
     }
     if (call->connection != NULL) {
         etcd_reply__update(call);
-    } else if (!call->is_owned && !call->task.queued && call->reply.converting_bytes == 0) {
+    } else if (!is_borrowed && !call->task.queued && call->reply.converting_bytes == 0) {
         destroy(call);
         return;
     }

@@ -43,7 +43,8 @@ static void serve_readiness(struct etcd_call *call, const void *request)
     if (etcd_server__is_draining()) {
         report_health(call, ETCD_STOPPED);
     } else if (call->request.is_serializable) {
-        report_health(call, ETCD_OK);
+        enum etcd_error health = etcd_keyspace_health(call->keyspace);
+        report_health(call, health == ETCD_NO_LEADER ? ETCD_OK : health);
     } else {
         etcd_keyspace_sync(call->keyspace, report_health, call);
     }

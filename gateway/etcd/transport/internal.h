@@ -26,6 +26,7 @@ enum {
     REQUEST_TIMEOUT_S = 30, /* from the first to the last byte of a request */
     GRPC_PREFIX_BYTES = 5,  /* a compression flag and a size precede each message */
     PATH_BYTES_MAX = 128,
+    INLINE_JSON_BYTES_MAX = 64 * 1024, /* a pool thread converts larger messages */
 };
 
 static inline bool is_text(struct bytes bytes, const char *text)
@@ -110,11 +111,18 @@ bool etcd_admission__check(struct etcd_call *call);
 
 /* ---- calls ---- */
 
+struct parsed_request {
+    struct message_arena arena;
+    const void *message;
+    struct bytes why;     /* there is no message */
+    size_t encoded_bytes; /* in protobuf */
+};
+
 struct call_request {
     char path[PATH_BYTES_MAX]; /* truncated; after the headers, without the query */
     struct byte_queue input;
-    struct message_arena arena;
-    struct buf inflated;
+    struct parsed_request parsed;
+    struct buf copy; /* of the message, if it is inflated or a pool thread parses it */
     struct bytes message;
     size_t framed_bytes; /* of the input that belong to the current message */
     size_t window_bytes; /* received since the window was last opened */
@@ -124,7 +132,7 @@ struct call_request {
     bool json_in_string, json_in_escape;
     bool is_post, is_get, is_head, is_gzip, is_serializable;
     bool has_origin, has_bad_timeout, requires_leader;
-    bool is_incomplete, has_ended;
+    bool is_incomplete, is_parsing, has_ended;
 };
 
 struct call_reply {

@@ -5,7 +5,6 @@
 #include <http_parser.h>
 
 enum {
-    INLINE_BYTES_MAX = 64 * 1024,
     EXPANSION = 6, /* an estimate: the memory that a conversion takes per byte of protobuf */
 };
 
@@ -97,7 +96,7 @@ void etcd_json__convert(struct etcd_call *call)
 {
     struct call_reply *reply = &call->reply;
     size_t size = byte_queue_size(&reply->unconverted);
-    if (size > INLINE_BYTES_MAX && !etcd_reply__reserve(call, (EXPANSION - 1) * size)) {
+    if (size > INLINE_JSON_BYTES_MAX && !etcd_reply__reserve(call, (EXPANSION - 1) * size)) {
         return;
     }
     struct conversion conversion = {.call = call,
@@ -105,7 +104,7 @@ void etcd_json__convert(struct etcd_call *call)
                                     .messages = reply->unconverted,
                                     .is_chunked = reply->is_chunked};
     reply->unconverted = (struct byte_queue){0};
-    if (size > INLINE_BYTES_MAX) {
+    if (size > INLINE_JSON_BYTES_MAX) {
         reply->converting_bytes = EXPANSION * size;
         reply->was_full = conversion.method->streams_responses;
         fiber_start_for(call->charge.account, convert_in_pool,

@@ -1,5 +1,6 @@
 /* Turns the headers and the body of a call into requests. */
 #include "base/min_max.h"
+#include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/transport/internal.h"
 
 #include <ctype.h>
@@ -153,7 +154,7 @@ static bool is_receivable(struct etcd_call *call, size_t size, size_t limit)
 
 static bool inflate_message(struct etcd_call *call)
 {
-    struct buf *out = &call->request.inflated;
+    struct buf *out = &call->request.copy;
     struct bytes *message = &call->request.message;
     z_stream stream = {.next_in = message->data, .avail_in = (uInt)message->size};
     int result = inflateInit2(&stream, GZIP_WINDOW_BITS);
@@ -233,37 +234,75 @@ static bool frame_json(struct etcd_call *call)
     return is_receivable(call, request->framed_bytes, 2 * message_bytes_max()) && is_complete;
 }
 
+/* It may run on a pool thread, so it changes nothing in the call. */
+static void parse(const struct etcd_call *call, struct parsed_request *out)
+{
+    const struct message_type *type = call->route->method->request;
+    struct bytes bytes = call->request.message;
+    bool is_json = call->format == CALL_FORMAT_JSON;
+    const char *why = "";
+    out->message = (is_json ? message_decode_json : message_decode)(type, bytes, &out->arena, &why);
+    out->encoded_bytes = bytes.size;
+    if (out->message == NULL) {
+        out->why = message_arena_copy(&out->arena, bytes_of_string(why));
+    } else if (is_json && bytes.size > etcd_options()->request_bytes_max) {
+        struct buf encoded = {0};
+        message_encode(type, out->message, &encoded);
+        out->encoded_bytes = encoded.size;
+        buf_deinit(&encoded);
+    }
+}
+
+static const void *check_parsed(struct etcd_call *call)
+{
+    const struct parsed_request *parsed = &call->request.parsed;
+    if (parsed->message == NULL) {
+        bool is_json = call->format == CALL_FORMAT_JSON;
+        etcd_call__fail(call, is_json ? GRPC_STATUS_INVALID_ARGUMENT : GRPC_STATUS_INTERNAL,
+                        "invalid request: %.*s", (int)parsed->why.size, parsed->why.data);
+    } else if (is_receivable(call, parsed->encoded_bytes, message_bytes_max()) &&
+               parsed->encoded_bytes > etcd_options()->request_bytes_max) {
+        etcd_call__finish(call, etcd_status_of(ETCD_REQUEST_TOO_LARGE));
+    }
+    return reserve(call, 0) ? parsed->message : NULL;
+}
+
+static void parse_in_pool(void *context)
+{
+    struct etcd_call *call = context;
+    struct parsed_request parsed = {0};
+    fiber_detach();
+    parse(call, &parsed);
+    (void)fiber_attach();
+    call->request.parsed = parsed;
+    call->request.is_parsing = false;
+    (void)check_parsed(call);
+    loop_defer(&call->task);
+}
+
 static const void *decode(struct etcd_call *call)
 {
     struct call_request *request = &call->request;
-    const struct message_type *type = call->route->method->request;
-    bool is_json = call->format == CALL_FORMAT_JSON;
-    const char *why = "";
-    const void *message = (is_json ? message_decode_json : message_decode)(type, request->message,
-                                                                           &request->arena, &why);
-    if (message == NULL) {
-        etcd_call__fail(call, is_json ? GRPC_STATUS_INVALID_ARGUMENT : GRPC_STATUS_INTERNAL,
-                        "invalid request: %s", why);
-        return NULL;
+    if (call->format != CALL_FORMAT_JSON || request->message.size <= INLINE_JSON_BYTES_MAX) {
+        parse(call, &request->parsed);
+        return check_parsed(call);
     }
-    size_t size = request->message.size;
-    size_t limit = etcd_options()->request_bytes_max;
-    if (is_json && size > limit) {
-        struct buf encoded = {0};
-        message_encode(type, message, &encoded);
-        size = encoded.size;
-        buf_deinit(&encoded);
+    if (reserve(call, request->message.size)) {
+        buf_append_bytes(&request->copy, request->message); /* a stream's input can move */
+        request->message = buf_view(&request->copy);
+        request->is_parsing = true;
+        fiber_start_for(call->charge.account, parse_in_pool, call);
     }
-    if (is_receivable(call, size, message_bytes_max()) && size > limit) {
-        etcd_call__finish(call, etcd_status_of(ETCD_REQUEST_TOO_LARGE));
-    }
-    return reserve(call, 0) ? message : NULL;
+    return NULL;
 }
 
 const void *etcd_request__next(struct etcd_call *call)
 {
     struct call_request *request = &call->request;
     const struct etcd_method *method = call->route->method;
+    if (request->parsed.message != NULL) {
+        return request->parsed.message;
+    }
     if (call->format == CALL_FORMAT_GRPC ? frame_grpc(call) : frame_json(call)) {
         request->is_incomplete = false;
         request->incomplete_s = 0;
@@ -282,6 +321,7 @@ void etcd_request__release(struct etcd_call *call)
 {
     byte_queue_consume(&call->request.input, call->request.framed_bytes);
     call->request.framed_bytes = 0;
-    message_arena_deinit(&call->request.arena);
-    buf_deinit(&call->request.inflated);
+    message_arena_deinit(&call->request.parsed.arena);
+    call->request.parsed.message = NULL;
+    buf_deinit(&call->request.copy);
 }
