@@ -218,6 +218,7 @@ static void maybe_join_with_left(struct entry_tree *tree, struct entry_node *nod
     }
     struct child *left = &node->children[slot - 1];
     struct child right = node->children[slot];
+    /* NOLINTNEXTLINE(clang-analyzer-unix.Malloc): copy_tail has overwritten a removed child. */
     if (left->node->count + right.node->count <= JOINED_SLOTS_MAX) {
         copy_tail(left->node, left->node->count, right.node, 0);
         add_summary(left, right);

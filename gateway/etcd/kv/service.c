@@ -66,10 +66,11 @@ static void reply(void *context)
         evaluation_fill(&request->evaluation);
         if (request->evaluation.bytes > OFFLOAD_REPLY_BYTES) {
             fiber_offload(encode, request);
-            struct bytes encoded = buf_view(&request->encoded);
-            etcd_call_send_encoded(request->call, &encoded, 1);
+            evaluation_deinit(&request->evaluation);
+            etcd_call_send_buffer(request->call, &request->encoded);
             buf_deinit(&request->encoded);
         } else {
+            charge_release(&request->evaluation.charge); /* the transport charges the reply */
             etcd_call_send(request->call, request->response);
         }
     }
