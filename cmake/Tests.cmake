@@ -34,7 +34,7 @@ file(CREATE_LINK ${PYTHON3} ${python_directory}/python3 SYMBOLIC)
 add_custom_target(default_tests)   # what the default tier needs
 add_custom_target(threaded_tests)  # what runs under the thread sanitizer
 add_custom_target(programs)
-add_dependencies(programs shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin shardkv-redis-bin application-wc)
+add_dependencies(programs shardkv-bin shardctrler-bin shardctl-bin shardkv-worker-bin shardkv-redis-bin shardkv-etcd-bin application-wc)
 add_dependencies(default_tests programs libshardkv-shared)
 
 # Each test also gets the label part:NAME, for its part of the full tier.
