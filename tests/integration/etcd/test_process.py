@@ -86,7 +86,7 @@ class Process(unittest.TestCase):
         lines = connection.getresponse().read().decode().splitlines()
         names = [line.split()[2] for line in lines if line.startswith(("# TYPE shardkv_etcd", "# TYPE shardkv_redis"))]
         self.assertIn("shardkv_etcd_charged_memory_bytes", names)
-        page = (Path(__file__).resolve().parents[3] / "docs/reference/metrics.md").read_text()
+        page = (Path(__file__).resolve().parents[3] / "docs/reference/etcd-monitoring.md").read_text()
         self.assertEqual([name for name in names if f"`{name}" not in page or "redis" in name], [])
 
 
