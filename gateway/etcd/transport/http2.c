@@ -302,6 +302,8 @@ static nghttp2_session *create_session(struct etcd_connection *connection)
     nghttp2_session_callbacks_set_send_data_callback(callbacks, write_data);
     nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, on_frame_sent);
     nghttp2_option_set_no_auto_window_update(options, 1);
+    /* etcd's Go client can send a whole URL as its :authority, which nghttp2's checks would refuse. */
+    nghttp2_option_set_no_http_messaging(options, 1);
     nghttp2_option_set_no_closed_streams(options, 1);
     nghttp2_option_set_stream_reset_rate_limit(options, 2 * STREAMS_MAX, RESETS_PER_S);
     nghttp2_session *session = NULL;

@@ -40,7 +40,9 @@ void etcd_request__add_header(struct etcd_call *call, struct bytes name, struct 
 {
     struct call_request *request = &call->request;
     if (is_text(name, ":path")) {
-        memcpy(request->path, value.data, min_of(value.size, sizeof(request->path) - 1));
+        size_t size = min_of(value.size, sizeof(request->path) - 1);
+        memcpy(request->path, value.data, size);
+        request->path[size] = '\0';
     } else if (is_text(name, ":method")) {
         request->is_post = is_text(value, "POST");
         request->is_head = is_text(value, "HEAD");
