@@ -22,6 +22,9 @@ void evaluation_begin(struct evaluation *evaluation, struct etcd_call *call,
         .charge = {.budget = budget_client_memory(), .account = etcd_call_account(call)},
         .error = etcd_call_is_canceled(call) ? ETCD_TIMEOUT : ETCD_OK,
     };
+    if (head->compacted > head->revision) { /* the index is unloaded, as during a restore */
+        evaluation_note(evaluation, etcd_keyspace_health(keyspace));
+    }
 }
 
 void evaluation_deinit(struct evaluation *evaluation)

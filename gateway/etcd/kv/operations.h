@@ -10,6 +10,7 @@ const void *etcd_evaluate_op(struct evaluation *evaluation, const struct etcd_re
 /* The caller checks the revision, and sets the header. */
 struct etcd_range_response *etcd_evaluate_range(struct evaluation *evaluation,
                                                 const struct etcd_range_request *request);
+bool etcd_range_needs_sort(const struct etcd_range_request *request);
 bool etcd_evaluate_compare(struct evaluation *evaluation, const struct etcd_compare *compare);
 
 #endif

@@ -46,7 +46,7 @@ static void sort_now(void *context)
             selection);
 }
 
-static bool needs_sort(const struct etcd_range_request *request)
+bool etcd_range_needs_sort(const struct etcd_range_request *request)
 {
     return request->sort_target != ETCD_SORT_TARGET_KEY ||
            request->sort_order == ETCD_SORT_ORDER_DESCEND;
@@ -55,7 +55,7 @@ static bool needs_sort(const struct etcd_range_request *request)
 /* True: it has dropped rows. */
 static bool sort_and_limit(struct selection *selection, size_t limit)
 {
-    if (needs_sort(selection->filter) && selection->rows.count > 1) {
+    if (etcd_range_needs_sort(selection->filter) && selection->rows.count > 1) {
         if (selection->bytes > INLINE_SORT_BYTES) {
             fiber_offload(sort_now, selection);
         } else {
@@ -72,7 +72,7 @@ static bool sort_and_limit(struct selection *selection, size_t limit)
 /* Without an explicit order or a filter, etcd sorts only the first limit + 1 keys. */
 static bool needs_all_keys(const struct etcd_range_request *request)
 {
-    return needs_sort(request) &&
+    return etcd_range_needs_sort(request) &&
            (request->sort_order != ETCD_SORT_ORDER_NONE || request->min_mod_revision != 0 ||
             request->max_mod_revision != 0 || request->min_create_revision != 0 ||
             request->max_create_revision != 0);

@@ -124,6 +124,17 @@ static enum etcd_error evaluate(void *context, struct etcd_batch *batch)
     return evaluation->error;
 }
 
+static void prepare_next_page(const struct request *request)
+{
+    const struct etcd_range_request *range = &request->range;
+    const struct etcd_range_response *page = request->response;
+    if (page->more && !range->keys_only && !etcd_range_needs_sort(range)) {
+        struct etcd_keys rest = {page->kvs[page->kvs_count - 1].key, range->range_end};
+        int64_t revision = range->revision > 0 ? range->revision : request->header.revision;
+        etcd_values_read_ahead(request->evaluation.keyspace, rest, revision, page->kvs_count + 1);
+    }
+}
+
 /* If a compaction overtakes the read, it starts again at the newest revision. */
 static void read_in_fiber(void *context)
 {
@@ -136,6 +147,9 @@ static void read_in_fiber(void *context)
             break;
         }
         request->error = evaluate(request, NULL);
+    }
+    if (request->error == ETCD_OK && request->op.request_range != NULL) {
+        prepare_next_page(request);
     }
     reply(request);
 }

@@ -44,6 +44,11 @@ class Keys(unittest.TestCase):
             reply = self.b.Txn(compare=[{**keys, "target": "VALUE", "result": "NOT_EQUAL", "value": value}])
             self.assertEqual(reply.succeeded, holds)
         self.assertTrue(pairs_of(self.b.DeleteRange(**keys, prev_kv=True).prev_kvs) == pairs)
+        with Gateway(self.cluster) as cold, Etcd(cold.address) as client:
+            for at in range(0, 6000, 1000):
+                page = client.Range(key=pairs[at][0], range_end=keys["range_end"], revision=half, limit=500)
+                self.assertTrue(pairs_of(page.kvs) == pairs[at:at + 1000:2])
+                self.assertEqual(page.count, (6000 - at) // 2)
         self.assertEqual(self.a.Range(**keys, count_only=True).count, 0)
         self.assertEqual(self.a.Range(**keys, revision=half, count_only=True).count, 3000)
 
@@ -70,6 +75,20 @@ class Keys(unittest.TestCase):
                     client.Txn(success=ops)
             self.assertEqual(client.Range(key=b"none").count, 0)
             self.assertEqual(len(client.Txn(success=reads[:4]).responses), 4)
+
+    def test_canceled_write_is_not_applied(self):
+        with Gateway(self.cluster, "--timeout=60s") as gateway, Etcd(gateway.address) as client:
+            client.Put(key=b"first")
+            with self.cluster.stopped_group():
+                first = client.Put.future(key=b"first")
+                for _ in range(2):  # The gateway has then begun to commit it.
+                    client.Range(key=b"first", serializable=True)
+                with self.refused("DEADLINE_EXCEEDED"):
+                    client.Put(key=b"canceled", timeout=0.2)
+                client.Range(key=b"first", serializable=True)
+            first.result()
+            client.Put(key=b"first")
+            self.assertEqual(client.Range(key=b"canceled").count, 0)
 
     def test_newest_revision_is_readable_during_compactions(self):
         reads = []
