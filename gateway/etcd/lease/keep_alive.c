@@ -56,6 +56,9 @@ static void advance(struct stream *stream)
 static void finish(struct renewal *renewal, enum etcd_error error)
 {
     struct stream *stream = renewal->stream;
+    if (error == ETCD_OK && renewal->ttl_s == 0) { /* the index is empty during a restore */
+        error = etcd_keyspace_health(renewal->row.keyspace);
+    }
     if (stream->error == ETCD_OK) {
         stream->error = error;
     }

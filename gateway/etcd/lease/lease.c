@@ -203,13 +203,20 @@ static void run_query(void *context)
 {
     struct query *query = context;
     struct charge charge = {budget_client_memory(), etcd_call_account(query->call), 0};
-    bool fits = true;
-    for (query->has_more = begin_reply(query); query->has_more && fits; fiber_yield_if_due()) {
+    const struct etcd_keyspace *keyspace = query->row.keyspace;
+    uint64_t epoch = etcd_keyspace_head(keyspace)->epoch;
+    enum etcd_error error = etcd_keyspace_health(keyspace);
+    for (query->has_more = begin_reply(query); query->has_more && error == ETCD_OK;
+         fiber_yield_if_due()) {
         list_step(query);
-        fits = charge_request(&charge, query->reply.size);
+        error = charge_request(&charge, query->reply.size) ? ETCD_OK : ETCD_NO_MEMORY;
     }
     charge_release(&charge);
-    end_query(query, fits ? ETCD_OK : ETCD_NO_MEMORY);
+    /* A restore may have emptied the index since the sync. */
+    if (error == ETCD_OK && etcd_keyspace_head(keyspace)->epoch != epoch) {
+        error = ETCD_RESTORING;
+    }
+    end_query(query, error);
 }
 
 static void on_synced(void *context, enum etcd_error error)

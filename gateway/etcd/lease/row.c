@@ -4,6 +4,7 @@
 #include "base/containers/hash_table.h"
 #include "base/min_max.h"
 #include "gateway/common/process/options.h"
+#include "gateway/etcd/log/cluster.h"
 
 /* For each keyspace, so that leases leave most of the client's capacity to reads and writes. */
 enum { IN_FLIGHT_MAX = 256 };
@@ -43,14 +44,10 @@ static enum etcd_error error_of(const struct lease_row *row, const struct skv_re
     case SKV_NOT_FOUND:
     case SKV_VERSION_MISMATCH:
         return ETCD_OK;
-    case SKV_BUSY:
-    case SKV_SLOW_DOWN:
-        return ETCD_TOO_MANY_REQUESTS;
-    case SKV_NO_SPACE:
     case SKV_DENIED:
         return row->is_write ? ETCD_NO_SPACE : ETCD_PERMISSION_DENIED;
     default:
-        return ETCD_NO_LEADER;
+        return etcd_cluster_error(result->code);
     }
 }
 

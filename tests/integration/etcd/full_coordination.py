@@ -68,6 +68,20 @@ class Faults(TwoClients):
                 self.assertEqual(event.prev_kv.version, event.kv.version - 1)
         self.assertEqual((reply.canceled, reply.compact_revision), (True, revisions[-1]))
 
+    def test_paused_gateway_skips_nothing(self):
+        stream = self.watch()
+        with self.servers[1].paused():
+            revisions = [self.put(value=bytes(1000)) for _ in range(100)]
+            self.a.Compact(revision=revisions[50])
+            time.sleep(8)
+        while revisions and not (reply := stream.receive()).canceled:
+            for event in reply.events:
+                self.assertEqual(event.kv.mod_revision, revisions.pop(0))
+        if revisions:
+            stream = self.watch(start_revision=reply.compact_revision)
+            self.assert_revisions(stream, revisions[-50:])
+        self.assert_revisions(stream, [self.put()])
+
     def test_outage(self):
         renewed, abandoned = self.grant(3), self.grant(3)
         self.put(b"renewed", lease=renewed)
