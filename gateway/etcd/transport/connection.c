@@ -253,10 +253,8 @@ struct etcd_connection *etcd_connection__create(int fd)
 bool etcd_connection__has_stalled(const struct etcd_connection *connection, uint32_t stalled_s,
                                   bool is_stream)
 {
-    struct budget *budget = connection->charge.budget;
     return (stalled_s > STALL_S && !is_stream) ||
-           (stalled_s > TIGHT_STALL_S &&
-            budget_available(budget, connection->charge.account) < budget_limit(budget) / 16);
+           (stalled_s > TIGHT_STALL_S && accounting_is_tight(connection->charge.account));
 }
 
 void etcd_connection__tick(struct etcd_connection *connection)

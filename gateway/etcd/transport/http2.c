@@ -140,7 +140,12 @@ static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, v
         /* The rest of the request is not needed (RFC 9113, 8.1). */
         check(connection, nghttp2_submit_rst_stream(session, 0, id, NGHTTP2_NO_ERROR));
     } else if (frame->hd.type == NGHTTP2_GOAWAY && frame->goaway.error_code != NGHTTP2_NO_ERROR) {
-        etcd_connection__reject(connection, nghttp2_http2_strerror(frame->goaway.error_code));
+        const nghttp2_goaway *goaway = &frame->goaway;
+        char why[MESSAGE_BYTES_MAX];
+        snprintf(why, sizeof(why), "%s %.*s", nghttp2_http2_strerror(goaway->error_code),
+                 (int)goaway->opaque_data_len,
+                 goaway->opaque_data != NULL ? (const char *)goaway->opaque_data : "");
+        etcd_connection__reject(connection, why);
     }
     return 0;
 }
@@ -250,6 +255,18 @@ static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *
     return 0;
 }
 
+/* When grpc-go disconnects, its GOAWAY names one of its own streams. That deserves no warning. */
+static int on_invalid_frame(nghttp2_session *session, const nghttp2_frame *frame, int error,
+                            void *connection)
+{
+    (void)session;
+    (void)error;
+    if (frame->hd.type == NGHTTP2_GOAWAY) {
+        etcd_connection__advance(connection, ETCD_CONNECTION_FLUSHING);
+    }
+    return 0;
+}
+
 static int on_stream_closed(nghttp2_session *session, int32_t stream_id, uint32_t error,
                             void *connection)
 {
@@ -298,6 +315,7 @@ static nghttp2_session *create_session(struct etcd_connection *connection)
     nghttp2_session_callbacks_set_on_header_callback(callbacks, on_header);
     nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, on_data);
     nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, on_frame);
+    nghttp2_session_callbacks_set_on_invalid_frame_recv_callback(callbacks, on_invalid_frame);
     nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, on_stream_closed);
     nghttp2_session_callbacks_set_send_data_callback(callbacks, write_data);
     nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, on_frame_sent);
