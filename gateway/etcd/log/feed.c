@@ -37,7 +37,8 @@ static void take(struct etcd_keyspace *keyspace, const struct skv_change *change
             etcd_log__decode_head(bytes_of(change->value, change->value_size), change->version);
         etcd_log__hint_head(keyspace, &row);
     } else if (kind == ETCD_ROW_TURN) {
-        etcd_turns_note_request(&keyspace->turns, (uint32_t)number, loop_monotonic_ms());
+        uint32_t hold_ms = change->value_size == sizeof(uint32_t) ? load_u32(change->value) : 0;
+        etcd_turns_note_request(&keyspace->turns, (uint32_t)number, hold_ms, loop_monotonic_ms());
     } else if (kind != ETCD_ROW_LEASE) {
         cache_row(keyspace, etcd_log__cache_key(keyspace, kind, number), change);
     }

@@ -7,6 +7,7 @@
 enum {
     PATIENCE_MS_MIN = 20,
     COMMIT_MS_MAX = 250,
+    HOLD_MS_MAX = 10000,
     /* One loss only shows an outdated index, as when a client alternates between gateways. */
     LOSSES_BEFORE_REQUEST = 2,
 };
@@ -36,8 +37,14 @@ static void enqueue(struct etcd_head *head, uint32_t id)
     }
 }
 
-void etcd_turns_note_request(struct etcd_turns *turns, uint32_t id, uint64_t now_ms)
+void etcd_turns_note_request(struct etcd_turns *turns, uint32_t id, uint32_t hold_ms,
+                             uint64_t now_ms)
 {
+    uint64_t until_ms = now_ms + min_of(hold_ms, HOLD_MS_MAX);
+    if (until_ms > turns->held_until_ms) {
+        turns->held_until_ms = until_ms;
+        turns->holder = id;
+    }
     for (size_t i = 0; i < ETCD_TURNS_MAX && id != turns->id; i++) {
         if (turns->requests[i].id == id || turns->requests[i].expires_ms <= now_ms) {
             turns->requests[i].id = id;
@@ -49,6 +56,8 @@ void etcd_turns_note_request(struct etcd_turns *turns, uint32_t id, uint64_t now
 
 void etcd_turns_note_commit(struct etcd_turns *turns, bool has_lost, uint64_t duration_ms)
 {
+    bool was_slow = has_lost && duration_ms > PATIENCE_MS_MIN;
+    turns->hold_ms = was_slow ? (uint32_t)min_of(3 * duration_ms, HOLD_MS_MAX) : 0;
     turns->commit_ms = min_of(turns->last_commit_ms, duration_ms);
     turns->last_commit_ms = min_of(duration_ms, COMMIT_MS_MAX);
     turns->loss_count = has_lost ? turns->loss_count + 1 : 0;
@@ -77,6 +86,9 @@ struct etcd_turn_advice etcd_turns_advise(struct etcd_turns *turns, const struct
         advice.requests = true;
         turns->next_request_ms = now_ms + patience_ms(turns);
     }
+    if (is_outside && turns->hold_ms > 0 && turns->loss_count >= LOSSES_BEFORE_REQUEST) {
+        advice.waits |= age_ms < patience_ms(turns); /* another slow loss would waste its turn */
+    }
     if (!is_outside || !advice.waits) {
         turns->waiting_since_ms = 0;
     } else if (turns->waiting_since_ms == 0) {
@@ -84,6 +96,8 @@ struct etcd_turn_advice etcd_turns_advise(struct etcd_turns *turns, const struct
     } else { /* if its requests do not arrive, it must compete */
         advice.waits = now_ms - turns->waiting_since_ms < 3 * patience_ms(turns);
     }
+    advice.waits |= head->turns[0] == turns->holder && turns->holder != turns->id &&
+                    now_ms < turns->held_until_ms;
     return advice;
 }
 

@@ -2,7 +2,8 @@
  *
  * The head lists the gateways that write next. While that queue is empty, any gateway commits at once.
  * One that keeps losing writes a turn row, and the next commit appends it to the queue. The first in
- * the queue commits even if it has no writes, to pass the turn. If it does not, the others skip it. */
+ * the queue commits even if it has no writes, to pass the turn. If it does not, the others skip it.
+ * A gateway whose lost attempt was slow, as for a large revision, asks them to *hold* on for longer. */
 #ifndef GATEWAY_ETCD_LOG_TURNS_H
 #define GATEWAY_ETCD_LOG_TURNS_H
 
@@ -17,12 +18,17 @@ struct etcd_turns {
     uint64_t commit_ms;         /* the shorter of this gateway's last two commits */
     uint64_t last_commit_ms;
     uint64_t next_request_ms;
+    uint64_t held_until_ms; /* for `holder` */
+    uint32_t holder;
+    uint32_t hold_ms;          /* what this gateway asks for */
     uint64_t waiting_since_ms; /* outside the queue; 0: it is not waiting */
     uint32_t id;
     uint32_t loss_count; /* consecutive */
 };
 
-void etcd_turns_note_request(struct etcd_turns *turns, uint32_t id, uint64_t now_ms);
+void etcd_turns_note_request(struct etcd_turns *turns, uint32_t id, uint32_t hold_ms,
+                             uint64_t now_ms);
+/* The duration includes the evaluation. */
 void etcd_turns_note_commit(struct etcd_turns *turns, bool has_lost, uint64_t duration_ms);
 /* Forgets the requests that this head has granted. */
 void etcd_turns_see(struct etcd_turns *turns, const struct etcd_head *head);

@@ -12,7 +12,8 @@ enum {
     STEP_COST_BYTES = BATCH_BYTES / TXN_STEPS_MAX,
     RESOLVE_MS = 500,
     SHARED_MS = 100, /* so long after another gateway's commit, the head is likely to be outdated */
-    TURN_POLL_MS = 2,
+    SKIPS_MAX = 8,
+    TURN_POLL_MS = 5,
     TURN_TTL_MS = 1000,
 };
 
@@ -34,6 +35,7 @@ struct pending {
 struct attempt {
     struct etcd_batch batch;
     ARRAY(struct pending *) writes;
+    uint64_t start_ms;
 };
 
 /* ---- the queue ---- */
@@ -131,11 +133,10 @@ static void fill(struct attempt *attempt)
     struct etcd_keyspace *keyspace = batch->keyspace;
     bool may_grow = etcd_log__may_grow(keyspace);
     int64_t start_ns = fiber_times().used_ns;
-    uint64_t now_ms = loop_monotonic_ms();
     while (has_writes(keyspace) && attempt->writes.count < keyspace->batch_writes_max &&
            batch->bytes < BATCH_BYTES && batch->steps.count + 2 < TXN_STEPS_MAX) {
         struct pending *pending = dequeue(keyspace);
-        if (now_ms > pending->deadline_ms) {
+        if (attempt->start_ms > pending->deadline_ms) {
             finish(pending, ETCD_NO_LEADER);
             continue;
         }
@@ -199,6 +200,7 @@ static void confirm(struct attempt *attempt)
         fail_all(attempt, error);
         return;
     }
+    keyspace->turns.loss_count = 0;
     bool may_lack_values = !etcd_log__is_in_epoch(&keyspace->seen, keyspace->head.epoch) ||
                            keyspace->seen.head.swept_revision > keyspace->head.compacted;
     for (size_t i = 0; i < attempt->writes.count; i++) {
@@ -236,14 +238,13 @@ static void commit(struct attempt *attempt)
 {
     struct etcd_batch *batch = &attempt->batch;
     struct etcd_keyspace *keyspace = batch->keyspace;
-    uint64_t start_ms = loop_monotonic_ms();
     etcd_turns_pass(&keyspace->turns, &batch->head,
-                    attempt->writes.count > 0 || has_writes(keyspace), start_ms);
+                    attempt->writes.count > 0 || has_writes(keyspace), attempt->start_ms);
     etcd_batch__seal(batch);
     struct skv_result result = etcd_cluster_commit(&keyspace->cluster, batch->steps.items,
                                                    batch->steps.count, batch->growth_count == 0);
     etcd_turns_note_commit(&keyspace->turns, result.code == SKV_VERSION_MISMATCH,
-                           loop_monotonic_ms() - start_ms);
+                           loop_monotonic_ms() - attempt->start_ms);
     if (result.outcome == SKV_UNKNOWN) {
         (void)etcd_log__read_head(keyspace, RESOLVE_MS);
         if (keyspace->seen.head.commit != batch->head.commit) {
@@ -292,7 +293,7 @@ static void submit(struct attempt *attempt)
 
 static void run_attempt(struct etcd_keyspace *keyspace)
 {
-    struct attempt attempt = {0};
+    struct attempt attempt = {.start_ms = loop_monotonic_ms()};
     etcd_batch__init(&attempt.batch, keyspace);
     if (keyspace->is_resting || !etcd_sweep_is_behind(keyspace)) {
         fill(&attempt);
@@ -319,8 +320,12 @@ static void request_turn(void *context)
     const struct etcd_keyspace *keyspace = context;
     struct buf key = {0};
     etcd_row_key(keyspace->cluster.name, ETCD_ROW_TURN, keyspace->turns.id, &key);
-    const struct txn_step step = {
-        .kind = TXN_PUT_TTL, .key = buf_view(&key), .ttl_ms = TURN_TTL_MS};
+    uint8_t hold[sizeof(uint32_t)];
+    store_u32(hold, keyspace->turns.hold_ms);
+    const struct txn_step step = {.kind = TXN_PUT_TTL,
+                                  .key = buf_view(&key),
+                                  .value = bytes_of(hold, sizeof(hold)),
+                                  .ttl_ms = TURN_TTL_MS};
     (void)etcd_cluster_commit(&keyspace->cluster, &step, 1, true);
     buf_deinit(&key);
 }
@@ -347,7 +352,8 @@ static bool take_turn(struct etcd_keyspace *keyspace, bool was_idle)
         (void)etcd_log__read_head(keyspace, RESOLVE_MS); /* cheaper than a lost commit */
         return false;
     }
-    return true;
+    /* A commit would surely be lost. Some attempts run anyway, because only they enforce deadlines. */
+    return is_current(keyspace) || ++keyspace->turns.loss_count % SKIPS_MAX == 0;
 }
 
 /* The last writer sweeps, and the others only if it has stopped. */
