@@ -31,5 +31,5 @@ skv_preload_library(machine-faults cluster/machine_faults.c)
 skv_test_library(test-lin SOURCES lin/*.c EXCEPT "main.c$" USES base PkgConfig::JANSSON)
 skv_test_library(test-lin-generate SOURCES lin/generate/*.c EXCEPT "main.c$" USES test-lin)
 skv_test_program(lincheck TOOL SOURCES lin/main.c USES test-lin)
-add_dependencies(default_tests lincheck shardkv-redis-bin)  # for mixed.Quick
+add_dependencies(default_tests lincheck shardkv-redis-bin shardkv-etcd-bin)  # for mixed.Quick
 skv_test_program(lin_generate TOOL SOURCES lin/generate/generate_main.c USES test-lin-generate)

@@ -118,7 +118,7 @@ class Shardctl:
 
 
 class Process(Protocol):
-    """A server, a node or a Redis gateway."""
+    """A server, a node or a gateway."""
 
     address: str
     bin_dir: Path

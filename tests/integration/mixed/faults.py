@@ -147,8 +147,7 @@ class Faults:
             self.cluster.ctl.until_done("upgrade", "finish")
             self.round.on_finalized(self.round)
         self.round.upgraded_since = now()
-        if self.round.gateways is not None:
-            self.round.gateways.start()
+        self.round.start_gateways()
 
     def rolling_restart(self, rng: random.Random) -> None:
         with self.victim(rng) as (group, _), self.injecting("rolling-restart", f"group {group.name}"):

@@ -1,4 +1,4 @@
-"""Redis gateways with TLS on both sides, and their clients."""
+"""Redis and etcd gateways with TLS on both sides, and their clients."""
 from __future__ import annotations
 
 import contextlib
@@ -26,6 +26,8 @@ from cluster import (
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 import redis_gateway
+from etcd_client import Etcd
+from keys import SHARD_COUNT, tag_of
 
 KILL = "gateway-kill"
 
@@ -88,7 +90,7 @@ class Connection(redis_gateway.Client):
 
 
 class Gateway:
-    def __init__(self, cluster: Cluster, log: Path, environment: dict[str, str], flags: list[str]) -> None:
+    def __init__(self, cluster: Cluster, program: str, log: Path, environment: dict[str, str], flags: list[str]) -> None:
         self.address = cluster.network.new_address(None)
         self.port = int(self.address.partition(":")[2])
         self.bin_dir = cluster.bin_dir
@@ -96,6 +98,7 @@ class Gateway:
         self.log_offset = 0
         self.process: subprocess.Popen[bytes] | None = None
         self.command_sent = threading.Event()
+        self._program = program
         self._environment = environment
         self._flags = flags
 
@@ -103,7 +106,7 @@ class Gateway:
         return self.log.stem
 
     def start(self) -> None:
-        command = [str(self.bin_dir / "shardkv-redis"), f"--listen={self.address}", *self._flags]
+        command = [str(self.bin_dir / self._program), f"--listen={self.address}", *self._flags]
         with open(self.log, "ab") as log:
             process = self.process = spawn(command, self._environment, log, log)
 
@@ -127,30 +130,53 @@ class Gateway:
             expect(process.wait() == -signal.SIGKILL, f"{self} exited by itself with {process.returncode}; see {self.log}")
 
 
-class Gateways:
-    """Two gateways. Their own certificate has no permission for Redis keys; the clients' token has."""
+class GatewayPair:
+    """Two gateways of one protocol, with the certificate of `user`. The faults kill only the second."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, protocol: str, user: str, *flags: str) -> None:
         self.cluster = cluster
-        for command in ("role add redis", "role grant-permission redis readwrite redis:", "user add redis --role=redis"):
-            cluster.ctl.until_done(*command.split(), done_if="already")
-        self._token = cluster.ctl.json("user", "token", "redis")["token"]
-        directory = cluster.directory / "gateway-certs"  # a copy, which a CA rotation does not change
-        directory.mkdir()
-        ca, certificate, key = (shutil.copy(file, directory) for file in tls_files(cluster.scratch_certs, "scratch"))
-        self._tls = ssl.create_default_context(cafile=ca)
-        self._flags = [f"--listen-tls-cert={certificate}", f"--listen-tls-key={key}"]
-        flags = [*self._flags, f"--timeout={cluster.timeout_s}s", "--sweep-interval=20s"]
-        environment = cluster.ctl_of("tenant").environment
-        self.pair = [Gateway(cluster, cluster.directory / f"gateway{i}.log", environment, flags) for i in range(2)]
+        self._program = f"shardkv-{protocol}"
+        self._certs = cluster.directory / f"{protocol}-certs"  # a copy, which a CA rotation does not change
+        shutil.copytree(cluster.scratch_certs, self._certs)
+        self._ca, certificate, key = tls_files(self._certs, "scratch")
+        self._flags = [f"--listen-tls-cert={certificate}", f"--listen-tls-key={key}", *flags]
+        environment = cluster.ctl_of(user).environment
+        self.pair = [self._new(f"{protocol}-gateway{i}.log", environment, cluster.timeout_s) for i in range(2)]
         self.started = threading.Event()
         cluster.gateways += self.pair
+
+    def _new(self, log: str, environment: dict[str, str], timeout_s: float) -> Gateway:
+        return Gateway(self.cluster, self._program, self.cluster.directory / log, environment, [*self._flags, f"--timeout={timeout_s}s"])
 
     def start(self) -> None:
         """The cluster's upgrade must be finalized."""
         for gateway in self.pair:
             gateway.start()
         self.started.set()
+
+    def connect(self, gateway: Gateway) -> Any:
+        raise NotImplementedError
+
+    @contextlib.contextmanager
+    def connect_to_restored(self, ctl: Shardctl) -> Iterator[Any]:
+        gateway = self._new(f"scratch/{self._program}.log", ctl.environment, PATIENCE_S)
+        try:
+            gateway.start()
+            with self.connect(gateway) as connection:
+                yield connection
+        finally:
+            gateway.kill()
+
+
+class Gateways(GatewayPair):
+    """The Redis gateways. Their own certificate has no permission for Redis keys; the clients' token has."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        for command in ("role add redis", "role grant-permission redis readwrite redis:", "user add redis --role=redis"):
+            cluster.ctl.until_done(*command.split(), done_if="already")
+        self._token = cluster.ctl.json("user", "token", "redis")["token"]
+        super().__init__(cluster, "redis", "tenant", "--sweep-interval=20s")
+        self._tls = ssl.create_default_context(cafile=self._ca)
 
     def connect(self, gateway: Gateway) -> Connection:
         with contextlib.ExitStack() as on_error:
@@ -159,13 +185,13 @@ class Gateways:
             on_error.pop_all()
         return connection
 
-    @contextlib.contextmanager
-    def connect_to_restored(self, ctl: Shardctl) -> Iterator[Connection]:
-        gateway = Gateway(self.cluster, self.cluster.directory / "scratch" / "gateway.log", ctl.environment,
-                          [*self._flags, f"--timeout={PATIENCE_S}s"])
-        try:
-            gateway.start()
-            with self.connect(gateway) as connection:
-                yield connection
-        finally:
-            gateway.kill()
+
+class EtcdGateways(GatewayPair):
+    """Their keyspace is in shard 0, which the quick run migrates. Nodes have twice as many shards."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(cluster, "etcd", "root", f"--keyspace={tag_of(0, 2 * SHARD_COUNT)}",
+                         f"--listen-tls-ca={cluster.directory}/etcd-certs/ca.pem")
+
+    def connect(self, gateway: Gateway) -> Etcd:
+        return Etcd(gateway.address, *tls_files(self._certs, "root"))

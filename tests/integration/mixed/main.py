@@ -19,9 +19,11 @@ sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[3] / "client" / "python"))
 sys.path.insert(1, str(Path(__file__).resolve().parent / "workloads"))
 sys.path.insert(2, str(Path(__file__).resolve().parent / "workloads/gateway"))
+sys.path.insert(3, str(Path(__file__).resolve().parent / "workloads/etcd"))
 
 import faults  # noqa: E402
 import half_broken  # noqa: E402
+import lost_majority  # noqa: E402
 import network  # noqa: E402
 import node_faults  # noqa: E402
 import quick  # noqa: E402
@@ -37,6 +39,7 @@ from chains import Chains  # noqa: E402
 from cluster import OBSERVER, PATIENCE_S, ManualCluster, Violation, expect  # noqa: E402
 from counters import Counters  # noqa: E402
 from credentials import Credentials  # noqa: E402
+from etcd_clients import EtcdClients  # noqa: E402
 from follower_reads import FollowerReads, StaleReads  # noqa: E402
 from gateways import KILL, Gateways  # noqa: E402
 from interactive import Interactive  # noqa: E402
@@ -90,7 +93,7 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     Watches, FollowerReads, StaleReads, Backups, SlowBackups, ApiCalls, ApiStreams, InterruptedBackups, PointInTime,
     LargeSnapshots, TokenRotations,
     Exports, Jobs, TenantJobs, Authorization, Quotas, EncryptedRetention, Compactions, Queue, Credentials, Chains,
-    LargeTransactions, Interactive, Ranges, Series, OrderedDeletes,
+    LargeTransactions, Interactive, Ranges, Series, OrderedDeletes, EtcdClients,
     RedisActivity, RedisCaching,
     RedisFieldTtls, RedisVisits, RedisDumps,
     RedisCounters, RedisTransfers, RedisPipelines, RedisTtls, RedisQueue, RedisPubSub, RedisStreams, RedisGroups,
@@ -98,10 +101,11 @@ WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (
     RedisNotifications,
     RedisKeyCounts, RedisLargeCommits, RedisRanking)}
 REDIS_WORKLOADS = {name for name, kind in WORKLOADS.items() if issubclass(kind, RedisWorkload)}
+GATEWAY_WORKLOADS = {*REDIS_WORKLOADS, EtcdClients.name}
 ALWAYS_SET_UP = (Bank.name, Bulk.name, Ttls.name)  # readers and scripted faults use their models
 FAULTS = faults.NAMES + scenarios.NAMES + [scenarios.YOUNG_BACKUP]
 PROGRAMS = ("bin/shardkv", "bin/shardctrler", "bin/shardctl", "bin/shardkv-worker", "bin/shardkv-redis", "bin/lincheck",
-            "lib/libshardkv.so")
+            "bin/shardkv-etcd", "lib/libshardkv.so")
 EXIT_SKIPPED = 77
 REPORTED_EVENTS = ("log.compact", "snapshot.restored", "shard.installed", "txn.settled")
 
@@ -150,7 +154,9 @@ def parse_arguments() -> argparse.Namespace:
         if arguments.faults != known or arguments.minutes or arguments.require_overlap:
             parser.error("--quick has a fixed schedule; it takes no choice of faults, --minutes or --require-overlap")
         arguments.faults = quick_nodes.FAULTS if arguments.nodes else quick.FAULTS
-    if REDIS_WORKLOADS.isdisjoint(arguments.workloads):
+    if {*lost_majority.NAMES} & {*arguments.faults}:  # a forced recovery discards the history that the checker needs
+        arguments.workloads = [name for name in arguments.workloads if name != EtcdClients.name]
+    if GATEWAY_WORKLOADS.isdisjoint(arguments.workloads):
         arguments.faults = [name for name in arguments.faults if name != KILL]
     arguments.build = arguments.build.resolve()
     arguments.observer = arguments.observer or arguments.build / "bin/shardctl"
@@ -208,13 +214,14 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
         scenarios.load_young_group(round_, with_backup=scenarios.YOUNG_BACKUP in arguments.faults)
     if REDIS_WORKLOADS.intersection(arguments.workloads):
         round_.gateways = Gateways(cluster)
+        round_.gateway_pairs.append(round_.gateways)
     for name in arguments.workloads:
         if name not in ALWAYS_SET_UP:
             set_up(name)
     running = [round_.workloads[name] for name in arguments.workloads]
     await_policies(cluster)
-    if round_.gateways is not None and not arguments.old:
-        round_.gateways.start()
+    if not arguments.old:
+        round_.start_gateways()
     loop = quick.loop if arguments.quick else Workload.loop
     round_.note("the workloads start", show=True)
     threads = [start_thread(round_, workload.name, loop, workload, thread)
@@ -328,7 +335,7 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
     exclusive = [name for name in arguments.faults if arguments.nodes or (name in scenarios.NAMES and name != "lull")]
     matrix = Matrix(arguments.workloads, [name for name in arguments.faults if name in faults.NAMES and name not in exclusive],
                     exclusive + (["upgrade"] if arguments.old else []))
-    for name in REDIS_WORKLOADS:
+    for name in GATEWAY_WORKLOADS:
         matrix.exempt(name, "upgrade")
     deadline, seed = now() + arguments.minutes * 60, arguments.seed
     while True:

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from cluster import Cluster, Result, Violation, expect
-from gateways import KILL, Gateways
+from gateways import KILL, GatewayPair, Gateways
 from matrix import Matrix
 
 import shardkv
@@ -104,6 +104,7 @@ class Round:
         self.began = now()
         self.workloads: dict[str, Workload] = {}
         self.gateways: Gateways | None = None  # if a Redis workload runs
+        self.gateway_pairs: list[GatewayPair] = []  # of all protocols
         self.failures: list[str] = []
         self.counts: collections.Counter[str] = collections.Counter()
         self.aborted = threading.Event()
@@ -186,9 +187,13 @@ class Round:
         with self.matrix.active(name):
             yield
 
+    def start_gateways(self) -> None:
+        for gateways in self.gateway_pairs:
+            gateways.start()
+
     def kill_gateway(self, down_s: float) -> None:
-        if self.gateways is not None:
-            victim = self.gateways.pair[1]
+        for gateways in self.gateway_pairs:
+            victim = gateways.pair[1]
             with self.injecting(KILL, str(victim)):
                 victim.kill_during_command()
                 time.sleep(down_s)

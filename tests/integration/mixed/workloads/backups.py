@@ -18,6 +18,7 @@ from typing import Any
 
 from bank import Bank
 from cluster import PATIENCE_S, Result, Shardctl, expect, scratch_cluster, wait_until
+from etcd_clients import EtcdClients
 from readers import image_of_export
 from redis_workload import audit_restored
 from tenants import Quotas, is_denied
@@ -51,7 +52,8 @@ def check_users(round_: Round, ctl: Shardctl) -> None:
 
 
 def lasting_rows(db: shardkv.Client) -> dict[bytes, tuple[bytes, int]]:
-    return {row.key: (row.value, row.version) for row in db.scan() if row.ttl == math.inf}
+    """Without etcd keyspaces, which every restore renews. EtcdClients checks them after the rollback."""
+    return {row.key: (row.value, row.version) for row in db.scan() if row.ttl == math.inf and not row.key.startswith(b"etcd:{")}
 
 
 def check_rollback(ctl: Shardctl, db: shardkv.Client, place: Path, point: str, *flags: str) -> None:
@@ -90,7 +92,9 @@ def check_restore(round_: Round, source: str, place: Path, began: float, ended: 
             check_rollback(ctl, db, place, printed["point"], *(flag for flag in flags if not flag.startswith("--until")))
             for workload in list(round_.workloads.values()):
                 workload.check_restored(db, restore_began)
-        audit_restored(round_, ctl, Image(source, {}, began, ended, True))
+        audit_restored(round_, ctl, window := Image(source, {}, began, ended, True))
+        if isinstance(etcd := round_.workloads.get(EtcdClients.name), EtcdClients):
+            etcd.audit_restored(ctl, window)
     image = image_of_export(source, export, began, ended, began > round_.new_binaries_since)
     image.causal = upgraded and "before the upgrade" not in result.err
     expect(image.causal or round_.upgraded_since > 0, f"{source} is not exact: {result}")
