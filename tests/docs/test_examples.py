@@ -155,13 +155,14 @@ class Examples(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = cluster = cls.enterClassContext(Nodes(BUILD, "--insecure"))
         cluster.environment["SHARDKV_CONTROLLERS"] = cluster.addresses
-        [cls.redis_port] = free_ports(1)
-        cluster[1].start(f"--join={cluster.join}", f"--redis-listen=127.0.0.1:{cls.redis_port}")
+        cls.redis_port, cls.etcd_port = free_ports(2)
+        cluster[1].start(f"--join={cluster.join}", f"--redis-listen=127.0.0.1:{cls.redis_port}",
+                         f"--etcd-listen=127.0.0.1:{cls.etcd_port}")
         for number in (2, 3, 4):  # as the quickstart leaves them
             cluster[number].start(f"--join={cluster.join}")
         cluster.ctl("init", "--cluster=quickstart", "--shards=64")
         cluster.settle(4)
-        wait_for(lambda: cluster[1].logged("redis.listening"), "the gateway listens")
+        wait_for(lambda: cluster[1].logged("redis.listening") and cluster[1].logged("etcd.listening"), "the gateways listen")
 
     @classmethod
     def add(cls, path):
@@ -169,6 +170,7 @@ class Examples(unittest.TestCase):
             page = QUICKSTART_CONTROLLERS.sub(lambda found: self.cluster.addresses if found[1] else self.cluster[1].address,
                                               path.read_text(encoding="utf-8"))
             page = re.sub(r"redis-cli( -p 6379)?", f"redis-cli -e -p {self.redis_port}", page)  # -e: fail on an error reply
+            page = re.sub(r"etcdctl( --endpoints[= ]\S+)?", f"etcdctl --endpoints=127.0.0.1:{self.etcd_port} --command-timeout=30s", page)
             if "$ grpcurl " in page and not shutil.which("grpcurl"):
                 self.skipTest("grpcurl is missing; tests/run.sh installs it with micromamba")
             self.assertGreater(run_page(page, self.cluster.environment), 0)
