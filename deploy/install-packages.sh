@@ -2,7 +2,7 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|quickstart|unit|test|apps|lint|go|bench|coverage|package|image]...     default: build
+#   deploy/install-packages.sh [build|quickstart|unit|test|apps|patroni|lint|go|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl, Lua and the small libraries
 #   quickstart  also redis-cli and etcdctl
@@ -10,6 +10,7 @@
 #   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
 #           nftables, Go, Node.js and Chromium
 #   apps    the Python and Ruby libraries that the Redis gateway is tested with
+#   patroni Patroni and PostgreSQL, which the etcd gateway is tested with
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
 #   go      Go with gRPC and the protobuf plugins, for client/go
 #   bench   also etcd, Redis and db_bench, for the benchmarks
@@ -52,6 +53,7 @@ for set in "${sets[@]}"; do
     unit) wanted+=("${unit[@]}") ;;
     test) wanted+=("${test[@]}") ;;
     apps) wanted+=("${apps[@]}") ;;
+    patroni) wanted+=(patroni python3-etcd postgresql) ;;
     lint) wanted+=("${lint[@]}") ;;
     go) wanted+=("${go[@]}") ;;
     bench) wanted+=("${bench[@]}") ;;
@@ -59,7 +61,7 @@ for set in "${sets[@]}"; do
     package) wanted+=("${package[@]}") ;;
     image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, quickstart, unit, test, apps, lint, go, bench, coverage, package or image" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, quickstart, unit, test, apps, patroni, lint, go, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac

@@ -176,10 +176,11 @@ full)
         show_parts
         exit 0
     fi
-    deploy/install-packages.sh build test apps lint package
+    deploy/install-packages.sh build test apps lint package patroni
     fetch_promtool
     fetch_grpcurl
     fetch_minio
+    fetch_kubernetes
     [ $sanitized = asan ] || deploy/install-packages.sh coverage
     test_parts "${parts[@]}"
     if [ $sanitized = asan ]; then

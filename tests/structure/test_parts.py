@@ -7,7 +7,7 @@ import unittest
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
-STUBS = "build() { :; }; fetch_promtool() { :; }; fetch_grpcurl() { :; }; fetch_minio() { :; }\n"
+STUBS = "build() { :; }; fetch_promtool() { :; }; fetch_grpcurl() { :; }; fetch_minio() { :; }; fetch_kubernetes() { :; }\n"
 
 
 class Parts(unittest.TestCase):

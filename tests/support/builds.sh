@@ -68,6 +68,18 @@ fetch_minio() {
     fi
 }
 
+# The control plane for etcd.kubernetes.
+fetch_kubernetes() {
+    [ -z "${SHARDKV_KUBERNETES:-}" ] || return 0
+    if [ -x build/kubernetes/bin/kube-apiserver ] ||
+        timeout 600 micromamba create --yes --quiet --prefix "$PWD/build/kubernetes" --override-channels --channel conda-forge \
+            kubernetes-server=1.34.3 >/dev/null; then
+        export SHARDKV_KUBERNETES=$PWD/build/kubernetes/bin
+    else
+        echo "Kubernetes could not be installed; etcd.kubernetes will be skipped"
+    fi
+}
+
 # Sets SHARDKV_DEPS_PREFIX to a prefix with conda-forge's gRPC, RocksDB and libcurl, unless it already names a prefix.
 fetch_dependencies() {
     if [ -z "${SHARDKV_DEPS_PREFIX:-}" ]; then

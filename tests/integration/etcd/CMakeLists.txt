@@ -10,3 +10,6 @@ foreach(script ${scripts})
         ENV ${snapshot_environment} SHARDKV_BIN_DIR=${bin} PYTHONDONTWRITEBYTECODE=1
         COMMAND ${PYTHON3} ${script})
 endforeach()
+
+# Their leases have deadlines, and their nodes keep the normal CPU priority.
+set_tests_properties(etcd.kubernetes etcd.patroni PROPERTIES RUN_SERIAL ON)
