@@ -172,8 +172,7 @@ int etcd_restore_check(struct etcd_restore *restore, bool dry_run)
 static int restore_keyspace(const struct etcd_restore *restore, struct entry *entry)
 {
     struct keyspace *keyspace = entry->keyspace;
-    int code = keyspace_check_cluster(keyspace, restore->pass->config);
-    code = code == CTL_DONE ? keyspace_mark(keyspace, &entry->saved, restore->overwrite) : code;
+    int code = keyspace_mark(keyspace, &entry->saved, restore->overwrite);
     if (code != CTL_DONE) {
         return code;
     }

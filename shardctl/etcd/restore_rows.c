@@ -28,22 +28,35 @@ struct saved_rows {
     struct bytes prefix;
     struct past_rows file;
     struct shard_row row;
+    struct bytes end; /* of the open shard */
     bool is_open;
 };
+
+static enum shard_step open_saved(struct saved_rows *rows, struct bytes key)
+{
+    const struct pass *pass = rows->pass;
+    uint32_t shard = manifest_shard_of(&pass->backup->manifest, key);
+    past_rows_close(&rows->file);
+    rows->end = manifest_keys(&pass->backup->manifest, shard).end;
+    rows->is_open = past_rows_open(&rows->file, pass->past, pass->catalog, pass->backup, shard);
+    return rows->is_open ? past_rows_next(&rows->file, &rows->row) : SHARD_FILE_BROKEN;
+}
 
 /* False at the end of the prefix, or if *code is or becomes a failure. */
 static bool next_saved(struct saved_rows *rows, int *code)
 {
     const struct pass *pass = rows->pass;
-    enum shard_step step = SHARD_FILE_BROKEN;
     if (*code != CTL_DONE) {
         return false;
     }
-    rows->is_open =
-        rows->is_open || past_rows_open(&rows->file, pass->past, pass->catalog, pass->backup,
-                                        manifest_shard_of(&pass->backup->manifest, rows->prefix));
-    while (rows->is_open && (step = past_rows_next(&rows->file, &rows->row)) == SHARD_FILE_ROW &&
-           bytes_compare(rows->row.key, rows->prefix) < 0) {
+    enum shard_step step =
+        rows->is_open ? past_rows_next(&rows->file, &rows->row) : open_saved(rows, rows->prefix);
+    while (step == SHARD_FILE_ROW && bytes_compare(rows->row.key, rows->prefix) < 0) {
+        step = past_rows_next(&rows->file, &rows->row);
+    }
+    /* Within an ordered prefix, the keyspace may continue in the next range. */
+    while (step == SHARD_FILE_END && bytes_has_prefix(rows->end, rows->prefix)) {
+        step = open_saved(rows, rows->end);
     }
     if (step == SHARD_FILE_BROKEN) {
         *code =
