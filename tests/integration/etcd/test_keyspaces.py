@@ -1,0 +1,136 @@
+"""Keyspaces, their users and their quotas, on three secure nodes."""
+import json
+import os
+import signal
+import unittest
+from pathlib import Path
+
+import grpc
+from etcd_client import Etcd
+from etcd_gateway import EtcdNodes, Gateway
+from etcd_keyspaces import KeyspaceTest, contents, failure
+from nodes import TIMEOUT, wait_for
+
+DENIED = "etcdserver: permission denied"
+
+
+def tls_flags(files, stem="tls"):
+    return [f"--{stem}-{flag}={path}" for flag, path in zip(("ca", "cert", "key"), files, strict=True)]
+
+
+class Keyspaces(KeyspaceTest):
+    @classmethod
+    def setUpClass(cls):
+        cls.nodes = cls.enterClassContext(EtcdNodes())
+        cls.nodes.create(3, "--shards=4")
+
+    def create(self, name, *flags):
+        made = json.loads(self.nodes.ctl("etcd", "create", name, f"--dir={self.nodes.work}/certs", "--json", *flags))
+        return made["ca"], made["certificate"], made["key"]
+
+    def connect(self, files, node=1):
+        return self.enterContext(Etcd(self.nodes.url(node).removeprefix("https://"), *files))
+
+    def run_as(self, files, *arguments):
+        return self.nodes.run(TIMEOUT, f"--controllers={self.nodes.addresses}", *tls_flags(files), *arguments)
+
+    def test_a_certificate_selects_one_keyspace(self):
+        files = self.create("a")
+        clients = {b"a": self.connect(files), b"ab": self.connect(self.create("ab")), b"default": self.connect(self.nodes.root_tls)}
+        for name, etcd in clients.items():
+            self.assertEqual(etcd.Put(key=name).header.revision, 2)
+        key = Path(files[2]).read_text()
+        self.assertEqual(Path(self.create("a")[2]).read_text(), key)
+        for name, etcd in clients.items():
+            self.assertEqual([kv.key for kv in contents(etcd)], [name])
+        listed = {row["name"]: row for row in json.loads(self.nodes.ctl("etcd", "list", "--json"))["keyspaces"]}
+        self.assertEqual([listed[name.decode()]["revision"] for name in clients], [2, 2, 2])
+        self.assertIn("ready", self.run_as(files, "etcd", "list", "a").stdout)
+        self.assertIn("no permission", self.run_as(files, "etcd", "list", "ab").stderr)
+        self.assertIn("other roles", self.nodes.run(TIMEOUT, "etcd", "create", "c", "--user=etcd-a").stderr)
+        self.nodes.ctl("user", "grant-role", "etcd-a", "etcd:ab")
+        wait_for(lambda: "several keyspaces" in failure(clients[b"a"].Range, key=b"a"), "the user is ambiguous")
+
+    def test_a_reader_only_reads_until_it_is_revoked(self):
+        writer = self.connect(self.create("shared"))
+        files = self.create("shared", "--read-only")
+        reader = self.connect(files, 2)
+        watch = self.watch(reader)
+        writer.Put(key=b"k")
+        self.assertEqual(watch.receive().events[0].kv.key, b"k")
+        self.assertEqual(failure(reader.Txn, success=[{"request_range": {"key": b"k"}}]), "")
+        nested = {"request_txn": {"success": [{"request_put": {"key": b"k"}}]}}
+        for call, fields in ((reader.Put, {"key": b"k"}), (reader.DeleteRange, {"key": b"k"}), (reader.Txn, {"success": [nested]}),
+                             (reader.Compact, {"revision": 2}), (reader.LeaseGrant, {"TTL": 9}), (reader.Lock, {"name": b"l"})):
+            self.assertEqual(failure(call, **fields), DENIED)
+        self.nodes.ctl("cert", "revoke", files[1])
+        self.assertRaisesRegex(grpc.RpcError, "revoked", watch.receive)
+        self.assertIn("revoked", failure(self.connect(files, 3).Range, key=b"k"))
+        writer.Put(key=b"k")
+
+    def test_a_node_may_use_only_etcd_rows(self):
+        files = [self.nodes[1].data / "tls" / name for name in ("ca.pem", "node.pem", "node.key")]
+        for arguments in (("get", "etcd:other"), ("put", "other", "1"), ("ls", "etcd:")):
+            self.assertIn("no permission", self.run_as(files, *arguments).stderr)
+
+    def test_a_quota_stops_writes_until_a_compaction(self):
+        etcd = self.connect(self.create("small", "--quota=256KiB"))
+        wait_for(lambda: "database space exceeded" in failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota is full", 30)
+        etcd.Compact(revision=etcd.DeleteRange(key=b"k").header.revision)
+        wait_for(lambda: not failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota has room", 60)
+
+    def test_a_user_restores_its_own_backup(self):
+        files = self.create("own")
+        etcd = self.connect(files)
+        etcd.Put(key=b"k", value=b"saved")
+        saved = contents(etcd)
+        place = f"{self.nodes.work}/own"
+        done = self.run_as(files, "backup", place, "--keyspace=own")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertIn("no permission", self.run_as(files, "backup", place + "2", "--keyspace=default").stderr)
+        issued = etcd.Put(key=b"later").header.revision
+        watch = self.watch(self.connect(files, 2))
+        done = self.run_as(files, "restore", place, "--overwrite")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assert_new_history(etcd, saved, issued, watch)
+
+    def test_a_deletion_removes_rows_and_users(self):
+        etcd = self.connect(self.create("gone", "--quota=1GiB"))
+        etcd.Put(key=b"k")
+        self.assertIn("--yes", self.nodes.run(TIMEOUT, "etcd", "delete", "gone", input="").stderr)
+        self.nodes.ctl("etcd", "delete", "gone", "--yes")
+        self.assertNotEqual(failure(etcd.Put, key=b"k"), "")
+        for arguments in (("user", "list"), ("role", "list"), ("quota", "list"), ("etcd", "list")):
+            self.assertNotIn("gone", self.nodes.ctl(*arguments))
+        self.assertEqual(contents(self.connect(self.create("gone"))), [])
+
+    def test_a_standalone_gateway_serves_only_its_users_keyspaces(self):
+        files, other = self.create("mine"), self.create("theirs")
+        directory = self.nodes.work / "gateway"
+        self.nodes.ctl("cert", "issue", "etcd-mine", "--host=127.0.0.1", f"--dir={directory}")
+        own = [directory / name for name in ("ca.pem", "etcd-mine.pem", "etcd-mine.key")]
+        with Gateway(self.nodes, f"--controllers={self.nodes.addresses}", *tls_flags(own), *tls_flags(own, "listen-tls")) as gateway:
+            for client, expected in ((files, ""), (other, DENIED), (self.nodes.root_tls, DENIED)):
+                with Etcd(gateway.address, *client) as etcd:
+                    self.assertEqual(failure(etcd.Put, key=b"k"), expected)
+
+    def test_new_clients_need_no_controller(self):
+        files = self.create("alone")
+        for number in (1, 2, 3):
+            controller = self.nodes[number].replicas()[0]
+            os.kill(controller, signal.SIGSTOP)
+            self.addCleanup(os.kill, controller, signal.SIGCONT)
+        self.assertEqual(self.connect(files).Put(key=b"k").header.revision, 2)
+
+    def test_users_keep_their_keyspaces_without_authorization(self):
+        self.nodes.ctl("auth", "disable")
+        self.addCleanup(self.nodes.ctl, "auth", "enable")
+        files = self.create("open")
+        self.connect(files).Put(key=b"k")
+        self.assertEqual(json.loads(self.nodes.ctl("etcd", "list", "open", "--json"))["keyspaces"][0]["revision"], 2)
+        self.nodes.ctl("etcd", "delete", "open", "--yes")
+        self.assertIn("no such keyspace", failure(self.connect(files, 2).Put, key=b"k"))
+
+
+if __name__ == "__main__":
+    unittest.main()
