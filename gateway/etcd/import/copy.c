@@ -6,6 +6,10 @@
 #define ALL_KEYS ((struct etcd_keys){IMPORT_UNBOUNDED, IMPORT_UNBOUNDED})
 #define NEWEST   (INT64_MAX - 1)
 
+enum {
+    SILENT_KEYS_MAX = 10 * 1000
+}; /* a short verification must not displace the lag in the output */
+
 void import__records_deinit(struct import_records *records)
 {
     ARRAY_DEINIT(&records->list);
@@ -184,23 +188,27 @@ static size_t verify_some(int64_t revision, struct import_records *records)
     if (count > 0) {
         import__target_read(copies, count, values);
     }
+    const struct etcd_record *wrong = NULL;
     for (size_t i = 0; i < count; i++) {
         if (!matches(&copies[i], &originals[i]) ||
             copies[i].value_size != originals[i].value.size ||
             !bytes_equal(bytes_of(values[i].value, values[i].value_size), originals[i].value)) {
-            import__fail(
-                "the copy of '%s' differs from the source; to start over, " IMPORT_START_OVER,
-                import__show(copies[i].key));
+            wrong = &copies[i];
         }
         skv_result_free(&values[i]);
     }
-    return count;
+    /* A second read shows whether a compaction has overtaken the first. */
+    if (wrong != NULL && import__source_fetch(revision, wrong, 1, originals, &records->arena) > 0) {
+        import__fail("the copy of '%s' differs from the source; to start over, " IMPORT_START_OVER,
+                     import__show(wrong->key));
+    }
+    return wrong == NULL ? count : 0;
 }
 
 bool import__verify(int64_t revision)
 {
     static uint64_t position; /* earlier records are verified or superseded */
-    for (;;) {
+    for (size_t total = 0;;) {
         struct import_records records = {0};
         etcd_index_changes(import__target_index(), position, add_if_current, &records);
         size_t found = records.list.count;
@@ -211,6 +219,10 @@ bool import__verify(int64_t revision)
         import__records_deinit(&records);
         if (count == 0) {
             return found == 0;
+        }
+        total += count;
+        if (total > SILENT_KEYS_MAX) {
+            import__progress("verifying: %zu keys done", total);
         }
     }
 }

@@ -10,10 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from google.protobuf.descriptor_pb2 import DescriptorProto as Message  # type: ignore[import]
-from google.protobuf.descriptor_pb2 import EnumDescriptorProto as Enum
-from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
-from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from google.protobuf import descriptor_pb2 as pb  # type: ignore[import]
 
 C_TYPES = {"BOOL": "bool", "ENUM": "enum {}", "INT64": "int64_t", "UINT64": "uint64_t", "BYTES": "struct bytes",
            "STRING": "struct bytes", "MESSAGE": "struct {}"}
@@ -27,23 +24,23 @@ def c_name(type_name: str) -> str:
     return "etcd_" + snake(type_name.rpartition(".")[2])
 
 
-def kind_of(field: Field) -> str:
-    return str(Field.Type.Name(field.type)).removeprefix("TYPE_")
+def kind_of(field: pb.FieldDescriptorProto) -> str:
+    return str(pb.FieldDescriptorProto.Type.Name(field.type)).removeprefix("TYPE_")
 
 
-def declare_enum(enum: Enum) -> Iterator[str]:
+def declare_enum(enum: pb.EnumDescriptorProto) -> Iterator[str]:
     if [value.number for value in enum.value] != list(range(len(enum.value))):
         sys.exit(f"the values of {enum.name} must be consecutive")
     name = c_name(enum.name)
     yield f"enum {name} {{ {', '.join(f'{name.upper()}_{value.name}' for value in enum.value)} }};"
 
 
-def members(message: Message) -> Iterator[tuple[int, str]]:
+def members(message: pb.DescriptorProto) -> Iterator[tuple[int, str]]:
     """Yields the alignment and the declaration of each member."""
     for field in message.field:
         kind, name = kind_of(field), snake(field.name)
         c_type = C_TYPES[kind].format(c_name(field.type_name))
-        if field.label == Field.LABEL_REPEATED:
+        if field.label == field.LABEL_REPEATED:
             yield 8, f"{c_type} *{name}"
             yield 8, f"size_t {name}_count"
         else:
@@ -54,7 +51,7 @@ def members(message: Message) -> Iterator[tuple[int, str]]:
         yield 1, "char unused"
 
 
-def declare_message(message: Message) -> Iterator[str]:
+def declare_message(message: pb.DescriptorProto) -> Iterator[str]:
     name = c_name(message.name)
     yield f"\nstruct {name} {{"
     for _, member in sorted(members(message), key=lambda pair: -pair[0]):
@@ -66,7 +63,7 @@ def declare_message(message: Message) -> Iterator[str]:
     yield f"extern const struct message_type {name}_type;"
 
 
-def describe_field(message: Message, field: Field) -> Iterator[str]:
+def describe_field(message: pb.DescriptorProto, field: pb.FieldDescriptorProto) -> Iterator[str]:
     struct, kind, member = f"struct {c_name(message.name)}", kind_of(field), snake(field.name)
     yield f'.name = "{field.name}", .camel_name = "{field.json_name}", .number = {field.number}'
     yield f".kind = MESSAGE_{kind}, .offset = offsetof({struct}, {member})"
@@ -74,13 +71,13 @@ def describe_field(message: Message, field: Field) -> Iterator[str]:
         yield f".type = &{c_name(field.type_name)}_type"
     if kind == "ENUM":
         yield f".values = {c_name(field.type_name)}_values"
-    if field.label == Field.LABEL_REPEATED:
+    if field.label == field.LABEL_REPEATED:
         yield f".label = MESSAGE_REPEATED, .state_offset = offsetof({struct}, {member}_count)"
     if field.HasField("oneof_index"):
         yield f".label = MESSAGE_ONEOF, .state_offset = offsetof({struct}, {message.oneof_decl[field.oneof_index].name}_case)"
 
 
-def describe_message(message: Message) -> Iterator[str]:
+def describe_message(message: pb.DescriptorProto) -> Iterator[str]:
     name = c_name(message.name)
     yield f"const struct message_type {name}_type = {{.size = sizeof(struct {name}), .field_count = {len(message.field)},"
     if message.field:
@@ -92,7 +89,7 @@ def describe_message(message: Message) -> Iterator[str]:
 
 
 def main() -> None:
-    (file,) = FileDescriptorSet.FromString(Path(sys.argv[1]).read_bytes()).file
+    (file,) = pb.FileDescriptorSet.FromString(Path(sys.argv[1]).read_bytes()).file
     header = ["/* Generated from etcd.proto. */", "#pragma once", '#include "gateway/etcd/wire/codec.h"']
     source = ['#include "gateway/etcd/wire/messages.h"', '#include "gateway/etcd/wire/schema.h"']
     for enum in [*file.enum_type, *(enum for message in file.message_type for enum in message.enum_type)]:

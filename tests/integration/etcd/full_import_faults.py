@@ -7,7 +7,7 @@ import unittest
 import etcd_gateway
 from etcd_client import Etcd, prefix
 from nodes import wait_for
-from test_import import ImportCase, put_many
+from test_import import ALL, Import, ImportCase, put_many
 
 
 class ImportFaultsTest(ImportCase):
@@ -83,6 +83,24 @@ class ImportFaultsTest(ImportCase):
         self.assertEqual(self.target.Range(key=b"leased").count, 1)
         wait_for(lambda: not any(etcd.Range(key=b"leased").count for etcd in (self.source, self.target)), "the lease has expired")
         self.assert_copied()
+
+    def test_a_rehearsal_and_a_move_from_a_keyspace_to_secure_nodes(self):
+        source = self.target
+        for grant in [source.LeaseGrant.future(ID=lease, TTL=600) for lease in range(1, 701)]:  # a large transaction
+            grant.result()
+        source.Put(key=b"a", value=b"v", lease=700)
+        nodes = self.enterContext(etcd_gateway.EtcdNodes())
+        nodes.create()
+        for is_rehearsal in True, False:
+            files = nodes.work / f"certificates-{is_rehearsal}"
+            nodes.ctl("etcd", "create", "kube", f"--dir={files}")
+            with Import(nodes, f"--from={self.gateway.url}", "--keyspace=kube") as run:
+                run.finish(0, "and 700 leases")
+            with Etcd(nodes.url(2).removeprefix("https://"), files / "ca.pem", files / "etcd-kube.pem", files / "etcd-kube.key") as copy:
+                self.assertEqual(copy.Range(**ALL).kvs, source.Range(**ALL).kvs)
+                self.assertEqual(len(copy.LeaseLeases().leases), 700)
+            nodes.ctl("etcd", "delete", "kube", "--yes")
+            source.Put(key=b"b")
 
 
 if __name__ == "__main__":
