@@ -61,7 +61,10 @@ class Keyspaces(KeyspaceTest):
         self.assertEqual(failure(reader.Txn, success=[{"request_range": {"key": b"k"}}]), "")
         nested = {"request_txn": {"success": [{"request_put": {"key": b"k"}}]}}
         for call, fields in ((reader.Put, {"key": b"k"}), (reader.DeleteRange, {"key": b"k"}), (reader.Txn, {"success": [nested]}),
-                             (reader.Compact, {"revision": 2}), (reader.LeaseGrant, {"TTL": 9}), (reader.Lock, {"name": b"l"})):
+                             (reader.Compact, {"revision": 2}), (reader.LeaseGrant, {"TTL": 9}), (reader.Lock, {"name": b"l"}),
+                             (reader.LeaseRevoke, {"ID": 1}), (reader.LeaseKeepAlive(ID=1).receive, {}), (reader.Campaign, {}),
+                             (reader.Unlock, {"key": b"k"}), (reader.Proclaim, {"leader": {"key": b"k"}}),
+                             (reader.Resign, {"leader": {"key": b"k"}})):
             self.assertEqual(failure(call, **fields), DENIED)
         self.nodes.ctl("cert", "revoke", files[1])
         self.assertRaisesRegex(grpc.RpcError, "revoked", watch.receive)
