@@ -46,6 +46,9 @@ static void see(struct etcd_keyspace *keyspace, const struct etcd_head_row *row)
 
 void etcd_log__hint_head(struct etcd_keyspace *keyspace, const struct etcd_head_row *row)
 {
+    if (keyspace->follow_error == ETCD_NO_MEMORY || keyspace->follow_error == ETCD_CORRUPT) {
+        return; /* each commit of another gateway would repeat the failed load */
+    }
     uint64_t epoch = row->head.epoch;
     if (!etcd_log__is_in_epoch(row, epoch) || !etcd_log__is_in_epoch(&keyspace->seen, epoch)) {
         etcd_log__poll(keyspace);

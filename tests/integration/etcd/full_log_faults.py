@@ -1,12 +1,14 @@
 """A keyspace's log during failures, and when space or memory runs out."""
-import shutil
 import time
 import unittest
+from pathlib import Path
+from unittest import mock
 
 from cluster import Cluster
 from etcd_client import prefix
-from etcd_gateway import SmallCluster
+from etcd_gateway import PROGRAM, SmallCluster
 from log_case import ROWS, LogCase, compact, error_of, fill, metric, state
+from machine_faults import MachineFaults
 from nodes import wait_for
 from server_process import BIN_DIR
 
@@ -112,12 +114,12 @@ class OneGroup(LogCase):
         wait_for(lambda: not error_of(client.Put, key=b"a"), "puts work again")
 
     def test_a_full_disk_refuses_only_growth(self):
-        def exhaust():
-            self.cluster.processes["g1"].kill()
-            self.cluster.processes["g1"].wait()
-            self.cluster.start("g1", "shardkv", "--group=1", "--id=1", f"--peers=1={self.cluster.replicas[0]}",
-                               f"--disk-reserve={shutil.disk_usage(self.cluster.work).free * 3 // 2 >> 20}MiB")
-        self.check_removals(exhaust)
+        faults = MachineFaults(Path(PROGRAM).parents[1], Path(self.cluster.work) / "faults")
+        self.cluster.processes["g1"].kill()
+        self.cluster.processes["g1"].wait()
+        with mock.patch.dict(self.cluster.environment, faults.environment):
+            self.cluster.start_group(1)
+        self.check_removals(lambda: faults.set(free_bytes=64 << 20))
 
     def test_a_full_index_refuses_only_growth(self):
         client = self.connect("--memory=64MiB")

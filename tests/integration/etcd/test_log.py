@@ -34,7 +34,7 @@ class Log(LogCase):
             self.assertIn("timed out", error_of(hasty.Put, key=b"a", value=b"1"))
         wait_for(lambda: not error_of(hasty.Put, key=b"b", value=b"2"), "the gateway writes again")
         self.assertIn([(kv.version, kv.value) for kv in patient.Range(key=b"a").kvs], ([], [(1, b"1")]))
-        wait_for(lambda: not error_of(hasty.Range, key=b"a") and state(hasty) == state(patient), "the gateways agree")
+        wait_for(lambda: not error_of(lambda: self.assertEqual(state(hasty), state(patient))), "the gateway reads again")
 
     def test_a_survivor_sweeps_behind_a_list_and_a_paused_gateway(self):
         writer, survivor, paused = (self.connect() for _ in range(3))
@@ -45,6 +45,7 @@ class Log(LogCase):
                 fill(writer, b"kept/", 100, value)
             writer.LeaseRevoke(ID=writer.LeaseGrant(TTL=600).ID)
             self.assertEqual(writer.DeleteRange(**prefix(b"gone/")).deleted, 1500)
+            self.assertEqual(len(state(survivor)), 100)
             compact(writer)
             writer.gateway.kill()
             wait_for(lambda: self.rows("r") == 101, "only the live records remain")
