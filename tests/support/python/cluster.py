@@ -2,7 +2,6 @@
 from __future__ import annotations
 
 import contextlib
-import glob
 import json
 import os
 import shutil
@@ -16,23 +15,9 @@ from typing import Any
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 from ports import free_ports  # noqa: E402  (found a moment ago)
+from server_process import is_stopped, wait_until  # noqa: E402
 
 CLUSTER = "python"
-
-
-def wait_until(condition: Callable[[], bool], what: str) -> None:
-    end = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < end, f"not within 20 s: {what}"
-        time.sleep(0.01)
-
-
-def is_stopped(process: int) -> bool:
-    for path in glob.glob(f"/proc/{process}/task/*/stat"):
-        with open(path, encoding="ascii") as stat:
-            if stat.read().rpartition(")")[2].split()[0] != "T":
-                return False
-    return True
 
 
 class Cluster:

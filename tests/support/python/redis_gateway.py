@@ -7,7 +7,7 @@ import socket
 import subprocess
 from dataclasses import dataclass
 
-from server_process import BIN_DIR, ServerProcess, free_ports  # noqa: F401  (tests import free_ports from here)
+from server_process import BIN_DIR, ServerProcess, free_ports  # noqa: F401
 
 
 @dataclass(frozen=True)

@@ -1,5 +1,6 @@
 """A server process on a loopback port of its own."""
 import contextlib
+import glob
 import os
 import shutil
 import signal
@@ -8,11 +9,27 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 from ports import free_ports
 
 BIN_DIR = os.environ.get("SHARDKV_BIN_DIR", "build/release/bin")
+
+
+def wait_until(condition: Callable[[], bool], what: str) -> None:
+    end = time.monotonic() + 20
+    while not condition():
+        assert time.monotonic() < end, f"not within 20 s: {what}"
+        time.sleep(0.01)
+
+
+def is_stopped(process: int) -> bool:
+    for path in glob.glob(f"/proc/{process}/task/*/stat"):
+        with open(path, encoding="ascii") as stat:
+            if stat.read().rpartition(")")[2].split()[0] != "T":
+                return False
+    return True
 
 
 class ServerProcess(contextlib.AbstractContextManager):
@@ -58,8 +75,6 @@ class ServerProcess(contextlib.AbstractContextManager):
 
     @contextlib.contextmanager
     def paused(self):
-        from cluster import is_stopped, wait_until  # not at the top: the mixed workload has its own module of this name
-
         process = self.process
         process.send_signal(signal.SIGSTOP)
         try:
