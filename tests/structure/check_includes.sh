@@ -49,8 +49,8 @@ ROOMS = {
     "shardkv/move": [*NODE, "base/interpose", "raft/runtime", "client", "shardkv/store", "shardkv/machine", "shardkv/service"],
     "mapreduce": [*CLIENT, "client", "backup"],
     "gateway/redis/protocol": [*CLIENT, "client", "server/monitor/http", "gateway/common", "gateway/redis"],
-    "gateway/common": [*CLIENT, "client", "server/monitor/http"],
-    "gateway/etcd/server": [*CLIENT, "client", "cluster/policy", "server/auth", "server/monitor/http", "backup/formats", "gateway/common", "gateway/etcd"],
+    "gateway/common/net": [*CLIENT, "client", "server/monitor/http", "gateway/common"],
+    "gateway/etcd/server": [*CLIENT, "client", "backup/formats", "cluster/policy", "server/auth", "server/monitor/http", "backup/formats", "gateway/common", "gateway/etcd"],
     "shardctl": [*CONTROL, "cluster/control", "cluster/policy", "server/auth", "backup/formats", "backup"],
 }
 HEADERS = {

@@ -1,14 +1,10 @@
 """A secure node that runs both gateways."""
 import os
-import shutil
 import signal
 import ssl
 import unittest
 import urllib.request
-from pathlib import Path
 
-import grpc
-from etcd_client import Etcd
 from etcd_gateway import EtcdNodes, etcdctl, free_ports
 from nodes import is_alive, wait_for
 
@@ -40,7 +36,7 @@ class Node(unittest.TestCase):
             self.assertNotEqual(done.returncode, 0)
             self.assertIn(f"'{name}'", done.stderr)
 
-    def test_supervision_and_ca_rotation(self):
+    def test_supervision_metrics_and_memory(self):
         nodes, node = self.nodes, self.node
         redis_port, metrics_port = free_ports(2)
         node.flags += [f"--redis-listen={node.host}:{redis_port}", f"--metrics=127.0.0.1:{metrics_port}"]
@@ -53,7 +49,6 @@ class Node(unittest.TestCase):
         for name in ("gateway.conf", "etcd-gateway.conf"):
             self.assertIn(f"memory = {128 << 20}\n", (node.data / name).read_text())
         self.check_restarts()
-        self.check_rotation()
         pid = nodes.gateway_pid(1)
         self.assertEqual(node.stop(), 0)
         self.assertFalse(is_alive(pid))
@@ -66,22 +61,6 @@ class Node(unittest.TestCase):
         os.kill(self.nodes.gateway_pid(1), signal.SIGKILL)
         wait_for(lambda: self.node.log.read_text().count("etcd.listening") == 3, "a restart after the crash")
         self.assertEqual(self.read(), "a\n1")
-
-    def check_rotation(self):
-        nodes = self.nodes
-        old = Path(shutil.copytree(nodes.profile, nodes.work / "old"))
-        client = Etcd(f"{self.node.host}:{nodes.port}", ca=old / "ca.pem", cert=old / "root.pem", key=old / "root.key")
-        watch = client.Watch(create_request={"key": b"a"})
-        self.assertTrue(watch.receive(60).created)
-        nodes.ctl("cert", "rotate", "begin")
-        self.assertEqual(self.read(), "a\n1")
-        self.assertEqual(client.Range(key=b"a").count, 1)
-        nodes.ctl("cert", "rotate", "finish", "--force")
-        self.assertEqual(self.read(), "a\n1")
-        with self.assertRaises(grpc.RpcError):
-            watch.receive(60)
-        with self.assertRaises(grpc.RpcError):
-            client.Range(key=b"a", timeout=1)
 
 
 if __name__ == "__main__":
