@@ -293,26 +293,36 @@ static void add_watcher(struct stream *stream, const struct request *request, in
     }
 }
 
-static void remove_watcher(struct watcher *watcher)
+static void stop_watcher(struct watcher *watcher)
 {
     struct stream *stream = watcher->stream;
     set_behind(watcher, false);
     if (watcher->notify_ms != 0) {
         TAILQ_REMOVE(&stream->service->notified, watcher, notify_link);
+        watcher->notify_ms = 0;
     }
     subscriber_remove(&watcher->subscriber);
+    watcher->subscriber.next = 0; /* it no longer delays progress responses */
+}
+
+static void remove_watcher(struct watcher *watcher)
+{
+    struct stream *stream = watcher->stream;
+    stop_watcher(watcher);
     hash_table_remove(&stream->watchers, (uint64_t)watcher->id, watcher);
     metric_set(&etcd_watchers, metric_get(&etcd_watchers) - 1);
     charge_force(&stream->charge, stream->charge.amount - watcher->charged_bytes);
     free(watcher);
 }
 
-/* As in etcd, the header has no revision. Clients ignore a compact_revision of 0. */
+/* As in etcd, the header has no revision, and the ID stays in use until the client cancels it.
+ * Clients ignore a compact_revision of 0. */
 static void report_compaction(struct stream *stream, int64_t id)
 {
     struct etcd_watch_response response = {.watch_id = id, .canceled = true, .compact_revision = 1};
     raise_to(&response.compact_revision, head_of(stream)->compacted);
     respond(stream, 0, response);
+    stop_watcher(find_watcher(stream, id));
 }
 
 static void catch_up(struct stream *stream, struct watcher *watcher)
@@ -322,7 +332,6 @@ static void catch_up(struct stream *stream, struct watcher *watcher)
         set_behind(watcher, !watcher->subscriber.is_live);
     } else if (error == ETCD_COMPACTED) {
         report_compaction(stream, watcher->id);
-        remove_watcher(watcher);
     } else {
         fail(stream, error);
     }
@@ -361,10 +370,9 @@ static void create_watch(struct stream *stream, const struct request *request)
         } while (find_watcher(stream, id) != NULL);
     }
     respond(stream, head->revision, (struct etcd_watch_response){.watch_id = id, .created = true});
+    add_watcher(stream, request, id);
     if (request->start_revision != 0 && request->start_revision < head->compacted) {
         report_compaction(stream, id);
-    } else {
-        add_watcher(stream, request, id);
     }
 }
 

@@ -147,7 +147,7 @@ class Watches:
             last, events = revision - (request.get("filters") == [1]), self.events[watch]
             while watch not in self.compacted and not (events and events[-1].kv.mod_revision >= last):
                 self.receive()
-        canceled = [self.ask(cancel_request={"watch_id": watch}) for watch in self.requests if watch not in self.compacted]
+        canceled = [self.ask(cancel_request={"watch_id": watch}) for watch in self.requests]
         return self.compacted, canceled, sorted(self.events.items())
 
 
