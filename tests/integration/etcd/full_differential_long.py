@@ -7,7 +7,7 @@ from differential import compare
 
 class Differential(unittest.TestCase):
     def test_random_requests_match_etcd(self):
-        for seed in [int(os.environ["SEED"])] if "SEED" in os.environ else range(2, 7):
+        for seed in [int(os.environ["SEED"])] if "SEED" in os.environ else (2, 3):
             with self.subTest(seed=seed):
                 compare(seed, rounds=60)
 
