@@ -50,7 +50,7 @@ ROOMS = {
     "mapreduce": [*CLIENT, "client", "backup"],
     "gateway/redis/protocol": [*CLIENT, "client", "server/monitor/http", "gateway/common", "gateway/redis"],
     "gateway/common/net": [*CLIENT, "client", "server/monitor/http", "gateway/common"],
-    "gateway/etcd/server": [*CLIENT, "client", "backup/formats", "cluster/policy", "server/auth", "server/monitor/http", "backup/formats", "gateway/common", "gateway/etcd"],
+    "gateway/etcd/server": [*CLIENT, "client", "backup/formats", "cluster/policy", "server/auth", "server/monitor/http", "gateway/common", "gateway/etcd"],
     "shardctl": [*CONTROL, "cluster/control", "cluster/policy", "server/auth", "backup/formats", "backup"],
 }
 HEADERS = {
