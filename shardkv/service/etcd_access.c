@@ -3,7 +3,7 @@
 #include "shardkv/service/service_internal.h"
 
 #include "proto/methods.h"
-#include "server/auth/etcd_access.h"
+#include "server/auth/etcd/etcd_access.h"
 
 #include <stdlib.h>
 

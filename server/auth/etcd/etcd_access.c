@@ -1,5 +1,5 @@
 /* See etcd_access.h. */
-#include "server/auth/etcd_access.h"
+#include "server/auth/etcd/etcd_access.h"
 
 #include "base/node/link.h"
 #include "proto/etcd/prefix.h"
