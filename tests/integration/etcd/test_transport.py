@@ -2,11 +2,13 @@
 import contextlib
 import gzip
 import http.client
+import json
 import random
 import re
 import socket
 import struct
 import subprocess
+import tempfile
 import unittest
 
 import grpc
@@ -89,6 +91,24 @@ class Transport(unittest.TestCase):
             etcd.Put(key=b"size", value=bytes(66_000))
         with self.fails("received message larger than max"):
             etcd.Put(key=b"size", value=bytes(5_000_000))
+
+    def test_one_tls_port_carries_large_replies_in_every_protocol(self):
+        work = self.enterContext(tempfile.TemporaryDirectory())
+        cert, key = f"{work}/cert", f"{work}/key"
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=test",
+                        "-addext", "subjectAltName=IP:127.0.0.1", "-out", cert, "-keyout", key], check=True, capture_output=True)
+        gateway = self.enterContext(Gateway(self.cluster, f"--listen-tls-cert={cert}", f"--listen-tls-key={key}"))
+        etcd = self.enterContext(Etcd(gateway.address, ca=cert))
+        values = [random.Random(seed).randbytes(900_000) for seed in range(8)]
+        for put in [etcd.Put.future(key=b"t%d" % number, value=value) for number, value in enumerate(values)]:
+            put.result()
+        for read in [etcd.Range.future(key=b"t", range_end=b"u") for _ in range(3)]:
+            self.assertTrue([kv.value for kv in read.result().kvs] == values)
+        for version in ("1.1", "2"):
+            command = ["curl", "-sS", f"--http{version}", "--cacert", cert, "-w", " %{http_version}",
+                       "-d", '{"key":"dA==","range_end":"dQ=="}', f"{gateway.url}/v3/kv/range"]
+            body, used = subprocess.check_output(command, env=ENVIRONMENT, text=True, timeout=60).split()
+            self.assertEqual((used, [len(kv["value"]) for kv in json.loads(body)["kvs"]]), (version, [1_200_000] * 8))
 
     def test_the_gateway_enforces_deadlines(self):
         self.start()

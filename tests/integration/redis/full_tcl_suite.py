@@ -12,11 +12,11 @@ import re
 import socket
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import tomllib
 from cluster import Cluster
+from debian_source import download_source
 from redis_gateway import BIN_DIR, Gateway, Redis
 
 HERE = Path(__file__).resolve().parent
@@ -33,28 +33,11 @@ TEST_TIMEOUT_S = 600
 PASSED = "passed"
 
 
-def download_source(destination):
-    """Uses private lists, so it needs no privileges and leaves the machine's apt state alone."""
-    with tempfile.TemporaryDirectory(dir=CACHE) as directory:
-        work = Path(directory)
-        (work / "lists/partial").mkdir(parents=True)
-        (work / "parts").mkdir()
-        for path in (*Path("/etc/apt").glob("sources.list"), *Path("/etc/apt/sources.list.d").glob("*")):
-            if re.search(r"/debian\b", path.read_text()):
-                text = re.sub(r"(?m)^Types:.*", "Types: deb-src", path.read_text())
-                (work / "parts" / path.name).write_text(re.sub(r"(?m)^deb\s", "deb-src ", text))
-        apt = ["apt-get", "-qq", "-oDir::Etc::SourceList=/dev/null", f"-oDir::Etc::SourceParts={work}/parts",
-               f"-oDir::State::Lists={work}/lists", f"-oDir::Cache={work}"]
-        subprocess.run([*apt, "update"], check=True)
-        subprocess.run([*apt, "source", "redis"], cwd=work, check=True, stdout=subprocess.DEVNULL)
-        next(work.glob("redis-*")).rename(destination)
-
-
 def enter_namespace():
     """Some tests make a server connect to fixed ports."""
     source = Path(os.environ.get("SHARDKV_REDIS_SOURCE", CACHE / "source")).resolve()
     if "SHARDKV_REDIS_SOURCE" not in os.environ and not source.exists():
-        download_source(source)
+        download_source("redis", source)
     user = [] if os.getuid() == 0 else ["--user", "--map-root-user"]
     os.execvpe("unshare", ["unshare", "--net", *user, "sh", "-c", 'ip link set lo up && exec "$@"', "sh", sys.executable, "-Bu", *sys.argv],
                {**os.environ, "SHARDKV_REDIS_SOURCE": str(source), "SHARDKV_TCL_ISOLATED": "1"})
