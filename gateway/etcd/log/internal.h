@@ -60,7 +60,7 @@ struct etcd_keyspace {
     struct event *ticker;
 
     struct fair_queue writes;
-    TAILQ_HEAD(, fair_item) retries; /* they come before `writes` */
+    ARRAY(struct pending *) retries; /* a stack, which comes before `writes` */
     struct etcd_batch *batch;        /* or NULL */
     size_t batch_writes_max;
     uint64_t own_commit;

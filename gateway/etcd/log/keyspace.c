@@ -103,7 +103,6 @@ static struct etcd_keyspace *add(struct bytes name)
     keyspace->seen.refusal = keyspace->follow_error = ETCD_NO_KEYSPACE;
     keyspace->batch_writes_max = TXN_STEPS_MAX;
     keyspace->turns.id = (uint32_t)etcd_log__random();
-    TAILQ_INIT(&keyspace->retries);
     hash_table_add(&keyspaces, XXH3_64bits(name.data, name.size), keyspace);
     const struct timeval interval = loop_timeval(ETCD_TICK_MS);
     keyspace->ticker = event_new(loop_base(), -1, EV_PERSIST, tick, keyspace);

@@ -71,18 +71,15 @@ enum etcd_error etcd_write_run(struct etcd_keyspace *keyspace, const struct etcd
 
 static bool has_writes(const struct etcd_keyspace *keyspace)
 {
-    return keyspace->writes.count > 0 || !TAILQ_EMPTY(&keyspace->retries);
+    return keyspace->writes.count + keyspace->retries.count > 0;
 }
 
 static struct pending *dequeue(struct etcd_keyspace *keyspace)
 {
-    struct fair_item *item = TAILQ_FIRST(&keyspace->retries);
-    if (item != NULL) {
-        TAILQ_REMOVE(&keyspace->retries, item, link);
-    } else {
-        item = fair_queue_pop(&keyspace->writes);
+    if (keyspace->retries.count > 0) {
+        return keyspace->retries.items[--keyspace->retries.count];
     }
-    return item->context;
+    return fair_queue_pop(&keyspace->writes)->context;
 }
 
 static void finish(struct pending *pending, enum etcd_error error)
@@ -94,8 +91,7 @@ static void finish(struct pending *pending, enum etcd_error error)
 
 static void fail_waiting(struct etcd_keyspace *keyspace, enum etcd_error error)
 {
-    for (size_t left = keyspace->writes.count; left > 0 || !TAILQ_EMPTY(&keyspace->retries);) {
-        left -= TAILQ_EMPTY(&keyspace->retries);
+    for (size_t left = keyspace->writes.count + keyspace->retries.count; left > 0; left--) {
         finish(dequeue(keyspace), error);
     }
 }
@@ -141,7 +137,7 @@ static void fill(struct attempt *attempt)
             continue;
         }
         if (!evaluate(attempt, pending, may_grow)) {
-            TAILQ_INSERT_HEAD(&keyspace->retries, &pending->item, link);
+            ARRAY_PUSH(&keyspace->retries, pending);
             return;
         }
         ARRAY_PUSH(&attempt->writes, pending);
@@ -302,7 +298,7 @@ static void run_attempt(struct etcd_keyspace *keyspace)
     etcd_batch__deinit(&attempt.batch);
     for (size_t i = attempt.writes.count; i-- > 0;) {
         if (attempt.writes.items[i]->retries) {
-            TAILQ_INSERT_HEAD(&keyspace->retries, &attempt.writes.items[i]->item, link);
+            ARRAY_PUSH(&keyspace->retries, attempt.writes.items[i]);
         }
     }
     for (size_t i = 0; i < attempt.writes.count; i++) {
