@@ -17,7 +17,7 @@ add_custom_target(etcd-messages DEPENDS ${wire}/messages.h) # all that clang-tid
 
 skv_room(NAME gateway/etcd GENERATED ${wire}/messages.c
     USES base base/rpc proto client server/auth server/monitor/http backup/formats gateway/common
-    LIBRARIES PkgConfig::NGHTTP2 ${HTTP_PARSER_LIBRARY} PkgConfig::JANSSON nanopb::protobuf-nanopb-static PkgConfig::EVENT
+    LIBRARIES PkgConfig::NGHTTP2 ${HTTP_PARSER_LIBRARY} PkgConfig::JANSSON PkgConfig::EVENT
               PkgConfig::SSL PkgConfig::CRYPTO PkgConfig::ZLIB PkgConfig::XXHASH)
 skv__room_target(gateway/etcd target)
 add_dependencies(${target} etcd-messages)

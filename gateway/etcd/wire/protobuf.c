@@ -1,8 +1,8 @@
 /* The protobuf form of codec.h. Unknown fields are skipped. */
 #include "base/codec.h"
 #include "gateway/etcd/wire/schema.h"
+#include "proto/etcd/protobuf_item.h"
 
-#include <pb_decode.h>
 #include <string.h>
 
 /* NOLINTBEGIN(misc-no-recursion): MESSAGE_DEPTH_MAX bounds requests, and replies mirror them. */
@@ -10,35 +10,6 @@
 /* ---- decoding ---- */
 
 static const char MALFORMED[] = "the message is not valid protobuf";
-
-/* One occurrence of a field. */
-struct item {
-    uint32_t field_number;
-    pb_wire_type_t wire_type;
-    uint64_t number;
-    struct bytes bytes;
-};
-
-static bool read_item(pb_istream_t *in, struct item *item)
-{
-    bool is_at_end = false;
-    *item = (struct item){0};
-    if (!pb_decode_tag(in, &item->wire_type, &item->field_number, &is_at_end) ||
-        item->field_number == 0) {
-        return false;
-    }
-    if (item->wire_type == PB_WT_VARINT) {
-        return pb_decode_varint(in, &item->number);
-    }
-    if (item->wire_type != PB_WT_STRING) {
-        return pb_skip_field(in, item->wire_type);
-    }
-    if (!pb_decode_varint(in, &item->number)) {
-        return false;
-    }
-    item->bytes = bytes_of(in->state, item->number);
-    return pb_read(in, NULL, item->bytes.size);
-}
 
 static const struct message_field *find_field(const struct message_type *type, uint32_t number)
 {
@@ -56,14 +27,15 @@ static bool is_packed(const struct message_field *field)
 }
 
 /* An upper bound of the field's values in `item` and the rest of its message. */
-static size_t count_values(const struct message_field *field, struct item item, pb_istream_t rest)
+static size_t count_values(const struct message_field *field, struct protobuf_item item,
+                           struct bytes rest)
 {
     size_t count = 0;
     do {
         if (item.field_number == field->number) {
-            count += is_packed(field) && item.wire_type == PB_WT_STRING ? item.bytes.size : 1;
+            count += is_packed(field) && item.wire_type == PROTOBUF_STRING ? item.bytes.size : 1;
         }
-    } while (rest.bytes_left > 0 && read_item(&rest, &item));
+    } while (rest.size > 0 && protobuf_read_item(&rest, &item));
     return count;
 }
 
@@ -71,19 +43,20 @@ static bool decode(struct message_decoder *decoder, const struct message_type *t
                    struct bytes bytes, void *message);
 
 static bool decode_item(struct message_decoder *decoder, const struct message_type *type,
-                        const struct message_field *field, const struct item *item, void *message)
+                        const struct message_field *field, const struct protobuf_item *item,
+                        void *message)
 {
-    if (is_packed(field) && item->wire_type == PB_WT_STRING) {
-        pb_istream_t in = pb_istream_from_buffer(item->bytes.data, item->bytes.size);
-        for (uint64_t number = 0; in.bytes_left > 0;) {
-            if (!pb_decode_varint(&in, &number)) {
+    if (is_packed(field) && item->wire_type == PROTOBUF_STRING) {
+        struct bytes in = item->bytes;
+        for (uint64_t number = 0; in.size > 0;) {
+            if (!protobuf_read_varint(&in, &number)) {
                 return message__fail(decoder, MALFORMED);
             }
             message__set_number(field, message__add(decoder, type, field, message), number);
         }
         return true;
     }
-    if (item->wire_type != (field->kind < MESSAGE_BYTES ? PB_WT_VARINT : PB_WT_STRING)) {
+    if (item->wire_type != (field->kind < MESSAGE_BYTES ? PROTOBUF_VARINT : PROTOBUF_STRING)) {
         return message__fail(decoder, "a field has the wrong wire type");
     }
     void *value = message__add(decoder, type, field, message);
@@ -101,12 +74,12 @@ static bool decode_item(struct message_decoder *decoder, const struct message_ty
 static bool decode(struct message_decoder *decoder, const struct message_type *type,
                    struct bytes bytes, void *message)
 {
-    pb_istream_t in = pb_istream_from_buffer(bytes.data, bytes.size);
+    struct bytes in = bytes;
     uint64_t reserved = 0; /* a bit for each field */
     bool ok = message__enter(decoder);
-    while (ok && in.bytes_left > 0) {
-        struct item item;
-        if (!read_item(&in, &item)) {
+    while (ok && in.size > 0) {
+        struct protobuf_item item;
+        if (!protobuf_read_item(&in, &item)) {
             return message__fail(decoder, MALFORMED);
         }
         const struct message_field *field = find_field(type, item.field_number);
@@ -151,7 +124,7 @@ static inline size_t prepend_varint(uint8_t *end, size_t size, uint64_t number)
 }
 
 static inline size_t prepend_tag(uint8_t *end, size_t size, const struct message_field *field,
-                                 pb_wire_type_t wire_type)
+                                 unsigned wire_type)
 {
     return prepend_varint(end, size, field->number << 3 | wire_type);
 }
@@ -164,7 +137,7 @@ static inline size_t prepend_value(uint8_t *end, size_t size, const struct messa
 {
     if (field->kind < MESSAGE_BYTES) {
         size = prepend_varint(end, size, message__number(field, value));
-        return is_packed(field) ? size : prepend_tag(end, size, field, PB_WT_VARINT);
+        return is_packed(field) ? size : prepend_tag(end, size, field, PROTOBUF_VARINT);
     }
     size_t after = size;
     if (field->kind == MESSAGE_MESSAGE) {
@@ -176,7 +149,7 @@ static inline size_t prepend_value(uint8_t *end, size_t size, const struct messa
             memcpy(end - size, bytes->data, bytes->size);
         }
     }
-    return prepend_tag(end, prepend_varint(end, size, size - after), field, PB_WT_STRING);
+    return prepend_tag(end, prepend_varint(end, size, size - after), field, PROTOBUF_STRING);
 }
 
 static size_t prepend_message(uint8_t *end, size_t size, const struct message_type *type,
@@ -191,7 +164,8 @@ static size_t prepend_message(uint8_t *end, size_t size, const struct message_ty
                                  message__at(values, k * message__value_size(field)));
         }
         if (is_packed(field) && size > after) {
-            size = prepend_tag(end, prepend_varint(end, size, size - after), field, PB_WT_STRING);
+            size =
+                prepend_tag(end, prepend_varint(end, size, size - after), field, PROTOBUF_STRING);
         }
     }
     return size;
