@@ -168,12 +168,13 @@ bool etcd_record_decode(struct bytes bytes, struct etcd_record *out)
     uint64_t value_size = get_varint(&reader);
     out->value_size = (uint32_t)value_size;
     out->key = get_sized(&reader, bytes.size);
-    if (!reader_done(&reader) || out->revision <= 0 || value_size > UINT32_MAX) {
+    if (!reader_done(&reader) || out->revision <= 0 || value_size > UINT32_MAX || out->ttl_s < 0 ||
+        out->ttl_s > INT64_MAX / 4000) {
         return false;
     }
     switch (out->kind) {
     case ETCD_RECORD_PUT:
-        return out->key.size > 0 && out->version > 0;
+        return out->key.size > 0 && out->version > 0 && out->version < INT64_MAX;
     case ETCD_RECORD_DELETE:
         return out->key.size > 0 && value_size == 0;
     case ETCD_RECORD_GRANT:

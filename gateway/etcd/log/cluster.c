@@ -54,7 +54,9 @@ static void on_done(void *context, const struct skv_result *result)
                                             .version = result->version};
     if (operation->row != NULL && result->code == SKV_OK) {
         operation->row->version = result->version;
-        operation->row->blob = blob_copy(bytes_of(result->value, result->value_size));
+        if (operation->row->size_max == 0 || result->value_size <= operation->row->size_max) {
+            operation->row->blob = blob_copy(bytes_of(result->value, result->value_size));
+        }
     }
     if (atomic_fetch_sub(&waiter->left, 1) == 1) {
         fiber_wake(waiter->fiber);

@@ -17,8 +17,9 @@ struct etcd_cluster {
 
 struct etcd_row {
     uint64_t number;
-    uint64_t version;
-    struct blob *blob; /* NULL: it is absent */
+    size_t size_max;   /* 0: any */
+    uint64_t version;  /* 0: it is absent */
+    struct blob *blob; /* NULL: it is absent or too large */
 };
 
 /* For an operation that was not done. */

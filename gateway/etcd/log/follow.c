@@ -7,7 +7,12 @@
 
 #include <inttypes.h>
 
-enum { SCAN_BUFFER_BYTES = 8 * 1024 * 1024, ROLL_BACK_RECORDS = 256, FAILURE_PAUSE_MS = 100 };
+enum {
+    SCAN_BUFFER_BYTES = 8 * 1024 * 1024,
+    ROLL_BACK_RECORDS = 256,
+    FAILURE_PAUSE_MS = 100,
+    USUAL_RECORD_BYTES = 8192, /* larger ones are read one at a time */
+};
 
 METRIC(etcd_load_count, COUNTER, "loads of a keyspace's index")
 
@@ -15,6 +20,7 @@ struct appender {
     struct etcd_index *index;
     int64_t revision; /* of the last record */
     int64_t revision_max;
+    uint64_t bytes_max;
 };
 
 /* Any thread. */
@@ -24,6 +30,9 @@ static enum etcd_error append(struct appender *appender, uint64_t position, stru
     if (!etcd_record_decode(row, &record) || record.revision < appender->revision ||
         record.revision > appender->revision_max || record.value_size > SKV_VALUE_BYTES_MAX) {
         return ETCD_CORRUPT;
+    }
+    if (etcd_index_memory_bytes(appender->index) > appender->bytes_max) {
+        return ETCD_NO_MEMORY;
     }
     record.position = position;
     appender->revision = record.revision;
@@ -57,11 +66,15 @@ static enum etcd_error append_some(struct etcd_keyspace *keyspace,
     size_t count = min_of(target->head.position - *position, ETCD_GETS_MAX);
     struct etcd_row *rows = mem_calloc(count, sizeof(*rows));
     for (size_t i = 0; i < count; i++) {
-        rows[i].number = (*position)++;
+        rows[i] = (struct etcd_row){.number = (*position)++, .size_max = USUAL_RECORD_BYTES};
     }
     enum etcd_error error =
         etcd_log__fetch(keyspace, ETCD_ROW_RECORD, rows, count, target->version);
     for (size_t i = 0; i < count; i++, key.position++) {
+        if (error == ETCD_OK && rows[i].blob == NULL) {
+            rows[i] = (struct etcd_row){.number = key.position};
+            error = etcd_log__fetch(keyspace, ETCD_ROW_RECORD, &rows[i], 1, target->version);
+        }
         error =
             error == ETCD_OK ? append(appender, rows[i].number, blob_view(rows[i].blob)) : error;
         etcd_cache_remove(key);
@@ -81,7 +94,8 @@ static enum etcd_error catch_up(struct etcd_keyspace *keyspace, const struct etc
         target->head.revision < keyspace->head.revision) {
         return ETCD_CORRUPT;
     }
-    struct appender appender = {keyspace->index, keyspace->head.revision, target->head.revision};
+    struct appender appender = {keyspace->index, keyspace->head.revision, target->head.revision,
+                                etcd_log__load_bytes_max(keyspace)};
     for (uint64_t position = keyspace->head.position; position < target->head.position;) {
         enum etcd_error error = append_some(keyspace, target, &appender, &position);
         if (error != ETCD_OK) {
@@ -102,7 +116,6 @@ static enum etcd_error catch_up(struct etcd_keyspace *keyspace, const struct etc
 struct load {
     struct etcd_cluster cluster;
     uint64_t epoch;
-    uint64_t bytes_max;
     struct etcd_head_row row;
     struct appender appender;
     enum etcd_error error;
@@ -129,8 +142,6 @@ static enum etcd_error read_rows(struct load *load, struct skv_scan *scan)
             load->appender.revision_max = load->row.head.revision;
         } else if (!etcd_log__is_in_epoch(&load->row, load->epoch)) {
             break;
-        } else if (etcd_index_memory_bytes(load->appender.index) > load->bytes_max) {
-            error = ETCD_NO_MEMORY;
         } else if (kind == ETCD_ROW_RECORD && position < load->row.head.position) {
             error = append(&load->appender, position, value);
             etcd_index_commit(load->appender.index, position + 1);
@@ -190,7 +201,7 @@ static enum etcd_error load_index(struct etcd_keyspace *keyspace,
     uint64_t start_ms = loop_monotonic_ms();
     struct load load = {.cluster = keyspace->cluster,
                         .epoch = target->head.epoch,
-                        .bytes_max = etcd_log__load_bytes_max(keyspace),
+                        .appender.bytes_max = etcd_log__load_bytes_max(keyspace),
                         .row.refusal = ETCD_NO_KEYSPACE,
                         .appender.index = etcd_index_create()};
     fiber_offload(scan_log, &load);

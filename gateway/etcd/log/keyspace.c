@@ -161,7 +161,8 @@ struct skv_client *etcd_keyspace_client(const struct etcd_keyspace *keyspace)
 
 enum etcd_error etcd_keyspace_health(const struct etcd_keyspace *keyspace)
 {
-    if (!keyspace->is_loaded) {
+    if (!keyspace->is_loaded || keyspace->follow_error == ETCD_NO_MEMORY ||
+        keyspace->follow_error == ETCD_CORRUPT) {
         return keyspace->follow_error != ETCD_OK ? keyspace->follow_error : ETCD_RESTORING;
     }
     return keyspace->silent_ticks > SILENT_TICKS_MAX ? ETCD_NO_LEADER : ETCD_OK;

@@ -22,7 +22,7 @@ enum etcd_error etcd_log__fetch(struct etcd_keyspace *keyspace, enum etcd_row_ki
     bool is_missing = false;
     bool is_newer = false; /* a restore has written it, or a large transaction after its head */
     for (size_t i = 0; i < count; i++) {
-        is_missing |= rows[i].blob == NULL;
+        is_missing |= rows[i].version == 0;
         is_newer |= rows[i].version > version;
     }
     if (error == ETCD_OK && (is_missing || is_newer)) {
@@ -68,7 +68,8 @@ static enum etcd_error load_round(struct etcd_keyspace *keyspace, struct etcd_va
     size_t end = 0;
     for (size_t bytes = 0; end < min_of(*count, ETCD_GETS_MAX) && bytes < ROUND_BYTES; end++) {
         if (!etcd_values_find(keyspace, &values[end], 1)) {
-            ARRAY_PUSH(&rows, (struct etcd_row){.number = values[end].position});
+            ARRAY_PUSH(&rows, (struct etcd_row){.number = values[end].position,
+                                                .size_max = values[end].size});
             bytes += values[end].size;
         }
     }
@@ -87,7 +88,9 @@ static enum etcd_error load_round(struct etcd_keyspace *keyspace, struct etcd_va
         while (values->blob != NULL) {
             values++;
         }
-        error = error == ETCD_OK && blob_view(blob).size != values->size ? ETCD_CORRUPT : error;
+        error = error == ETCD_OK && (blob == NULL || blob_view(blob).size != values->size)
+                    ? ETCD_CORRUPT
+                    : error;
         if (error == ETCD_OK) {
             values->blob = blob;
             etcd_cache_put(etcd_log__cache_key(keyspace, ETCD_ROW_VALUE, values->position), 0,

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "gateway/common/process/log.h"
 
 enum {
     BATCH_BYTES = 1024 * 1024,
@@ -176,6 +177,11 @@ static void refuse(struct attempt *attempt, enum etcd_error error)
         retry_all(attempt);
     } else {
         fail_all(attempt, error);
+    }
+    if (error == ETCD_REQUEST_TOO_LARGE) { /* no client hears of a lease that cannot expire */
+        LOG_WARN_LIMITED("etcd.unavailable",
+                         "keyspace=%s why=\"a revision is too large for the cluster\"",
+                         keyspace->name);
     }
     if (error == ETCD_NO_SPACE) {
         keyspace->sweep_debt = TXN_STEPS_MAX;

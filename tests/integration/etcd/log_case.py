@@ -52,7 +52,7 @@ class LogCase(unittest.TestCase):
         gateway = self.enterContext(Gateway(self.cluster, f"--metrics={metrics}", f"--timeout={timeout}", *flags))
         client = self.enterContext(Etcd(gateway.address))
         client.gateway, client.metrics = gateway, metrics
-        wait_for(lambda: not error_of(client.Range, key=b"a"), "the keyspace is open")
+        wait_for(lambda: not error_of(client.Range, key=b"a", count_only=True), "the keyspace is open")
         return client
 
     def ctl(self, *arguments):

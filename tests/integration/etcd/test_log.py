@@ -55,6 +55,16 @@ class Log(LogCase):
             self.assertEqual([(kv.value, kv.version) for kv in state(client)], [(b"3", 3)] * 100 + [(b"", 1)])
         self.assertEqual(metric(survivor, "load"), 1)
 
+    def test_long_keys_are_followed_and_a_replaced_value_is_refused(self):
+        writer, reader = self.connect(), self.connect()
+        writer.Put(key=b"a", value=b"1")
+        writer.Put(key=b"k" * 20000)
+        fill(writer, b"k", 1100, b"")
+        writer.DeleteRange(**prefix(b"k"))  # the records of a large revision come from gets
+        self.assertEqual([kv.key for kv in state(reader)], [b"a"])
+        self.ctl("put", f"{ROWS}v{1:016x}", "longer")
+        self.assertIn("corrupt", error_of(self.connect().Range, key=b"a"))
+
     def test_a_new_keyspace_of_the_same_name_gets_no_old_value(self):
         client = self.connect()
         client.Put(key=b"a", value=b"old")
