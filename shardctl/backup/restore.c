@@ -205,8 +205,9 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
                        restorer->point);
         return fail_with_counts(restorer, added, compared, why);
     }
-    if (etcd_restore_check_skipped(&restorer->etcd) != CTL_DONE) {
-        return CTL_NOT_DONE;
+    int code = etcd_restore_outcome(&restorer->etcd);
+    if (code != CTL_DONE) {
+        return code;
     }
     if (restorer->ctl->json) {
         print_counts(restorer, "done", added, compared, NULL);
@@ -295,7 +296,9 @@ static int apply(struct restorer *restorer)
     int code = policy_restore_users(&restorer->policy, restorer->ctl);
     code = code == CTL_DONE ? write_rows(restorer, &added) : code;
     code = code == CTL_DONE ? read_back(restorer, &added, &compared) : code;
-    code = code == CTL_DONE ? etcd_restore_apply(&restorer->etcd) : code;
+    if (code == CTL_DONE) {
+        etcd_restore_apply(&restorer->etcd);
+    }
     if (code == CTL_DONE && restorer->flags->rollback) {
         code = rollback_count(&restorer->pass, &restorer->extra);
     }

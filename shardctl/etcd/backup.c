@@ -33,8 +33,8 @@ int keyspace_save(struct keyspace *keyspace, struct place *place, const char *fo
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot write to %s: %s", place->path, writer.why);
     }
     code = code == CTL_DONE ? keyspace_require(keyspace) : code;
-    if (code == CTL_DONE && keyspace->head.is_restoring) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "keyspace %s is being restored or deleted",
+    if (code == CTL_DONE && (keyspace->head.is_restoring || keyspace->head.importing_from != 0)) {
+        return ctl_fail(ctl, CTL_NOT_DONE, "keyspace %s is being restored, imported or deleted",
                         keyspace->name);
     }
     shard->file_bytes = writer.offset;

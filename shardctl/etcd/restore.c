@@ -13,6 +13,7 @@ static const char *const action_names[] = {"keep", "restore", "replace", "empty"
 struct entry {
     struct keyspace *keyspace; /* its head is that of the survey or the check */
     struct etcd_head saved;    /* zero: the point lacks the keyspace */
+    int code;                  /* of its restore */
     bool has_changed;          /* since the point */
     bool is_done;
 };
@@ -55,9 +56,9 @@ static enum action action_of(const struct etcd_restore *restore, const struct en
     if (entry->saved.position == 0) { /* absent, or being deleted */
         return restore->rollback && entry->keyspace->exists ? ACTION_EMPTY : ACTION_KEEP;
     }
-    return entry->saved.is_restoring ? ACTION_SKIP
-           : entry->has_changed      ? ACTION_REPLACE
-                                     : ACTION_RESTORE;
+    bool is_unusable = entry->saved.is_restoring || entry->saved.importing_from != 0 ||
+                       entry->saved.revision > INT64_MAX / 4; /* it could not be raised */
+    return is_unusable ? ACTION_SKIP : entry->has_changed ? ACTION_REPLACE : ACTION_RESTORE;
 }
 
 /* ---- finding keyspaces ---- */
@@ -185,38 +186,45 @@ static int restore_keyspace(const struct etcd_restore *restore, struct entry *en
     return code;
 }
 
-int etcd_restore_apply(struct etcd_restore *restore)
+void etcd_restore_apply(struct etcd_restore *restore)
 {
-    int code = CTL_DONE;
-    for (size_t i = 0; i < hash_table_count(&restore->keyspaces) && code == CTL_DONE; i++) {
+    struct ctl *ctl = restore->pass->ctl;
+    bool json = ctl->json;
+    ctl->json = false; /* standard output gets one result */
+    for (size_t i = 0; i < hash_table_count(&restore->keyspaces); i++) {
         struct entry *entry = hash_table_at(&restore->keyspaces, i);
         enum action action = action_of(restore, entry);
-        if (action != ACTION_KEEP && action != ACTION_SKIP) {
-            code = action == ACTION_EMPTY ? keyspace_empty(entry->keyspace)
-                                          : restore_keyspace(restore, entry);
-            entry->is_done = code == CTL_DONE;
+        if (action == ACTION_SKIP) {
+            entry->code = ctl_fail(ctl, CTL_NOT_DONE,
+                                   "keyspace %s was skipped: at this point it was being restored "
+                                   "or imported, or was corrupt; choose another point",
+                                   entry->keyspace->name);
+        } else if (action != ACTION_KEEP) {
+            entry->code = action == ACTION_EMPTY ? keyspace_empty(entry->keyspace)
+                                                 : restore_keyspace(restore, entry);
+            entry->is_done = entry->code == CTL_DONE;
             buf_deinit(&entry->keyspace->step_bytes);
         }
     }
-    return code;
+    ctl->json = json;
 }
 
 /* ---- reports ---- */
 
-int etcd_restore_check_skipped(const struct etcd_restore *restore)
+int etcd_restore_outcome(const struct etcd_restore *restore)
 {
     struct buf names = {0};
+    int code = CTL_DONE;
     for (size_t i = 0; i < hash_table_count(&restore->keyspaces); i++) {
         const struct entry *entry = hash_table_at(&restore->keyspaces, i);
-        if (action_of(restore, entry) == ACTION_SKIP) {
+        if (entry->code != CTL_DONE) {
             buf_printf(&names, " %s", entry->keyspace->name);
+            code = code == CTL_UNKNOWN || entry->code == CTL_UNKNOWN ? CTL_UNKNOWN : CTL_NOT_DONE;
         }
     }
-    int code = CTL_DONE;
-    if (names.size > 0) {
-        code = ctl_fail(restore->pass->ctl, CTL_NOT_DONE,
-                        "etcd keyspaces that were being restored at this point were skipped; "
-                        "restore each from another point with --keyspace:%.*s",
+    if (code != CTL_DONE) {
+        code = ctl_fail(restore->pass->ctl, code,
+                        "the restore is complete except for these etcd keyspaces:%.*s",
                         (int)names.size, (const char *)names.data);
     }
     buf_deinit(&names);

@@ -27,10 +27,10 @@ bool etcd_restore_takes_key(const struct etcd_restore *restore, struct bytes key
 /* Compares the cluster's keyspaces with the restore point. Unless it is a dry run, it refuses to
  * replace one without --overwrite. */
 int etcd_restore_check(struct etcd_restore *restore, bool dry_run);
-/* These need a completed pass, which has also verified the backup's files. */
-int etcd_restore_apply(struct etcd_restore *restore);
-/* Fails if the restore point has only a part of some keyspace, which was therefore skipped. */
-int etcd_restore_check_skipped(const struct etcd_restore *restore);
+/* These need a completed pass, which has also verified the backup's files. One keyspace's failure does not stop the others. */
+void etcd_restore_apply(struct etcd_restore *restore);
+/* Fails if a keyspace failed or was skipped. */
+int etcd_restore_outcome(const struct etcd_restore *restore);
 void etcd_restore_print(const struct etcd_restore *restore, FILE *out);
 json_t *etcd_restore_json(const struct etcd_restore *restore); /* gives */
 
