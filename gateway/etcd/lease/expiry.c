@@ -155,7 +155,7 @@ static enum etcd_error evaluate_expiry(void *context, struct etcd_batch *batch)
 static void on_revoked(void *context, enum etcd_error error)
 {
     metric_add(&etcd_leases_expired_count, error == ETCD_OK);
-    finish_check(context, TICK_MS);
+    finish_check(context, error == ETCD_REQUEST_TOO_LARGE ? TIMER_MS_MAX : TICK_MS);
 }
 
 static void on_row_read(void *context)

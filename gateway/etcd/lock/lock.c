@@ -151,7 +151,11 @@ static void try_to_acquire(struct candidate *candidate)
     } else if (waiter->found.revision != 0) {
         candidate->has_waited = true;
         waiter_await(waiter, (struct etcd_keys){.key = waiter->found.key}, revision);
-    } else if (!etcd_call_is_canceled(waiter->call)) {
+    } else if (etcd_call_is_canceled(waiter->call)) {
+        return;
+    } else if (record_at(candidate, revision).revision != candidate->revision) {
+        candidate->revision = 0; /* rewrite it, or the call that wrote last could withdraw it */
+    } else {
         report_acquired(candidate, revision);
     }
 }

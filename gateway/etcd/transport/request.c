@@ -171,7 +171,7 @@ static bool inflate_message(struct etcd_call *call)
     }
     inflateEnd(&stream);
     *message = buf_view(out);
-    return !call->is_finished;
+    return !call->is_finished && reserve(call, 0);
 }
 
 /* The two frame functions set `message`, and return whether it is complete. */

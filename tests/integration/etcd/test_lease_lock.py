@@ -128,6 +128,15 @@ class LeaseAndLock(Compatible, TwoClients):
         self.a.Unlock(key=held.key)
         self.assert_fails("UNKNOWN", "mutex: session is expired", waiter.result)
 
+    def test_call_fences_a_later_one_before_it_acquires(self):
+        held, lease = self.a.Lock(name=self.key), self.grant()
+        first = self.queue(self.b.Lock, lease=lease)
+        second = self.queue(self.a.Lock, lease=lease)
+        released = self.b.Unlock(key=held.key).header.revision
+        acquired = first.result()
+        self.assertGreater(self.a.Range(key=acquired.key, revision=acquired.header.revision).kvs[0].mod_revision, released)
+        second.result()
+
     def test_late_cleanup_spares_a_repeated_call(self):
         held, lease = self.a.Lock(name=self.key), self.grant()
         first = self.queue(self.b.Lock, lease=lease)
