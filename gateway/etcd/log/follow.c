@@ -104,9 +104,6 @@ static enum etcd_error catch_up(struct etcd_keyspace *keyspace, const struct etc
         }
         fiber_yield_if_due();
     }
-    if (target->head.commit != keyspace->own_commit) {
-        keyspace->foreign_ms = loop_monotonic_ms();
-    }
     etcd_log__publish(keyspace, &target->head, target->version);
     return ETCD_OK;
 }

@@ -64,7 +64,6 @@ struct etcd_keyspace {
     struct etcd_batch *batch;        /* or NULL */
     size_t batch_writes_max;
     uint64_t own_commit;
-    uint64_t foreign_ms; /* when another gateway's commit was last followed */
     struct etcd_turns turns;
 
     struct etcd_sweep_limit
@@ -127,7 +126,7 @@ void etcd_log__roll_back(struct etcd_index *index, uint64_t position, uint64_t e
 
 /* ---- write.c ---- */
 /* Suspends. Takes a step towards the next commit. False: there is nothing to do. */
-bool etcd_log__write(struct etcd_keyspace *keyspace, bool was_idle);
+bool etcd_log__write(struct etcd_keyspace *keyspace);
 
 /* ---- sweep.c ---- */
 void etcd_sweep_tick(struct etcd_keyspace *keyspace);

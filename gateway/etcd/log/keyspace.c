@@ -52,13 +52,13 @@ uint64_t etcd_log__random(void)
 static void drive(void *context)
 {
     struct etcd_keyspace *keyspace = context;
-    for (bool is_idle = false;;) {
+    for (;;) {
         etcd_log__follow(keyspace);
         if (keyspace->is_loaded && !keyspace->was_opened && on_open != NULL) {
             keyspace->was_opened = true;
             on_open(keyspace);
         }
-        is_idle = !etcd_log__write(keyspace, is_idle);
+        bool is_idle = !etcd_log__write(keyspace);
         if (is_idle && keyspace->followed_count == keyspace->seen_count) {
             (void)wait_queue_wait(&keyspace->driver, UINT64_MAX);
         }

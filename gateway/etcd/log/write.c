@@ -12,7 +12,6 @@ enum {
     BATCH_MS = 10, /* of evaluation */
     STEP_COST_BYTES = BATCH_BYTES / TXN_STEPS_MAX,
     RESOLVE_MS = 500,
-    SHARED_MS = 100, /* so long after another gateway's commit, the head is likely to be outdated */
     SKIPS_MAX = 8,
     TURN_POLL_MS = 5,
     TURN_TTL_MS = 1000,
@@ -333,7 +332,7 @@ static void request_turn(void *context)
 }
 
 /* False: it has waited instead. */
-static bool take_turn(struct etcd_keyspace *keyspace, bool was_idle)
+static bool take_turn(struct etcd_keyspace *keyspace)
 {
     uint64_t now_ms = loop_monotonic_ms();
     struct etcd_turn_advice advice =
@@ -342,16 +341,15 @@ static bool take_turn(struct etcd_keyspace *keyspace, bool was_idle)
         fiber_start(request_turn, keyspace);
     }
     if (advice.waits) {
+        /* A poll slows the commit that it waits for, so it is only for a watch that is late. */
+        uint64_t poll_ms =
+            now_ms + TURN_POLL_MS + (keyspace->is_watching ? 2 * keyspace->turns.commit_ms : 0);
         if (is_current(keyspace)) {
-            (void)wait_queue_wait(&keyspace->driver, now_ms + TURN_POLL_MS);
+            (void)wait_queue_wait(&keyspace->driver, poll_ms);
         }
-        if (is_current(keyspace) && loop_monotonic_ms() >= now_ms + TURN_POLL_MS) {
+        if (is_current(keyspace) && loop_monotonic_ms() >= poll_ms) {
             etcd_log__poll(keyspace);
         }
-        return false;
-    }
-    if (was_idle && !has_turn(keyspace) && now_ms - keyspace->foreign_ms < SHARED_MS) {
-        (void)etcd_log__read_head(keyspace, RESOLVE_MS); /* cheaper than a lost commit */
         return false;
     }
     /* A commit would surely be lost. Some attempts run anyway, because only they enforce deadlines. */
@@ -382,14 +380,14 @@ static void recheck(struct etcd_keyspace *keyspace)
     }
 }
 
-bool etcd_log__write(struct etcd_keyspace *keyspace, bool was_idle)
+bool etcd_log__write(struct etcd_keyspace *keyspace)
 {
     if (!has_writes(keyspace) && (keyspace->follow_error != ETCD_OK || !has_upkeep(keyspace))) {
         return false;
     }
     if (keyspace->follow_error != ETCD_OK) {
         recheck(keyspace);
-    } else if (!has_writes(keyspace) || take_turn(keyspace, was_idle)) {
+    } else if (!has_writes(keyspace) || take_turn(keyspace)) {
         run_attempt(keyspace);
     }
     return true;
