@@ -1,7 +1,9 @@
 /* See etcd_access.h. */
 #include "client/access/etcd_access.h"
 
+#include "client/batching.h"
 #include "client/client_internal.h"
+#include "proto/etcd/rows.h"
 #include "proto/methods.h"
 
 /* A shard of the group with the next higher ID, or else with the lowest. */
@@ -50,5 +52,24 @@ int client_check_etcd_access(struct skv_client *client, struct msg_etcd_access_r
     if (error != 0) {
         *shard = next_group_shard(client, *shard);
     }
+    return error;
+}
+
+int client_check_etcd_keyspace(struct skv_client *client, struct bytes name, uint32_t timeout_ms)
+{
+    struct buf prefix = {0};
+    struct buf scratch = {0};
+    uint32_t shard = 0;
+    int error = ERR_SHARD_RANGE;
+    etcd_row_prefix(name, &prefix);
+    const struct shard_map *map = client_shard_map(client);
+    if (shard_map_overlap(map, key_interval_of_prefix(buf_view(&prefix), &scratch), &shard) == 0) {
+        const struct msg_etcd_access_request request = {.default_keyspace = name};
+        shard = shard_map_find(map, buf_view(&prefix));
+        error = client_check_etcd_access(client, request, &shard, timeout_ms, &scratch);
+    }
+    shard_map_unref(map);
+    buf_deinit(&scratch);
+    buf_deinit(&prefix);
     return error;
 }

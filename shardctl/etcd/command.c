@@ -92,7 +92,7 @@ static int run_create(const struct request *request, struct keyspace *keyspace)
     bool is_new = !keyspace->exists;
     bool has_certificate = false;
     int code = keyspace_check_user(keyspace, &request->roles, &request->user);
-    code = code == CTL_DONE ? keyspace_check_cluster(keyspace, request->config) : code;
+    code = code == CTL_DONE ? keyspace_check_cluster(keyspace) : code;
     code = code == CTL_DONE ? create_head(keyspace) : code;
     code = code == CTL_DONE && quota.bytes != 0 ? ctl_change_roles(keyspace->ctl, &quota) : code;
     code = code == CTL_DONE

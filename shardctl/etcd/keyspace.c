@@ -89,19 +89,11 @@ int keyspace_require(const struct keyspace *keyspace)
                           "there is no keyspace %s; see 'shardctl etcd list'", keyspace->name);
 }
 
-int keyspace_check_cluster(const struct keyspace *keyspace, const struct config *config)
+int keyspace_check_cluster(const struct keyspace *keyspace)
 {
-    struct buf scratch = {0};
-    uint32_t shard = 0;
-    bool is_ordered =
-        shard_map_overlap(
-            config->map, key_interval_of_prefix(buf_view(&keyspace->prefix), &scratch), &shard) > 0;
-    const struct msg_etcd_access_request request = {.default_keyspace =
-                                                        bytes_of_string(keyspace->name)};
-    shard = shard_map_find(config->map, buf_view(&keyspace->head_key));
-    int error =
-        client_check_etcd_access(keyspace->client, request, &shard, timeout_ms(keyspace), &scratch);
-    buf_deinit(&scratch);
+    int error = client_check_etcd_keyspace(keyspace->client, bytes_of_string(keyspace->name),
+                                           timeout_ms(keyspace));
+    bool is_ordered = error == ERR_SHARD_RANGE;
     if (is_ordered || error == ERR_UNSUPPORTED) {
         return ctl_fail(keyspace->ctl, CTL_NOT_DONE, "keyspace %s %s", keyspace->name,
                         is_ordered ? "overlaps an ordered prefix, but its keys must share a shard"

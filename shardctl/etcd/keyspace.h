@@ -30,7 +30,7 @@ int keyspace_read_head(struct keyspace *keyspace);
 /* Fails with CTL_NOT_FOUND unless it exists. */
 int keyspace_require(const struct keyspace *keyspace);
 /* Refuses a cluster that cannot serve the keyspace. */
-int keyspace_check_cluster(const struct keyspace *keyspace, const struct config *config);
+int keyspace_check_cluster(const struct keyspace *keyspace);
 
 /* Visits the existing keyspaces that have keys with the prefix, until `visit` fails. */
 typedef int (*keyspace_visit_fn)(void *context, struct keyspace *keyspace);

@@ -173,7 +173,8 @@ int etcd_restore_check(struct etcd_restore *restore, bool dry_run)
 static int restore_keyspace(const struct etcd_restore *restore, struct entry *entry)
 {
     struct keyspace *keyspace = entry->keyspace;
-    int code = keyspace_mark(keyspace, &entry->saved, restore->overwrite);
+    int code = keyspace->exists ? CTL_DONE : keyspace_check_cluster(keyspace);
+    code = code == CTL_DONE ? keyspace_mark(keyspace, &entry->saved, restore->overwrite) : code;
     if (code != CTL_DONE) {
         return code;
     }

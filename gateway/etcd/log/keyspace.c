@@ -4,6 +4,7 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "base/rng.h"
+#include "client/access/etcd_access.h"
 #include "gateway/etcd/server/members.h"
 #include "gateway/etcd/server/options.h"
 
@@ -112,6 +113,13 @@ static struct etcd_keyspace *add(struct bytes name)
     return keyspace;
 }
 
+/* Pool thread. */
+static void check_default_keyspace(void *error)
+{
+    *(int *)error = client_check_etcd_keyspace(
+        common.client, bytes_of_string(etcd_options()->keyspace), common.timeout_ms);
+}
+
 static enum etcd_error ensure_head(struct bytes name)
 {
     const struct etcd_cluster cluster = {common.client, name, common.timeout_ms};
@@ -123,6 +131,12 @@ static enum etcd_error ensure_head(struct bytes name)
     }
     if (!bytes_equal(name, bytes_of_string(etcd_options()->keyspace))) {
         return ETCD_NO_KEYSPACE;
+    }
+    int refusal = 0;
+    fiber_offload(check_default_keyspace, &refusal);
+    if (refusal != 0) {
+        return refusal == ERR_SHARD_RANGE || refusal == ERR_UNSUPPORTED ? ETCD_CANNOT_CREATE
+                                                                        : ETCD_NO_LEADER;
     }
     const struct etcd_head head = etcd_head_first(etcd_log__random());
     return etcd_cluster_replace_head(&cluster, 0, &head);

@@ -59,6 +59,10 @@ struct etcd_status etcd_status_of(enum etcd_error error)
                       "shardkv: no such keyspace; see 'shardctl etcd create'");
     case ETCD_RESTORING:
         return status(RPC_STATUS_UNAVAILABLE, "shardkv: the keyspace is being restored");
+    case ETCD_CANNOT_CREATE:
+        return status(RPC_STATUS_FAILED_PRECONDITION,
+                      "shardkv: a keyspace needs cluster version 0.4, and must not overlap an "
+                      "ordered prefix; run 'shardctl etcd create' for details");
     case ETCD_IMPORTING:
         return status(RPC_STATUS_UNAVAILABLE,
                       "shardkv: an import into the keyspace has not finished");

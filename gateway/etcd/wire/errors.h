@@ -26,6 +26,7 @@ enum etcd_error {
     ETCD_NO_KEYSPACE,
     ETCD_RESTORING,
     ETCD_IMPORTING,
+    ETCD_CANNOT_CREATE,
     ETCD_NO_LEADER, /* the cluster did not answer, and nothing was written */
     ETCD_TIMEOUT,   /* the only error after which a write may have happened */
     ETCD_STOPPED,

@@ -24,6 +24,11 @@ class Process(unittest.TestCase):
     def start(self, *flags):
         return self.enterContext(Gateway(self.cluster, f"--keyspace={self._testMethodName[:63]}", "--timeout=1m", *flags))
 
+    def test_ordered_prefix_gets_no_keyspace(self):
+        self.assertEqual(self.cluster.ctl("ordered", "add", "etcd:{test_ordered", "--yes").returncode, 0)
+        self.assertIn("ordered prefix", self.start().etcdctl("put", "key", "value", check=False).stderr)
+        self.assertIn("ordered prefix", self.cluster.ctl("etcd", "create", "test_ordered").stderr)
+
     def test_invalid_settings_name_their_flag(self):
         for flags, text in (("--keyspace=a{b", "--keyspace"), ("--advertise-client-url=127.0.0.1:1", "--advertise-client-url"),
                             ("--max-txn-ops=0", "--max-txn-ops"), ("--tls-ca=a --tls-cert=b --tls-key=c", "--listen-tls-ca"),
