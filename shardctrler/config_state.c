@@ -279,7 +279,8 @@ static bool change_jobs(struct config_state *state, const struct change *change,
 
 /* Executes and remembers. A refusal is remembered too: a retry must get the same answer. True when
  * a config was made, or the roles changed. */
-static bool execute(struct config_state *state, const struct change *change, struct buf *result,
+static bool execute(struct config_state *state, const struct change *change,
+                    const struct msg_request_header *header, struct buf *result,
                     struct session *session, struct session_result *record)
 {
     char why[TEXT_BYTES_MAX] = "";
@@ -303,6 +304,9 @@ static bool execute(struct config_state *state, const struct change *change, str
         record->code = err_to_wire(error);
         record->version = number;
         session_record(session, record);
+        if (error != 0) {
+            refusals_add(&state->refusals, header, why);
+        }
     }
     answer(result, error, why, number);
     return made;
@@ -316,7 +320,7 @@ static bool apply_change(struct config_state *state, const struct sm_command *co
         return false;
     }
     if (header->client_id == 0) {
-        return execute(state, change, command->result, NULL, NULL);
+        return execute(state, change, header, command->result, NULL, NULL);
     }
     if (header->age_ms > COMMAND_AGE_MS_MAX) {
         answer(command->result, ERR_SESSION_EXPIRED, "", 0);
@@ -333,12 +337,13 @@ static bool apply_change(struct config_state *state, const struct sm_command *co
     switch (session_check(session, header->acked_below, header->sequence, record.fingerprint,
                           command->time_ms, &known)) {
     case SESSION_EXECUTE:
-        return execute(state, change, command->result, session, &record);
+        return execute(state, change, header, command->result, session, &record);
     case SESSION_REPEAT:
         if (MUTANT(config_change_executed_again)) {
-            return execute(state, change, command->result, NULL, NULL);
+            return execute(state, change, header, command->result, NULL, NULL);
         }
-        answer(command->result, err_from_wire(known->code), "", known->version);
+        answer(command->result, err_from_wire(known->code), refusals_find(&state->refusals, header),
+               known->version);
         return false;
     case SESSION_STALE:
         answer(command->result, ERR_SEQUENCE_STALE, "", 0);

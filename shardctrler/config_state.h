@@ -12,6 +12,7 @@
 #include "shardctrler/config_machine.h"
 #include "shardctrler/history.h"
 #include "shardctrler/ordered/range_state.h"
+#include "shardctrler/sessions/refusals.h"
 
 /* Where a controller stores the encoded state, in its data directory. */
 #define CONFIG_STATE_DIR       "config"
@@ -38,6 +39,7 @@ struct config_state {
     uint64_t topology_version;
     struct buf topology; /* encoded */
     struct range_state *ranges; /* NULL until the first CHANGE_RANGES */
+    struct refusals refusals;
 };
 
 void config_state_init(struct config_state *state);

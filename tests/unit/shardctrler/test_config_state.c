@@ -208,7 +208,9 @@ static void test_retry_of_a_refusal_is_refused_again_though_it_would_now_pass(vo
     msg_leave_request_encode(&leave, &body);
     assert_int_equal(run(fixture, CONFIG_COMMAND_LEAVE, buf_view(&body)).header.error, 0);
     buf_deinit(&body);
-    assert_int_equal(run_join(fixture, two, 1).header.error, ERR_GROUP_EXISTS);
+    struct msg_change_response retry = run_join(fixture, two, 1);
+    assert_int_equal(retry.header.error, ERR_GROUP_EXISTS);
+    assert_string_equal(retry.header.message, "group 1 is already in the config");
 }
 
 static void test_sequence_reused_or_stale_or_too_old_is_an_error(void **state)
