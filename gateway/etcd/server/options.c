@@ -12,7 +12,7 @@ static struct etcd_options parsed = {
     .keyspace = ETCD_DEFAULT_KEYSPACE,
     .request_bytes_max = 1536 * KIB,
     .txn_ops_max = 128,
-    .progress_interval_ns = 600 * NS_PER_S,
+    .progress_interval_ns = 5 * NS_PER_S,
 };
 
 static const struct flag flags[] = {

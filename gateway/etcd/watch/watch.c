@@ -2,9 +2,12 @@
  *
  * The feed sends to live watchers directly. A few worker fibers for each keyspace do all other work,
  * and serve the streams in turn. Only the worker that is serving a stream frees it or its watchers. */
+#include "base/clock.h"
 #include "base/metrics.h"
+#include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
+#include "gateway/etcd/server/options.h"
 #include "gateway/etcd/watch/response.h"
 
 #include <sys/queue.h>
@@ -12,7 +15,7 @@
 METRIC(etcd_watchers, GAUGE, "open etcd watches")
 METRIC(etcd_slow_watchers, GAUGE, "etcd watches that are catching up from the history")
 
-enum { WORKERS_MAX = 8, REQUESTS_MAX = 256, NOTIFY_INTERVAL_MS = 5000, TICK_MS = 500 };
+enum { WORKERS_MAX = 8, REQUESTS_MAX = 256, TICK_MS = 500 };
 enum { WATCHER_BYTES = 512, WATCHER_WORK = 2000 }; /* including its topic */
 enum { NO_WATCH_ID = -1 };
 
@@ -172,7 +175,7 @@ static void postpone_notification(struct watcher *watcher)
     if (watcher->notify_ms != 0) {
         TAILQ_REMOVE(&service->notified, watcher, notify_link);
     }
-    watcher->notify_ms = loop_monotonic_ms() + NOTIFY_INTERVAL_MS;
+    watcher->notify_ms = loop_monotonic_ms() + etcd_options()->progress_interval_ns / NS_PER_MS;
     TAILQ_INSERT_TAIL(&service->notified, watcher, notify_link);
 }
 
@@ -557,7 +560,7 @@ static void run_ticks(void *context)
 {
     struct service *service = context;
     while (!LIST_EMPTY(&service->streams)) {
-        fiber_sleep_ms(TICK_MS);
+        fiber_sleep_ms(min_of(TICK_MS, etcd_options()->progress_interval_ns / NS_PER_MS));
         enum etcd_error health = etcd_keyspace_health(service->keyspace);
         bool is_lost = health != ETCD_OK && !etcd_error_is_transient(health);
         for (struct stream *at = LIST_FIRST(&service->streams); at != NULL;

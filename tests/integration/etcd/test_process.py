@@ -24,6 +24,17 @@ class Process(unittest.TestCase):
     def start(self, *flags):
         return self.enterContext(Gateway(self.cluster, f"--keyspace={self._testMethodName[:63]}", "--timeout=1m", *flags))
 
+    def test_progress_interval(self):
+        gateways = [self.start(f"--watch-progress-notify-interval={interval}") for interval in ("1h", "100ms")]
+        clients = [Etcd(gateway.address) for gateway in gateways]
+        rare, frequent = (client.Watch(create_request={"key": b"k", "progress_notify": True}) for client in clients)
+        for stream in rare, frequent:
+            self.addCleanup(stream.close)
+            self.assertTrue(stream.receive(60).created)
+        for _ in range(2):
+            self.assertEqual(frequent.receive(60).header.revision, 1)
+        self.assertRaises(TimeoutError, rare.receive, 0.1)
+
     def test_ordered_prefix_gets_no_keyspace(self):
         self.assertEqual(self.cluster.ctl("ordered", "add", "etcd:{test_ordered", "--yes").returncode, 0)
         self.assertIn("ordered prefix", self.start().etcdctl("put", "key", "value", check=False).stderr)
