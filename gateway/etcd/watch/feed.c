@@ -129,6 +129,20 @@ void subscriber_add(struct subscriber *subscriber, struct feed *feed,
     feed->account = subscriber->account;
 }
 
+int64_t subscriber_revision(const struct subscriber *subscriber)
+{
+    if (subscriber->topic == NULL) {
+        return 0;
+    }
+    const struct feed *feed = subscriber->topic->feed;
+    const struct etcd_head *head = etcd_keyspace_head(feed->keyspace);
+    int64_t revision = subscriber->next - 1;
+    if (subscriber->epoch != head->epoch || revision > head->revision) {
+        return 0;
+    }
+    return subscriber->is_live && feed->revision > revision ? feed->revision : revision;
+}
+
 bool subscriber_join(struct subscriber *subscriber)
 {
     struct topic *topic = subscriber->topic;

@@ -55,6 +55,9 @@ void subscriber_add(struct subscriber *subscriber, struct feed *feed,
                     const struct subscription *subscription);
 /* Does nothing if it is not added. */
 void subscriber_remove(struct subscriber *subscriber);
+/* It has had all changes up to this revision, and no later one. 0: it is not added, starts in the
+ * future, or its epoch has ended. */
+int64_t subscriber_revision(const struct subscriber *subscriber);
 /* Makes a subscriber live if it has missed nothing. */
 bool subscriber_join(struct subscriber *subscriber);
 /* Suspends. Delivers at most one page to a subscriber that is behind, and then tries to join.

@@ -52,6 +52,7 @@ struct stream {
     int64_t start_max;     /* no watcher starts later */
     /* The revisions that the oldest and the newest unanswered progress request need; 0: none. */
     int64_t progress_first, progress_last;
+    int64_t progress_each; /* the same for the oldest that no single watcher has answered */
     LIST_ENTRY(stream) link, progress_link;
     STAILQ_ENTRY(stream) ready_link;
     enum etcd_error error; /* ends the stream */
@@ -131,6 +132,14 @@ static bool has_reached(const struct stream *stream, int64_t revision)
     return reached >= revision || reached == head_of(stream)->revision;
 }
 
+static void finish_progress(struct stream *stream, bool has_answered_all)
+{
+    stream->progress_first = stream->progress_each = has_answered_all ? 0 : stream->progress_last;
+    if (has_answered_all) {
+        LIST_REMOVE(stream, progress_link);
+    }
+}
+
 static void answer_progress(struct stream *stream)
 {
     if (stream->progress_first == 0 || stream->error != ETCD_OK || !TAILQ_EMPTY(&stream->behind) ||
@@ -142,16 +151,47 @@ static void answer_progress(struct stream *stream)
     if (!has_future_watcher(stream, revision)) {
         respond(stream, revision, (struct etcd_watch_response){.watch_id = NO_WATCH_ID});
     }
-    stream->progress_first = stream->progress_last;
-    if (has_reached(stream, stream->progress_last)) {
-        stream->progress_first = 0;
-        LIST_REMOVE(stream, progress_link);
+    finish_progress(stream, has_reached(stream, stream->progress_last));
+}
+
+/* The backlog may never end. One response for the stream would make the watchers that are ahead
+ * repeat events after a reconnection. If there are any, each watcher reports its own revision. */
+static void answer_progress_in_backlog(struct stream *stream)
+{
+    if (stream->progress_each == 0 || stream->error != ETCD_OK || TAILQ_EMPTY(&stream->behind)) {
+        return;
+    }
+    int64_t common = feed_revision(stream->service->feed);
+    for (const struct watcher *at = TAILQ_FIRST(&stream->behind); at != NULL;
+         at = TAILQ_NEXT(at, behind_link)) {
+        int64_t revision = subscriber_revision(&at->subscriber);
+        common = revision < common ? revision : common;
+        if (common < stream->progress_each) {
+            return;
+        }
+    }
+    if (common >= stream->sent_revision && !has_future_watcher(stream, common)) {
+        respond(stream, common, (struct etcd_watch_response){.watch_id = NO_WATCH_ID});
+        finish_progress(stream, common >= stream->progress_last);
+        return;
+    }
+    stream->progress_each = common >= stream->progress_last ? 0 : stream->progress_last;
+    for (size_t i = 0; i < hash_table_count(&stream->watchers); i++) {
+        const struct watcher *watcher = hash_table_at(&stream->watchers, i);
+        int64_t revision = subscriber_revision(&watcher->subscriber);
+        if (revision != 0) {
+            respond(stream, revision, (struct etcd_watch_response){.watch_id = watcher->id});
+        }
+        fiber_work(WATCHER_WORK);
     }
 }
 
 static void request_progress(struct stream *stream)
 {
     stream->progress_last = head_of(stream)->revision;
+    if (stream->progress_each == 0) {
+        stream->progress_each = stream->progress_last;
+    }
     if (stream->progress_first == 0) {
         stream->progress_first = stream->progress_last;
         LIST_INSERT_HEAD(&stream->service->awaiting_progress, stream, progress_link);
@@ -523,6 +563,7 @@ static void serve(struct stream *stream)
         catch_up(stream, TAILQ_FIRST(&stream->behind));
     }
     answer_progress(stream);
+    answer_progress_in_backlog(stream);
     stream->is_scheduled = has_work(stream);
     if (stream->is_scheduled) {
         STAILQ_INSERT_TAIL(&stream->service->ready, stream, ready_link);

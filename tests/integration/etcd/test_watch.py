@@ -124,6 +124,29 @@ class Watch(Compatible, TwoClients):
             seen[reply.watch_id] += [event.kv.mod_revision for event in reply.events]
         self.assertEqual(seen, dict.fromkeys(range(10), revisions))
 
+    def test_progress_in_a_permanent_backlog(self):
+        for has_live_watcher in False, True:
+            slow = self.enterContext(Etcd(self.servers[1].address, options=[("grpc.http2.bdp_probe", 0)]))
+            revisions = [self.put(value=bytes(400_000)) for _ in range(20)]
+            stream = self.watch(slow, start_revision=revisions[0])
+            if has_live_watcher:
+                stream.send(create_request={"key": b"live"})
+            stream.send(progress_request={})
+            seen, progress = [], {}
+            while len(progress) < 1 + has_live_watcher:
+                self.assertLess(len(seen), 80, "no progress response")
+                reply = stream.receive()
+                if not reply.events and not reply.created:
+                    progress[reply.watch_id] = reply.header.revision
+                elif reply.watch_id == 0:
+                    seen += [event.kv.mod_revision for event in reply.events]
+                    revisions += [self.put(value=bytes(400_000)) for _ in reply.events]
+                    self.a.Put(key=b"live")
+            stream.close()
+            self.assertEqual(sorted(progress), [0, 1] if has_live_watcher else [-1])
+            self.assertGreaterEqual(min(progress.values()), revisions[19])
+            self.assertEqual(seen, [revision for revision in revisions if revision <= progress[min(progress)]])
+
     def test_watchers_join_during_writes(self):
         first = self.put()
         streams, writes = [], []
