@@ -1,7 +1,10 @@
 """Keyspaces, their users and their quotas, on three secure nodes."""
+import contextlib
+import http.client
 import json
 import os
 import signal
+import ssl
 import unittest
 from pathlib import Path
 
@@ -116,6 +119,31 @@ class Keyspaces(KeyspaceTest):
             for client, expected in ((files, ""), (other, DENIED), (self.nodes.root_tls, DENIED)):
                 with Etcd(gateway.address, *client) as etcd:
                     self.assertEqual(failure(etcd.Put, key=b"k"), expected)
+
+    def test_a_light_user_takes_memory_from_a_heavy_one(self):
+        heavy, light = self.create("heavy"), self.create("light")
+        directory = self.nodes.work / "listener"
+        self.nodes.ctl("cert", "issue", "etcd-light", "--host=127.0.0.1", f"--dir={directory}")
+        own = [directory / name for name in ("ca.pem", "etcd-light.pem", "etcd-light.key")]
+        gateway = self.enterContext(Gateway(self.nodes, f"--controllers={self.nodes.addresses}", "--memory=64MiB",
+                                            *tls_flags(self.nodes.root_tls), *tls_flags(own, "listen-tls")))
+
+        def post(files, body, missing_bytes=0):
+            context = ssl.create_default_context(cafile=files[0])
+            context.load_cert_chain(*files[1:])
+            connection = http.client.HTTPSConnection(gateway.address, context=context, timeout=30)
+            self.addCleanup(connection.close)
+            connection.request("GET", "/health")  # later requests are charged to the user
+            connection.getresponse().read()
+            connection.request("POST", "/v3/kv/range", body, {"Content-Length": len(body) + missing_bytes})
+            return connection
+
+        for _ in range(24):
+            with contextlib.suppress(OSError):
+                post(heavy, b"{" + b" " * 1_000_000, missing_bytes=1)
+        self.assertNotIn("etcd.client_evicted", gateway.log())
+        self.assertEqual(post(light, b'{"key":"YQ=="' + b" " * 3_000_000 + b"}").getresponse().status, 200)
+        wait_for(lambda: "etcd.client_evicted" in gateway.log(), "the eviction is logged")
 
     def test_new_clients_need_no_controller(self):
         files = self.create("alone")

@@ -159,6 +159,16 @@ class Transport(unittest.TestCase):
         self.assertGreater(self.metric('calls_total.*code="ResourceExhausted"'), 0)
         etcd.Put(key=b"large", value=bytes(1 << 20))
 
+    def test_inflated_health_requests_are_limited(self):
+        self.start("--memory=64MiB")
+        client, streams = self.connect(), range(1, 80, 2)
+        client.send(b"".join(h2.headers(stream, "/grpc.health.v1.Health/Watch", ("grpc-encoding", "gzip")) for stream in streams))
+        client.ping()
+        request = h2.grpc_message(gzip.compress(bytes(1_000_000)), 1)
+        client.send(b"".join(h2.frame(h2.DATA, h2.END_STREAM, stream, request) for stream in streams))
+        served = sum(not client.expect(h2.HEADERS).flags & h2.END_STREAM for _ in streams)
+        self.assertIn(served, range(1, 23))  # the budget is 20 MiB
+
     def test_connections_and_streams_are_limited(self):
         etcd = self.start("--max-clients=4")
         for _ in range(8):

@@ -13,9 +13,9 @@ def frame(kind, flags=0, stream=0, payload=b""):
     return len(payload).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + payload
 
 
-def headers(stream, path):
+def headers(stream, path, *more):
     fields = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": path, "content-type": "application/grpc"}
-    block = "".join(f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in fields.items())
+    block = "".join(f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in (*fields.items(), *more))
     return frame(HEADERS, END_HEADERS, stream, block.encode())
 
 
