@@ -20,6 +20,7 @@ enum {
     BATCH_WAIT_MS = 20,
     BATCH_MAX = 256,
     GRANTS_PER_STEP = 4096,
+    TIMER_BYTES = 64,     /* with the overhead of the allocator and the heap */
     OUTAGE_MS = 1000,     /* without a successful sync */
     GRACE_S_MAX = 120,    /* gRPC's longest delay between attempts to connect */
     GRACE_COUNT_MAX = 3,  /* so that leases expire even if outages keep recurring */
@@ -72,6 +73,7 @@ static void run_probes(void *context)
         fiber_sleep_ms(TICK_MS);
     }
     expiry->is_probing = false;
+    etcd_keyspace_unref(expiry->keyspace);
 }
 
 /* ---- timers ---- */
@@ -117,7 +119,7 @@ static bool add_timers(struct expiry *expiry)
     return expiry->grant_count == GRANTS_PER_STEP;
 }
 
-static void start_epoch(struct expiry *expiry)
+static void free_timers(struct expiry *expiry)
 {
     for (size_t i = 0; i < expiry->timers.nodes.count; i++) {
         free(expiry->timers.nodes.items[i]);
@@ -125,6 +127,11 @@ static void start_epoch(struct expiry *expiry)
     }
     heap_deinit(&expiry->timers);
     heap_init(&expiry->timers, is_earlier, NULL);
+}
+
+static void start_epoch(struct expiry *expiry)
+{
+    free_timers(expiry);
     expiry->epoch = etcd_keyspace_head(expiry->keyspace)->epoch;
     expiry->position = 0;
     expiry->recovered_ms = loop_monotonic_ms();
@@ -218,6 +225,7 @@ static void run_expiry(void *context)
             start_epoch(expiry);
         }
         bool has_more = add_timers(expiry);
+        etcd_keyspace_charge_timers(expiry->keyspace, expiry->timers.nodes.count * TIMER_BYTES);
         if (heap_first(&expiry->timers) == NULL) {
             break;
         }
@@ -227,10 +235,11 @@ static void run_expiry(void *context)
         uint64_t due_ms = max_of(next == NULL ? 0 : next->due_ms, now_ms + BATCH_WAIT_MS);
         fiber_sleep_ms(has_more ? 0 : min_of(due_ms - now_ms, TICK_MS));
     }
+    free_timers(expiry);
     expiry->is_running = false;
 }
 
-/* A keyspace without leases has no fibers. */
+/* A keyspace without leases has no fibers, and may be unloaded. */
 static void on_head_changed(void *context)
 {
     struct expiry *expiry = context;
@@ -249,6 +258,7 @@ static void on_head_changed(void *context)
     if (!expiry->is_probing) {
         expiry->is_probing = true;
         expiry->synced_ms = loop_monotonic_ms();
+        etcd_keyspace_ref(expiry->keyspace);
         fiber_start(run_probes, expiry);
     }
 }

@@ -73,6 +73,13 @@ static void on_ready(void *task)
     loop_post(task);
 }
 
+void etcd_log__unwatch(struct etcd_keyspace *keyspace)
+{
+    skv_watch_close(keyspace->watch);
+    keyspace->watch = NULL;
+    keyspace->is_watching = false;
+}
+
 void etcd_log__watch(struct etcd_keyspace *keyspace)
 {
     char why[SKV_ERROR_TEXT_BYTES];
@@ -81,9 +88,7 @@ void etcd_log__watch(struct etcd_keyspace *keyspace)
         if (state == SKV_OK || state == SKV_UNAVAILABLE) {
             return;
         }
-        skv_watch_close(keyspace->watch);
-        keyspace->watch = NULL;
-        keyspace->is_watching = false;
+        etcd_log__unwatch(keyspace);
     }
     struct buf prefix = {0};
     etcd_row_prefix(keyspace->cluster.name, &prefix);

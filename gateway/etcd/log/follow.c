@@ -223,8 +223,7 @@ static enum etcd_error load_index(struct etcd_keyspace *keyspace,
     return ETCD_OK;
 }
 
-/* Frees the index of an epoch that has ended. Its readers then find their revisions compacted. */
-static void unload(struct etcd_keyspace *keyspace, enum etcd_error refusal)
+void etcd_log__unload(struct etcd_keyspace *keyspace, enum etcd_error refusal)
 {
     struct etcd_head head = keyspace->head;
     head.epoch = etcd_log__random();
@@ -250,7 +249,7 @@ static enum etcd_error renew(struct etcd_keyspace *keyspace, const struct etcd_h
 static enum etcd_error reach(struct etcd_keyspace *keyspace, struct etcd_head_row target)
 {
     if (keyspace->is_loaded && !etcd_log__is_in_epoch(&target, keyspace->head.epoch)) {
-        unload(keyspace, target.refusal);
+        etcd_log__unload(keyspace, target.refusal);
     }
     if (target.refusal != ETCD_OK) {
         return target.refusal;

@@ -4,7 +4,9 @@
  * 2. Every commit is conditional on the head's version. So is every deletion of a row.
  * 3. Within an epoch, a position's rows never change. Versions rise across the whole shard. A row
  *    therefore belongs to an epoch if it is read after a head of that epoch and has no higher version,
- *    or if it is read between two such heads. */
+ *    or if it is read between two such heads.
+ * 4. The driver of an unused keyspace frees the index and the watch, and exits. The struct is never
+ *    freed, so pointers stay valid, and `seen` still reveals a cluster that has lost history. */
 #ifndef GATEWAY_ETCD_LOG_INTERNAL_H
 #define GATEWAY_ETCD_LOG_INTERNAL_H
 
@@ -37,6 +39,8 @@ struct etcd_sweep_limit {
 struct etcd_keyspace {
     struct etcd_cluster cluster;
     char *name;
+    size_t reference_count;
+    uint64_t idle_ms; /* since that count has changed, in whole ticks */
 
     struct etcd_head head;
     struct etcd_index *index;
@@ -45,6 +49,7 @@ struct etcd_keyspace {
     uint64_t changed_ms;
     int64_t loaded_compacted;
     struct charge index_share, index_memory;
+    uint64_t timer_bytes; /* included in both charges */
     LIST_HEAD(, etcd_listener) listeners;
     struct etcd_listener *next_listener; /* during a notification */
 
@@ -57,7 +62,7 @@ struct etcd_keyspace {
     struct etcd_syncs syncs;
     struct skv_watch *watch;
     struct loop_task drain;
-    struct event *ticker;
+    struct event *ticker; /* NULL: the driver is not running */
 
     struct fair_queue writes;
     ARRAY(struct pending *) retries; /* a stack, which comes before `writes` */
@@ -85,6 +90,8 @@ static inline struct etcd_cache_key etcd_log__cache_key(const struct etcd_keyspa
 
 /* ---- keyspace.c ---- */
 uint64_t etcd_log__random(void); /* its low 32 bits are not 0 */
+/* Starts the driver if it has exited. */
+void etcd_log__wake_driver(struct etcd_keyspace *keyspace);
 /* Commits the index up to `head`, and notifies the listeners. */
 void etcd_log__publish(struct etcd_keyspace *keyspace, const struct etcd_head *head,
                        uint64_t version);
@@ -112,6 +119,7 @@ void etcd_log__wake(void *awaited, enum etcd_error error);
 /* ---- feed.c ---- */
 /* Starts the watch, unless it is running. */
 void etcd_log__watch(struct etcd_keyspace *keyspace);
+void etcd_log__unwatch(struct etcd_keyspace *keyspace);
 
 /* ---- values.c ---- */
 /* Suspends. As etcd_cluster_get, for rows of the current epoch, which has a head with `version`.
@@ -119,9 +127,12 @@ void etcd_log__watch(struct etcd_keyspace *keyspace);
 enum etcd_error etcd_log__fetch(struct etcd_keyspace *keyspace, enum etcd_row_kind kind,
                                 struct etcd_row *rows, size_t count, uint64_t version);
 
-/* ---- follow.c; these suspend ---- */
-/* Brings the index up to `seen`, or sets `follow_error`. */
+/* ---- follow.c ---- */
+/* Frees the index. Its readers then find their revisions compacted. */
+void etcd_log__unload(struct etcd_keyspace *keyspace, enum etcd_error refusal);
+/* Suspends. Brings the index up to `seen`, or sets `follow_error`. */
 void etcd_log__follow(struct etcd_keyspace *keyspace);
+/* Suspends. */
 void etcd_log__roll_back(struct etcd_index *index, uint64_t position, uint64_t end);
 
 /* ---- write.c ---- */
@@ -131,6 +142,8 @@ bool etcd_log__write(struct etcd_keyspace *keyspace);
 /* ---- sweep.c ---- */
 void etcd_sweep_tick(struct etcd_keyspace *keyspace);
 bool etcd_sweep_is_due(const struct etcd_keyspace *keyspace);
+/* Whether there is garbage, even if it is not due yet. */
+bool etcd_sweep_is_pending(const struct etcd_keyspace *keyspace);
 /* Whether the next commit should carry no writes, so that the sweep keeps up with them. */
 bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace);
 /* Adds deletions to the batch's free steps. */

@@ -1,10 +1,13 @@
-/* Opens keyspaces, and runs their drivers. */
+/* Opens keyspaces, runs their drivers, and unloads the unused ones. */
 #include "gateway/etcd/log/internal.h"
 
+#include "base/assert.h"
+#include "base/clock.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "base/rng.h"
 #include "client/access/etcd_access.h"
+#include "gateway/common/process/log.h"
 #include "gateway/etcd/server/members.h"
 #include "gateway/etcd/server/options.h"
 
@@ -13,7 +16,7 @@
 
 enum { SILENT_TICKS_MAX = 3 };
 
-METRIC(etcd_index_bytes, GAUGE, "memory of the keyspaces' indexes")
+METRIC(etcd_index_bytes, GAUGE, "memory of the keyspaces' indexes and lease timers")
 
 struct etcd_listener {
     LIST_ENTRY(etcd_listener) link;
@@ -32,10 +35,8 @@ void etcd_keyspaces_init(struct skv_client *client, uint32_t timeout_ms)
 {
     common = (struct etcd_cluster){.client = client, .timeout_ms = timeout_ms};
     rng_init(&rng, rng_seed_from_system());
-    if (gateway_options()->memory_bytes != 0) {
-        /* With the budget's reserve, this leaves a quarter for requests. */
-        budget_set_limit(&indexes, budget_limit(budget_client_memory()) / 3 * 2);
-    }
+    /* With the budget's reserve, this leaves a quarter for requests. */
+    budget_set_limit(&indexes, budget_limit(budget_client_memory()) / 3 * 2);
 }
 
 void etcd_keyspaces_on_open(void (*opened)(struct etcd_keyspace *keyspace))
@@ -48,7 +49,27 @@ uint64_t etcd_log__random(void)
     return rng_next(&rng) | 1;
 }
 
-/* ---- opening ---- */
+/* ---- the driver ---- */
+
+static bool is_unused(const struct etcd_keyspace *keyspace)
+{
+    bool is_deleted = keyspace->follow_error == ETCD_NO_KEYSPACE;
+    return (keyspace->reference_count == 0 || is_deleted) &&
+           keyspace->idle_ms > etcd_options()->keyspace_idle_ns / NS_PER_MS &&
+           (keyspace->follow_error != ETCD_OK || !etcd_sweep_is_pending(keyspace));
+}
+
+static void stop_driver(struct etcd_keyspace *keyspace)
+{
+    if (keyspace->is_loaded) {
+        etcd_log__unload(keyspace, ETCD_NO_LEADER); /* an error makes the next sync load it */
+    }
+    etcd_log__unwatch(keyspace);
+    ARRAY_DEINIT(&keyspace->retries);
+    event_free(keyspace->ticker);
+    keyspace->ticker = NULL;
+    log_event(LOG_INFO, "etcd.unloaded", "keyspace=%s", keyspace->name);
+}
 
 static void drive(void *context)
 {
@@ -61,6 +82,10 @@ static void drive(void *context)
         }
         bool is_idle = !etcd_log__write(keyspace);
         if (is_idle && keyspace->followed_count == keyspace->seen_count) {
+            if (!keyspace->is_syncing && is_unused(keyspace)) {
+                stop_driver(keyspace);
+                return;
+            }
             (void)wait_queue_wait(&keyspace->driver, UINT64_MAX);
         }
         fiber_yield_if_due();
@@ -73,13 +98,53 @@ static void tick(evutil_socket_t fd, short events, void *context)
     (void)events;
     struct etcd_keyspace *keyspace = context;
     keyspace->silent_ticks++;
+    keyspace->idle_ms += ETCD_TICK_MS;
     keyspace->is_resting = false;
     etcd_log__watch(keyspace);
-    if (keyspace->follow_error != ETCD_NO_MEMORY) { /* only a client's call repeats that load */
+    /* Only a client's call repeats a load that lacked memory. */
+    if (keyspace->follow_error != ETCD_NO_MEMORY && !is_unused(keyspace)) {
         etcd_log__poll(keyspace);
     }
     etcd_sweep_tick(keyspace);
     wait_queue_wake_all(&keyspace->driver);
+}
+
+static void ensure_driver(struct etcd_keyspace *keyspace)
+{
+    if (keyspace->ticker != NULL) {
+        return;
+    }
+    keyspace->idle_ms = 0;
+    const struct timeval interval = loop_timeval(ETCD_TICK_MS);
+    keyspace->ticker = event_new(loop_base(), -1, EV_PERSIST, tick, keyspace);
+    event_add(keyspace->ticker, &interval);
+    etcd_log__watch(keyspace);
+    fiber_start(drive, keyspace);
+}
+
+void etcd_log__wake_driver(struct etcd_keyspace *keyspace)
+{
+    ensure_driver(keyspace);
+    wait_queue_wake_all(&keyspace->driver);
+}
+
+/* ---- opening ---- */
+
+struct etcd_keyspace *etcd_keyspace_ref(struct etcd_keyspace *keyspace)
+{
+    keyspace->reference_count++;
+    keyspace->idle_ms = 0;
+    ensure_driver(keyspace);
+    return keyspace;
+}
+
+void etcd_keyspace_unref(struct etcd_keyspace *keyspace)
+{
+    if (keyspace != NULL) {
+        ASSERT(keyspace->reference_count > 0);
+        keyspace->reference_count--;
+        keyspace->idle_ms = 0;
+    }
 }
 
 static bool has_name(const void *keyspace, const void *name)
@@ -105,11 +170,6 @@ static struct etcd_keyspace *add(struct bytes name)
     keyspace->batch_writes_max = TXN_STEPS_MAX;
     keyspace->turns.id = (uint32_t)etcd_log__random();
     hash_table_add(&keyspaces, XXH3_64bits(name.data, name.size), keyspace);
-    const struct timeval interval = loop_timeval(ETCD_TICK_MS);
-    keyspace->ticker = event_new(loop_base(), -1, EV_PERSIST, tick, keyspace);
-    event_add(keyspace->ticker, &interval);
-    etcd_log__watch(keyspace);
-    fiber_start(drive, keyspace);
     return keyspace;
 }
 
@@ -145,18 +205,21 @@ static enum etcd_error ensure_head(struct bytes name)
 enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out)
 {
     struct etcd_keyspace *keyspace = find(name);
-    enum etcd_error error = ETCD_OK;
-    if (keyspace == NULL || !keyspace->is_loaded) {
-        error = etcd_name_is_valid(name) ? ensure_head(name) : ETCD_NO_KEYSPACE;
-        if (error != ETCD_OK) {
-            return error;
-        }
-        keyspace = find(name);
-        keyspace = keyspace != NULL ? keyspace : add(name);
-        error = etcd_keyspace_await_sync(keyspace);
+    if (keyspace != NULL && keyspace->is_loaded) {
+        *out = etcd_keyspace_ref(keyspace);
+        return ETCD_OK;
     }
+    enum etcd_error error = etcd_name_is_valid(name) ? ensure_head(name) : ETCD_NO_KEYSPACE;
+    if (error != ETCD_OK) {
+        return error;
+    }
+    keyspace = find(name);
+    keyspace = etcd_keyspace_ref(keyspace != NULL ? keyspace : add(name));
+    error = etcd_keyspace_await_sync(keyspace);
     if (error == ETCD_OK) {
         *out = keyspace;
+    } else {
+        etcd_keyspace_unref(keyspace);
     }
     return error;
 }
@@ -245,14 +308,21 @@ void etcd_log__publish(struct etcd_keyspace *keyspace, const struct etcd_head *h
 
 void etcd_log__charge_index(struct etcd_keyspace *keyspace)
 {
-    uint64_t bytes = etcd_index_memory_bytes(keyspace->index);
+    uint64_t bytes = keyspace->timer_bytes +
+                     (keyspace->is_loaded ? etcd_index_memory_bytes(keyspace->index) : 0);
     charge_force(&keyspace->index_share, bytes);
     metric_set(&etcd_index_bytes, budget_total(&indexes));
-    if (gateway_options()->memory_bytes != 0) {
-        /* Other gateways can grow an index further. The requests that shrink it must still fit. */
-        uint64_t excess =
-            budget_total(&indexes) - min_of(budget_total(&indexes), budget_limit(&indexes));
-        charge_force(&keyspace->index_memory, bytes - min_of(bytes, excess));
+    /* Other gateways can grow an index further. The requests that shrink it must still fit. */
+    uint64_t excess =
+        budget_total(&indexes) - min_of(budget_total(&indexes), budget_limit(&indexes));
+    charge_force(&keyspace->index_memory, bytes - min_of(bytes, excess));
+}
+
+void etcd_keyspace_charge_timers(struct etcd_keyspace *keyspace, uint64_t bytes)
+{
+    if (keyspace->timer_bytes != bytes) {
+        keyspace->timer_bytes = bytes;
+        etcd_log__charge_index(keyspace);
     }
 }
 

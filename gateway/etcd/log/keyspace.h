@@ -15,8 +15,14 @@ void etcd_keyspaces_init(struct skv_client *client, uint32_t timeout_ms);
 void etcd_keyspaces_on_open(void (*opened)(struct etcd_keyspace *keyspace));
 /* Lets this process use keyspaces that are being imported. */
 void etcd_keyspaces_allow_importing(void);
-/* Suspends until it is loaded. It creates only the default keyspace. *out stays valid until the exit. */
+/* Suspends until it is loaded. It creates only the default keyspace. Gives a reference. */
 enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out);
+/* A reference keeps a keyspace loaded. The pointer itself stays
+ * valid until the exit. */
+struct etcd_keyspace *etcd_keyspace_ref(struct etcd_keyspace *keyspace);
+void etcd_keyspace_unref(struct etcd_keyspace *keyspace); /* accepts NULL */
+/* Sets the memory of the lease timers, which counts as part of the index. */
+void etcd_keyspace_charge_timers(struct etcd_keyspace *keyspace, uint64_t bytes);
 struct bytes etcd_keyspace_name(const struct etcd_keyspace *keyspace);
 struct skv_client *etcd_keyspace_client(const struct etcd_keyspace *keyspace);
 /* ETCD_OK, why it refuses calls, or why it has not been current for some seconds. */

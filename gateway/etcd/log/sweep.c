@@ -54,6 +54,12 @@ bool etcd_sweep_is_due(const struct etcd_keyspace *keyspace)
     return count_rows(keyspace, limit_of(keyspace), 0) > 0;
 }
 
+bool etcd_sweep_is_pending(const struct etcd_keyspace *keyspace)
+{
+    const struct etcd_sweep_limit limit = {keyspace->head.compacted, keyspace->head.position};
+    return count_rows(keyspace, limit, 0) > 0;
+}
+
 bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace)
 {
     return keyspace->sweep_debt >= TXN_STEPS_MAX && etcd_sweep_is_due(keyspace);

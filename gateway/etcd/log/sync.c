@@ -31,17 +31,17 @@ bool etcd_log__is_in_epoch(const struct etcd_head_row *row, uint64_t epoch)
     return row->refusal == ETCD_OK && !row->head.is_rewound && row->head.epoch == epoch;
 }
 
-static void wake_driver(struct etcd_keyspace *keyspace)
+static void request_follow(struct etcd_keyspace *keyspace)
 {
     keyspace->seen_count++;
-    wait_queue_wake_all(&keyspace->driver);
+    etcd_log__wake_driver(keyspace);
 }
 
 static void see(struct etcd_keyspace *keyspace, const struct etcd_head_row *row)
 {
     keyspace->seen = *row;
     etcd_turns_see(&keyspace->turns, &row->head);
-    wake_driver(keyspace);
+    request_follow(keyspace);
 }
 
 void etcd_log__hint_head(struct etcd_keyspace *keyspace, const struct etcd_head_row *row)
@@ -97,7 +97,7 @@ static enum etcd_error sync_once(struct etcd_keyspace *keyspace)
         return error;
     }
     if (keyspace->follow_error != ETCD_OK) {
-        wake_driver(keyspace);
+        request_follow(keyspace);
     }
     for (uint64_t needed = keyspace->seen_count; keyspace->followed_count < needed;) {
         /* A load may take longer, and fails by itself if the cluster does not answer. */

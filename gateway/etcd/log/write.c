@@ -50,7 +50,7 @@ static void enqueue(struct etcd_keyspace *keyspace, const struct etcd_write *wri
                                 .deadline_ms = loop_monotonic_ms() + keyspace->cluster.timeout_ms};
     fair_queue_push(&keyspace->writes, &pending->item);
     if (keyspace->writes.count == 1) {
-        wait_queue_wake_all(&keyspace->driver);
+        etcd_log__wake_driver(keyspace);
     }
 }
 

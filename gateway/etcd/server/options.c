@@ -13,11 +13,15 @@ static struct etcd_options parsed = {
     .request_bytes_max = 1536 * KIB,
     .txn_ops_max = 128,
     .progress_interval_ns = 5 * NS_PER_S,
+    .keyspace_idle_ns = 300 * NS_PER_S,
 };
 
 static const struct flag flags[] = {
     {"keyspace", FLAG_STRING, &parsed.keyspace, 0, 0, false, NULL, "NAME",
      "keyspace of clients whose certificate selects no other; created on first use"},
+    {"keyspace-idle-timeout", FLAG_DURATION, &parsed.keyspace_idle_ns, NS_PER_S,
+     365 * NS_PER_S * 86400, false, NULL, "TIME",
+     "how long a keyspace without connections and leases stays in memory"},
     {"advertise-client-url", FLAG_STRING, &parsed.advertise_url, 0, 0, false, NULL, "URL",
      "where clients reach this gateway, for the member list; derived from --listen if not set"},
     {"allow-anonymous", FLAG_BOOL, &parsed.allow_anonymous, 0, 0, false, NULL, NULL,

@@ -14,6 +14,7 @@ struct etcd_options {
     uint64_t request_bytes_max;
     uint64_t txn_ops_max;
     uint64_t progress_interval_ns;
+    uint64_t keyspace_idle_ns;
     bool
         allow_anonymous; /* in a cluster with TLS, clients without a certificate get the default keyspace */
 };

@@ -31,6 +31,7 @@ static enum etcd_error open_keyspace(struct etcd_connection *connection)
     const struct etcd_access access = *connection->access; /* it may change meanwhile */
     struct etcd_keyspace *keyspace = NULL;
     enum etcd_error error = etcd_keyspace_open(bytes_of_string(access.keyspace), &keyspace);
+    etcd_keyspace_unref(connection->keyspace);
     connection->keyspace = error == ETCD_OK ? keyspace : NULL;
     return error;
 }
@@ -82,7 +83,7 @@ static bool bind_keyspace(struct etcd_call *call)
         etcd_admission__log_in(connection);
         return false;
     }
-    call->keyspace = connection->keyspace;
+    call->keyspace = etcd_keyspace_ref(connection->keyspace);
     if (call->charge.account != connection->charge.account) {
         charge_release(&call->charge);
         call->charge.account = connection->charge.account;

@@ -1,6 +1,7 @@
 /* The life of a call; see call.h. It is freed when both its connection and its handler are done. */
 #include "base/assert.h"
 #include "base/clock.h"
+#include "gateway/etcd/log/keyspace.h"
 #include "gateway/etcd/transport/internal.h"
 
 #include <event2/event.h>
@@ -70,6 +71,7 @@ static void destroy(struct etcd_call *call)
         event_free(call->deadline);
     }
     charge_release(&call->charge);
+    etcd_keyspace_unref(call->keyspace);
     free(call->reply.message);
     free(call);
 }

@@ -4,6 +4,7 @@
 #include "base/limits/peer.h"
 #include "base/min_max.h"
 #include "gateway/common/process/log.h"
+#include "gateway/etcd/log/keyspace.h"
 #include "gateway/etcd/transport/internal.h"
 
 #include <event2/event.h>
@@ -159,6 +160,7 @@ static void destroy(struct etcd_connection *connection)
         return;
     }
     if (connection->access != NULL) {
+        etcd_keyspace_unref(connection->keyspace);
         etcd_access_release(connection->access);
     }
     charge_release(&connection->charge);

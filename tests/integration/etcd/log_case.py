@@ -40,7 +40,7 @@ def compact(client):
 def metric(client, name):
     with contextlib.closing(http.client.HTTPConnection(client.metrics, timeout=30)) as connection:
         connection.request("GET", "/metrics")
-        return int(re.search(rf"(?m)^\w*etcd_{name}_(?:count|total)\S* (\d+)", connection.getresponse().read().decode())[1])
+        return int(re.search(rf"(?m)^\w*etcd_{name}(?:_count|_total)?\b\S* (\d+)", connection.getresponse().read().decode())[1])
 
 
 class LogCase(unittest.TestCase):

@@ -1,7 +1,8 @@
 """Several gateways share one log."""
+import re
 import unittest
 
-from etcd_client import prefix
+from etcd_client import Etcd, prefix
 from etcd_gateway import SmallCluster
 from log_case import ROWS, LogCase, compact, error_of, fill, metric, state
 from nodes import wait_for
@@ -75,6 +76,50 @@ class Log(LogCase):
         self.assertIn("keyspace", error_of(client.Put, key=b"a"))
         self.connect().Put(key=b"a", value=b"new")
         self.assertEqual([(kv.value, kv.version) for kv in state(client)], [(b"new", 1)])
+
+    def test_only_unused_and_deleted_keyspaces_are_unloaded(self):
+        idle = "--keyspace-idle-timeout=1s"
+        leased, connected = self.connect(idle, "--keyspace=leased"), self.connect(idle)
+        leased.LeaseGrant(TTL=600)
+        leased.close()
+        deleted, unused = self.connect(idle, "--keyspace=deleted"), self.connect(idle)
+        self.ctl("delete", "etcd:{deleted}h")
+        with unused.Watch(create_request={"key": b"a"}) as watch:
+            watch.receive()
+            for value in b"1", b"2":
+                unused.Put(key=b"a", value=value)
+        compact(unused)
+        unused.close()
+        wait_for(lambda: all("etcd.unloaded" in client.gateway.log() for client in (unused, deleted)), "both are unloaded")
+        self.assertEqual((metric(unused, "index_bytes"), self.rows("r")), (0, 2))
+        self.assertNotIn("etcd.unloaded", leased.gateway.log() + connected.gateway.log())
+
+        revision = connected.Put(key=b"a", value=b"3", lease=connected.LeaseGrant(TTL=2).ID).header.revision
+        connected.gateway.kill()
+        again = self.enterContext(Etcd(unused.gateway.address))
+        self.assertEqual(again.Range(key=b"a", serializable=True).header.revision, revision)
+        watch = self.enterContext(again.Watch(create_request={"key": b"a", "start_revision": revision + 1, "prev_kv": True}))
+        self.assertTrue(watch.receive().created)
+        self.assertEqual(watch.receive().events[0].prev_kv.value, b"3")  # the lease has expired
+        self.connect("--keyspace=deleted")
+        self.assertEqual(deleted.Put(key=b"a").header.revision, 2)
+
+    def test_the_index_and_lease_timers_are_charged_by_default(self):
+        writer = self.connect()
+        fill(writer, b"k" * 10000, 100)
+        for grant in [writer.LeaseGrant.future(TTL=600) for _ in range(100)]:
+            grant.result()
+        reader = self.connect()
+        loaded = int(re.search(r"etcd.loaded .*bytes=(\d+)", reader.gateway.log())[1])
+        wait_for(lambda: metric(reader, "charged_memory_bytes") >= metric(reader, "index_bytes") >= loaded + 100 * 40, "both are charged")
+
+    def test_a_small_gateway_stops_catching_up_at_its_memory_limit(self):
+        writer, small = self.connect(), self.connect("--memory=64MiB")
+        for number in range(32):
+            fill(writer, bytes([number]) * 10000, 100, b"")
+        self.assertIn("memory", error_of(small.Range, key=b"a"))
+        self.assertLess(metric(small, "index_bytes"), 28 << 20)
+        self.assertEqual(metric(small, "load"), 1)
 
 
 if __name__ == "__main__":
