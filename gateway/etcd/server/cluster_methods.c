@@ -1,4 +1,5 @@
 /* The Cluster, Maintenance and Auth calls that ordinary clients make. */
+#include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/log/keyspace.h"
 #include "gateway/etcd/server/members.h"
@@ -44,7 +45,8 @@ static void handle_status(struct etcd_call *call, const void *request)
     (void)request;
     const struct etcd_keyspace *keyspace = etcd_call_keyspace(call);
     struct etcd_response_header header = header_of(call);
-    int64_t size = (int64_t)etcd_index_stored_bytes(etcd_keyspace_index(keyspace));
+    /* The size is never 0 in etcd. Tools divide by it, and JSON would omit the field. */
+    int64_t size = (int64_t)max_of(etcd_index_stored_bytes(etcd_keyspace_index(keyspace)), 1);
     struct etcd_status_response response = {
         .header = &header,
         .version = bytes_of_string(ETCD_SERVER_VERSION),

@@ -83,6 +83,12 @@ class Etcdctl(unittest.TestCase):
         self.a.etcdctl("del", "m/1")
         wait_for(lambda: mirror.etcdctl("get", "--prefix", "") == "m/2\nb", "the mirror has the changes")
 
+    def test_status_of_an_empty_keyspace_has_no_zeros(self):
+        empty = self.enterContext(Gateway(self.cluster, "--keyspace=empty"))
+        status = json.loads(empty.etcdctl("endpoint", "status", "-wjson"))[0]["Status"]
+        for field in ("dbSize", "dbSizeInUse", "leader", "raftIndex", "raftAppliedIndex", "raftTerm"):
+            self.assertGreater(status.get(field, 0), 0, field)
+
     def test_administration(self):
         self.a.etcdctl("endpoint", "health")
         self.assertIn("3.5.", self.a.etcdctl("endpoint", "status"))
