@@ -179,7 +179,8 @@ bool etcd_record_decode(struct bytes bytes, struct etcd_record *out)
         return out->key.size > 0 && value_size == 0;
     case ETCD_RECORD_GRANT:
     case ETCD_RECORD_REVOKE:
-        return out->key.size == 0 && value_size == 0 && out->lease != 0;
+    case ETCD_RECORD_DELETE_ATTACHED:
+        return out->key.size == 0 && value_size == 0 && out->lease != 0 && out->version >= 0;
     }
     return false;
 }

@@ -53,7 +53,10 @@ enum etcd_record_kind {
     ETCD_RECORD_PUT = 1,
     ETCD_RECORD_DELETE,
     ETCD_RECORD_GRANT,
-    ETCD_RECORD_REVOKE
+    ETCD_RECORD_REVOKE,
+    /* Stands for a delete of each key of a lease, in key order. The last of these *implied* deletes has
+     * this record's position. The others have the positions before it, and no rows. */
+    ETCD_RECORD_DELETE_ATTACHED,
 };
 
 struct etcd_record {
@@ -61,9 +64,12 @@ struct etcd_record {
     int64_t revision; /* GRANT, REVOKE: the keyspace's at that time */
     struct bytes key;
     int64_t create_revision;
-    int64_t version;
+    int64_t version; /* REVOKE: how many of the following positions have no rows */
     int64_t lease;
-    int64_t ttl_s; /* GRANT */
+    union {
+        int64_t ttl_s; /* GRANT */
+        int64_t tag;   /* PUT: lets its writer recognize it; the index omits it */
+    };
     uint32_t value_size;
     enum etcd_record_kind kind;
 };

@@ -14,7 +14,7 @@ struct entry {
     uint64_t end;
     int64_t revision;
     int64_t create_revision;
-    int64_t version; /* GRANT: the TTL */
+    int64_t version; /* GRANT: the TTL; DELETE: negative if it is implied */
     int64_t lease;
     uint32_t value_size;
     uint32_t key_size;

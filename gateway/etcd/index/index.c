@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { STEP_ENTRIES = 8192, STEP_LEAVES = 256, ALLOCATOR_BYTES = 16 };
+enum { STEP_ENTRIES = 8192, STEP_LEAVES = 256, ALLOCATOR_BYTES = 16, VERSION_IMPLIED = -1 };
 
 /* Only LEASE_LOG, KEYS, LEASES and ATTACHED keep their summaries current. */
 enum tree {
@@ -43,6 +43,7 @@ static const struct {
 struct etcd_index {
     struct entry_tree trees[TREE_COUNT];
     uint64_t committed; /* records from this position on are tentative */
+    uint64_t retained;  /* no dropped entry is visible from this position on */
     uint64_t entry_bytes, stored_bytes;
 };
 
@@ -138,7 +139,7 @@ static struct etcd_record record_of(const struct entry *entry)
         .revision = entry->revision,
         .key = entry_key(entry),
         .create_revision = entry->create_revision,
-        .version = is_grant ? 0 : entry->version,
+        .version = entry->kind == ETCD_RECORD_PUT ? entry->version : 0,
         .lease = entry->lease,
         .ttl_s = is_grant ? entry->version : 0,
         .value_size = entry->value_size,
@@ -218,6 +219,7 @@ static void set_end(struct etcd_index *index, struct entry *entry,
 
 void etcd_index_append(struct etcd_index *index, const struct etcd_record *record)
 {
+    ASSERT(record->kind != ETCD_RECORD_DELETE_ATTACHED);
     struct entry *entry = create_entry(index, record);
     enum tree versions = TREES_OF[entry->kind].versions;
     push(index, TREES_OF[entry->kind].log, entry);
@@ -262,12 +264,23 @@ void etcd_index_roll_back(struct etcd_index *index, uint64_t position)
 
 /* ---- history ---- */
 
-/* Changes before the result have at most this revision, and all others a higher one. */
-static uint64_t position_after(const struct etcd_index *index, int64_t revision)
+static const struct entry *last_change_up_to(const struct etcd_index *index, int64_t revision)
 {
     struct entry_probe probe = {
         .order = ENTRY_BY_REVISION, .revision = revision, .position = UINT64_MAX};
-    const struct entry *last = last_up_to(index, KEY_LOG, &probe);
+    return last_up_to(index, KEY_LOG, &probe);
+}
+
+bool etcd_index_is_implied(const struct etcd_index *index, int64_t revision)
+{
+    const struct entry *last = last_change_up_to(index, revision);
+    return last != NULL && last->revision == revision && last->version == VERSION_IMPLIED;
+}
+
+/* Changes before the result have at most this revision, and all others a higher one. */
+static uint64_t position_after(const struct etcd_index *index, int64_t revision)
+{
+    const struct entry *last = last_change_up_to(index, revision);
     return last == NULL ? 0 : last->position + 1;
 }
 
@@ -405,10 +418,13 @@ struct bytes etcd_index_count_step(const struct etcd_index *index, struct etcd_k
 
 /* ---- leases ---- */
 
-static struct reader reader_of(const struct etcd_index *index, enum etcd_view view,
-                               etcd_visit_fn visit, void *context)
+static uint64_t end_of(const struct etcd_index *index, enum etcd_view view)
 {
-    uint64_t position = view == ETCD_COMMITTED ? index->committed : UINT64_MAX;
+    return view == ETCD_COMMITTED ? index->committed : UINT64_MAX;
+}
+
+static struct reader reader_of(uint64_t position, etcd_visit_fn visit, void *context)
+{
     return (struct reader){visit, context, .position = position, .entries_left = INT64_MAX};
 }
 
@@ -431,41 +447,63 @@ bool etcd_index_lease(const struct etcd_index *index, enum etcd_view view, int64
                       struct etcd_record *out)
 {
     *out = (struct etcd_record){0};
-    read_lease(&index->trees[LEASES], id, BYTES_EMPTY, reader_of(index, view, copy_record, out));
+    read_lease(&index->trees[LEASES], id, BYTES_EMPTY,
+               reader_of(end_of(index, view), copy_record, out));
     return out->kind == ETCD_RECORD_GRANT;
 }
 
-void etcd_index_leases_from(const struct etcd_index *index, enum etcd_view view, int64_t first,
+void etcd_index_leases_from(const struct etcd_index *index, uint64_t position, int64_t first,
                             etcd_visit_fn visit, void *context)
 {
     struct entry_probe from = {BYTES_EMPTY, first, INT64_MIN, .order = ENTRY_BY_LEASE};
-    struct reader reader = reader_of(index, view, visit, context);
+    struct reader reader = reader_of(position, visit, context);
     read_tree(&index->trees[LEASES], &from, NULL, &reader);
 }
 
 void etcd_index_leases(const struct etcd_index *index, enum etcd_view view, etcd_visit_fn visit,
                        void *context)
 {
-    etcd_index_leases_from(index, view, INT64_MIN, visit, context);
+    etcd_index_leases_from(index, end_of(index, view), INT64_MIN, visit, context);
 }
 
-void etcd_index_lease_keys_from(const struct etcd_index *index, enum etcd_view view, int64_t id,
+void etcd_index_lease_keys_from(const struct etcd_index *index, uint64_t position, int64_t id,
                                 struct bytes first, etcd_visit_fn visit, void *context)
 {
-    read_lease(&index->trees[ATTACHED], id, first, reader_of(index, view, visit, context));
+    read_lease(&index->trees[ATTACHED], id, first, reader_of(position, visit, context));
 }
 
 void etcd_index_lease_keys(const struct etcd_index *index, enum etcd_view view, int64_t id,
                            etcd_visit_fn visit, void *context)
 {
-    etcd_index_lease_keys_from(index, view, id, BYTES_EMPTY, visit, context);
+    etcd_index_lease_keys_from(index, end_of(index, view), id, BYTES_EMPTY, visit, context);
+}
+
+uint64_t etcd_index_lease_key_count(const struct etcd_index *index, int64_t id)
+{
+    int64_t total = 0;
+    struct reader reader = reader_of(UINT64_MAX, NULL, NULL);
+    reader.total = &total;
+    read_lease(&index->trees[ATTACHED], id, BYTES_EMPTY, reader);
+    return (uint64_t)total;
+}
+
+void etcd_index_append_implied(struct etcd_index *index, const struct etcd_record *record)
+{
+    struct etcd_record put = {0};
+    etcd_index_lease_keys(index, ETCD_TENTATIVE, record->lease, copy_record, &put);
+    ASSERT(put.kind == ETCD_RECORD_PUT);
+    etcd_index_append(index, &(struct etcd_record){.position = record->position,
+                                                   .revision = record->revision,
+                                                   .key = put.key,
+                                                   .version = VERSION_IMPLIED,
+                                                   .kind = ETCD_RECORD_DELETE});
 }
 
 void etcd_index_grants(const struct etcd_index *index, uint64_t position, etcd_visit_fn visit,
                        void *context)
 {
     struct entry_probe from = {.order = ENTRY_BY_POSITION, .position = position};
-    struct reader reader = reader_of(index, ETCD_COMMITTED, visit, context);
+    struct reader reader = reader_of(index->committed, visit, context);
     read_tree(&index->trees[LEASE_LOG], &from, NULL, &reader);
 }
 
@@ -488,10 +526,17 @@ void etcd_index_garbage(const struct etcd_index *index, int64_t compacted, uint6
     list_dead(&index->trees[DEAD_LEASES], position, &listing);
     /* A watch may start at `compacted`. Deletes go last, or the puts before them would reappear. */
     listing.revision_end = compacted;
-    list_dead(&index->trees[DEAD_PUTS], min_of(position, position_after(index, compacted)),
+    /* Only its put stores the key of an implied delete, so both go together. */
+    int64_t superseded = compacted - etcd_index_is_implied(index, compacted);
+    list_dead(&index->trees[DEAD_PUTS], min_of(position, position_after(index, superseded)),
               &listing);
     list_dead(&index->trees[DELETES], min_of(position, etcd_index_position_of(index, compacted)),
               &listing);
+}
+
+bool etcd_index_retains(const struct etcd_index *index, uint64_t position)
+{
+    return position >= index->retained;
 }
 
 void etcd_index_drop(struct etcd_index *index, uint64_t position)
@@ -501,6 +546,7 @@ void etcd_index_drop(struct etcd_index *index, uint64_t position)
         struct entry *entry = last_up_to(index, log, &probe);
         if (entry != NULL && entry->position == position) {
             ASSERT_CMP(entry->end, <, index->committed);
+            index->retained = max_of(index->retained, entry->end + 1);
             unlink_entry(index, entry);
             free(entry);
             return;

@@ -24,6 +24,10 @@ etcd_index_stored_bytes(const struct etcd_index *index); /* keys and values of a
 /* Copies the record. Positions must rise, and revisions must not fall. Earlier records of its key or
  * lease may be missing. It is *tentative* until it is committed or rolled back. */
 void etcd_index_append(struct etcd_index *index, const struct etcd_record *record);
+/* Appends an implied delete of the first key of `record->lease`, at the record's position and revision. */
+void etcd_index_append_implied(struct etcd_index *index, const struct etcd_record *record);
+/* Whether the revision consists of implied deletes. Only a compaction above it frees their puts. */
+bool etcd_index_is_implied(const struct etcd_index *index, int64_t revision);
 /* Commits the records before `position`. */
 void etcd_index_commit(struct etcd_index *index, uint64_t position);
 /* Removes the tentative records from `position` on. Each takes about as long as its append. */
@@ -67,11 +71,16 @@ void etcd_index_leases(const struct etcd_index *index, enum etcd_view view, etcd
 /* In key order. */
 void etcd_index_lease_keys(const struct etcd_index *index, enum etcd_view view, int64_t id,
                            etcd_visit_fn visit, void *context);
-/* To continue a visit that has stopped. Both include `first`. Leases are in the order of their IDs. */
-void etcd_index_leases_from(const struct etcd_index *index, enum etcd_view view, int64_t first,
+/* In the tentative view. Takes logarithmic time. */
+uint64_t etcd_index_lease_key_count(const struct etcd_index *index, int64_t id);
+/* For a visit in steps. Both read the state before `position`, and include `first`. Leases are in the
+ * order of their IDs. */
+void etcd_index_leases_from(const struct etcd_index *index, uint64_t position, int64_t first,
                             etcd_visit_fn visit, void *context);
-void etcd_index_lease_keys_from(const struct etcd_index *index, enum etcd_view view, int64_t id,
+void etcd_index_lease_keys_from(const struct etcd_index *index, uint64_t position, int64_t id,
                                 struct bytes first, etcd_visit_fn visit, void *context);
+/* False: etcd_index_drop may have freed a part of that state. */
+bool etcd_index_retains(const struct etcd_index *index, uint64_t position);
 /* The committed, unrevoked grants from `position` on, in their order. */
 void etcd_index_grants(const struct etcd_index *index, uint64_t position, etcd_visit_fn visit,
                        void *context);

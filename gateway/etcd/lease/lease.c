@@ -9,7 +9,7 @@
 #define TTL_S_MIN INT64_C(2)
 #define TTL_S_MAX INT64_C(9000000000)
 
-enum { STEP_BYTES = 256 * 1024 };
+enum { STEP_BYTES = 256 * 1024, LIST_ATTEMPTS_MAX = 8 };
 
 bool etcd_lease_exists(const struct etcd_keyspace *keyspace, int64_t id)
 {
@@ -106,8 +106,8 @@ static void handle_revoke(struct etcd_call *call, const void *request)
 
 /* ---- time to live and list ---- */
 
-/* The reply is encoded in steps, since concatenated messages merge. A list that takes several steps
- * has every item that existed throughout. */
+/* The reply is encoded in steps, since concatenated messages merge. All steps read the same
+ * position of the log. */
 struct query {
     struct etcd_call *call;
     const struct etcd_lease_time_to_live_request *request; /* NULL: list the leases */
@@ -149,16 +149,16 @@ static bool list_key(void *context, const struct etcd_record *put)
     return !query->has_more;
 }
 
-static void list_step(struct query *query)
+static void list_step(struct query *query, uint64_t position)
 {
     const struct etcd_index *index = etcd_keyspace_index(query->row.keyspace);
     query->step_end = query->reply.size + STEP_BYTES;
     query->has_more = false;
     if (query->request == NULL) {
-        etcd_index_leases_from(index, ETCD_COMMITTED, query->next_id, list_lease, query);
+        etcd_index_leases_from(index, position, query->next_id, list_lease, query);
     } else {
-        etcd_index_lease_keys_from(index, ETCD_COMMITTED, query->request->id,
-                                   buf_view(&query->next_key), list_key, query);
+        etcd_index_lease_keys_from(index, position, query->request->id, buf_view(&query->next_key),
+                                   list_key, query);
     }
 }
 
@@ -199,24 +199,38 @@ static void end_query(struct query *query, enum etcd_error error)
     free(query);
 }
 
+/* Suspends. ETCD_COMPACTED: a sweep, reload or restore has removed the state that it was reading. */
+static enum etcd_error encode_reply(struct query *query, struct charge *charge)
+{
+    const struct etcd_keyspace *keyspace = query->row.keyspace;
+    const struct etcd_index *index = etcd_keyspace_index(keyspace);
+    const struct etcd_head head = *etcd_keyspace_head(keyspace);
+    buf_clear(&query->reply);
+    buf_clear(&query->next_key);
+    query->next_id = INT64_MIN;
+    enum etcd_error error = etcd_keyspace_health(keyspace);
+    for (query->has_more = begin_reply(query); query->has_more && error == ETCD_OK;
+         fiber_yield_if_due()) {
+        if (etcd_keyspace_head(keyspace)->epoch != head.epoch ||
+            etcd_keyspace_index(keyspace) != index || !etcd_index_retains(index, head.position)) {
+            return ETCD_COMPACTED;
+        }
+        list_step(query, head.position);
+        error = charge_request(charge, query->reply.size) ? ETCD_OK : ETCD_NO_MEMORY;
+    }
+    return error;
+}
+
 static void run_query(void *context)
 {
     struct query *query = context;
     struct charge charge = {budget_client_memory(), etcd_call_account(query->call), 0};
-    const struct etcd_keyspace *keyspace = query->row.keyspace;
-    uint64_t epoch = etcd_keyspace_head(keyspace)->epoch;
-    enum etcd_error error = etcd_keyspace_health(keyspace);
-    for (query->has_more = begin_reply(query); query->has_more && error == ETCD_OK;
-         fiber_yield_if_due()) {
-        list_step(query);
-        error = charge_request(&charge, query->reply.size) ? ETCD_OK : ETCD_NO_MEMORY;
+    enum etcd_error error = ETCD_COMPACTED;
+    for (int i = 0; i < LIST_ATTEMPTS_MAX && error == ETCD_COMPACTED; i++) {
+        error = encode_reply(query, &charge);
     }
     charge_release(&charge);
-    /* A restore may have emptied the index since the sync. */
-    if (error == ETCD_OK && etcd_keyspace_head(keyspace)->epoch != epoch) {
-        error = ETCD_RESTORING;
-    }
-    end_query(query, error);
+    end_query(query, error == ETCD_COMPACTED ? ETCD_TOO_MANY_REQUESTS : error);
 }
 
 static void on_synced(void *context, enum etcd_error error)
@@ -245,7 +259,6 @@ static struct query *query_create(struct etcd_call *call)
     *query = (struct query){
         .call = call,
         .row = {.keyspace = etcd_call_keyspace(call), .done = on_row_read, .context = query},
-        .next_id = INT64_MIN,
     };
     return query;
 }

@@ -1,14 +1,13 @@
 /* The calls of the Lock and Election services that write. A candidate is the key "NAME/LEASE", with
  * the lease in hexadecimal, as in the recipes of etcd's clients. */
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/common/runtime/loop.h"
 #include "gateway/etcd/lease/lease.h"
 #include "gateway/etcd/lock/waiter.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
-enum { DEFAULT_TTL_S = 60, WITHDRAW_MS_MAX = 60000 };
+enum { DEFAULT_TTL_S = 60 };
 #define LEASE_TEXT_BYTES sizeof("-8000000000000000")
 
 struct candidate {
@@ -18,18 +17,18 @@ struct candidate {
     int64_t requested_lease, lease;
     int64_t create_revision;
     int64_t revision; /* after this call's write */
+    int64_t tag;      /* of that write, while its outcome is unknown */
     bool is_election;
-    bool has_waited;
+    bool has_waited; /* since that write */
 };
 
 static enum etcd_error run_write(struct candidate *candidate,
                                  enum etcd_error (*evaluate)(void *, struct etcd_batch *))
 {
-    return etcd_write_run(
-        candidate->waiter.keyspace,
-        &(struct etcd_write){.evaluate = evaluate,
-                             .context = candidate,
-                             .account = etcd_call_account(candidate->waiter.call)});
+    return etcd_write_run(candidate->waiter.keyspace,
+                          &(struct etcd_write){.evaluate = evaluate,
+                                               .context = candidate,
+                                               .account = candidate->waiter.charge.account});
 }
 
 /* Zeroed if the key is absent. */
@@ -91,32 +90,60 @@ static enum etcd_error evaluate_entry(void *context, struct etcd_batch *batch)
         return ETCD_LEASE_NOT_FOUND;
     }
     make_key(candidate);
-    etcd_batch_put(batch, candidate->key, candidate->value, candidate->lease);
+    candidate->has_waited = false;
+    candidate->tag =
+        etcd_batch_put_tagged(batch, candidate->key, candidate->value, candidate->lease);
     candidate->revision = etcd_batch_revision(batch);
     candidate->create_revision = record_at(candidate, candidate->revision).create_revision;
     return ETCD_OK;
 }
 
+/* Suspends. Whether an earlier call with this key may have acquired the lock. */
+static bool may_be_held(struct candidate *candidate)
+{
+    struct waiter *waiter = &candidate->waiter;
+    return !candidate->has_waited && candidate->create_revision != candidate->revision &&
+           (!waiter_find(waiter, candidate->revision, candidate->create_revision) ||
+            waiter->found.revision == 0);
+}
+
+/* A put with an unknown outcome may still land, unless this commit comes first. If it was lost, the
+ * client's retry may have got the same revision, so only the tag tells them apart. */
 static enum etcd_error evaluate_withdrawal(void *context, struct etcd_batch *batch)
 {
     struct candidate *candidate = context;
-    if (record_at(candidate, etcd_batch_revision(batch)).revision == candidate->revision) {
+    if (candidate->tag != 0) {
+        etcd_batch_fence(batch);
+    }
+    const struct etcd_record put = record_at(candidate, etcd_batch_revision(batch));
+    if (put.revision != candidate->revision) {
+        return ETCD_OK;
+    }
+    int64_t tag = 0;
+    enum etcd_error error =
+        candidate->tag != 0 ? etcd_batch_read_tag(batch, put.position, &tag) : ETCD_OK;
+    if (error == ETCD_OK && tag == candidate->tag && !may_be_held(candidate)) {
         etcd_batch_delete(batch, candidate->key);
     }
-    return ETCD_OK;
+    return error;
 }
 
-/* A call that was repeated by the lock's holder must not release it. */
+static bool must_retry_withdrawal(enum etcd_error error)
+{
+    return etcd_error_is_transient(error) || error == ETCD_COMPACTED || error == ETCD_NO_SPACE;
+}
+
+/* A client that still waits gets its error first. A canceled call stays open for one attempt, so that a
+ * shutdown waits for it. */
 static void withdraw(struct candidate *candidate, enum etcd_error error)
 {
-    uint64_t deadline_ms = loop_monotonic_ms() + WITHDRAW_MS_MAX;
-    if (candidate->has_waited || candidate->create_revision == candidate->revision) {
-        while (etcd_error_is_transient(run_write(candidate, evaluate_withdrawal)) &&
-               loop_monotonic_ms() < deadline_ms) {
-            fiber_sleep_ms(RETRY_DELAY_MS);
-        }
+    struct waiter *waiter = &candidate->waiter;
+    bool is_due = !etcd_call_is_canceled(waiter->call) ||
+                  must_retry_withdrawal(run_write(candidate, evaluate_withdrawal));
+    waiter_end(waiter, lock_status_of(error));
+    while (is_due && must_retry_withdrawal(run_write(candidate, evaluate_withdrawal))) {
+        fiber_sleep_ms(RETRY_DELAY_MS);
     }
-    waiter_end(&candidate->waiter, lock_status_of(error));
 }
 
 static void report_acquired(struct candidate *candidate, int64_t revision)
@@ -166,10 +193,11 @@ static void step_acquire(struct waiter *waiter)
     bool is_first = candidate->revision == 0;
     enum etcd_error error = is_first ? run_write(candidate, evaluate_entry) : waiter_sync(waiter);
     if (error == ETCD_OK) {
+        candidate->tag = 0;
         try_to_acquire(candidate);
-    } else if (is_first) {
+    } else if (is_first && (error != ETCD_TIMEOUT || candidate->revision == 0)) {
         waiter_end(waiter, lock_status_of(error));
-    } else if (etcd_error_is_transient(error)) {
+    } else if (!is_first && etcd_error_is_transient(error)) {
         fiber_sleep_ms(RETRY_DELAY_MS);
     } else {
         withdraw(candidate, error);

@@ -2,7 +2,13 @@
 
 #include "base/min_max.h"
 
-enum { CHUNK_BYTES = 16 * 1024 };
+enum {
+    CHUNK_BYTES = 16 * 1024,
+    TAG_BITS = 50, /* a record's TTL, whose field it shares, is limited */
+    /* A revocation whose deletes would store more uses implied deletes. */
+    REVOCATION_BYTES_MAX = 16 * 1024,
+    DELETE_OVERHEAD_BYTES = 64,
+};
 
 /* Moves the contents of `scratch` to memory that lives as long as the batch. */
 static struct bytes keep(struct etcd_batch *batch)
@@ -81,7 +87,7 @@ void etcd_batch__deinit(struct etcd_batch *batch)
 bool etcd_batch__has_changes(const struct etcd_batch *batch)
 {
     const struct etcd_head *old = &batch->keyspace->head;
-    return batch->steps.count > 1 || batch->head.revision != old->revision ||
+    return batch->is_fence || batch->steps.count > 1 || batch->head.revision != old->revision ||
            batch->head.compacted != old->compacted ||
            batch->head.importing_from != old->importing_from;
 }
@@ -199,7 +205,8 @@ static void add_record(struct etcd_batch *batch, struct etcd_record record, stru
     etcd_index_append(batch->keyspace->index, &record);
 }
 
-void etcd_batch_put(struct etcd_batch *batch, struct bytes key, struct bytes value, int64_t lease)
+static void put(struct etcd_batch *batch, struct bytes key, struct bytes value, int64_t lease,
+                int64_t tag)
 {
     take_revision(batch);
     struct etcd_record old;
@@ -209,8 +216,44 @@ void etcd_batch_put(struct etcd_batch *batch, struct bytes key, struct bytes val
                                        .create_revision =
                                            exists ? old.create_revision : batch->head.revision,
                                        .version = exists ? old.version + 1 : 1,
-                                       .lease = lease};
+                                       .lease = lease,
+                                       .tag = tag};
     add_record(batch, record, value);
+}
+
+void etcd_batch_put(struct etcd_batch *batch, struct bytes key, struct bytes value, int64_t lease)
+{
+    put(batch, key, value, lease, 0);
+}
+
+int64_t etcd_batch_put_tagged(struct etcd_batch *batch, struct bytes key, struct bytes value,
+                              int64_t lease)
+{
+    int64_t tag = (int64_t)(etcd_log__random() % (UINT64_C(1) << TAG_BITS));
+    put(batch, key, value, lease, tag);
+    return tag;
+}
+
+enum etcd_error etcd_batch_read_tag(struct etcd_batch *batch, uint64_t position, int64_t *tag)
+{
+    struct etcd_keyspace *keyspace = batch->keyspace;
+    *tag = 0;
+    if (position >= keyspace->head.position) {
+        return ETCD_OK;
+    }
+    struct etcd_row row = {.number = position};
+    struct etcd_record record;
+    enum etcd_error error = etcd_log__fetch(keyspace, ETCD_ROW_RECORD, &row, 1, keyspace->version);
+    if (error == ETCD_OK && etcd_record_decode(blob_view(row.blob), &record)) {
+        *tag = record.tag;
+    }
+    blob_unref(row.blob);
+    return error;
+}
+
+void etcd_batch_fence(struct etcd_batch *batch)
+{
+    batch->is_fence = true;
 }
 
 void etcd_batch_delete(struct etcd_batch *batch, struct bytes key)
@@ -235,6 +278,11 @@ void etcd_batch_set_importing(struct etcd_batch *batch, uint64_t source_id)
 void etcd_batch_compact(struct etcd_batch *batch, int64_t revision)
 {
     batch->head.compacted = revision;
+    /* Only a later compaction frees these keys, and a full quota may admit no other revision. */
+    if (revision == batch->head.revision &&
+        etcd_index_is_implied(batch->keyspace->index, revision)) {
+        take_revision(batch);
+    }
 }
 
 void etcd_batch_grant(struct etcd_batch *batch, int64_t id, int64_t ttl_s)
@@ -252,6 +300,46 @@ static bool take_key(void *key, const struct etcd_record *record)
     return false;
 }
 
+static bool add_delete_bytes(void *context, const struct etcd_record *record)
+{
+    size_t *bytes = context;
+    *bytes += record->key.size + DELETE_OVERHEAD_BYTES;
+    return *bytes <= REVOCATION_BYTES_MAX;
+}
+
+static void revoke_with_rows(struct etcd_batch *batch, int64_t id)
+{
+    const struct etcd_index *index = batch->keyspace->index;
+    for (uint64_t left = etcd_index_lease_key_count(index, id); left > 0; left--) {
+        struct bytes key = BYTES_EMPTY;
+        etcd_index_lease_keys(index, ETCD_TENTATIVE, id, take_key, &key);
+        struct blob *copy = blob_copy(key);
+        etcd_batch_delete(batch, blob_view(copy));
+        blob_unref(copy);
+    }
+    add_record(batch, (struct etcd_record){.kind = ETCD_RECORD_REVOKE, .lease = id}, BYTES_EMPTY);
+}
+
+/* Writes two small rows for any number of keys, so no lease outgrows a transaction or the overdraft. */
+static void revoke_with_implied_deletes(struct etcd_batch *batch, int64_t id)
+{
+    struct etcd_index *index = batch->keyspace->index;
+    int64_t count = (int64_t)etcd_index_lease_key_count(index, id);
+    take_revision(batch);
+    add_record(batch,
+               (struct etcd_record){.kind = ETCD_RECORD_REVOKE, .lease = id, .version = count - 1},
+               BYTES_EMPTY);
+    struct etcd_record record = {
+        .kind = ETCD_RECORD_DELETE_ATTACHED, .lease = id, .revision = batch->head.revision};
+    for (int64_t i = 0; i < count; i++) {
+        record.position = batch->head.position++;
+        etcd_index_append_implied(index, &record);
+        fiber_yield_if_due();
+    }
+    etcd_record_encode(&record, &batch->scratch);
+    etcd_batch__step(batch, TXN_PUT, ETCD_ROW_RECORD, record.position, keep(batch));
+}
+
 void etcd_batch_revoke(struct etcd_batch *batch, int64_t id, bool if_expired)
 {
     const struct etcd_index *index = batch->keyspace->index;
@@ -265,19 +353,12 @@ void etcd_batch_revoke(struct etcd_batch *batch, int64_t id, bool if_expired)
         }
         etcd_batch__step(batch, TXN_IF_VERSION, ETCD_ROW_LEASE, (uint64_t)id, BYTES_EMPTY);
     }
-    struct buf last = {0};
-    for (;;) {
-        struct bytes key = BYTES_EMPTY;
-        etcd_index_lease_keys_from(index, ETCD_TENTATIVE, id, buf_view(&last), take_key, &key);
-        if (key.size == 0) {
-            break;
-        }
-        buf_clear(&last);
-        buf_append_bytes(&last, key);
-        etcd_batch_delete(batch, buf_view(&last));
-        fiber_yield_if_due();
+    size_t bytes = 0;
+    etcd_index_lease_keys(index, ETCD_TENTATIVE, id, add_delete_bytes, &bytes);
+    if (bytes > REVOCATION_BYTES_MAX) {
+        revoke_with_implied_deletes(batch, id);
+    } else {
+        revoke_with_rows(batch, id);
     }
-    buf_deinit(&last);
-    add_record(batch, (struct etcd_record){.kind = ETCD_RECORD_REVOKE, .lease = id}, BYTES_EMPTY);
     etcd_batch__step(batch, TXN_DELETE, ETCD_ROW_LEASE, (uint64_t)id, BYTES_EMPTY);
 }

@@ -15,6 +15,7 @@ struct etcd_batch {
     struct charge memory;
     size_t bytes;
     size_t growth_count; /* puts and grants */
+    bool is_fence;
     /* Of the write that is being evaluated: */
     enum etcd_error error;
     bool has_revision;

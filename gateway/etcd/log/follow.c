@@ -21,7 +21,27 @@ struct appender {
     int64_t revision; /* of the last record */
     int64_t revision_max;
     uint64_t bytes_max;
+    uint64_t position;      /* after the last record */
+    uint64_t rowless_count; /* positions that follow it */
+    bool is_on_loop;
 };
+
+/* A sweep may have removed the first puts, together with their implied deletes. */
+static enum etcd_error append_implied(struct appender *appender, struct etcd_record record)
+{
+    uint64_t end = record.position + 1;
+    uint64_t count = etcd_index_lease_key_count(appender->index, record.lease);
+    if (count > end - appender->position) {
+        return ETCD_CORRUPT;
+    }
+    for (record.position = end - count; record.position < end; record.position++) {
+        etcd_index_append_implied(appender->index, &record);
+        if (appender->is_on_loop) {
+            fiber_yield_if_due();
+        }
+    }
+    return ETCD_OK;
+}
 
 /* Any thread. */
 static enum etcd_error append(struct appender *appender, uint64_t position, struct bytes row)
@@ -36,8 +56,15 @@ static enum etcd_error append(struct appender *appender, uint64_t position, stru
     }
     record.position = position;
     appender->revision = record.revision;
-    etcd_index_append(appender->index, &record);
-    return ETCD_OK;
+    enum etcd_error error = ETCD_OK;
+    if (record.kind == ETCD_RECORD_DELETE_ATTACHED) {
+        error = append_implied(appender, record);
+    } else {
+        etcd_index_append(appender->index, &record);
+    }
+    appender->position = position + 1;
+    appender->rowless_count = record.kind == ETCD_RECORD_REVOKE ? (uint64_t)record.version : 0;
+    return error;
 }
 
 void etcd_log__roll_back(struct etcd_index *index, uint64_t position, uint64_t end)
@@ -50,6 +77,25 @@ void etcd_log__roll_back(struct etcd_index *index, uint64_t position, uint64_t e
 }
 
 /* ---- catching up ---- */
+
+/* Lowers *count to the rows before the first missing one, which may be that of an implied delete. */
+static enum etcd_error fetch_records(struct etcd_keyspace *keyspace, struct etcd_row *rows,
+                                     size_t *count, uint64_t version)
+{
+    enum etcd_error error = etcd_log__fetch(keyspace, ETCD_ROW_RECORD, rows, *count, version);
+    if (error != ETCD_COMPACTED || rows[0].version == 0 ||
+        !etcd_log__is_in_epoch(&keyspace->seen, keyspace->head.epoch)) {
+        return error;
+    }
+    size_t present = 0;
+    while (present < *count && rows[present].version != 0) {
+        present++;
+    }
+    while (*count > present) {
+        blob_unref(rows[--*count].blob);
+    }
+    return ETCD_OK;
+}
 
 /* Appends the record at *position if it is cached, and otherwise one round of gets. */
 static enum etcd_error append_some(struct etcd_keyspace *keyspace,
@@ -66,10 +112,10 @@ static enum etcd_error append_some(struct etcd_keyspace *keyspace,
     size_t count = min_of(target->head.position - *position, ETCD_GETS_MAX);
     struct etcd_row *rows = mem_calloc(count, sizeof(*rows));
     for (size_t i = 0; i < count; i++) {
-        rows[i] = (struct etcd_row){.number = (*position)++, .size_max = USUAL_RECORD_BYTES};
+        rows[i] = (struct etcd_row){.number = *position + i, .size_max = USUAL_RECORD_BYTES};
     }
-    enum etcd_error error =
-        etcd_log__fetch(keyspace, ETCD_ROW_RECORD, rows, count, target->version);
+    enum etcd_error error = fetch_records(keyspace, rows, &count, target->version);
+    *position += count;
     for (size_t i = 0; i < count; i++, key.position++) {
         if (error == ETCD_OK && rows[i].blob == NULL) {
             rows[i] = (struct etcd_row){.number = key.position};
@@ -94,14 +140,16 @@ static enum etcd_error catch_up(struct etcd_keyspace *keyspace, const struct etc
         target->head.revision < keyspace->head.revision) {
         return ETCD_CORRUPT;
     }
-    struct appender appender = {keyspace->index, keyspace->head.revision, target->head.revision,
-                                etcd_log__load_bytes_max(keyspace)};
+    struct appender appender = {keyspace->index,         keyspace->head.revision,
+                                target->head.revision,   etcd_log__load_bytes_max(keyspace),
+                                keyspace->head.position, .is_on_loop = true};
     for (uint64_t position = keyspace->head.position; position < target->head.position;) {
         enum etcd_error error = append_some(keyspace, target, &appender, &position);
         if (error != ETCD_OK) {
             etcd_log__roll_back(keyspace->index, keyspace->head.position, position);
             return error;
         }
+        position += appender.rowless_count;
         fiber_yield_if_due();
     }
     etcd_log__publish(keyspace, &target->head, target->version);

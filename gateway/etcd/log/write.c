@@ -177,7 +177,7 @@ static void refuse(struct attempt *attempt, enum etcd_error error)
     } else {
         fail_all(attempt, error);
     }
-    if (error == ETCD_REQUEST_TOO_LARGE) { /* no client hears of a lease that cannot expire */
+    if (error == ETCD_REQUEST_TOO_LARGE) {
         LOG_WARN_LIMITED("etcd.unavailable",
                          "keyspace=%s why=\"a revision is too large for the cluster\"",
                          keyspace->name);

@@ -37,6 +37,16 @@ void etcd_batch_grant(struct etcd_batch *batch, int64_t id, int64_t ttl_s);
 /* Also deletes its keys. With `if_expired`, the write fails with ETCD_LEASE_EXISTS if the lease's row exists. */
 void etcd_batch_revoke(struct etcd_batch *batch, int64_t id, bool if_expired);
 
+/* ---- for a writer that must resolve ETCD_TIMEOUT ---- */
+
+/* Also returns a random tag, which it stores with the put. */
+int64_t etcd_batch_put_tagged(struct etcd_batch *batch, struct bytes key, struct bytes value,
+                              int64_t lease);
+/* Suspends. Reads the tag of a committed put; a tentative one gives 0. ETCD_COMPACTED: try again. */
+enum etcd_error etcd_batch_read_tag(struct etcd_batch *batch, uint64_t position, int64_t *tag);
+/* Commits the batch even if it has no changes. After that, no earlier commit can land. */
+void etcd_batch_fence(struct etcd_batch *batch);
+
 /* ---- for the importer ---- */
 
 /* The keyspace, and this write's further changes, get this revision, unless it is below the current one. */

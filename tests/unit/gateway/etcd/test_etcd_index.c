@@ -153,7 +153,8 @@ static void check_leases(struct model *model, enum etcd_view view)
             collect(&expected, keys[i]);
         }
     }
-    etcd_index_lease_keys_from(model->index, view, id, key_at(first), collect, &found);
+    uint64_t position = view == ETCD_COMMITTED ? model->committed : model->log.count;
+    etcd_index_lease_keys_from(model->index, position, id, key_at(first), collect, &found);
     assert_same(&found, &expected);
 }
 
