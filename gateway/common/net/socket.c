@@ -22,6 +22,7 @@ enum {
     KEEPALIVE_PROBES = 3,
     TLS_STATE_BYTES = 16 * 1024,
     TLS_BUFFER_BYTES = 17 * 1024,
+    TLS_CORK_BYTES_MIN = 32 * 1024,
     TLS_HANDSHAKE_BYTES = 64 * 1024,
     TLS_TURN_BYTES_MAX = 1024 * 1024, /* encrypted before the other clients get a turn */
 };
@@ -159,6 +160,11 @@ static size_t write_tls(struct client_socket *socket, struct bytes bytes)
 {
     size_t total = 0;
     socket->full = false;
+    /* OpenSSL writes each record separately, and each would become a segment that wakes the peer. */
+    bool corks = bytes.size > TLS_CORK_BYTES_MIN;
+    if (corks) {
+        set_option(socket->fd, IPPROTO_TCP, TCP_CORK, 1);
+    }
     while (total < bytes.size && !socket->full) {
         size_t count = 0;
         ERR_clear_error();
@@ -170,6 +176,9 @@ static size_t write_tls(struct client_socket *socket, struct bytes bytes)
         }
         total += count;
         socket->full = total >= TLS_TURN_BYTES_MAX && total < bytes.size;
+    }
+    if (corks) {
+        set_option(socket->fd, IPPROTO_TCP, TCP_CORK, 0);
     }
     count_tls_output(socket);
     return total;

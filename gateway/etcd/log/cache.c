@@ -8,7 +8,8 @@
 #include <sys/queue.h>
 
 enum {
-    USUAL_BYTES = 256 * 1024 * 1024,
+    SHARES = 3,
+    SHARE_BYTES_MAX = 256 * 1024 * 1024,
     ENTRY_OVERHEAD_BYTES = 160,
     BYTES_PER_BUCKET = 512,
     SECOND_CHANCES_MAX = 16, /* for one insertion */
@@ -30,10 +31,16 @@ static struct cached_row **buckets;
 static size_t bucket_count;
 static size_t used_bytes;
 
+/* It is the gateway's only cache, so it takes the shares of several. */
+static size_t capacity_bytes(void)
+{
+    return SHARES * accounting_cache_bytes(SHARE_BYTES_MAX);
+}
+
 static struct cached_row **slot_of(struct etcd_cache_key key)
 {
     if (buckets == NULL) {
-        bucket_count = accounting_cache_bytes(USUAL_BYTES) / BYTES_PER_BUCKET + 1;
+        bucket_count = capacity_bytes() / BYTES_PER_BUCKET + 1;
         buckets = mem_calloc(bucket_count, sizeof(void *));
     }
     struct cached_row **slot = &buckets[(key.epoch + key.position) % bucket_count];
