@@ -278,11 +278,6 @@ void etcd_batch_set_importing(struct etcd_batch *batch, uint64_t source_id)
 void etcd_batch_compact(struct etcd_batch *batch, int64_t revision)
 {
     batch->head.compacted = revision;
-    /* Only a later compaction frees these keys, and a full quota may admit no other revision. */
-    if (revision == batch->head.revision &&
-        etcd_index_is_implied(batch->keyspace->index, revision)) {
-        take_revision(batch);
-    }
 }
 
 void etcd_batch_grant(struct etcd_batch *batch, int64_t id, int64_t ttl_s)

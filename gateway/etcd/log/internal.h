@@ -79,7 +79,8 @@ struct etcd_keyspace {
     struct wait_queue read_ahead_done;
 
     bool is_loaded, was_opened, is_syncing, is_watching, is_reading_ahead;
-    bool is_resting; /* a commit without writes has failed since the last tick */
+    bool has_noted_full; /* since the last tick */
+    bool is_resting;     /* a commit without writes has failed since the last tick */
 };
 
 static inline struct etcd_cache_key etcd_log__cache_key(const struct etcd_keyspace *keyspace,
@@ -115,6 +116,7 @@ struct etcd_awaited {
     enum etcd_error error;
 };
 void etcd_log__wake(void *awaited, enum etcd_error error);
+void etcd_log__ignore(void *context, enum etcd_error error);
 
 /* ---- feed.c ---- */
 /* Starts the watch, unless it is running. */
@@ -146,6 +148,8 @@ bool etcd_sweep_is_due(const struct etcd_keyspace *keyspace);
 bool etcd_sweep_is_pending(const struct etcd_keyspace *keyspace);
 /* Whether the next commit should carry no writes, so that the sweep keeps up with them. */
 bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace);
+/* Call it after a write was refused for lack of space or memory. */
+void etcd_sweep_note_full(struct etcd_keyspace *keyspace);
 /* Adds deletions to the batch's free steps. */
 void etcd_sweep_add(struct etcd_batch *batch, bool has_writes);
 /* Suspends. Removes what any gateway has swept from the index. */

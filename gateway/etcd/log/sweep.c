@@ -47,6 +47,27 @@ void etcd_sweep_tick(struct etcd_keyspace *keyspace)
     memmove(limits, limits + 1, (ETCD_SWEEP_DELAY_TICKS - 1) * sizeof(*limits));
     limits[ETCD_SWEEP_DELAY_TICKS - 1] =
         (struct etcd_sweep_limit){keyspace->head.compacted, keyspace->head.position};
+    keyspace->has_noted_full = false;
+}
+
+static enum etcd_error add_empty_revision(void *unused, struct etcd_batch *batch)
+{
+    (void)unused;
+    if (etcd_index_is_implied(batch->keyspace->index, batch->head.revision)) {
+        etcd_batch_raise(batch, batch->head.revision + 1);
+    }
+    return ETCD_OK;
+}
+
+/* Only a compaction above implied deletes frees their keys, and no put can create that revision. */
+void etcd_sweep_note_full(struct etcd_keyspace *keyspace)
+{
+    if (!keyspace->has_noted_full &&
+        etcd_index_is_implied(keyspace->index, keyspace->head.revision)) {
+        keyspace->has_noted_full = true;
+        etcd_write_start(keyspace, &(struct etcd_write){.evaluate = add_empty_revision,
+                                                        .done = etcd_log__ignore});
+    }
 }
 
 bool etcd_sweep_is_due(const struct etcd_keyspace *keyspace)

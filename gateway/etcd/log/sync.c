@@ -154,7 +154,7 @@ enum etcd_error etcd_keyspace_await_sync(struct etcd_keyspace *keyspace)
     return awaited.error;
 }
 
-static void ignore(void *context, enum etcd_error error)
+void etcd_log__ignore(void *context, enum etcd_error error)
 {
     (void)context;
     (void)error;
@@ -163,6 +163,6 @@ static void ignore(void *context, enum etcd_error error)
 void etcd_log__poll(struct etcd_keyspace *keyspace)
 {
     if (keyspace->syncs.list.count == 0) {
-        etcd_keyspace_sync(keyspace, ignore, NULL);
+        etcd_keyspace_sync(keyspace, etcd_log__ignore, NULL);
     }
 }

@@ -306,10 +306,16 @@ static void run_attempt(struct etcd_keyspace *keyspace)
             ARRAY_PUSH(&keyspace->retries, attempt.writes.items[i]);
         }
     }
+    bool is_full = false;
     for (size_t i = 0; i < attempt.writes.count; i++) {
-        if (!attempt.writes.items[i]->retries) {
-            finish(attempt.writes.items[i], attempt.writes.items[i]->result);
+        struct pending *pending = attempt.writes.items[i];
+        if (!pending->retries) {
+            is_full |= pending->result == ETCD_NO_SPACE || pending->result == ETCD_NO_MEMORY;
+            finish(pending, pending->result);
         }
+    }
+    if (is_full) {
+        etcd_sweep_note_full(keyspace);
     }
     ARRAY_DEINIT(&attempt.writes);
 }

@@ -7,8 +7,8 @@ import etcd_client
 import etcd_gateway
 import grpc
 
-# etcd's sort is stable only up to 12 keys.
-KEYS = [b"\0", b"a", b"a\0", b"a/1", b"a/2", b"ab", b"b", b"c" * 200, b"d", b"\xff", b"\xff\xff"]
+# etcd's sort is stable only up to 12 keys. A lease with the longest key is revoked with implied deletes.
+KEYS = [b"\0", b"a", b"a\0", b"a/1", b"a/2", b"ab", b"b", b"c" * 200, b"d" * 17000, b"\xff", b"\xff\xff"]
 VALUES = [b"", b"\0", b"x", b"xy", b"\xfe", b"v" * 3000]
 LEASES = [1, 2, 3, 2**63 - 1]
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}

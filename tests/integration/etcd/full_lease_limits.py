@@ -41,7 +41,10 @@ class Leases(LogCase):
         fresh = self.connect()
         for client in writer, fresh:
             self.assert_deleted(client, keys, revision)
-        fresh.Compact(revision=fresh.Range(key=b"a").header.revision)
+        self.assertEqual(fresh.Range(key=b"a").header.revision, revision)
+        self.assertIn("space exceeded", error_of(writer.Put, key=b"a"))
+        wait_for(lambda: fresh.Range(key=b"a").header.revision > revision, "a later revision exists")
+        fresh.Compact(revision=revision + 1)
         wait_for(lambda: self.rows("r") == 1, "the keys are swept")
         for client in writer, follower, fresh, self.connect():
             self.assertEqual(([kv.key for kv in state(client)], metric(client, "load")), ([b"a"], 1))
