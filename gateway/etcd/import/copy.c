@@ -16,7 +16,7 @@ void import__records_deinit(struct import_records *records)
     message_arena_deinit(&records->arena);
 }
 
-static void add_record(struct import_records *records, struct etcd_record record)
+void import__records_add(struct import_records *records, struct etcd_record record)
 {
     record.key = message_arena_copy(&records->arena, record.key);
     ARRAY_PUSH(&records->list, record);
@@ -46,8 +46,8 @@ struct differences {
 static void add_missing(struct differences *differences, const struct etcd_key_value *kv)
 {
     import__target_expect(kv->mod_revision);
-    add_record(&differences->missing,
-               (struct etcd_record){.key = kv->key, .revision = kv->mod_revision});
+    import__records_add(&differences->missing,
+                        (struct etcd_record){.key = kv->key, .revision = kv->mod_revision});
 }
 
 /* Merges the target's keys with the page. */
@@ -68,7 +68,7 @@ static bool compare_key(void *context, const struct etcd_record *record)
             return true;
         }
     }
-    add_record(&differences->surplus, *record);
+    import__records_add(&differences->surplus, *record);
     return true;
 }
 
@@ -105,12 +105,17 @@ static bool find_differences(int64_t revision, struct differences *differences)
     return true;
 }
 
-static void delete_keys(const struct etcd_record *records, size_t count)
+/* The deletions' own revisions are unknown, but follow the complete one and are at most `revision`. */
+static void delete_keys(int64_t revision, const struct etcd_record *records, size_t count)
 {
+    const struct etcd_head *head = import__target_head();
+    int64_t earliest =
+        head->revision + (head->revision == head->compacted && head->revision < revision);
     struct etcd_key_value changes[IMPORT_FETCH_KEYS];
     size_t pending = 0;
     for (size_t i = 0; i < count; i++) {
-        changes[pending++] = (struct etcd_key_value){.key = records[i].key};
+        changes[pending++] =
+            (struct etcd_key_value){.key = records[i].key, .mod_revision = earliest};
         if (pending == IMPORT_FETCH_KEYS || i + 1 == count) {
             import__target_write(changes, pending, 0);
             pending = 0;
@@ -148,7 +153,7 @@ bool import__copy(int64_t revision)
     import__target_expect(revision);
     bool ok = find_differences(revision, &differences);
     if (ok) {
-        delete_keys(differences.surplus.list.items, differences.surplus.list.count);
+        delete_keys(revision, differences.surplus.list.items, differences.surplus.list.count);
         sort_records(missing, by_revision);
     }
     for (size_t done = 0; ok && done < missing->list.count;) {
@@ -172,7 +177,7 @@ static bool add_if_current(void *context, const struct etcd_record *record)
     struct etcd_record current;
     if (etcd_index_get(import__target_index(), record->key, NEWEST, &current) &&
         current.position == record->position) {
-        add_record(records, current);
+        import__records_add(records, current);
     }
     return records->list.count < IMPORT_FETCH_KEYS;
 }
@@ -246,18 +251,58 @@ bool import__verify_count(int64_t revision)
     return is_equal;
 }
 
+/* ---- leases ---- */
+
 static int by_lease(const void *left, const void *right)
 {
     const struct etcd_record *a = left, *b = right;
     return (a->lease > b->lease) - (a->lease < b->lease);
 }
 
-static bool check_lease(void *context, const struct etcd_record *record)
+static bool has_lease(const struct import_records *sorted, const struct etcd_record *record)
 {
-    const struct import_records *leases = context;
-    if (record->lease != 0 &&
-        (leases->list.count == 0 || bsearch(record, leases->list.items, leases->list.count,
-                                            sizeof(*record), by_lease) == NULL)) {
+    return sorted->list.count > 0 && bsearch(record, sorted->list.items, sorted->list.count,
+                                             sizeof(*record), by_lease) != NULL;
+}
+
+void import__drop_leases(struct import_records *leases, struct import_records *ended)
+{
+    size_t kept = 0;
+    sort_records(ended, by_lease);
+    for (size_t i = 0; i < leases->list.count; i++) {
+        if (!has_lease(ended, &leases->list.items[i])) {
+            leases->list.items[kept++] = leases->list.items[i];
+        }
+    }
+    leases->list.count = kept;
+}
+
+static bool add_lease(void *context, const struct etcd_record *record)
+{
+    struct import_records *leases = context;
+    if (record->lease != 0) {
+        ARRAY_PUSH(&leases->list, (struct etcd_record){.lease = record->lease});
+    }
+    return true;
+}
+
+void import__infer_leases(int64_t ttl_s, struct import_records *out)
+{
+    size_t kept = 0;
+    etcd_index_range(import__target_index(), ALL_KEYS, NEWEST, add_lease, out);
+    sort_records(out, by_lease);
+    for (size_t i = 0; i < out->list.count; i++) {
+        int64_t lease = out->list.items[i].lease;
+        if (kept == 0 || out->list.items[kept - 1].lease != lease) {
+            out->list.items[kept++] = (struct etcd_record){.lease = lease, .ttl_s = ttl_s};
+        }
+    }
+    out->list.count = kept;
+}
+
+static bool check_lease(void *leases, const struct etcd_record *record)
+{
+    if (record->lease != 0 && !has_lease(leases, record)) {
         import__fail("the source lacks lease %" PRIx64
                      " of its key '%s'; rewrite or delete that key, and run the import again",
                      (uint64_t)record->lease, import__show(record->key));

@@ -18,6 +18,8 @@ struct import_watch {
     ARRAY(struct etcd_key_value) changes;
     int64_t revision; /* of the last event */
     bool is_partial;  /* that revision may have further events */
+    struct import_activity *activity;
+    bool has_failed;
     atomic_bool is_closed;
 
     pthread_mutex_t lock;
@@ -94,9 +96,22 @@ void import__watch_close(struct import_watch *watch)
 
 static void flush(struct import_watch *watch)
 {
-    if (watch->changes.count > 0) {
-        import__target_write(watch->changes.items, watch->changes.count, 0);
+    int64_t complete = watch->revision - watch->is_partial;
+    if (watch->changes.count > 0 || complete > import__target_head()->compacted) {
+        import__target_write(watch->changes.items, watch->changes.count, complete);
         watch->changes.count = 0;
+    }
+}
+
+static void note_change(struct import_activity *activity, const struct etcd_key_value *kv)
+{
+    struct etcd_record former;
+    if (kv->version == 0 &&
+        etcd_index_get(import__target_index(), kv->key, kv->mod_revision, &former) &&
+        former.lease != 0) {
+        import__records_add(&activity->leased, former);
+    } else {
+        activity->has_other_changes = true;
     }
 }
 
@@ -115,7 +130,11 @@ static bool apply(struct import_watch *watch, struct bytes reply, struct message
             (kv->version == 0) != (response->events[i].type == ETCD_EVENT_TYPE_DELETE)) {
             return false;
         }
+        if (watch->activity != NULL) {
+            note_change(watch->activity, kv);
+        }
         watch->revision = kv->mod_revision;
+        watch->is_partial = true;
         ARRAY_PUSH(&watch->changes, *kv);
         if (watch->changes.count == COMMIT_CHANGES) {
             flush(watch);
@@ -137,9 +156,11 @@ static struct replies take_replies(struct import_watch *watch)
     return replies;
 }
 
-bool import__watch_advance(struct import_watch *watch, int64_t *revision)
+bool import__watch_advance(struct import_watch *watch, int64_t *revision,
+                           struct import_activity *activity)
 {
-    bool ok = *revision >= watch->revision && !watch->is_closed;
+    watch->activity = activity;
+    bool ok = *revision >= watch->revision && !watch->is_closed && !watch->has_failed;
     for (unsigned silent_ms = 0; ok && (watch->revision < *revision || watch->is_partial);) {
         struct replies replies = take_replies(watch);
         for (size_t i = 0; ok && i < replies.list.count; i++) {
@@ -153,6 +174,8 @@ bool import__watch_advance(struct import_watch *watch, int64_t *revision)
             fiber_sleep_ms(POLL_MS);
         }
     }
+    watch->activity = NULL;
+    watch->has_failed = !ok;
     *revision = watch->revision;
     return ok;
 }

@@ -9,7 +9,7 @@
 
 #include <openssl/x509.h>
 
-enum { PASSWORD_BYTES_MAX = 4096 };
+enum { PASSWORD_BYTES_MAX = 4096, LEASE_TTL_S = 60 };
 
 static struct import_options options = {.keyspace = ETCD_DEFAULT_KEYSPACE,
                                         .login.size = sizeof(struct skv_login)};
@@ -17,15 +17,20 @@ static const char *from;
 static const char *password_file;
 static struct rpc_tls_files tls_files;
 static uint64_t timeout_ns = 120 * NS_PER_S;
+static uint64_t lease_ttl_ns;
 static char message[1024];
 
 static const struct flag flags[] = {
-    {"from", FLAG_STRING, &from, 0, 0, true, "SHARDKV_IMPORT_FROM", "URL,...",
+    {"from", FLAG_STRING, &from, 0, 0, false, "SHARDKV_IMPORT_FROM", "URL,...",
      "client URLs of the source's members"},
     {"keyspace", FLAG_STRING, &options.keyspace, 0, 0, false, NULL, "NAME",
      "the target, which must be unused"},
     {"follow", FLAG_BOOL, &options.follows, 0, 0, false, NULL, NULL,
      "keep copying changes and print the lag, until SIGUSR1 requests the cut-over"},
+    {"source-lost", FLAG_BOOL, &options.is_source_lost, 0, 0, false, NULL, NULL,
+     "open an unfinished import at its last complete revision, without the source or verification"},
+    {"lease-ttl", FLAG_DURATION, &lease_ttl_ns, NS_PER_S, NS_PER_S * 3600 * 24 * 365, false, NULL,
+     "TIME", "with --source-lost: the TTL of every lease, instead of 60s"},
     {"timeout", FLAG_DURATION, &timeout_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
      "how long to wait for a reply, or for an outage to end"},
     {"from-user", FLAG_STRING, &options.user, 0, 0, false, "SHARDKV_IMPORT_FROM_USER", "NAME",
@@ -135,6 +140,13 @@ static const char *complete_options(void)
         return "--keyspace: use 1 to 63 letters, digits, '-', '_' and '.'";
     }
     options.timeout_ms = (uint32_t)(timeout_ns / NS_PER_MS);
+    if (options.is_source_lost) {
+        options.lease_ttl_s = lease_ttl_ns != 0 ? (int64_t)(lease_ttl_ns / NS_PER_S) : LEASE_TTL_S;
+        return options.follows ? "--source-lost and --follow cannot be used together" : NULL;
+    }
+    if (from == NULL || lease_ttl_ns != 0) {
+        return from == NULL ? "--from is required" : "--lease-ttl needs --source-lost";
+    }
     bool uses_tls = bytes_has_prefix(bytes_of_string(from), bytes_of_string("https://"));
     const char *problem = parse_urls(uses_tls);
     problem = problem != NULL ? problem : load_tls(uses_tls);

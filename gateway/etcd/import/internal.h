@@ -2,7 +2,8 @@
  * succeed later, and exit the process on any other failure.
  *
  * Keys are written in the order of their modification revisions, which they keep. So the target lacks no
- * key whose last change is older than the target's revision, and a later pass only has to append. */
+ * key whose last change is older than the target's revision, and a later pass only has to append.
+ * The target is compacted to the last revision of which it is a *complete* copy. */
 #ifndef GATEWAY_ETCD_IMPORT_INTERNAL_H
 #define GATEWAY_ETCD_IMPORT_INTERNAL_H
 
@@ -27,7 +28,9 @@ struct import_options {
     struct skv_login login;
     const char *keyspace;
     uint32_t timeout_ms;
+    int64_t lease_ttl_s;
     bool follows;
+    bool is_source_lost;
 };
 
 /* The keys of records live in the arena. Pass it to import__records_deinit. */
@@ -63,17 +66,21 @@ size_t import__source_fetch(int64_t revision, const struct etcd_record *records,
                             struct message_arena *arena);
 /* Adds a grant for each lease. */
 void import__source_leases(struct import_records *out);
+/* Whether one of the records' leases still exists. */
+bool import__source_has_lease(const struct import_records *records);
 
 /* ---- target.c ---- */
 
 /* Closes the keyspace to clients, and to any other import. */
 void import__target_claim(const struct import_options *options, uint64_t source_id);
-/* Valid until the fiber suspends. */
+/* Both are valid until the fiber suspends. */
+const struct etcd_head *import__target_head(void);
 const struct etcd_index *import__target_index(void);
 /* Fails unless the target could be a copy of a source with this change still to come. */
 void import__target_expect(int64_t revision);
-/* A change of version 0 is a deletion. Afterwards the target has at least `revision`. */
-void import__target_write(const struct etcd_key_value *changes, size_t count, int64_t revision);
+/* A change of version 0 is a deletion. Afterwards the target has all changes up to
+ * revision `complete`, which may be 0. */
+void import__target_write(const struct etcd_key_value *changes, size_t count, int64_t complete);
 /* Reads values from the cluster, not from the cache. The caller frees the results. */
 void import__target_read(const struct etcd_record *records, size_t count, struct skv_result *out);
 /* Grants the leases, skips to `revision` and admits clients, in one commit. */
@@ -81,6 +88,7 @@ void import__target_release(const struct import_records *leases, int64_t revisio
 
 /* ---- copy.c; false: the pass must start again ---- */
 
+void import__records_add(struct import_records *records, struct etcd_record record);
 void import__records_deinit(struct import_records *records);
 /* Makes the target's keys those of the source at `revision`. */
 bool import__copy(int64_t revision);
@@ -91,13 +99,28 @@ bool import__verify_count(int64_t revision);
 int64_t import__key_count(void);
 /* Fails if a key's lease is not among these, which it sorts. */
 void import__verify_leases(struct import_records *leases);
+/* Removes the leases of the records in `ended`, which it sorts. */
+void import__drop_leases(struct import_records *leases, struct import_records *ended);
+/* Adds a grant for each lease that a key of the target has. */
+void import__infer_leases(int64_t ttl_s, struct import_records *out);
+
+/* ---- salvage.c ---- */
+
+void import__salvage(const struct import_options *options);
 
 /* ---- follow.c ---- */
 
+struct import_activity {
+    struct import_records leased; /* the deleted keys that had a lease */
+    bool has_other_changes;
+};
+
 /* The target has all changes up to `revision`. */
 struct import_watch *import__watch_open(int64_t revision);
-/* Copies changes until the target has at least *revision, and sets that. False: the watch has failed. */
-bool import__watch_advance(struct import_watch *watch, int64_t *revision);
+/* Copies changes until the target has at least *revision, and sets that. False: the watch has failed.
+ * It notes the changes in `activity`, which may be NULL. */
+bool import__watch_advance(struct import_watch *watch, int64_t *revision,
+                           struct import_activity *activity);
 void import__watch_close(struct import_watch *watch);
 
 #endif

@@ -78,19 +78,27 @@ void import__retry(uint64_t *since_ms, const char *where, const char *why)
     fiber_sleep_ms(RETRY_MS);
 }
 
-/* The target is a verified copy of `revision`. False: the source has changed since. */
-static bool cut_over(int64_t revision)
+/* False: a client has changed a key meanwhile, or the watch has failed. Leases keep expiring after the
+ * clients have stopped, so the deletions of their keys do not count. */
+static bool cut_over(struct import_watch *watch)
 {
     static unsigned attempts;
     struct import_records leases = {0};
+    struct import_activity activity = {0};
     fiber_sleep_ms(QUIET_MS);
-    bool is_quiet = import__source_revision() == revision;
+    int64_t revision = import__source_revision();
+    bool is_quiet =
+        import__watch_advance(watch, &revision, &activity) && !activity.has_other_changes;
     if (is_quiet) {
         import__source_leases(&leases);
-        is_quiet = import__source_revision() == revision;
+        revision = import__source_revision();
+        is_quiet = import__watch_advance(watch, &revision, &activity) &&
+                   !activity.has_other_changes && !import__source_has_lease(&activity.leased) &&
+                   (activity.leased.list.count == 0 || import__verify_count(revision));
     }
     if (is_quiet) {
         int64_t key_count = import__key_count();
+        import__drop_leases(&leases, &activity.leased);
         import__verify_leases(&leases);
         import__target_release(&leases, revision + REVISION_MARGIN);
         printf("imported %" PRId64 " keys and %zu leases of revision %" PRId64
@@ -102,6 +110,7 @@ static bool cut_over(int64_t revision)
                      "and run the import again");
     }
     import__records_deinit(&leases);
+    import__records_deinit(&activity.leased);
     return is_quiet;
 }
 
@@ -110,7 +119,7 @@ static bool follow(struct import_watch *watch)
     for (;;) {
         uint64_t asked_ms = loop_monotonic_ms();
         int64_t revision = import__source_revision();
-        if (!import__watch_advance(watch, &revision) || !import__verify(revision)) {
+        if (!import__watch_advance(watch, &revision, NULL) || !import__verify(revision)) {
             return false;
         }
         if (!wants_cut_over) {
@@ -119,7 +128,7 @@ static bool follow(struct import_watch *watch)
             fiber_sleep_ms(POLL_MS);
         } else if (!import__verify_count(revision)) {
             return false;
-        } else if (cut_over(revision)) {
+        } else if (cut_over(watch)) {
             return true;
         }
     }
@@ -155,6 +164,13 @@ static void run(void *context)
     loop_stop();
 }
 
+static void salvage(void *context)
+{
+    (void)context;
+    import__salvage(options);
+    loop_stop();
+}
+
 static void request_cut_over(int number)
 {
     (void)number;
@@ -175,7 +191,7 @@ void import__run(const struct import_options *parsed)
     log_set_level(LOG_WARN);
     rpc_take_core_log();
     loop_init();
-    fiber_start(run, NULL);
+    fiber_start(options->is_source_lost ? salvage : run, NULL);
     loop_run();
 #ifdef __SANITIZE_ADDRESS__
     __lsan_do_leak_check(); /* _exit() skips it */

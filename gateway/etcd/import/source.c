@@ -299,6 +299,25 @@ static void add_grants(const struct etcd_lease_status *leases, size_t count,
     message_arena_deinit(&arena);
 }
 
+bool import__source_has_lease(const struct import_records *records)
+{
+    struct import_records alive = {0};
+    struct etcd_lease_status leases[CALLS_MAX];
+    size_t count = 0;
+    for (size_t i = 0; i < records->list.count; i++) {
+        if (count == 0 || leases[count - 1].id != records->list.items[i].lease) {
+            leases[count++].id = records->list.items[i].lease;
+        }
+        if (count == CALLS_MAX || i + 1 == records->list.count) {
+            add_grants(leases, count, &alive);
+            count = 0;
+        }
+    }
+    bool has_lease = alive.list.count > 0;
+    import__records_deinit(&alive);
+    return has_lease;
+}
+
 void import__source_leases(struct import_records *out)
 {
     const struct etcd_lease_leases_request request = {0};

@@ -2,13 +2,10 @@
  * identifies the source, and its lower half this process. Every write checks the mark. */
 #include "base/rng.h"
 #include "gateway/common/runtime/fiber.h"
-#include "gateway/common/runtime/loop.h"
 #include "gateway/etcd/import/internal.h"
 #include "gateway/etcd/log/write.h"
 
 #include <stdio.h>
-
-enum { COMPACTION_MS = 10 * 1000 };
 
 static struct {
     const struct import_options *options;
@@ -16,10 +13,9 @@ static struct {
     struct etcd_keyspace *keyspace;
     char name[ETCD_NAME_BYTES_MAX + 16];
     uint64_t mark;
-    uint64_t compacted_ms;
 } target;
 
-static const struct etcd_head *own_head(void)
+const struct etcd_head *import__target_head(void)
 {
     const struct etcd_head *head = etcd_keyspace_head(target.keyspace);
     if (head->importing_from != target.mark) {
@@ -31,13 +27,13 @@ static const struct etcd_head *own_head(void)
 
 const struct etcd_index *import__target_index(void)
 {
-    own_head();
+    import__target_head();
     return etcd_keyspace_index(target.keyspace);
 }
 
 void import__target_expect(int64_t revision)
 {
-    if (revision < own_head()->revision) {
+    if (revision < import__target_head()->revision) {
         import__fail("%s does not match the source's history, so one of them was restored; to "
                      "start over, " IMPORT_START_OVER,
                      target.name);
@@ -76,6 +72,17 @@ static enum etcd_error evaluate_claim(void *context, struct etcd_batch *batch)
 {
     (void)context;
     const struct etcd_head *head = etcd_keyspace_head(target.keyspace);
+    if (target.options->is_source_lost) {
+        if (head->importing_from == 0) {
+            import__fail("%s is open, and has no unfinished import", target.name);
+        }
+        if (head->compacted <= 1) {
+            import__fail("%s stays closed, because its first copy is incomplete; import a backup "
+                         "of the source",
+                         target.name);
+        }
+        target.mark = head->importing_from >> 32 << 32 | (uint32_t)target.mark;
+    }
     bool is_used = head->revision > 1;
     etcd_index_leases(etcd_keyspace_index(target.keyspace), ETCD_COMMITTED, note_record, &is_used);
     if (is_used && head->importing_from == 0) {
@@ -113,14 +120,14 @@ void import__target_claim(const struct import_options *options, uint64_t source_
 struct changes {
     const struct etcd_key_value *items;
     size_t count;
-    int64_t revision;
+    int64_t complete;
     uint64_t position; /* of the first record */
 };
 
 static enum etcd_error evaluate_changes(void *context, struct etcd_batch *batch)
 {
     const struct changes *changes = context;
-    if (own_head()->position != changes->position) {
+    if (import__target_head()->position != changes->position) {
         return ETCD_OK;
     }
     for (size_t i = 0; i < changes->count; i++) {
@@ -128,8 +135,7 @@ static enum etcd_error evaluate_changes(void *context, struct etcd_batch *batch)
         const struct etcd_record record = {
             .kind = change->version != 0 ? ETCD_RECORD_PUT : ETCD_RECORD_DELETE,
             .key = change->key,
-            .revision =
-                change->mod_revision != 0 ? change->mod_revision : etcd_batch_revision(batch),
+            .revision = change->mod_revision,
             .create_revision = change->create_revision,
             .version = change->version,
             .lease = change->lease,
@@ -138,24 +144,22 @@ static enum etcd_error evaluate_changes(void *context, struct etcd_batch *batch)
         import__target_expect(record.revision);
         etcd_batch_import(batch, &record, change->value);
     }
-    etcd_batch_raise(batch, changes->revision);
-    int64_t complete = etcd_batch_revision(batch) - 1;
-    if (loop_monotonic_ms() - target.compacted_ms >= COMPACTION_MS &&
-        complete > etcd_batch_compacted(batch)) {
-        target.compacted_ms = loop_monotonic_ms();
-        etcd_batch_compact(batch, complete);
+    if (changes->complete > etcd_batch_compacted(batch)) {
+        etcd_batch_raise(batch, changes->complete);
+        etcd_batch_compact(batch, changes->complete);
     }
     return ETCD_OK;
 }
 
-void import__target_write(const struct etcd_key_value *changes, size_t count, int64_t revision)
+void import__target_write(const struct etcd_key_value *changes, size_t count, int64_t complete)
 {
     for (size_t i = 0; i < count; i++) {
         if (changes[i].value.size > SKV_VALUE_BYTES_MAX) {
             import__fail("the value of '%s' exceeds 8 MiB", import__show(changes[i].key));
         }
     }
-    commit(evaluate_changes, &(struct changes){changes, count, revision, own_head()->position},
+    commit(evaluate_changes,
+           &(struct changes){changes, count, complete, import__target_head()->position},
            target.name);
 }
 

@@ -2,6 +2,7 @@
 import shutil
 import signal
 import subprocess
+import time
 import unittest
 from pathlib import Path
 
@@ -147,10 +148,60 @@ class ImportTest(ImportCase):
         self.start_import().finish(1, "another etcd cluster")
         self.assert_closed()
 
+    def test_a_lost_source_leaves_its_last_complete_revision(self):
+        self.start_source("--max-request-bytes=10000000")
+        self.start_import("--source-lost").finish(1, "no unfinished import")
+        put_many(self.source, [b"changed", b"deleted"])
+        self.source.Put(key=b"leased", lease=self.source.LeaseGrant(ID=7, TTL=600).ID)
+
+        def interrupt_a_pass():
+            put_many(self.source, [b"%d" % i for i in range(20)])
+            self.source.Put(key=b"too large", value=bytes(8 * 2**20 + 1))
+            self.start_import().finish(1, "exceeds 8 MiB")
+            self.source.DeleteRange(key=b"too large")
+
+        interrupt_a_pass()
+        self.start_import("--source-lost").finish(1, "first copy is incomplete")
+        self.assert_closed()
+        run = self.start_import("--follow")
+        run.wait_for_line("verified")
+        run.reach(self.source.Put(key=b"followed"))
+        run.kill()
+        saved = self.source.Range(**ALL)
+        self.source.DeleteRange(key=b"deleted")
+        put_many(self.source, [b"changed", b"added"], b"later")
+        interrupt_a_pass()
+        self.server.kill()
+        with Import(self.cluster, "--source-lost", "--lease-ttl=5m", f"--keyspace={self.name}") as run:
+            run.finish(0, f"1 leases of revision {saved.header.revision}, unverified")
+        copy = self.target.Range(**ALL)
+        self.assertEqual(*([(kv.key, kv.value, kv.create_revision, kv.version, kv.lease) for kv in each.kvs] for each in (copy, saved)))
+        self.assertGreater(copy.header.revision, 10**13)
+        self.assertEqual(self.target.LeaseTimeToLive(ID=7).grantedTTL, 300)
+        self.start_import("--source-lost").finish(1, "no unfinished import")
+
+    def test_leases_that_end_do_not_delay_the_cut_over(self):
+        self.start_source()
+        leases = range(1, 401)
+        for grant in [self.source.LeaseGrant.future(ID=lease, TTL=600) for lease in leases]:
+            grant.result()
+        for put in [self.source.Put.future(key=b"%d" % lease, lease=lease) for lease in leases]:
+            put.result()
+        run = self.start_import()
+        for lease in leases:
+            if run.process.poll() is None:
+                self.source.LeaseRevoke(ID=lease)  # what etcd does at an expiry
+                time.sleep(0.05)
+        run.finish(0, "is open")
+        kept = {kv.lease for kv in self.target.Range(**ALL).kvs}
+        self.assertIn(leases[-1], kept)
+        self.assertEqual({lease.ID for lease in self.target.LeaseLeases().leases}, kept)
+
     def test_password_and_bad_arguments(self):
         self.start_source("--bcrypt-cost=4")
         for flag, text in (("--from=http://u:secret@127.0.0.1", "--from-user"), ("--from=etcd", "expected http"),
-                           ("--from-user=root", "password"), ("--from-tls-ca=x", "https"), ("--keyspace={", "letters")):
+                           ("--from-user=root", "password"), ("--from-tls-ca=x", "https"), ("--keyspace={", "letters"),
+                           ("--lease-ttl=5s", "--source-lost")):
             self.start_import(flag).finish(2, text)
         self.start_import("--keyspace=absent").finish(1, "no such keyspace")
         self.source.Put(key=b"a")
