@@ -160,8 +160,10 @@ int ctl_cert(struct ctl *ctl, int argc, char **argv)
             code = argument == NULL ? rotate_print_status(ctl) : ctl_want(ctl, &spec);
         } else if (issues) {
             const struct issue_options options = {
-                argument, host, dir != NULL ? dir : ".",
-                ttl_ns != 0 ? ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS, false};
+                .user = argument,
+                .host = host,
+                .dir = dir != NULL ? dir : ".",
+                .ttl_ns = ttl_ns != 0 ? ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS};
             code = issue_certificate(ctl, &options);
         } else {
             code = run(ctl, words[0], argument, serial);

@@ -64,9 +64,9 @@ static void print_created(const struct keyspace *keyspace, const struct keyspace
         if (has_certificate) {
             (void)json_object_set_new(json, "ca", json_sprintf("%s/ca.pem", user->dir));
             (void)json_object_set_new(json, "certificate",
-                                      json_sprintf("%s/%s.pem", user->dir, user->name));
+                                      json_sprintf("%s/%s.pem", user->dir, user->stem));
             (void)json_object_set_new(json, "key",
-                                      json_sprintf("%s/%s.key", user->dir, user->name));
+                                      json_sprintf("%s/%s.key", user->dir, user->stem));
         }
         ctl_print_json(json);
         return;
@@ -75,7 +75,7 @@ static void print_created(const struct keyspace *keyspace, const struct keyspace
            is_new ? "" : " (it exists already)", user->name, user->read_only ? ", read-only" : "");
     if (has_certificate) {
         printf("etcdctl:   --cacert=%s/ca.pem --cert=%s/%s.pem --key=%s/%s.key\n", user->dir,
-               user->dir, user->name, user->dir, user->name);
+               user->dir, user->stem, user->dir, user->stem);
     } else if (keyspace->ctl->tls_ca != NULL) {
         printf("Issue a client certificate with the common name '%s' from your CA.\n", user->name);
     } else {
@@ -84,14 +84,14 @@ static void print_created(const struct keyspace *keyspace, const struct keyspace
     }
 }
 
-static int run_create(const struct request *request, struct keyspace *keyspace)
+static int run_create(struct request *request, struct keyspace *keyspace)
 {
     const struct roles_change quota = {.kind = ROLES_QUOTA_SET,
                                        .prefix = buf_view(&keyspace->prefix),
                                        .bytes = request->quota_bytes};
     bool is_new = !keyspace->exists;
     bool has_certificate = false;
-    int code = keyspace_check_user(keyspace, &request->roles, &request->user);
+    int code = keyspace_choose_user(keyspace, &request->roles, &request->user);
     code = code == CTL_DONE ? keyspace_check_cluster(keyspace) : code;
     code = code == CTL_DONE ? create_head(keyspace) : code;
     code = code == CTL_DONE && quota.bytes != 0 ? ctl_change_roles(keyspace->ctl, &quota) : code;
@@ -184,14 +184,14 @@ static int complete_user(const struct ctl *ctl, struct request *request)
     struct keyspace_user *user = &request->user;
     (void)snprintf(request->default_user, sizeof(request->default_user), "etcd-%s%s", request->name,
                    user->read_only ? "-reader" : "");
-    user->name = user->name != NULL ? user->name : request->default_user;
+    user->stem = user->stem != NULL ? user->stem : request->default_user;
     user->dir = user->dir != NULL ? user->dir : ".";
     user->ttl_ns = user->ttl_ns != 0 ? user->ttl_ns : 365 * ISSUER_DAY_MS * NS_PER_MS;
-    if (!etcd_name_is_valid(bytes_of_string(user->name)) || strcmp(user->name, "ca") == 0) {
+    if (!etcd_name_is_valid(bytes_of_string(user->stem)) || strcmp(user->stem, "ca") == 0) {
         return ctl_usage(
             ctl,
             "invalid user name '%.80s': give --user up to %d letters, digits and -_., but not 'ca'",
-            user->name, ETCD_NAME_BYTES_MAX);
+            user->stem, ETCD_NAME_BYTES_MAX);
     }
     return CTL_DONE;
 }
@@ -208,7 +208,7 @@ static int check_request(const struct ctl *ctl, const struct ctl_spec *spec,
                            : !is_verb(request, "list") || count > 2) {
         return ctl_want(ctl, spec);
     }
-    if (!creates && (user->name != NULL || user->dir != NULL || user->ttl_ns != 0 ||
+    if (!creates && (user->stem != NULL || user->dir != NULL || user->ttl_ns != 0 ||
                      user->read_only || request->quota_bytes != 0)) {
         return ctl_usage(ctl, "--dir, --quota, --user, --read-only and --ttl apply only to create");
     }
@@ -237,8 +237,9 @@ int ctl_etcd(struct ctl *ctl, int argc, char **argv)
          "Where to write the TLS files, instead of the current directory."},
         {"quota", FLAG_BYTES, &request.quota_bytes, 1, QUOTA_BYTES_MAX, false, NULL, "SIZE",
          "Limit the keyspace's size, including its history."},
-        {"user", FLAG_STRING, &request.user.name, 0, 0, false, NULL, "USER",
-         "The user's name, instead of etcd-NAME or etcd-NAME-reader."},
+        {"user", FLAG_STRING, &request.user.stem, 0, 0, false, NULL, "USER",
+         "The user's name, instead of etcd-NAME or etcd-NAME-reader. A new user gets a random "
+         "suffix."},
         {"read-only", FLAG_BOOL, &request.user.read_only, 0, 0, false, NULL, NULL,
          "Let this user only read and watch."},
         {"ttl", FLAG_DURATION, &request.user.ttl_ns, NS_PER_S, ISSUER_TTL_MS_MAX * NS_PER_MS, false,

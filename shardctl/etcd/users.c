@@ -2,8 +2,12 @@
  * repeated command continues an interrupted one. */
 #include "shardctl/etcd/users.h"
 
+#include "base/rng.h"
+#include "proto/etcd/user.h"
 #include "shardctl/node/issue.h"
 #include "shardctl/node/report.h"
+
+enum { STEM_BYTES_MAX = ETCD_NAME_BYTES_MAX - ETCD_USER_SUFFIX_BYTES };
 
 static struct roles_change role_change(const struct keyspace *keyspace, bool read_only,
                                        enum roles_change_kind kind)
@@ -34,12 +38,42 @@ static bool holds_role(const struct roles_user *user, const struct roles_role *r
     return found;
 }
 
-int keyspace_check_user(const struct keyspace *keyspace, const struct roles *roles,
-                        const struct keyspace_user *user)
+static const struct roles_user *find_user(const struct roles *roles, const char *stem)
 {
+    const struct roles_user *found = roles_find_user(roles, stem);
+    for (uint32_t i = 0; found == NULL && i < roles->user_count; i++) {
+        const struct roles_user *user = &roles->users[i];
+        /* One without roles has lost its access, and its certificates must not regain it. */
+        if (user->role_count > 0 && strncmp(user->name, stem, strlen(stem)) == 0 &&
+            etcd_is_user_suffix(user->name + strlen(stem))) {
+            found = user;
+        }
+    }
+    return found;
+}
+
+int keyspace_choose_user(const struct keyspace *keyspace, const struct roles *roles,
+                         struct keyspace_user *user)
+{
+    if (!keyspace->exists && keyspace_has_policy(keyspace, roles)) {
+        return ctl_fail(keyspace->ctl, CTL_NOT_DONE,
+                        "the roles of an earlier keyspace remain; restore it, or run 'shardctl "
+                        "etcd delete %s' first",
+                        keyspace->name);
+    }
     const struct roles_change grant = role_change(keyspace, user->read_only, ROLES_ROLE_GRANT);
     const struct roles_role *role = roles_find_role(roles, grant.role);
-    const struct roles_user *existing = roles_find_user(roles, user->name);
+    const struct roles_user *existing = find_user(roles, user->stem);
+    if (existing != NULL) {
+        memcpy(user->name, existing->name, sizeof(user->name));
+    } else if (strlen(user->stem) > STEM_BYTES_MAX) {
+        return ctl_usage(keyspace->ctl,
+                         "the user name '%s' is too long; give --user up to %d characters",
+                         user->stem, STEM_BYTES_MAX);
+    } else {
+        (void)snprintf(user->name, sizeof(user->name), "%s" ETCD_USER_SUFFIX_FORMAT, user->stem,
+                       (uint32_t)rng_seed_from_system());
+    }
     if (existing != NULL && existing->role_count > (holds_role(existing, role) ? 1U : 0U)) {
         return ctl_fail(keyspace->ctl, CTL_NOT_DONE,
                         "user '%s' exists with other roles; choose another --user", user->name);
@@ -65,9 +99,8 @@ static void await_servers(const struct ctl *ctl)
     roles_init(&roles);
     if (ctl_fetch_roles(&quiet, &roles, NULL, NULL) != CTL_DONE ||
         ctl_await_roles(&quiet, &roles) != CTL_DONE) {
-        fprintf(
-            stderr,
-            "warning: some servers have not confirmed the user yet; see 'shardctl auth status'\n");
+        fprintf(stderr, "warning: some servers have not confirmed the change yet; see 'shardctl "
+                        "auth status'\n");
     }
     roles_deinit(&roles);
 }
@@ -81,8 +114,11 @@ static int issue_if_possible(struct ctl *ctl, const struct keyspace_user *user, 
     *has_ca = json_is_object(json_object_get(report, "certificates"));
     json_decref(report);
     msg_query_response_deinit(&response);
-    const struct issue_options options = {
-        .user = user->name, .dir = user->dir, .ttl_ns = user->ttl_ns, .is_silent = true};
+    const struct issue_options options = {.user = user->name,
+                                          .dir = user->dir,
+                                          .file_stem = user->stem,
+                                          .ttl_ns = user->ttl_ns,
+                                          .is_silent = true};
     return *has_ca ? issue_certificate(ctl, &options) : code;
 }
 
@@ -114,8 +150,23 @@ int keyspace_add_user(const struct keyspace *keyspace, const struct roles *roles
 
 bool keyspace_has_policy(const struct keyspace *keyspace, const struct roles *roles)
 {
-    return roles->enabled &&
-           (find_role(keyspace, roles, false) != NULL || find_role(keyspace, roles, true) != NULL);
+    return find_role(keyspace, roles, false) != NULL || find_role(keyspace, roles, true) != NULL;
+}
+
+static int revoke_permissions(const struct keyspace *keyspace, const struct roles_role *role)
+{
+    int code = CTL_DONE;
+    for (uint32_t i = 0; i < role->permission_count && code == CTL_DONE; i++) {
+        const struct roles_permission *granted = &role->permissions[i];
+        struct roles_change change = {.kind = ROLES_ROLE_REVOKE,
+                                      .rights = granted->rights,
+                                      .prefix = bytes_of(granted->prefix, granted->prefix_size)};
+        memcpy(change.role, role->name, sizeof(change.role));
+        if (bytes_has_prefix(change.prefix, buf_view(&keyspace->prefix))) {
+            code = ctl_change_roles(keyspace->ctl, &change);
+        }
+    }
+    return code;
 }
 
 int keyspace_remove_policy(const struct keyspace *keyspace, const struct roles *roles)
@@ -128,10 +179,8 @@ int keyspace_remove_policy(const struct keyspace *keyspace, const struct roles *
     int code = quotas_find(&roles->quotas, "", change.prefix) != NULL
                    ? ctl_change_roles(ctl, &change)
                    : CTL_DONE;
-    if (!roles->enabled) {
-        fprintf(stderr, "note: its users and roles remain. Authorization is off, so their clients "
-                        "would otherwise get the default keyspace\n");
-        return code;
+    for (uint32_t i = 0; i < roles->role_count && code == CTL_DONE; i++) {
+        code = revoke_permissions(keyspace, &roles->roles[i]);
     }
     for (uint32_t i = 0; i < roles->user_count && code == CTL_DONE; i++) {
         const struct roles_user *user = &roles->users[i];
@@ -143,6 +192,9 @@ int keyspace_remove_policy(const struct keyspace *keyspace, const struct roles *
     for (size_t i = 0; i < 2 && code == CTL_DONE; i++) {
         change = role_change(keyspace, i == 1, ROLES_ROLE_DELETE);
         code = own[i] != NULL ? ctl_change_roles(ctl, &change) : code;
+    }
+    if (code == CTL_DONE) {
+        await_servers(ctl);
     }
     return code;
 }

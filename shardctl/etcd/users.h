@@ -7,20 +7,23 @@
 #include "shardctl/etcd/keyspace.h"
 
 struct keyspace_user {
-    const char *name;
+    const char *stem; /* from --user; it also names the files */
+    char name[ROLES_NAME_BYTES_MAX];
     const char *dir;
     uint64_t ttl_ns;
     bool read_only;
 };
 
-/* Changes nothing. It refuses a user or role that exists with other permissions. */
-int keyspace_check_user(const struct keyspace *keyspace, const struct roles *roles,
-                        const struct keyspace_user *user);
+/* Sets user->name to that of the stem's existing user, or to a new one (proto/etcd/user.h). It refuses
+ * a user or role with other permissions, and the roles of an earlier keyspace. */
+int keyspace_choose_user(const struct keyspace *keyspace, const struct roles *roles,
+                         struct keyspace_user *user);
 /* Also issues a certificate, if the cluster has its built-in CA. */
 int keyspace_add_user(const struct keyspace *keyspace, const struct roles *roles,
                       const struct keyspace_user *user, bool *has_certificate);
 bool keyspace_has_policy(const struct keyspace *keyspace, const struct roles *roles);
-/* Removes the quota, the roles, and the users that have no other role. */
+/* Removes the quota, all permissions on the keyspace, its roles, and the users
+ * that have no other role. */
 int keyspace_remove_policy(const struct keyspace *keyspace, const struct roles *roles);
 
 #endif

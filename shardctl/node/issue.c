@@ -6,6 +6,7 @@
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 
+#include <openssl/pem.h>
 #include <string.h>
 
 enum { PEM_BYTES_MAX = 64 * 1024, USER_BYTES_MAX = 64 };
@@ -17,11 +18,35 @@ static int read_file(const char *dir, const char *name, struct buf *out)
     return error != 0 ? error : vfs_read_all(vfs_system(), path, PEM_BYTES_MAX, out);
 }
 
+static const char *stem_of(const struct issue_options *options)
+{
+    return options->file_stem != NULL ? options->file_stem : options->user;
+}
+
+static bool has_own_certificate(const struct issue_options *options)
+{
+    char file[USER_BYTES_MAX + 8];
+    char owner[USER_BYTES_MAX + 2] = "";
+    struct buf pem = {0};
+    (void)snprintf(file, sizeof(file), "%s.pem", stem_of(options));
+    BIO *input =
+        read_file(options->dir, file, &pem) == 0 ? BIO_new_mem_buf(pem.data, (int)pem.size) : NULL;
+    X509 *x509 = input != NULL ? PEM_read_bio_X509(input, NULL, NULL, NULL) : NULL;
+    if (x509 != NULL) {
+        (void)X509_NAME_get_text_by_NID(X509_get_subject_name(x509), NID_commonName, owner,
+                                        sizeof(owner));
+    }
+    X509_free(x509);
+    BIO_free(input);
+    buf_deinit(&pem);
+    return strcmp(owner, options->user) == 0;
+}
+
 static int save(struct ctl *ctl, const struct issue_options *options, const struct buf *key,
                 const json_t *reply)
 {
     const char *dir = options->dir;
-    const char *user = options->user;
+    const char *stem = stem_of(options);
     char key_name[USER_BYTES_MAX + 8];
     char certificate_name[USER_BYTES_MAX + 8];
     struct buf former_ca = {0};
@@ -33,8 +58,8 @@ static int save(struct ctl *ctl, const struct issue_options *options, const stru
     if (is_foreign) {
         return ctl_fail(ctl, CTL_NOT_DONE, "%s/ca.pem is another CA's; choose another --dir", dir);
     }
-    (void)snprintf(key_name, sizeof(key_name), "%s.key", user);
-    (void)snprintf(certificate_name, sizeof(certificate_name), "%s.pem", user);
+    (void)snprintf(key_name, sizeof(key_name), "%s.key", stem);
+    (void)snprintf(certificate_name, sizeof(certificate_name), "%s.pem", stem);
     int error = vfs_make_dirs(vfs_system(), dir);
     error = error != 0 || key == NULL ? error : issuer_save(dir, key_name, buf_view(key));
     error = error != 0 ? error : vfs_write_atomic(vfs_system(), dir, "ca.pem", ca);
@@ -70,8 +95,9 @@ int issue_certificate(struct ctl *ctl, const struct issue_options *options)
     struct buf key = {0};
     struct buf public_key = {0};
     json_t *reply = NULL;
-    (void)snprintf(key_name, sizeof(key_name), "%s.key", user);
-    int error = read_file(dir, key_name, &key);
+    (void)snprintf(key_name, sizeof(key_name), "%s.key", stem_of(options));
+    bool keeps_key = options->file_stem == NULL || has_own_certificate(options);
+    int error = keeps_key ? read_file(dir, key_name, &key) : ERR_NOT_FOUND;
     bool is_new = error == ERR_NOT_FOUND;
     if (is_new) {
         issuer_create_key(&key);

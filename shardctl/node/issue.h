@@ -8,6 +8,8 @@ struct issue_options {
     const char *user;
     const char *host; /* NULL: the certificate is only for a client */
     const char *dir;
+    /* NULL, or what replaces USER in the files' names. Another user's key is then not kept. */
+    const char *file_stem;
     uint64_t ttl_ns;
     bool is_silent; /* prints only errors */
 };

@@ -22,7 +22,8 @@ enum { PERMISSION_DENIED = 7, FAILED_PRECONDITION = 9, UNAVAILABLE = 14, UNAUTHE
 struct entry {
     struct etcd_access access; /* first */
     struct buf identity;
-    uint64_t due_ms; /* 0: it needs a verdict now */
+    uint64_t due_ms;  /* 0: it needs a verdict now */
+    uint64_t inquiry; /* the number of the one that gave the verdict */
     uint32_t references;
     uint32_t hash;
 };
@@ -41,6 +42,7 @@ static struct hash_table entries;
 static struct wait_queue has_work;
 static struct wait_queue has_verdicts;
 static uint32_t asked_shard;
+static uint64_t inquiry_count, finished_count;
 
 static struct etcd_status refusal_of(enum etcd_verdict verdict)
 {
@@ -114,12 +116,15 @@ static void ask_cluster(void *context)
 
 static void update(struct batch *batch, uint64_t next_ms)
 {
+    inquiry_count++;
     fiber_offload(ask_cluster, batch);
+    finished_count++;
     if (batch->error == 0 || batch->error == ERR_DENIED || batch->error == ERR_UNSUPPORTED) {
         struct reader verdicts = reader_of(buf_view(&batch->verdicts));
         for (size_t i = 0; i < batch->count; i++) {
             apply_verdict(&batch->entries[i]->access, batch->error, &verdicts);
             batch->entries[i]->due_ms = next_ms;
+            batch->entries[i]->inquiry = inquiry_count;
         }
         wait_queue_wake_all(&has_verdicts);
     } else {
@@ -196,6 +201,26 @@ struct etcd_access *etcd_access_acquire(X509 *certificate)
     while (entry->due_ms == 0 && wait_queue_wait(&has_verdicts, deadline_ms)) {
     }
     return &entry->access;
+}
+
+bool etcd_access_refresh(void)
+{
+    uint64_t outdated = inquiry_count;
+    for (uint64_t deadline_ms = loop_monotonic_ms() + settings.timeout_ms;;) {
+        bool is_fresh = finished_count >= outdated; /* one in flight may still admit a client */
+        for (size_t i = 0; i < hash_table_count(&entries); i++) {
+            struct entry *entry = hash_table_at(&entries, i);
+            if (entry->inquiry <= outdated && entry->access.refusal.code == 0) {
+                entry->due_ms = 0;
+                is_fresh = false;
+            }
+        }
+        if (is_fresh || loop_monotonic_ms() >= deadline_ms) {
+            return is_fresh;
+        }
+        wait_queue_wake_all(&has_work);
+        (void)wait_queue_wait(&has_verdicts, loop_monotonic_ms() + RETRY_MS);
+    }
 }
 
 void etcd_access_release(struct etcd_access *access)

@@ -26,5 +26,7 @@ struct etcd_access {
 /* Suspends, and gives a reference. The TLS handshake has verified `certificate`; NULL: there is none. */
 struct etcd_access *etcd_access_acquire(X509 *certificate);
 void etcd_access_release(struct etcd_access *access);
+/* Suspends until no verdict is older than this call. False: the cluster has not answered in time. */
+bool etcd_access_refresh(void);
 
 #endif

@@ -4,6 +4,7 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "gateway/common/process/log.h"
+#include "gateway/etcd/access/access.h"
 
 #include <inttypes.h>
 
@@ -255,6 +256,10 @@ static enum etcd_error load_index(struct etcd_keyspace *keyspace,
     }
     if (load.error == ETCD_OK && !etcd_log__is_in_epoch(&load.row, load.epoch)) {
         load.error = ETCD_COMPACTED;
+    }
+    /* Older verdicts may be about a deleted keyspace with this name. */
+    if (load.error == ETCD_OK && load.row.head.id != keyspace->head.id && !etcd_access_refresh()) {
+        load.error = ETCD_NO_LEADER;
     }
     if (load.error != ETCD_OK) {
         destroy_index(load.appender.index);

@@ -216,6 +216,7 @@ enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out
     keyspace = find(name);
     keyspace = etcd_keyspace_ref(keyspace != NULL ? keyspace : add(name));
     error = etcd_keyspace_await_sync(keyspace);
+    error = keyspace->is_loaded ? ETCD_OK : error; /* a sync fails if the head's ID is new */
     if (error == ETCD_OK) {
         *out = keyspace;
     } else {

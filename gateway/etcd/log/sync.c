@@ -4,6 +4,7 @@
 struct etcd_sync {
     etcd_done_fn done;
     void *context;
+    uint64_t keyspace_id; /* a call must not continue in a re-created keyspace */
 };
 
 static bool allows_importing;
@@ -122,7 +123,9 @@ static void run_syncs(void *context)
             if (error == ETCD_OK && !keyspace->is_loaded) {
                 error = etcd_keyspace_health(keyspace);
             }
-            syncs.list.items[i].done(syncs.list.items[i].context, error);
+            const struct etcd_sync *sync = &syncs.list.items[i];
+            sync->done(sync->context,
+                       sync->keyspace_id == keyspace->head.id ? error : ETCD_NO_LEADER);
             fiber_yield_if_due();
         }
         ARRAY_DEINIT(&syncs.list);
@@ -132,7 +135,7 @@ static void run_syncs(void *context)
 
 void etcd_keyspace_sync(struct etcd_keyspace *keyspace, etcd_done_fn done, void *context)
 {
-    ARRAY_PUSH(&keyspace->syncs.list, (struct etcd_sync){done, context});
+    ARRAY_PUSH(&keyspace->syncs.list, (struct etcd_sync){done, context, keyspace->head.id});
     if (!keyspace->is_syncing) {
         keyspace->is_syncing = true;
         fiber_start(run_syncs, keyspace);

@@ -25,6 +25,7 @@ struct pending {
     struct fair_item item;
     struct etcd_write write;
     void *done_context;
+    uint64_t keyspace_id; /* it must not run in a re-created keyspace */
     uint64_t deadline_ms;
     size_t step_end; /* its steps come before this index */
     enum etcd_error result;
@@ -46,6 +47,7 @@ static void enqueue(struct etcd_keyspace *keyspace, const struct etcd_write *wri
     struct pending *pending = mem_alloc(sizeof(*pending));
     *pending = (struct pending){.item = {.account = write->account, .context = pending},
                                 .write = *write,
+                                .keyspace_id = keyspace->head.id,
                                 .done_context = done_context,
                                 .deadline_ms = loop_monotonic_ms() + keyspace->cluster.timeout_ms};
     fair_queue_push(&keyspace->writes, &pending->item);
@@ -132,7 +134,7 @@ static void fill(struct attempt *attempt)
     while (has_writes(keyspace) && attempt->writes.count < keyspace->batch_writes_max &&
            batch->bytes < BATCH_BYTES && batch->steps.count + 2 < TXN_STEPS_MAX) {
         struct pending *pending = dequeue(keyspace);
-        if (attempt->start_ms > pending->deadline_ms) {
+        if (attempt->start_ms > pending->deadline_ms || pending->keyspace_id != keyspace->head.id) {
             finish(pending, ETCD_NO_LEADER);
             continue;
         }

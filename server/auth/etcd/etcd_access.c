@@ -3,6 +3,7 @@
 
 #include "base/node/link.h"
 #include "proto/etcd/prefix.h"
+#include "proto/etcd/user.h"
 #include "server/auth/auth_internal.h"
 #include "server/auth/forwarded.h"
 
@@ -56,14 +57,16 @@ static enum etcd_verdict decide(const struct inquiry *inquiry, struct bytes clie
     if (!forwarded_decode(client, &certificate, &names)) {
         return ETCD_VERDICT_INVALID_CERTIFICATE;
     }
+    bool is_tenant = false; /* even of a deleted keyspace */
     for (size_t at = 0; at < names.size && user == NULL;) {
         const char *name = (const char *)names.data + at;
         user = roles_find_user(roles, name);
+        is_tenant |= etcd_is_user_suffix(strrchr(name, '.'));
         at += strlen(name) + 1;
     }
     struct named named = find_named(inquiry, user);
     struct bytes prefix = named.prefix.size > 0 ? named.prefix : inquiry->default_prefix;
-    bool is_open = !roles->enabled && !named.has_any;
+    bool is_open = !roles->enabled && !named.has_any && !is_tenant;
     if (named.is_ambiguous) {
         return ETCD_VERDICT_AMBIGUOUS;
     }

@@ -3,17 +3,21 @@ import contextlib
 import http.client
 import json
 import os
+import shutil
 import signal
 import ssl
+import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
 from etcd_client import Etcd
-from etcd_gateway import EtcdNodes, Gateway
+from etcd_gateway import EtcdNodes, Gateway, SmallCluster
 from etcd_keyspaces import KeyspaceTest, contents, failure
 from nodes import TIMEOUT, wait_for
 
+CERTS = Path(__file__).parents[3] / "deploy/certs.sh"
 DENIED = "etcdserver: permission denied"
 
 
@@ -30,6 +34,10 @@ class Keyspaces(KeyspaceTest):
     def create(self, name, *flags):
         made = json.loads(self.nodes.ctl("etcd", "create", name, f"--dir={self.nodes.work}/certs", "--json", *flags))
         return made["ca"], made["certificate"], made["key"]
+
+    def user(self, stem):
+        [name] = {word for word in self.nodes.ctl("user", "list").split() if word.startswith(stem + ".")}
+        return name
 
     def connect(self, files, node=1):
         return self.enterContext(Etcd(self.nodes.url(node).removeprefix("https://"), *files))
@@ -51,7 +59,7 @@ class Keyspaces(KeyspaceTest):
         self.assertIn("ready", self.run_as(files, "etcd", "list", "a").stdout)
         self.assertIn("no permission", self.run_as(files, "etcd", "list", "ab").stderr)
         self.assertIn("other roles", self.nodes.run(TIMEOUT, "etcd", "create", "c", "--user=etcd-a").stderr)
-        self.nodes.ctl("user", "grant-role", "etcd-a", "etcd:ab")
+        self.nodes.ctl("user", "grant-role", self.user("etcd-a"), "etcd:ab")
         wait_for(lambda: "several keyspaces" in failure(clients[b"a"].Range, key=b"a"), "the user is ambiguous")
 
     def test_a_reader_only_reads_until_it_is_revoked(self):
@@ -110,11 +118,70 @@ class Keyspaces(KeyspaceTest):
             self.assertNotIn("gone", self.nodes.ctl(*arguments))
         self.assertEqual(contents(self.connect(self.create("gone"))), [])
 
+    def test_a_reused_name_does_not_revive_certificates(self):
+        files = [shutil.copy(path, self.nodes.work) for path in self.create("reused")]
+        self.nodes.ctl("role", "add", "extra")
+        self.nodes.ctl("role", "grant-permission", "extra", "readwrite", "etcd:{reused}")
+        self.nodes.ctl("user", "grant-role", self.user("etcd-reused"), "extra")
+        former = self.connect(files)
+        former.Put(key=b"old")
+        gateway = self.nodes.gateway_pid(1)
+        os.kill(gateway, signal.SIGSTOP)  # it keeps its verdict, and misses the deletion
+        try:
+            calls = [former.Put.future(key=b"late"), former.Range.future(key=b"new")]
+            self.nodes.ctl("etcd", "delete", "reused", "--yes")
+            current = self.connect(self.create("reused", "--user=next"), 2)
+            current.Put(key=b"new")
+        finally:
+            os.kill(gateway, signal.SIGCONT)
+        self.assertTrue(all(call.exception() for call in calls))
+        self.assertEqual([kv.key for kv in contents(current)], [b"new"])
+        self.assertEqual(failure(self.connect(files, 3).Range, key=b"new"), DENIED)
+        self.assertIn("no permission", self.run_as(files, "get", "etcd:{reused}h").stderr)
+
+    def test_a_user_that_is_added_again_gets_a_new_identity(self):
+        files = [shutil.copy(path, self.nodes.work) for path in self.create("again")]
+        self.nodes.ctl("user", "delete", self.user("etcd-again"))
+        current = self.create("again")
+        self.assertNotEqual(Path(current[2]).read_text(), Path(files[2]).read_text())
+        self.connect(current).Put(key=b"k")
+        self.assertEqual(failure(self.connect(files).Range, key=b"k"), DENIED)
+        self.nodes.ctl("delete", "etcd:{again}h")  # as if a deletion had stopped before the users
+        self.assertIn("earlier keyspace", self.nodes.run(TIMEOUT, "etcd", "create", "again").stderr)
+        self.nodes.ctl("etcd", "delete", "again", "--yes")
+
+    def test_a_certificate_expires_on_an_open_connection(self):
+        etcd = self.connect(self.create("brief", "--ttl=4s"))
+        self.assertRaisesRegex(grpc.RpcError, "expired", self.watch(etcd).receive)
+        self.assertIn("expired", failure(etcd.Put, key=b"k"))
+        self.assertEqual(contents(self.connect(self.create("brief"))), [])
+
+    def test_a_revocation_keeps_exactly_the_acknowledged_writes(self):
+        files = self.create("busy")
+        writer, reader = self.connect(files), self.connect(self.create("busy", "--read-only"), 2)
+        acknowledged = []
+
+        def write(number):
+            for key in (b"%d/%d" % (number, i) for i in range(20000)):
+                if error := failure(writer.Put, key=key):
+                    return error
+                acknowledged.append(key)
+            return ""
+
+        with ThreadPoolExecutor(4) as pool:
+            errors = pool.map(write, range(4))
+            wait_for(lambda: acknowledged, "the writes have begun")
+            self.nodes.ctl("cert", "revoke", files[1])
+        for error in errors:
+            self.assertIn("revoked", error)
+        self.assertEqual([kv.key for kv in contents(reader)], sorted(acknowledged))
+
     def test_a_standalone_gateway_serves_only_its_users_keyspaces(self):
         files, other = self.create("mine"), self.create("theirs")
         directory = self.nodes.work / "gateway"
-        self.nodes.ctl("cert", "issue", "etcd-mine", "--host=127.0.0.1", f"--dir={directory}")
-        own = [directory / name for name in ("ca.pem", "etcd-mine.pem", "etcd-mine.key")]
+        user = self.user("etcd-mine")
+        self.nodes.ctl("cert", "issue", user, "--host=127.0.0.1", f"--dir={directory}")
+        own = [directory / name for name in ("ca.pem", f"{user}.pem", f"{user}.key")]
         with Gateway(self.nodes, f"--controllers={self.nodes.addresses}", *tls_flags(own), *tls_flags(own, "listen-tls")) as gateway:
             for client, expected in ((files, ""), (other, DENIED), (self.nodes.root_tls, DENIED)):
                 with Etcd(gateway.address, *client) as etcd:
@@ -123,8 +190,9 @@ class Keyspaces(KeyspaceTest):
     def test_a_light_user_takes_memory_from_a_heavy_one(self):
         heavy, light = self.create("heavy"), self.create("light")
         directory = self.nodes.work / "listener"
-        self.nodes.ctl("cert", "issue", "etcd-light", "--host=127.0.0.1", f"--dir={directory}")
-        own = [directory / name for name in ("ca.pem", "etcd-light.pem", "etcd-light.key")]
+        user = self.user("etcd-light")
+        self.nodes.ctl("cert", "issue", user, "--host=127.0.0.1", f"--dir={directory}")
+        own = [directory / name for name in ("ca.pem", f"{user}.pem", f"{user}.key")]
         gateway = self.enterContext(Gateway(self.nodes, f"--controllers={self.nodes.addresses}", "--memory=64MiB",
                                             *tls_flags(self.nodes.root_tls), *tls_flags(own, "listen-tls")))
 
@@ -160,7 +228,51 @@ class Keyspaces(KeyspaceTest):
         self.connect(files).Put(key=b"k")
         self.assertEqual(json.loads(self.nodes.ctl("etcd", "list", "open", "--json"))["keyspaces"][0]["revision"], 2)
         self.nodes.ctl("etcd", "delete", "open", "--yes")
-        self.assertIn("no such keyspace", failure(self.connect(files, 2).Put, key=b"k"))
+        former = self.connect(files, 2)
+        self.assertEqual(failure(former.Put, key=b"k"), DENIED)
+        self.connect(self.create("open"), 2).Put(key=b"k")
+        self.assertEqual(failure(former.Put, key=b"k"), DENIED)
+
+
+class OwnCa(unittest.TestCase):
+    """The certificates come from the operator's CA."""
+
+    def issue(self, *words):
+        directory = f"{self.cluster.work}/certs"
+        subprocess.run([CERTS, "--dir", directory, *words], check=True, capture_output=True)
+        return [f"{directory}/{file}" for name in words[1:2] for file in ("ca.pem", f"{name}.pem", f"{name}.key")]
+
+    def ctl(self, *arguments):
+        done = self.cluster.ctl(*arguments)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def create(self, *flags):
+        user = json.loads(self.ctl("etcd", "create", "prod", "--json", *flags))["user"]
+        return user, self.enterContext(Etcd(self.gateway.address, *self.issue("client", user)))
+
+    def test_a_certificate_lasts_as_long_as_its_user(self):
+        self.cluster = SmallCluster()
+        self.issue("authority")
+        server = self.issue("server", "root", "127.0.0.1")
+        self.cluster.environment |= dict(zip(("SHARDKV_TLS_CA", "SHARDKV_TLS_CERT", "SHARDKV_TLS_KEY"), server, strict=True))
+        self.enterContext(self.cluster)
+        self.ctl("user", "add", "root", "--role=admin")
+        self.ctl("auth", "enable")
+        self.gateway = self.enterContext(Gateway(self.cluster, *tls_flags(server, "listen-tls")))
+        _, former = self.create()
+        former.Put(key=b"saved")
+        self.ctl("user", "add", "apiserver")
+        user, fixed = self.create("--user=apiserver")
+        self.assertEqual((user, len(contents(fixed))), ("apiserver", 1))
+        self.ctl("backup", f"{self.cluster.work}/backup", "--keyspace=prod")
+        self.ctl("etcd", "delete", "prod", "--yes")
+        _, current = self.create("--user=apiserver")
+        self.assertEqual(contents(current), [])
+        self.ctl("restore", f"{self.cluster.work}/backup", "--overwrite")
+        self.assertEqual([kv.key for kv in contents(current)], [b"saved"])
+        for etcd in former, fixed:
+            self.assertEqual(failure(etcd.Range, key=b"saved"), DENIED)
 
 
 if __name__ == "__main__":
