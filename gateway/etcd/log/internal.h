@@ -151,7 +151,7 @@ bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace);
 /* Call it after a write was refused for lack of space or memory. */
 void etcd_sweep_note_full(struct etcd_keyspace *keyspace);
 /* Adds deletions to the batch's free steps. */
-void etcd_sweep_add(struct etcd_batch *batch, bool has_writes);
+void etcd_sweep_add(struct etcd_batch *batch);
 /* Suspends. Removes what any gateway has swept from the index. */
 void etcd_sweep_forget(struct etcd_keyspace *keyspace);
 

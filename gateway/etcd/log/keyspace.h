@@ -17,8 +17,7 @@ void etcd_keyspaces_on_open(void (*opened)(struct etcd_keyspace *keyspace));
 void etcd_keyspaces_allow_importing(void);
 /* Suspends until it is loaded. It creates only the default keyspace. Gives a reference. */
 enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out);
-/* A reference keeps a keyspace loaded. The pointer itself stays
- * valid until the exit. */
+/* A reference keeps a keyspace loaded. The pointer itself stays valid until the exit. */
 struct etcd_keyspace *etcd_keyspace_ref(struct etcd_keyspace *keyspace);
 void etcd_keyspace_unref(struct etcd_keyspace *keyspace); /* accepts NULL */
 /* Sets the memory of the lease timers, which counts as part of the index. */

@@ -1,7 +1,10 @@
 /* Deletes the rows that a compaction has made garbage. The deletions are part of ordinary commits, and
  * the head records their progress, so any gateway can continue them.
  *
- * Garbage stays for a few ticks, so that running reads can finish and other gateways need no reload. */
+ * Garbage stays for a few ticks, so that running reads can finish and other gateways need no reload.
+ *
+ * A server reads each row that it deletes, usually from its disk, and later writes wait for that. So a
+ * commit deletes few rows unless the writes need more, and a large value counts as several rows. */
 #include "gateway/etcd/log/batch.h"
 
 #include "base/min_max.h"
@@ -9,6 +12,7 @@
 enum {
     ROWS_MIN = 64,     /* so many do not delay a write noticeably */
     DEBT_PER_STEP = 2, /* the sweep must be faster than the writes */
+    ROW_BYTES = 16 * 1024,
     FORGET_RECORDS = 512,
 };
 
@@ -19,7 +23,8 @@ struct tally {
 static bool count_record(void *context, const struct etcd_record *record)
 {
     struct tally *tally = context;
-    tally->rows += record->value_size > 0 ? 2 : 1;
+    tally->rows +=
+        record->value_size > 0 ? 2 + min_of(record->value_size / ROW_BYTES, ROWS_MIN / 2) : 1;
     return tally->rows <= tally->rows_max;
 }
 
@@ -113,7 +118,7 @@ static bool delete_rows(void *batch, const struct etcd_record *record)
     return true;
 }
 
-void etcd_sweep_add(struct etcd_batch *batch, bool has_writes)
+void etcd_sweep_add(struct etcd_batch *batch)
 {
     struct etcd_keyspace *keyspace = batch->keyspace;
     if (!etcd_sweep_is_due(keyspace)) {
@@ -121,16 +126,16 @@ void etcd_sweep_add(struct etcd_batch *batch, bool has_writes)
         return;
     }
     size_t used = batch->steps.count;
-    keyspace->sweep_debt += DEBT_PER_STEP * min_of(used, TXN_STEPS_MAX);
+    keyspace->sweep_debt += DEBT_PER_STEP * min_of(used + batch->bytes / ROW_BYTES, TXN_STEPS_MAX);
     if (used + ROWS_MIN >= TXN_STEPS_MAX) {
         return;
     }
-    size_t wanted = has_writes ? max_of(keyspace->sweep_debt, ROWS_MIN) : TXN_STEPS_MAX;
+    size_t wanted = max_of(keyspace->sweep_debt, ROWS_MIN);
     struct etcd_sweep_limit limit = fit(keyspace, min_of(wanted, TXN_STEPS_MAX - 1 - used));
     etcd_index_garbage(keyspace->index, limit.compacted, limit.position, delete_rows, batch);
     batch->head.swept_revision = limit.compacted;
     batch->head.swept = limit.position;
-    keyspace->sweep_debt -= min_of(keyspace->sweep_debt, batch->steps.count - used);
+    keyspace->sweep_debt -= min_of(keyspace->sweep_debt, count_rows(keyspace, limit, wanted));
 }
 
 struct positions {

@@ -286,7 +286,7 @@ static void submit(struct attempt *attempt)
         refuse(attempt, error == ETCD_COMPACTED ? ETCD_CORRUPT : error);
         return;
     }
-    etcd_sweep_add(batch, attempt->writes.count > 0);
+    etcd_sweep_add(batch);
     if (etcd_batch__has_changes(batch) || has_turn(keyspace)) {
         commit(attempt);
     } else {

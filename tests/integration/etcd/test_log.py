@@ -56,6 +56,14 @@ class Log(LogCase):
             self.assertEqual([(kv.value, kv.version) for kv in state(client)], [(b"3", 3)] * 100 + [(b"", 1)])
         self.assertEqual(metric(survivor, "load"), 1)
 
+    def test_a_sweep_deletes_few_large_values_in_each_commit(self):
+        client = self.connect()
+        for _ in range(21):
+            client.Put(key=b"a", value=bytes(512 << 10))
+        compact(client)
+        wait_for(lambda: self.rows("v") == 1, "the old values are swept")
+        self.assertGreaterEqual(metric(client, "commit"), 23 + 10)
+
     def test_long_keys_are_followed_and_a_replaced_value_is_refused(self):
         writer, reader = self.connect(), self.connect()
         writer.Put(key=b"a", value=b"1")
