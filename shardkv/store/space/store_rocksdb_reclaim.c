@@ -18,6 +18,7 @@ enum {
     FLOOR_BYTES_MAX = 256 * 1024 * 1024,
     BLOB_GARBAGE_SHARE = 10, /* less is not worth rewriting the blob files */
     BLOB_ROUNDS_MAX = 256,
+    BLOB_ROUND_MEMTABLES = 4,
     CHECKS_PER_TUNING = 500,
 };
 #define CHECK_INTERVAL_NS (2 * NS_PER_MS)
@@ -323,8 +324,18 @@ static void set_blob_gc_share(struct store_rocksdb *db, double share)
     (void)store__tune(db);
 }
 
-/* A blob file is deleted only after all SST files that refer to it are rewritten. So each round
- * takes as many of the oldest blob files as fit into half of the free space. */
+/* Until a round ends, its old files stay and level 0 is not compacted, so a long round would double
+ * the store and stop the writes. But each round also rewrites all SST files. */
+static uint64_t blob_round_bytes(struct store_rocksdb *db, uint64_t blob_bytes)
+{
+    uint64_t bytes = max_of(BLOB_ROUND_MEMTABLES * db->space.memtable_bytes,
+                            4 * store__property(db, "rocksdb.live-sst-files-size"));
+    return min_of(max_of(bytes, 2 * blob_bytes / BLOB_ROUNDS_MAX),
+                  store__measure_disk(db).free_bytes / 2);
+}
+
+/* A blob file is deleted only after all SST files that refer to it are rewritten. Each round does
+ * that for the oldest blob files. */
 static int collect_blobs(struct store_rocksdb *db, bool thorough)
 {
     uint64_t left = store__property(db, "rocksdb.num-blob-files");
@@ -335,7 +346,7 @@ static int collect_blobs(struct store_rocksdb *db, bool thorough)
             break;
         }
         uint64_t average = store__property(db, "rocksdb.live-blob-file-size") / files + 1;
-        uint64_t count = store__measure_disk(db).free_bytes / 2 / average;
+        uint64_t count = blob_round_bytes(db, average * files) / average;
         count = count == 0 ? 1 : count < left ? count : left;
         set_blob_gc_share(db, count >= files ? 1 : ((double)count + 0.5) / (double)files);
         error = compact(db, true);

@@ -26,7 +26,10 @@ static _Atomic uint64_t capacity_bytes;
 static _Atomic uint64_t foreign_bytes; /* used by other processes */
 static _Atomic uint64_t check_count;
 static atomic_bool overflowed;
+static _Atomic uint64_t peak_bytes;
 static uint32_t compaction_threads;
+static uint64_t memtable_bytes;
+static size_t first_key;
 
 static uint64_t used_bytes(void)
 {
@@ -49,6 +52,9 @@ int statvfs(const char *path, struct statvfs *out)
     (void)path;
     uint64_t capacity = capacity_bytes;
     uint64_t used = used_bytes() + foreign_bytes;
+    if (used > peak_bytes) {
+        peak_bytes = used;
+    }
     if (used > capacity) {
         overflowed = true;
     }
@@ -69,6 +75,7 @@ static uint64_t whole_reserve(uint64_t reserve_bytes, uint64_t disk_bytes)
 static struct store open_store(const struct place *place)
 {
     const struct store_rocksdb_options options = {.tracks_garbage = true,
+                                                  .memtable_bytes = memtable_bytes,
                                                   .reserve_bytes = MB,
                                                   .reserve = whole_reserve,
                                                   .compaction_threads = compaction_threads};
@@ -81,7 +88,7 @@ static struct store open_store(const struct place *place)
     return store;
 }
 
-/* Writes or deletes every `step`-th of the first `count` keys, and flushes. */
+/* Writes or deletes every `step`-th of `count` keys from `first_key` on, and flushes. */
 static int write_rows(const struct store *store, size_t count, size_t step, size_t value_bytes)
 {
     enum { KEY_BYTES = 8 };
@@ -97,7 +104,7 @@ static int write_rows(const struct store *store, size_t count, size_t step, size
     }
     for (size_t i = 0; i < count; i++) {
         uint8_t *key = bytes + i * row_bytes;
-        snprintf((char *)key, KEY_BYTES, "d%06zu", i * step % 1000000);
+        snprintf((char *)key, KEY_BYTES, "d%06zu", (first_key + i * step) % 1000000);
         rows[i] =
             (struct store_row){bytes_of(key, KEY_BYTES), bytes_of(key + KEY_BYTES, value_bytes),
                                value_bytes == DELETED};
@@ -144,6 +151,24 @@ static void test_inserts_are_no_garbage_but_overwrites_are_also_after_reopening(
     assert_int_equal(store_space_compact(&store, false), 0);
     assert_in_range(poll_space(&store).file_bytes, 2 * MB, 22 * MB / 10);
     assert_int_equal(poll_space(&store).garbage_bytes, 0);
+    store_rocksdb_close(&store);
+}
+
+static void test_a_pass_rewrites_blob_files_a_few_at_a_time(void **state)
+{
+    memtable_bytes = 2 * MB;
+    struct store store = open_store(*state);
+    memtable_bytes = 0;
+    for (first_key = 0; first_key < 4000; first_key += 100) {
+        assert_int_equal(write_rows(&store, 100, 1, LARGE), 0);
+    }
+    first_key = 0;
+    assert_int_equal(write_rows(&store, 4000, 5, DELETED), 0);
+    peak_bytes = 0;
+    assert_int_equal(store_space_compact(&store, true), 0);
+    assert_in_range(peak_bytes, 80 * MB, 110 * MB);
+    assert_in_range(poll_space(&store).file_bytes, 64 * MB, 65 * MB);
+    assert_int_equal(count_rows(&store, NULL), 3200);
     store_rocksdb_close(&store);
 }
 
@@ -357,6 +382,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(test_inserts_are_no_garbage_but_overwrites_are_also_after_reopening),
+        TEST(test_a_pass_rewrites_blob_files_a_few_at_a_time),
         TEST(test_pinned_garbage_counts_again_when_the_snapshot_ends),
         TEST(test_compaction_that_does_not_fit_is_canceled_and_leaves_nothing),
         TEST(test_compactions_are_concurrent_only_with_plenty_of_space),
