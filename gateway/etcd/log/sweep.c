@@ -10,8 +10,11 @@
 #include "base/min_max.h"
 
 enum {
-    ROWS_MIN = 64,     /* so many do not delay a write noticeably */
+    ROWS_MIN = 32,     /* so many do not delay a write noticeably */
     DEBT_PER_STEP = 2, /* the sweep must be faster than the writes */
+    /* A slow commit collects more writes. If the next one paid all their debt, it would be slower. */
+    DEBT_COMMITS = 16,
+    DEBT_MAX = DEBT_COMMITS * TXN_STEPS_MAX,
     ROW_BYTES = 16 * 1024,
     FORGET_RECORDS = 512,
 };
@@ -64,9 +67,10 @@ static enum etcd_error add_empty_revision(void *unused, struct etcd_batch *batch
     return ETCD_OK;
 }
 
-/* Only a compaction above implied deletes frees their keys, and no put can create that revision. */
 void etcd_sweep_note_full(struct etcd_keyspace *keyspace)
 {
+    keyspace->sweep_debt = DEBT_MAX;
+    /* Only a compaction above implied deletes frees their keys, and no put can create that revision. */
     if (!keyspace->has_noted_full &&
         etcd_index_is_implied(keyspace->index, keyspace->head.revision)) {
         keyspace->has_noted_full = true;
@@ -88,7 +92,7 @@ bool etcd_sweep_is_pending(const struct etcd_keyspace *keyspace)
 
 bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace)
 {
-    return keyspace->sweep_debt >= TXN_STEPS_MAX && etcd_sweep_is_due(keyspace);
+    return keyspace->sweep_debt >= DEBT_MAX && etcd_sweep_is_due(keyspace);
 }
 
 /* Bisects for a position whose garbage nearly fills `rows_max`. */
@@ -130,7 +134,7 @@ void etcd_sweep_add(struct etcd_batch *batch)
     if (used + ROWS_MIN >= TXN_STEPS_MAX) {
         return;
     }
-    size_t wanted = max_of(keyspace->sweep_debt, ROWS_MIN);
+    size_t wanted = max_of(keyspace->sweep_debt / DEBT_COMMITS, ROWS_MIN);
     struct etcd_sweep_limit limit = fit(keyspace, min_of(wanted, TXN_STEPS_MAX - 1 - used));
     etcd_index_garbage(keyspace->index, limit.compacted, limit.position, delete_rows, batch);
     batch->head.swept_revision = limit.compacted;

@@ -184,9 +184,6 @@ static void refuse(struct attempt *attempt, enum etcd_error error)
                          "keyspace=%s why=\"a revision is too large for the cluster\"",
                          keyspace->name);
     }
-    if (error == ETCD_NO_SPACE) {
-        keyspace->sweep_debt = TXN_STEPS_MAX;
-    }
 }
 
 static bool is_current(const struct etcd_keyspace *keyspace)
