@@ -168,6 +168,9 @@ func gap() float64 {
 				}
 			}()
 		case <-successes:
+			if pause := time.Since(last); *victim == 0 && pause > 50*time.Millisecond {
+				log.Println("a pause of", pause.Round(time.Millisecond), "has ended")
+			}
 			last = time.Now()
 		case <-end:
 			return longest.Seconds() * 1000
@@ -178,20 +181,23 @@ func gap() float64 {
 	}
 }
 
-// churn is gap beside a compaction every five seconds.
-func churn() float64 {
-	go func() {
-		for range time.Tick(5 * time.Second) {
-			call("Compact", message{}.number(1, call("Range", getRequest(0)).revision()))
-		}
-	}()
-	return gap()
+// compacting runs the workload beside a compaction every five seconds.
+func compacting(workload func() float64) func() float64 {
+	return func() float64 {
+		go func() {
+			for range time.Tick(5 * time.Second) {
+				call("Compact", message{}.number(1, call("Put", putRequest(0)).revision()))
+			}
+		}()
+		return workload()
+	}
 }
 
 func main() {
 	flag.Parse()
+	log.SetFlags(log.Lmicroseconds | log.LUTC)
 	workload := map[string]func() float64{
-		"load": load, "txn": txn, "watch": watch, "gap": gap, "churn": churn,
+		"load": load, "txn": txn, "watch": watch, "gap": gap, "churn": compacting(gap), "rewrite": compacting(load),
 		"put":     func() float64 { return rateOf(put) },
 		"get":     func() float64 { return rateOf(get) },
 		"list":    func() float64 { return rateOf(list) * float64(*keys) },
@@ -199,7 +205,7 @@ func main() {
 		"ready":   func() float64 { return 0 },
 	}[flag.Arg(0)]
 	if workload == nil || *endpoints == "" {
-		log.Fatal("usage: -endpoints LIST [FLAGS] load|put|txn|get|list|watch|latency|gap|churn|ready")
+		log.Fatal("usage: -endpoints LIST [FLAGS] load|put|txn|get|list|watch|latency|gap|churn|rewrite|ready")
 	}
 	debug.SetGCPercent(400)
 	rand.Seed(time.Now().UnixNano())
