@@ -247,31 +247,20 @@ int msg_api_interact_decode(struct bytes input, struct msg_api_interact *out)
     return fields.error;
 }
 
-static bool write_number(pb_ostream_t *stream, uint32_t tag, uint64_t number)
-{
-    return number == 0 ||
-           (pb_encode_tag(stream, PB_WT_VARINT, tag) && pb_encode_varint(stream, number));
-}
-
-static bool write_bytes(pb_ostream_t *stream, uint32_t tag, struct bytes bytes)
-{
-    return bytes.size == 0 || (pb_encode_tag(stream, PB_WT_STRING, tag) &&
-                               pb_encode_string(stream, bytes.data, bytes.size));
-}
-
 void msg_api_result_encode(const struct msg_api_result *result, struct buf *out)
 {
     size_t size = result->value.size + result->message.size +
                   (size_t)RESULT_FIELD_COUNT * FIELD_OVERHEAD_BYTES;
     pb_ostream_t stream = pb_ostream_from_buffer(buf_reserve(out, size), size);
-    bool fits = write_bytes(&stream, TAG(OperationResult, value), result->value) &&
-                write_number(&stream, TAG(OperationResult, version), result->version) &&
-                write_number(&stream, TAG(OperationResult, ttl_ms), result->ttl_ms) &&
-                write_number(&stream, TAG(OperationResult, counter), (uint64_t)result->counter) &&
-                write_number(&stream, TAG(OperationResult, status), result->status) &&
-                write_bytes(&stream, TAG(OperationResult, message), result->message) &&
-                write_number(&stream, TAG(OperationResult, outcome), result->outcome) &&
-                write_number(&stream, TAG(OperationResult, code), result->code);
+    bool fits =
+        wire_write_bytes(&stream, TAG(OperationResult, value), result->value) &&
+        wire_write_number(&stream, TAG(OperationResult, version), result->version) &&
+        wire_write_number(&stream, TAG(OperationResult, ttl_ms), result->ttl_ms) &&
+        wire_write_number(&stream, TAG(OperationResult, counter), (uint64_t)result->counter) &&
+        wire_write_number(&stream, TAG(OperationResult, status), result->status) &&
+        wire_write_bytes(&stream, TAG(OperationResult, message), result->message) &&
+        wire_write_number(&stream, TAG(OperationResult, outcome), result->outcome) &&
+        wire_write_number(&stream, TAG(OperationResult, code), result->code);
     ASSERT(fits);
     out->size += stream.bytes_written;
 }
@@ -281,7 +270,7 @@ void msg_api_batch_add_result(struct bytes result, struct buf *out)
     ASSERT(result.size > 0); /* it has an outcome */
     size_t size = result.size + FIELD_OVERHEAD_BYTES;
     pb_ostream_t stream = pb_ostream_from_buffer(buf_reserve(out, size), size);
-    bool fits = write_bytes(&stream, TAG(BatchResponse, results), result);
+    bool fits = wire_write_bytes(&stream, TAG(BatchResponse, results), result);
     ASSERT(fits);
     out->size += stream.bytes_written;
 }

@@ -77,25 +77,30 @@ int msg_watch_keys_request_decode(struct bytes bytes, struct msg_watch_keys_requ
 
 /* ---- the response ---- */
 
+static bool write_change(pb_ostream_t *stream, const struct msg_key_change *change)
+{
+    const struct wire_numbers_out ids = {change->watch_count, change->watch_ids};
+    return wire_write_numbers(stream, shardkv_v1_KeyChange_watch_ids_tag, &ids) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_kind_tag, change->kind) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_number_tag, change->number) &&
+           wire_write_bytes(stream, shardkv_v1_KeyChange_key_tag, change->key) &&
+           wire_write_bytes(stream, shardkv_v1_KeyChange_value_tag, change->value) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_time_ms_tag, change->time_ms) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_ttl_ms_tag, change->ttl_ms) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_txn_tag, change->txn) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_locked_ms_tag, change->locked_ms) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_term_tag, change->stamp.term) &&
+           wire_write_number(stream, shardkv_v1_KeyChange_log_time_us_tag, change->stamp.time_us);
+}
+
 static bool put_change(pb_ostream_t *stream, const pb_field_t *field, const void *context,
                        uint32_t index)
 {
     const struct msg_watch_keys_response *message = context;
     const struct msg_key_change *change = &message->changes[index];
-    shardkv_v1_KeyChange pb = shardkv_v1_KeyChange_init_zero;
-    struct wire_numbers_out ids;
-    wire_put_numbers(&pb.watch_ids, &ids, change->watch_count, change->watch_ids);
-    pb.kind = (shardkv_v1_KeyChange_Kind)change->kind;
-    pb.number = change->number;
-    wire_put_bytes(&pb.key, &change->key);
-    wire_put_bytes(&pb.value, &change->value);
-    pb.time_ms = change->time_ms;
-    pb.ttl_ms = change->ttl_ms;
-    pb.txn = change->txn;
-    pb.locked_ms = change->locked_ms;
-    pb.term = change->stamp.term;
-    pb.log_time_us = change->stamp.time_us;
-    return wire_put_message(stream, field, shardkv_v1_KeyChange_fields, &pb);
+    pb_ostream_t sizing = PB_OSTREAM_SIZING;
+    return write_change(&sizing, change) && pb_encode_tag_for_field(stream, field) &&
+           pb_encode_varint(stream, sizing.bytes_written) && write_change(stream, change);
 }
 
 static bool put_told(pb_ostream_t *stream, const pb_field_t *field, const void *context,

@@ -325,9 +325,20 @@ void wire_put_parts(pb_callback_t *field, struct wire_parts *parts, uint32_t cou
     field->arg = parts;
 }
 
-static bool give_numbers(pb_ostream_t *stream, const pb_field_t *field, void *const *arg)
+bool wire_write_number(pb_ostream_t *stream, uint32_t tag, uint64_t number)
 {
-    const struct wire_numbers_out *numbers = *arg;
+    return number == 0 ||
+           (pb_encode_tag(stream, PB_WT_VARINT, tag) && pb_encode_varint(stream, number));
+}
+
+bool wire_write_bytes(pb_ostream_t *stream, uint32_t tag, struct bytes bytes)
+{
+    return bytes.size == 0 || (pb_encode_tag(stream, PB_WT_STRING, tag) &&
+                               pb_encode_string(stream, bytes.data, bytes.size));
+}
+
+bool wire_write_numbers(pb_ostream_t *stream, uint32_t tag, const struct wire_numbers_out *numbers)
+{
     if (numbers->count == 0) {
         return true;
     }
@@ -337,7 +348,7 @@ static bool give_numbers(pb_ostream_t *stream, const pb_field_t *field, void *co
             return false;
         }
     }
-    if (!pb_encode_tag(stream, PB_WT_STRING, field->tag) ||
+    if (!pb_encode_tag(stream, PB_WT_STRING, tag) ||
         !pb_encode_varint(stream, sizing.bytes_written)) {
         return false;
     }
@@ -347,6 +358,11 @@ static bool give_numbers(pb_ostream_t *stream, const pb_field_t *field, void *co
         }
     }
     return true;
+}
+
+static bool give_numbers(pb_ostream_t *stream, const pb_field_t *field, void *const *arg)
+{
+    return wire_write_numbers(stream, field->tag, *arg);
 }
 
 void wire_put_numbers(pb_callback_t *field, struct wire_numbers_out *numbers, uint32_t count,

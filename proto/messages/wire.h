@@ -115,4 +115,9 @@ struct wire_numbers_out {
 void wire_put_numbers(pb_callback_t *field, struct wire_numbers_out *numbers, uint32_t count,
                       const uint64_t *items);
 
+/* Each writes one field, unless it is zero or empty. They are several times faster than pb_encode. */
+bool wire_write_number(pb_ostream_t *stream, uint32_t tag, uint64_t number);
+bool wire_write_bytes(pb_ostream_t *stream, uint32_t tag, struct bytes bytes);
+bool wire_write_numbers(pb_ostream_t *stream, uint32_t tag, const struct wire_numbers_out *numbers);
+
 #endif
