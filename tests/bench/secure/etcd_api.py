@@ -119,9 +119,10 @@ def large(stack, args):
     ours = Gateways(stack)
     shape = f"-keys={args.gigabytes * 50000}", "-value-size=20000"
     print(f"{args.gigabytes} GB: loaded in {ours.run('load', *shape):.0f} s", flush=True)
-    ours.run("rewrite", *shape, f"-keys={args.gigabytes * 15000}")  # so that the servers soon reclaim space
+    ours.run("rewrite", *shape, f"-keys={args.gigabytes * 12500}")
     pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor())
-    for _ in range(3 * args.runs):
+    for rest_s in [0] * args.runs + [30]:  # After a rest, the servers start to reclaim space.
+        time.sleep(rest_s)
         pause = pool.submit(ours.run, "churn", *shape, "-duration=60s")
         stall = longest_sync_ms(ours.nodes.work / "probe", pause)
         size = subprocess.run(["du", "-sm", ours.nodes[1].data], capture_output=True, text=True, check=False).stdout.split()[0]
