@@ -147,6 +147,11 @@ void etcd_keyspace_unref(struct etcd_keyspace *keyspace)
     }
 }
 
+bool etcd_keyspace_is_open(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->ticker != NULL;
+}
+
 static bool has_name(const void *keyspace, const void *name)
 {
     return bytes_equal(etcd_keyspace_name(keyspace), *(const struct bytes *)name);

@@ -20,6 +20,8 @@ enum etcd_error etcd_keyspace_open(struct bytes name, struct etcd_keyspace **out
 /* A reference keeps a keyspace loaded. The pointer itself stays valid until the exit. */
 struct etcd_keyspace *etcd_keyspace_ref(struct etcd_keyspace *keyspace);
 void etcd_keyspace_unref(struct etcd_keyspace *keyspace); /* accepts NULL */
+/* False: it was deleted and then unloaded despite its references. Open it again. */
+bool etcd_keyspace_is_open(const struct etcd_keyspace *keyspace);
 /* Sets the memory of the lease timers, which counts as part of the index. */
 void etcd_keyspace_charge_timers(struct etcd_keyspace *keyspace, uint64_t bytes);
 struct bytes etcd_keyspace_name(const struct etcd_keyspace *keyspace);

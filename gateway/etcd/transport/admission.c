@@ -79,7 +79,8 @@ static bool bind_keyspace(struct etcd_call *call)
     if (!etcd_server__admit(connection)) {
         return refuse(call, etcd_status_of(ETCD_TOO_MANY_REQUESTS));
     }
-    if (!is_permitted(connection->access, connection->keyspace)) {
+    if (!is_permitted(connection->access, connection->keyspace) ||
+        !etcd_keyspace_is_open(connection->keyspace)) {
         etcd_admission__log_in(connection);
         return false;
     }
