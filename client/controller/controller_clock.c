@@ -17,7 +17,7 @@ struct poll {
     pthread_cond_t changed;
     uint32_t pending;
     uint32_t member_count;
-    uint32_t level; /* the lowest */
+    uint32_t level; /* the highest, because a new replica reports an old one until it catches up */
     uint32_t count;
     bool has_old_member;
     uint64_t replica_ids[CONTROLLER_ENDPOINTS_MAX];
@@ -45,7 +45,7 @@ static void on_status(void *context, const struct rpc_result *result)
     bool decoded = result->error == 0 && msg_status_response_decode(result->reply, status) == 0;
     pthread_mutex_lock(&poll->mutex);
     if (decoded && is_new_vote(poll, status)) {
-        if (poll->count == 0 || status->level < poll->level) {
+        if (status->level > poll->level) {
             poll->level = status->level;
         }
         poll->replica_ids[poll->count] = status->replica_id;
@@ -104,7 +104,7 @@ int client_read_clock(struct skv_client *client, uint32_t timeout_ms, struct clo
     pthread_mutex_unlock(&poll.mutex);
     pthread_cond_destroy(&poll.changed);
     pthread_mutex_destroy(&poll.mutex);
-    if (poll.count <= poll.member_count / 2) {
+    if (poll.member_count == 0 || poll.count <= poll.member_count / 2) {
         return poll.has_old_member ? SKV_UNSUPPORTED : SKV_UNAVAILABLE;
     }
     qsort(poll.lows_ns, poll.count, sizeof(*poll.lows_ns), compare_offsets);

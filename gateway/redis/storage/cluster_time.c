@@ -106,7 +106,7 @@ void cluster_time_synchronize(struct skv_client *client)
     }
     offset_ns = clamp(synchronized ? offset_ns : reading.own_ns, reading.bounds);
     synchronized = true;
-    feature_level = reading.level;
+    feature_level = reading.level > feature_level ? reading.level : feature_level;
     static uint64_t logged_ms;
     long long ahead_ms = (reading.own_ns - offset_ns) / (int64_t)NS_PER_MS;
     if (llabs(ahead_ms) > TOLERATED_MS &&
