@@ -2,7 +2,7 @@
  *
  * A session protects the retries of one client. A request ID also protects a retry that reaches
  * the cluster through another client, even while the first attempt is still running.
- * docs/internals/request-ids.md describes the protocol. Internal to the project. Thread: any. */
+ * docs/internals/transactions.md describes the protocol. Internal to the project. Thread: any. */
 #ifndef CLIENT_REQUEST_ID_H
 #define CLIENT_REQUEST_ID_H
 

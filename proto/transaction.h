@@ -62,7 +62,7 @@
  *               the reservation; NOT_FOUND: that is lost. CANCEL releases it, and then returns the version 1
  *     FENCE     nothing. As RESOLVE with VERSION_MISMATCH, but for a request with any fingerprint
  *
- * So does range deletion (docs/internals/range-deletion.md). Its ID is 0:
+ * So does range deletion (docs/internals/ordered-prefixes.md). Its ID is 0:
  *
  *     DELETE_RANGE   varint token in `epoch`, one span without its end. Token 0 registers an intent, and returns its
  *                    token. That token then deletes the keys. VERSION_MISMATCH: the shard declines */
@@ -177,7 +177,7 @@ enum txn_verb {
     TXN_CANCEL = 4,
     TXN_ASK = 5,
     TXN_FORGET = 6,
-    TXN_RESOLVE = 7, /* only with a request tag: docs/internals/request-ids.md */
+    TXN_RESOLVE = 7, /* only with a request tag: docs/internals/transactions.md */
     TXN_BEGIN = 8,
     TXN_RENEW = 9,
     TXN_RESERVE = 10,

@@ -1,4 +1,4 @@
-/* The recent configs, and older ones that a group still needs (docs/internals/config-history.md). Each
+/* The recent configs, and older ones that a group still needs (docs/internals/migration.md). Each
  * is stored as its difference from the previous one, with a full one every HISTORY_FULL_INTERVAL.
  *
  * Until its first truncation a history is *limited*: it has the ceilings and the encoding of 0.3.

@@ -1,4 +1,4 @@
-/* Clock samples, as journals and manifests store them. docs/internals/backups.md describes their use. */
+/* Clock samples, as journals and manifests store them. docs/internals/snapshots.md describes their use. */
 #ifndef BACKUP_FILES_CLOCK_SAMPLE_H
 #define BACKUP_FILES_CLOCK_SAMPLE_H
 

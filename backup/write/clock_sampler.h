@@ -1,5 +1,5 @@
 /* Relates the log time of each group's leader to this machine's clock, so that a restore can date
- * the journal's changes without trusting the servers' wall clocks (docs/internals/backups.md). */
+ * the journal's changes without trusting the servers' wall clocks (docs/internals/snapshots.md). */
 #ifndef BACKUP_WRITE_CLOCK_SAMPLER_H
 #define BACKUP_WRITE_CLOCK_SAMPLER_H
 

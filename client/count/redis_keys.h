@@ -1,4 +1,4 @@
-/* Counts the Redis gateway's keys in all shards (docs/internals/redis-key-counts.md). Any thread. */
+/* Counts the Redis gateway's keys in all shards (docs/internals/redis-gateway.md). Any thread. */
 #ifndef CLIENT_COUNT_REDIS_KEYS_H
 #define CLIENT_COUNT_REDIS_KEYS_H
 

@@ -1,4 +1,4 @@
-/* What the files of interactive transactions share (docs/internals/interactive-transactions.md).
+/* What the files of interactive transactions share (docs/internals/transactions.md).
  *
  * All work happens on the caller's thread, in *steps* that never block. A step returns an skv_code.
  * After SKV_PENDING it is called again, once tx__wake has run or `wake_ns` has come. */

@@ -1,5 +1,5 @@
 /* Decides when a deletion uses a range tombstone, and tracks that protocol for one shard at a time
- * (docs/internals/range-deletion.md). It does no I/O. One thread at a time. */
+ * (docs/internals/ordered-prefixes.md). It does no I/O. One thread at a time. */
 #ifndef CLIENT_RANGE_SHARD_DELETION_H
 #define CLIENT_RANGE_SHARD_DELETION_H
 

@@ -1,5 +1,5 @@
 /* Proves that several gets of one client are one linearizable read. Batch IDs serve as the clock,
- * because they ascend in the order of sending. See docs/internals/multi-key-reads.md.
+ * because they ascend in the order of sending. See docs/internals/transactions.md.
  *
  * Thread: any; no shared state. */
 #ifndef CLIENT_ROUTER_READ_SPAN_H

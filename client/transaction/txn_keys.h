@@ -1,5 +1,5 @@
 /* What all clients must derive alike from a transaction's keys, even with different shard maps
- * (docs/internals/ordered-transactions.md). Pure. */
+ * (docs/internals/ordered-prefixes.md). Pure. */
 #ifndef CLIENT_TRANSACTION_TXN_KEYS_H
 #define CLIENT_TRANSACTION_TXN_KEYS_H
 

@@ -1,5 +1,5 @@
 /* Derives a shard map from the groups' copies, whatever splits, merges and migrations they have lost
- * (docs/internals/range-recovery.md). For map_plan.c. Pure. */
+ * (docs/internals/ordered-prefixes.md). For map_plan.c. Pure. */
 #ifndef POLICY_MAP_REPAIR_H
 #define POLICY_MAP_REPAIR_H
 

@@ -1,4 +1,4 @@
-/* Decides which ranges split, move and merge (docs/internals/range-balancing.md). Pure.
+/* Decides which ranges split, move and merge (docs/internals/ordered-prefixes.md). Pure.
  *
  * The caller runs a round every few seconds. A step may fail or be lost; a later round repeats it
  * if it is still useful. No shard takes part in two steps of a round. */

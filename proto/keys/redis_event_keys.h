@@ -1,5 +1,5 @@
 /* What servers know about the rows behind the Redis gateway's keyspace notifications
- * (docs/internals/redis-notifications.md). It holds under any key prefix. */
+ * (docs/internals/redis-gateway.md). It holds under any key prefix. */
 #ifndef PROTO_REDIS_EVENT_KEYS_H
 #define PROTO_REDIS_EVENT_KEYS_H
 

@@ -1,4 +1,4 @@
-/* The rows that show in every shard that a Redis import is following (docs/internals/redis-import.md).
+/* The rows that show in every shard that a Redis import is following (docs/internals/redis-gateway.md).
  * Such a key is the gateway's prefix, the infix, and a u32 that selects the shard. */
 #ifndef PROTO_REDIS_GUARD_KEYS_H
 #define PROTO_REDIS_GUARD_KEYS_H

@@ -1,4 +1,4 @@
-/* Which changes between two configs a group must not skip (docs/internals/config-history.md). Pure. */
+/* Which changes between two configs a group must not skip (docs/internals/migration.md). Pure. */
 #ifndef PROTO_RANGES_CONFIG_CHANGE_H
 #define PROTO_RANGES_CONFIG_CHANGE_H
 

@@ -1,4 +1,4 @@
-/* The repairs in a rebuilt shard map (docs/internals/range-recovery.md). Each one names a group's copy
+/* The repairs in a rebuilt shard map (docs/internals/ordered-prefixes.md). Each one names a group's copy
  * of a range shard that does not fit the map. Pure. */
 #ifndef PROTO_RANGES_COPY_REPAIR_H
 #define PROTO_RANGES_COPY_REPAIR_H

@@ -1,4 +1,4 @@
-/* Hides range bounds from a restricted user (docs/internals/bound-redaction.md). Pure.
+/* Hides range bounds from a restricted user (docs/internals/ordered-prefixes.md). Pure.
  *
  * A *view* is a set of visible key prefixes. Redaction raises each hidden bound to the next visible key,
  * or to the end of its ordered prefix. Every visible key thus keeps its shard. */

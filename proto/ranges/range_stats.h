@@ -1,4 +1,4 @@
-/* StatusResponse.range_stats: what one replica has measured (docs/internals/range-balancing.md).
+/* StatusResponse.range_stats: what one replica has measured (docs/internals/ordered-prefixes.md).
  *
  * The encoding is a sequence of sized records, to which later versions may append fields. */
 #ifndef PROTO_RANGES_RANGE_STATS_H

@@ -1,5 +1,5 @@
 /* A Redis head is *late* if its row will not expire at its next deadline. Only a gateway can then
- * report that expiry on time (docs/internals/redis-notifications.md). */
+ * report that expiry on time (docs/internals/redis-gateway.md). */
 #ifndef PROTO_REDIS_LATE_HEAD_H
 #define PROTO_REDIS_LATE_HEAD_H
 

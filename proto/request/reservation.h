@@ -1,5 +1,5 @@
 /* The *spans* of a reservation: the keys and ranges that an interactive transaction locks in one
- * shard before its commit (docs/internals/interactive-transactions.md). Pure.
+ * shard before its commit (docs/internals/transactions.md). Pure.
  *
  * Packed: 1 to RESERVATION_SPANS_MAX of { u8 mode, u8 includes_end, sized start, sized end }.
  * The end of a single key is omitted. */

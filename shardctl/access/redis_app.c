@@ -72,7 +72,7 @@ static bool has_private_channels(const struct application *app)
     return !app->no_channels && !app->share_channels && app->channel_prefix[0] == '\0';
 }
 
-/* docs/operations/redis-applications.md describes these rows. */
+/* docs/operations/redis-gateway.md describes these rows. */
 static void plan_role(struct application *app)
 {
     uint32_t rights = app->read_only ? RIGHT_READ : READ_WRITE;

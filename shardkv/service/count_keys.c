@@ -1,4 +1,4 @@
-/* Kv.CountRedisKeys (docs/internals/redis-key-counts.md). A call goes from an RPC thread through
+/* Kv.CountRedisKeys (docs/internals/redis-gateway.md). A call goes from an RPC thread through
  * ReadIndex to a worker. */
 #include "shardkv/service/service_internal.h"
 

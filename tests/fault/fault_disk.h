@@ -73,7 +73,7 @@ uint64_t disk_applied_of(struct disk_test *test, const struct process *process);
 /* `process` has everything that its group's leader had when this was called. */
 void disk_expect_caught_up(struct disk_test *test, struct process *process, double seconds);
 
-/* As docs/operations/replace-a-machine.md says of a replica that is no good any longer: its directory is left, a new
+/* As docs/operations/manual-groups.md says of a replica that is no good any longer: its directory is left, a new
  * one takes its place, with another id and an empty disk. */
 void disk_replace(struct disk_test *test, struct process *process);
 

@@ -1,6 +1,6 @@
 /* J10: what is on one replica's disk changes, or is cut, while it is down (J10) and while it runs
  * (J10.Running). It is found: the replica refuses to start, or stops when it reads it, and says
- * what and where; the group serves on, loses nothing, and after the repair of docs/operations/replace-a-machine.md
+ * what and where; the group serves on, loses nothing, and after the repair of docs/operations/manual-groups.md
  * (remove, add a new one with an empty disk) replicas are equal. Scenarios 45, 51, 52. See
  * fault_disk.h. */
 #include "fault/fault_disk.h"

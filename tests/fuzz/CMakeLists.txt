@@ -1,4 +1,4 @@
-# Fuzz targets (docs/development/fuzzing.md). Each is built as fuzz_<name>_replay, which every run of the tests feeds with the kept
+# Fuzz targets (docs/development/test-methods.md). Each is built as fuzz_<name>_replay, which every run of the tests feeds with the kept
 # corpus, the target's seeds and a fixed number of mutations of both; and, with clang and SHARDKV_FUZZ=ON, as fuzz_<name>, the
 # libFuzzer program (tests/fuzz/run.sh builds and runs those).
 option(SHARDKV_FUZZ "build the libFuzzer programs; needs clang and SHARDKV_SANITIZE=address" OFF)

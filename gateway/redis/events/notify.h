@@ -1,4 +1,4 @@
-/* Lets a command report its keyspace events (docs/internals/redis-notifications.md).
+/* Lets a command report its keyspace events (docs/internals/redis-gateway.md).
  *
  * A command calls these functions after it has changed the object, in Redis's order. The events commit
  * with the transaction. `new` and `expired` need no call, nor does `keymiss` in a read-only command. */

@@ -1,4 +1,4 @@
-/* `shardkv-redis import`: copies Redis data into a gateway (docs/internals/redis-import.md). */
+/* `shardkv-redis import`: copies Redis data into a gateway (docs/internals/redis-gateway.md). */
 #ifndef REDIS_IMPORT_IMPORT_H
 #define REDIS_IMPORT_IMPORT_H
 

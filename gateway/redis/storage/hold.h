@@ -1,4 +1,4 @@
-/* Keeps imported keys and hash fields beyond their deadlines (docs/internals/redis-import.md).
+/* Keeps imported keys and hash fields beyond their deadlines (docs/internals/redis-gateway.md).
  *
  * An import lags behind its source, which may already have extended a TTL. A *replaying* run therefore
  * lets nothing expire, and marks the heads that it writes as *held*. Other runs hide what has expired in

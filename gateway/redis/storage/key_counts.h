@@ -1,4 +1,4 @@
-/* The number of keys in each database, as the cluster counts them (docs/internals/redis-key-counts.md).
+/* The number of keys in each database, as the cluster counts them (docs/internals/redis-gateway.md).
  * Nothing here aborts a transaction. */
 #ifndef REDIS_STORAGE_KEY_COUNTS_H
 #define REDIS_STORAGE_KEY_COUNTS_H

@@ -1,5 +1,5 @@
 /* CLIENT TRACKING: notifies clients when keys that they have cached change
- * (docs/internals/redis-client-tracking.md). */
+ * (docs/internals/redis-gateway.md). */
 #ifndef REDIS_TRACKING_TRACKING_H
 #define REDIS_TRACKING_TRACKING_H
 

@@ -1,4 +1,4 @@
-/* Decides which keyspace the clients of an etcd gateway may use (docs/operations/etcd-keyspaces.md).
+/* Decides which keyspace the clients of an etcd gateway may use (docs/operations/etcd-gateway.md).
  * The answer grants nothing, because the gateway acts with its own permissions. Thread-safe. */
 #ifndef AUTH_ETCD_ACCESS_H
 #define AUTH_ETCD_ACCESS_H

@@ -1,4 +1,4 @@
-/* The in-memory index from which a replica counts Redis keys (docs/internals/redis-key-counts.md). It
+/* The in-memory index from which a replica counts Redis keys (docs/internals/redis-gateway.md). It
  * is derived from the rows, and exists only for databases that clients ask about. Nothing replicated
  * depends on it. Hold the apply lock; pointers are valid until it is released. */
 #ifndef SHARDKV_MACHINE_COUNT_KEY_INDEX_H

@@ -1,4 +1,4 @@
-/* Whether a group may skip configs (docs/internals/config-history.md). Pure. */
+/* Whether a group may skip configs (docs/internals/migration.md). Pure. */
 #ifndef SHARDKV_MACHINE_MIGRATION_CONFIG_SKIP_H
 #define SHARDKV_MACHINE_MIGRATION_CONFIG_SKIP_H
 

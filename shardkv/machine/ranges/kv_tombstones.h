@@ -1,4 +1,4 @@
-/* Range deletion in the state machine (docs/internals/range-deletion.md). Apply thread, unless a
+/* Range deletion in the state machine (docs/internals/ordered-prefixes.md). Apply thread, unless a
  * function says otherwise. A returned error is the store's. */
 #ifndef SHARDKV_MACHINE_RANGES_KV_TOMBSTONES_H
 #define SHARDKV_MACHINE_RANGES_KV_TOMBSTONES_H

@@ -1,4 +1,4 @@
-/* A list of range tombstones or of intents (docs/internals/range-deletion.md), as an immutable blob
+/* A list of range tombstones or of intents (docs/internals/ordered-prefixes.md), as an immutable blob
  * that records and views share. NULL is the empty list. Pure.
  *
  * Packed, oldest first: { varint number, key interval } */

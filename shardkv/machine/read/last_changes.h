@@ -1,5 +1,5 @@
 /* An upper bound on the log index of each key's last change, also for absent keys. Keys share the
- * slots of a fixed table. It is neither stored nor replicated (docs/internals/multi-key-reads.md).
+ * slots of a fixed table. It is neither stored nor replicated (docs/internals/transactions.md).
  *
  * Thread: the apply thread. */
 #ifndef SHARDKV_MACHINE_LAST_CHANGES_H

@@ -1,4 +1,4 @@
-/* The results of writes with a request ID (docs/internals/request-ids.md). Internal to the machine.
+/* The results of writes with a request ID (docs/internals/transactions.md). Internal to the machine.
  *
  * Each shard has a queue of records, numbered from 1, and an index by ID:
  *

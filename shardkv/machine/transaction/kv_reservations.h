@@ -1,5 +1,5 @@
 /* Reservations: the locks that an interactive transaction takes before its commit
- * (docs/internals/interactive-transactions.md). They delay writes and other locks, but no read.
+ * (docs/internals/transactions.md). They delay writes and other locks, but no read.
  *
  * Refused commands poll, so new reservations could overtake one forever. The leader therefore
  * remembers those that have waited long, and pauses younger commands that would lock their key.

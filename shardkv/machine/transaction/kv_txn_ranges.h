@@ -1,5 +1,5 @@
 /* What becomes of locks, leases and decisions when the shard map changes
- * (docs/internals/ordered-transactions.md). Commands find an entry by a key, so it must stay in the
+ * (docs/internals/ordered-prefixes.md). Commands find an entry by a key, so it must stay in the
  * shard of all its keys. Apply thread or apply lock, unless a function says otherwise. */
 #ifndef SHARDKV_MACHINE_TRANSACTION_KV_TXN_RANGES_H
 #define SHARDKV_MACHINE_TRANSACTION_KV_TXN_RANGES_H

@@ -1,4 +1,4 @@
-/* Kv.Clock: lets a watcher date the changes of a term by its own clock (docs/internals/backups.md).
+/* Kv.Clock: lets a watcher date the changes of a term by its own clock (docs/internals/snapshots.md).
  *
  * The reply does not confirm leadership. It names a term and that term's clock, which is also
  * correct if the leader has been replaced. Any thread. */

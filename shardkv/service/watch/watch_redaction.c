@@ -1,4 +1,4 @@
-/* Hides range bounds from the watches of restricted users (docs/internals/bound-redaction.md).
+/* Hides range bounds from the watches of restricted users (docs/internals/ordered-prefixes.md).
  *
  * Most watches were authorized for their whole prefix. Their bounds are only clipped to it, so their
  * positions stay valid when permissions change. */

@@ -1,4 +1,4 @@
-/* Bad bytes, bad manners and bad peers over the real port of real processes (docs/development/fuzzing.md).
+/* Bad bytes, bad manners and bad peers over the real port of real processes (docs/development/test-methods.md).
  * What must hold in each test is asserted by the end of its scene (scene.h). */
 #include "fault/abuse/abuse.h"
 #include "support/suite.h"

@@ -1,4 +1,4 @@
-"""Jobs with TLS and authorization: docs/operations/mapreduce-security.md."""
+"""Jobs with TLS and authorization: docs/operations/security.md."""
 from __future__ import annotations
 
 import ctypes

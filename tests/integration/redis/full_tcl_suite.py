@@ -1,4 +1,4 @@
-"""Runs Redis's own Tcl tests against Redis and the gateway (docs/development/redis-compatibility.md).
+"""Runs Redis's own Tcl tests against Redis and the gateway (docs/development/testing.md).
 
 Usage: full_tcl_suite.py [UNIT...]
 SHARDKV_REDIS_SOURCE names an unpacked Redis source tree. By default, apt downloads Debian's into build/.

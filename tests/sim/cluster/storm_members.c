@@ -1,5 +1,5 @@
 /* The administrator of replicas: hands leadership about, adds replicas, removes them, and replaces
- * one by another, as docs/operations/replace-a-machine.md says. Thread: one.
+ * one by another, as docs/operations/manual-groups.md says. Thread: one.
  *
  *     NONE --> ADD (a learner, on an empty machine) --> PROMOTE --> REMOVE --> RETIRE --> NONE
  *                                                          '------> NONE     (grown)

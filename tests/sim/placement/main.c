@@ -156,7 +156,7 @@ static void run_resize(struct world *world)
     require_even(world);
 }
 
-/* Counts the necessary copying, as docs/development/simulation.md defines it. */
+/* Counts the necessary copying, as docs/development/test-methods.md defines it. */
 static void account(struct world *world, uint64_t outage_end_ms)
 {
     for (uint32_t i = 0; i < world->machine_count; i++) {

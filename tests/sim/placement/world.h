@@ -1,5 +1,5 @@
 /* A model of a cluster that the real planner drives in virtual time. One thread; a seed determines
- * everything. See "Replica placement" in docs/development/simulation.md.
+ * everything. See "Replica placement" in docs/development/test-methods.md.
  *
  *   machines.c   processes, disks and the operator's commands for them
  *   groups.c     Raft membership, elections and copying

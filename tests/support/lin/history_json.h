@@ -1,4 +1,4 @@
-/* Histories as JSON lines (docs/development/linearizability.md): one line an event, read
+/* Histories as JSON lines (docs/development/test-methods.md): one line an event, read
  * and written.
  *
  * A line is a struct lin_event; lin_builder turns events, in the order each process made them, into

@@ -47,7 +47,7 @@ static const struct flag_set flags = {
                "linearizable.",
     .usage = "FILE",
     .details =
-        "FILE holds JSON lines, one an event; - is the standard input. docs/development/linearizability.md has the "
+        "FILE holds JSON lines, one an event; - is the standard input. docs/development/test-methods.md has the "
         "format.\n\n"
         "Ends with 0: LINEARIZABLE, 1: NOT LINEARIZABLE, 2: UNKNOWN (a limit was reached), 3: the "
         "history or the command line is not as it must be.",

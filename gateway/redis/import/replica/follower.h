@@ -1,4 +1,4 @@
-/* What the steps of replication share (docs/internals/redis-import.md).
+/* What the steps of replication share (docs/internals/redis-gateway.md).
  *
  * An *attempt* connects to all sources, and lasts until one of them fails. Only the writer and its
  * checkpoint outlive it. */

@@ -1,4 +1,4 @@
-/* IMPORT, the command through which `shardkv-redis import` writes (docs/internals/redis-import.md).
+/* IMPORT, the command through which `shardkv-redis import` writes (docs/internals/redis-gateway.md).
  *
  * A *lane* is a hidden key that holds a *stamp* and a checkpoint.
  *

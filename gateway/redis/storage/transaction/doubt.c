@@ -1,5 +1,5 @@
 /* Learns the outcome of a commit after its timeout, through a request ID
- * (docs/internals/request-ids.md). */
+ * (docs/internals/transactions.md). */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/assert.h"

@@ -1,4 +1,4 @@
-/* Decides which fields of a hash have expired (docs/internals/redis-collections.md). */
+/* Decides which fields of a hash have expired (docs/internals/redis-gateway.md). */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "gateway/common/runtime/loop.h"

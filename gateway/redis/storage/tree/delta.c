@@ -1,4 +1,4 @@
-/* Stores small changes without rewriting the pages that they affect (docs/internals/redis-collections.md).
+/* Stores small changes without rewriting the pages that they affect (docs/internals/redis-gateway.md).
  *
  * An edit inserts, removes or replaces one entry of a leaf, and addresses it by slot indexes. A branch
  * that holds edits is stored as a chain: a base page in node.c's format, and then deltas, oldest first.

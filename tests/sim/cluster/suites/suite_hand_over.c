@@ -1,5 +1,5 @@
 /* Shards that are copied and handed over while programs write to them, servers die and people change their minds: what
- * must hold of every move, each in a test of its own (docs/development/simulation.md lists them). */
+ * must hold of every move, each in a test of its own (docs/development/test-methods.md lists them). */
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/suites/job_test.h"
 #include "sim/cluster/sometimes.h"
