@@ -2,7 +2,7 @@
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
 # no root, when all of it is there.
 #
-#   deploy/install-packages.sh [build|quickstart|unit|test|apps|patroni|lint|go|bench|coverage|package|image]...     default: build
+#   deploy/install-packages.sh [build|quickstart|unit|test|apps|patroni|lint|docs|go|bench|coverage|package|image]...     default: build
 #
 #   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl, Lua and the small libraries
 #   quickstart  also redis-cli and etcdctl
@@ -12,6 +12,7 @@
 #   apps    the Python and Ruby libraries that the Redis gateway is tested with
 #   patroni Patroni and PostgreSQL, which the etcd gateway is tested with
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
+#   docs    MkDocs, which builds the manual into a site
 #   go      Go with gRPC and the protobuf plugins, for client/go
 #   bench   also etcd, Redis and db_bench, for the benchmarks
 #   coverage  also what tests/coverage.py reads its counters with
@@ -24,7 +25,8 @@ build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nan
     libcurl4-openssl-dev libssl-dev zlib1g-dev libbz2-dev liblzma-dev libzstd-dev liblz4-dev libunistring-dev patchelf
     libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev libhttp-parser-dev)
 unit=(libcmocka-dev binutils openssl)
-test=("${unit[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
+docs=(mkdocs python3-pymdownx python3-pygments)
+test=("${unit[@]}" "${docs[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn python3-gevent python3-eventlet
     mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client)
 apps=(python3-etcd3 python3-pytest python3-hypothesis python3-mock
@@ -55,13 +57,14 @@ for set in "${sets[@]}"; do
     apps) wanted+=("${apps[@]}") ;;
     patroni) wanted+=(patroni python3-etcd postgresql) ;;
     lint) wanted+=("${lint[@]}") ;;
+    docs) wanted+=("${docs[@]}") ;;
     go) wanted+=("${go[@]}") ;;
     bench) wanted+=("${bench[@]}") ;;
     coverage) wanted+=("${coverage[@]}") ;;
     package) wanted+=("${package[@]}") ;;
     image) wanted+=("${image[@]}") ;;
     *)
-        echo "install-packages.sh: unknown set '$set'; use build, quickstart, unit, test, apps, patroni, lint, go, bench, coverage, package or image" >&2
+        echo "install-packages.sh: unknown set '$set'; use build, quickstart, unit, test, apps, patroni, lint, docs, go, bench, coverage, package or image" >&2
         exit 2
         ;;
     esac

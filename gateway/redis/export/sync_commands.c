@@ -229,6 +229,6 @@ const struct command sync_commands[] = {
     {"psync", refuse_psync, -3, .flags = FLAGS},
     {"replconf", run_replconf, -1, FLAGS, .difference = "See SYNC."},
     {"sync", run_sync, 1, FLAGS,
-     .difference = "Serves only [exports](../operations/redis-export.md), and refuses replicas."},
+     .difference = "Serves only [exports](../operations/redis-import.md), and refuses replicas."},
     {0},
 };

@@ -286,7 +286,7 @@ const struct command publish_commands[] = {
      .difference =
          "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
          "late, and remain for 10 seconds after their gateway stops. They are included "
-         "only if both users share [subscriber counts](../operations/redis-applications.md). "
+         "only if both users share [subscriber counts](../operations/redis-gateway.md). "
          "Other users' subscribers appear only for channels that the caller may read. "
          "While other gateways' subscriptions need more than a "
          "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
