@@ -8,7 +8,8 @@
  * of the release under development. The first such change after a release adds the next number.
  * The numbers appear on the wire, on disk and in JSON, so they never change.
  *
- * No release announces the levels 1 to 8. Do not reuse them. */
+ * No release announces the levels 1 to 8. Do not reuse them. Builds between releases need not be
+ * compatible with each other. A group of 0.1.0 gets its instance ID when it is finalized. */
 #ifndef PROTO_NODE_LEVEL_H
 #define PROTO_NODE_LEVEL_H
 

@@ -1,4 +1,7 @@
-/* See journal.h. */
+/* See journal.h.
+ *
+ * After a follower takes over, its files may repeat changes of its predecessor's late writes.
+ * Version 0.3 reports such an overlap as a gap. */
 #include "backup/files/journal.h"
 
 #include "backup/storage/fence.h"

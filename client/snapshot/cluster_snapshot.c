@@ -1,4 +1,8 @@
-/* See cluster_snapshot.h. */
+/* See cluster_snapshot.h.
+ *
+ * Until an upgrade from 0.2 is finalized, only the leader renews and releases views. A follower drops
+ * its view after ten idle minutes or 64 newer snapshots. A reader that needs that view, such as a
+ * backup or a read after a failover, then treats the snapshot as lost. */
 #include "client/snapshot/cluster_snapshot.h"
 
 #include "base/threads/semaphore.h"

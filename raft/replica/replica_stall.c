@@ -9,7 +9,9 @@
  * A replica is slow well before it is stalled. So when one entry delays all replicas, the leader
  * finds no better voter and stays.
  *
- * A replica that clients cannot reach *yields*: it gives up leadership as a stalled one does. */
+ * A replica that clients cannot reach *yields*: it gives up leadership as a stalled one does.
+ *
+ * A peer of version 0.2.0 never reports being slow. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/log.h"

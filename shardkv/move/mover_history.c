@@ -4,7 +4,9 @@
  * before each Changes call, so clients wait only for the final round, between Totals and INSTALL. A source that keeps
  * no changes says so in its replies, and costs no call.
  *
- * A round continues after the last change that this replica has imported, so a new leader repeats nothing. */
+ * A round continues after the last change that this replica has imported, so a new leader repeats nothing.
+ *
+ * Until an upgrade from 0.2 is finalized, watchers must read older changes at the source. */
 #include "shardkv/move/mover_internal.h"
 
 /* Ends a round on a served shard, even if clients write faster than the history is copied. */

@@ -1,3 +1,5 @@
+/* See cluster_time.h. Before the first reading, as with controllers of 0.3, the gateway hides overdue
+ * keys by its own clock, but deletes none. */
 #include "gateway/redis/storage/cluster_time.h"
 
 #include "base/clock.h"

@@ -16,7 +16,10 @@
  * subtracts the row that the store has and adds the new one. The difference between sample and
  * store therefore changes only when the store loses or alters a row by itself, and no later write
  * hides it. The sums wrap around and nothing asserts on them: replicas whose stores differ get
- * different samples, which only the scrub and the backup look at. */
+ * different samples, which only the scrub and the backup look at.
+ *
+ * A migration to a group whose upgrade to 0.3 is not finalized drops the sample, so it hides an
+ * earlier loss on all replicas. */
 #include "shardkv/machine/checksum/kv_sample.h"
 
 #include "base/log.h"
