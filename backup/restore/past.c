@@ -1,5 +1,17 @@
 /* See past.h. What the journal has is gathered in memory, key by key, with the values in a temporary file.
- * past_rows.c then merges it with the backup's rows. */
+ * past_rows.c then merges it with the backup's rows.
+ *
+ * Without --until, restore selects the last point by its position, because a clock may have been
+ * set back. If a new, quorum-confirmed watch shows no change and no prepared transaction since
+ * the previous point, the follower repeats that point without a snapshot.
+ *
+ * With ordered prefixes, manifests and journals store the shard map, in formats that earlier
+ * versions refuse. A range whose bounds have changed is saved in full. The journal has the
+ * markers of splits and merges, and a new shard starts at change 0, so one chain spans them all.
+ * A restore assigns each change to the shard that has its key in the backup, and keeps the
+ * change with the highest number. That is the newest one, because a key's versions increase
+ * across shards. The journal's maps only tell it which prefixes to create, and whose outages
+ * paused a key's TTL. */
 #include "backup/restore/past.h"
 
 #include "backup/restore/clock_skew.h"

@@ -1,4 +1,49 @@
-/* See time_cut.h. Times are Unix microseconds by the follower's clock, unless they are log times. */
+/* See time_cut.h. Times are Unix microseconds by the follower's clock, unless they are log times.
+ *
+ * `lo` and `hi` bound the time at which an entry was proposed. The bounds assume that a leader's
+ * clock runs at a steady rate between two samples, and within 500 ppm after the last one. An
+ * entry whose term has no sample is bounded by its neighbors in the log. The cut is the later
+ * point if the follower's clock was stepped, or if a change arrived in the history of a migrated
+ * shard. With a round trip of 0.2 ms, any gap of that length between two groups' entries ends
+ * the cut. Without a gap, it ends at the later point.
+ *
+ * A transaction commits with its coordinator shard's change. If that shard has only conditions,
+ * the commit is bounded by the transaction's last lock and its first change. A lock from before
+ * a failover or migration gives no bound.
+ *
+ * Proof, for the requested time T and the rules as docs/internals/snapshots.md numbers them:
+ *
+ * - Acknowledged writes are restored. A write that was acknowledged before T was proposed before
+ *   T, so rule 1 has it.
+ * - No write is later than printed. A restored write was sent before it was proposed, and so
+ *   before its `hi`.
+ * - Dependencies are restored. Let B be restored and depend on A. If one group made both, A
+ *   precedes B in its log, and rule 2 applies. Otherwise A took effect before B was proposed,
+ *   whether a client, a transaction or a migration connects them. Then A's `lo` is below B's
+ *   `hi`, and rule 3 applies.
+ * - Transactions are whole. No point splits one, so all its changes have been read. Its keys
+ *   were locked from before its commit until these changes, so adding them skips no other write.
+ *
+ * The restored writes are thus those that were proposed, or committed, up to one instant. The
+ * cluster could have been in that state.
+ *
+ * Reused IDs. Between two points, the restore checks that the changes with one ID can be one
+ * transaction:
+ *
+ * - No lock, and no other write to one of their keys, follows their first change.
+ * - If a coordinator shard made a change, that entry is the first and the only such one, and no
+ *   shard has two entries.
+ *
+ * Otherwise they count as one commit, from the earliest lock to the last change. A cut that
+ * reaches this span includes all of it, and the printed interval shows that. Changes that pass
+ * the check are one transaction, because the ID defines it. The running cluster has the same
+ * rule: it applies a decision to any prepared part that asks for it with that user and ID.
+ *
+ * A journal that was recorded before cluster version 0.4 has no log times. It is cut by the
+ * leaders' wall clocks, keeps transactions whole, and gets a warning with the times of the two
+ * points. While the upgrade is finalized, only some parts of a transaction may have a user, and
+ * so its changes have two numbers. If both kinds of numbers occur near T, the cut is therefore
+ * the later point. */
 #include "backup/restore/time_cut.h"
 
 #include "backup/restore/clock_skew.h"

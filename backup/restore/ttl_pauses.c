@@ -1,4 +1,9 @@
-/* See ttl_pauses.h. */
+/* See ttl_pauses.h.
+ *
+ * A restored TTL is reduced by the time up to the point, by the follower's clock. The manifest
+ * has a clock sample, which relates the backup's time to that clock. A group's changes bound the
+ * position of a pause. If a shard migrated around an outage, or samples are missing, the time
+ * between the two points counts as paused. */
 #include "backup/restore/ttl_pauses.h"
 
 #include "base/min_max.h"

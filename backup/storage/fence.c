@@ -1,4 +1,18 @@
-/* See fence.h. */
+/* See fence.h.
+ *
+ * The compare-and-swap is a rename, or If-Match in a bucket. Further rules separate a runner
+ * from its successor:
+ *
+ * - The leader appoints the next runner only after an exit or the lease's expiry, and first
+ *   deletes the former one's user.
+ * - Writes may still arrive late, as from a machine's page cache. The successor therefore skips
+ *   file numbers, and a reader accepts repeated changes after such a jump. Version 0.3 reports
+ *   such an overlap as a gap.
+ * - Each backup has its own directory. The name marks it as scheduled, so the successor removes
+ *   it if it is unfinished. In a bucket, it waits a week if the manifest may be in flight.
+ * - A runner's journal chains have even IDs, and those of backup --follow have odd ones. Each
+ *   continues the last chain of its own kind. A restore to the newest point uses the chain that
+ *   ends last. */
 #include "backup/storage/fence.h"
 
 #include "base/clock.h"

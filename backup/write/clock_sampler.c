@@ -1,4 +1,8 @@
-/* See clock_sampler.h. */
+/* See clock_sampler.h.
+ *
+ * Within a term, log time is the leader's monotonic clock plus a constant. Terms and log times
+ * are durable, so a replay after a crash repeats them. A sample combines four calls, or up to 16
+ * within a second while it is much wider than the group's previous one. */
 #include "backup/write/clock_sampler.h"
 
 #include "proto/messages/messages_clock.h"

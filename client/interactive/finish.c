@@ -3,7 +3,15 @@
  *   IDLE -> RESERVE -> RANGES -> PREPARED -> COMMIT -> FENCE (outcome unknown) or BLAME (a step failed)
  *   any of these -> ENDED, or after a conflict: BACK_OFF -> QUEUE -> RESERVE_AGAIN -> IDLE
  *
- * A ticket is random bytes, from which the request ID is made, and a key of the shard with its record. */
+ * A ticket is random bytes, from which the request ID is made, and a key of the shard with its record.
+ *
+ * Strict serializability. A transaction that only reads takes effect at its last instant. Any
+ * other takes effect at its commit point, where the conditions show that the keys are unchanged.
+ * Its ranges were compared under a reservation. IF_RESERVED shows that this reservation lasted
+ * until the shard was prepared, and keeps it until the commit. Both moments lie within the call.
+ *
+ * A retry reserves each further key before it reads or commits. Attempts after the second also
+ * back off, for up to 100 ms. */
 #include "client/interactive/internal.h"
 
 #include "base/backoff.h"

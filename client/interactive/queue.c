@@ -5,7 +5,9 @@
  * If a writer then had to wait for its reservation, other clients compete too. The key is *hot*, and
  * the next transaction skips its optimistic attempt.
  *
- * A transaction is in at most one queue, and never waits there with a reservation. */
+ * A transaction is in at most one queue, and never waits there with a reservation.
+ *
+ * A queued transaction waits at most half a second for each predecessor. */
 #include "client/interactive/internal.h"
 
 #include "proto/request/request_id.h"

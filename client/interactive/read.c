@@ -4,7 +4,17 @@
  *
  * A get ends after FETCH if its keys have not changed since the attempt's instant. Otherwise it moves
  * the instant: KEYS shows that the earlier keys are unchanged. Ranges, and absent keys without a read
- * span, can change and change back, so they need a reservation, which CONFIRM shows to have lasted. */
+ * span, can change and change back, so they need a reservation, which CONFIRM shows to have lasted.
+ *
+ * Versions only grow, so an equal version proves that a key was unchanged in between. RANGES
+ * compares each earlier scan by a checksum of its keys and versions. The first attempt releases
+ * its reservation after each such read, but keeps the ninth, because every new one must repeat
+ * all earlier scans.
+ *
+ * A reservation does not stop expiry, so a scanned row with a TTL also counts as a single read.
+ *
+ * Before cluster version 0.4, a transaction of conditions replaces the reservation, retries only
+ * back off, and scans fail. */
 #include "client/interactive/internal.h"
 
 #include "base/assert.h"

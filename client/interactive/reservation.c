@@ -2,7 +2,30 @@
  *
  * It keeps to the lock order of two-phase commit (txn_across.c). Parallel commands hardly wait. If
  * some are refused, the client gives up the highest such shard and all lower ones, and waits for that
- * shard alone. Each acquisition has a new number, so a delayed command cannot affect a later one. */
+ * shard alone. Each acquisition has a new number, so a delayed command cannot affect a later one.
+ *
+ * A range is reserved in every shard that can have one of its keys. The modes are:
+ *
+ * - Read, for a key that was only read. It may overlap read reservations and prepared read
+ *   locks.
+ * - Scan, for a range before the commit. It may overlap scan reservations.
+ * - Exclusive, for a written key, a range at the commit, and any key from the fourth attempt on.
+ *
+ * The commit names its reservation in an IF_RESERVED step, which fails if it is gone. While that
+ * step is prepared, CANCEL only prevents further uses of the reservation. Applying the commit
+ * releases it.
+ *
+ * The leader cancels a reservation after its lease. That is one second plus twice the longest
+ * earlier attempt, and at most ten seconds or the remaining timeout. Reads renew it. A
+ * reservation has up to 256 keys and ranges; beyond that, the client merges neighbors into
+ * ranges. A shard holds 2,048, without those of the other user who holds the most. A rate limit
+ * counts a transaction's reads and its commit, and only reservations above 16 KiB or 32 keys and
+ * ranges.
+ *
+ * If a reserved shard gets other bounds, the client reserves everything again and compares its
+ * scans. The client does the same after a prefix is added. A reservation from before the fence
+ * delays the new prefix. Under a later one, the scan discovers the prefix, and the client checks
+ * its map after the scan. */
 #include "client/interactive/internal.h"
 
 #include "base/min_max.h"

@@ -1,4 +1,15 @@
-/* See shard_deletion.h. */
+/* See shard_deletion.h.
+ *
+ * The client deletes a shard's first 256 keys with transactions. For the rest it registers an
+ * intent, counts the keys if asked, and sends the intent's token. Concurrent deletions thus
+ * count each key once. An expiry cancels nothing, so the client abandons the intent if a counted
+ * key can expire before the last command times out.
+ *
+ * The shard declines if the intent was canceled, a transaction has locked or reserved one of the
+ * keys, the shard is migrating, or it has eight tombstones. A split, a merge or a bulk load
+ * cancels all intents, and a shard keeps only the newest four. The client then deletes 16 times
+ * as many keys with transactions before it tries again. It does the same if the user may not
+ * read and write the whole interval, or if --audit-writes needs a record for each key. */
 #include "client/range/shard_deletion.h"
 
 #include "base/min_max.h"

@@ -1,4 +1,17 @@
-/* See key_view.h. */
+/* See key_view.h.
+ *
+ * Views serve more than 1,024 keys, or more than 4 MiB of values:
+ *
+ * 1. The client sends the keys in requests of 1,024. The leader authorizes them, and keeps only
+ *    their hashes.
+ * 2. The client observes twice, the second time with a pause. Its limit is that of a deferral.
+ * 3. Validation pins the views. With several groups, the client validates again, which ends the
+ *    pause.
+ * 4. The client reads the keys in pages of 1 MiB, off the apply thread, and releases the views.
+ *
+ * No key is written from Observe until all views are pinned. Expiries are thus ordered correctly
+ * against all its writes. Two expiries in different groups during that time may appear in either
+ * order. */
 #include "client/snapshot/key_view.h"
 
 #include "base/assert.h"

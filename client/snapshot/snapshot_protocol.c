@@ -10,7 +10,45 @@
  * show that every group answers and that no transaction needs a write to complete.
  *
  * A large key snapshot first sends its keys with ADD_KEYS. Its VALIDATE pins the views, and if
- * there are several, a second VALIDATE shows that no key was written until all were pinned. */
+ * there are several, a second VALIDATE shows that no key was written until all were pinned.
+ *
+ * Proof (kv_barrier.h lists the conflicts). In an attempt without conflicts, let `t` be an
+ * instant after the last Observe reply and before the first Validate request. In every group,
+ * `t` is between the two entries, and no conflicting command took effect between them. So the
+ * client knows every transaction prepared on the data at `t`, and whether it was decided at `t`.
+ *
+ * - Acknowledged writes are included. A single-shard write precedes the Validate entry. A
+ *   cross-shard transaction was decided before `t`.
+ * - A transaction decided before `t` is complete. If a participant being read had not finished,
+ *   the coordinator would still hold the decision. The client would have seen the transaction as
+ *   both prepared and decided, and observed again.
+ * - A transaction undecided at `t` is absent. A DECIDE or FINISH that changed the data before
+ *   validation would be a conflict. Every shard of a cluster snapshot counts as a coordinator.
+ * - A large transaction is no different. It stays prepared in a shard until its last chunk is
+ *   finished, and each chunk's PREPARE and FINISH conflicts like any other.
+ * - A group transaction is complete or absent. It is one log entry. If it writes the data, that
+ *   entry precedes Observe or follows Validate.
+ * - A key snapshot or linearizable snapshot is the state at `t`. No write to the data lies
+ *   between the two entries. A write before the Observe entry was committed before `t`. A write
+ *   after the Validate entry was committed after `t`.
+ * - A serializable snapshot has a consistent order. It is a prefix of each shard's history, with
+ *   the same cross-shard transactions everywhere.
+ *
+ * The proof does not rely on a pause or deferral. One that ends early can only cause a retry.
+ * The client's clock only names `t`, which becomes the time of a backup.
+ *
+ * In case the client or a group stalls, a pause is limited to 10 ms. After four conflicts, the
+ * limit becomes four times the duration of the fastest round, if that is longer. A key snapshot
+ * starts at this stage. The limit then doubles every two conflicts, up to 500 ms. One slow group
+ * thus lengthens pauses everywhere; otherwise no snapshot could succeed. A write that has waited
+ * 100 ms beyond the limit proceeds, so overlapping snapshots cannot starve it. If a committed
+ * transaction outlasts the pause, the client waits for it without a pause, and then tries again
+ * with a longer one.
+ *
+ * If the client or a group fails during the last round, the deferral ends after eight times the
+ * previous round. This limit is at least 50 ms, and doubles with each conflict up to 500 ms. A
+ * leader older than 0.4 does not confirm the barrier. The snapshot is then serializable, and no
+ * write is deferred. */
 #include "client/snapshot/snapshot_protocol.h"
 
 #include "base/assert.h"

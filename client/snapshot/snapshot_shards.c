@@ -1,4 +1,17 @@
-/* See snapshot_shards.h. */
+/* See snapshot_shards.h.
+ *
+ * Each attempt of a snapshot uses one map, and the result names it. A group refuses Observe
+ * unless the listed range shards have the same bounds in its map, and the client knows every
+ * prefix that it reads. A later transfer of a listed shard is a conflict. So is a new fence or
+ * prefix, for a hash shard. The snapshot thus covers each key once. A pinned view keeps the map
+ * of its entry.
+ *
+ * A participant names a coordinator by its own map. If the client's map may differ there, the
+ * client waits for that transaction as for a committed one. This also covers clients before 0.4,
+ * which cannot ask a range shard.
+ *
+ * Bounds may differ after a lost snapshot. An export therefore compares all ordered keys as one
+ * shard, and a map task names keys instead of range shards. */
 #include "client/snapshot/snapshot_shards.h"
 
 #include "proto/ranges/snapshot_scope.h"

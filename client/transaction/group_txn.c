@@ -3,7 +3,17 @@
  *
  * OP_OPTION_AS_PARTS needs cluster version 0.4, so a client first probes for that with a command
  * that has no effect. The transaction cannot be the probe: if its first attempt were lost, a refusal
- * of the retry would leave its outcome unknown. */
+ * of the retry would leave its outcome unknown.
+ *
+ * The session of the first key's shard records the result, and that shard's metrics count the
+ * command. With a request ID, the lowest shard does both. The library also falls back at a full
+ * quota or disk, and if the appended values are too large for one command.
+ *
+ * The Redis gateway's group transactions need only version 0.3. The library's need 0.4, because
+ * rate limits and request records treat them like a two-phase commit.
+ *
+ * A group transaction takes effect at its entry. No lock conflicts with it, so it sees every
+ * committed transaction, and changes no key that a prepared one has read. */
 #include "client/client_internal.h"
 
 #include "base/mutant.h"

@@ -11,7 +11,25 @@
  * proportion to the work it could lose. Then it releases all lower shards and waits, as
  * txn_across.c does. So it waits indefinitely only while its locks precede the awaited ones.
  *
- * Each transaction has a thread of its own. Only `mutex` and the results of calls are shared. */
+ * Each transaction has a thread of its own. Only `mutex` and the results of calls are shared.
+ *
+ * The coordinator is the lowest shard, and the call waits for FINISH. The window is 2 MiB or
+ * 4,096 steps. A step above the chunk size is a chunk by itself. If the steps on one key exceed
+ * a chunk, they get chunks of their own. Each of these starts from the state that the previous
+ * one left, and is evaluated as of the same time. Snapshots see one prepared transaction per
+ * shard, and all changes carry one transaction ID.
+ *
+ * DECIDE names each hash shard by a made-up address key of four bytes, which no ordered prefix
+ * can include. It names each range shard by one of the transaction's keys.
+ *
+ * Locks are ordered by descending shard, and then by ascending key. If a chunk meets a lock, the
+ * client retries for half of the time that it has spent, and at most a second. A client that has
+ * lost its lease starts again with twice the length, up to 80 seconds. Without lock memory, it
+ * starts again after a random pause.
+ *
+ * Chunks are evaluated in key order. To report the first failed step of a single-shard
+ * transaction, the client prepares and cancels the steps before the failed one, until they all
+ * pass. */
 #include "client/client_internal.h"
 
 #include "base/backoff.h"

@@ -29,7 +29,35 @@
  * After SHARD_RANGE, the transaction cancels all parts, and txn_start.c plans it again.
  *
  * Threads. Rounds of commands are under way one after the other. The callbacks of a round share `left`, and each its
- * own part; the last one goes on. */
+ * own part; the last one goes on.
+ *
+ * The lowest shard is also the home if no write assigns a version, with a request ID, and for a
+ * second after any DECIDE of this client has given up. If a lost DECIDE may still execute, the
+ * client keeps waiting, and the leaders' ASK ends any deadlock. A client may assume epoch 0,
+ * because no shard has a lower one.
+ *
+ * The result precedes the replies to FINISH. If the client's next get meets a remaining lock, it
+ * retries as soon as FINISH is answered. FORGET joins the batch of the client's next DECIDE in
+ * that group, or is sent after 20 ms. skv_close waits for both. Waiting for the FINISH of tagged
+ * keys also orders Redis messages before later messages and subscriptions, because channels
+ * share a tag. Other features tolerate the early result. A snapshot waits for a decided
+ * transaction, and a restore dates it by its DECIDE. A bulk load does not ingest into a shard
+ * that has locks. A watch that opens after the result may deliver the participants' changes, as
+ * its contract allows for any earlier write.
+ *
+ * CockroachDB's parallel commits and TiKV's async commit return as soon as every shard is
+ * prepared. That does not fit here:
+ *
+ * - The result has the version of the last write. Versions are a shard's consecutive change
+ *   numbers, so a prepared write has none yet.
+ * - The coordinator would need a PREPARE as well, so two groups would commit four entries
+ *   instead of three.
+ * - No single entry would be the commit. A snapshot could not tell from the coordinator that a
+ *   prepared transaction is unacknowledged, and released clients rely on that. Recovery would
+ *   need every participant's group.
+ *
+ * Holding FINISH back for a later batch would save an entry. But keys would stay locked for
+ * longer, and for seconds if the application exits. */
 #include "client/client_internal.h"
 
 #include "base/assert.h"

@@ -1,4 +1,23 @@
-/* See txn_keys.h. */
+/* See txn_keys.h.
+ *
+ * Lock order. Range shards rank above hash shards, in key order. Shard numbers would not do,
+ * because a split changes them. A waiting client holds only keys above those that it waits for,
+ * under every map. A large transaction locks upward within a shard, so it can deadlock with a
+ * small one that has another map. The leaders then abort the small one after about two seconds.
+ *
+ * The record of a request ID belongs to the first key with the lowest hash shard, even if that
+ * key is ordered. No map changes this choice, and transfers pass the records on.
+ *
+ * - A retry may span more shards than the first attempt. A transaction in one range shard
+ *   therefore also stores the records of a two-phase commit. It is a group transaction, or a
+ *   DECIDE without participants.
+ * - The coordinator may be out of lock order. If its DECIDE meets locks, the client prepares
+ *   that shard like the others, and sends a DECIDE without steps.
+ * - A retry asks for the version at the key of the last write. If there is no record, the
+ *   coordinator assigned it.
+ * - A request may have run before its prefix was added. The map marks a prefix as recent until
+ *   the controller leader has seen it for ten minutes. Until then, a write with a request ID
+ *   goes to its hash shard first, which costs one more commit. */
 #include "client/transaction/txn_keys.h"
 
 #include "proto/shard_hash.h"

@@ -5,7 +5,19 @@
  *    If the receiver's part has already passed the transfer, it goes back, and its other spans skip
  *    what they have. No part waits for another.
  * 3. `received` changes at once. `delivered`, from which tokens are made, repeats each of those updates
- *    when the application has taken all changes that were queued before it. */
+ *    when the application has taken all changes that were queued before it.
+ *
+ * A span is an interval of ordered keys, and tokens list the spans. The giver's marker takes its
+ * next number. The receiver's takes the first number above both, and names its predecessor, so
+ * the jump is no loss. A span gets its position when:
+ *
+ * - The watch opens: the client asks the shards that its map names. Each reports its bounds and
+ *   newest change. The client fetches a newer map for any remaining keys.
+ * - Changes are lost: the same, because markers may be missing. It reports lost once it has the
+ *   new position.
+ * - A prefix is added: each hash shard announces it after its earlier changes. The client then
+ *   reads the prefix's first shard from position 0. That group turns its change log on if any
+ *   hash shard's was on under the fence. New watches wait for the fence. */
 #include "client/watch/watch_internal.h"
 
 #include "base/assert.h"

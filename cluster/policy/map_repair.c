@@ -1,5 +1,14 @@
 /* See map_repair.h. The bounds of all copies divide the keys into *cells*. Each cell goes to the most
- * recent copy that has it, and adjacent cells of one copy form a range. */
+ * recent copy that has it, and adjacent cells of one copy form a range.
+ *
+ * A copy that is being served is the most recent. Other copies rank by the config under which
+ * they arrived, changed or left.
+ *
+ * A copy stays if it wins all its keys and no more recent copy keeps its number. Its migration
+ * continues only if the destination is already pulling it. Each part that any other copy wins
+ * becomes a new shard of its group, which deletes the rest. Keys without a copy form a range
+ * without an owner. A prefix that no group has applied starts empty, if all groups answer.
+ * Unused shard numbers become spares. The new shards must also fit within the limit of 16,384. */
 #include "cluster/policy/map_repair.h"
 
 #include "base/min_max.h"

@@ -1,4 +1,35 @@
-/* A round of the range planner, with its splits and merges. See range_plan.h. */
+/* A round of the range planner, with its splits and merges. See range_plan.h.
+ *
+ * The planner runs whether or not hash shards are balanced. A change starts the next round
+ * early. The planner's memory is not replicated, so a new leader restarts its waiting times for
+ * merges, and forgets which ranges moved recently. range_survey.c describes its input.
+ *
+ * Splits. The size and load limits grow with the data and the load, so that average neighbors in
+ * a full map would merge. A split uses a spare of its group if there is one. Once all shard
+ * numbers are in use, a spare migrates there first.
+ *
+ * Moves. A group's bytes and load include its hash shards. The hash balancer ignores ranges, so
+ * the two never undo each other's moves. A range that would overload any group stays, and the
+ * others leave. A balancing move must narrow the gap by more than a measuring error. The range
+ * then stays for 20 seconds, and twice as long after each further move. A move for bytes does
+ * not return a range to a group that it has recently left. A disk is nearly full below both 5%
+ * and 5 GiB free. No move starts at a group that has a node job or a migrating hash shard. Node
+ * jobs do not wait for the planner's moves. shardctl wait waits only for those that have already
+ * started.
+ *
+ * Merges. An idle range keeps its bounds, does not double in size, and has at most an eighth of
+ * the load limit. A range that the planner has never seen with rows or load waits 100 times as
+ * long, because a restore may have prepared it. An idle group compacts by itself once deleted
+ * and expired rows take 4 MiB and a tenth of its store.
+ *
+ * The planner waits while a prefix is being added. After a forced recovery, it skips each group
+ * with a suspect copy, and that shard's owner and destination. For other groups it acts at most
+ * every ten seconds, so that the check of the copy can finish. If the controllers were recovered
+ * too, it waits for that check, because new configs would reuse the numbers of lost ones.
+ *
+ * test_range_plan simulates clusters with noisy measurements and lost steps.
+ * shardkv-range-plan-bench times rounds for 1,000 groups and 100,000 ranges. ordered.growth
+ * checks the balance on real nodes, and ordered.merges the merges. */
 #include "cluster/policy/range_plan_internal.h"
 
 #include "base/assert.h"

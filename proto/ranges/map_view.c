@@ -1,4 +1,25 @@
-/* See map_view.h. A finished view is sorted, and none of its prefixes starts with another. */
+/* See map_view.h. A finished view is sorted, and none of its prefixes starts with another.
+ *
+ * A user's view is the set of prefixes that it may read or write (server/auth/caller_view.h). It
+ * also has the few gateway rows that need no permission. Administrators and servers see all
+ * bounds, also when a server forwards a call.
+ *
+ * For a user of t/bob/, the starts t/, t/alice/3, t/alice/7, t/bob/5 and t/carol/2 become t/,
+ * hidden, t/bob/, t/bob/5 and hidden. A hidden range looks like a spare. Configs and route
+ * updates carry such a map, with a checksum of the view as its view ID. A status response for a
+ * restricted user has no map and no split keys. A server whose certificate names only a
+ * restricted user applies no redacted config, and waits for the role node.
+ *
+ * After a grant, a running client's map may give the new keys a wrong shard. That never causes a
+ * wrong answer:
+ *
+ * - Operation, transaction or scan: the group checks the keys against the true bounds. If the
+ *   client's view ID is outdated, the next route update has all ranges.
+ * - Update from the controllers: it applies only to a map with the same view ID. Otherwise the
+ *   client fetches the whole config.
+ * - Snapshot: the checksum of the ranges includes the view ID, so the group refuses an outdated
+ *   view. A snapshot across groups waits until they have the same permissions for its user.
+ * - Count of Redis keys: a client with a redacted map asks all shards. */
 #include "proto/ranges/map_view.h"
 
 #include "base/assert.h"

@@ -6,7 +6,12 @@
  *
  * What is decided from the shard's record alone comes out the same after a crash. That matters, as the table and the
  * record are two writes: between them the store has the rows of a committed command, and nothing of what follows. That
- * command is the first to be applied again, and puts the same rows once more. */
+ * command is the first to be applied again, and puts the same rows once more.
+ *
+ * Each replica stores the file beside its log and lets RocksDB ingest it through a hard link.
+ * The data thus reaches each disk once, or twice while a view is open, and followers parse no
+ * rows. A batch that meets a split, a merge or a new prefix falls back to puts, and the next one
+ * follows the new bounds. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/metrics.h"

@@ -1,4 +1,8 @@
-/* See finish_pace.h. Two threads that update at once may lose one's wait, which is harmless. */
+/* See finish_pace.h. Two threads that update at once may lose one's wait, which is harmless.
+ *
+ * The rate limit is at least 4 MiB/s. A leader that finishes for a failed client is limited too,
+ * and sends at most one chunk every 40 ms. A journal reader reports its position ten times a
+ * second. */
 #include "shardkv/service/finish_pace.h"
 
 #include "proto/transaction.h"

@@ -1,4 +1,8 @@
-/* See kv_move_clock.h. */
+/* See kv_move_clock.h.
+ *
+ * From version 0.3, the source reports the shard's clock, and Install sets it, never earlier
+ * than a prepare time. Expiry times and prepare times stay unchanged, and a transaction's client
+ * deadline restarts. A session's last use and the times in the change history are sent as ages. */
 #include "shardkv/machine/migration/kv_move_clock.h"
 
 #include "shardkv/machine/keys.h"

@@ -1,5 +1,14 @@
 /* See kv_fence.h. Under the fence, only a prepared transaction can create a row. So the locks are
- * checked first, and the rows can then be read without the apply lock. */
+ * checked first, and the rows can then be read without the apply lock.
+ *
+ * The controller leader waits until each hash shard is served by its owner under that fence, and
+ * has no row or lock there. The next config adds the prefix, with versions above those of every
+ * hash shard. If a key exists or the wait times out, it only removes the fence. The map does not
+ * change while it has a fence. A new controller leader restarts the check.
+ *
+ * A hash shard then refuses the prefix's keys, but checks its sessions first. A client sends a
+ * retry to the range shard only after that refusal, under a new sequence number, so a write
+ * executes once. */
 #include "shardkv/machine/ranges/kv_fence.h"
 
 #include "shardkv/machine/kv_machine_internal.h"

@@ -1,5 +1,17 @@
 /* Applies the repairs of a rebuilt config (proto/ranges/copy_repair.h). Like a split, a repair rewrites
- * no row. A copy that has given parts to new shards stays frozen until they have inherited its state. */
+ * no row. A copy that has given parts to new shards stays frozen until they have inherited its state.
+ *
+ * The last rebuilt config has no repairs. A part of a suspect copy is suspect too. Each repair
+ * names the config number of its copy. If the copy has changed since the plan, the group deletes
+ * nothing, and shardctl status asks for another rebuild.
+ *
+ * A prepared transaction cannot follow its keys if it is large or spans a cut. A copy that is
+ * being served waits for it, until it is 160 seconds old. Any other copy has lost the log that
+ * finished it. The group then discards it, and logs txn.discarded.
+ *
+ * With surviving controllers, groups replay their lost configs instead. A source keeps its copy
+ * while a recovered destination needs it to repeat a split. A group drops an old copy only if
+ * newer copies have all its keys. Otherwise it keeps the copy for the rebuild. */
 #include "shardkv/machine/ranges/kv_ranges.h"
 
 #include "base/log.h"

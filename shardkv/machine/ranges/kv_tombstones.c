@@ -1,4 +1,20 @@
-/* See kv_tombstones.h. */
+/* See kv_tombstones.h.
+ *
+ * A tombstone is an interval and a change number in the shard's record, and hides the rows with
+ * lower versions. The leader's sweep removes up to 1,024 per log command. These are ordinary
+ * deletes, so they maintain the expiry index, key samples and caches. Each step shortens the
+ * tombstone. Until the sweep ends:
+ *
+ * - Reads, writes, quotas: hidden rows are absent. A scan still takes time to skip them.
+ * - Snapshots, backups: a view keeps the tombstones that existed when it was pinned.
+ * - Watches: the sweep delivers a delete for each key, at most about 100,000 per second and
+ *   group. A write to a hidden key first delivers its delete.
+ * - Point-in-time recovery: the tombstone is a marker in the change history. The journal stores
+ *   it, and a restore applies it.
+ * - Splits and merges: tombstones follow their keys.
+ * - Migrations, Redis key counts: they wait. The source continues to serve the shard, unless it
+ *   is already frozen.
+ * - Bulk loads: they fall back to puts. */
 #include "shardkv/machine/ranges/kv_tombstones.h"
 
 #include "shardkv/machine/ranges/kv_ranges.h"

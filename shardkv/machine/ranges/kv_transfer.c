@@ -1,5 +1,23 @@
 /* Applies a config to the range shards. A transfer changes only two records, so its cost does not
- * depend on the size of the shards. kv_inherit.c does the rest in the background. */
+ * depend on the size of the shards. kv_inherit.c does the rest in the background.
+ *
+ * A split transfers the upper part of a range to a spare or a new shard. A merge transfers a
+ * whole range, and leaves a spare. The controllers list a transfer only if neither shard has a
+ * migration, and the owner has reported that it has served both since it last received them.
+ * They refuse the report if a later config has changed either shard. No former owner can
+ * therefore take one back with other bounds. Each stored copy of a shard records its own bounds,
+ * because a former owner may still be deleting it. A config that brings a range to a group waits
+ * until all overlapping copies there are deleted.
+ *
+ * Until the receiver has inherited everything, neither shard migrates or takes part in another
+ * transfer. Both need a new baseline for their key samples, and a known mismatch stays reported
+ * for both. A split copies the clock. If only one range has TTLs, the merge keeps its clock.
+ * Before a merge keeps the slower clock, the other range removes its expired rows.
+ *
+ * After a forced recovery, a range stays suspect while a missed config gives any of its keys to
+ * another group. A transfer makes its receiver suspect too. The group refuses a transfer between
+ * a shard that it has and one that it has lost, and never serves a copy whose bounds differ from
+ * the config's. */
 #include "shardkv/machine/ranges/kv_ranges.h"
 
 #include "base/containers/array.h"

@@ -1,4 +1,16 @@
-/* See kv_barrier.h. Lock order: the apply lock, then barriers.mutex. */
+/* See kv_barrier.h. Lock order: the apply lock, then barriers.mutex.
+ *
+ * Snapshots take no locks and do not wait for each other. A pause delays a read only by
+ * prolonging a transaction that has locked its key. Unused barriers cost a write two atomic
+ * loads, and a batch one mutex.
+ *
+ * A barrier on shards conflicts with any group transaction, and a linearizable one with a bulk
+ * load. A barrier does not see the keys of a bulk load. A key snapshot detects them by versions
+ * newer than the Observe entry, and starts over.
+ *
+ * A leader spends at most 16 bytes on a key of a large key snapshot, and 64 MiB on all such
+ * snapshots. Further ones wait. This limit, and that of 1,024 barriers, omit the other user who
+ * holds the most, so one user cannot keep out the snapshots of others. */
 #include "shardkv/machine/read/kv_barrier.h"
 
 #include "base/limits/budget.h"

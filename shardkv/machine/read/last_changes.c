@@ -1,3 +1,12 @@
+/* See last_changes.h.
+ *
+ * A write, a deletion or the removal of an expired row sets the key's slot. An expired row that
+ * is still stored has the applied index as its bound. A restart, a Raft snapshot, and any
+ * command that is not listed as harmless raise the floor, which applies to all keys. A bound
+ * that is too high, as after a write to another key in the same slot, only causes a retry.
+ *
+ * The applied index reveals how busy the group is, as versions do for a shard. Each process
+ * hashes with a secret seed, so a user cannot choose a key that tracks another user's key. */
 #include "shardkv/machine/read/last_changes.h"
 
 #include "base/min_max.h"

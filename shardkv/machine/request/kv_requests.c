@@ -1,4 +1,28 @@
-/* Decides whether an operation with a request ID runs, and what is recorded. Apply thread. */
+/* Decides whether an operation with a request ID runs, and what is recorded. Apply thread.
+ *
+ * The forwarding server hashes the user, the ID and the write's position in its batch to 128
+ * bits. It sends the hash with the write, in its ordinary batches and under its own session
+ * (client/request_id.h). IDs therefore create no sessions.
+ *
+ * Each attempt across shards is a separate transaction:
+ *
+ * - DECIDE finds no record: it commits as usual, and records the commit.
+ * - DECIDE finds a record: it does nothing. The client reads the record with RESOLVE, and
+ *   cancels its attempt.
+ * - A step fails on any shard: the client sends the failure with RESOLVE. The coordinator
+ *   records it unless it has a record, and returns the recorded result.
+ * - A group transaction finds no record: it runs, and stores the same records as a two-phase
+ *   commit.
+ * - A group transaction finds a record: it does nothing. The client continues with a two-phase
+ *   commit, which reads the record.
+ *
+ * A retry whose condition fails because the first attempt committed thus reports success. If the
+ * coordinator does not answer, the outcome is unknown.
+ *
+ * A transaction returns the version of its last write, which a participant assigns only at
+ * FINISH. That participant records the version, even if its leader finishes the transaction. A
+ * client that lacks the version reads it with RESOLVE, which waits while the key is locked. The
+ * version is 0 if the participant does not answer before the deadline. */
 #include "shardkv/machine/request/kv_requests.h"
 
 #include "base/codec.h"

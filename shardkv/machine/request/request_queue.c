@@ -1,4 +1,15 @@
-/* Storage, expiry and migration of request records. See kv_requests.h. */
+/* Storage, expiry and migration of request records. See kv_requests.h.
+ *
+ * Records are rows of the store, outside the key space of the data. They use the store's buffers
+ * and caches, and no other memory. Raft snapshots and scrubs include them. Scans, watches,
+ * quotas and backups do not. About once a minute, the leader removes the expired ones, up to
+ * 4,096 per log command.
+ *
+ * A busy shard has millions of records, too many to copy while it is frozen. Records never
+ * change, so the destination copies the queue in order before the handover, and fetches only the
+ * remainder afterward. The source keeps expiring records during the copy, so they are not part
+ * of the totals that a second replica confirms. Only the checksums of RocksDB and of each chunk
+ * protect them. A shard with records moves only to a group whose upgrade to 0.3 is finalized. */
 #include "shardkv/machine/request/kv_requests.h"
 
 #include "base/codec.h"

@@ -1,3 +1,9 @@
+/* See kv_reservations.h.
+ *
+ * When a write or a reservation has waited for 100 ms, the leader pauses younger reservations of
+ * that key. A waiting reservation also pauses younger PREPARE commands. No command is paused for
+ * more than a second, except the reservations of a user without write permission, which always
+ * yield to a writer. */
 #include "shardkv/machine/transaction/kv_reservations.h"
 
 #include "base/metrics.h"

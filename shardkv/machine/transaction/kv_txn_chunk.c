@@ -3,7 +3,12 @@
  *
  * PREPARE stores a chunk and locks its keys. FINISH reads the first chunk back, applies it and
  * unlocks its keys. The other chunks stay locked, so a reader that sees one change finds every other
- * key changed or locked. */
+ * key changed or locked.
+ *
+ * FINISH cannot be refused, so a replica counts prepared chunks twice against its free space. A
+ * chunk that does not fit fails the transaction at once. BEGIN and each PREPARE count toward a
+ * rate. Prepared chunks count toward a storage limit. Chunks and leases migrate only to a group
+ * of version 0.4. They do not count toward the limits of small transactions. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/metrics.h"

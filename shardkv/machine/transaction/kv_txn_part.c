@@ -15,7 +15,18 @@
  *
  *   (nothing) --BEGIN--> OPEN --DECIDE--> DECIDED        OPEN --FORGET, or ASK after the lease--> (nothing)
  *
- * BEGIN runs once, and before the first PREPARE. So if ASK finds nothing, DECIDE will find nothing either. */
+ * BEGIN runs once, and before the first PREPARE. So if ASK finds nothing, DECIDE will find nothing either.
+ *
+ * A scan page ends before a locked key. In a shard without locks, the lock check costs one
+ * comparison per operation. The limits on locks and decisions omit the other user who holds the
+ * most (user_usage.h).
+ *
+ * Locks, leases and decisions keep their user through a failover or migration. A leader that
+ * completes a transaction acts for its user, so a decision of another user under the same ID has
+ * no effect. ASK needs a server, or write permission on all keys. Watches and journals identify
+ * a transaction by 59 bits of the SHA-256 hash of its user and ID. A restore therefore does not
+ * join the transactions of two users. A snapshot matches decisions by ID alone. It never applies
+ * a prepared write, so another user's decision can only make it wait. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"

@@ -1,4 +1,42 @@
-/* See kv_txn_ranges.h. */
+/* See kv_txn_ranges.h.
+ *
+ * A client's map may differ from the group's. Each command goes to the shard that has its key
+ * now, and that shard checks all its other keys.
+ *
+ * - A one-shard transaction now spans ranges of one group: it runs as a group transaction.
+ * - A step or a reserved range is in another shard: SHARD_RANGE.
+ * - The shard has prepared another part of the transaction: SHARD_RANGE.
+ * - A part and its coordinator are in one range shard: both proceed.
+ * - A command for a hash shard has a step on an ordered key: UNSUPPORTED, which a client from
+ *   0.4 on treats as SHARD_RANGE.
+ * - A step or a reserved range is fenced: BUSY.
+ *
+ * The session records SHARD_RANGE, so a delayed copy cannot execute. The client cancels all
+ * parts, and plans again with a new ID.
+ *
+ * At a transfer, for each entry of the shard that gives up keys:
+ *
+ * - A prepared part, decision, lease or reservation on one side: it follows its keys.
+ * - A reservation on both sides: it ends, as after its lease.
+ * - A prepared part that is on both sides, or relies on such a reservation: the config waits.
+ * - A part whose transaction also has one in the receiver: the config waits.
+ * - A large transaction's chunks: the config waits. After five seconds, the leader ends the
+ *   lease.
+ *
+ * While the config waits, the leader answers SHARD_RANGE to new large transactions in that
+ * shard, and to each PREPARE or RESERVE on both sides. Their clients release all locks, so the
+ * wait causes no deadlock. Clients that have the new map do not send two parts to merging
+ * shards.
+ *
+ * A prefix is added only when no entry of a hash shard uses its keys. Commands that end such an
+ * entry pass the fence.
+ *
+ * An abort is final if the coordinator's key never gets an epoch that the client knew before its
+ * first PREPARE. The client may have learned that epoch from another range shard, so a counter
+ * would not do. ASK therefore gives a range shard a pseudorandom 62-bit epoch. A split copies
+ * the epoch, and a merge of two different epochs draws a new one. One more bit separates these
+ * epochs from those of hash shards. An attempt that a hash shard has aborted thus cannot commit
+ * in a new prefix. */
 #include "shardkv/machine/transaction/kv_txn_ranges.h"
 
 #include "base/log.h"

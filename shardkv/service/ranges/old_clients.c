@@ -1,4 +1,7 @@
-/* See old_clients.h. */
+/* See old_clients.h.
+ *
+ * Clients before 0.4 see only the hash shards in a config. While a range migrates, groups report
+ * an older config to these clients, so that their shardctl leave --wait keeps waiting. */
 #include "shardkv/service/ranges/old_clients.h"
 
 #include "proto/transaction.h"

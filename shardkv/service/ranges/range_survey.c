@@ -1,4 +1,19 @@
-/* See range_survey.h. */
+/* See range_survey.h.
+ *
+ * Admin.Status returns the statistics without scanning a range. Only servers and administrators
+ * receive split keys.
+ *
+ * - Size: the group's leader adds RocksDB's estimate for SST files to a sample of the unflushed
+ *   rows. It compresses part of that sample, so both are disk bytes.
+ * - Size median: the leader builds the key byte by byte from size estimates, and stops once each
+ *   side has 40%.
+ * - Load: every replica samples about 200 keys per second, and keeps them for ten seconds. A
+ *   scan counts as one operation, plus one per ten rows up to 200 rows.
+ * - Load median: the shortest key that leaves 40% of the samples on each side, or else the most
+ *   even one. There is none below 15%, so a single hot key causes no endless splits.
+ * - Write order: writes are ascending or descending if 90% of the compared samples are.
+ *
+ * Values of 8 KiB or more are apportioned by their keys, so their sizes are coarse. */
 #include "shardkv/service/ranges/range_survey.h"
 
 #include "base/rng.h"

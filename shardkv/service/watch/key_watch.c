@@ -1,5 +1,13 @@
 /* See key_watch.h and key_watch_internal.h. The job runs on the worker's thread, one at a time: whoever has something
- * for it wakes it, and it runs again until there is nothing left. */
+ * for it wakes it, and it runs again until there is nothing left.
+ *
+ * The leader starts a watch after a ReadIndex, and closes all streams when it steps down. Log
+ * entries turn the change log on and off, so the next leader has it too.
+ *
+ * When a shard migrates, the source delivers its last changes and names the new owner. The
+ * destination replicates the shard's history through its own log before Install, so watchers can
+ * resume there even after the source has left. Imported history has a separate memory budget,
+ * and evicts no local changes. */
 #include "shardkv/service/watch/key_watch_internal.h"
 
 #include "server/auth/auth.h"

@@ -1,7 +1,11 @@
 /* Hides range bounds from the watches of restricted users (docs/internals/ordered-prefixes.md).
  *
  * Most watches were authorized for their whole prefix. Their bounds are only clipped to it, so their
- * positions stay valid when permissions change. */
+ * positions stay valid when permissions change.
+ *
+ * The watch for Redis keyspace notifications is the exception: it covers a database of which the
+ * user may read only a part. The leader redacts its bounds by the view, and names the view ID.
+ * When that ID changes, the watch reports a loss, and the gateway disconnects its subscribers. */
 #include "shardkv/service/watch/key_watch_internal.h"
 
 #include "server/auth/caller_view.h"
