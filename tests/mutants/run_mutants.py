@@ -2,6 +2,8 @@
 
 A mutant is a deliberate bug behind MUTANT(name) in the sources (base/mutant.h).
 """
+# A skip is not a kill. A timeout (ten times the normal duration, at least 60 seconds) counts only if the catalogue marks
+# the mutant with hangs.
 
 from __future__ import annotations
 

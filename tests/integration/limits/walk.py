@@ -6,6 +6,8 @@ That user's latency is printed, not asserted. It is a benchmark figure only on a
 
     walk.py BUILD [REGEX]    REGEX selects steps by name
 """
+# Each node has 1 GiB. The user also opens as many gRPC connections as it can, alone and with unread replies and uploads.
+
 from __future__ import annotations
 
 import collections

@@ -1,4 +1,7 @@
 """The processes under test: a cluster with TLS, and the throwaway clusters that backups are restored into."""
+# Memtables and Raft logs are 1 or 2 MiB, so flushes, compactions and Raft snapshots are frequent. About half of the
+# replicas have caches of 1 MiB, and the others run with the smallest --memory.
+
 from __future__ import annotations
 
 import collections

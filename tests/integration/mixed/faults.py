@@ -1,4 +1,13 @@
 """Faults that can run two at a time. Each one ends when the servers that it disturbed are healthy again."""
+#   migration, join, leave  shards change groups
+#   kill, pause, rolling-restart
+#                           servers stop temporarily
+#   gateway-kill            one gateway of each protocol is killed during a command, and restarted
+#   wipe                    a replica loses its disk
+#   partition               a server or group is isolated, or one link is cut
+#   blocked-log             log output blocks on every replica of a group; reads must still succeed
+#   stuck-apply             a replica's apply worker or store hangs; reads must still succeed
+
 from __future__ import annotations
 
 import contextlib

@@ -1,5 +1,54 @@
 #!/usr/bin/env python3
 """Runs every feature of shardkv at once on real processes, under faults. docs/development/mixed-workload.md describes the checks."""
+# What each workload checks:
+#
+#   api-calls           KeyValue writes, retried with request IDs through random servers, execute exactly once
+#   api-streams         KeyValue scans, snapshot reads and resumed watches show exactly what was written and range-deleted
+#   registers           operations on shared keys are linearizable
+#   follower-reads      the same when followers serve the gets, which their metrics must confirm
+#   stale-reads         a stale get sees every write that is older than its bound
+#   appends             each append applies once, in order; versions keep rising after a restore
+#   transactions        bank transfers, which also create and delete accounts, preserve the total
+#   interactive         interactive transactions have no dependency cycle
+#   large-transactions  transactions of several chunks are atomic, beside each other and small ones
+#   etcd                the clients of two etcd gateways have a strictly serializable history
+#   locks               holders never overlap, their fencing tokens increase, and waiters are served in order
+#   range-deletes       a deletion removes exactly its range, and reports a true count
+#   ordered-deletes     with --ordered: an append after a range deletion does not see the deleted value
+#   loads               a sorted load keeps the last duplicate, overwrites keys, and reports a true resume line
+#   bulk                static rows and batches of small and large values stay intact
+#   snapshots, consistent-scans, exports, jobs
+#                       the result has the bank's total and every previously acknowledged write
+#   large-snapshots     a snapshot of 2,000 keys has the bank's total
+#   backups, slow-backups, aborted-backups
+#                       the same after a restore; an interrupted backup is complete or unusable
+#   pitr                the same after point-in-time recovery, up to the end of the printed interval
+#   chains              every restore, whole export and large snapshot has a prefix of a chain of puts across all shards
+#   retention           after encrypted backups are pruned by age, a time within the retention period is restorable
+#   scans               rows arrive once, in order, with values from the time of the scan
+#   queue               scans from both ends are correct across many deleted rows
+#   compactions         forced compactions change no row, snapshot or backup
+#   counters            each increment counts once and returns a distinct value; transactions are atomic; TTLs are kept
+#   ttls                keys expire on time and never reappear; touch and persist take effect
+#   watches             resumed watches deliver each change once, in order; only a restart or Raft snapshot may cause lost
+#   authorization       exactly the permitted calls are allowed, as permissions change
+#   token-rotations     the token in use is never refused, and the other one is after the rotation
+#   credentials         every shard refuses an expired or revoked credential, and its watch closes
+#   tenant-jobs         a MapReduce job can read neither forbidden rows nor the worker's key
+#   quotas              rate limits hold; a full storage quota refuses writes until rows are deleted
+#
+# With --old, one group also rolls back once, except in the quick run. Guarantees that the old release lacks are checked
+# from the upgrade stage that provides them. Cluster snapshots and transactions with TTLs are checked once all servers are
+# replaced. TTL accuracy and watch history across migrations are checked after shardctl upgrade finish.
+#
+# With --ordered, most keys are in ordered prefixes, and the bank has accounts of both kinds. The ranges workload splits,
+# moves and merges ranges constantly. The series workload adds a prefix under load, and checks short scans of ascending
+# keys. The quick run also kills the owner's leader in a split, a move and a merge.
+#
+# With --ordered and --old, existing keys stay hashed, because only an empty prefix can become ordered. After the upgrade
+# is finalized, series, loads, range-deletes, ordered-deletes, api-streams, token-rotations and all Redis workloads use
+# ordered prefixes.
+
 from __future__ import annotations
 
 import argparse

@@ -1,4 +1,39 @@
 """Faults of whole machines in a cluster of nodes. They run one at a time, and each ends with a settled cluster."""
+# All faults on nodes, including those of other modules:
+#
+#   revert-to-alone     a machine is reverted to before the others joined; it must stop serving
+#   clone               a copy of a machine runs beside it, and then while it is off; status must name the copy, which
+#                       must not count
+#   revert              a machine loses power and starts from an older image of its disk; it must notice and repair its
+#                       loss
+#   scheduled-backups   their runner fails
+#   journal-faults      a journal is recorded through slow clocks, a large Redis commit, a stopped follower and a group's
+#                       crash, which pauses TTLs
+#   full-disk, slow-disk, no-incoming, no-outgoing, wrong-clock
+#                       one of four machines must become unfit, lose its leaders and replicas, and get none back; a
+#                       client's calls must all succeed
+#   add-machine         the cluster grows to five machines, which creates a group
+#   gateway-kill        a Redis gateway is killed during a command
+#   replication-factor  the factor rises to five and returns to three
+#   lost-controllers, lost-majority
+#                       optional: node recover
+#   greedy-client       optional: one user floods with uploads, reads no replies and must not see others' scripts, another
+#                       sends costly batches, and callers without credentials flood the ports, during a drain
+#   lost-machines       optional: two of three machines are given up, and return
+#   repair-failover     the controller leader's machine is destroyed; the controllers fail over in each step of two
+#                       repairs
+#   isolate             a machine is partitioned until its replicas are replaced; it must then delete them and receive new
+#                       ones
+#   drain               a machine is drained and restarted
+#   swap-addresses      two machines restart with each other's address
+#   rotate-ca           the built-in CA is rotated while a machine is off
+#   destroy             a machine loses its processes and disk; after the repair, so does the controller leader's
+#   remove-machine      the cluster shrinks to three machines, which retires a group
+#
+# After each fault, every group must have its voters on distinct live machines, and no machine may store another replica.
+# The round also fails if a replica exits by itself, or if a group has a second instance ID. At the end, the gateways,
+# workers and nodes must shut down gracefully.
+
 from __future__ import annotations
 
 import math

@@ -3,6 +3,14 @@
 Each phase ends on a condition or on a count of checked steps. The only time limits are hang guards. Workloads that run
 shardctl commands complete one checked step each, which starts with the faults. The others run all the time.
 """
+# --quick runs all workloads on two groups over loopback, with a fixed seed. It kills a leader, migrates a shard, kills a
+# Redis and an etcd gateway, pauses a leader, kills the controller leader and migrates another shard. Only the kill of its
+# gateway may fail a Redis command.
+#
+# Expiry, permissions and storage quotas need only take effect eventually, and commands may fail before they succeed.
+# Point-in-time recovery must be consistent and include every write acknowledged before an earlier consistent point. Other
+# runs check the printed times to 10 ms.
+
 from __future__ import annotations
 
 import contextlib

@@ -1,4 +1,10 @@
 """The quick run on nodes. As in quick.py, no step depends on the speed of the machine."""
+# --quick --nodes runs all workloads on three nodes, with the checks of the quick run and an election timeout of two
+# seconds. It kills and restarts the controller leader's machine, migrates a shard, kills a Redis gateway and runs clone.
+#
+# In mixed.SanitizedNodes, the Python clients use the release build's library. The commands that observe the cluster, such
+# as status, use its shardctl (--observer), because a sanitized one on a busy machine misses their fixed deadlines.
+
 from __future__ import annotations
 
 import quick

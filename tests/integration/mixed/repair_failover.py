@@ -4,6 +4,16 @@ All jobs are paused, and `shardctl node step` runs one step. Most steps would en
 the replies of the group's replicas to the controller leader. The leader still sends its action, but cannot see the
 result. The logs must then show that a leader of a later term ended the step.
 """
+# The test runs one repair of the controllers and one of a data group. In each step, it kills the controller leader or,
+# for the data group, may cut off its machine. It holds the steps as follows:
+#
+#   start, add_learner, promote, remove
+#                             replies to the controller leader are dropped, so it can act but cannot see the result
+#   catch_up of a data group  --repair-rate is 1 MiB/s, and the leader fails while a part of the Raft snapshot is on the
+#                             learner's disk
+#   catch_up of the controllers
+#                             the learner is stopped with SIGSTOP
+
 from __future__ import annotations
 
 import contextlib

@@ -1,4 +1,13 @@
 """Scripted faults, for timings that random faults rarely hit. Each runs without any other fault."""
+#   young-backup    a slow backup pins a new group's only, ingested SST file during a compaction
+#   unwatched-join  shards migrate while all watchers are disconnected
+#   txn-migration   a shard with a prepared TTL put and append migrates to a younger group
+#   group-crash     a transfer commits while a participant's group is down; a backup follows the restart
+#   sst-migration   a shard migrates as SST files and returns; the first destination's leader is killed
+#   no-owner        all groups leave and rejoin; TTLs must keep running
+#   lull            an idle group with a TTL restarts or changes leader; keys then expire during snapshots
+#   ca-rotation     the CA is replaced without a restart; mixed.Short leaves this to mixed.CaRotation
+
 from __future__ import annotations
 
 import random

@@ -4,6 +4,11 @@ Usage: full_tcl_suite.py [UNIT...]
 SHARDKV_REDIS_SOURCE names an unpacked Redis source tree. By default, apt downloads Debian's into build/.
 ONLY selects tests by a regular expression.
 """
+# Each unit runs in a network namespace, first against redis-server and then against the gateway. The tests that Redis
+# passes are the baseline, which is cached. A baseline test that does not run on the gateway counts as failed. Both runs
+# use the suite's mode for an external server, without the slow tests and those that need replication, DEBUG, SAVE or
+# maxmemory. The tests are unchanged, but tcl_hooks.tcl keeps one failure from spreading.
+
 import collections
 import hashlib
 import json

@@ -4,6 +4,18 @@ Each line of a producer's standard input is a JSON array of numbers. It enqueues
 A job appends its number to the file JOB_RECORD, so the verdict does not depend on data in Redis.
 Producers and workers connect to REDIS_URL.
 """
+# The queues are Sidekiq 6.4.1, Celery 5.2.6, RQ 1.13.0 and BullMQ 6.9.0. The cluster has two groups of three replicas.
+# The producer uses one gateway, and the workers use the other. While jobs remain, the test alternately migrates a shard
+# and kills a leader, with at most five seconds between faults.
+#
+# The test fails if a number is missing or a process exits. Some jobs are delayed or, in RQ, depend on another job. BullMQ
+# also uses priorities and retries. The Celery and BullMQ producers wait for some results, which arrive through pub/sub
+# and a stream.
+#
+# Sidekiq removes a job from Redis when it fetches it, so it loses the job if it stops waiting while the pop commits. The
+# long run keeps its default network_timeout of 5 seconds. The short run shares the machine with other tests, and sets
+# 120.
+
 import contextlib
 import sys
 import tempfile

@@ -1,4 +1,7 @@
 """Random commands of every family get the same replies from two gateways as from Redis, and leave the same data."""
+# The test does not generate XADD *, trimming with ~, TTLs that expire during the run, or commands that show a known
+# difference.
+
 import unittest
 
 from differential.comparison import DifferentialCase

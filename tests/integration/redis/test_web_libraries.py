@@ -1,4 +1,15 @@
 """Unchanged libraries for sessions, caches, rate limits and locks, each used through two gateways at once."""
+# The checks, which run without faults:
+#
+#   Django with django-redis  a session survives login and ends at logout; bulk operations, patterns, counters, expiry and
+#                             locks
+#   Express with connect-redis
+#                             two sites share a session
+#   limits, rate-limiter-flexible
+#                             exactly the limit is admitted, with concurrent requests through both gateways
+#   Redlock                   a lock on three keys has one holder at a time; an abandoned lock expires
+#   Rails cache               a 300 kB entry, bulk operations, patterns and counters
+
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,24 @@
-/* The scenarios of the placement simulator, and its command line. */
+/* The scenarios of the placement simulator, and its command line.
+ *
+ *   Swarm         small clusters with deaths, zone outages, failed replicas, unfit machines,
+ *                 operator commands, lost and repeated actions, stale views and controller
+ *                 failovers
+ *   LostMajority  a group loses two of three machines; the survivor must keep its data
+ *   Unfit         each fitness signal on all machines, on one, and only while it leads; leaders
+ *                 must leave in 10 s and not oscillate
+ *   Resize        3 machines grow to 5 and shrink back, in one zone or in a zone each
+ *   Thousand      1,000 machines in 3 zones, about 100 restarts and deaths, and two zone outages
+ *
+ * "Necessary copying" is the bytes on each machine that is removed or stays away longer than the
+ * waiting time, plus the even share of each machine that joins or returns after that time. A
+ * zone outage restarts the waiting time. A machine that returns at once with a new disk counts
+ * once. Copied bytes include shard migrations, once for each replica.
+ *
+ * Thousand may copy 1.2 times the necessary bytes during deaths, zone outages and replacements.
+ * Growth and Resize have no limit: resizing a small cluster creates or retires groups, and a
+ * migrating shard is copied to all replicas of its new group. In Thousand, a machine holds about
+ * three replicas, so one more or less puts it far from even, and new machines receive less than
+ * their share. */
 #include "world.h"
 
 #include <inttypes.h>
@@ -156,7 +176,7 @@ static void run_resize(struct world *world)
     require_even(world);
 }
 
-/* Counts the necessary copying, as docs/development/test-methods.md defines it. */
+/* Counts the necessary copying, as the heading comment defines it. */
 static void account(struct world *world, uint64_t outage_end_ms)
 {
     for (uint32_t i = 0; i < world->machine_count; i++) {

@@ -1,4 +1,16 @@
-/* See check.h. */
+/* See check.h.
+ *
+ * The checker uses Wing and Gong's depth-first search with Lowe's cache, one key at a time. It
+ * compares values exactly, never by hash alone. search.c and reading.h in tests/support/lin/
+ * justify the pruning rules. The problem is NP-complete, and many concurrent writes of equal
+ * values can give UNKNOWN. Write unique values in tests.
+ *
+ * test_lin_random compares the checker with exhaustive search on 120,000 small histories.
+ * test_lin_generated uses correct histories and provably broken mutations of them. lin.Bounds
+ * requires 50,000 operations by 50 clients on 10 keys to fit the default limits.
+ *
+ * For a deterministic limit, pass steps_max and no clock. In a report, a return time of "-" is
+ * irrelevant or was not observed. */
 #include "support/lin/check.h"
 
 #include "base/assert.h"

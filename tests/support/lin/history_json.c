@@ -1,5 +1,22 @@
 /* The text of events; see history_json.h. Everything in a file comes from outside: each field is
- * checked, and an error says what stands there and what would be right. */
+ * checked, and an error says what stands there and what would be right.
+ *
+ * The checker ignores unknown fields and blank lines. With time, only each process's own lines
+ * must be in order, so you can concatenate files. At equal times, calls precede returns. Strings
+ * are compared as UTF-8. Write a binary byte 0xNN from 0x80 upward as U+00NN, as lin_event_write
+ * does.
+ *
+ * The model:
+ *
+ * - Keys are independent. A key's version increases with every change, even across a delete.
+ * - An append treats an absent key as empty. Deleting an absent key succeeds.
+ * - Unanswered gets and failed operations are ignored, except a failed cas with a version.
+ * - A write that ends in info, or never returns, may take effect at any time after its call, or
+ *   never.
+ *
+ * When you record libshardkv calls, write a get's SKV_NOT_FOUND as ok with null. For skv_cas,
+ * set from to the value that had the expected version. A failed cas does not imply that the
+ * value differed, because shardkv compares versions. */
 #include "support/lin/history_json.h"
 
 #include <errno.h>

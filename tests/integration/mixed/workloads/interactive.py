@@ -3,6 +3,16 @@
 Each step is a *burst*: several threads contend for lists that do not exist yet, so absent keys and phantoms are frequent.
 A list with several keys is stored in one of them, and each write moves it. These keys are deleted and created repeatedly.
 """
+# The transactions get, scan, append, put and delete. Some abort or time out. Others cancel the call during the commit,
+# and then resolve their ticket. With --old, scans and tickets are checked after the upgrade is finalized.
+#
+# - A scan also reads the absent keys of its range, up to its limit.
+# - Aborted attempts, whole exports and restored backups count as read-only transactions.
+# - A lost or duplicated write fails the round, and so does a visible write of an aborted attempt.
+#
+# A round needs 30 commits. Each of the two clients must also abort once, and retry after a conflict on a get and on a
+# scan.
+
 from __future__ import annotations
 
 import random

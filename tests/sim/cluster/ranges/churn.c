@@ -1,4 +1,21 @@
-/* See churn.h. Thread: one. */
+/* See churn.h. Thread: one.
+ *
+ * A test with also_ordered also runs as NAMEOrdered, while ranges split, merge and migrate
+ * constantly. A leader crashes in each step: the controllers' request, before and after a split
+ * or merge, and a range's copy, handover and deletion. Without --seed or --seeds, the test runs
+ * seeds until all of these have happened, or fails. sim.RangeFailovers also interrupts a new
+ * prefix. These cases differ:
+ *
+ *   The test relies on a key's owner or on latency.
+ *                            Ranges only split and merge.
+ *   The cluster has one group.
+ *                            No range migrates.
+ *   The groups must settle.  Packet loss continues. The deadline applies to each config, and
+ *                            allows for one silent connection.
+ *   A watcher resumes many ranges.
+ *                            Its requests share packets, as in TCP.
+ *   The test scripts one fault of a replica, controller or hash shard.
+ *                            It has no ordered variant. */
 #include "sim/cluster/ranges/churn.h"
 
 #include "shardkv/machine/kv_machine.h"

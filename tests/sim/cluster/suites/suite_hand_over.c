@@ -1,5 +1,29 @@
 /* Shards that are copied and handed over while programs write to them, servers die and people change their minds: what
- * must hold of every move, each in a test of its own (docs/development/test-methods.md lists them). */
+ * must hold of every move, each in a test of its own.
+ *
+ * The properties, each with its simulated tests (sim.NAME) and then those on real processes:
+ *
+ *   writes, deletes and sessions survive
+ *                         ChangesAcrossHandOvers; fault.J6
+ *   a copy resumes after a crash
+ *                         CopyGoesOn, JobOutlivesLeaders, SourceRestarts, DestinationCrashes;
+ *                         fault.J7, fault.J8
+ *   a busy shard arrives  BusyShardArrives, WritersAreSlowedDown; jobs.BusyShardArrives
+ *   the source deletes only verified data
+ *                         SourceLies; fault.J10.Sums
+ *   cancelling leaves the source intact
+ *                         JobCancelledAtEveryStep; jobs.CancelledHalfway
+ *   a dead destination does not block the shard
+ *                         DestinationDiesAtHandOver, JobForADeadGroup;
+ *                         jobs.DeadDestinationHoldsUpNobody
+ *   a silent replica does not delay the handover
+ *                         SilentReplicaHoldsUpNoHandOver
+ *   concurrent config changes are safe
+ *                         ChangesWhileJobsRun, ShardsAreSwapped, DestinationLeaves, JobIsPaused
+ *   the source frees its disk space
+ *                         jobs.SourceGetsItsDiskBack
+ *   a migration begun by 0.1.0 finishes
+ *                         cluster.ReleasedAmidMoves */
 #include "shardkv/machine/kv_machine.h"
 #include "sim/cluster/suites/job_test.h"
 #include "sim/cluster/sometimes.h"

@@ -1,6 +1,40 @@
 /* See golden.h. The replicas, wire and disks are those of unit/raft/core/raft_pump.h, which also checks the
  * core's invariants after every input; this file reads commands and tells what changed. Thread:
- * one. */
+ * one.
+ *
+ * Committed entries are applied as soon as they are durable. Positions are index/term. In the
+ * output, "held by #1" marks a message that waited for disk write 1, "cut(from 4)" a write that
+ * truncates the log from index 4, and "holds(...)" the messages that wait for its sync. The
+ * commands:
+ *
+ *   cluster voters=3 [learners=1] [heartbeat=5] [append=300] [inflight=600] [cache=0] [chunk=40]
+ *     [standby=1000] [lease] [seed=7]
+ *                            creates replicas with an election timeout of 10 ticks; sizes are
+ *                            bytes
+ *   disk 1 term=5 [vote=2] [commit=1] log=1,1,2
+ *                            restarts replica 1 with entries of these terms
+ *   tick 1 [x5], campaign 1  advances its time by ticks, or until it requests votes
+ *   deliver 1->2 [append] [nth=2] [x3|all] [keep], deliver all
+ *                            delivers the oldest matching messages; keep leaves a duplicate; *
+ *                            matches any replica
+ *   drop ...                 like deliver, but discards the messages
+ *   cut 1->2, heal 1->2|all  breaks or repairs a link
+ *   persist 1 [x1], persist all
+ *                            makes writes durable, oldest first
+ *   settle                   delivers and persists until nothing changes
+ *   crash 1, restart 1, blank 4
+ *                            loses unsynced writes; restarts; starts with an empty disk
+ *   propose 1 text|bytes=500, read 1, transfer 1 [2], change 1
+ *     add-learner|promote|add-voter|remove 4
+ *                            submits a request; a trailing more batches it with the next
+ *   snapshot 1 [bytes=100], compact 1 5, unreachable 1 2
+ *                            reports the event to the core
+ *   damage 1                 makes the next received snapshot fail its checksum
+ *   message append 2->1 term=3 at=4/2 commit=5 entries=5/3:text,6/3 [round=1]
+ *                            injects a message with log position at; also takes refused,
+ *                            hint=4/1, transfer, id=, bytes=, offset=, chunk=
+ *   status [1], log [1]      prints state; | follows the last durable entry
+ *   quiet ...                runs a command without output */
 #include "unit/raft/golden/golden.h"
 
 #include "unit/raft/golden/golden_internal.h"

@@ -2,7 +2,7 @@
  *
  * A line that begins with "> " is a command, the lines behind it that begin with four spaces are
  * what it did, and everything else is prose. Nothing moves by itself: no message arrives and no
- * write becomes durable unless a command says so. docs/development/test-methods.md has the list of commands. */
+ * write becomes durable unless a command says so. golden.c has the list of commands. */
 #ifndef TESTS_GOLDEN_GOLDEN_H
 #define TESTS_GOLDEN_GOLDEN_H
 

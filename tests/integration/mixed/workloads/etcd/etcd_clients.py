@@ -1,4 +1,16 @@
 """Clients of two etcd gateways contend for a few keys. etcd_history.py checks what they see."""
+# Two clients send each call to a random etcd gateway. Each also watches all keys, and resumes its watch on either
+# gateway.
+#
+# - Both watches deliver every revision once, in order. A progress notification never overtakes an event.
+# - Each revision is what a model computes for one call, or for the end of one lease. A call with an unknown outcome
+#   executes at most once, and a refused call never executes.
+# - Each reply equals the model's at its revision. That revision is at least the highest one seen before the call.
+# - Past revisions are readable until they are compacted. Leases expire, but not early.
+# - A restored backup has the keys of one revision from the backup's time, and continues at a higher revision.
+#
+# Runs with a forced recovery omit this workload, because a recovery compacts the history. etcd.nodes tests that case.
+
 from __future__ import annotations
 
 import contextlib

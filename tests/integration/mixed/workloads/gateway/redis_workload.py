@@ -1,4 +1,43 @@
 """The base class of the workloads that use the Redis gateways, and the checks that they share."""
+# These workloads use two gateways, with TLS and AUTH. An error reply means that a command was not executed, and a closed
+# connection means an unknown outcome. With --old, the gateways start after the upgrade is finalized.
+#
+#   redis-activity       MONITOR shows a command once although a conflict repeats it; the IDs in SLOWLOG are distinct and
+#                        ordered
+#   redis-caching        a write through either gateway invalidates the value that a client has cached
+#   redis-counters       concurrent INCR commands through both gateways count once and return distinct values
+#   redis-dumps          DUMP and RESTORE copy a sorted set of several pages atomically
+#   redis-export         redis-server loads an export that was taken during transfers; its balances match its log of
+#                        transfers
+#   redis-field-ttls     hash fields expire on time and do not reappear; a distant deadline is kept
+#   redis-functions      a library and a key that one transaction wrote agree; a call sees no variables of an earlier one
+#   redis-groups         a consumer group delivers each entry once, and keeps it pending until XACK
+#   redis-import         a batch of the importer that is sent to both gateways runs once, with its checkpoint
+#   redis-key-counts     DBSIZE and INFO keyspace are correct after writes, and so is DBSIZE inside MULTI
+#   redis-large          an MSET of 1,100 keys, and one of a 4.4 MB value and a small key, are atomic and in order
+#   redis-notifications  a key's events, including its expiry, arrive once and in order
+#   redis-pipelines      a pipeline's writes to several shards become visible in order; RENAME and merged MSETs are atomic
+#   redis-pubsub         a connected subscriber receives each message once and in order
+#   redis-queue          jobs pass through a list of several pages, LMOVE and BLPOP once and in order
+#   redis-ranking        a large sorted set, a hash and separate keys agree after small changes, as read by a script's
+#                        loop
+#   redis-streams        blocking XREAD and XRANGE return each entry once and in order
+#   redis-transfers      cross-shard transfers with WATCH and MULTI, or in Lua, preserve the total that MGET reads
+#   redis-ttls           a hash expires on time although it is updated, and does not reappear
+#   redis-visits         a HyperLogLog and a geospatial index contain each visit
+#
+# Each restored backup gets a gateway of its own, through which every workload with an audit method checks its data.
+#
+# This shared state is taken:
+#
+#   databases 12 and 13  redis-key-counts
+#   notify-keyspace-events, which is Klx in all databases
+#                        redis-notifications
+#   the function library mixed
+#                        redis-functions
+#   the importer's checkpoints
+#                        redis-import
+
 from __future__ import annotations
 
 import contextlib
