@@ -4,7 +4,8 @@
  * controllers' member lists or --peers. Until then, each attempt of a call is a probe
  * (Admin.Status) and the request stays unsent. A list of mostly obsolete addresses looks the same
  * as a foreign controller among ours that are down, and such a list must keep working. So after a
- * grace period, a cluster is also confirmed if no other one answers.
+ * grace period, a cluster is also confirmed if no other one answers. That period is 15 seconds for
+ * a server, and for a client a quarter of its timeout if that is less. On a tie, a client fails to open.
  *
  * A client adopts the confirmed identity, and names the instance in every request,
  * so a foreign controller at one address refuses the request. Controllers that were re-created

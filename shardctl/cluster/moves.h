@@ -10,7 +10,7 @@ struct move {
     uint64_t to;
     const struct config_job *job; /* of the view's config; NULL: a config has given it already */
     const char *state;            /* for people */
-    const char *waits_for; /* for programs, as docs/operations/scale.md lists them; NULL: nothing */
+    const char *waits_for; /* listed in docs/reference/cluster-report.md; NULL: nothing */
     bool copies;           /* `copied` is to grow: it has a rate */
     uint64_t copied;              /* bytes */
     uint64_t total;               /* about; 0: not known */

@@ -1,4 +1,5 @@
-/* See expiry_sweep.h. */
+/* See expiry_sweep.h. The search runs every minute, and whenever the store has grown by a quarter.
+ * If stale entries made up a quarter of the store, a compaction follows (reclaim_policy.c). */
 #include "shardkv/service/space/expiry_sweep.h"
 
 #include "base/clock.h"

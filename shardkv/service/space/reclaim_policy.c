@@ -1,6 +1,6 @@
 /* See reclaim_policy.h. A pass may rewrite the whole store. The thresholds bound what it writes for
  * each byte that it frees, and the pauses bound its share of the time. Under load RocksDB's own
- * compactions do most of the work. */
+ * compactions do most of the work. A replica is quiet at up to 20 log entries per second. */
 #include "shardkv/service/space/reclaim_policy.h"
 
 #include "base/backoff.h"
