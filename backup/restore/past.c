@@ -11,7 +11,12 @@
  * A restore assigns each change to the shard that has its key in the backup, and keeps the
  * change with the highest number. That is the newest one, because a key's versions increase
  * across shards. The journal's maps only tell it which prefixes to create, and whose outages
- * paused a key's TTL. */
+ * paused a key's TTL.
+ *
+ * The temporary file is encrypted with a random key that stays in memory. The log entries and
+ * transactions between two consistent points are kept too. TTLs are corrected for a clock skew that
+ * the journal shows. If the clocks of the journal's writer and a leader differed by over 10 ms, the
+ * point's interval allows for either being right. */
 #include "backup/restore/past.h"
 
 #include "backup/restore/clock_skew.h"

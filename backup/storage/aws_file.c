@@ -1,4 +1,7 @@
-/* See aws_file.h. */
+/* See aws_file.h.
+ *
+ * Setting names ignore case, # or ; after a space starts a comment, and the first value of a
+ * repeated setting applies. */
 #include "backup/storage/aws_file.h"
 
 #include "base/bytes.h"

@@ -1,4 +1,7 @@
-/* See backup_key.h. */
+/* See backup_key.h.
+ *
+ * The file may have white space, quotes, # comments, Windows line endings, or UTF-16 with a byte
+ * order mark. */
 #include "backup/storage/backup_key.h"
 
 #include "backup/storage/text_file.h"

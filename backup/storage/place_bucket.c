@@ -1,7 +1,10 @@
 /* A prefix in a bucket of an S3 server as a place for backups: see place.h.
  *
  * A file is written in parts, of which one is in memory, and is there when the last one is. Nobody can be kept out, so
- * each backup has a folder of its own. */
+ * each backup has a folder of its own.
+ *
+ * Each part of an upload (8 MiB) has a SHA-256 checksum, and the Content-MD5 that Object Lock
+ * requires. */
 #include "backup/storage/place.h"
 
 #include "backup/storage/fence.h"

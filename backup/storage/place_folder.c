@@ -1,4 +1,7 @@
-/* A folder of this machine as a place for backups: see place.h. */
+/* A folder of this machine as a place for backups: see place.h.
+ *
+ * Files get mode 0600 and directories 0700. A write to an existing destination that the user owns
+ * removes its permissions for the group and others, unless the sticky bit is set. */
 #include "backup/storage/place.h"
 
 #include "backup/storage/fence.h"

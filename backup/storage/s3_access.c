@@ -1,4 +1,8 @@
-/* See s3_access.h. */
+/* See s3_access.h.
+ *
+ * The addressing style `auto` means `virtual` for AWS and `path` for other servers. Requests are
+ * always path-style if the endpoint is an IP address, or the bucket's name does not fit into a host
+ * name; with HTTPS, that includes names with dots. */
 #include "backup/storage/s3_access.h"
 
 #include "backup/storage/aws_file.h"

@@ -1,5 +1,12 @@
 /* See port_gate.h. The entry of a socket that was closed without notice stays until its number is
- * reused, its deadline passes, or a sweep finds it. */
+ * reused, its deadline passes, or a sweep finds it.
+ *
+ * Details of the limits in docs/operations/security.md: on a TLS gRPC port, a connection is pending
+ * until its first call, or for 15 seconds. TLS connections between servers take no slot. Handshakes
+ * may burst to 500 per address and 1,000 in total, and an address that has authenticated is exempt
+ * from the total. On the enrollment port, each 4 KiB counts as one more attempt, a connection may
+ * send 320 KiB, and discovery and recovery requests under 4 KiB are exempt. In Redis AUTH,
+ * addresses, connections and user names without recent failures go first. */
 #include "base/limits/port_gate.h"
 
 #include "base/clock.h"

@@ -1,4 +1,8 @@
-/* See sandbox.h. Files are identified by inode, as in Landlock, so links do not bypass a mark. */
+/* See sandbox.h. Files are identified by inode, as in Landlock, so links do not bypass a mark.
+ *
+ * The allowed devices are null, zero, full, random, urandom and those in --writable. The shared
+ * temporary directories are /tmp, /var/tmp, /dev/shm and the worker's TMPDIR. The environment lacks
+ * the SHARDKV_TLS_ variables, and any that contain SHARDKV_TOKEN's value or a PEM key. */
 #include "mapreduce/worker/sandbox.h"
 
 #include "base/bytes.h"

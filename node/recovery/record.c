@@ -1,4 +1,9 @@
-/* See record.h. */
+/* See record.h.
+ *
+ * All nodes keep the records, including nodes that join later, and send them to a lost address
+ * every second while no node answers there. A node asks all others before it starts its replicas,
+ * and keeps asking the silent ones. It accepts only a signer that it knows, and that is neither
+ * removed nor revoked as far as it knows. */
 #include "node/recovery/record.h"
 
 #include "base/rpc/tls/file_watch.h"

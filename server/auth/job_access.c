@@ -1,4 +1,8 @@
-/* See job_access.h. */
+/* See job_access.h.
+ *
+ * A job stores no credential: its ID ends with a hash of the submitter's name. Its private records
+ * hold a random 128-bit ticket, which workers need to fetch each other's intermediate data. Workers
+ * also check the submitter's permissions before each task, and before they store its result or log. */
 #include "server/auth/job_access.h"
 
 #include "base/assert.h"

@@ -1,4 +1,10 @@
-/* How a server obtains, confirms and stores its access rules. See auth.h. */
+/* How a server obtains, confirms and stores its access rules. See auth.h.
+ *
+ * A shard migrates only to a group that has its source's rules. After a forced recovery, rules come
+ * only from the controllers. A server without rules still answers health checks, and an empty
+ * replica reports its status. It waits for rules even without the TLS flags, unless it already ran
+ * without TLS and authorization. After a restart, a replica withholds denials until it hears a
+ * peer, for up to three seconds, and a node until it reaches the controllers. */
 #include "server/auth/auth_internal.h"
 
 #include "base/assert.h"

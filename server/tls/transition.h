@@ -6,7 +6,13 @@
  * A server without TLS creates the marker if it knows that authorization is off. A server removes it
  * when it starts with --tls-mode, or when it begins to require TLS.
  *
- * Call the functions on the main thread, unless they say otherwise. */
+ * Call the functions on the main thread, unless they say otherwise.
+ *
+ * Without --tls-mode, a controller, a member of the group or a replica of a joined group must
+ * answer only in plaintext within a minute of the start. So an empty server, or a cluster that was
+ * stopped completely, refuses plaintext. The server probes every second, which causes `Handshake
+ * failed` warnings. It requires TLS once all servers answer over TLS, or no plaintext server has
+ * answered for ten minutes. The marker file is `ran-without-tls`. */
 #ifndef SERVER_TLS_TRANSITION_H
 #define SERVER_TLS_TRANSITION_H
 

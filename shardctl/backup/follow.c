@@ -12,7 +12,12 @@
  *
  * It goes on behind the last change that a journal there has; the servers keep the newest ones for those who were away.
  * When they do not have them any more, a new chain begins, and a new backup. Whatever ends the recorder ends the
- * process: a backup that is under way is then one that was interrupted. */
+ * process: a backup that is under way is then one that was interrupted.
+ *
+ * A point takes a cluster snapshot only if something has changed, so an idle cluster gets no log
+ * entries; with a schedule it gets a point every two seconds. The tracker polls every 100 ms, or at
+ * each point with a schedule. A clock skew of over a second causes a warning. On SIGTERM the
+ * recorder has 30 seconds to catch up, or 5 while a group is down. */
 #include "shardctl/backup/follow.h"
 
 #include "backup/restore/past.h"

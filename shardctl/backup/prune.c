@@ -1,4 +1,9 @@
-/* shardctl backup prune: carries out a retention plan (retention.h). Thread: main. */
+/* shardctl backup prune: carries out a retention plan (retention.h). Thread: main.
+ *
+ * It finishes reading before it deletes. It removes nothing if a read or listing fails; a manifest
+ * or journal file is corrupt, too new or needs another key; a parent is missing; a file of the
+ * newest backup or its ancestors is missing or corrupt; or a backup appears, finishes or disappears
+ * meanwhile. In a directory, a lock excludes a concurrent backup. */
 #include "shardctl/backup/commands.h"
 
 #include "backup/files/retention.h"

@@ -11,7 +11,19 @@
  * and quotas after them (restore_policy.h). etcd keyspaces follow the other rows (shardctl/etcd/restore.h).
  *
  * So it needs no memory of what it has done: begun again after an interruption, it finds the rows that are there.
- * Thread: main. */
+ * Thread: main.
+ *
+ * Rows are written individually instead of ingested if: the shard is being written or migrated, or
+ * has other rows in the range; the group has a watch, a quota, --audit-writes or an unfinished
+ * upgrade; the row has a TTL; --rate is below 16 MiB/s; --overwrite finds rows in the backed-up
+ * cluster; the keys are ordered on one side only; or either shard count is over 128 times the
+ * greatest common divisor of the two.
+ *
+ * A TTL is equal if the key expires no earlier than it originally would have, and no later than if
+ * restored now. A row may be absent at the read-back only if its TTL can have run out, which takes
+ * 8 bytes of memory per row that expires within 48 days. Both checks tolerate one second. Without
+ * --overwrite, a key without a TTL in the backup keeps its TTL in the cluster. A Redis gateway
+ * deletes pages that arrive before their key, so the read-back writes those again. */
 #include "shardctl/ctl.h"
 
 #include "backup/files/folder_check.h"

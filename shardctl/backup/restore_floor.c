@@ -1,4 +1,9 @@
-/* See restore_floor.h. */
+/* See restore_floor.h.
+ *
+ * The floor is the latest of this clock, the leader's clock and the end of the newest backup. A
+ * clock before 2025, after 2219 or behind a known version counts as wrong. The floor is then the
+ * highest known version (at least 2025-01-01) plus 2^36. So restoring the same backup twice with a
+ * wrong clock can repeat versions. */
 #include "shardctl/backup/restore_floor.h"
 
 #include "proto/version_floor.h"

@@ -8,7 +8,13 @@
  * row is in its file, the group's replicas count what they have at that moment, each on its own disk, while the next
  * shards are read already; only a shard whose rows are those gets into the manifest, and the manifest is written when
  * all shards are. A shard whose changes cannot be told, or do not add up to what the replicas
- * count, is read again whole. Thread: main. */
+ * count, is read again whole. Thread: main.
+ *
+ * A view is lost when a restarted replica becomes leader, or a group leaves and is shut down.
+ * Ctrl-C releases the snapshot; after SIGKILL the replicas keep it for ten minutes. An incremental
+ * backup receives all keys but only the new values. It stores those, the deleted keys and all rows
+ * with a TTL; a split or merged range is saved in full. The backup slows down while writes take a
+ * quarter longer than usual. */
 #include "shardctl/ctl.h"
 
 #include "backup/write/clock_sampler.h"

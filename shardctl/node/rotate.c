@@ -1,4 +1,9 @@
-/* See rotate.h. */
+/* See rotate.h.
+ *
+ * `cert status` also shows up to 100 certificates that block a rotation. A certificate leaves the
+ * list when it is renewed with the same key or revoked, or its user is deleted. An expired one
+ * stays for a week, unless its user has a later one. The controllers track the workers' first, then
+ * those that expire soonest, and only count the others, by CA and month of expiry. */
 #include "shardctl/node/rotate.h"
 
 #include "cluster/control/issuer.h"

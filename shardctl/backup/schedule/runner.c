@@ -1,6 +1,11 @@
 /* The runner of scheduled backups. The follower's threads write the journal, and the main thread
  * takes, verifies and prunes backups. The process exits on an error that another machine may not
- * have, and the controllers then choose the next node. */
+ * have, and the controllers then choose the next node.
+ *
+ * A node that failed is tried again after 30 seconds, and a failed prune at least every hour. A
+ * verification error stays until a verification succeeds. If backups are encrypted, the runner
+ * takes one when a CA rotation begins or finishes. Its user can read all keys and users, and a
+ * restore leaves that user out. No command prints the schedule's keys. */
 #include "shardctl/backup/schedule/schedule.h"
 
 #include "backup/storage/fence.h"

@@ -1,5 +1,9 @@
 /* Bounds what transfers and overdrafts (space/growth.h) add to a full quota. Each count of the rows
- * replaces the leader's estimates with the real growth. */
+ * replaces the leader's estimates with the real growth.
+ *
+ * If a user has used more of the allowances than all others together, the difference counts only
+ * against that user. If a full quota has grown by two overdrafts, the user who caused that may grow
+ * no row. A new leader starts with unused allowances. */
 #ifndef SHARDKV_SERVICE_QUOTA_EXCESS_H
 #define SHARDKV_SERVICE_QUOTA_EXCESS_H
 

@@ -1,7 +1,14 @@
 /* See quota.h.
  *
  * The quotas are copied from `auth` when its number for them has changed; what is known of one that
- * stays is kept. */
+ * stays is kept.
+ *
+ * Groups share a rate 90% by demand and 10% by shard count; a prefix with a complete {tag} is
+ * enforced by its one group. A small snapshot counts once or twice per key. Snapshots also count
+ * once per group and Observe round, per 1,024 keys of a large one, and per 10 ms of requested
+ * pause. A group transaction counts once per write, up to the next second's allowance, and a
+ * throttled client sends none. Up to 16 reads per second of the Redis notification setting are
+ * free. */
 #include "shardkv/service/quota/quota.h"
 
 #include "base/assert.h"
