@@ -72,7 +72,8 @@ static bool has_private_channels(const struct application *app)
     return !app->no_channels && !app->share_channels && app->channel_prefix[0] == '\0';
 }
 
-/* docs/operations/redis-gateway.md describes these rows. */
+/* Prefixes contain a hash of the user's name, so each user needs its own role.
+ * gateway/redis/pubsub/space.h describes the rows of channels. */
 static void plan_role(struct application *app)
 {
     uint32_t rights = app->read_only ? RIGHT_READ : READ_WRITE;

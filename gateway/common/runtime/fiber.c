@@ -1,5 +1,12 @@
 /* A fiber is entered once with setcontext. Later switches use _longjmp, because swapcontext makes a
- * system call for the signal mask. The fortified _longjmp would refuse to change stacks. */
+ * system call for the signal mask. The fortified _longjmp would refuse to change stacks.
+ *
+ * The account that has used the least time runs next. A long computation calls
+ * fiber_yield_if_due, which suspends it after 0.5 ms so that the loop can poll the sockets. Lua
+ * cannot yield while it copies a string, resizes a table or runs cjson. Before a large step of
+ * that kind, the fiber *detaches*: it continues on a pool thread until its next Redis command. A
+ * script with more than 64 MiB detaches again after each command. Users share pool threads and
+ * Lua states through runtime/permits.h, which guarantees each user at least one. */
 #undef _FORTIFY_SOURCE
 #include "gateway/common/runtime/fiber.h"
 

@@ -1,5 +1,9 @@
 /* See access.h. One fiber asks about all known certificates, in batches. While no group answers,
- * their last verdicts remain. */
+ * their last verdicts remain.
+ *
+ * Before the gateway serves a head with a new ID, it asks about all clients again, and fails the
+ * calls that were waiting. So no client of a deleted keyspace reaches a new one with the same
+ * name. */
 #include "gateway/etcd/access/access.h"
 
 #include "base/codec.h"

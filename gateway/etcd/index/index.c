@@ -1,5 +1,13 @@
 /* Each record is one allocation, to which several trees point. All versions of a key are neighbours
- * in one tree, so a long history costs a read only logarithmic time. */
+ * in one tree, so a long history costs a read only logarithmic time.
+ *
+ * B+ trees order the records by position, by key and revision, and by lease. Each subtree stores
+ * its number of live keys and the positions of its oldest and newest change. A count therefore
+ * reads only the subtrees that changed after its revision, and a range skips runs of old
+ * versions and deleted keys.
+ *
+ * Superseded records wait in queues. Puts leave before the deletes that follow them, so an
+ * interrupted compaction never brings a key back. */
 #include "gateway/etcd/index/index.h"
 
 #include "base/assert.h"

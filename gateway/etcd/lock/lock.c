@@ -1,5 +1,9 @@
 /* The calls of the Lock and Election services that write. A candidate is the key "NAME/LEASE", with
- * the lease in hexadecimal, as in the recipes of etcd's clients. */
+ * the lease in hexadecimal, as in the recipes of etcd's clients.
+ *
+ * A failed Lock or Campaign deletes its key, unless a later call has rewritten it. If the
+ * outcome of its put is unknown, the cleanup always commits, so the put cannot land afterward. A
+ * random tag in the record distinguishes the put from a retry. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/lease/lease.h"
 #include "gateway/etcd/lock/waiter.h"

@@ -1,3 +1,7 @@
+/* A revocation whose deletes would store more than 16 KiB writes two small rows instead, so it
+ * needs no large transaction and little overdraft. Each gateway derives these *implied deletes*
+ * from the lease's puts. They have positions, but no rows of their own. The sweep removes each
+ * put together with its implied delete. */
 #include "gateway/etcd/log/batch.h"
 
 #include "base/min_max.h"

@@ -1,4 +1,9 @@
-/* Brings the index up to a newer head, by adding the new records or by loading all of them. */
+/* Brings the index up to a newer head, by adding the new records or by loading all of them.
+ *
+ * A restore marks the head first, and gateways refuse calls meanwhile. Each transaction of a
+ * restore requires its own mark, so a second restore fences the first. In a forced recovery, the
+ * state machine sets is_rewound in each head before the shard serves again. The first gateway
+ * that sees it renews the head. */
 #include "gateway/etcd/log/internal.h"
 
 #include "base/metrics.h"

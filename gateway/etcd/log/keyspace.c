@@ -1,4 +1,7 @@
-/* Opens keyspaces, runs their drivers, and unloads the unused ones. */
+/* Opens keyspaces, runs their drivers, and unloads the unused ones.
+ *
+ * Connections, calls, leases and a pending sweep keep a keyspace loaded. Even a serializable
+ * read waits for a load. */
 #include "gateway/etcd/log/internal.h"
 
 #include "base/assert.h"

@@ -1,5 +1,9 @@
 /* Evaluates waiting writes, and commits them. A write is evaluated again only if its commit has surely
- * failed. A commit that lands after its timeout is followed like one of another gateway. */
+ * failed. A commit that lands after its timeout is followed like one of another gateway.
+ *
+ * After an unknown outcome, the gateway looks for the commit's ID in the head; without it, the
+ * writes time out. A batch that lacks space or is too large is halved until the refused write is
+ * alone. */
 #include "gateway/etcd/log/batch.h"
 
 #include "base/clock.h"

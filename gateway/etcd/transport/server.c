@@ -1,4 +1,11 @@
-/* See server.h. */
+/* See server.h.
+ *
+ * One port serves gRPC and JSON, so the gateway runs nghttp2 and http-parser on its own event
+ * loop. A connection's first bytes select the HTTP version. In each iteration of the loop, a
+ * connection gets 2 ms for its requests. Handlers always produce protobuf.
+ *
+ * A shutdown or the end of a client's access cancels its streams, Lock and Campaign. Other calls
+ * in progress complete. */
 #include "base/limits/port_gate.h"
 #include "base/min_max.h"
 #include "gateway/common/net/tls.h"

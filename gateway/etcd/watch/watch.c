@@ -1,7 +1,11 @@
 /* The Watch service. A stream's requests wait for a sync, and then run in order.
  *
  * The feed sends to live watchers directly. A few worker fibers for each keyspace do all other work,
- * and serve the streams in turn. Only the worker that is serving a stream frees it or its watchers. */
+ * and serve the streams in turn. Only the worker that is serving a stream frees it or its watchers.
+ *
+ * A progress request waits until every watch of its stream has reached the request's revision.
+ * Clients resume all watches after the response's revision, so no watch may be ahead of it. If
+ * one is, each watch first gets its own notification. */
 #include "base/clock.h"
 #include "base/metrics.h"
 #include "base/min_max.h"

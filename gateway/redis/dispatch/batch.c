@@ -1,4 +1,18 @@
-/* Runs a batch's commands in one transaction, and delivers the outcome to their sessions. */
+/* Runs a batch's commands in one transaction, and delivers the outcome to their sessions.
+ *
+ * If one command is refused, the others run again without it. If a script uses a key in another
+ * group, the commands run again separately.
+ *
+ * A key in a healthy group stays locked while the coordinator shard of a prepared transaction is
+ * down. A transaction with several keys that other clients can join therefore waits only about
+ * 250 ms for a lock. It then ends without an effect, and each client's commands run in a
+ * separate transaction, for which other commands queue at most about 100 ms. A commit that lost
+ * a reply keeps waiting, because it may have executed.
+ *
+ * After a yield, the fiber's *guard* can abort the transaction. It stops a script at its time
+ * limit. It also cancels a read that computes for 10 ms after its client has left, or for a
+ * second after the client has closed only its sending side. Writes that a client sent before it
+ * left still run, but its queued reads are skipped. */
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/clock.h"

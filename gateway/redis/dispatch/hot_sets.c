@@ -13,7 +13,12 @@
  *
  * A slow batch may be waiting for a group that is down, so the timer hands its grant over early. After
  * an error or a long wait, the set is DISABLED, and delays no turn. The timer destroys a set that
- * stays IDLE or DISABLED. */
+ * stays IDLE or DISABLED.
+ *
+ * Reads and plain SETs need no grant. A transaction that needs only the note's heads compares
+ * their values instead of their versions. If one of its clients watches a key, it reads them
+ * all. The controller stores and logs none of this. A key stops being hot when most grants
+ * arrive without a wait, or after LINGER_MS without a change. */
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/assert.h"

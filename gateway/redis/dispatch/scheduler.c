@@ -8,7 +8,11 @@
  * fails as a whole, so only turns of one *class* share it: the same user and the same replica groups.
  *
  * A *pass* checks the new turns. A *review* is a pass that checks all waiting turns again, oldest
- * first. It runs only when a wait may have ended, so waiting turns do not slow other commands. */
+ * first. It runs only when a wait may have ended, so waiting turns do not slow other commands.
+ *
+ * MSETs and pipelines of plain SETs also share batches. While a user is being throttled, the
+ * gateway does not combine its commands. A turn waits at most STALLED_MS for a batch that needs
+ * other groups. */
 #include "gateway/redis/dispatch/internal.h"
 
 #include "base/assert.h"

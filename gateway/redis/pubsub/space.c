@@ -1,4 +1,6 @@
-/* See space.h. Only administrators can list permissions, so the gateway tries reads. */
+/* See space.h. Only administrators can list permissions, so the gateway tries reads.
+ *
+ * It tries again after a denied command, and every ten minutes. */
 #include "gateway/redis/pubsub/space.h"
 
 #include "base/rng.h"

@@ -1,3 +1,6 @@
+/* Patterns are indexed by their literal prefix, the text before the first wildcard. Counting and
+ * delivery compare a channel only with the patterns whose prefix it has. A subscriber needs
+ * permission for that prefix, so its patterns cannot slow other channels. */
 #include "gateway/redis/pubsub/topic.h"
 
 #include "base/metrics.h"

@@ -5,7 +5,10 @@
  * whose item is a part of that key. It then reads the keys that the next items would give. The array may
  * come from anywhere: a reply, ARGV, cjson or the script's own code.
  *
- * A wrong prediction only wastes reads (tx_read_ahead). No Lua code or metamethod runs here. */
+ * A wrong prediction only wastes reads (tx_read_ahead). No Lua code or metamethod runs here.
+ *
+ * Nothing is predicted while the user is throttled. The commit does not depend on an unused key.
+ * A denied one stops the read-ahead, and an unavailable one delays it by a second. */
 #include "base/min_max.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/storage/layout.h"

@@ -1,5 +1,6 @@
-/* See cluster_time.h. Before the first reading, as with controllers of 0.3, the gateway hides overdue
- * keys by its own clock, but deletes none. */
+/* See cluster_time.h. The gateway reads the clocks every five seconds. Without a majority, it
+ * counts on from its last reading. Before the first reading, as with controllers of 0.3, it hides
+ * overdue keys by its own clock, but deletes none. */
 #include "gateway/redis/storage/cluster_time.h"
 
 #include "base/clock.h"

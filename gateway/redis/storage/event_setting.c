@@ -1,4 +1,12 @@
-/* See event_setting.h. Users share the values but not the reads, which can be denied or throttled. */
+/* See event_setting.h. Users share the values but not the reads, which can be denied or throttled.
+ *
+ * Every user with a permission in the database may read the setting. Gateways poll it, because a
+ * watch would keep the change log running in clusters that use no notifications.
+ *
+ * A small commit waits at most 200 ms for the setting. It then writes the events of all classes,
+ * and the subscribers' gateways apply the setting when they can read it. An outage of the
+ * setting's shard thus delays events, but not writes. new, keymiss and the read before SET
+ * follow the last known setting meanwhile. */
 #include "gateway/redis/storage/event_setting.h"
 
 #include "base/containers/hash_table.h"

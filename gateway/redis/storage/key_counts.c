@@ -1,3 +1,26 @@
+/* In MULTI or a script, the request excludes the changed keys, and the gateway counts those
+ * itself. DBSIZE lists the keys in linear time in these cases:
+ * - A server is older than 0.4, or the database has an intent (INFO then marks it as
+ *   approximate).
+ * - A leader has no index for the database, or its clock is so far behind that the gateway's
+ *   time is past a horizon.
+ * - The transaction has changed over 256 KiB of key names, or over 1,024 keys of one compact
+ *   tally.
+ * - The database has overdue heads among at most 1,000. The listing deletes them.
+ *
+ * After three seconds, periodic counts and those of INFO build the index for only 200 ms in
+ * every 600 ms. DBSIZE builds without pauses.
+ *
+ * A user's INFO commands share one count at a time. After a burst of 16 counts, they reuse a
+ * result for 100 ms. INFO keyspace does so only until that user writes through the gateway. INFO
+ * keyspace waits a second for the count, and then repeats the user's last result, marked as
+ * approximate. Any other INFO waits until the running count is 400 ms old, so most health checks
+ * return at once during an outage. expires includes hashes whose fields all have a TTL.
+ *
+ * INFO positions returns a token for each database, such as db0_position:5f0c1e7a9b3d2c48. If
+ * two calls return the same token, no key of that database was written in between, or deleted
+ * except by its row's TTL. A failover, migration or bulk load also changes the token. It comes
+ * from a write counter at each leader, and needs no index. */
 #include "gateway/redis/storage/key_counts.h"
 
 #include "base/assert.h"

@@ -2,7 +2,10 @@
  * before or after the commit returns. That report is the write's *echo*.
  *
  * A scope ignores one change of a key for each such write. If it mistakes an earlier change for the
- * echo, it applies the real echo instead. So the last change of a key is never missed. */
+ * echo, it applies the real echo instead. So the last change of a key is never missed.
+ *
+ * Direct invalidation gives Redis's order and identifies the writer for NOLOOP. If the commit
+ * fails after a change was ignored, the key is invalidated then. */
 #include "gateway/redis/tracking/internal.h"
 
 #include "gateway/redis/storage/layout.h"

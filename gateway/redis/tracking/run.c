@@ -1,4 +1,8 @@
-/* Records a run's reads, writes and settings, and applies them to the tables if it commits. */
+/* Records a run's reads, writes and settings, and applies them to the tables if it commits.
+ *
+ * A key enters the table when its transaction commits, with the version and the next deadline
+ * that it read. A change with a higher version invalidates it, and so does a timer at the
+ * deadline. Without a scope or memory for the key, the invalidation follows the reply at once. */
 #include "gateway/redis/tracking/internal.h"
 
 #include "base/min_max.h"

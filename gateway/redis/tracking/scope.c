@@ -1,4 +1,9 @@
-/* The watches of a table. They use the user's credentials, so the cluster decides what it may learn. */
+/* The watches of a table. They use the user's credentials, so the cluster decides what it may learn.
+ *
+ * The gateway finds a scope's prefix by a binary search with reads, so the audit log shows a few
+ * denials. The first tracked read waits for its scope to open, and then runs again. If a watch
+ * loses changes, ends or stays disconnected, the gateway empties the table and invalidates all
+ * caches of that token. */
 #include "gateway/redis/tracking/internal.h"
 
 #include "gateway/common/process/log.h"

@@ -1,3 +1,8 @@
+/* The next count rebuilds the index after a restart or a Raft snapshot, and a shard's tallies
+ * after a migration or bulk load. A full index shrinks the largest database's largest tally,
+ * which becomes compact. It returns to hashes when a count finds at most 1,024 keys in it, and
+ * half of the index's memory is free. A tally with deadlines needs at least 2 KiB. If even that
+ * does not fit, the replica drops the database's index for 10 minutes. */
 #include "shardkv/machine/count/key_index.h"
 
 #include "base/assert.h"

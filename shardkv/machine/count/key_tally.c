@@ -1,3 +1,15 @@
+/* To subtract overdue keys, a compact tally keeps a histogram with the number of keys that
+ * expire in each millisecond. The store's expiry index cannot do that, because row TTLs pause
+ * during an outage. The histogram covers a window of time:
+ * - The *floor* is when the tally was created, by the earlier of the gateway's and the leader's
+ *   clocks. Keys that were overdue then share one counter.
+ * - The *horizon* is unlimited until the histogram must shrink, which discards the latest
+ *   deadlines.
+ *
+ * Once half of the window has passed, the leader scans the shard's heads in the background and
+ * replaces the tally. Counts use the old tally meanwhile. They wait only if the horizon passes
+ * first. Each GiB of --memory holds about 4 million distinct deadlines, so more memory makes
+ * these scans rarer. */
 #include "shardkv/machine/count/key_tally.h"
 
 #include "base/assert.h"

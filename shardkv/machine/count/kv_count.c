@@ -1,4 +1,9 @@
-/* See kv_count.h. All databases of a shard are counted at one instant, under the apply lock. */
+/* See kv_count.h. All databases of a shard are counted at one instant, under the apply lock.
+ *
+ * A count skips the shards that it does not serve, and the databases that the user may not read.
+ * It also skips a shard in which a transaction on those heads was prepared before the count
+ * began. That transaction may already be acknowledged. The count subtracts the keys whose
+ * deadline has passed by the gateway's time. */
 #include "shardkv/machine/count/kv_count.h"
 
 #include "base/codec.h"

@@ -1,3 +1,4 @@
+/* See cursor.h. Only SCAN needs these rows: HSCAN, SSCAN and ZSCAN store nothing. */
 #include "gateway/redis/commands/keys/cursor.h"
 
 #include "base/rng.h"

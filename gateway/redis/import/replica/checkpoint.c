@@ -1,3 +1,11 @@
+/* The stream's batches run one at a time. Each stores the *checkpoint*: every source's
+ * replication ID, offset and database. A run without --follow also stores the target's
+ * positions, which reveal any later write. If that run has verified the target, the next one
+ * compares only the keys of the commands that it replays. It compares all keys after a flush,
+ * SWAPDB, MOVE, COPY or SORT, or if the list of keys exceeds 64 MiB.
+ *
+ * A stream's checkpoint belongs to its set of slots, so it survives a failover but not a
+ * migration. */
 #include "gateway/redis/import/replica/checkpoint.h"
 
 #include "base/codec.h"

@@ -1,3 +1,6 @@
+/* A snapshot becomes four concurrent batches of RESTOREs. A value above 32 MiB, or too large for
+ * the gateway's memory, becomes ordinary commands. If the target has data, the importer keeps 8
+ * bytes for each key to find those that have vanished. */
 #include "gateway/redis/import/replica/load.h"
 
 #include "base/assert.h"

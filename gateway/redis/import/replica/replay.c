@@ -1,4 +1,7 @@
-/* Turns a replication stream into batches. A unit is one command, or one transaction of the source. */
+/* Turns a replication stream into batches. A unit is one command, or one transaction of the source.
+ *
+ * Redis 6 replicates relative TTLs, so the importer reads each such key's deadline from the
+ * source. In a Redis Cluster, it checks a node's topology before each batch. */
 #include "gateway/redis/import/replica/follower.h"
 
 #include "base/min_max.h"

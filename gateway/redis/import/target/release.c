@@ -1,3 +1,11 @@
+/* The cut-over marks the databases as releasing, and the gateway rewrites their held heads in
+ * the background. If it exits, the next sweep of any gateway finishes that work.
+ *
+ * A run without --follow marks the databases as resumable, and the next run removes those marks.
+ * Any of these ends holds, and makes the next run copy everything:
+ * - A client writes. The import's gateway releases all databases if it still runs; any gateway
+ *   releases the written database in its next sweep.
+ * - A held key expires while a subscriber or BCAST client may read it. That key is released. */
 #include "gateway/redis/import/target/release.h"
 
 #include "base/log.h"

@@ -1,5 +1,7 @@
 /* Deletes garbage pages after the grace period. Each store with pending rows has a queue and a fiber,
- * so that a throttled user delays no other. A later pass finds the rows that could not be deleted. */
+ * so that a throttled user delays no other. A later pass finds the rows that could not be deleted.
+ *
+ * On a hot key, a deletion wins with a claim, which briefly delays the writers. */
 #include "gateway/redis/storage/sweeper/internal.h"
 
 #include "base/assert.h"

@@ -1,6 +1,16 @@
 /* Finds the late heads for expiry_watch.h. The leaders report those that are written. A scan finds the
  * older ones, and those that an outage has made late. It covers the *ranges*: the widest prefixes that
- * the user is known to read. */
+ * the user is known to read.
+ *
+ * The scan runs only in these cases:
+ * - The watch has opened, has lost changes, or was interrupted for 1.5 seconds in total.
+ * - The timers exceeded 16 MiB, so the gateway dropped the later half, and that half is nearly
+ *   due.
+ * - The gateway has learned of another prefix that the user may read. Without permission for a
+ *   whole database, it learns that from the first event under the prefix, or from BCAST.
+ *
+ * While x is enabled, each sweep also looks for late heads, for subscribers whose gateway has no
+ * user who may write. */
 #include "gateway/redis/storage/expiry_watch.h"
 
 #include "gateway/common/runtime/fiber.h"

@@ -1,4 +1,10 @@
-/* Removes the expired fields of hashes that no client writes. */
+/* Removes the expired fields of hashes that no client writes.
+ *
+ * The sweeper purges up to 512 fields of a hash every 50 ms, and each write purges more fields
+ * than it can add. If the gateway that wrote the hash has exited, the next --sweep-interval pass
+ * finds it by its pages, or by a row TTL of 90 years. A small hash that expires as a whole has
+ * neither, so its expired fields then stay until it is used or expires. A gateway with
+ * subscribers or BCAST clients purges all of these on time. */
 #include "gateway/redis/storage/sweeper/internal.h"
 
 #include "gateway/redis/storage/cluster_time.h"

@@ -1,5 +1,8 @@
 /* See late_heads.h. A timer is *stuck* if its head has stayed unchanged after an attempt to remove it,
- * because the user may not write it or an import holds it. */
+ * because the user may not write it or an import holds it.
+ *
+ * A timer removes as any logged-in user who may. If it cannot, it still invalidates the key for
+ * BCAST clients. */
 #include "gateway/redis/storage/sweeper/late_heads.h"
 
 #include "gateway/common/runtime/fiber.h"

@@ -1,5 +1,8 @@
 /* Learns the outcome of a commit after its timeout, through a request ID
- * (docs/internals/transactions.md). */
+ * (docs/internals/transactions.md).
+ *
+ * Blocking pops use this. It only asks, and never executes the commit late, because that could
+ * overwrite newer writes. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/assert.h"

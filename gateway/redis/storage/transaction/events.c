@@ -1,4 +1,9 @@
-/* Collects a run's keyspace events, and turns them into steps of its commit (event_row.h). */
+/* Collects a run's keyspace events, and turns them into steps of its commit (event_row.h).
+ *
+ * A head is removed once, and that removal reports `expired`. If the row expires, the watch
+ * reports it, even if a write meets the row first. If a gateway deletes an overdue head, it adds
+ * a record. A plain SET would bypass that, so it reads its key while x is enabled. Its commit
+ * does not depend on that read. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/metrics.h"

@@ -1,4 +1,14 @@
-/* Decides which fields of a hash have expired (docs/internals/redis-gateway.md). */
+/* Decides which fields of a hash have expired (docs/internals/redis-gateway.md).
+ *
+ * The head holds three times. At the earliest deadline, the sweeper purges expired fields and
+ * reports hexpired. At the latest, if all fields have one, the key expires. A field whose
+ * deadline is not after the *cutoff* has expired, even for a gateway whose time is behind. A
+ * read that skips a field after the cutoff commits a new cutoff, so the field cannot reappear.
+ * If the cluster refuses that write, as for a read-only user, the read succeeds without it.
+ *
+ * HLEN counts expired fields in the index. If every field has a TTL and nearly all have expired,
+ * HGETALL and HRANDFIELD find the others in the index. Otherwise they also read expired fields,
+ * until those are purged. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "gateway/common/runtime/loop.h"

@@ -1,3 +1,11 @@
+/* --follow marks all databases as read-only, and waits for the settings' lease. A gateway reads
+ * the row again before it refuses a write, so the cut-over takes effect at once.
+ *
+ * The transaction that sets those marks also puts a *guard* row into every shard, and the
+ * cut-over deletes them. If a gateway cannot read the mark within 200 ms, its commit first reads
+ * the guard in the shard of a key that it writes. The write thus depends on no other shard, and
+ * fails with TRYAGAIN if its own does not answer. Every user with a permission under the
+ * gateway's prefix may read the guards. */
 #include "gateway/redis/storage/import_mark.h"
 
 #include "base/codec.h"

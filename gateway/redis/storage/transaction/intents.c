@@ -8,7 +8,9 @@
  * one if there is no decision. That write is conditional on the intent and on the decision.
  *
  * `restore` resolves intents itself, but `load` and older versions of shardctl copy them, before or after
- * their decision. So no decision is ever deleted here. */
+ * their decision. So no decision is ever deleted here.
+ *
+ * Resolving an intent needs permission on the commit's lowest key. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "gateway/common/runtime/fiber.h"

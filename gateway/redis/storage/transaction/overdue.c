@@ -4,7 +4,10 @@
  * frees the space, and the deadline in the head decides whether the key exists. A reader that finds an
  * overdue head deletes it before it reports the key as absent. Otherwise the key could reappear:
  * through a gateway whose time is slightly behind, or through a PERSIST that is still in flight.
- * The deletion stores nothing, so a full disk or quota does not refuse it. */
+ * The deletion stores nothing, so a full disk or quota does not refuse it.
+ *
+ * A user who may not write skips that deletion. Listings read the heads of all keys that have a
+ * TTL. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "gateway/common/runtime/fiber.h"

@@ -1,4 +1,8 @@
-/* Reads heads, and checks that a read-only run saw one state of the cluster. */
+/* Reads heads, and checks that a read-only run saw one state of the cluster.
+ *
+ * Gets that were current at one instant need no check. Otherwise the run reads the absent keys
+ * at one instant, and then the others again. After two conflicts, or for more than 1,024 keys,
+ * it uses a key snapshot. */
 #include "gateway/redis/storage/transaction/internal.h"
 
 #include "base/min_max.h"

@@ -1,7 +1,10 @@
 /* Saves a tree, and decides which edits move down a level.
  *
  * A branch that holds too many edits is flushed: it is rewritten without them. Each child branch
- * appends its share to its chain, and each leaf is rewritten. Many edits share those writes. */
+ * appends its share to its chain, and each leaf is rewritten. Many edits share those writes.
+ *
+ * A flush writes up to 128 pages. One commit flushes only a few child branches, even if all are
+ * full. */
 #include "gateway/redis/storage/tree/internal.h"
 
 #include "base/min_max.h"
