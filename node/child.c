@@ -1,4 +1,7 @@
-/* See child.h. */
+/* See child.h.
+ *
+ * Replicas use their node as --controllers. The node passes memory budgets and the repair rate
+ * through a config file and SIGHUP. */
 #include "node/child.h"
 
 #include "base/host.h"

@@ -11,7 +11,12 @@
  * wait for the same cores, a replica hears its leader too late, and the group elects another. So a
  * server goes before ordinary processes, by its nice value; where the kernel shares the cores among
  * sessions first (autogroup), by that of its session, if it has one of its own. Whoever has given
- * it a nice value keeps that. */
+ * it a nice value keeps that.
+ *
+ * Allocation. The servers use the system allocator, because none of jemalloc, tcmalloc and
+ * mimalloc is better for all workloads. They have one arena for every 2 CPUs (2 to 8) and one
+ * RPC thread for every 4 (1 to 4), by the affinity mask and the cgroup quota. These ratios are
+ * estimates. On 2 cores, four RPC threads lower throughput by up to a quarter. */
 #include "server/server_limits.h"
 
 #include "base/threads/cpu_count.h"

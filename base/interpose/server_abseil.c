@@ -1,4 +1,7 @@
-/* See server_abseil.h. */
+/* See server_abseil.h.
+ *
+ * absl::SetMutexDeadlockDetectionMode has no C binding. dlsym finds it by its mangled name,
+ * which contains the version that CMake reads from Abseil's headers. */
 #include "base/interpose/server_abseil.h"
 
 #include <assert.h>

@@ -8,7 +8,16 @@
  * After a batch, this accept4 returns EAGAIN, although the backlog is not empty. It first connects
  * to the listener and resets that connection, which queues a new event after those of the other
  * sockets. The event cannot be lost: if the backlog is full, another client has taken the slot that
- * was just freed, and has triggered an event itself. */
+ * was just freed, and has triggered an event itself.
+ *
+ * Errors. gRPC would stop listening after a temporary error such as EMFILE, so these are hidden.
+ *
+ * Alternatives. gRPC has no public way to create a socket factory or mutator. A custom listener
+ * would need grpc_server_add_channel_from_fd, which supports neither TLS nor resource quotas.
+ *
+ * Hooks. gRPC serves one protocol per port and cannot close a chosen connection.
+ * server/tls/sockets.c uses the hooks to serve plaintext during a TLS transition, and to close
+ * connections afterward or when a CA is removed. */
 #include "base/interpose/server_accept.h"
 
 #include "base/assert.h"

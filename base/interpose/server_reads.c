@@ -9,7 +9,10 @@
  * So the core's recvmsg is answered here (as its accept4 is in server_accept.c): at the end of a
  * turn it is told that there is no more, and the kernel is asked to ring again for what is left,
  * behind everything else that is ready. For that we remember how the core asked for the bell:
- * epoll_ctl. The test abuse.Resets fails without this. */
+ * epoll_ctl. The test abuse.Resets fails without this.
+ *
+ * Resource quotas, grpc.max_concurrent_streams and the read chunk size do not help. To delay an
+ * upload or a TLS handshake, recvmsg returns EAGAIN, and a thread re-arms the event later. */
 #include "base/interpose/server_reads.h"
 
 #include "base/clock.h"

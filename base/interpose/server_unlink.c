@@ -1,5 +1,7 @@
 /* See server_unlink.h. A descriptor keeps the nameless file, and one thread cuts it shorter. Whatever fails here, the
- * descriptor is closed, and that is a plain unlink. */
+ * descriptor is closed, and that is a plain unlink.
+ *
+ * This applies to SST and blob files. RocksDB's equivalent in C++ is SstFileManager. */
 #include "base/interpose/server_unlink.h"
 
 #include "base/bytes.h"

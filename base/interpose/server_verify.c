@@ -1,4 +1,7 @@
-/* See server_verify.h. */
+/* See server_verify.h.
+ *
+ * gRPC can disable its check of the dates only together with that of the signature. With the
+ * override, OpenSSL still verifies everything else. */
 #include "base/interpose/server_verify.h"
 
 #include "base/assert.h"

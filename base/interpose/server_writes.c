@@ -1,4 +1,7 @@
-/* See server_writes.h. gRPC does not expose a call's socket, so this overrides sendmsg. */
+/* See server_writes.h. gRPC does not expose a call's socket, so this overrides sendmsg.
+ *
+ * It adds MSG_MORE while the KeyValue service answers a burst of calls. gRPC's own buffer hint
+ * does not apply to a status. */
 #include "base/interpose/server_writes.h"
 
 #include <netinet/in.h>

@@ -9,7 +9,10 @@
  *
  * Going down: stopping (what is accepted from now on is refused as surely not executed) -> the core
  * is told -> streams are ended after what they have queued -> grace -> the rest is cancelled ->
- * live == 0. */
+ * live == 0.
+ *
+ * gRPC keeps its full stack, because the minimal one has no message size limits. It also keeps
+ * its bandwidth probe, whose windows bound memory use. */
 #include "base/min_max.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/threads/condition.h"

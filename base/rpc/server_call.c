@@ -5,7 +5,27 @@
  *
  * Until it is answered the call belongs to the handler's owner, who answers exactly once, from any
  * thread. The answer's batch usually also waits for the call's close. A separate batch would report
- * cancellation early, but adds a tenth to the cost of a small call, so only slow calls get one. */
+ * cancellation early, but adds a tenth to the cost of a small call, so only slow calls get one.
+ *
+ * Accounts (docs/internals/rpc-limits.md). A verified user has the same account through a
+ * forwarding server. Verified servers share one account for reading and writing keys, and
+ * otherwise use the cluster's. So does any caller of a method for servers while authorization is
+ * off. The credentials of streams and KeyValue calls are checked before a request is read.
+ *
+ * Exceptions to the client budget:
+ *   - Calls of up to 1 KiB have another 2 MiB, so health checks work when their account is full.
+ *   - A reply cannot be refused, because its call may have been executed. It counts with its
+ *     encrypted copy. What does not fit is an overdraft, which counts only against its account.
+ *   - The heaviest account leaves the others a ninth, which may be less than a large value. So
+ *     one account at a time may overdraw by 20 MiB for requests, if it then holds at most half.
+ *   - Accounts with under a third of the connections may exceed the limit for connections.
+ *   - Unread metrics may take another eighth.
+ *
+ * A connection, also to the status page, is charged to the user of its first call, and released
+ * within 5 seconds after it closes. Pending connections share what is free of the budget, and at
+ * least 8 MiB for each port. Without TLS, a new connection is charged to its address, and stays
+ * pending if that account is full. It becomes the cluster's when it calls a method for servers,
+ * so a client cannot lock out the replicas on its host. */
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/mutant.h"

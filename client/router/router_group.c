@@ -8,7 +8,11 @@
  * When a block leaves: at once when fewer than batches_eager are flying to this leader, so that an
  * idle path has the least latency; otherwise when a slot is free and the block is full. What
  * arrives meanwhile waits in the queue, so the busier the path the larger the blocks, with no
- * timer. */
+ * timer.
+ *
+ * A second batch leaves once 256 commands wait and they exceed a third of the outstanding ones,
+ * so that client and server work in parallel. The client runs up to 512 callbacks before it
+ * sends the next batch, so the commands that they start join it. */
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"

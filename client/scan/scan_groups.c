@@ -1,4 +1,9 @@
-/* See scan_groups.h. */
+/* See scan_groups.h.
+ *
+ * With a limit, the first page asks each group for its likely share of the rows, and the second
+ * for all that remain. The leader skips unchanged shards that the last scan found empty in that
+ * range. The client continues shard by shard after those pages, or as soon as a call fails or a
+ * leader cannot merge. */
 #include "client/scan/scan_groups.h"
 
 #include "base/codec.h"

@@ -1,4 +1,9 @@
-/* See balance_plan.h. */
+/* See balance_plan.h.
+ *
+ * The controllers plan as if all listed migrations had finished. A group stays listed as leaving
+ * until all its shards have new owners. For automatic balancing, the leader polls all servers,
+ * and does not replicate what it observes. Separate start and stop thresholds make a steady load
+ * converge. */
 #include "cluster/policy/balance_plan.h"
 
 #include "base/bytes.h"

@@ -1,4 +1,7 @@
-/* See reachability.h. */
+/* See reachability.h.
+ *
+ * The node signals its replicas to give up leadership while the probes fail, while only its own
+ * heartbeats fail, or while the heartbeat's reply says so. */
 #include "node/fitness/reachability.h"
 
 #include "base/log.h"

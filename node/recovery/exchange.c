@@ -2,7 +2,9 @@
  *
  * Calls go both ways, because either side may have new addresses. A node asks the nodes that it
  * misses, and notifies those that a record lists as lost. With the built-in CA, it uses the plaintext
- * port, because the two may no longer trust the same CA. So only signatures authenticate records. */
+ * port, because the two may no longer trust the same CA. So only signatures authenticate records.
+ *
+ * If no running node answers, a starting node waits three seconds for a record. */
 #include "node/recovery/fence_internal.h"
 
 #include "base/rng.h"

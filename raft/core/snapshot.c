@@ -18,7 +18,10 @@
  *   2. any other one replaces the whole log: what follows a conflicting or missing entry conflicts
  *      as well;
  *   3. commit never falls; the log stands still while INSTALLING;
- *   4. the next byte wanted is told when all before it are durable. */
+ *   4. the next byte wanted is told when all before it are durable.
+ *
+ * When a chunk is overdue, the leader repeats only its first byte, so a slow link gets no
+ * slower. */
 #include "raft/core/core_internal.h"
 
 #include "base/mutant.h"

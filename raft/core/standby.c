@@ -7,7 +7,14 @@
  *   - after a whole tick without such a quorum, so a stalled follower costs at most two ticks;
  *   - in the first tick of each heartbeat interval, so the fastest followers form the next quorum.
  *
- * Only the time of sending changes. To the rest of Raft, a standby is a follower on a slower link. */
+ * Only the time of sending changes. To the rest of Raft, a standby is a follower on a slower link.
+ *
+ * It also sends everything when a connection breaks, the members change or a transfer starts. A
+ * follower that requests a read index gets its entries at once for an election timeout.
+ *
+ * Deferring starts above 100 commits and read rounds per second, at the default tick. A batch is
+ * sent once it exceeds 32 entries or 256 KiB. A standby that lacks committed entries cannot win
+ * an election, so failover waits for another follower's timer. */
 #include "raft/core/core_internal.h"
 
 void core__standby_recall(struct raft_core *core)

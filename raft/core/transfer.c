@@ -7,7 +7,10 @@
  * so the lease stays given up for the term.
  *
  * A leader whose own disk has not answered for two election timeouts asks this of itself; and one whose
- * disk answers, but has kept everybody waiting for a good part of the last seconds. */
+ * disk answers, but has kept everybody waiting for a good part of the last seconds.
+ *
+ * That part is half of the time, or a quarter if syncs take 50 ms or more. A slow disk causes at
+ * most one transfer a minute, because the other disks may be no faster. */
 #include "raft/core/core_internal.h"
 
 #include "base/mutant.h"

@@ -15,7 +15,10 @@
  *
  * The newest entry may be old, so a replica that has restarted or is catching up cannot tell the
  * current log time from the log. The leader therefore also sends its log time in its frames,
- * heartbeats included. A leader change then loses one network delay, however idle the group is. */
+ * heartbeats included. A leader change then loses one network delay, however idle the group is.
+ *
+ * A replica always adopts the leader's log time, even if its own is later. Until it hears a
+ * leader, it uses the time of its newest entry or snapshot. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"

@@ -12,7 +12,9 @@
  *     flush_log_bytes. Beyond that the disk matters more;
  *   - while a snapshot is on its way, by up to twice as many bytes as it has: its receiver would
  *     otherwise need another one, for ever; and if it cannot keep up with that, another one is the
- *     shorter way. */
+ *     shorter way.
+ *
+ * Bytes freed by dropped shards count toward a flush too. It comes earlier when space is short. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"

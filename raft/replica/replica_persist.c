@@ -7,7 +7,11 @@
  * what came before it.
  *
  * A failed write or sync is final: the process ends, nothing held is sent, nothing is retried
- * (after a failed fsync the kernel may have dropped the pages while calling them clean). */
+ * (after a failed fsync the kernel may have dropped the pages while calling them clean).
+ *
+ * The log uses buffered I/O, because O_DIRECT and RWF_DSYNC make a prewritten page durable no
+ * sooner. Spare segments and SST files are written in small parts, because a commit's sync waits
+ * for all writes in flight. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"

@@ -7,7 +7,10 @@
  *
  * At most one is being made. An older one lives on while the core is still sending it to somebody.
  * One that nobody asks for any more does not hold back compaction (replica_compact.c), so it goes
- * with the next one. */
+ * with the next one.
+ *
+ * The sender first reads the files from disk to detect corruption. The follower stages and syncs
+ * the snapshot, and installs it with a rename. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/assert.h"

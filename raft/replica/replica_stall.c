@@ -11,7 +11,19 @@
  *
  * A replica that clients cannot reach *yields*: it gives up leadership as a stalled one does.
  *
- * A peer of version 0.2.0 never reports being slow. */
+ * A peer of version 0.2.0 never reports being slow.
+ *
+ * A replica is slow after 3 election timeouts, and until 20 after it recovers. It is stalled
+ * after 8. A stalled leader chooses the most up-to-date voter, and steps down if the transfer
+ * fails. Waiting writes then get LEADER_LOST, and waiting reads NOT_LEADER. Requests that the
+ * worker holds get no reply, and the client library retries them elsewhere after 1.5 to 6 s.
+ *
+ * A stalled replica still votes and stores entries. It refuses transfers, and skips three
+ * election timeouts before it campaigns. It must campaign eventually, because it may have the
+ * only complete log. It then replicates that log and hands over.
+ *
+ * Small batches run on an RPC thread, unless they were recently slow. If the only RPC thread
+ * gets stuck there, the replica falls silent, and an ordinary election replaces it. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/log.h"

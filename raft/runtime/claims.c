@@ -1,4 +1,14 @@
-/* See claims.h. */
+/* See claims.h.
+ *
+ * Frames are withheld for an election timeout, or while a backlog of up to 32 MiB arrives. A
+ * reconnect therefore costs one more round trip.
+ *
+ * A member that has moved looks like a clone, but the group may need it to commit the new
+ * address. So while its recorded address does not answer, a peer tries a second address from:
+ *   - a set-address request, if the peer knows no leader;
+ *   - the member's frames, if they carry a newer membership with another address;
+ *   - the peer's --peers, if the process there agrees on its recorded address. A clone at a
+ *     former address does not. */
 #include "raft/runtime/claims.h"
 
 #include "base/clock.h"

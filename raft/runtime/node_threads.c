@@ -14,7 +14,19 @@
  * against a leader whose heartbeats lie in its mailbox.
  *
  * Stopping: leadership is handed over (for one election timeout at most), then the replica stops,
- * then the loop goes on only until every job is back. */
+ * then the loop goes on only until every job is back.
+ *
+ * Polling instead of waking would waste scarce cores. The work is divided as follows:
+ *   - At low load, the receiving thread applies batches of up to 16 KiB. It also serves up to
+ *     two batches of 64 gets, unless that was recently slow. Other reads use the apply thread,
+ *     so that both work in parallel.
+ *   - The leader syncs on the persist thread, so that it can receive replies. It sends frames
+ *     first, because the woken thread could take its core.
+ *   - A follower syncs appends of up to 1 KiB on the receiving thread, unless its disk was
+ *     recently slow. While another replica is down and the leader serves reads, it uses the
+ *     persist thread, because the reads would wait for its disk.
+ *   - While an entry is uncommitted, up to 16 KiB of commands accumulate for the next, which
+ *     lowers tail latency. */
 #include "raft/runtime/node_internal.h"
 
 #include "base/assert.h"

@@ -5,7 +5,17 @@
  * A peer's struct lives as long as the table or a stream that is not closed names it.
  *
  * Invariant: a peer has at most one data stream and one control stream open or connecting;
- * open_count is the number of streams whose `closed` has not run. */
+ * open_count is the number of streams whose `closed` has not run.
+ *
+ * Entries and snapshot chunks take the data stream, and vote and pre-vote requests the control
+ * stream. Heartbeats take the control stream while the follower has 32 KiB or more in flight, is
+ * being probed or receives a snapshot. Unless that stream has delivered a reply in the last 250
+ * ms, its messages take both. A replica that has moved has no control stream from the leader
+ * until its address is updated.
+ *
+ * On a slow link, the leader checks for loss with empty appends. A follower copies a reply to
+ * the other connection every 5 s, so the leader needs no ping there. See
+ * tests/integration/liveness. */
 #include "raft/runtime/transport.h"
 
 #include "base/assert.h"

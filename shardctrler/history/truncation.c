@@ -1,4 +1,21 @@
-/* Which segments the groups still need, and the removal of the others. See history.h. */
+/* Which segments the groups still need, and the removal of the others. See history.h.
+ *
+ * A segment has up to 64 configs: a full one, and then differences. A group that needs a config
+ * pins its segment. With each query, a leader reports the config that its group has applied. The
+ * controllers commit these reports, which release pins, and remove old segments without pins.
+ *   - A group that is down pins only segments that change its shards. A fence or a new ordered
+ *     prefix changes the keys of every hash shard.
+ *   - The destination of an unfinished migration cannot apply the next config, so its pin stays.
+ *   - The pins of a group that has left lapse once the others have released all old segments,
+ *     and thus have its data.
+ *
+ * A leader that asks for a truncated config gets the next one that exists. Each replica checks
+ * that the skip changes none of its shards. A new group starts just before the config that gives
+ * it its first shard, or at the newest. It stores only its current config.
+ *
+ * From 256 configs on, `config save` writes only the pinned segments and the last two. A
+ * controller saves its state every 1,024 changes, which bounds the replay at startup.
+ * `test_controller_start N` prints its memory and startup CPU time after N splits and merges. */
 #include "shardctrler/history/history_internal.h"
 
 #include "base/min_max.h"

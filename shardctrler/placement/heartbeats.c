@@ -1,4 +1,12 @@
-/* Controller.Heartbeat: a node reports itself and its disk, and receives the replicas to run. */
+/* Controller.Heartbeat: a node reports itself and its disk, and receives the replicas to run.
+ *
+ * If the topology lacks a stored replica that its group lists as a member, the leader takes it
+ * back. Recovered controllers cancel the creation of groups, which may have joined in the lost
+ * part of the log. A node ignores controllers with an instance ID that it has already left.
+ *
+ * The first node's first heartbeat carries the settings, the CA and the token. The controller
+ * enables authorization before it stores them, so no other certificate exists while access is
+ * open. The first group waits for as many nodes as it needs replicas. */
 #include "shardctrler/placement/placement_internal.h"
 
 #include "base/log.h"

@@ -1,4 +1,26 @@
-/* The placement thread: its queue of requests, leadership, and replication of the topology. */
+/* The placement thread: its queue of requests, leadership, and replication of the topology.
+ *
+ * The RPCs of placement, with their callers, JSON requests and handlers:
+ *   - Controller.Heartbeat (node): ID, address, zone, cores, memory, free space, stored
+ *     replicas, fitness measurements, and a public key to renew its certificate. heartbeats.c
+ *   - Controller.Enroll (node, for a newcomer): the newcomer's description and public key,
+ *     signed with the token. credentials.c
+ *   - Controller.IssueCertificate (administrator): user, host, ttl_ms, public_key; or an action
+ *     on the CA. credentials.c, authority.h
+ *   - Controller.ChangeNodes (administrator): action, as in `shardctl node`, and its arguments.
+ *     commands.c
+ *   - Controller.Report (any user): no fields. report.c
+ *   - Controller.RemoveLostNodes (`node recover`): nodes, which must be silent. lost_nodes.c
+ *   - Node.Recover (`node recover`, with a node's certificate): step and its arguments.
+ *     node/recovery/service.c
+ *   - Node.Superseded (node): signed records; returns those that the caller lacks.
+ *     node/recovery/exchange.c
+ *   - Node.CallBack (node): the address of one of its ports. node/fitness/reachability.c
+ *   - Node.Probe (newcomer, controller leader): no fields. node/enrollment.c
+ *   - Node.Init (`shardctl init`): the settings and a public key. node/enrollment.c
+ *
+ * The leader changes groups through Admin.PlaceMember and Admin.PlaceLeader. They equal the
+ * operator's methods, but require a server's certificate instead of the admin role. */
 #include "shardctrler/placement/placement_internal.h"
 
 #include "base/assert.h"

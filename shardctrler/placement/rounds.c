@@ -1,4 +1,13 @@
-/* One round of placement: observe, plan, replicate, act. */
+/* One round of placement: observe, plan, replicate, act.
+ *
+ * The leader polls each replica every two seconds, more often during a job, and an idle follower
+ * every ten. These checks guard against a stale view:
+ *   - The view ignores a group leader whose term is lower than one seen before.
+ *   - Members change only if the leader reports its membership as committed, in a status that
+ *     was requested after the last action returned.
+ *   - Raft refuses to promote a learner that lags, or to remove a voter that the quorum needs.
+ *   - An old replica is removed only once the config lists the new one, so clients find the
+ *     group. */
 #include "shardctrler/placement/placement_internal.h"
 
 #include "base/log.h"

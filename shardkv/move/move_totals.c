@@ -7,7 +7,9 @@
  *
  * Counted are all rows of a frozen shard; or, of one that is copied while it is served, its keys at a mark,
  * after which the record keeps the sums (kv_live.c) and the rest is quick. One count of the same rows runs at a
- * time; who asks meanwhile is told BUSY. What was counted is kept, because it does not change. */
+ * time; who asks meanwhile is told BUSY. What was counted is kept, because it does not change.
+ *
+ * The checksum at a mark is computed in the background, or immediately under `moves limit max`. */
 #include "shardkv/move/move_service_internal.h"
 
 #include "base/log.h"

@@ -3,7 +3,15 @@
  * A task is a place of work: it is begun because the table shows something to do, does one thing at
  * a time (it waits for at most one answer, `waiting_id`), and looks at the table again before the
  * next. It ends when the table shows nothing more to do for it, or when its source group does not
- * answer. */
+ * answer.
+ *
+ * Each command names the shard and the config number, so late and duplicate ones have no effect.
+ * A group applies config N+1 once its shards have settled under N. It waits for outgoing shards
+ * only if N+1 returns them. A request without `ahead` changes the owner before the copy.
+ *
+ * Each config names the group that has each shard's data, even if that group has left. If the
+ * last group leaves, its shards stay frozen there. The destination takes the source's addresses
+ * from the newest config that it has seen, because the replicas may have been replaced. */
 #include "base/assert.h"
 #include "base/backoff.h"
 #include "base/mutant.h"

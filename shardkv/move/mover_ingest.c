@@ -1,7 +1,12 @@
 /* Decides which chunks become SST files (shardkv/machine/migration/kv_ingest.h).
  *
  * An ingestion flushes the write buffer while all commands of the group wait. It therefore pays off
- * only for large chunks, and only under `moves limit max`, where speed matters more than latency. */
+ * only for large chunks, and only under `moves limit max`, where speed matters more than latency.
+ *
+ * Such chunks have 8 MiB, or less if the leader's disk is small or nearly full. Chunks of up to
+ * 1 MiB are written as rows. The log entry also carries the rows' checksum and expiry times. If
+ * the leader reads back other rows, it restarts the copy and builds no more files until its next
+ * start. A new leader does not read back the chunks that were in flight. */
 #include "base/log.h"
 #include "base/mutant.h"
 #include "shardkv/move/mover_internal.h"

@@ -6,7 +6,9 @@
  * Behind that config the shard is on its way as any other, and two things are told to the controllers. By the
  * new owner: how long commands had to wait, for the history. By the former one: that nobody took the shard, and
  * that it is to come back, so that it is served, and its job begins anew. Whether the new owner may have it is not
- * for the controllers to know: the source's log decides it (kv_return.c). */
+ * for the controllers to know: the source's log decides it (kv_return.c).
+ *
+ * The reported pause lasts from the freeze to Install. The controllers keep the last 1,000. */
 #include "base/assert.h"
 #include "base/log.h"
 #include "proto/messages/messages.h"

@@ -9,7 +9,18 @@
  *
  * A hop is pending while its group may still install the shard. The statuses are not simultaneous, but
  * a source drops its copy only after the destination has installed it. So a copy in transit shows at
- * least as a pending hop. Step 2 is then repeated. If no hop has changed, no copy is in transit. */
+ * least as a pending hop. Step 2 is then repeated. If no hop has changed, no copy is in transit.
+ *
+ * The verdicts:
+ *   - current: no config gives the shard or its keys to another group, or adds an ordered
+ *     prefix.
+ *   - stale: other groups have newer copies of all its keys, so it is dropped.
+ *   - release: the destination still expects it. The migration completes, because the discarded
+ *     log may have released it.
+ *   - return: no newer copy survives. It is taken back, after `hold` has undone any release.
+ *
+ * `config rebuild` accepts a suspect copy beside a newer one. If its --without abandons a
+ * destination after Release, the source checks its shards in the same way. */
 #include "base/containers/array.h"
 #include "proto/messages/messages.h"
 #include "shardkv/machine/ranges/range_config.h"

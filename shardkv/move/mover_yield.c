@@ -1,5 +1,10 @@
 /* Copies for jobs give way to the programs of both groups (base/threads/yield.h). Nobody waits for them, and a disk that has all
- * it can take makes every command wait. */
+ * it can take makes every command wait.
+ *
+ * The minimum rate is eight times the source's client writes, within 2 to 16 MiB/s, because no
+ * copy rate lowers the latency of a saturated group. A client write waits for at most two chunks
+ * of 64 to 256 KiB per shard. Copies pause for up to 5 seconds while the destination's flushes
+ * lag. */
 #include "shardkv/move/mover_internal.h"
 
 #include "raft/runtime/node.h"

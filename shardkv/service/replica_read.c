@@ -1,5 +1,9 @@
 /* What a follower read or a stale read must check beyond its read index. Shard ownership and
- * transaction locks need nothing here, because they are part of the replicated state. */
+ * transaction locks need nothing here, because they are part of the replicated state.
+ *
+ * A follower refuses keys that are about to expire, rate-limited gets, and reads during which
+ * the access rules changed. The client accepts only values and NOT_FOUND from it, and otherwise
+ * asks the leader. Requests that do not allow follower reads get NOT_LEADER. */
 #include "shardkv/service/service_internal.h"
 
 #include "base/metrics.h"

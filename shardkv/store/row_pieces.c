@@ -2,7 +2,11 @@
  * of theirs are written below, those that were read since the last time are made anew, the others
  * dropped. That takes long for the mutex, so it is done beside the list; until then pieces are out of
  * date, which is no harm, since the write buffer still has the newer rows. But nothing that is read
- * or joined meanwhile may come into the list. */
+ * or joined meanwhile may come into the list.
+ *
+ * Views and pages of over 256 rows bypass this cache, because they are read only once. A scan of
+ * several shards reads up to 16 KiB ahead for later scans. A full cache admits one miss in 32.
+ * Caching blocks would halve the cost of seeks, but a scrub would read them instead of the disk. */
 #include "shardkv/store/row_pieces.h"
 
 #include "base/assert.h"

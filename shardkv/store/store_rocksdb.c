@@ -13,7 +13,19 @@
  *     no dir, dir.old is old               open: rename back; the owner calls replace again
  *                                          2. rename staged -> dir, sync both parents
  *     dir is new, dir.old is old           open: removes dir.old
- *                                          3. remove dir.old */
+ *                                          3. remove dir.old
+ *
+ * Reasons for the options:
+ *   - Universal compaction uses less CPU, but needs twice the disk space at unpredictable times.
+ *   - Level 0 is compacted at 8 files. Fewer cost CPU for puts, and more slow down uncached
+ *     gets.
+ *   - Compactions start a new file when the first key byte changes. That separates data from
+ *     metadata, so the files of a restore or migration rarely need rewriting.
+ *   - Blob collection starts at 50% garbage, because it moves the oldest quarter regardless.
+ *   - Turning compression off, 4 KiB blocks and batched_multi_get gain no speed.
+ *   - Memory-mapped files would speed up uncached gets, but a disk error would raise SIGBUS.
+ *   - RocksDB's row cache is indexed by file, so every compaction would invalidate it.
+ *   - The info log gets only its header, because a failed write there is fatal too. */
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/mutant.h"

@@ -6,7 +6,10 @@
  *
  * RocksDB's C interface has a limiter of one fixed rate only. So the rests are taken in a filter, which is shown each
  * row on the merging thread, and keeps all. A store with files of large values gets none: they would be read for it.
- * The exception is a manual compaction on a nearly full disk, which the filter keeps from filling it. */
+ * The exception is a manual compaction on a nearly full disk, which the filter keeps from filling it.
+ *
+ * SCHED_IDLE is unsuitable, because an unprivileged process cannot undo it. A lower priority
+ * only lets the backlog grow, and does not improve tail latency. */
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/metrics.h"

@@ -7,7 +7,21 @@
  *
  * Order of a table's end: it is below first, then it leaves the list. So whoever took the list
  * finds each row in it or below, sometimes in both, and then they are the same or the list's is the
- * newer. */
+ * newer.
+ *
+ * Sizes. A buffer holds up to 256 MiB, because every eighth flush rewrites the level below. It
+ * grows from 64 MiB with the bytes flushed, so small stores need little memory. Sizes and flush
+ * points differ between replicas, because simultaneous flushes raise tail latency.
+ * --flush-log-size follows the memtable size: less flushes too early, and more only grows the
+ * log.
+ *
+ * Views. A view of one shard copies up to 4,096 rows or 2 MiB from the open buffer. Other views
+ * cause a flush. Small flushes go to the memtable, because each would create a small file.
+ *
+ * Batches. The state machine splits a batch once appends have copied 16 MiB of large values. The
+ * applied position then points inside an entry, so replay skips the applied operations. It adds
+ * sessions and shard records only before a flush, because nearly every batch changes them. It
+ * prefetches rows for 16 operations at a time, to overlap CPU cache misses. */
 #include "shardkv/store/write_buffer.h"
 
 #include "base/assert.h"

@@ -10,7 +10,20 @@
  * unary request, or with many that wait. TCP flow control then holds their data at the client.
  *
  * A *receiver* is a call or stream that may still get a message. One mutex guards all intakes. It
- * is taken inside gRPC's locks, so nothing calls gRPC while holding it. */
+ * is taken inside gRPC's locks, so nothing calls gRPC while holding it.
+ *
+ * The intake's limit is at most what connections leave of the client budget, but at least 10
+ * MiB. Uploads pause at a third of it, or of the account's available memory. After a pause has
+ * expired, the connection's uploads of the next 3 seconds do not wait. Pauses cannot order
+ * requests that one connection interleaves, so those get BUSY if they exceed the limit together.
+ *
+ * HTTP/2 allows a connection the sum of its seats (seats.h), so calls can arrive before their
+ * turn, and count as intake. A connection with over 512 of them is paused while the intake
+ * exceeds a quarter of its limit and the account has calls in progress.
+ *
+ * The resource quota limits what the estimate misses, such as data after a unary request. It is
+ * the client budget, plus the intake's limit, plus 43 MiB for cluster traffic; at most 512 MiB.
+ * Near it, gRPC narrows its flow-control windows. */
 #include "base/rpc/limits/intake.h"
 
 #include "base/limits/port_gate.h"

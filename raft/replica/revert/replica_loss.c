@@ -30,7 +30,21 @@
  *
  * A replica that is reverted to when it was the only voter may commit entries before it hears a peer.
  * Once a peer reports a commit that it lacks, it is *split*: it keeps its data for the operator, ignores
- * all messages, and reports an empty log. Only an empty disk or a forced recovery ends that. */
+ * all messages, and reports an empty log. Only an empty disk or a forced recovery ends that.
+ *
+ * Further rules:
+ *   - A lost replica ignores the commit index in heartbeats, because its log may have other
+ *     entries there. The files of storage/loss_marker.h keep its state across a restart.
+ *   - An entry's checksum covers its first 64 bytes, which include its time in microseconds, or
+ *     a whole membership. Appends and snapshots carry one, and a difference is a conflict.
+ *     Frames carry those of the last and the committed entry. A restarted replica discards a
+ *     conflicting entry before it campaigns, if the peer's is committed or if it led that term
+ *     itself.
+ *   - Each wait lasts ten election timeouts; the second counts from that voter's first report. A
+ *     refused connection shortens neither, because the voter may be starting. A replica counts
+ *     as isolated after four election timeouts without a frame.
+ *   - Peers ignore the positions of a sender that has committed past their committed membership
+ *     without having it. */
 #include "raft/replica/replica_internal.h"
 
 #include "base/log.h"

@@ -19,7 +19,10 @@
  * different samples, which only the scrub and the backup look at.
  *
  * A migration to a group whose upgrade to 0.3 is not finalized drops the sample, so it hides an
- * earlier loss on all replicas. */
+ * earlier loss on all replicas.
+ *
+ * A bulk load carries its sample in the log entry. A migration transfers the sample and its
+ * state, because recomputing it would hide a loss. */
 #include "shardkv/machine/checksum/kv_sample.h"
 
 #include "base/log.h"

@@ -22,7 +22,11 @@
  * both together are the sums of the frozen shard, and known the moment it freezes. The destination keeps its
  * sums in the same way.
  *
- * The commands run on the apply thread; reading is for any thread and looks at a view of the store. */
+ * The commands run on the apply thread; reading is for any thread and looks at a view of the store.
+ *
+ * Changes are sent as rows, which costs one lookup of the previous row per change. Replaying the
+ * log instead would block its compaction while the destination is down, send a hot key once per
+ * write, and require both groups to execute commands identically during an upgrade. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"

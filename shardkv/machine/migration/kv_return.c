@@ -13,7 +13,11 @@
  * soon as the source says that the shard is not to be had.
  *
  * Both go on through the configs in order. Those between the one that took the shard and the one that
- * gives it back mean nothing to either. */
+ * gives it back mean nothing to either.
+ *
+ * With ordered prefixes, TakeBack resumes service at once, because a split in an earlier config
+ * may wait for a transaction in that shard. A source does not take a shard back from a merely
+ * slow destination, because a restart would be as slow. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/log.h"

@@ -1,4 +1,11 @@
-/* See admission.h. */
+/* See admission.h.
+ *
+ * The wide window is 32 MiB, the narrow one 2 MiB, and a slice is 4 MiB of values. An account
+ * backs off after a write of over 4 MiB, for up to 250 ms. A batch is cut after reading 8 MiB,
+ * and a log entry after 16 MiB; the client still gets one reply.
+ *
+ * Three threads, at most one for each account, check the writes that have waited or that need
+ * row sizes. Reads and scans are authorized again before they run. */
 #include "shardkv/service/limits/admission.h"
 
 #include "base/assert.h"

@@ -2,7 +2,10 @@
  * cheapest to read again.
  *
  * A fast hash of the key gives the set and a tag, which are enough to invalidate an entry. A hit
- * also compares the key's SHA-256, which is stored because the key itself may have 4 KiB. */
+ * also compares the key's SHA-256, which is stored because the key itself may have 4 KiB.
+ *
+ * It holds up to 16,384 values of 16 KiB or more, from when they are written or first checked.
+ * Without it, a small transaction could read gigabytes each time it runs. */
 #include "shardkv/store/memory/value_heads.h"
 
 #include "base/assert.h"

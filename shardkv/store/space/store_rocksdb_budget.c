@@ -4,7 +4,15 @@
  *   - Automatic compactions cannot be canceled, so they pause while the largest one might not fit.
  *     Passes (store_rocksdb_reclaim.c) do their work meanwhile.
  *   - A flush or an ingestion that does not fit waits.
- *   - Compactions are deferred, or run concurrently, only while there is plenty of space. */
+ *   - Compactions are deferred, or run concurrently, only while there is plenty of space.
+ *
+ * Deferring raises the limit of level 0 from 8 to 16 files, which rewrites the lower levels half
+ * as often. It also needs mostly small values, and memtables of at least 32 MiB. More than 500
+ * gets and seeks per second in RocksDB end it for a minute.
+ *
+ * With a backlog, up to --compaction-threads compactions run at once, and those of level 0 and
+ * manual ones are split into as many parts. The disk must not be small, and twice the store must
+ * fit into its free space. On a small disk, files are not preallocated. */
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/log.h"

@@ -2,7 +2,15 @@
  *
  * RocksDB runs a manual compaction in steps of at most max_compaction_bytes, and deletes the input
  * of each step before the next one. How much a step writes is not known in advance: it is nothing if
- * all rows are deleted. So a pass always starts, and is canceled if the disk is about to fill. */
+ * all rows are deleted. So a pass always starts, and is canceled if the disk is about to fill.
+ *
+ * RocksDB 7.8 leaves canceled output on disk, so the store then triggers a search for unused
+ * files. A pass rewrites the whole last level only if that may hold garbage. Blob files follow,
+ * in rounds of a few memtables that fit the free space.
+ *
+ * To estimate garbage, each write to RocksDB looks up the old values of up to 256 keys. The
+ * write buffer is sampled too, so an idle server needs no flush. At startup, SST entry counts
+ * give a high estimate. Garbage that a view pins counts again when the view closes. */
 #include "shardkv/store/space/store_space.h"
 
 #include "base/clock.h"

@@ -2,7 +2,14 @@
  *
  *     stress_main.c   runs each seed as a series of worker processes, and restarts after a crash
  *     stress_worker.c opens the store as the server does, checks recovery, and runs the steps
- *     stress_steps.c  the operations that a step can be */
+ *     stress_steps.c  the operations that a step can be
+ *
+ * Tiny memtables and SST files make several levels form quickly. Half of the seeds also read and
+ * flush from a second thread. After SIGKILL, a full disk or a failed call at a random write,
+ * sync, link or rename, the store must hold one complete state no older than the last flush.
+ *
+ * The mutants sequence_number_zero, failed_ingestion_loses_file and view_stale_after_failure
+ * each disable one guard. With the first, about half of the seeds fail. */
 #ifndef TESTS_STORE_STRESS_H
 #define TESTS_STORE_STRESS_H
 

@@ -1,5 +1,32 @@
 /* What docs/internals/rocksdb.md assumes when it calls a known RocksDB bug unreachable or harmless, checked
- * on the installed RocksDB with the store's own options. */
+ * on the installed RocksDB with the store's own options.
+ *
+ * Harmless bugs, by the version that fixes them:
+ *   - 9.11: a flush or compaction that spans SetOptions restores old options. They affect only
+ *     disk space, and the next compaction uses the new values.
+ *   - 8.11: unreferenced blob files remain. The store never drops SST files without a
+ *     compaction.
+ *   - 8.3: opening leaves an empty WAL file. The next flush removes it.
+ *   - 8.0, 9.0: data races on the flush reason and OPTIONS cleanup. Neither touches rows.
+ *   - 7.10: compacting files older than 30 days writes small files.
+ *
+ * With --compaction-threads above 1 (test_store_parallel and half of the stress seeds use four):
+ *   - 7.9, 8.7: a failed flush reorders or deletes a concurrent one's output. Only one runs.
+ *   - 7.10: a second thread can compact within a misordered level 0. The flush before each
+ *     ingestion prevents that order.
+ *   - 8.4: a compaction that qualifies for exactly two subcompactions runs as one.
+ *   - 9.3, 10.7: compactions pick conflicting files, but only tiered and FIFO ones.
+ *
+ * Unreachable bugs:
+ *   - Never called: range tombstones, SingleDelete, merge operators, MultiGet,
+ *     DeleteFilesInRange, CompactRange with change_level, transactions, BackupEngine, multiple
+ *     column families.
+ *   - Not enabled: the WAL; concurrent flushes; universal, FIFO, round-robin, tiered and remote
+ *     compaction; prefix filters; atomic flush; direct, memory-mapped and asynchronous I/O;
+ *     user-defined timestamps; wide columns; secondary and row caches; rate limiters; secondary
+ *     instances; best-efforts recovery.
+ *   - 11.6: a read-only instance deletes a writer's files. The store never opens both at once.
+ *   - Newer than 7.8.3: for example MultiScan, auto_readahead_size and external tables. */
 #include "unit/base/vfs_test.h"
 
 #include "shardkv/store/store_rocksdb_internal.h"

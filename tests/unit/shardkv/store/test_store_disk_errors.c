@@ -2,7 +2,16 @@
  * must open again with its durable rows, and with the failed write whole or not at all.
  *
  * RocksDB runs in child processes only: it may end the process after an error, and it cannot be
- * forked once it has threads. */
+ * forked once it has threads.
+ *
+ * RocksDB 7.8.3 has these bugs after a disk error, listed by the version that fixes them.
+ * Neither this test nor the stress test reproduces them.
+ *   - 9.5, 9.6: after a failed MANIFEST rotation, it deletes the last good MANIFEST, or a
+ *     checkpoint looks for a missing one. The replica must copy its data again.
+ *   - 8.9, 9.5: error recovery races with closing or ingestion, and crashes.
+ *   - 9.9: files of a failed flush or compaction stay open, which is harmless.
+ *   - 11.10: error recovery never finishes under constant writes. Here, writes have stopped.
+ *   - 11.12: a failed consistency check hangs or corrupts memory. */
 #include "unit/base/vfs_test.h"
 
 #include "base/assert.h"
