@@ -5,12 +5,10 @@ strict: true
 use_directory_urls: false
 hooks: [docs/site_hooks.py]
 theme:
-  name: readthedocs
-  highlightjs: false # it would be loaded from another host
-extra_css: [site.css]
+  name: material
+  font: false # it would be loaded from another host
 markdown_extensions:
   - pymdownx.superfences # code blocks inside lists
-  - pymdownx.highlight:
-      noclasses: true
+  - pymdownx.highlight
   - toc:
       permalink: true

@@ -25,7 +25,7 @@ build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nan
     libcurl4-openssl-dev libssl-dev zlib1g-dev libbz2-dev liblzma-dev libzstd-dev liblz4-dev libunistring-dev patchelf
     libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev libhttp-parser-dev)
 unit=(libcmocka-dev binutils openssl)
-docs=(mkdocs python3-pymdownx python3-pygments)
+docs=(mkdocs mkdocs-material)
 test=("${unit[@]}" "${docs[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn python3-gevent python3-eventlet
     mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client)

@@ -18,7 +18,7 @@ class Site(unittest.TestCase):
         cls.site = Path(cls.enterClassContext(tempfile.TemporaryDirectory())).resolve()
         subprocess.run([sys.executable, "-B", "-m", "mkdocs", "build", f"--site-dir={cls.site}"], cwd=ROOT, check=True)
         cls.names = {str(page.relative_to(ROOT / "docs").with_suffix(".html")) for page in ROOT.glob("docs/*/**/*.md")}
-        cls.pages = {cls.site / name: (cls.site / name).read_text() for name in cls.names | {"index.html", "search.html"}}
+        cls.pages = {cls.site / name: (cls.site / name).read_text() for name in cls.names | {"index.html"}}
 
     def find(self, pattern):
         return [(page, found) for page, text in self.pages.items() for found in re.findall(pattern, text)]
