@@ -2,8 +2,7 @@
  * past_rows.c then merges it with the backup's rows.
  *
  * Without --until, restore selects the last point by its position, because a clock may have been
- * set back. If a new, quorum-confirmed watch shows no change and no prepared transaction since
- * the previous point, the follower repeats that point without a snapshot.
+ * set back.
  *
  * With ordered prefixes, manifests and journals store the shard map, in formats that earlier
  * versions refuse. A range whose bounds have changed is saved in full. The journal has the

@@ -41,7 +41,7 @@
  *
  * A journal that was recorded before cluster version 0.4 has no log times. It is cut by the
  * leaders' wall clocks, keeps transactions whole, and gets a warning with the times of the two
- * points. While the upgrade is finalized, only some parts of a transaction may have a user, and
+ * points. During `upgrade finish`, only some parts of a transaction may have a user, and
  * so its changes have two numbers. If both kinds of numbers occur near T, the cut is therefore
  * the later point. */
 #include "backup/restore/time_cut.h"

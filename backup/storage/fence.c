@@ -6,8 +6,7 @@
  * - The leader appoints the next runner only after an exit or the lease's expiry, and first
  *   deletes the former one's user.
  * - Writes may still arrive late, as from a machine's page cache. The successor therefore skips
- *   file numbers, and a reader accepts repeated changes after such a jump. Version 0.3 reports
- *   such an overlap as a gap.
+ *   file numbers, and a reader accepts repeated changes after such a jump.
  * - Each backup has its own directory. The name marks it as scheduled, so the successor removes
  *   it if it is unfinished. In a bucket, it waits a week if the manifest may be in flight.
  * - A runner's journal chains have even IDs, and those of backup --follow have odd ones. Each

@@ -1,4 +1,10 @@
-/* Commands from submit to completion. See router_internal.h for the whole picture. */
+/* Commands from submit to completion. See router_internal.h for the whole picture.
+ *
+ * An operation on an ordered key carries OP_SHARD_ORDERED instead of a shard number, so a retry
+ * after a split has the same fingerprint. A client acknowledges all its ordered writes as one
+ * sequence, so that sessions can be merged. It therefore runs at most 16,384 ordered writes
+ * ahead of its oldest unanswered one. A scan or snapshot names a shard, its keys and the
+ * client's map version. If the client could miss keys, the server answers SHARD_RANGE. */
 #include "client/router/router_internal.h"
 
 #include "base/assert.h"

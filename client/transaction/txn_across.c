@@ -23,7 +23,7 @@
  * the transaction starts again with the lowest shard as its home. FORGET follows the replies to FINISH (homes.h).
  *
  * With a request ID, the home decides between the attempts. An attempt that cannot commit gets its
- * result from there with RESOLVE, before it cancels (docs/internals/transactions.md). With ordered keys, that home
+ * result from there with RESOLVE, before it cancels (kv_requests.c). With ordered keys, that home
  * may be out of order too, but it cannot change. So its steps get a PREPARE, and DECIDE has none.
  *
  * After SHARD_RANGE, the transaction cancels all parts, and txn_start.c plans it again.

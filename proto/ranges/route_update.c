@@ -6,13 +6,7 @@
  *     place   varint shard, owner, source
  *
  * A client receives the whole config only when it connects, or when the controllers no longer
- * have its last one. A group adds an update to a refusal, and sends one on request.
- *
- * An operation on an ordered key carries OP_SHARD_ORDERED instead of a shard number, so a retry
- * after a split has the same fingerprint. A client acknowledges all its ordered writes as one
- * sequence, so that sessions can be merged. It therefore runs at most 16,384 ordered writes
- * ahead of its oldest unanswered one. A scan or snapshot names a shard, its keys and the
- * client's map version. If the client could miss keys, the server answers SHARD_RANGE. */
+ * have its last one. A group adds an update to a refusal, and sends one on request. */
 #include "proto/ranges/route_update.h"
 
 #include "proto/messages/wire.h"

@@ -17,7 +17,10 @@
  * A point takes a cluster snapshot only if something has changed, so an idle cluster gets no log
  * entries; with a schedule it gets a point every two seconds. The tracker polls every 100 ms, or at
  * each point with a schedule. A clock skew of over a second causes a warning. On SIGTERM the
- * recorder has 30 seconds to catch up, or 5 while a group is down. */
+ * recorder has 30 seconds to catch up, or 5 while a group is down.
+ *
+ * The previous point is repeated only if a new, quorum-confirmed watch shows no change and no
+ * prepared transaction. */
 #include "shardctl/backup/follow.h"
 
 #include "backup/restore/past.h"

@@ -1,8 +1,4 @@
-/* See expiry_index.h.
- *
- * From cluster version 0.4, while the change log is on, a write first removes its key's expired
- * row, so that watchers see the expiry. That change belongs to the write's transaction. A plain
- * put then reads its row, but only while the shard has expired rows to remove. */
+/* See expiry_index.h. */
 #include "shardkv/machine/expiry_index.h"
 
 #include "base/codec.h"

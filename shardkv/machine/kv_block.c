@@ -2,7 +2,9 @@
  *
  * An operation is executed when its shard is SERVING, and then it ends in a result that is kept in
  * the client's session; what is refused (wrong group, full tables, too old, a locked key) is not executed and not
- * kept, so that the same sequence may run elsewhere or later. */
+ * kept, so that the same sequence may run elsewhere or later.
+ *
+ * Rows are prefetched for 16 operations at a time, to overlap CPU cache misses. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"

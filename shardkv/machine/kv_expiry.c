@@ -17,7 +17,11 @@
  * Room. A row that has ended is gone for everybody, and still lies on the disk. Each end is filed under its time
  * (`e`, keys.h), so that the driver sees when there is something to remove (first_end_ms), and removes so many a
  * command, through kv__change_row as any delete. A put does not look at the row that it replaces, so the end of that
- * one may stay filed until the leader finds it (expiry_index.h) or its time comes; the row stays in either case. */
+ * one may stay filed until the leader finds it (expiry_index.h) or its time comes; the row stays in either case.
+ *
+ * From cluster version 0.4, while the change log is on, a write first removes its key's expired
+ * row, so that watchers see the expiry. That change belongs to the write's transaction. A plain
+ * put then reads its row, but only while the shard has expired rows to remove. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/codec.h"

@@ -7,7 +7,8 @@
  *
  * Each command names the shard and the config number, so late and duplicate ones have no effect.
  * A group applies config N+1 once its shards have settled under N. It waits for outgoing shards
- * only if N+1 returns them. A request without `ahead` changes the owner before the copy.
+ * only if N+1 returns them. A request without `ahead` changes the owner before the copy. So does
+ * a group that is too old to copy first. A 0.1.0 destination copies only a frozen shard.
  *
  * Each config names the group that has each shard's data, even if that group has left. If the
  * last group leaves, its shards stay frozen there. The destination takes the source's addresses

@@ -18,10 +18,8 @@
  * Views. A view of one shard copies up to 4,096 rows or 2 MiB from the open buffer. Other views
  * cause a flush. Small flushes go to the memtable, because each would create a small file.
  *
- * Batches. The state machine splits a batch once appends have copied 16 MiB of large values. The
- * applied position then points inside an entry, so replay skips the applied operations. It adds
- * sessions and shard records only before a flush, because nearly every batch changes them. It
- * prefetches rows for 16 operations at a time, to overlap CPU cache misses. */
+ * Rows in a new key range get their own SST file. It goes to the bottom level, so migrated rows
+ * need no compaction. */
 #include "shardkv/store/write_buffer.h"
 
 #include "base/assert.h"

@@ -5,7 +5,7 @@
  * loads, and a batch one mutex.
  *
  * A barrier on shards conflicts with any group transaction, and a linearizable one with a bulk
- * load. A barrier does not see the keys of a bulk load. A key snapshot detects them by versions
+ * load. A barrier on keys does not see a bulk load. A key snapshot detects one by versions
  * newer than the Observe entry, and starts over.
  *
  * A leader spends at most 16 bytes on a key of a large key snapshot, and 64 MiB on all such

@@ -7,8 +7,8 @@
  *
  * FINISH cannot be refused, so a replica counts prepared chunks twice against its free space. A
  * chunk that does not fit fails the transaction at once. BEGIN and each PREPARE count toward a
- * rate. Prepared chunks count toward a storage limit. Chunks and leases migrate only to a group
- * of version 0.4. They do not count toward the limits of small transactions. */
+ * rate limit. Prepared chunks count toward a storage limit. Chunks and leases migrate only to a
+ * group of version 0.4. They do not count toward the limits of small transactions. */
 #include "shardkv/machine/kv_machine_internal.h"
 
 #include "base/metrics.h"

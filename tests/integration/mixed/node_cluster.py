@@ -1,7 +1,6 @@
 """A cluster of `shardkv node` processes, each in a network namespace, with TLS from a join token and the built-in CA."""
-# The cluster has 16 shards. The nodes join with a token, and the built-in CA issues their certificates and those of the
-# users and of two MapReduce workers. Clients and API calls use the nodes' addresses. Backups are restored into clusters
-# without nodes.
+# The cluster has 16 shards. The built-in CA also issues the certificates of the users and of two MapReduce workers.
+# Clients and API calls use the nodes' addresses. Backups are restored into clusters without nodes.
 
 from __future__ import annotations
 

@@ -5,10 +5,8 @@ the replies of the group's replicas to the controller leader. The leader still s
 result. The logs must then show that a leader of a later term ended the step.
 """
 # The test runs one repair of the controllers and one of a data group. In each step, it kills the controller leader or,
-# for the data group, may cut off its machine. It holds the steps as follows:
+# for the data group, may cut off its machine. Catch-up is held differently:
 #
-#   start, add_learner, promote, remove
-#                             replies to the controller leader are dropped, so it can act but cannot see the result
 #   catch_up of a data group  --repair-rate is 1 MiB/s, and the leader fails while a part of the Raft snapshot is on the
 #                             learner's disk
 #   catch_up of the controllers
