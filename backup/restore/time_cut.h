@@ -1,5 +1,5 @@
 /* Chooses where to cut the journal for a requested time, so that the restored state has every write that a restored
- * write may depend on. docs/internals/snapshots.md has the proof.
+ * write may depend on. time_cut.c has the proof.
  *
  * The *window* is the changes between the *opening point*, the last one before the requested time, and the *closing
  * point*, the first other one. The backup is the opening point until the journal has a later one. If both points are

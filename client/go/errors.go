@@ -62,7 +62,7 @@ type Error struct {
 	// Code is the server's number of enum skv_code in shardkv.h, or 0.
 	Code int
 	// RequestID is set if a write or Txn has an unknown outcome. To learn the result, repeat the
-	// call with this ID within 10 minutes of its start.
+	// call with this ID within 5 minutes of its start.
 	RequestID string
 	// Version is the key's current version, after ErrVersionMismatch.
 	Version uint64

@@ -1,5 +1,5 @@
 /* A cluster snapshot: one position in the log of each group, such that together they form a
- * consistent cut. docs/internals/snapshots.md has the protocol and its proof.
+ * consistent cut. snapshot_protocol.c has the protocol and its proof.
  *
  *   1. It contains every write that was acknowledged before cluster_snapshot_take was called.
  *   2. It contains each transaction whole or not at all.

@@ -31,7 +31,7 @@ export class NotExecutedError extends ShardkvError {
 /** An attempt of this write may have taken effect, or may still. */
 export class UnknownOutcomeError extends ShardkvError {
   override name = 'UnknownOutcomeError';
-  /** To learn the result, repeat the call with this ID within 10 minutes of its start. Calls without that option have none. */
+  /** To learn the result, repeat the call with this ID within 5 minutes of its start. Calls without that option have none. */
   requestId?: string;
 }
 

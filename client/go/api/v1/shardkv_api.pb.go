@@ -39,7 +39,7 @@
 //
 // Retries. A read can always be retried. To retry a write whose outcome is unknown, give it a
 // `request_id`: up to 64 bytes that are unique to this write, such as a random UUID. Send the same
-// request again, to any server, within 10 minutes. It is executed at most once, and a retry returns
+// request again, to any server, within 5 minutes. It is executed at most once, and a retry returns
 // the first result. "not-executed" describes one attempt, not an earlier one with the same ID.
 //
 // Credentials. Over TLS, send the metadata "authorization: Bearer TOKEN" or a client certificate.
