@@ -283,13 +283,12 @@ const struct command publish_commands[] = {
     {"pubsub|help", call_list_subcommands, .arity = 2},
     {"pubsub|numpat", run_numpat, .arity = 2},
     {"pubsub|numsub", run_numsub, -2,
-     .difference =
-         "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
-         "late, and remain for 10 seconds after their gateway stops. They are included "
-         "only if both users share [subscriber counts](../operations/redis-gateway.md). "
-         "Other users' subscribers appear only for channels that the caller may read. "
-         "While other gateways' subscriptions need more than a "
-         "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
+     .difference = "In all PUBSUB commands, other gateways' subscribers can appear about 100 ms "
+                   "late, and remain for 10 seconds after their gateway stops. They are included "
+                   "only if both users share [subscriber counts](../operations/redis-gateway.md). "
+                   "Other users' subscribers appear only for channels that the caller may read. "
+                   "While other gateways' subscriptions need more than a "
+                   "quarter of the clients' memory, PUBSUB returns OOM, and PUBLISH is slower."},
     {"pubsub|shardchannels", run_shardchannels, .arity = -2},
     {"pubsub|shardnumsub", run_shardnumsub, .arity = -2},
     {0},
