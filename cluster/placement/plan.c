@@ -234,6 +234,7 @@ static void mark_avoided(struct round *round)
 /* Last in a round, because it moves the nodes that the round's state points to. */
 static void forget_removed_nodes(struct round *round)
 {
+    enum { FORGET_AFTER_MS = 10000 };
     struct topology *topology = round->topology;
     for (size_t i = topology->nodes.count; i-- > 0;) {
         const struct topology_node *node = &topology->nodes.items[i];
@@ -242,7 +243,9 @@ static void forget_removed_nodes(struct round *round)
         for (size_t k = 0; is_empty && k < topology->replicas.count; k++) {
             is_empty = topology->replicas.items[k].node_id != node->id;
         }
-        if (is_empty && !node->dead && state->view->stored_ports != 0) {
+        /* A forgotten node never deletes its data, so a few missed heartbeats are not enough. */
+        bool is_gone = node->dead && state->view->silent_ms >= FORGET_AFTER_MS;
+        if (is_empty && !is_gone && (!state->view->heard || state->view->stored_ports != 0)) {
             plan__wait(round,
                        "node %s keeps its old replicas until their groups are healthy; to remove "
                        "it without deleting them, stop it",

@@ -326,6 +326,24 @@ static void test_long_pause_does_not_time_out_a_job(void **state)
     assert_int_equal(scene.topology.history.items[0].step, JOB_STEP_CANCELED);
 }
 
+static void test_briefly_silent_node_is_not_forgotten_with_its_data(void **state)
+{
+    (void)state;
+    add_nodes("aaaa");
+    add_group("123");
+    scene.topology.nodes.items[3].mode = TOPOLOGY_REMOVING;
+    silence(4, PLAN_SILENT_MS);
+    for (uint64_t heard = 0; heard <= 1; heard++) {
+        scene.nodes[3].heard = heard != 0;
+        scene.nodes[3].stored_ports = heard;
+        (void)plan_jobs(JOB_REMOVE);
+        assert_false(topology_was_removed(&scene.topology, 4));
+    }
+    scene.nodes[3].silent_ms = 10000;
+    (void)plan_jobs(JOB_REMOVE);
+    assert_true(topology_was_removed(&scene.topology, 4));
+}
+
 static void test_old_disk_that_returns_supersedes_its_replacement(void **state)
 {
     (void)state;
@@ -484,6 +502,7 @@ int main(void)
         CASE(test_balancing_leaves_a_difference_of_one),
         CASE(test_paused_drain_acts_only_on_a_single_step),
         CASE(test_long_pause_does_not_time_out_a_job),
+        CASE(test_briefly_silent_node_is_not_forgotten_with_its_data),
         CASE(test_old_disk_that_returns_supersedes_its_replacement),
         CASE(test_group_that_cannot_start_is_deleted),
         CASE(test_recovered_controllers_keep_a_group_that_may_have_joined),
