@@ -232,7 +232,11 @@ int kv__apply_config(struct kv_machine *machine, const struct kv_command *comman
         machine->store.ops->batch_put(machine->batch, key_serves_from(),
                                       bytes_of(serves_from, sizeof(serves_from)));
     }
-    kv__ranges_change(machine, config, command->clock_us);
+    error = kv__ranges_change(machine, config, command->clock_us);
+    if (error != 0) {
+        config_free(config);
+        return error;
+    }
     kv__floor_take_config(machine, command, config);
     for (uint32_t i = 0; i < config->shard_count; i++) {
         if (config->owners[i] == machine->options.group_id) {

@@ -16,7 +16,7 @@ struct config_step kv__config_step(const struct kv_machine *machine, const struc
 /* After a barrier. *answer is ERR_BUSY if the config must be proposed again. */
 int kv__ranges_prepare(struct kv_machine *machine, const struct config *config, int *answer);
 /* After kv__grow. Performs the transfers, and starts the shard of a new prefix. */
-void kv__ranges_change(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
+int kv__ranges_change(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
 /* After the shards have their new states. Gives new copies their bounds. */
 void kv__ranges_finish(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
 
@@ -30,7 +30,7 @@ void kv__transfer_keys(struct kv_machine *machine, const struct config *config,
 
 /* Whether the config must wait for a transaction in a copy that is being served. */
 bool kv__repair_waits(struct kv_machine *machine, const struct config *config);
-void kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
+int kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us);
 /* Drops the frozen rest of a repaired copy, unless another shard still inherits from it. */
 void kv__repair_continue(struct kv_machine *machine, uint32_t shard);
 

@@ -5,9 +5,9 @@
  * names the config number of its copy. If the copy has changed since the plan, the group deletes
  * nothing, and shardctl status asks for another rebuild.
  *
- * A prepared transaction cannot follow its keys if it is large or spans a cut. A copy that is
- * being served waits for it, until it is 160 seconds old. Any other copy has lost the log that
- * finished it. The group then discards it, and logs txn.discarded.
+ * A prepared transaction follows its keys, unless it spans a cut. A copy is cut only where a newer
+ * one begins, so a lost log had finished that transaction before a split. The group discards it,
+ * and logs txn.discarded. A copy that is being served wins all its keys, and is only renumbered.
  *
  * With surviving controllers, groups replay their lost configs instead. A source keeps its copy
  * while a recovered destination needs it to repeat a split. A group drops an old copy only if
@@ -21,7 +21,8 @@
 
 #include <inttypes.h>
 
-/* A transaction that takes longer has a coordinator that itself needs the rebuild. */
+/* Moving a large transaction rewrites all its chunks at once, so a served copy first lets it finish.
+ * The wait must end, because the coordinator may itself need the rebuild. */
 enum { TRANSACTION_WAIT_MS = 2 * TXN_LEASE_MS_MAX };
 
 static bool is_unused(const struct kv_machine *machine, uint32_t shard)
@@ -30,15 +31,15 @@ static bool is_unused(const struct kv_machine *machine, uint32_t shard)
            machine->shards[shard].state == SHARD_ABSENT;
 }
 
-static void cut_part(struct kv_machine *machine, const struct config *config,
-                     const struct copy_repair *repair)
+static int cut_part(struct kv_machine *machine, const struct config *config,
+                    const struct copy_repair *repair)
 {
     const struct key_transfer transfer = {repair->shard, repair->to,
                                           shard_map_keys(config->map, repair->to)};
     struct key_interval had = kv__copy(machine, repair->shard).keys;
     if (!is_unused(machine, repair->to) || key_interval_is_empty(transfer.keys) ||
         !key_interval_covers(had, transfer.keys)) {
-        return;
+        return 0;
     }
     if (!bytes_equal(had.end, transfer.keys.end) && is_unused(machine, repair->scratch) &&
         repair->scratch != repair->to) {
@@ -48,18 +49,24 @@ static void cut_part(struct kv_machine *machine, const struct config *config,
     }
     kv__set_bounds(machine, repair->shard, (struct key_interval){had.start, transfer.keys.start});
     machine->shards[repair->shard].inheritance.partner = 0; /* it names one receiver at a time */
-    kv_txns_drop_blockers(machine, &transfer);
-    kv__transfer_keys(machine, config, &transfer);
+    int error = kv_txns_prepare_repair(machine, &transfer);
+    if (error == 0) {
+        kv__transfer_keys(machine, config, &transfer);
+    }
+    return error;
 }
 
-static void dissolve(struct kv_machine *machine, const struct config *config, uint32_t shard)
+static int dissolve(struct kv_machine *machine, const struct config *config, uint32_t shard)
 {
     struct shard_record *record = &machine->shards[shard];
     struct reader repairs = copy_repairs_find(config->map, machine->options.group_id, shard);
     struct copy_repair repair;
     kv__note_end(machine, shard);
     while (copy_repair_next(&repairs, &repair)) {
-        cut_part(machine, config, &repair);
+        int error = cut_part(machine, config, &repair);
+        if (error != 0) {
+            return error;
+        }
     }
     record->state = SHARD_FROZEN;
     record->peer_group = 0;
@@ -69,6 +76,7 @@ static void dissolve(struct kv_machine *machine, const struct config *config, ui
     shard_record_set_last_row(record, BYTES_EMPTY);
     key_index_reset_shard(&machine->key_index, shard);
     kv__repair_continue(machine, shard);
+    return 0;
 }
 
 void kv__repair_continue(struct kv_machine *machine, uint32_t shard)
@@ -115,11 +123,12 @@ bool kv__repair_waits(struct kv_machine *machine, const struct config *config)
     return false;
 }
 
-void kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us)
+int kv__repair_copies(struct kv_machine *machine, const struct config *config, uint64_t clock_us)
 {
     uint64_t group = machine->options.group_id;
+    int error = 0;
     for (uint32_t i = config->map->hash_count;
-         machine->map != NULL && i < machine->map->shard_count; i++) {
+         error == 0 && machine->map != NULL && i < machine->map->shard_count; i++) {
         struct shard_record *record = &machine->shards[i];
         if (!config_repairs_copy(config, group, i, record)) {
             continue;
@@ -133,7 +142,8 @@ void kv__repair_copies(struct kv_machine *machine, const struct config *config, 
         if (is_kept) {
             kv__take_back(machine, &(struct kv_command){.shard = i, .until = config->number});
         } else {
-            dissolve(machine, config, i);
+            error = dissolve(machine, config, i);
         }
     }
+    return error;
 }

@@ -270,7 +270,7 @@ static void start_prefix(struct kv_machine *machine, const struct config *config
     }
 }
 
-void kv__ranges_change(struct kv_machine *machine, const struct config *config, uint64_t clock_us)
+int kv__ranges_change(struct kv_machine *machine, const struct config *config, uint64_t clock_us)
 {
     const struct config_step step = kv__config_step(machine, config);
     for (uint32_t i = config->map->hash_count; i < config->shard_count; i++) {
@@ -280,8 +280,11 @@ void kv__ranges_change(struct kv_machine *machine, const struct config *config, 
             kv__transfer_keys(machine, config, &transfer);
         }
     }
-    kv__repair_copies(machine, config, clock_us);
-    start_prefix(machine, config, clock_us);
+    int error = kv__repair_copies(machine, config, clock_us);
+    if (error == 0) {
+        start_prefix(machine, config, clock_us);
+    }
+    return error;
 }
 
 static void check_bounds(struct kv_machine *machine, const struct config *config, uint32_t shard)

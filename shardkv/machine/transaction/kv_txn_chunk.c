@@ -171,6 +171,27 @@ void kv__chunks_cancel(struct kv_machine *machine, struct txn_entry *entry)
     txn_table_remove(&machine->txns, entry);
 }
 
+int kv__chunks_move(struct kv_machine *machine, struct txn_entry *entry, uint32_t to)
+{
+    for (size_t i = entry->chunks->first; i < entry->chunks->list.count; i++) {
+        struct txn_chunk *chunk = &entry->chunks->list.items[i];
+        struct store_key key;
+        struct bytes value;
+        txn_chunk_key(entry->shard, entry->id, chunk->index, &key);
+        int error = read_row(machine, chunk, store_key_view(&key), &value);
+        if (error != 0) {
+            return error;
+        }
+        machine->store.ops->batch_delete(machine->batch, store_key_view(&key));
+        txn_chunk_key(to, entry->id, chunk->index, &key);
+        kv__txn_row_put(machine, store_key_view(&key), value);
+        chunk->unwritten = value;
+        chunk->sweep = machine->txns.sweep_count;
+    }
+    txn_table_move(&machine->txns, machine->shard_count, entry, to);
+    return 0;
+}
+
 uint64_t kv_machine_promised_bytes(struct kv_machine *machine)
 {
     return atomic_load_explicit(&machine->promised_bytes, memory_order_relaxed);

@@ -123,7 +123,6 @@ static unsigned sides_of_steps(const struct txn_step *steps, uint32_t count,
     return sides;
 }
 
-/* Not for an entry with chunks. */
 static unsigned sides_of(const struct txn_entry *entry, struct key_interval keys)
 {
     if (entry->role == TXN_ROLE_PREPARED) {
@@ -136,6 +135,14 @@ static unsigned sides_of(const struct txn_entry *entry, struct key_interval keys
 
 /* ---- transfers ---- */
 
+static bool is_on_both_sides(const struct kv_machine *machine, const struct txn_entry *prepared,
+                             struct key_interval keys)
+{
+    const struct txn_entry *held =
+        kv_reservation_find(machine, prepared->shard, prepared->reservation);
+    return (sides_of(prepared, keys) | (held != NULL ? sides_of(held, keys) : 0U)) == BOTH_SIDES;
+}
+
 static bool can_follow(const struct kv_machine *machine, const struct txn_entry *entry,
                        const struct key_transfer *transfer)
 {
@@ -143,12 +150,8 @@ static bool can_follow(const struct kv_machine *machine, const struct txn_entry 
         txn_table_find(&machine->txns, transfer->to, entry->role, entry->id) != NULL) {
         return false;
     }
-    if (entry->role != TXN_ROLE_PREPARED) {
-        return true; /* a reservation on both sides ends */
-    }
-    const struct txn_entry *held = kv_reservation_find(machine, entry->shard, entry->reservation);
-    return (sides_of(entry, transfer->keys) |
-            (held != NULL ? sides_of(held, transfer->keys) : 0U)) != BOTH_SIDES;
+    /* A reservation on both sides ends. */
+    return entry->role != TXN_ROLE_PREPARED || !is_on_both_sides(machine, entry, transfer->keys);
 }
 
 static void await_map(struct kv_machine *machine, const struct shard_map *next)
@@ -199,6 +202,20 @@ uint64_t kv_txns_newest_blocker_ms(const struct kv_machine *machine,
     return newest_ms;
 }
 
+static void discard(struct kv_machine *machine, struct txn_entry *entry)
+{
+    if (entry->role == TXN_ROLE_PREPARED) {
+        log_event(LOG_WARN, "txn.discarded",
+                  "shard=%" PRIu32 " txn=%016" PRIx64 "%016" PRIx64 " steps=%" PRIu32, entry->shard,
+                  entry->id.part[0], entry->id.part[1], entry->step_count);
+    }
+    if (entry->chunks != NULL) {
+        kv__chunks_cancel(machine, entry);
+    } else {
+        kv__txn_entry_remove(machine, entry);
+    }
+}
+
 void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer *transfer)
 {
     for (size_t i = 0; i < ROLE_COUNT; i++) {
@@ -206,21 +223,28 @@ void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer
         while (rest != NULL) {
             struct txn_entry *entry = rest;
             rest = entry->next;
-            if (can_follow(machine, entry, transfer)) {
-                continue;
-            }
-            if (entry->role == TXN_ROLE_PREPARED) {
-                log_event(LOG_WARN, "txn.discarded",
-                          "shard=%" PRIu32 " txn=%016" PRIx64 "%016" PRIx64 " steps=%" PRIu32,
-                          entry->shard, entry->id.part[0], entry->id.part[1], entry->step_count);
-            }
-            if (entry->chunks != NULL) {
-                kv__chunks_cancel(machine, entry);
-            } else {
-                kv__txn_entry_remove(machine, entry);
+            if (!can_follow(machine, entry, transfer)) {
+                discard(machine, entry);
             }
         }
     }
+}
+
+/* The receiver is new, so only prepared entries can block. */
+int kv_txns_prepare_repair(struct kv_machine *machine, const struct key_transfer *transfer)
+{
+    int error = 0;
+    struct txn_entry *rest = txn_table_first(&machine->txns, transfer->from, TXN_ROLE_PREPARED);
+    while (rest != NULL && error == 0) {
+        struct txn_entry *entry = rest;
+        rest = entry->next;
+        if (is_on_both_sides(machine, entry, transfer->keys)) {
+            discard(machine, entry);
+        } else if (entry->chunks != NULL && sides_of(entry, transfer->keys) == INSIDE) {
+            error = kv__chunks_move(machine, entry, transfer->to);
+        }
+    }
+    return error;
 }
 
 static void move_entry(struct kv_machine *machine, struct txn_entry *entry, uint32_t to)

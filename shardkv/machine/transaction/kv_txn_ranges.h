@@ -18,6 +18,12 @@ uint64_t kv_txns_newest_blocker_ms(const struct kv_machine *machine,
 /* Removes those entries from a suspect shard, which cannot finish them. The log that the recovery
  * discarded had finished them before this transfer. */
 void kv_txns_drop_blockers(struct kv_machine *machine, const struct key_transfer *transfer);
+/* Before the transfer of a repair, which cannot wait. Moves the large transactions within its keys,
+ * and discards the prepared transactions on both sides. Returns the store's error. */
+int kv_txns_prepare_repair(struct kv_machine *machine, const struct key_transfer *transfer);
+/* kv_txn_chunk.c. Rewrites all of the entry's chunks in one batch. Returns the store's error. */
+struct txn_entry;
+int kv__chunks_move(struct kv_machine *machine, struct txn_entry *entry, uint32_t to);
 /* Moves the entries and the epoch. machine->shard_count must include the receiver. */
 void kv_txns_transfer(struct kv_machine *machine, const struct key_transfer *transfer,
                       const struct shard_map *next);

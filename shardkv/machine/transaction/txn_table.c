@@ -550,7 +550,6 @@ static void unlink_entry(struct txn_table *table, struct txn_entry *entry)
 void txn_table_move(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry,
                     uint32_t shard)
 {
-    ASSERT(entry->chunks == NULL);
     unlink_entry(table, entry);
     entry->shard = shard;
     link_entry(table, shard_count, entry);

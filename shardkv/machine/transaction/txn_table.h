@@ -127,7 +127,7 @@ struct txn_entry *txn_table_find(const struct txn_table *table, uint32_t shard, 
 /* The head of a shard's list, or NULL. */
 struct txn_entry *txn_table_first(const struct txn_table *table, uint32_t shard,
                                   enum txn_role role);
-/* Moves an entry without chunks to another shard, whatever that shard's limits. */
+/* Moves an entry to another shard, whatever that shard's limits. */
 void txn_table_move(struct txn_table *table, uint32_t shard_count, struct txn_entry *entry,
                     uint32_t shard);
 void txn_table_remove(struct txn_table *table, struct txn_entry *entry);

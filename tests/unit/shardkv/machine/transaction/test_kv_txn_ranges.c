@@ -316,7 +316,35 @@ static void test_repair_does_not_wait_for_a_lost_coordinator(void **state)
     block_a_repair();
     single.log.time_ms += UINT64_C(3) * TXN_LEASE_MS_MAX;
     assert_int_equal(renumber(), 0);
+    static struct kv_due_txns due;
+    assert_true(kv_machine_txns_due(single.replica.machine, single.log.time_ms, &due));
+    assert_int_equal(due.txns[0].shard, UPPER);
+    kv_due_txns_clear(&due);
+    assert_int_equal(verb(TXN_CANCEL, 1, "o1").error, 0); /* the coordinator has restarted empty */
+    restart();
     EXPECT(txn(STEPS({.kind = TXN_IF_PRESENT, .key = KEY("o1")})), ERR_VERSION_MISMATCH);
+    assert_int_equal(kv_machine_promised_bytes(single.replica.machine), 0);
+}
+
+static void test_repair_keeps_a_large_transaction_whose_coordinator_is_slow(void **state)
+{
+    (void)state;
+    block_a_repair();
+    struct txn_part chunk = {
+        .verb = TXN_PREPARE, .large = true, .id = {{1}}, .home = KEY("h"), .chunk = 1};
+    EXPECT(with_steps(chunk, STEPS(PUT("o2"))), 0);
+    single.log.time_ms += UINT64_C(3) * TXN_LEASE_MS_MAX;
+    assert_int_equal(renumber(), 0);
+    EXPECT(txn(STEPS(PUT("o1"))), ERR_BUSY);
+    chunk.chunk++;
+    EXPECT(with_steps(chunk, STEPS(PUT("o3"))), 0);
+    const struct txn_part finish = {.verb = TXN_FINISH, .large = true, .id = {{1}}};
+    const char *const keys[] = {"o1", "o2", "o3"};
+    for (size_t i = 0; i < 3; i++) {
+        EXPECT(part_op(KEY("o1"), finish), 0);
+        restart();
+        EXPECT(txn(STEPS({.kind = TXN_IF_PRESENT, .key = KEY(keys[i])})), 0);
+    }
 }
 
 static void test_abort_is_final_with_any_epoch_that_was_known_before(void **state)
@@ -483,6 +511,7 @@ int main(void)
         TEST(test_large_transaction_delays_a_split_for_a_limited_time),
         TEST(test_repair_of_a_served_copy_waits_for_a_large_transaction),
         TEST(test_repair_does_not_wait_for_a_lost_coordinator),
+        TEST(test_repair_keeps_a_large_transaction_whose_coordinator_is_slow),
         TEST(test_abort_is_final_with_any_epoch_that_was_known_before),
         TEST(test_reservation_protects_all_its_keys_or_ends),
         TEST(test_every_step_respects_the_fence_and_the_prefix),
