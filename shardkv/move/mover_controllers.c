@@ -47,6 +47,19 @@ static bool shares_origin(const struct mover *mover, const struct config_group *
            ((group->foundation ^ mover->foundation) & INSTANCE_ID_LINEAGE_MASK) == 0;
 }
 
+/* The membership names only the last ancestor, which the controllers may never have seen. The
+ * applied config names an earlier one. An instance that was recovered from another disk is in neither. */
+bool mover__descends_from(const struct mover *mover, const struct config_group *group)
+{
+    const struct config_group *applied =
+        mover->table != NULL && mover->table->config != NULL
+            ? config_find_group(config_share_get(mover->table->config), group->id)
+            : NULL;
+    return group->foundation == mover->members.former ||
+           (applied != NULL && applied->foundation == group->foundation &&
+            shares_origin(mover, group));
+}
+
 static bool is_listed(const struct mover *mover)
 {
     const struct config_group *group =
@@ -63,7 +76,7 @@ static const struct config_group *find_namesake(const struct mover *mover,
     const struct config_group *group = config_find_group(config, mover->options.group_id);
     bool other =
         group != NULL && group->foundation != 0 && mover->foundation != 0 &&
-        group->foundation != mover->foundation && group->foundation != mover->members.former &&
+        group->foundation != mover->foundation && !mover__descends_from(mover, group) &&
         !(config->number < mover->latest && shares_origin(mover, group) && is_listed(mover));
     return other ? group : NULL;
 }
@@ -327,8 +340,11 @@ void mover_attention(const struct mover *mover, char *out, size_t size)
     if (namesake != NULL) {
         (void)snprintf(out, size,
                        "the controllers list group %" PRIu64 " as another group, with instance "
-                       "ID %016" PRIx64 "; this one is %016" PRIx64 ": use a new group id",
-                       mover->options.group_id, namesake->foundation, mover->foundation);
+                       "ID %016" PRIx64 "; this one is %016" PRIx64 ": %s",
+                       mover->options.group_id, namesake->foundation, mover->foundation,
+                       shares_origin(mover, namesake)
+                           ? "if the other is lost, see shardctl config rebuild --force --dry-run"
+                           : "use a new group id");
     } else if (mover->lacks_configs && mover->refused_number > table->config_number) {
         (void)snprintf(out, size,
                        "the group has reverted to config %" PRIu64

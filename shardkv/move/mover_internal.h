@@ -283,6 +283,8 @@ bool mover__suspects_revert(struct mover *mover, struct task *task, const struct
 bool mover__follows(struct mover *mover, struct config *config);
 /* The newest config comes from other controllers than the group's own. */
 bool mover__is_of_others(const struct mover *mover);
+/* This group was recovered from the listed instance, once or repeatedly. */
+bool mover__descends_from(const struct mover *mover, const struct config_group *group);
 /* `config` lists another group under this one's id. */
 bool mover__has_namesake(const struct mover *mover, const struct config *config);
 /* The newest config gives back a shard that is frozen here, and that nobody can have yet. */

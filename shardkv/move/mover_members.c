@@ -67,7 +67,7 @@ static bool find_news(const struct mover *mover, struct config_group *out)
     }
     if (listed != NULL && mover->foundation != 0 && listed->foundation != mover->foundation) {
         /* Else another group is meant, and nothing of ours is news. */
-        return listed->foundation == 0 || listed->foundation == mover->members.former;
+        return listed->foundation == 0 || mover__descends_from(mover, listed);
     }
     if (listed != NULL && mover->level >= NODE_LEVEL_V0_2 &&
         listed->level < CONFIG_GROUP_LEVEL_JOBS) {
@@ -100,7 +100,11 @@ void mover__run_members(struct mover *mover, struct task *task)
     }
     struct mover_action *action = mover__action_add(mover, task, MOVER_UPDATE_MEMBERS);
     action->members = mem_dup(&members, sizeof(members));
-    action->former = mover->members.former;
+    const struct config_group *listed =
+        config_find_group(config_share_get(mover->newest), members.id);
+    bool replaces = listed != NULL && listed->foundation != mover->foundation &&
+                    mover__descends_from(mover, listed);
+    action->former = replaces ? listed->foundation : mover->members.former;
     task->number = members.members_index;
 }
 

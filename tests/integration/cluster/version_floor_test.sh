@@ -194,4 +194,6 @@ for _ in 1 2; do expect 0 "Done." "$bin/shardkv" recover --data "$work/g1" --con
 replica 1
 write 1
 expect_new_history "after two recoveries"
+replica 2
+join 2 # moves shards, so group 1 must follow the configs
 exit $((failures > 0))

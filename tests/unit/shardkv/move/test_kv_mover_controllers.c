@@ -234,6 +234,33 @@ static void test_group_made_of_the_last_disk_takes_the_place_of_the_listed_one(v
     config_free(config);
 }
 
+static void test_group_recovered_twice_replaces_only_its_ancestor(void **state)
+{
+    struct fixture *fixture = *state;
+    const uint64_t first = 0x1000000f1;
+    const uint64_t from_another_disk = 0x3000000f1;
+    struct raft_membership members = {
+        .position = {7, 1}, .foundation = 0xf1, .former = 0x2000000f1, .count = 1};
+    members.members[0] = (struct raft_member){.id = 1, .role = RAFT_VOTER, .address = "g1-1:1"};
+    fixture->own->groups[0].foundation = first;
+    mover_set_members(fixture->mover, &members);
+    newest(fixture, fixture->own);
+    assert_true(next(fixture, MOVER_UPDATE_MEMBERS));
+    assert_int_equal(fixture->action.former, first);
+    attention(fixture, NULL);
+
+    struct config *config = config_clone(fixture->own);
+    config->groups[0].foundation = from_another_disk;
+    mover_set_leader(fixture->mover, false); /* abandons the unanswered calls */
+    mover_set_leader(fixture->mover, true);
+    assert_false(takes(fixture, config, NULL));
+    attention(fixture, "another group & config rebuild");
+    mover_set_leader(fixture->mover, false);
+    mover_set_leader(fixture->mover, true);
+    assert_false(next(fixture, MOVER_UPDATE_MEMBERS));
+    config_free(config);
+}
+
 static void test_foundation_is_told_until_the_config_has_it(void **state)
 {
     struct fixture *fixture = *state;
@@ -292,6 +319,7 @@ int main(void)
         CONTROLLERS_TEST(test_controllers_founded_anew_are_told_to_people),
         CONTROLLERS_TEST(test_shards_of_another_group_under_our_id_are_not_ours),
         CONTROLLERS_TEST(test_group_made_of_the_last_disk_takes_the_place_of_the_listed_one),
+        CONTROLLERS_TEST(test_group_recovered_twice_replaces_only_its_ancestor),
         CONTROLLERS_TEST(test_foundation_is_told_until_the_config_has_it),
         CONTROLLERS_TEST(test_deletes_take_numbers_once_all_members_can_read_of_them),
     };
