@@ -7,8 +7,9 @@
 
 #include <inttypes.h>
 
-#define STATUS_NS (2 * NS_PER_S)
-#define LEADER_NS (120 * NS_PER_S)
+#define STATUS_NS      (2 * NS_PER_S)
+#define SLOW_STATUS_NS (30 * NS_PER_S)
+#define LEADER_NS      (120 * NS_PER_S)
 
 static void free_status(struct msg_status_response *status)
 {
@@ -20,7 +21,7 @@ static void free_status(struct msg_status_response *status)
 
 /* gives; NULL unless that very replica answers. */
 static struct msg_status_response *fetch_status(const struct survey *survey, const char *address,
-                                                struct replica_name name)
+                                                struct replica_name name, uint64_t timeout_ns)
 {
     struct msg_status_response *status = mem_calloc(1, sizeof(*status));
     struct rpc_channel *channel = NULL;
@@ -32,7 +33,7 @@ static struct msg_status_response *fetch_status(const struct survey *survey, con
     int error = rpc_channel_create(survey->rpc, address, &channel);
     if (error == 0) {
         error = rpc_call_wait(channel, METHOD_ADMIN_STATUS, &request,
-                              clock_now_ns(clock_system()) + STATUS_NS, &reply, NULL, 0);
+                              clock_now_ns(clock_system()) + timeout_ns, &reply, NULL, 0);
         rpc_channel_destroy(channel);
     }
     error = error != 0 ? error : msg_status_response_decode(buf_view(&reply), status);
@@ -51,7 +52,8 @@ struct msg_status_response *survey_ask_leader(const struct survey *survey,
 {
     for (uint32_t i = 0; i < group->replica_count; i++) {
         const struct replica_name name = {.group_id = group->id, .id = group->replicas[i].id};
-        struct msg_status_response *status = fetch_status(survey, group->replicas[i].address, name);
+        struct msg_status_response *status =
+            fetch_status(survey, group->replicas[i].address, name, STATUS_NS);
         if (status != NULL && strcmp(status->role, "leader") == 0) {
             return status;
         }
@@ -67,14 +69,14 @@ static bool leads(const struct survey_replica *replica)
 
 /* Returns the leader, or else the replica that knows most; NULL: none answers. */
 static const struct survey_replica *refresh(const struct survey *survey,
-                                            const struct survey_group *group)
+                                            const struct survey_group *group, uint64_t timeout_ns)
 {
     const struct survey_replica *best = NULL;
     for (size_t i = 0; i < group->replica_count; i++) {
         struct survey_replica *replica = &group->replicas[i];
         free_status(replica->status);
         replica->status = replica->aside == NULL || replica == group->best
-                              ? fetch_status(survey, replica->address, replica->name)
+                              ? fetch_status(survey, replica->address, replica->name, timeout_ns)
                               : NULL;
         if (replica->status != NULL &&
             !recovery__has_id(survey->superseded, replica->status->foundation) &&
@@ -92,7 +94,7 @@ const struct survey_replica *survey_await_leader(const struct survey *survey,
     uint64_t deadline_ns = clock_now_ns(clock_system()) + LEADER_NS;
     uint64_t goal = 0;
     while (clock_now_ns(clock_system()) < deadline_ns) {
-        const struct survey_replica *leader = refresh(survey, group);
+        const struct survey_replica *leader = refresh(survey, group, STATUS_NS);
         if (leader != NULL && leads(leader)) {
             goal = goal != 0 ? goal : leader->status->log_last;
             if (leader->status->applied >= goal) {
@@ -136,10 +138,14 @@ bool survey_was_recovered(const struct survey *survey, const struct survey_repli
 
 /* ---- running replicas ---- */
 
-static void count_running(struct survey_group *group)
+static void count_running(const struct survey *survey, struct survey_group *group,
+                          uint64_t timeout_ns)
 {
-    const struct msg_status_response *best = group->best->status;
-    for (uint32_t i = 0; i < best->member_count; i++) {
+    group->best = refresh(survey, group, timeout_ns);
+    group->voter_count = 0;
+    group->surviving_count = 0;
+    const struct msg_status_response *best = group->best != NULL ? group->best->status : NULL;
+    for (uint32_t i = 0; best != NULL && i < best->member_count; i++) {
         const struct survey_replica *replica = find(group, best->members[i].id);
         bool is_intact = replica != NULL && replica->status != NULL &&
                          replica->status->foundation == best->foundation &&
@@ -155,7 +161,7 @@ static bool check_gone(const struct survey *survey, const struct survey_group *g
 {
     struct msg_status_response *status =
         find(group, id) == NULL
-            ? fetch_status(survey, address, (struct replica_name){group->id, id})
+            ? fetch_status(survey, address, (struct replica_name){group->id, id}, STATUS_NS)
             : NULL;
     if (status == NULL) {
         return true;
@@ -337,9 +343,9 @@ bool survey_groups(struct survey *survey)
     }
     for (size_t i = 0; i < survey->groups.count; i++) {
         struct survey_group *group = &survey->groups.items[i];
-        group->best = refresh(survey, group);
-        if (group->best != NULL) {
-            count_running(group);
+        count_running(survey, group, STATUS_NS);
+        if (!survey_has_majority(group)) { /* a group that is only slow must not be restarted */
+            count_running(survey, group, SLOW_STATUS_NS);
         }
         if (!survey_has_majority(group) &&
             (!check_others_gone(survey, group) || !inspect_logs(survey, group))) {

@@ -144,7 +144,7 @@ nodes_tests(full test_fencing.py Fencing FencesDespiteRateLimit)
 nodes_tests(full test_lifecycle.py Lifecycle ReplicationFactorAndZones ManyShards ClientOutlivesItsAddresses)
 nodes_tests(full test_recovery.py Recovery OneSurvivor Refusals SeveralSurvivors BestLogAndInterruption StaleController
     AllControllersLost RecoveryWithOwnCa LostShardsNeedConsent RunningMajorityReturns StaleSource StaleSourceWithoutControllers
-    SurvivorWithNewAddress RecoveryKeepsRanges)
+    SurvivorWithNewAddress RecoveryKeepsRanges DryRunSparesSlowMajority)
 nodes_tests(full test_stale_survivor.py StaleSurvivor InterruptedWithPendingReturn MissedIncomingShard LostGroupIsStillListed
     MissedSplitsAndMerges)
 nodes_tests(full test_fitness.py Fitness TwoNodesAreDegraded FrozenNodeLosesItsLeaders SlowNodeIsNotUnreachable)

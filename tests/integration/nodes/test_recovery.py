@@ -1,6 +1,7 @@
 """`shardkv node recover`: a cluster of nodes after a lost majority."""
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import os
@@ -156,6 +157,21 @@ class Recovery(NodesTest):
                 cluster.ctl("put", "key", "value")
                 self.assertIn("has changed", process.communicate("recover\n", timeout=300)[1])
             self.assertEqual(instances(cluster), before)
+
+    def test_DryRunSparesSlowMajority(self):
+        with self.cluster() as cluster:
+            cluster.create(3, "--shards=4")
+            before = [cluster[number].replicas() for number in (1, 2, 3)]
+            for replicas in before:
+                os.kill(replicas[1], signal.SIGSTOP)
+            with subprocess.Popen(command(cluster[1], "--dry-run"), stdout=subprocess.PIPE, text=True,
+                                  env=cluster.environment) as process:
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    process.wait(12)  # the first status request to each replica times out
+                for replicas in before:
+                    os.kill(replicas[1], signal.SIGCONT)
+                self.assertIn("nothing to recover", process.communicate(timeout=300)[0])
+            self.assertEqual([cluster[number].replicas() for number in (1, 2, 3)], before)
 
     def test_SeveralSurvivors(self):
         with self.cluster() as cluster:
