@@ -88,6 +88,9 @@ set_tests_properties(rolling.StopsAtTheFirstTrouble rolling.ForwardAndBack rolli
 skv_test(mixed.ClientsDuringUpgrade full TIMEOUT 600 PROPERTIES FIXTURES_REQUIRED v0_3
     COMMAND ${PYTHON3} ${here}/../integration/mixed/main.py --build ${build} --old ${v0_3} --seed 1
         --faults kill,migration --workloads interactive,locks,token-rotations)
+skv_test(mixed.NodeUpgrade full TIMEOUT 1500 PROPERTIES RUN_SERIAL TRUE FIXTURES_REQUIRED v0_3
+    COMMAND ${PYTHON3} ${here}/../integration/mixed/main.py --build ${build} --old ${v0_3} --seed 1 --nodes --ordered
+        --faults gateway-kill,kill,migration,rest)
 skv_test(mixed.OrderedAfterUpgrade full TIMEOUT 1500 PROPERTIES RUN_SERIAL TRUE FIXTURES_REQUIRED v0_3
     COMMAND ${PYTHON3} ${here}/../integration/mixed/main.py --build ${build} --old ${v0_3} --quick --ordered)
 skv_test(ordered.released_restore full ENV SHARDKV_OLD_BIN_DIR=${v0_3}/bin SHARDKV_BIN_DIR=${bin} SHARDKV_LIBRARY=${build}/lib/libshardkv.so

@@ -297,6 +297,12 @@ class Cluster:
                 stack.callback(path.unlink)
             yield
 
+    def process_ids(self) -> dict[str, int]:
+        """Of the running servers, gateways and workers, by name."""
+        processes = {server.log.stem: server.process for server in [*self.servers(), *self.gateways]}
+        processes |= {f"worker{number}": worker for number, worker in enumerate(self._workers)}
+        return {name: process.pid for name, process in processes.items() if process is not None}
+
     def check_processes(self) -> None:
         with self._lock:
             for server in [*self.servers(), *self.gateways]:

@@ -150,14 +150,6 @@ class Faults:
             self.cluster.start(server)
             self.cluster.await_healthy(server)
 
-    def finalize_upgrade(self) -> None:
-        with self.injecting("upgrade", "finish"):
-            self.round.finishing_since = now()
-            self.cluster.ctl.until_done("upgrade", "finish")
-            self.round.on_finalized(self.round)
-        self.round.upgraded_since = now()
-        self.round.start_gateways()
-
     def rolling_restart(self, rng: random.Random) -> None:
         with self.victim(rng) as (group, _), self.injecting("rolling-restart", f"group {group.name}"):
             self.restart(group)

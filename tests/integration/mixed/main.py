@@ -37,8 +37,8 @@
 #   tenant-jobs         a MapReduce job can read neither forbidden rows nor the worker's key
 #   quotas              rate limits hold; a full storage quota refuses writes until rows are deleted
 #
-# With --old, one group also rolls back once, except in the quick run. Guarantees that the old release lacks are checked
-# from the upgrade stage that provides them. Cluster snapshots and transactions with TTLs are checked once all servers are
+# With --old, one group, or all nodes, also roll back once, except in the quick run. Guarantees that the old release lacks are
+# checked from the upgrade stage that provides them. Cluster snapshots and transactions with TTLs are checked once all servers are
 # replaced. TTL accuracy and watch history across migrations are checked after shardctl upgrade finish.
 #
 # With --ordered, most keys are in ordered prefixes, and the bank has accounts of both kinds. The ranges workload splits,
@@ -69,6 +69,7 @@ sys.path.append(str(Path(__file__).resolve().parents[3] / "client" / "python"))
 sys.path.insert(1, str(Path(__file__).resolve().parent / "workloads"))
 sys.path.insert(2, str(Path(__file__).resolve().parent / "workloads/gateway"))
 sys.path.insert(3, str(Path(__file__).resolve().parent / "workloads/etcd"))
+sys.path.insert(4, str(Path(__file__).resolve().parent / "checks"))
 
 import faults  # noqa: E402
 import half_broken  # noqa: E402
@@ -78,6 +79,7 @@ import node_faults  # noqa: E402
 import quick  # noqa: E402
 import quick_nodes  # noqa: E402
 import ranges  # noqa: E402
+import resource_growth  # noqa: E402
 import scenarios  # noqa: E402
 from api_calls import ApiCalls  # noqa: E402
 from api_streams import ApiStreams  # noqa: E402
@@ -177,6 +179,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--skip", default="", help="comma-separated workloads and faults to leave out")
     add("--old", type=Path, metavar="DIR", help="start each round on the servers in DIR/bin, and upgrade under load")
     add("--require-overlap", action="store_true", help="fail if a pair never overlapped; implied by 30 minutes or more")
+    add("--check-growth", action="store_true", help="fail if memory, threads or open files grow; needs a round of over an hour")
     add("--keep-going", action="store_true", help="after a failure, let the other workloads finish the round")
     add("--dir", type=Path, help="where to create the data directory, which is kept after a failure (TMPDIR)")
     arguments = parser.parse_args()
@@ -190,9 +193,9 @@ def parse_arguments() -> argparse.Namespace:
                 parser.error(f"unknown name '{name}'; choose from {', '.join(known)}")
         return given
 
-    if arguments.nodes and arguments.old:
-        parser.error("--nodes cannot be combined with --old")
-    known = arguments.known_faults = node_faults.NAMES if arguments.nodes else FAULTS
+    if arguments.nodes and arguments.old and (arguments.quick or arguments.faults is None or "revert-to-alone" in arguments.faults):
+        parser.error("--nodes with --old needs --faults, without revert-to-alone, and cannot be --quick")
+    known = node_faults.NAMES if arguments.nodes else FAULTS
     skipped = names(arguments.skip, [*WORKLOADS, *known])
     skipped += [] if arguments.ordered else [Ranges.name, Series.name, OrderedDeletes.name]
     arguments.workloads = [name for name in names(arguments.workloads, list(WORKLOADS)) if name not in skipped]
@@ -275,18 +278,21 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
     round_.note("the workloads start", show=True)
     threads = [start_thread(round_, workload.name, loop, workload, thread)
                for workload in running for thread in range(workload.threads)]
-    if arguments.quick and arguments.nodes:
-        round_.resting.set()  # otherwise the workloads saturate sanitized servers, and every phase takes minutes
-        machines.settle()
-        quick_nodes.QuickNodeSchedule(round_, running, machines).run()
-    elif arguments.quick:
-        quick.QuickManualSchedule(round_, running).run()
-    elif arguments.nodes:
-        machines.run(arguments.faults, seconds)
-    else:
-        Schedule(round_, [name for name in arguments.faults if name != scenarios.YOUNG_BACKUP]).run(seconds)
+    with resource_growth.sampling(cluster.process_ids, round_.directory / "resources.tsv") as samples:
+        if arguments.quick and arguments.nodes:
+            round_.resting.set()  # otherwise the workloads saturate sanitized servers, and every phase takes minutes
+            machines.settle()
+            quick_nodes.QuickNodeSchedule(round_, running, machines).run()
+        elif arguments.quick:
+            quick.QuickManualSchedule(round_, running).run()
+        elif arguments.nodes:
+            machines.run(arguments.faults, seconds)
+        else:
+            Schedule(round_, [name for name in arguments.faults if name != scenarios.YOUNG_BACKUP]).run(seconds)
 
     round_.note("the faults are over", show=True)
+    usage, growth = resource_growth.evaluate(samples)
+    round_.note(f"resources in the last three quarters:\n{usage}", show=arguments.check_growth)
     round_.ending.set()
     deadline = now() + 2 * PATIENCE_S
     for thread in threads:
@@ -309,6 +315,7 @@ def play(round_: Round, arguments: argparse.Namespace, seconds: float, cleanup: 
         machines.settle()
         cluster.shut_down()
         round_.note("all processes have shut down", show=True)
+    expect(not (arguments.check_growth and growth), "; ".join(growth))
 
 
 def check_final_state(round_: Round) -> None:
@@ -363,12 +370,14 @@ def replay_command(arguments: argparse.Namespace, seed: int, seconds: float) -> 
     command = [sys.argv[0], f"--build={arguments.build}", f"--seed={seed}", *(["--nodes"] if arguments.nodes else [])]
     command += ["--ordered"] if arguments.ordered else []
     command += [f"--old={arguments.old}"] if arguments.old else []
+    command += ["--check-growth"] if arguments.check_growth else []
     if arguments.quick:
         return shlex.join([*command, "--quick", "--workloads=" + ",".join(arguments.workloads)])
     command.append(f"--minutes={seconds / 60:.3g}")
     if seconds > 15 * 60:
         command.append(f"--round-minutes={arguments.round_minutes:g}")
-    if skipped := [name for name in [*WORKLOADS, *arguments.known_faults] if name not in arguments.workloads + arguments.faults]:
+    command.append("--faults=" + ",".join(arguments.faults))
+    if skipped := [name for name in WORKLOADS if name not in arguments.workloads]:
         command.append("--skip=" + ",".join(skipped))
     return shlex.join(command)
 

@@ -50,7 +50,7 @@ class Machine(nodes.Machine):
         self.host = cluster.network.ip(host)
         self.address = f"{self.host}:7400"
         self.metrics = f"{self.host}:9400"
-        self.bin_dir = cluster.bin_dir
+        self.bin_dir = cluster.server_bin_dir
         self.data = cluster.directory / f"node{number}"
         self.log = self.data.with_suffix(".log")
         self.log_offset = 0
@@ -116,6 +116,10 @@ class NodeCluster(Cluster):
     def metrics_addresses(self) -> list[str]:
         return [machine.metrics for machine in self.servers()]
 
+    def process_ids(self) -> dict[str, int]:
+        return super().process_ids() | {f"{machine.data.name} group {group}": pid
+                                        for machine in self.servers() for group, pid in machine.replicas().items()}
+
     # ---- identities
 
     def _tls_files(self, name: str) -> list[str]:
@@ -158,7 +162,7 @@ class NodeCluster(Cluster):
         return stalls | faults | {"LD_PRELOAD": f"{faults['LD_PRELOAD']} {stalls.get('LD_PRELOAD', '')}"}
 
     def command(self, machine: Machine) -> list[str]:
-        return [*self.network.command_prefix(machine.namespace), str(self.bin_dir / "shardkv"), "node",
+        return [*self.network.command_prefix(machine.namespace), str(machine.bin_dir / "shardkv"), "node",
                 f"--data={machine.data}", f"--listen={machine.host}", f"--metrics={machine.metrics}", "--cpu-priority=0",
                 "--memory=1GiB", f"--server-config={self.directory / 'server.conf'}",
                 f"--controller-config={self.directory / 'controller.conf'}", *machine.flags]

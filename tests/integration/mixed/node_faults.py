@@ -20,6 +20,9 @@
 #   greedy-client       optional: one user floods with uploads, reads no replies and must not see others' scripts, another
 #                       sends costly batches, and callers without credentials flood the ports, during a drain
 #   lost-machines       optional: two of three machines are given up, and return
+#   kill, migration, rest
+#                       optional, for --check-growth: the last machine loses power, a shard moves, or nothing happens for a
+#                       while; the other machines' processes keep running
 #   repair-failover     the controller leader's machine is destroyed; the controllers fail over in each step of two
 #                       repairs
 #   isolate             a machine is partitioned until its replicas are replaced; it must then delete them and receive new
@@ -36,6 +39,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import random
 import shutil
@@ -50,11 +54,12 @@ import half_broken
 import health_promise
 import journal_faults
 import lost_majority
+import node_upgrade
 import scheduled_backups
 import support_bundle
 from bulk import Bulk
 from cluster import CONTROLLERS, PATIENCE_S, Violation, expect
-from node_cluster import MACHINES_MAX, MACHINES_MIN, Machine, NodeCluster
+from node_cluster import MACHINES_MAX, MACHINES_MIN, SHARDS, Machine, NodeCluster
 from repair_failover import RepairFailover
 from workload import SLOW_STEP_S, Round, now
 
@@ -62,7 +67,8 @@ from workload import SLOW_STEP_S, Round, now
 NAMES = ["revert-to-alone", "clone", "revert", "journal-faults", *half_broken.NAMES, "add-machine", "gateway-kill", "replication-factor",
          "repair-failover", "scheduled-backups", "isolate", "drain", "swap-addresses", "destroy", "remove-machine", "rotate-ca"]
 SEED_ROWS = 5000
-OPTIONAL = [*lost_majority.NAMES, "greedy-client"]  # only if --faults names them
+REST_S = 40
+OPTIONAL = [*lost_majority.NAMES, "greedy-client", "kill", "migration", "rest"]  # only if --faults names them
 T = TypeVar("T")
 
 
@@ -87,6 +93,8 @@ class NodeFaults:
     def run(self, names: list[str], seconds: float) -> None:
         deadline, rng = now() + seconds, self.round.random("schedule")
         self.settle()
+        if now() < self.round.upgraded_since:
+            node_upgrade.run(self, rng)
         pending = [name for name in NAMES + OPTIONAL if name in names]
         with health_promise.checked(self.round):
             while not self.round.aborted.wait(rng.uniform(0.3, 1.5)) and (pending or now() < deadline):
@@ -94,7 +102,7 @@ class NodeFaults:
                     self.inject(pending.pop(0) if pending else rng.choice(names), random.Random(rng.random()))
 
     def inject(self, name: str, rng: random.Random) -> None:
-        with self.round.disturbance():
+        with contextlib.nullcontext() if name == "rest" else self.round.disturbance():
             if name in half_broken.NAMES:
                 half_broken.run(self, rng, name)
             elif name in lost_majority.NAMES:
@@ -214,6 +222,24 @@ class NodeFaults:
                 self.expect_job(before, report, kind="create")
 
     # ---- faults
+
+    def kill(self, rng: random.Random) -> None:
+        machine = self.cluster.machines[-1]
+        with self.round.injecting("kill", str(machine)):
+            self.cluster.kill(machine)
+            time.sleep(rng.uniform(1, 8))
+            self.cluster.start(machine)
+            self.ctl.until_done("node", "wait", f"--wait-timeout={PATIENCE_S}s")
+            self.settle()
+
+    def migration(self, rng: random.Random) -> None:
+        groups = sorted(data_groups(self.cluster.report()))
+        self.round.migrate(rng.randrange(SHARDS), *rng.sample(groups, len(groups)))
+
+    def rest(self, _rng: random.Random) -> None:
+        """Lets long backups finish, and the workloads apply their fault-free bounds."""
+        with self.round.injecting("rest", f"{REST_S} s"):
+            self.round.aborted.wait(REST_S)
 
     def add_machine(self, rng: random.Random) -> None:
         if len(self.cluster.machines) == MACHINES_MAX:

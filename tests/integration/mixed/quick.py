@@ -107,15 +107,6 @@ class QuickSchedule:
         goals = {workload.name: steps_of(workload) + count for workload in self.workloads}
         self.await_workloads("makes no progress", WRITERS, lambda workload: steps_of(workload) >= goals[workload.name])
 
-    def migrate(self, shard: int, *groups: int) -> None:
-        """Moves the shard to the first of the groups that does not own it."""
-        source = self.cluster.owners()[shard]
-        target = next(group for group in groups if group != source)
-        with self.round.injecting("migration", f"shard {shard} from group {source} to {target}"):
-            self.cluster.ctl.until_done("move", shard, target, done_if="already")
-            self.cluster.await_migrations()
-        expect(self.cluster.owners()[shard] == target, f"shard {shard} has not moved to group {target}")
-
 
 class QuickManualSchedule(QuickSchedule):
     def __init__(self, round_: Round, workloads: list[Workload]) -> None:
@@ -128,12 +119,12 @@ class QuickManualSchedule(QuickSchedule):
             self.upgrade(first, second)
         with self.leader_killed(first):
             self.await_steps()
-        self.migrate(0, first.id, second.id)
+        self.round.migrate(0, first.id, second.id)
         self.round.kill_gateway(down_s=0.2)
         with self.leader_paused(second):
             self.await_steps()
         with self.leader_killed(self.cluster.groups[CONTROLLERS]):
-            self.migrate(SHARD_COUNT - 2, first.id, second.id)
+            self.round.migrate(SHARD_COUNT - 2, first.id, second.id)
         if isinstance(ranges := self.round.workloads.get(Ranges.name), Ranges):
             ranges.fail_each_step(lambda group: self.leader_killed(self.cluster.groups[group]))
 
@@ -143,10 +134,10 @@ class QuickManualSchedule(QuickSchedule):
             with self.faults.injecting("upgrade", f"group {group.name}"):
                 self.faults.restart(group, self.cluster.bin_dir)
             if group is first:
-                self.migrate(1, first.id, second.id)
+                self.round.migrate(1, first.id, second.id)
         self.cluster.server_bin_dir = self.cluster.bin_dir
         self.round.new_binaries_since = now()
-        self.faults.finalize_upgrade()
+        self.round.finalize_upgrade()
 
     def await_leader(self, group: Group, other_than: Server | None = None) -> Server:
         leader = None

@@ -24,7 +24,7 @@ class QuickNodeSchedule(quick.QuickSchedule):
 
     def inject_faults(self) -> None:
         self.kill_leader_machine()
-        self.migrate(0, *sorted(set(self.cluster.owners())))
+        self.round.migrate(0, *sorted(set(self.cluster.owners())))
         self.round.kill_gateway(down_s=0.2)
         self.machines.clone(self.round.random("clone"))
 

@@ -99,4 +99,4 @@ class Schedule:
         self.round.new_binaries_since = now()
         self.episode(["migration", "kill"])
         with self.round.disturbance():
-            self.faults.finalize_upgrade()
+            self.round.finalize_upgrade()

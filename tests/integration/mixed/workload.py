@@ -191,6 +191,23 @@ class Round:
         for gateways in self.gateway_pairs:
             gateways.start()
 
+    def finalize_upgrade(self) -> None:
+        with self.injecting("upgrade", "finish"):
+            self.finishing_since = now()
+            self.cluster.ctl.until_done("upgrade", "finish")
+            self.on_finalized(self)
+        self.upgraded_since = now()
+        self.start_gateways()
+
+    def migrate(self, shard: int, *groups: int) -> None:
+        """Moves the shard to the first of the groups that does not own it."""
+        source = self.cluster.owners()[shard]
+        target = next(group for group in groups if group != source)
+        with self.injecting("migration", f"shard {shard} from group {source} to {target}"):
+            self.cluster.ctl.until_done("move", shard, target, done_if="already")
+            self.cluster.await_migrations()
+        expect(self.cluster.owners()[shard] == target, f"shard {shard} has not moved to group {target}")
+
     def kill_gateway(self, down_s: float) -> None:
         for gateways in self.gateway_pairs:
             victim = gateways.pair[1]

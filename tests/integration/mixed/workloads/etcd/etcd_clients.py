@@ -72,6 +72,7 @@ class Client:
         self.actions = itertools.cycle([self.lease, self.write, self.read_past, self.write, self.compact, self.resume,
                                         *[self.write] * 4])
         self.revokes = itertools.cycle([False, True])
+        self.key_suffixes = itertools.cycle([b"", b"/" * 17000, b""])  # over 16 KiB of keys, a lease's end is stored in another form
 
     def count(self, what: str) -> None:
         self.workload.round.count(f"etcd {what}")
@@ -165,9 +166,10 @@ class Client:
         lease = self.connection(rng).LeaseGrant(TTL=TTL_S).ID
         expect(lease not in self.history.leases, f"lease {lease} was granted twice")
         self.history.lease_extended(lease, began + TTL_S)
-        own = b"/lease/%d" % lease
-        puts = [put(own, own, lease), put(rng.choice(KEYS), own, lease), put(MARKER, own)]
-        if fails_with(NO_LEASE, lambda: self.call(rng, own, success=puts)):
+        value = b"/lease/%d" % lease
+        own = value + next(self.key_suffixes)
+        puts = [put(own, value, lease), put(rng.choice(KEYS), value, lease), put(MARKER, value)]
+        if fails_with(NO_LEASE, lambda: self.call(rng, value, success=puts)):
             self.history.lease_ended(lease)
         elif next(self.revokes):
             self.history.leases[lease].revoked = now()
