@@ -91,7 +91,8 @@ class NodeCluster(Cluster):
         shared = [flag.removeprefix("--") for flag in SMALL_LOG if not flag.startswith(("--cpu-priority", "--disk-reserve"))]
         shared += [f"disk-reserve={'64MiB' if self.faults_build else 0}", "flush-log-size=1MiB", *self.settings]
         (self.directory / "controller.conf").write_text("\n".join([*shared, ""]))
-        (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", "compaction-threads=3", ""]))
+        threads = ["compaction-threads=3"] if self.server_bin_dir == self.bin_dir else []  # 0.3 lacks the flag
+        (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", *threads, ""]))
         count = 1 if self.starts_alone else MACHINES_MIN
         flags = ["--join=" + ",".join(map(self.network.ip, range(count))), f"--token={secrets.token_hex(16)}"]
         for _ in range(count):
