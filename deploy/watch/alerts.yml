@@ -1,5 +1,6 @@
 # Prometheus alerts. docs/operations/monitor.md says how to respond.
 # A node (`shardkv node`) is one target for all of its replicas, which the label `server` distinguishes.
+# If Prometheus scrapes several clusters, give their targets a label `cluster`.
 groups:
   - name: shardkv
     rules:
@@ -22,7 +23,7 @@ groups:
         annotations:
           summary: "the etcd gateway on {{ $labels.instance }} is down: its clients need another gateway; no data is at risk"
       - alert: ShardkvNoLeader
-        expr: max by (group) (shardkv_raft_is_leader) == 0
+        expr: max by (cluster, group) (shardkv_raft_is_leader) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -34,7 +35,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} is not a healthy member of group {{ $labels.group }}: run shardctl health"
       - alert: ShardkvLeaderChanges
-        expr: max by (group) (increase(shardkv_raft_term[15m])) > 5
+        expr: max by (cluster, group) (increase(shardkv_raft_term[15m])) > 5
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.group }} has frequent elections: check disks, CPUs and the network"
@@ -51,7 +52,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} has {{ $value | humanizePercentage }} of its disk left: below --disk-reserve writes are refused"
       - alert: ShardkvDiskSlow
-        expr: histogram_quantile(0.99, sum by (instance, server, le) (rate(shardkv_disk_sync_seconds_bucket[5m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (cluster, instance, server, le) (rate(shardkv_disk_sync_seconds_bucket[5m]))) > 0.25
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -63,21 +64,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} has write stalls: its disk cannot keep up"
       - alert: ShardkvShardFrozen
-        expr: sum by (instance, server) (shardkv_shards{state="frozen"}) > 0
+        expr: sum by (cluster, instance, server) (shardkv_shards{state="frozen"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }}: {{ $value }} shards are frozen for migration and unavailable: check the destination group"
       - alert: ShardkvMoveStandsStill
         expr: >-
-          sum by (instance, server) (shardkv_shards{state="pulling"}) > 0
-          unless sum by (instance, server) (rate(shardkv_move_bytes_total[5m])) > 0
+          sum by (cluster, instance, server) (shardkv_shards{state="pulling"}) > 0
+          unless sum by (cluster, instance, server) (rate(shardkv_move_bytes_total[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }}: {{ $value }} incoming migrations are stalled: run shardctl moves"
       - alert: ShardkvOperationsSlow
-        expr: histogram_quantile(0.99, sum by (operation, le) (rate(shardkv_operation_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (cluster, operation, le) (rate(shardkv_operation_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -87,6 +88,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} refuses connections, as too many files are open: raise the limit, or reduce client connections"
+      - alert: ShardkvAuditLogFailing
+        expr: increase(shardkv_audit_write_errors_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} cannot write its audit log: repair the destination before a restart"
+      - alert: ShardkvAuditRecordsDropped
+        expr: increase(shardkv_audit_dropped_records_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}{{ with $labels.server }} ({{ . }}){{ end }} has dropped audit records: its audit log is blocked or failing"
       - alert: ShardkvOperationsFailing
         expr: >-
           sum by (cluster) (rate(shardkv_operations_failed_total[2m]))
@@ -97,7 +108,6 @@ groups:
           summary: "{{ $value | humanize }} operations per second fail: see the outcomes in shardkv_operations_total"
 
   # Several nodes export the same cluster report, so each rule aggregates over them.
-  # If Prometheus scrapes several clusters, give their targets a label `cluster`.
   - name: shardkv-nodes
     rules:
       # The range keeps this firing for a day when no node can be scraped.
@@ -155,6 +165,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the built-in CA {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}: see shardctl cert rotate"
+      - alert: ShardkvBackupNotScheduled
+        expr: group by (cluster) (shardkv_cluster_health) unless on (cluster) shardkv_cluster_backup_interval_seconds
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "the cluster has no backup schedule: see shardctl backup --help, or silence this alert if you run backups yourself"
       - alert: ShardkvBackupFailing
         expr: max by (cluster) (max_over_time(shardkv_cluster_backup_failing[5m])) == 1
         for: 15m

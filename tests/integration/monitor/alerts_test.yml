@@ -102,3 +102,28 @@ tests:
             exp_annotations: {summary: "the Redis gateway on a is down: its clients need another gateway; no data is at risk"}
           - exp_labels: {severity: warning, instance: b, job: shardkv, server: redis}
             exp_annotations: {summary: "the Redis gateway on b is down: its clients need another gateway; no data is at risk"}
+
+  - name: one cluster does not hide another
+    interval: 1m
+    input_series:
+      - {series: 'shardkv_raft_is_leader{cluster="x",group="1"}', values: "0x9"}
+      - {series: 'shardkv_raft_is_leader{cluster="y",group="1"}', values: "1x9"}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="ShardkvNoLeader",cluster="x"}', value: 1}
+
+  - name: the audit log fails now, or failed long ago
+    interval: 1m
+    input_series:
+      - {series: 'shardkv_audit_write_errors_total{cluster="x"}', values: "0+1x9"}
+      - {series: 'shardkv_audit_write_errors_total{cluster="y"}', values: "7x9"}
+      - {series: 'shardkv_audit_dropped_records_total{cluster="x"}', values: "0+1x9"}
+      - {series: 'shardkv_audit_dropped_records_total{cluster="y"}', values: "7x9"}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="ShardkvAuditLogFailing",cluster="x"}', value: 1}
+          - {labels: '{alertname="ShardkvAuditRecordsDropped",cluster="x"}', value: 1}

@@ -168,3 +168,15 @@ tests:
         eval_time: 80m
         exp_samples:
           - {labels: '{alertname="ShardkvBackupOverdue"}', value: 1}
+
+  - name: only one of two clusters has a backup schedule
+    interval: 1m
+    input_series:
+      - {series: 'shardkv_cluster_health{cluster="x",state="healthy"}', values: "1x90"}
+      - {series: 'shardkv_cluster_health{cluster="y",state="healthy"}', values: "1x90"}
+      - {series: 'shardkv_cluster_backup_interval_seconds{cluster="y"}', values: "3600x90"}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="ShardkvBackupNotScheduled",cluster="x"}', value: 1}

@@ -6,6 +6,7 @@ Skipped without promtool, which tests/run.sh brings.
 """
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -16,6 +17,9 @@ SKIPPED = 77
 
 
 def main():
+    with open(f"{SOURCE}/deploy/watch/alerts.yml", encoding="utf-8") as file:
+        mixed = re.findall(r"\b(?:by|on|sum|min|max|avg|count|group) ?\((?!cluster\b).*", file.read())
+    assert not mixed, f"these expressions drop the label `cluster`: {mixed}"
     promtool = shutil.which("promtool")
     if not promtool:
         print("SKIP: promtool is not installed")
