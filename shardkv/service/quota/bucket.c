@@ -21,6 +21,15 @@ static uint64_t spent_at(const struct bucket *bucket, uint64_t now_ns)
     return bucket->spent_ns > oldest_ns ? bucket->spent_ns : oldest_ns;
 }
 
+static double debt_at(const struct bucket *bucket, uint64_t now_ns)
+{
+    if (bucket->debt <= 0) {
+        return 0;
+    }
+    double repaid = (double)(spent_at(bucket, now_ns) - bucket->spent_ns) / (double)bucket->cost_ns;
+    return bucket->debt > repaid ? bucket->debt - repaid : 0;
+}
+
 bool bucket_has_token(const struct bucket *bucket, uint64_t now_ns)
 {
     return bucket->cost_ns == 0 || spent_at(bucket, now_ns) + bucket->cost_ns <= now_ns;
@@ -29,13 +38,29 @@ bool bucket_has_token(const struct bucket *bucket, uint64_t now_ns)
 void bucket_take(struct bucket *bucket, uint64_t now_ns)
 {
     ASSERT(bucket_has_token(bucket, now_ns));
+    bucket->debt = debt_at(bucket, now_ns);
     bucket->spent_ns = spent_at(bucket, now_ns) + bucket->cost_ns;
 }
 
 void bucket_borrow(struct bucket *bucket, uint32_t count, uint64_t now_ns)
 {
     uint64_t spent_ns = spent_at(bucket, now_ns) + count * bucket->cost_ns;
+    bucket->debt = debt_at(bucket, now_ns);
     bucket->spent_ns = spent_ns < now_ns + BUCKET_BURST_NS ? spent_ns : now_ns + BUCKET_BURST_NS;
+}
+
+void bucket_charge(struct bucket *bucket, uint32_t count, uint64_t now_ns)
+{
+    uint64_t due_ns = spent_at(bucket, now_ns) + count * bucket->cost_ns;
+    bucket_borrow(bucket, count, now_ns);
+    if (bucket->cost_ns > 0) {
+        bucket->debt += (double)(due_ns - bucket->spent_ns) / (double)bucket->cost_ns;
+    }
+}
+
+bool bucket_may_charge(const struct bucket *bucket, uint32_t count, uint64_t now_ns)
+{
+    return count * bucket->cost_ns <= BUCKET_BURST_NS || debt_at(bucket, now_ns) <= 0;
 }
 
 uint32_t bucket_wait_ms(struct bucket *bucket, uint64_t now_ns)

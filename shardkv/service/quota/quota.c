@@ -6,9 +6,9 @@
  * Groups share a rate 90% by demand and 10% by shard count; a prefix with a complete {tag} is
  * enforced by its one group. A small snapshot counts once or twice per key. Snapshots also count
  * once per group and Observe round, per 1,024 keys of a large one, and per 10 ms of requested
- * pause. A group transaction counts once per write, up to the next second's allowance, and a
- * throttled client sends none. Up to 16 reads per second of the Redis notification setting are
- * free. */
+ * pause. A group transaction counts once per shard, in full. The gateway's further writes count up
+ * to the next second's allowance. A throttled client sends no group transactions. Up to 16 reads
+ * per second of the Redis notification setting are free. */
 #include "shardkv/service/quota/quota.h"
 
 #include "base/assert.h"
@@ -442,17 +442,34 @@ static uint32_t count_shards(const struct entry *entry, const struct touched *to
     return count;
 }
 
-/* The transaction has already counted once. */
-static void charge_group_txn(const struct quota_gate *gate, struct entry *entry,
-                             const struct touched *touched, uint64_t now_ns)
+/* What a group transaction counts beyond its first operation. */
+struct txn_cost {
+    uint32_t count;
+    uint32_t owed_count; /* the part that is never forgiven: at most a two-phase commit's cost */
+};
+
+static struct txn_cost cost_of(const struct quota_gate *gate, const struct entry *entry,
+                               const struct touched *touched)
 {
-    uint32_t count =
-        touched->as_parts ? count_shards(entry, touched, gate->map) : count_writes(entry, touched);
-    if (count > 1) {
-        entry->asked += count - 1;
-        entry->done += count - 1;
-        bucket_borrow(&entry->bucket, count - 1, now_ns);
-    }
+    uint32_t shards = count_shards(entry, touched, gate->map);
+    uint32_t count = touched->as_parts ? shards : count_writes(entry, touched);
+    uint32_t owed = count < shards ? count : shards;
+    return owed > 0 ? (struct txn_cost){count - 1, owed - 1} : (struct txn_cost){0};
+}
+
+static void charge_group_txn(struct entry *entry, struct txn_cost cost, uint64_t now_ns)
+{
+    entry->asked += cost.count;
+    entry->done += cost.count;
+    bucket_charge(&entry->bucket, cost.owed_count, now_ns);
+    bucket_borrow(&entry->bucket, cost.count - cost.owed_count, now_ns);
+}
+
+static bool waits_for_debt(const struct quota_gate *gate, const struct entry *entry,
+                           const struct touched *touched, uint64_t now_ns)
+{
+    return touched->is_group_txn && entry->bucket.debt > 0 &&
+           !bucket_may_charge(&entry->bucket, cost_of(gate, entry, touched).owed_count, now_ns);
 }
 
 /* Looks up the rows if a quota is tight, and releases the mutex for that. False: not now. */
@@ -483,6 +500,7 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
     struct entry *full = NULL;
     struct entry *slow = NULL;
     struct entry *unknown = NULL;
+    struct entry *indebted = NULL;
     uint64_t grows;
     for (uint32_t i = 0; i < gate->count; i++) {
         struct entry *entry = &gate->entries[i];
@@ -492,6 +510,7 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
             full = full == NULL && room == ROOM_NONE ? entry : full;
             unknown = room == ROOM_UNKNOWN ? entry : unknown;
             slow = slow == NULL && !bucket_has_token(&entry->bucket, judged->now_ns) ? entry : slow;
+            indebted = waits_for_debt(gate, entry, touched, judged->now_ns) ? entry : indebted;
         }
     }
     if (full != NULL) {
@@ -500,6 +519,13 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
             say_full(full, judged->text);
         }
         judged->found_full = true;
+    } else if (indebted != NULL) {
+        /* A retry delay would switch the client to two-phase commit, which cannot prepare so many
+         * shards in time. */
+        *refusal = (struct quota_refusal){.error = ERR_BUSY};
+        if (judged->count == 0) {
+            say_slow(indebted, BUCKET_WAIT_MS_MAX, judged->text);
+        }
     } else if (slow != NULL) {
         uint32_t wait_ms = bucket_wait_ms(&slow->bucket, judged->now_ns);
         *refusal = (struct quota_refusal){.error = ERR_BUSY, .version = result_slow_down(wait_ms)};
@@ -528,7 +554,7 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
             }
             bucket_take(&entry->bucket, judged->now_ns);
             if (touched->is_group_txn) {
-                charge_group_txn(gate, entry, touched, judged->now_ns);
+                charge_group_txn(entry, cost_of(gate, entry, touched), judged->now_ns);
             }
         }
     }

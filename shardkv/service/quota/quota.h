@@ -42,6 +42,7 @@ bool quota_gate_is_on(const struct quota_gate *gate);
 
 /* What an operation is refused with, as it is answered; error 0: it may go on, and has been
  * counted. ERR_BUSY with result_slow_down: over a rate, or a chunk waits for a count;
+ * ERR_BUSY with 0: a group transaction waits for the debt of an earlier one;
  * ERR_NO_SPACE with RESULT_QUOTA_FULL. */
 struct quota_refusal {
     int error;

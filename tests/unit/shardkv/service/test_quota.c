@@ -202,6 +202,43 @@ static void test_group_transaction_as_parts_counts_once_for_each_shard(void **st
     buf_deinit(&packed);
 }
 
+static void test_wide_group_transactions_keep_the_rate_and_block_only_each_other(void **state)
+{
+    enum { KEYS = 200, RATE = 10, SECONDS = 300, INTERVAL_S = 3 };
+    struct fixture *fixture = *state;
+    char keys[KEYS][16];
+    struct txn_step steps[KEYS];
+    for (int i = 0; i < KEYS; i++) {
+        (void)snprintf(keys[i], sizeof(keys[i]), "a/%d", i);
+        steps[i] = (struct txn_step){.kind = TXN_DELETE, .key = bytes_of_string(keys[i])};
+    }
+    struct buf all = {0};
+    struct buf two = {0};
+    txn_put(&all, steps, KEYS);
+    txn_put(&two, steps, 2);
+    struct op wide = {.kind = OP_TXN, .options = OP_OPTION_GROUP_TXN, .key = steps[0].key};
+    struct op narrow = wide;
+    wide.value = buf_view(&all);
+    narrow.value = buf_view(&two);
+    set_quota(fixture, "", "a/", RATE, 0);
+    for (uint32_t group = 0; group < GROUPS; group++) {
+        uint32_t key_count = 0;
+        wide.as_parts = group == 1;
+        for (int second = 0; second < SECONDS; second += INTERVAL_S) {
+            fixture->now_ns += INTERVAL_S * NS_PER_S;
+            assert_int_equal(ask(fixture, group, NULL, narrow, 1), 0);
+            key_count += ask(fixture, group, NULL, wide, 1) == 0 ? 2 + KEYS : 2;
+            assert_int_equal(fixture->refusals[0].version, 0);
+        }
+        assert_in_range(key_count, RATE * SECONDS * 8 / 10, RATE * SECONDS + KEYS);
+    }
+    set_quota(fixture, "", "a/", 1000, 0); /* a higher limit ends the wait */
+    fixture->now_ns += 2 * NS_PER_S;
+    assert_int_equal(ask(fixture, 1, NULL, wide, 1), 0);
+    buf_deinit(&all);
+    buf_deinit(&two);
+}
+
 static void test_a_rate_bounds_its_prefix_alone_and_says_when_to_come_back(void **state)
 {
     struct fixture *fixture = *state;
@@ -590,6 +627,7 @@ int main(void)
         TEST(test_a_rate_bounds_its_prefix_alone_and_says_when_to_come_back),
         TEST(test_quota_exempts_a_few_reads_of_a_redis_setting),
         TEST(test_group_transaction_counts_once_for_each_write),
+        TEST(test_wide_group_transactions_keep_the_rate_and_block_only_each_other),
         TEST(test_group_transaction_as_parts_counts_once_for_each_shard),
         TEST(test_a_transaction_is_bounded_by_each_of_its_keys_until_it_is_decided),
         TEST(test_over_its_bytes_nothing_grows_and_the_rest_goes_on),
