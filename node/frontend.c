@@ -257,6 +257,11 @@ static void config_heard(void *context, const struct config *config)
 void agent__tend_frontend(struct agent *agent)
 {
     struct frontend *frontend = agent->frontend;
+    pthread_mutex_lock(&agent->mutex);
+    if (agent->contact != NULL) {
+        api_set_cluster_id(frontend->api, cluster_id_of_name(json_text(agent->contact, "cluster")));
+    }
+    pthread_mutex_unlock(&agent->mutex);
     if (!frontend->is_watching && agent->was_in_contact) {
         controller_client_want_roles(agent->controllers, roles_heard);
         frontend->is_watching =

@@ -42,7 +42,7 @@ static size_t keep_token(struct rpc__caller *caller, const grpc_metadata_array *
     return keep(caller, "", 0);
 }
 
-static struct bytes find_value(const grpc_metadata_array *metadata, const char *key)
+struct bytes rpc__metadata_find(const grpc_metadata_array *metadata, const char *key)
 {
     for (size_t i = 0; i < metadata->count; i++) {
         const grpc_metadata *element = &metadata->metadata[i];
@@ -54,6 +54,11 @@ static struct bytes find_value(const grpc_metadata_array *metadata, const char *
     return BYTES_EMPTY;
 }
 
+struct bytes rpc_stream_metadata(const struct rpc_stream *stream, const char *key)
+{
+    return rpc__metadata_find(&stream->initial, key);
+}
+
 struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_array *metadata,
                                        const char *peer)
 {
@@ -61,9 +66,9 @@ struct rpc__caller *rpc__caller_create(grpc_call *call, const grpc_metadata_arra
     size_t names[NAMES_MAX];
     size_t peer_at = keep(caller, peer, strlen(peer));
     size_t token = keep_token(caller, metadata);
-    struct bytes forwarded = find_value(metadata, RPC__FORWARDED_KEY);
+    struct bytes forwarded = rpc__metadata_find(metadata, RPC__FORWARDED_KEY);
     size_t forwarded_at = keep(caller, forwarded.data, forwarded.size);
-    struct bytes vouchers = find_value(metadata, RPC__VOUCHERS_KEY);
+    struct bytes vouchers = rpc__metadata_find(metadata, RPC__VOUCHERS_KEY);
     size_t vouchers_at = keep(caller, vouchers.data, vouchers.size);
     size_t common_name = keep(caller, "", 0);
     size_t certificate = common_name;

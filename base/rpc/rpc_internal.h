@@ -175,6 +175,7 @@ const struct rpc_caller *rpc__caller_known(const struct rpc__caller *caller);
 uint64_t rpc__account(const struct rpc_server *server, const char *method, const char *peer,
                       const struct rpc_caller *caller);
 uint64_t rpc__metadata_bytes(const grpc_metadata_array *metadata);
+struct bytes rpc__metadata_find(const grpc_metadata_array *metadata, const char *key);
 /* The fixed cost of a call or stream. `caller` may be NULL. */
 uint64_t rpc__call_bytes(const grpc_metadata_array *metadata, const struct rpc__caller *caller);
 /* Client side, queue thread. False: the stream was cancelled (rpc_set_server_check). */

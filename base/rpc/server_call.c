@@ -346,6 +346,11 @@ bool rpc_call_has_metadata(const struct rpc_call *call, const char *key, const c
     return false;
 }
 
+struct bytes rpc_call_metadata(const struct rpc_call *call, const char *key)
+{
+    return rpc__metadata_find(&call->initial, key);
+}
+
 void rpc_call_outcome(struct rpc_call *call, int error)
 {
     call->outcome = error;

@@ -64,6 +64,9 @@ enum rpc_encoding rpc_call_encoding(const struct rpc_call *call);
 /* As rpc_call_reply, for a reply that the caller has compressed with gzip. */
 void rpc_call_reply_gzip(struct rpc_call *call, struct buf *reply);
 bool rpc_call_has_metadata(const struct rpc_call *call, const char *key, const char *value);
+/* The first value that the client sent for `key`, or an empty one. Valid during the handler. */
+struct bytes rpc_call_metadata(const struct rpc_call *call, const char *key);
+struct bytes rpc_stream_metadata(const struct rpc_stream *stream, const char *key);
 
 /* If this thread is in a turn (rpc.h), schedules `run` for the end of that turn and returns true.
  * Returns false otherwise, or if too many functions are scheduled already. */

@@ -69,3 +69,11 @@ func (t bearerToken) GetRequestMetadata(context.Context, ...string) (map[string]
 }
 
 func (bearerToken) RequireTransportSecurity() bool { return true }
+
+type clusterName string
+
+func (n clusterName) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return map[string]string{"shardkv-cluster-bin": string(n)}, nil
+}
+
+func (clusterName) RequireTransportSecurity() bool { return false }

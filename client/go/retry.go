@@ -9,9 +9,11 @@ import (
 )
 
 const (
-	// Servers remember a request ID or a commit for 10 minutes.
-	requestWindow = 8 * time.Minute
-	timeoutMax    = 5 * time.Minute
+	// Servers remember a request ID or a commit for 10 minutes. A call gets half of that, even
+	// across a system suspend, because the application may repeat it during the first half.
+	timeoutMax = 5 * time.Minute
+	// Later, a missing record no longer shows that a commit was not executed.
+	ticketAgeMax = 8 * time.Minute
 	// A shorter retry would probably time out, and so turn "not executed" into "unknown".
 	attemptMin      = 150 * time.Millisecond
 	firstAttemptMax = 3 * time.Second
@@ -79,7 +81,7 @@ func (r *retry) next() bool {
 			delay := least(backoffMin<<least(r.failures/count-1, 8), backoffMax)
 			sleep(r.ctx, least(jitter(delay), r.spare()))
 		}
-		isLate := r.ctx.Err() != nil || r.spare() <= 0 || age(r.began) > requestWindow
+		isLate := r.ctx.Err() != nil || r.spare() <= 0 || age(r.began) > timeoutMax
 		if isLate && r.ctx.Err() != context.Canceled {
 			r.failure = r.failure.causedBy(context.DeadlineExceeded)
 			return false

@@ -41,6 +41,9 @@ func dialOptions(s *settings) []grpc.DialOption {
 	if s.token != "" {
 		options = append(options, grpc.WithPerRPCCredentials(bearerToken(s.token)))
 	}
+	if s.cluster != "" {
+		options = append(options, grpc.WithPerRPCCredentials(clusterName(s.cluster)))
+	}
 	return options
 }
 

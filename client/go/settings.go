@@ -33,6 +33,7 @@ type settings struct {
 	addresses []string
 	tls       credentials.TransportCredentials // nil: plaintext
 	token     string
+	cluster   string // empty: not checked
 	timeout   time.Duration
 }
 
@@ -49,6 +50,17 @@ func WithAddresses(addresses ...string) Option {
 			if _, port := splitAddress(s.addresses[i]); port == 0 {
 				return fmt.Errorf("invalid address %q: expected host:port, as in db1:7400 or [::1]:7400", address)
 			}
+		}
+		return nil
+	}
+}
+
+// WithCluster makes servers of any other cluster refuse the client's calls. Without WithAddresses,
+// the default is SHARDKV_CLUSTER.
+func WithCluster(name string) Option {
+	return func(s *settings) error {
+		if s.cluster = name; name == "" {
+			return errors.New("the cluster name is empty")
 		}
 		return nil
 	}
@@ -109,7 +121,7 @@ func WithTimeout(timeout time.Duration) Option {
 
 func loadSettings(options []Option) (*settings, error) {
 	s := &settings{timeout: 10 * time.Second}
-	for _, apply := range append(clone(options), defaultAddresses, defaultTLS, defaultToken) {
+	for _, apply := range append(clone(options), defaultCluster, defaultAddresses, defaultTLS, defaultToken) {
 		if apply == nil {
 			return nil, errors.New("an option is nil")
 		}
@@ -124,6 +136,14 @@ func loadSettings(options []Option) (*settings, error) {
 func (s *settings) applyFrom(source string, apply Option) error {
 	if err := apply(s); err != nil {
 		return fmt.Errorf("%s: %w", source, err)
+	}
+	return nil
+}
+
+// defaultCluster precedes defaultAddresses: addresses in code may be those of a second cluster.
+func defaultCluster(s *settings) error {
+	if s.cluster == "" && s.addresses == nil {
+		s.cluster = os.Getenv("SHARDKV_CLUSTER")
 	}
 	return nil
 }

@@ -164,7 +164,7 @@ func (s *session) commit(ticket []byte) (bool, *Error) {
 	case committed:
 		return true, nil
 	}
-	return false, failure.withUnknown(age(sent) > requestWindow)
+	return false, failure.withUnknown(age(sent) > ticketAgeMax)
 }
 
 // decide sends a commit or a ticket, and reports whether the transaction has committed.

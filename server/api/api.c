@@ -82,6 +82,11 @@ void api_set_config(struct api *api, const struct config *config)
     api_clients_set_config(api->unary.clients, config);
 }
 
+void api_set_cluster_id(struct api *api, uint64_t cluster_id)
+{
+    api_clients_set_cluster_id(api->unary.clients, cluster_id);
+}
+
 void api_stop(struct api *api, uint64_t grace_ns)
 {
     uint64_t deadline_ns = clock_now_ns(clock_system()) + grace_ns;

@@ -13,6 +13,8 @@ struct api *api_create(const struct api_clients_options *options); /* gives */
 int api_add_methods(struct api *api, struct rpc_server *server) MUST_USE;
 /* Supplies a config that the server has learned, so that calls need no controller. Any thread. */
 void api_set_config(struct api *api, const struct config *config);
+/* For a server that learns its cluster after api_create. Any thread. */
+void api_set_cluster_id(struct api *api, uint64_t cluster_id);
 /* Refuses new calls, waits up to `grace_ns` for unary calls, and ends the rest with their outcome.
  * Call it before the local replica stops, which may be the leader that they wait for. */
 void api_stop(struct api *api, uint64_t grace_ns);

@@ -7,6 +7,7 @@
 #include "base/threads/ticker.h"
 #include "client/client_internal.h"
 #include "client/embedded.h"
+#include "proto/shard_hash.h"
 #include "server/api/memory.h"
 #include "server/api/status.h"
 
@@ -18,6 +19,8 @@
 enum { CLIENTS_MAX_DEFAULT = 1024, SWEEP_NS = 500 * NS_PER_MS };
 enum { CLIENT_BYTES = 256 * 1024 }; /* an estimate, with its connections to a few groups */
 #define IDLE_NS_DEFAULT (300 * NS_PER_S)
+
+static const char CLUSTER_KEY[] = "shardkv-cluster-bin"; /* binary: a name need not be ASCII */
 
 struct api_client {
     TAILQ_ENTRY(api_client) link;
@@ -33,6 +36,7 @@ TAILQ_HEAD(client_list, api_client);
 struct api_clients {
     struct api_clients_options options;
     char *controllers;
+    _Atomic uint64_t cluster_id; /* 0: not yet known */
 
     pthread_mutex_t mutex;   /* guards the rest */
     struct client_list open; /* most recently used first */
@@ -52,6 +56,7 @@ struct api_clients *api_clients_create(const struct api_clients_options *options
         options->clients_max != 0 ? options->clients_max : CLIENTS_MAX_DEFAULT;
     clients->options.idle_ns = options->idle_ns != 0 ? options->idle_ns : IDLE_NS_DEFAULT;
     clients->controllers = mem_strdup(options->controllers);
+    atomic_init(&clients->cluster_id, options->cluster_id);
     pthread_mutex_init(&clients->mutex, NULL);
     TAILQ_INIT(&clients->open);
     TAILQ_INIT(&clients->retired);
@@ -119,6 +124,11 @@ void api_clients_set_config(struct api_clients *clients, const struct config *co
         }
     }
     pthread_mutex_unlock(&clients->mutex);
+}
+
+void api_clients_set_cluster_id(struct api_clients *clients, uint64_t cluster_id)
+{
+    atomic_store(&clients->cluster_id, cluster_id);
 }
 
 void api_clients_stop(struct api_clients *clients)
@@ -246,8 +256,28 @@ static bool has_guard(const struct api_clients *clients)
     return clients->options.auth != NULL && auth_is_on(auth_guard(clients->options.auth));
 }
 
+static int check_cluster(struct api_clients *clients, struct bytes expected_name)
+{
+    if (expected_name.size == 0) {
+        return 0;
+    }
+    uint64_t cluster_id = atomic_load(&clients->cluster_id);
+    if (cluster_id == 0) {
+        return ERR_UNAVAILABLE;
+    }
+    char *name = mem_calloc(expected_name.size + 1, 1);
+    memcpy(name, expected_name.data, expected_name.size);
+    bool matches = strlen(name) == expected_name.size && cluster_id_of_name(name) == cluster_id;
+    free(name);
+    return matches ? 0 : ERR_WRONG_CLUSTER;
+}
+
 static const char *refusal_text(int error)
 {
+    if (error == ERR_WRONG_CLUSTER) {
+        return "this server belongs to another cluster; check the address, and SHARDKV_CLUSTER or "
+               "the cluster option";
+    }
     if (error == ERR_UNAVAILABLE) {
         return "this server has no config from the controllers yet; try again or use another "
                "server";
@@ -260,8 +290,9 @@ static const char *refusal_text(int error)
 struct api_client *api_clients_for_call(struct api_clients *clients, struct rpc_call *call)
 {
     struct api_client *client = NULL;
-    int error =
-        api_clients_acquire(clients, has_guard(clients) ? rpc_call_caller(call) : NULL, &client);
+    const struct rpc_caller *caller = has_guard(clients) ? rpc_call_caller(call) : NULL;
+    int error = check_cluster(clients, rpc_call_metadata(call, CLUSTER_KEY));
+    error = error != 0 ? error : api_clients_acquire(clients, caller, &client);
     if (error != 0) {
         api_call_fail(call, client__code(error), SKV_NOT_DONE, refusal_text(error));
     }
@@ -271,8 +302,9 @@ struct api_client *api_clients_for_call(struct api_clients *clients, struct rpc_
 struct api_client *api_clients_for_stream(struct api_clients *clients, struct rpc_stream *stream)
 {
     struct api_client *client = NULL;
-    int error = api_clients_acquire(clients, has_guard(clients) ? rpc_stream_caller(stream) : NULL,
-                                    &client);
+    const struct rpc_caller *caller = has_guard(clients) ? rpc_stream_caller(stream) : NULL;
+    int error = check_cluster(clients, rpc_stream_metadata(stream, CLUSTER_KEY));
+    error = error != 0 ? error : api_clients_acquire(clients, caller, &client);
     if (error != 0) {
         api_stream_fail(stream, client__code(error), SKV_NOT_DONE, refusal_text(error));
     }

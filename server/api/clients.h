@@ -24,6 +24,8 @@ struct api_clients_options {
 struct api_clients *api_clients_create(const struct api_clients_options *options); /* gives */
 /* Call it with every config that the server learns. Calls are refused until the first. Copies. */
 void api_clients_set_config(struct api_clients *clients, const struct config *config);
+/* Replaces the ID against which the cluster names of callers are checked. */
+void api_clients_set_cluster_id(struct api_clients *clients, uint64_t cluster_id);
 /* Refuses new calls, and completes outstanding commands as if their deadlines had passed. */
 void api_clients_stop(struct api_clients *clients);
 /* takes; waits until every client is released. */
@@ -33,7 +35,8 @@ void api_clients_destroy(struct api_clients *clients);
  * use, or the caller's memory budget is exhausted. ERR_SHUTDOWN. A NULL `caller` is anonymous. */
 int api_clients_acquire(struct api_clients *clients, const struct rpc_caller *caller,
                         struct api_client **out) MUST_USE;
-/* The same from a handler. NULL: the call or stream has been failed as not executed. */
+/* The same from a handler, unless the caller expects another cluster. NULL: the call or stream has
+ * been failed as not executed. */
 struct api_client *api_clients_for_call(struct api_clients *clients, struct rpc_call *call);
 struct api_client *api_clients_for_stream(struct api_clients *clients, struct rpc_stream *stream);
 size_t api_clients_count(struct api_clients *clients);

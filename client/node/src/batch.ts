@@ -40,7 +40,7 @@ function settle(item: Item, reply: OperationResult__Output, hasValues: boolean):
 async function sendAll(retry: Retry, items: Item[]): Promise<void> {
   for (let pending = items; pending.length > 0; pending = pending.filter((item) => !item.result)) {
     const message = serialize(service.Batch, { operations: pending.map((item) => ({ [item.type]: item.request })) });
-    const server = await retry.next();
+    const server = await (pending.some((item) => item.request.requestId) ? retry.nextForWrite() : retry.next());
     if (!server) break;
     const replies = (await retry.send(server, service.Batch, message))?.results;
     if (replies?.length !== pending.length) {

@@ -3,7 +3,7 @@ import * as grpc from '@grpc/grpc-js';
 import * as check from './check';
 import { Fallback, warnOfPlaintext } from './fallback';
 import { Server } from './server';
-import { resolveSettings } from './settings';
+import { expectedCluster, resolveSettings } from './settings';
 import { Slots } from './slots';
 import type { ClientOptions } from './types';
 
@@ -27,9 +27,11 @@ export class Connection {
   private index = 0;
 
   constructor(addresses: unknown, options: ClientOptions) {
-    check.object('options', options, ['timeoutMs', 'tls', 'token', 'tokenFile']);
+    check.object('options', options, ['timeoutMs', 'tls', 'token', 'tokenFile', 'cluster']);
     this.timeoutMs = check.optional(check.integer, 'timeoutMs', options.timeoutMs, 1, TIMEOUT_MS_MAX) ?? 10_000;
     const settings = resolveSettings(addresses, options);
+    const cluster = expectedCluster(addresses, options);
+    if (cluster) this.metadata.set('shardkv-cluster-bin', Buffer.from(cluster));
     const configured = () => {
       const { tls, token } = settings.credentials?.() ?? {};
       if (token) this.metadata.set('authorization', `Bearer ${token}`);

@@ -3,11 +3,11 @@ import * as check from './check';
 import type { Connection } from './connection';
 import { ConditionFailedError, NotExecutedError, ShardkvError } from './errors';
 import { get, transact } from './keys';
-import { type Lease, remainingMs, stopwatch } from './lock';
+import { type Lease, remainingMs } from './lock';
 import { CLEANUP, LockQueue, randomId } from './lock-queue';
 import { abortedBy, isTransient, Outcome } from './outcome';
 import { CALL_OPTIONS } from './retry';
-import { firstAborted, onAbort } from './signals';
+import { firstAborted, onAbort, stopwatch } from './signals';
 import type { Bytes, CallOptions, Entry, Leader, LockOptions, Mutation } from './types';
 import { Watch } from './watch';
 

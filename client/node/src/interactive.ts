@@ -4,9 +4,9 @@ import { Attempt } from './attempt';
 import { type Connection, TIMEOUT_MS_MAX } from './connection';
 import { UnknownOutcomeError } from './errors';
 import { Interaction, RESOLVE_MS } from './interaction';
-import { stopwatch } from './lock';
 import { isTransient, Outcome } from './outcome';
 import { Retry } from './retry';
+import { stopwatch } from './signals';
 import { Tx } from './tx';
 import type { CallOptions } from './types';
 

@@ -4,11 +4,11 @@ import * as check from './check';
 import type { Connection } from './connection';
 import { ConditionFailedError, ShardkvError } from './errors';
 import { get, ignoreNotFound, transact } from './keys';
-import { CLOCK_CHECK_MS, RENEWAL_FRACTION, RENEWAL_RETRY_MS, stopwatch } from './lock';
+import { CLOCK_CHECK_MS, RENEWAL_FRACTION, RENEWAL_RETRY_MS } from './lock';
 import { isTransient } from './outcome';
 import { unary, type UnaryOptions } from './retry';
 import { service } from './service';
-import { onAbort, wait } from './signals';
+import { onAbort, stopwatch, wait } from './signals';
 import type { Mutation } from './types';
 
 const ID_BYTES = 32;

@@ -2,7 +2,7 @@
 import type { Connection } from './connection';
 import { ConditionFailedError, LockLostError, ShardkvError } from './errors';
 import { transact } from './keys';
-import { wait } from './signals';
+import { stopwatch, wait } from './signals';
 import type { Condition } from './types';
 
 /** The holder gives up after this fraction of the TTL, which leaves a margin for clock drift. */
@@ -11,12 +11,6 @@ export const RENEWAL_FRACTION = 0.25;
 export const RENEWAL_RETRY_MS = 50;
 /** Timers stop while the system is suspended, so long waits check the clock at this interval. */
 export const CLOCK_CHECK_MS = 1000;
-
-/** @internal Measures with two clocks: the monotonic one misses a system suspend, and the wall clock can be set back. */
-export function stopwatch(): () => number {
-  const [monotonic, wall] = [performance.now(), Date.now()];
-  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
-}
 
 /** @internal */
 export interface Lease {

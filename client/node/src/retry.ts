@@ -5,7 +5,7 @@ import { type Connection, TIMEOUT_MS_MAX } from './connection';
 import { abortedBy, type Failure, failureOf, isTransient, Outcome } from './outcome';
 import { identity, type Server } from './server';
 import { type Method, serialize } from './service';
-import { firstAborted, onAbort, type Signals, wait } from './signals';
+import { firstAborted, onAbort, type Signals, stopwatch, wait } from './signals';
 import type { CallOptions } from './types';
 
 /** A shorter retry would probably time out, and so turn "not executed" into "unknown". */
@@ -26,6 +26,7 @@ export class Retry {
   private failures = 0;
   private deadline = 0;
   private attemptStart = 0;
+  private readonly ageMs = stopwatch();
 
   constructor(readonly connection: Connection, options: CallOptions, ...signals: Signals) {
     this.timeoutMs = check.optional(check.integer, 'timeoutMs', options.timeoutMs, 1, TIMEOUT_MS_MAX) ?? connection.timeoutMs;
@@ -75,6 +76,12 @@ export class Retry {
       this.fail(server, { status: 'UNAVAILABLE', message, notExecuted: true });
     }
     return undefined;
+  }
+
+  /** As next(), for a request with request IDs. The timeout misses a system suspend, during which the servers may forget them. */
+  async nextForWrite(): Promise<Server | undefined> {
+    const server = await this.next();
+    return this.failures > 0 && this.ageMs() > TIMEOUT_MS_MAX ? undefined : server;
   }
 
   fail(server: Server, failure: Failure): void {
@@ -138,8 +145,9 @@ export async function unary<Request extends object, Response>(
   const outcome = new Outcome(requestId === undefined ? 'read' : 'write', requestId);
   const message = serialize(method, request);
   const retry = new Retry(connection, options, options.stop);
+  const next = () => (requestId === undefined ? retry.next() : retry.nextForWrite());
   const attempts = async () => {
-    for (let server = await retry.next(); server; server = await retry.next()) {
+    for (let server = await next(); server; server = await next()) {
       const response = await retry.send(server, method, message);
       if (response !== undefined) return response;
       outcome.record(retry.failure);

@@ -119,6 +119,11 @@ function tokenOption({ token, tokenFile }: ClientOptions): string | undefined {
   return parseToken('the token in tokenFile', readFile('tokenFile', check.string('tokenFile', tokenFile, 4096)));
 }
 
+/** Addresses in code may be those of a second cluster, so the variable does not apply to them. */
+export function expectedCluster(addresses: unknown, { cluster }: ClientOptions): string | undefined {
+  return check.optional(check.string, 'cluster', cluster, 1024) ?? (addresses === undefined ? variable('SHARDKV_CLUSTER') : undefined);
+}
+
 export function resolveSettings(given: unknown, options: ClientOptions): Settings {
   const addresses = given === undefined ? implicitAddresses() : parseAddresses('addresses', given);
   const token = tokenOption(options);

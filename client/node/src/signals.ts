@@ -1,4 +1,4 @@
-// Waiting that AbortSignals can interrupt.
+// Time measurement, and waiting that AbortSignals can interrupt.
 
 export type Signals = readonly (AbortSignal | undefined)[];
 
@@ -36,4 +36,10 @@ export async function wait(ms: number, signals: Signals, event?: Promise<unknown
   clearTimeout(timer);
   unsubscribe?.();
   return settled;
+}
+
+/** Measures with two clocks: the monotonic one misses a system suspend, and the wall clock can be set back. */
+export function stopwatch(): () => number {
+  const [monotonic, wall] = [performance.now(), Date.now()];
+  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
 }

@@ -22,6 +22,8 @@ export interface ClientOptions {
   token?: string;
   /** The path of a file that contains the token. */
   tokenFile?: string;
+  /** Servers of a cluster with another name refuse all calls. Without addresses, the default is SHARDKV_CLUSTER. */
+  cluster?: string;
 }
 
 export interface CallOptions {

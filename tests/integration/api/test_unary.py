@@ -21,7 +21,7 @@ import grpc
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
 
-from cluster import Cluster, wait_until  # noqa: E402
+from cluster import CLUSTER, Cluster, wait_until  # noqa: E402
 from key_value_api import SERVICE, KeyValue, trailers  # noqa: E402
 from ports import free_ports  # noqa: E402
 
@@ -90,6 +90,19 @@ class Calls(Case):
             self.assertEqual(self.cluster.ctl("get", "any").stdout.strip(), address)
             row = kv("Get", key=b"any")
             self.assertEqual((row.value, row.version, row.ttl_ms), (address.encode(), version, 0))
+
+    def test_every_server_checks_the_cluster_name(self) -> None:
+        for address in (self.cluster.controllers, self.spare.address):
+            await_server(self.cluster, address)
+            kv = self.connect(address)
+            for name in (b"other", b"\xff", CLUSTER.encode() + b"\0"):
+                metadata = [("shardkv-cluster-bin", name)]
+                for call in (kv.start("Put", key=self.key, metadata=metadata), kv.stream("Scan", metadata=metadata),
+                             kv.start("SnapshotRead", keys=[self.key], metadata=metadata)):
+                    self.assertEqual(self.fails(call, "UNAVAILABLE", "another cluster")["shardkv-code"], "24")
+            metadata = [("shardkv-cluster-bin", CLUSTER.encode())]
+            self.fails(kv.start("Get", key=self.key, metadata=metadata), "NOT_FOUND")
+            self.assertFalse(any(page.entries for page in kv.stream("Scan", prefix=self.key, metadata=metadata)))
 
     def test_append_compare_and_set_and_delete(self) -> None:
         kv, key = self.kv, self.key

@@ -59,11 +59,12 @@ CASES = [
     Case("the token variable in plaintext", "local", "TOKEN={token}"),
     Case("a token option in plaintext", "error", token_file="token"),
 
-    Case("another name", "error", f"CLUSTER=other CONTROLLERS={SECURE} {TLS}", differences={"node": "shop", "go": "shop"}),
-    Case("another name at the default address", "error", "CLUSTER=prod", differences={"node": "local", "go": "local"}),
-    Case("another name in plaintext", "local", f"CLUSTER=prod CONTROLLERS={LOCAL}", differences={"shardctl": "error"}),
+    Case("another name", "error", f"CLUSTER=other CONTROLLERS={SECURE} {TLS}"),
+    Case("another name at the default address", "error", "CLUSTER=prod"),
+    Case("another name in plaintext", "local", f"CLUSTER=prod CONTROLLERS={LOCAL}", differences=ONLY_C_FALLS_BACK),
     Case("another name with TLS options", "shop", f"CLUSTER=other CONTROLLERS={SECURE}", tls=SHOP,
-         differences={"shardctl": "error"}),
+         differences=ONLY_C_FALLS_BACK),
+    Case("another name with an address", "local", "CLUSTER=prod", addresses=LOCAL, differences={"shardctl": "error"}),
 
     Case("an old application with an address", "fallback", f"CLUSTER=prod CONTROLLERS={SECURE} {TLS} TOKEN={{token}}",
          addresses=LOCAL, differences=STRICT),

@@ -54,10 +54,10 @@ class KeyValue:
     def __call__(self, method: str, **arguments: Any) -> Any:
         return self.start(method, **arguments).result()
 
-    def stream(self, method: str, timeout: float | None = 60, **fields: Any) -> Any:
+    def stream(self, method: str, timeout: float | None = 60, metadata: Any = None, **fields: Any) -> Any:
         request, response = message_classes()[method]
         stub = self.channel.unary_stream(f"/{SERVICE}/{method}", request.SerializeToString, response.FromString)
-        return stub(request(**fields), timeout=timeout)
+        return stub(request(**fields), timeout=timeout, metadata=metadata)
 
     def interact(self, requests: Iterable[dict], timeout: float | None = 60) -> Any:
         request, response = message_classes()["Interact"]

@@ -46,12 +46,20 @@ func TestSettingsPrecedence(t *testing.T) {
 	fails(t, errOf(connect(t, kv.WithToken("wrong")).Get(ctx, "go/key")), kv.ErrDenied)
 }
 
+func TestAnotherClusterRefusesCalls(t *testing.T) {
+	_, key := start(t)
+	other := connect(t, kv.WithCluster("größer"), kv.WithTimeout(time.Second))
+	eventually(func() bool { return fails(t, errOf(other.Get(ctx, key)), kv.ErrUnavailable).Code == 24 })
+	t.Setenv("SHARDKV_CLUSTER", "other")
+	equal(t, text(connect(t), key), "")
+}
+
 // New sends nothing.
 func TestInvalidSettings(t *testing.T) {
 	clearSettings(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, option := range []kv.Option{
-		nil, kv.WithAddresses(), kv.WithAddresses("db"), kv.WithAddresses("db:1,"), kv.WithAddresses("db:70000"), kv.WithTimeout(10),
+		nil, kv.WithAddresses(), kv.WithAddresses("db"), kv.WithAddresses("db:1,"), kv.WithAddresses("db:70000"), kv.WithTimeout(10), kv.WithCluster(""),
 		kv.WithToken("secret"), kv.WithToken("secret word"), kv.WithTLS(nil), kv.WithTLSFiles(keyFile, certificateFile, keyFile),
 	} {
 		equal(t, strings.Contains(fails(t, errOf(kv.New(option)), kv.ErrInvalid).Error(), "secret"), false)

@@ -51,6 +51,29 @@ test('a retry repeats the request, and the next write has a new ID', async (t) =
   assert.equal(Put.requests.map((request) => request.value).join(''), 'vvvvv');
 });
 
+test('a write is not retried after a system suspend of over five minutes', async (t) => {
+  const { now } = Date;
+  let [suspendedMs, attempts] = [0, 0];
+  t.mock.method(Date, 'now', () => now() + suspendedMs);
+  const suspend = (call, reply) => {
+    attempts++;
+    suspendedMs += 3 * 60_000;
+    reply(attempts < 9 ? broken : refused('PERMISSION_DENIED'));
+  };
+  const db = connect(t, await mock(t, { Put: suspend, Batch: suspend, Get: suspend }));
+  await assert.rejects(db.put('k', 'v'), { name: 'UnknownOutcomeError' });
+  assert.equal(attempts, 2);
+  assert.equal((await db.batch([{ type: 'increment', key: 'k' }]))[0].error.name, 'UnknownOutcomeError');
+  assert.equal(attempts, 4);
+  await assert.rejects(db.get('k'), { status: 'PERMISSION_DENIED' });
+});
+
+test('the cluster option is sent as metadata', async (t) => {
+  const Get = (call, reply) => reply(null, { value: call.metadata.get('shardkv-cluster-bin')[0], version: 1 });
+  const db = connect(t, await mock(t, { Get }), { cluster: 'größer' });
+  assert.equal(String((await db.get('k')).value), 'größer');
+});
+
 test('the outcome covers all attempts', async (t) => {
   for (const [expected, ...script] of [
     [{ name: 'NotExecutedError', status: 'PERMISSION_DENIED' }, refused('UNAVAILABLE'), refused('PERMISSION_DENIED')],
