@@ -159,10 +159,10 @@ int placement__bootstrap(struct placement *placement, struct request *request,
     /* Without a CA, each repeated request would add the token again. */
     if (error == 0 && json_text(bootstrap, "ca_key")[0] != '\0' &&
         join_key_parse(json_text(bootstrap, "token_key"), &key)) {
-        struct topology_token token = {.expires_ms = placement__wall_ms() +
-                                                     json_uint(bootstrap, "token_ttl_ms"),
+        uint64_t now_ms = placement__wall_ms();
+        struct topology_token token = {.expires_ms = now_ms + json_uint(bootstrap, "token_ttl_ms"),
                                        .is_initial = true,
-                                       .created_ms = placement__wall_ms()};
+                                       .created_ms = now_ms};
         memcpy(token.key, key.bytes, sizeof(token.key));
         ARRAY_PUSH(&topology->tokens, token);
         buf_append_bytes(&topology->ca_key, bytes_of_string(json_text(bootstrap, "ca_key")));
@@ -295,6 +295,26 @@ static int check_token(struct placement *placement, struct request *request, boo
     return placement__refuse(request, ERR_DENIED, "the join token is not valid for this cluster");
 }
 
+/* A single machine that grows registers its token before `shardctl init` runs, with the default TTL.
+ * Any other TTL is only shortened, so that a repeated request cannot keep the token alive. */
+static int apply_token_ttl(struct placement *placement, const struct request *request)
+{
+    uint64_t ttl_ms = json_uint(request->body, "token_ttl_ms");
+    if (ttl_ms == 0 || ttl_ms == ISSUER_DAY_MS || ttl_ms > ISSUER_TTL_MS_MAX) {
+        return 0; /* shardctl sends the default if the flag is absent */
+    }
+    uint64_t expires_ms = placement__wall_ms() + ttl_ms;
+    for (size_t i = 0; i < placement->topology.tokens.count; i++) {
+        struct topology_token *token = &placement->topology.tokens.items[i];
+        bool has_default = token->expires_ms == token->created_ms + ISSUER_DAY_MS;
+        if (token->is_initial && (has_default || expires_ms < token->expires_ms)) {
+            token->expires_ms = expires_ms;
+            return placement__commit(placement) == 0 ? 0 : ERR_BUSY;
+        }
+    }
+    return 0;
+}
+
 int placement__enroll(struct placement *placement, struct request *request)
 {
     if (json_object_get(request->body, "outdated_certificate") != NULL) {
@@ -307,6 +327,7 @@ int placement__enroll(struct placement *placement, struct request *request)
         error = certify(placement, request,
                         (struct issuer_subject){.user = ISSUER_ADMIN, .ttl_ms = ISSUER_TTL_MS_MAX});
         error = error != 0 ? error : authority_record(placement, request, ISSUER_ADMIN);
+        error = error != 0 ? error : apply_token_ttl(placement, request);
     } else if (error == 0) {
         char address[ADDRESS_BYTES_MAX];
         if (topology_parse_address(bytes_of_string(json_text(request->body, "address")), address)) {

@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import subprocess
+import tempfile
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
@@ -28,12 +29,19 @@ class Lifecycle(NodesTest):
                               5, "single-machine", "first in --join")
             for number in (1, 2, 3):
                 cluster[number].start(f"--join={cluster.join}", f"--token={cluster.token}")
-            self.assertIn("already initialized", cluster.ctl("init", f"--join={cluster.join}", f"--token={cluster.token}"))
+            init = ("init", f"--join={cluster.join}", f"--token={cluster.token}")
+            self.assertIn("already initialized", cluster.ctl(*init))
             report = self.assert_placed(cluster, copies=3, up=3)
+            cluster.ctl(*init, "--token-ttl=1s")
             self.assertEqual(len(report["groups"]), 4)
             self.assertNotIn(cluster[9].host, cluster.ctl("query"))
             self.assert_rows(cluster)
             self.assertTrue(json.loads(cluster.ctl("auth", "status", "--json"))["enabled"])
+
+            def has_expired():
+                cluster.environment["SHARDKV_PROFILE"] = tempfile.mkdtemp(dir=cluster.work)
+                return "does not grant" in cluster.run(*init, "--token-ttl=1h").stderr
+            wait_for(has_expired, "the token expires, and cannot be extended", 30)
 
     def test_GrowsAndShrinks(self):
         with self.cluster() as cluster:
