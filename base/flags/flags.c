@@ -421,6 +421,11 @@ static void help_add_default(struct buf *line, const struct flag *flag)
     case FLAG_UINT:
     case FLAG_DURATION:
     case FLAG_BYTES:
+        if (*(const uint64_t *)flag->value < flag->min) { /* stands for "not given" */
+            bounds_text(bounds, flag);
+            buf_printf(line, "%s", bounds);
+            return;
+        }
         flags__number_text(number, flag->kind, *(const uint64_t *)flag->value);
         buf_printf(line, "default %s", number);
         if (flag->min != 0 || flag->max != 0) {

@@ -381,9 +381,11 @@ static void test_flags_largest_number_is_no_bound_to_read(void **state)
 {
     (void)state;
     static uint64_t line = 1;
+    static uint64_t unset = 0;
     static const struct flag rows[] = {
-        {"from-line", FLAG_UINT, &line, 1, UINT64_MAX, false, NULL, "N", "Where to begin."}};
-    const struct flag_set set = {"x", "y", "", NULL, rows, 1, NULL, NULL};
+        {"from-line", FLAG_UINT, &line, 1, UINT64_MAX, false, NULL, "N", "Where to begin."},
+        {"copies", FLAG_UINT, &unset, 1, 5, false, NULL, "N", "How many."}};
+    const struct flag_set set = {"x", "y", "", NULL, rows, 2, NULL, NULL};
     char *argv[] = {"x", "--from-line=0", NULL};
     char *positional[3];
     int count = 0;
@@ -399,6 +401,7 @@ static void test_flags_largest_number_is_no_bound_to_read(void **state)
     flags_help(&set, out);
     assert_int_equal(fclose(out), 0);
     assert_non_null(strstr(help, "(default 1, at least 1)"));
+    assert_non_null(strstr(help, "How many. (from 1 to 5)"));
     assert_null(strstr(help, "18446744073709551615"));
     free(help);
 }
