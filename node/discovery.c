@@ -135,6 +135,35 @@ static bool is_original(const struct agent *agent, const struct probe *hint, con
     return probe.error == 0 && probe.id == agent->id && probe.run_id != agent->run_id;
 }
 
+/* takes `fields`, and keeps the other fields that the link has. */
+static void update_link(json_t *fields)
+{
+    char present[NODE_LINK_PEERS_BYTES_MAX];
+    json_t *former = node_link_peers(present) ? json_loads(present, 0, NULL) : NULL;
+    (void)json_object_update_missing(fields, former);
+    if (!json_equal(fields, former)) {
+        struct buf text = {0};
+        json_append(fields, &text);
+        buf_append(&text, "", 1);
+        node_link_set_peers((const char *)text.data);
+        buf_deinit(&text);
+    }
+    json_decref(former);
+    json_decref(fields);
+}
+
+/* An empty controller accepts Raft traffic only from these addresses, which each heartbeat updates. */
+static void publish_members(const struct agent *agent)
+{
+    const json_t *controllers = json_object_get(agent->state, "controllers");
+    json_t *members = json_array();
+    for (size_t i = 0; i < json_array_size(controllers); i++) {
+        (void)json_array_append_new(
+            members, json_string(json_text(json_array_get(controllers, i), "address")));
+    }
+    update_link(json_pack("{s:o}", "members", members));
+}
+
 /* With the operator's own CA, only --join says that a new host belongs to the cluster. */
 static void publish(const struct agent *agent, const struct found_node *nodes, size_t count)
 {
@@ -154,13 +183,7 @@ static void publish(const struct agent *agent, const struct found_node *nodes, s
         (void)json_array_append_new(
             join, json_string(i < settings->join_count ? settings->join[i] : agent->address));
     }
-    struct buf text = {0};
-    json_t *peers = json_pack("{s:o, s:o}", "controllers", controllers, "join", join);
-    json_append(peers, &text);
-    buf_append(&text, "", 1);
-    node_link_set_peers((const char *)text.data);
-    json_decref(peers);
-    buf_deinit(&text);
+    update_link(json_pack("{s:o, s:o}", "controllers", controllers, "join", join));
 }
 
 void discovery_run(struct agent *agent, struct discovery *out)
@@ -197,6 +220,7 @@ void discovery_run(struct agent *agent, struct discovery *out)
 void discovery_tend(struct agent *agent)
 {
     uint64_t now_ns = clock_now_ns(clock_system());
+    publish_members(agent);
     if (agent->was_in_contact && agent->has_searched) {
         publish(agent, NULL, 0);
         agent->has_searched = false;

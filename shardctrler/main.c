@@ -155,6 +155,46 @@ static enum server_exit run(struct controller *controller, struct config_machine
     return exit_code;
 }
 
+static enum server_exit open_and_run(struct server *server, uint32_t shard_count, bool is_new)
+{
+    char why[512] = "";
+    struct config_machine *machine = NULL;
+    int error = config_machine_open(server->node.vfs, server->node.dir, &machine, why, sizeof(why));
+    if (error != 0) {
+        return server_main_cannot_open(server, error, why);
+    }
+    struct controller controller = {.server = server, .api = create_api(server), .is_new = is_new};
+    struct service *service = service_create(
+        &(struct service_options){.cluster_id = server->cluster_id,
+                                  .shard_count = shard_count,
+                                  .auth = server->auth,
+                                  .rpc = server->rpc,
+                                  .config_applied = config_applied,
+                                  .context = &controller,
+                                  .certificate_file = server->settings.tls_certificate},
+        machine);
+    enum server_exit exit_code = run(&controller, machine, service);
+    service_destroy(service);
+    api_destroy(controller.api);
+    config_machine_close(machine);
+    return exit_code;
+}
+
+struct trust_flag {
+    const char *names;
+    const struct server_settings *settings;
+};
+
+static int check_trust(const void *context, char *why, size_t why_size)
+{
+    const struct trust_flag *trust = context;
+    if (trust->names != NULL && trust->settings->tls_ca == NULL) {
+        (void)snprintf(why, why_size, "--trust needs --tls-ca, --tls-cert and --tls-key");
+        return ERR_INVALID;
+    }
+    return 0;
+}
+
 int main(int argc, char **argv)
 {
     rpc_keep_openssl_at_exit();
@@ -163,6 +203,8 @@ int main(int argc, char **argv)
     }
     uint64_t shards = SHARDS_DEFAULT;
     bool is_new = false;
+    struct server server;
+    struct trust_flag trust = {.settings = &server.settings};
     uint64_t memory_bytes = UINT64_C(4) << 30; /* 20,000 clients with TLS */
     const struct flag flags[] = {
         {.name = "shards",
@@ -177,6 +219,12 @@ int main(int argc, char **argv)
          .value = &is_new,
          .help = "declare that these controllers have never had data, so that one or two of them "
                  "start without first listening for others"},
+        {.name = "trust",
+         .kind = FLAG_STRING,
+         .value = &trust.names,
+         .placeholder = "NAME,...",
+         .help = "with TLS: while this controller has neither groups nor authorization, admit only "
+                 "its peers and certificates with these names"},
         {.name = "memory",
          .kind = FLAG_BYTES,
          .value = &memory_bytes,
@@ -198,8 +246,9 @@ int main(int argc, char **argv)
                    "Then add groups with `shardctl join`.",
         .flags = flags,
         .flag_count = sizeof(flags) / sizeof(flags[0]),
+        .check = check_trust,
+        .check_context = &trust,
     };
-    struct server server;
     enum server_exit exit_code;
     if (!server_main_parse(&program, argc, argv, &server, &exit_code)) {
         return (int)exit_code;
@@ -212,28 +261,10 @@ int main(int argc, char **argv)
     }
     api_set_process_memory(memory_bytes);
     metric_set(&controller_memory_budget_bytes, memory_bytes);
-    char why[512] = "";
-    struct config_machine *machine = NULL;
-    int error = config_machine_open(server.node.vfs, server.node.dir, &machine, why, sizeof(why));
-    if (error != 0) {
-        exit_code = server_main_cannot_open(&server, error, why);
-    } else {
-        struct controller controller = {
-            .server = &server, .api = create_api(&server), .is_new = is_new};
-        struct service *service = service_create(
-            &(struct service_options){.cluster_id = server.cluster_id,
-                                      .shard_count = (uint32_t)shards,
-                                      .auth = server.auth,
-                                      .rpc = server.rpc,
-                                      .config_applied = config_applied,
-                                      .context = &controller,
-                                      .certificate_file = server.settings.tls_certificate},
-            machine);
-        exit_code = run(&controller, machine, service);
-        service_destroy(service);
-        api_destroy(controller.api);
-        config_machine_close(machine);
+    if (trust.names != NULL) {
+        auth_trust_only(server.auth, trust.names);
     }
+    exit_code = open_and_run(&server, (uint32_t)shards, is_new);
     server_main_close(&server);
     return (int)exit_code;
 }

@@ -6,6 +6,7 @@
 #include "base/limits/peer.h"
 #include "base/log.h"
 #include "base/mutant.h"
+#include "base/node/link.h"
 #include "cluster/policy/backup_user.h"
 #include "proto/etcd/prefix.h"
 #include "proto/keys/redis_event_keys.h"
@@ -37,6 +38,7 @@ struct who {
     bool is_plaintext;
     bool has_left;                 /* the user's role `node` no longer applies */
     bool is_excluded;              /* servers_exclude; evaluated only where it matters */
+    bool is_trusted;               /* see auth_trust_only */
     bool proves_revert;            /* see vouchers.h */
     const char *certificate_fault; /* NULL: none */
 };
@@ -64,6 +66,7 @@ static void identify_sender(const struct rules *rules, const struct rpc_caller *
         return;
     }
     out->is_excluded = rules->awaits_leader && servers_exclude(caller);
+    out->is_trusted = auth__is_trusted(rules->auth, caller);
     if (caller->token[0] != '\0') {
         uint64_t expires_ms = 0;
         out->user = token_user(&rules->roles, caller->token, out->name, &expires_ms);
@@ -414,6 +417,14 @@ static bool is_backup_call(const struct who *who, const struct request_method *m
             strcmp(method->name, METHOD_CONTROLLER_ISSUE_CERTIFICATE) == 0);
 }
 
+/* A node names its controller's leader (AUTH_FROM_NODE), and so does --trust. Without either, any
+ * host may be the leader. */
+static bool may_be_leader(const struct rules *rules, const struct who *who)
+{
+    bool is_named = node_link_exists() || rules->auth->trusted_names != NULL;
+    return rules->awaits_leader && !who->is_excluded && (who->is_trusted || !is_named);
+}
+
 /* What a server allows before its rules are confirmed: health checks, the Raft traffic that brings
  * the rules, and the status of a replica that has neither rows nor members. */
 static bool needs_no_rules(const struct rules *rules, const struct who *who,
@@ -421,7 +432,7 @@ static bool needs_no_rules(const struct rules *rules, const struct who *who,
 {
     if (strcmp(method->name, METHOD_PEER_MESSAGES) == 0) {
         /* While TLS is being switched on, peers may still connect without it. */
-        return who->is_server || (rules->awaits_leader && !who->is_excluded) || who->is_plaintext;
+        return who->is_server || may_be_leader(rules, who) || who->is_plaintext;
     }
     return method->whom == METHOD_FOR_NONE ||
            (strcmp(method->name, METHOD_ADMIN_STATUS) == 0 && !rules->has_members);
@@ -452,6 +463,11 @@ static int judge(const struct rules *rules, const struct who *who,
         return refuse_for_now(
             "this server has not received the access rules from its group or the controllers yet",
             text);
+    }
+    if (rules->is_empty && rules->auth->trusted_names != NULL && !who->is_trusted &&
+        !who->is_server && !needs_no_rules(rules, who, method)) {
+        return refuse_for_now("this controller is empty, and its --trust omits your certificate",
+                              text);
     }
     if (method->whom == METHOD_FOR_NODE &&
         (rules->roles.enabled || rules->roles.revoked.count > 0) &&
@@ -895,5 +911,6 @@ void auth_destroy(struct auth *auth)
     pthread_mutex_destroy(&auth->save_mutex);
     pthread_mutex_destroy(&auth->take_mutex);
     pthread_mutex_destroy(&auth->mutex);
+    free(auth->trusted_names);
     free(auth);
 }

@@ -64,6 +64,9 @@ enum auth_evidence {
 /* Starts serving calls, if the evidence is enough. Confirmed rules stay confirmed. */
 void auth_confirm(struct auth *auth, enum auth_evidence evidence);
 bool auth_is_confirmed(struct auth *auth);
+/* While this controller has neither groups nor authorization, it admits only known servers and
+ * certificates with one of these comma-separated names. Call it once, before serving. Copies. */
+void auth_trust_only(struct auth *auth, const char *names);
 /* Rules from a disk may lack users and permissions that were added while it was off, or that it lost
  * in a revert. Until `deadline_ns`, the guard returns ERR_SHUTDOWN instead of denying a client. A frame
  * from the group ends this, and so does a call with 0. */
@@ -88,6 +91,7 @@ enum auth_source {
     AUTH_FROM_MEMBERS,     /* of the own group */
     AUTH_FROM_CONFIG,
     AUTH_FROM_JOIN, /* --join of a controller's node */
+    AUTH_FROM_NODE, /* the controllers that this controller's node knows; counts until it joins */
     AUTH_SOURCES,
 };
 /* Whether `host` runs a server of the cluster. True while authorization is off. */

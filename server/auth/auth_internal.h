@@ -33,7 +33,8 @@ struct rules {
     struct servers servers;
     bool confirmed;     /* see auth_confirm */
     bool has_members;   /* this replica belongs to a group */
-    bool awaits_leader; /* a new controller, which cannot know which host will contact it */
+    bool awaits_leader; /* a new controller, whose leader may not be in --peers */
+    bool is_empty;      /* has neither groups nor authorization */
 };
 
 struct auth {
@@ -47,6 +48,7 @@ struct auth {
     bool audit_writes;
     bool uses_tls;
     bool is_controller;
+    char *trusted_names; /* see auth_trust_only; NULL: not given */
     uint64_t group_id;
     enum rules_file_state loaded;
     struct certificate_cache *certificates;
@@ -117,6 +119,8 @@ bool auth__has_expired(struct auth *auth, uint64_t expires_ms);
 const char *auth__certificate_fault(const struct rules *rules, const struct rpc_caller *caller);
 /* The same for the certificate of the client whose call is forwarded. */
 const char *auth__forwarded_fault(const struct rules *rules, const struct rpc_caller *caller);
+/* The certificate has a name that was given to auth_trust_only. */
+bool auth__is_trusted(const struct auth *auth, const struct rpc_caller *caller);
 /* The certificate names a host that left after the user received the role `node`. */
 bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,
                     const struct roles_user *user);

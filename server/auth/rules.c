@@ -58,7 +58,9 @@ static void list_servers(const struct auth *auth, struct rules *rules)
     }
     servers_merge(&rules->servers, &auth->known[AUTH_FROM_MEMBERS], NULL);
     servers_merge(&rules->servers, &auth->known[AUTH_FROM_PEERS], &left);
-    servers_merge(&rules->servers, &auth->known[AUTH_FROM_JOIN], &left);
+    /* An empty controller cannot know which hosts in --join have been removed. */
+    servers_merge(&rules->servers,
+                  &auth->known[rules->awaits_leader ? AUTH_FROM_NODE : AUTH_FROM_JOIN], &left);
     if (hosts->count == 0) {
         servers_merge(&rules->servers, &auth->known[AUTH_FROM_CONTROLLERS], NULL);
         servers_merge(&rules->servers, &auth->known[AUTH_FROM_CONFIG], NULL);
@@ -83,6 +85,7 @@ static void publish(struct auth *auth, const struct roles *roles)
     /* A new replica of a group learns the hosts from the controllers instead. */
     next->awaits_leader =
         auth->is_controller && !next->has_members && auth->peer_count < PEERS_COMPLETE;
+    next->is_empty = !roles->enabled && auth->known[AUTH_FROM_CONFIG].count == 0;
     list_servers(auth, next);
 
     pthread_mutex_lock(&auth->mutex);

@@ -121,6 +121,32 @@ bool auth__has_left(const struct rules *rules, const struct rpc_caller *caller,
     return has_left;
 }
 
+void auth_trust_only(struct auth *auth, const char *names)
+{
+    auth->trusted_names = mem_strdup(names);
+}
+
+static bool is_listed(const char *list, const char *name)
+{
+    while (list != NULL && *list != '\0') {
+        size_t size = strcspn(list, ",");
+        if (size > 0 && bytes_equal(bytes_of(list, size), bytes_of_string(name))) {
+            return true;
+        }
+        list += size + strspn(list + size, ", ");
+    }
+    return false;
+}
+
+bool auth__is_trusted(const struct auth *auth, const struct rpc_caller *caller)
+{
+    bool is_trusted = is_listed(auth->trusted_names, caller->common_name);
+    for (size_t i = 0; i < caller->name_count && !is_trusted; i++) {
+        is_trusted = is_listed(auth->trusted_names, caller->names[i]) && !servers_exclude(caller);
+    }
+    return is_trusted;
+}
+
 bool auth_knows_host(struct auth *auth, const char *host)
 {
     struct rules *rules = rules_ref(auth);

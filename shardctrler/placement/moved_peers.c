@@ -17,15 +17,15 @@ bool moved_peers_may_count(struct move_tally tally)
             (tally.self_moved && tally.moved * 2 > tally.voters));
 }
 
-static void trust_join_list(struct auth *auth, const json_t *join)
+static void trust_list(struct auth *auth, enum auth_source source, const json_t *list)
 {
     const char *addresses[JOIN_MAX] = {NULL};
     size_t count = 0;
-    for (size_t i = 0; i < json_array_size(join) && i < JOIN_MAX; i++) {
-        addresses[count] = json_string_value(json_array_get(join, i));
+    for (size_t i = 0; i < json_array_size(list) && i < JOIN_MAX; i++) {
+        addresses[count] = json_string_value(json_array_get(list, i));
         count += addresses[count] != NULL;
     }
-    auth_know_servers(auth, AUTH_FROM_JOIN, addresses, count);
+    auth_know_servers(auth, source, addresses, count);
 }
 
 static bool has_stayed(const json_t *peer, const struct raft_member *member)
@@ -82,13 +82,23 @@ static void suggest_addresses(const struct placement_options *options, const jso
     }
 }
 
+/* Trusts the hosts that the node names. gives what the node has found, or NULL. */
+static json_t *follow_link(struct auth *auth)
+{
+    char text[NODE_LINK_PEERS_BYTES_MAX];
+    json_t *found = node_link_peers(text) ? json_loads(text, 0, NULL) : NULL;
+    if (found != NULL) {
+        trust_list(auth, AUTH_FROM_NODE, json_object_get(found, "members"));
+        trust_list(auth, AUTH_FROM_JOIN, json_object_get(found, "join"));
+    }
+    return found;
+}
+
 static void tick(void *context)
 {
     const struct placement_options *options = context;
-    char text[NODE_LINK_PEERS_BYTES_MAX];
-    if (node_link_peers(text)) {
-        json_t *found = json_loads(text, 0, NULL);
-        trust_join_list(options->auth, json_object_get(found, "join"));
+    json_t *found = follow_link(options->auth);
+    if (found != NULL) {
         suggest_addresses(options, json_object_get(found, "controllers"));
         json_decref(found);
     }
@@ -96,5 +106,6 @@ static void tick(void *context)
 
 int moved_peers_start(struct placement_options *options, struct ticker **out)
 {
+    json_decref(follow_link(options->auth)); /* the leader may call before the first tick */
     return node_link_exists() ? ticker_create("moved-peers", TICK_NS, tick, options, out) : 0;
 }

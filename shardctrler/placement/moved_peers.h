@@ -1,5 +1,6 @@
 /* Lets the controllers elect a leader after their machines' addresses have changed. Their membership
- * still has the old addresses, so each one tries those that its node has found (node/discovery.h). */
+ * still has the old addresses, so each one tries those that its node has found (node/discovery.h).
+ * An empty controller learns the same way which hosts may send it the log. */
 #ifndef SHARDCTRLER_PLACEMENT_MOVED_PEERS_H
 #define SHARDCTRLER_PLACEMENT_MOVED_PEERS_H
 

@@ -44,7 +44,7 @@ group="$(at 3),$(at 4),$(at 5)"
 export SHARDKV_CONTROLLERS=$controllers SHARDKV_CLUSTER=auth
 
 start_controller() {
-    as server start "c$1" "$bin/shardctrler" --id "$1" --peers "$(peers "$controllers")" --shards 8 --audit-log "$work/audit"
+    as server start "c$1" "$bin/shardctrler" --id "$1" --peers "$(peers "$controllers")" --shards 8 --audit-log "$work/audit" "${@:2}"
 }
 start_replica() { as server start "g$1" "$bin/shardkv" --group 1 --id "$1" --peers "$(peers "$group")" --audit-log "$work/audit" --audit-writes; }
 for i in 1 2 3; do start_controller $i; start_replica $i; done
@@ -287,7 +287,7 @@ refuse 1 "no admin permission" bob auth disable
 
 lose_controllers() {
     for i in 1 2 3; do end "c$i" 9; rm -rf "$work/c$i"; done
-    for i in 1 2 3; do start_controller $i; done
+    for i in 1 2 3; do start_controller $i "$@"; done
     until_true 15 as_root query || fail "no new controllers"
 }
 all_follow() { as_root auth status | grep "all 6 servers"; }
@@ -322,7 +322,9 @@ refuse 0 "hasty" alice user list
 allow root config restore "$work/configs"
 rules_are_back
 
-lose_controllers
+lose_controllers --trust=root
+as bob "$ctl" user add hasty --timeout=1s >"$work/said" 2>&1 && fail "empty controllers obey a user that --trust omits"
+has_keywords "empty & --trust" "$work/said" || fail "the refusal does not name --trust: $(cat "$work/said")"
 as_root config rebuild --from="$(at 3)" --dry-run | grep -o '^config [0-9]*' >"$work/words"
 input=$work/words allow root config rebuild --from="$(at 3)"
 rules_are_back
@@ -342,6 +344,13 @@ until_true 15 as_root query || fail "no recovered controllers"
 refuse 0 "shardctl auth restore" root status
 refuse 0 "authorization is on" root auth restore
 rules_are_back
+
+# ---- an added controller accepts the leader that --trust names
+
+expect 2 "--trust needs" env -u SHARDKV_TLS_CA "$bin/shardctrler" --id 4 --listen "$(at 8)" --data "$work/c4" --trust=a --check
+as server start c4 "$bin/shardctrler" --id 4 --listen "$(at 8)" --trust=127.0.0.1
+until_true 15 as_root member add controllers "4=$(at 8)" || fail "the controller is not added"
+until_true 15 as_root member promote controllers 4 || fail "the added controller does not catch up"
 
 # ---- off again
 

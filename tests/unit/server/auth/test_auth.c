@@ -7,6 +7,7 @@
 #include "support/keywords.h"
 
 #include "base/limits/budget.h"
+#include "base/node/link.h"
 #include "proto/command.h"
 #include "proto/messages/messages.h"
 #include "proto/messages/messages_json.h"
@@ -409,6 +410,60 @@ static void test_reports_are_limited_while_authorization_is_off(void **state)
                      ACCOUNT_CLUSTER);
 }
 
+static void become_empty_controller(struct fixture *fixture)
+{
+    char why[256] = "";
+    const struct auth_options options = {
+        .vfs = vfs_system(), .dir = fixture->dir, .uses_tls = true, .is_controller = true};
+    auth_destroy(fixture->auth);
+    assert_int_equal(vfs_system()->remove_tree(vfs_system()->context, fixture->dir), 0);
+    assert_int_equal(mkdir(fixture->dir, S_IRWXU), 0);
+    assert_int_equal(auth_create(&options, &fixture->auth, why, sizeof(why)), 0);
+}
+
+static bool admits(struct fixture *fixture, const char *method, const char *name)
+{
+    return ask(fixture, method, named(name, ""), NULL, NULL) == 0;
+}
+
+static void test_empty_controller_admits_only_trusted_names(void **state)
+{
+    struct fixture *fixture = *state;
+    become_empty_controller(fixture);
+    assert_true(admits(fixture, METHOD_PEER_MESSAGES, "a")); /* as released */
+    auth_trust_only(fixture->auth, "a, root");
+    assert_true(admits(fixture, METHOD_PEER_MESSAGES, "a"));
+    assert_false(admits(fixture, METHOD_PEER_MESSAGES, "bob"));
+
+    auth_know_servers(fixture->auth, AUTH_FROM_MEMBERS, (const char *[]){"b:7000"}, 1);
+    auth_confirm(fixture->auth, AUTH_OWN_CONTROLLERS);
+    assert_true(admits(fixture, METHOD_PEER_MESSAGES, "b"));
+    assert_false(admits(fixture, METHOD_PEER_MESSAGES, "bob"));
+    assert_true(admits(fixture, METHOD_CONTROLLER_LEAVE, "root"));
+    assert_false(admits(fixture, METHOD_CONTROLLER_LEAVE, "roo"));
+    assert_false(admits(fixture, METHOD_CONTROLLER_LEAVE, ""));
+
+    tell(fixture, ROLES_USER_ADD, "ann", ""); /* the rules replace the flag */
+    assert_true(admits(fixture, METHOD_CONTROLLER_QUERY, "bob"));
+    assert_false(admits(fixture, METHOD_CONTROLLER_LEAVE, "a"));
+}
+
+/* Runs last, because the process keeps the link. */
+static void test_empty_controller_admits_only_leaders_that_its_node_names(void **state)
+{
+    struct fixture *fixture = *state;
+    assert_int_equal(node_link_create(), 0);
+    become_empty_controller(fixture);
+    assert_false(admits(fixture, METHOD_PEER_MESSAGES, "a"));
+    auth_know_servers(fixture->auth, AUTH_FROM_JOIN, (const char *[]){"removed:7400"}, 1);
+    auth_know_servers(fixture->auth, AUTH_FROM_NODE, (const char *[]){"a:7402"}, 1);
+    assert_true(admits(fixture, METHOD_PEER_MESSAGES, "a"));
+    assert_false(admits(fixture, METHOD_PEER_MESSAGES, "removed"));
+    auth_know_servers(fixture->auth, AUTH_FROM_NODE, (const char *[]){"moved:7402"}, 1);
+    assert_true(admits(fixture, METHOD_PEER_MESSAGES, "moved"));
+    assert_false(admits(fixture, METHOD_PEER_MESSAGES, "a"));
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -428,6 +483,8 @@ int main(void)
         TEST(test_audit_log_that_cannot_be_opened_stops_the_start),
         TEST(test_audit_log_follows_a_rotation_and_escapes_names),
         TEST(test_audit_description_omits_keys),
+        TEST(test_empty_controller_admits_only_trusted_names),
+        TEST(test_empty_controller_admits_only_leaders_that_its_node_names),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
