@@ -1,4 +1,4 @@
-# The benchmark programs. run.sh compares shardkv with etcd; docs/development/benchmarks.md has the method.
+# The benchmark programs. docs/development/benchmarks.md lists the scripts that run them.
 skv_test_library(test-bench SOURCES load/*.c EXCEPT "main.c$" USES client m PkgConfig::JANSSON PkgConfig::XXHASH)
 # interpose comes first, so that the linker takes only the Abseil setting from it and no libc override.
 skv_test_program(shardkv-bench TOOL SOURCES load/main.c USES base-interpose test-bench)

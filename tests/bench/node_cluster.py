@@ -1,7 +1,15 @@
 #!/usr/bin/python3
-"""Measures a cluster of nodes: docs/development/node-benchmarks.md has the method.
+"""Measures a cluster of nodes.
 
     node_cluster.py BUILD [start] [idle] [repair] [resize] [--rounds N] [--mib N]
+
+start    From the first `shardkv node` until `shardctl put` returns.
+idle     The CPU time of a secure node with a controller and three replicas over 30 seconds, after a warm-up of 45.
+repair   From killing the controller leader's machine, less --repair-after, until the cluster is healthy without it.
+         The baseline is an unthrottled Raft snapshot of one group that holds all the data.
+resize   From three machines to five and back, each until no job or migration is left.
+
+`repair` and `resize` use values of 1 KiB without TLS, under 5,000 operations per second, half gets and half puts.
 """
 from __future__ import annotations
 

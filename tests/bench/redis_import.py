@@ -2,6 +2,8 @@
 """Compares the import's rate for each type with that for strings, and that with pipelined SETs.
 
     SHARDKV_BIN_DIR=build/release/bin redis_import.py [--mib N]
+
+Elements have 40 bytes. Each rate is the best of three rounds, without the comparison that ends an import.
 """
 import argparse
 import contextlib

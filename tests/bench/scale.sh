@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Measures how shardkv takes more of everything, and writes the second part of docs/development/benchmarks.md's tables.
+# Measures how shardkv takes more of everything, and prints tables.
 #
 #   tests/bench/scale.sh            everything (about 40 minutes)
 #   tests/bench/scale.sh --quick    shorter runs, 2 instead of 10 million keys, a minute instead of ten (about ten minutes)
-#   tests/bench/scale.sh --smoke    that all of it works; its figures mean nothing, and the page stays as it is
+#   tests/bench/scale.sh --smoke    that all of it works; its figures mean nothing
 #
 # Throughput with 1, 2 and 4 groups, with 16, 1024 and 16,384 shards, with few and many keys; the memory of a replica at
 # rest, with keys, with clients, and while a follower is down; elections under full load, of which there must be none.
@@ -158,8 +158,3 @@ follower_down_rows
 stop_all
 
 "$root/tests/bench/tables.py" scale "$raw" "$mode"
-if [ $mode != smoke ]; then
-    "$root/tests/bench/tables.py" scale "$raw" "$mode" >"$dir/scale.md"
-    "$root/tests/bench/tables.py" write "$root/docs/development/benchmarks.md" "$dir/scale.md" scale
-    say "wrote the second tables of docs/development/benchmarks.md"
-fi

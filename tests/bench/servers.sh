@@ -1,5 +1,5 @@
-# Servers for measurements: three etcd nodes, three controllers, groups of three replicas, all on loopback and one disk.
-# Sourced by run.sh and scale.sh, which set `root` before. Everything lives in $dir, a temporary directory that is gone
+# Servers for measurements: three controllers, groups of three replicas, all on loopback and one disk.
+# Sourced by the scripts here, which set `root` before. Everything lives in $dir, a temporary directory that is gone
 # when the script ends, and its processes with it. Environment: SHARDKV_BENCH_BUILD (a build directory with the programs in
 # bin/; default build/release, which is built first), SHARDKV_BENCH_OUT (keeps the raw results: one JSON object a line),
 # SHARDKV_BENCH_KEEP (keeps $dir of a run that failed), SHARDKV_BENCH_REPLICAS (of each group; default 3).
@@ -10,7 +10,6 @@ die() {
     exit 1
 }
 
-"$root/deploy/install-packages.sh" bench
 build=${SHARDKV_BENCH_BUILD:-$root/build/release}
 if [ -z "${SHARDKV_BENCH_BUILD:-}" ]; then
     "$root/deploy/install-packages.sh" build test
@@ -84,51 +83,6 @@ servers_rest() {
 }
 
 take_port() { port=$("$root/tests/support/ports.py" 1); }
-
-# ---- etcd --------------------------------------------------------------------------------------------------------
-
-etcd_client=() etcd_peer=()
-etcd_start_node() { # index
-    local i=$1 state=new
-    [ ! -d "$dir/etcd-$i" ] || state=existing
-    "${server[@]}" etcd --name "n$i" --data-dir "$dir/etcd-$i" --initial-cluster-state $state \
-        --listen-client-urls "http://127.0.0.1:${etcd_client[$i]}" \
-        --advertise-client-urls "http://127.0.0.1:${etcd_client[$i]}" \
-        --listen-peer-urls "http://127.0.0.1:${etcd_peer[$i]}" \
-        --initial-advertise-peer-urls "http://127.0.0.1:${etcd_peer[$i]}" \
-        --initial-cluster "n0=http://127.0.0.1:${etcd_peer[0]},n1=http://127.0.0.1:${etcd_peer[1]},n2=http://127.0.0.1:${etcd_peer[2]}" \
-        --quota-backend-bytes $((8 * 1024 * 1024 * 1024)) >>"$dir/etcd-$i.log" 2>&1 &
-    pids[etcd-$i]=$!
-}
-etcd_ctl() { ETCDCTL_API=3 etcdctl --command-timeout=5s --endpoints="$etcd_endpoints" "$@"; }
-etcd_start() {
-    local i
-    for i in 0 1 2; do
-        take_port && etcd_client[$i]=$port
-        take_port && etcd_peer[$i]=$port
-    done
-    etcd_endpoints=127.0.0.1:${etcd_client[0]},127.0.0.1:${etcd_client[1]},127.0.0.1:${etcd_client[2]}
-    for i in 0 1 2; do etcd_start_node $i; done
-}
-etcd_leader() { # prints the index
-    local i
-    for i in 0 1 2; do
-        if ETCDCTL_API=3 etcdctl --command-timeout=2s --endpoints="127.0.0.1:${etcd_client[$i]}" \
-            endpoint status -w json 2>/dev/null |
-            python3 -c 'import json,sys
-s = json.load(sys.stdin)[0]["Status"]
-sys.exit(s["leader"] != s["header"]["member_id"])' 2>/dev/null; then
-            echo "$i"
-            return
-        fi
-    done
-    return 1
-}
-etcd_compact() { # what is compacted already, or for the moment cannot be, is no failure of the measurement
-    etcd_ctl compact "$(etcd_ctl endpoint status -w json | "$root/tests/bench/tables.py" revision)" \
-        >/dev/null 2>&1 || true
-}
-etcd_ready() { etcd_leader >/dev/null && etcd_ctl endpoint health >/dev/null 2>&1; }
 
 # ---- shardkv -----------------------------------------------------------------------------------------------------
 

@@ -1,12 +1,7 @@
 #!/usr/bin/env python3
-"""The arithmetic of tests/bench/run.sh and scale.sh: medians and spreads of raw results, and small questions about JSON.
+"""The arithmetic of the shell scripts in tests/bench: medians and spreads of raw results, and small questions about JSON.
 
-    tables.py table RAW MODE PEER   tables in Markdown
-    tables.py chart RAW             a throughput chart in SVG
     tables.py scale RAW MODE        the tables of scale.sh
-    tables.py write FILE TABLES [scale]
-                                    puts them between the markers of FILE, leaving the rest of it as it is
-    tables.py peak RAW SYSTEM       the best median of puts a second with 128-byte values, as a whole number
     tables.py leader GROUP          id of the group's leader, from `shardctl status --json` on standard input
     tables.py term GROUP            its term
     tables.py caught-up GROUP       ends with 0 when every replica has applied what its leader has committed
@@ -16,48 +11,12 @@
                                     a line of move.sh, from two results on standard input; 0 seconds: the event's
     tables.py beside TITLE          a line of its second table, from the first of them
     tables.py versions BUILD...     the table of versions.sh, from its results on standard input
-    tables.py revision              of etcd, from `etcdctl endpoint status -w json` on standard input
 """
 
 import datetime
 import json
 import statistics
 import sys
-
-import chart
-
-# row, title, unit, where its figure stands, smaller is better
-ROWS = [
-    ("put-1", "put, 1 in flight, p50", "ms", ("latency", "p50_ns"), True),
-    ("put-unary-64", "put, unary, 64 in flight", "op/s", ("per_second",), False),
-    ("put-unary-1000", "put, unary, 1000 in flight", "op/s", ("per_second",), False),
-    ("put-library-64", "put, library, 64 in flight", "op/s", ("per_second",), False),
-    ("put-library-256", "put, library, 256 in flight", "op/s", ("per_second",), False),
-    ("put-library-1000", "put, library, 1000 in flight", "op/s", ("per_second",), False),
-    ("get-1", "get, 1 in flight, p50", "ms", ("latency", "p50_ns"), True),
-    ("get-unary-fresh", "get, unary, 1000 in flight, after a restart", "op/s", ("per_second",), False),
-    ("get-unary-busy", "get, unary, 1000 in flight, after heavy writes", "op/s", ("per_second",),
-     False),
-    ("get-library-64", "get, library, 64 in flight", "op/s", ("per_second",), False),
-    ("get-library-1000", "get, library, 1000 in flight", "op/s", ("per_second",), False),
-    *((f"{operation}-follower-{count}", f"{operation} through a follower, {count} in flight", "op/s", ("per_second",), False)
-      for operation in ("put", "get") for count in (64, 1000)),
-    ("hot-put", "put of one key, 1000 in flight", "op/s", ("per_second",), False),
-    ("hot-increment", "increment of one key, 1000 in flight", "op/s", ("per_second",), False),
-    ("mixed-library-256", "90 % get, 10 % put, library, 256 in flight", "op/s", ("per_second",), False),
-    ("txn-library-1000", "transaction, library, 1000 in flight", "op/s", ("per_second",), False),
-    ("ttl-library-1000", "put with a TTL, library, 1000 in flight", "op/s", ("per_second",), False),
-    ("watch-1", "put to watch event, 1 in flight, p50", "ms", ("latency", "p50_ns"), True),
-    ("watch-library-1000", "watch events, library, 1000 in flight", "op/s", ("per_second",),
-     False),
-    ("range-unary-64", "scan of 100 rows, unary, 64 in flight", "op/s", ("per_second",), False),
-    ("kill", "failover", "ms", ("event", "next_done_ns"), True),
-    ("transfer", "leadership transfer", "ms", ("event", "gap_ns"), True),
-    ("tail", "put, open loop at half of peak, p99.9", "ms", ("latency", "p99.9_ns"), True),
-    ("rest", "idle leader, CPU", "%", ("cpu_percent",), True),
-]
-CHART_ROWS = ("put-unary-1000", "put-library-64", "put-library-1000", "txn-library-1000", "get-unary-fresh", "get-library-64",
-              "get-library-1000")
 
 
 def read(path):
@@ -71,7 +30,7 @@ def read(path):
     return results, machine
 
 
-def figures(results, unit, path):
+def figures(results, path):
     """The row's figure in each result that has one. A run that failed, or an event that did, has none."""
     found = []
     for result in results:
@@ -82,82 +41,8 @@ def figures(results, unit, path):
         for name in path:
             value = value[name]
         if value > 0:
-            found.append(value / 1e6 if unit == "ms" else value)
+            found.append(value)
     return found
-
-
-def number(value, unit):
-    if unit == "op/s":
-        return f"{value:,.0f}"
-    return f"{value:.2f}" if value < 100 else f"{value:.0f}"
-
-
-def cell(found, unit):
-    if not found:
-        return "no result"
-    text = number(statistics.median(found), unit)
-    if len(found) > 1:
-        text += f" [{number(min(found), unit)}–{number(max(found), unit)}]"
-    return f"{text} {unit}"
-
-
-def troubles(results):
-    """What went wrong in a row's runs, for the last column."""
-    total = {"not_done": 0, "unknown": 0, "never_begun": 0}
-    lost = 0
-    for result in results:
-        event = result.get("event")
-        if result.get("failed") or (event and (not event["ran"] or event["status"] != 0)):
-            lost += 1
-            continue
-        for name in total:
-            total[name] += result.get("outcomes", {}).get(name, 0)
-    parts = [f"{count} {name.replace('_', ' ')}" for name, count in total.items() if count]
-    if lost:
-        parts.append(f"{lost} runs failed")
-    return ", ".join(parts)
-
-
-def ours_of(results, size, row):
-    for system in ("library", "unary"):
-        if (size, row, system) in results:
-            return results[size, row, system]
-    return []
-
-
-def throughput_chart(path):
-    results, _ = read(path)
-    rows = []
-    for row, title, unit, where, _ in ROWS:
-        found = [figures(runs, unit, where) for runs in (ours_of(results, "128", row), results.get(("128", row, "etcd"), []))]
-        if row in CHART_ROWS and all(found):
-            rows.append((title, [statistics.median(one) for one in found]))
-    print(chart.bars("Operations per second: three replicas, 128-byte values", ["shardkv", "etcd"], rows))
-
-
-def table(path, mode, peer):
-    results, machine = read(path)
-    if machine is None:
-        sys.exit("tables.py: not one measurement succeeded")
-    print(f"{machine['date'][:10]}, {mode} run: {machine['processors']} x {machine['processor']}, "
-          f"{machine['memory_bytes'] / 2**30:.0f} GiB, {machine['kernel']}, load average after the benchmark's setup "
-          f"{machine['load_average']:.2f}; compared with {peer}. Medians [minimum–maximum].")
-    sizes = list(dict.fromkeys(size for size, _, _ in results))
-    for size in sizes:
-        print(f"\nValues of {size if size != '128' else '128 B'}:\n")
-        print("| | shardkv | etcd | shardkv / etcd | failures (shardkv; etcd) |")
-        print("|---|---:|---:|---:|---|")
-        for row, title, unit, where, smaller in ROWS:
-            mine, theirs = ours_of(results, size, row), results.get((size, row, "etcd"), [])
-            if not mine and not theirs:
-                continue
-            ours, peers = figures(mine, unit, where), figures(theirs, unit, where)
-            ratio = f"{statistics.median(ours) / statistics.median(peers):.2f}" if ours and peers else "–"
-            bad = [troubles(mine), troubles(theirs)]
-            note = "none" if not any(bad) else f"{bad[0] or 'none'}; {bad[1] or 'none'}"
-            rate = "".join(f" ({name} {runs[0]['rate']:,}/s)" for name, runs in (("shardkv", mine), ("etcd", theirs))
-                           if row == "tail" and runs and "rate" in runs[0])
-            print(f"| {title}{rate} | {cell(ours, unit)} | {cell(peers, unit) if theirs else '–'} | {ratio} | {note} |")
 
 
 def scale(path, mode):
@@ -171,7 +56,7 @@ def scale(path, mode):
     for part, title in titles.items():
         for what in dict.fromkeys(label[1] for label in results if label[0] == part):
             def median(name, *path, part=part, what=what):
-                return statistics.median(figures(results[part, what, name], "", path))
+                return statistics.median(figures(results[part, what, name], path))
             rates = [f"{median(name, 'per_second'):,.0f}" for name in ("put-256", "put-1000", "get-256", "get-1000")]
             print(f"| {int(what):,} {title.removesuffix('s') if what == '1' else title} | {median('put-1', 'latency', 'p50_ns') / 1e6:.2f} ms | {rates[0]} op/s | "
                   f"{rates[1]} op/s | {median('put-1000', 'latency', 'p99_ns') / 1e6:.1f} ms | {rates[2]} op/s | "
@@ -188,29 +73,6 @@ def scale(path, mode):
     down, back = results["down", "put-256"][0], results["down", "catch-up"][0]
     print(f"With a follower down, 256 in flight: {down['per_second']:,.0f} puts per second, {back['elections']} elections; "
           f"it caught up {back['seconds']:.1f} s after its restart.")
-
-
-def write(path, tables_path, name="tables"):
-    begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
-    with open(path, encoding="utf-8") as file:
-        text = file.read()
-    if text.count(begin) != 1 or text.count(end) != 1 or text.index(begin) > text.index(end):
-        sys.exit(f"tables.py: {path} must hold '{begin}' and after it '{end}', once each")
-    with open(tables_path, encoding="utf-8") as file:
-        tables = file.read()
-    before, after = text[:text.index(begin)], text[text.index(end):]
-    with open(path, "w", encoding="utf-8") as file:
-        file.write(f"{before}{begin}\n{tables}{after}")
-
-
-def peak(path, system):
-    results, _ = read(path)
-    best = 0
-    for (size, row, which), runs in results.items():
-        if size == "128" and which == system and row.startswith("put-") and row != "put-1":
-            found = figures(runs, "op/s", ("per_second",))
-            best = max(best, statistics.median(found) if found else 0)
-    print(int(best))
 
 
 def find_leader(status, group):
@@ -303,20 +165,12 @@ def main(arguments):
             move_line(what, int(mib), int(memory), float(seconds), *map(json.loads, sys.stdin))
         case ["beside", title]:
             beside_line(title, json.loads(sys.stdin.readline()))
-        case ["table", raw, mode, peer]:
-            table(raw, mode, peer)
-        case ["chart", raw]:
-            throughput_chart(raw)
         case ["scale", raw, mode]:
             scale(raw, mode)
-        case ["write", path, tables, *name]:
-            write(path, tables, *name)
         case ["term", group]:
             print(max(one.get("term", 0) for one in replicas_of(json.load(sys.stdin), int(group))))
         case ["caught-up", group]:
             sys.exit(not is_caught_up(replicas_of(json.load(sys.stdin), int(group))))
-        case ["peak", raw, system]:
-            peak(raw, system)
         case ["leader", group]:
             found = find_leader(json.load(sys.stdin), int(group))
             if found is None:
@@ -324,8 +178,6 @@ def main(arguments):
             print(found)
         case ["versions", *builds]:
             versions(builds)
-        case ["revision"]:
-            print(max(one["Status"]["header"]["revision"] for one in json.load(sys.stdin)))
         case _:
             sys.exit(__doc__)
 

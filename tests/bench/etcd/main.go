@@ -1,5 +1,5 @@
-// Runs one workload against etcd endpoints, and prints its figure. Like Kubernetes, it uses grpc-go and
-// spreads its calls over all endpoints. secure/etcd_api.py drives it.
+// Runs one workload against etcd endpoints, and prints its figure and the seconds that it took. Like
+// Kubernetes, it uses grpc-go and spreads its calls over all endpoints. secure/etcd_api.py drives it.
 package main
 
 import (
@@ -25,7 +25,9 @@ var (
 	valueSize = flag.Int("value-size", 1024, "bytes of a value")
 	inFlight  = flag.Int("in-flight", 64, "concurrent calls")
 	duration  = flag.Duration("duration", 3*time.Second, "of the measurement")
+	watchers  = flag.Int("watchers", 1000, "streams of the watch workload")
 	victim    = flag.Int("kill", 0, "the process that `gap` kills after a second")
+	signal    = flag.Int("signal", int(syscall.SIGKILL), "the signal for -kill")
 
 	connections []*grpc.ClientConn
 	turn        atomic.Uint64
@@ -126,11 +128,11 @@ func list(int) {
 	}
 }
 
-// watch returns the events per second that reach 1,000 watchers, each on its own stream.
+// watch returns the events per second that reach the watchers, each on its own stream.
 func watch() float64 {
-	const watchers, writers, puts = 1000, 10, 30
-	streams := make([]grpc.ClientStream, watchers)
-	parallel(watchers, func(number int) {
+	const writers, puts = 10, 30
+	streams := make([]grpc.ClientStream, *watchers)
+	parallel(*watchers, func(number int) {
 		both := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
 		streams[number] = must(next().NewStream(context.Background(), both, "/etcdserverpb.Watch/Watch"))
 		check(streams[number].SendMsg(message{}.bytes(1, getRequest(0).bytes(2, key(*keys)))))
@@ -142,7 +144,7 @@ func watch() float64 {
 			put(worker)
 		}
 	})
-	parallel(watchers, func(number int) {
+	parallel(*watchers, func(number int) {
 		for seen := 0; seen < writers*puts; {
 			var reply message
 			check(streams[number].RecvMsg(&reply))
@@ -150,13 +152,13 @@ func watch() float64 {
 			seen += count
 		}
 	})
-	return watchers * writers * puts / time.Since(began).Seconds()
+	return float64(*watchers) * writers * puts / time.Since(began).Seconds()
 }
 
 // gap starts a put every 5 ms, and returns the longest time without a success, in milliseconds.
 func gap() float64 {
 	if *victim > 0 {
-		time.AfterFunc(time.Second, func() { check(syscall.Kill(*victim, syscall.SIGKILL)) })
+		time.AfterFunc(time.Second, func() { check(syscall.Kill(*victim, syscall.Signal(*signal))) })
 	}
 	successes, ticks, end := make(chan bool), time.NewTicker(5*time.Millisecond), time.After(*duration)
 	for last, longest := time.Now(), time.Duration(0); ; {
@@ -173,6 +175,9 @@ func gap() float64 {
 			}
 			last = time.Now()
 		case <-end:
+			if *victim > 0 && time.Since(last) > time.Second {
+				log.Fatal("puts have not resumed")
+			}
 			return longest.Seconds() * 1000
 		}
 		if time.Since(last) > longest {
@@ -216,5 +221,7 @@ func main() {
 	for range connections {
 		call("Range", getRequest(0))
 	}
-	fmt.Println(workload())
+	began := time.Now()
+	figure := workload()
+	fmt.Println(figure, time.Since(began).Seconds())
 }

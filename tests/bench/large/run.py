@@ -1,7 +1,21 @@
 #!/usr/bin/env python3
 """Measures shardkv with ten million keys, and beside Redis or Valkey, etcd and db_bench. Prints a Markdown table.
 
-Needs an idle machine, 12 GiB of memory and 20 GiB of disk. docs/development/large-data.md has the method.
+Needs an idle machine, 12 GiB of memory and 20 GiB of disk.
+
+Unless a row says otherwise, one group of three replicas with default flags holds keys of 16 bytes in 64 shards. Values
+have 128 bytes and compress to about half. The library keeps 1,000 operations in flight.
+
+SST files per key    Can include the output of a running compaction.
+put, existing keys   The mean of 90 seconds, which includes compactions.
+YCSB                 The core workloads, directly after the puts, so compactions may be running. E uses 16 threads.
+ten times --memory   db_bench gets a block cache of the replicas' budget, and a thread per core. Both use the page cache.
+Valkey               One server with `appendfsync always`, or Redis if Valkey is missing. A pipeline has 16 commands.
+half of peak         An open loop, so latency counts from the scheduled start. With all keys, `shardctl compact` runs meanwhile.
+64 KiB values        5,000 keys. etcd has three members.
+scans                100,000 keys, one scan at a time.
+load, migration      One shard of 1 GiB, with `moves limit max`.
+join                 A second group takes half of a million keys, with the default throttle, under gets and puts.
 """
 import argparse
 import os
@@ -46,7 +60,7 @@ def print_table(rows):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--part", action="append", choices=PARTS, help="run only this part; may be repeated")
     parser.add_argument("--keys", type=int, default=10_000_000)
     parser.add_argument("--rounds", type=int, default=3, help="samples of each short measurement in a run")

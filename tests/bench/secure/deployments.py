@@ -11,9 +11,11 @@ import tempfile
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support" / "python"))
-from cluster import Cluster, free_ports
+from cluster import free_ports
 from nodes import Nodes, wait_for
 from redis_gateway import Client
+
+SAME_PRIORITY = "--cpu-priority=0"  # otherwise shardkv's servers raise theirs above the peers' and the clients'
 
 
 @dataclasses.dataclass
@@ -25,6 +27,9 @@ class Deployment:
     owners: list[int] = dataclasses.field(default_factory=list)
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
     pids: dict[str, int] = dataclasses.field(default_factory=dict)  # by address
+
+    def cpu_seconds(self):
+        return sum(map(cpu_ticks, self.pids.values())) / os.sysconf("SC_CLK_TCK")
 
     def redis_option(self, flag, default=None):
         return self.redis_flags[self.redis_flags.index(flag) + 1] if flag in self.redis_flags else default
@@ -39,8 +44,19 @@ class Deployment:
             yield client
 
 
-def start(stack, *command, **options):
-    process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options))
+def cpu_ticks(pid):
+    """The user and system time of a process and its descendants."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    except (FileNotFoundError, ProcessLookupError):
+        return 0
+    return sum(map(int, fields[11:15])) + sum(map(cpu_ticks, children))
+
+
+def start(stack, *command):
+    """Gives the server its own session, as a node does, because Linux can divide CPU time by session."""
+    process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True))
     stack.callback(process.kill)
     return process.pid
 
@@ -53,29 +69,13 @@ def tls_environment(ca, certificate, key):
     return {"SHARDKV_TLS_CA": str(ca), "SHARDKV_TLS_CERT": str(certificate), "SHARDKV_TLS_KEY": str(key)}
 
 
-def one_group(stack, build):
-    cluster = stack.enter_context(Cluster(f"{build}/bin", shards=64))
-    port = str(free_ports(1)[0])
-    start(stack, f"{build}/bin/shardkv-redis", f"--listen=127.0.0.1:{port}", env=cluster.environment)
-    wait_for(lambda: succeeds("valkey-cli", "-p", port, "ping"), "the gateway listens")
-    return Deployment([f"--controllers={cluster.controllers}"], ["-p", port], cluster.controllers, [1] * 64)
+def node_pids(cluster):
+    return {cluster[number].address: cluster[number].process.pid for number in (1, 2, 3)}
 
 
-def start_nodes(stack, build, is_secure):
-    cluster = stack.enter_context(Nodes(build))
-    cluster.common_flags = ["--memory=4GiB"]
-    join = [f"--join={cluster.join}", *[f"--token={cluster.token}"] * is_secure]
-    for number in (1, 2, 3):
-        cluster[number].start(*join, *["--insecure"] * (not is_secure), f"--redis-listen={cluster[number].host}:6379")
-    cluster.ctl("init", *join)
-    cluster.ctl_flags = [f"--controllers={cluster.addresses}"] * (not is_secure)
+def leader_pid(cluster, group):
     cluster.settle(3)
-    return cluster, Deployment([f"--controllers={cluster.addresses}"], ["-h", cluster[1].host], cluster.addresses,
-                               json.loads(cluster.ctl("query", "--json"))["owners"])
-
-
-def insecure(stack, build):
-    return start_nodes(stack, build, is_secure=False)[1]
+    return cluster.holders(group)[0].replicas()[group]
 
 
 def secure(stack, build):
@@ -83,7 +83,13 @@ def secure(stack, build):
 
 
 def secure_nodes(stack, build):
-    cluster, deployment = start_nodes(stack, build, is_secure=True)
+    cluster = stack.enter_context(Nodes(build))
+    cluster.common_flags = ["--memory=4GiB", SAME_PRIORITY]
+    for number in (1, 2, 3):
+        cluster[number].flags = [f"--join={cluster.join}", f"--token={cluster.token}", f"--redis-listen={cluster[number].host}:6379"]
+    cluster.create()
+    deployment = Deployment([f"--controllers={cluster.addresses}"], ["-h", cluster[1].host], cluster.addresses,
+                            json.loads(cluster.ctl("query", "--json"))["owners"], pids=node_pids(cluster))
     certs = cluster.work / "certs"
     for command in ("role add app", "role grant-permission app readwrite 0", "role grant-permission app readwrite redis:",
                     "user add app --role=app", f"cert issue app --dir={certs}"):
@@ -103,7 +109,7 @@ def peer_files(stack):
     return work, certificate, key
 
 
-def etcd(stack, _build):
+def etcd(stack):
     work, certificate, key = peer_files(stack)
     addresses = [f"127.0.0.1:{port}" for port in free_ports(6)]
     clients, peers = addresses[:3], addresses[3:]
@@ -120,17 +126,19 @@ def etcd(stack, _build):
                       pids=pids)
 
 
-def valkey(stack, _build):
+def valkey(stack):
     work, certificate, key = peer_files(stack)
     ports = [str(port) for port in free_ports(3)]
+    pids = {}
     for port in ports:
         os.mkdir(f"{work}/{port}")
-        start(stack, "valkey-server", "--bind", "127.0.0.1", "--port", "0", "--tls-port", port, "--tls-cert-file", certificate,
-              "--tls-key-file", key, "--tls-ca-cert-file", certificate, "--tls-auth-clients", "no", "--tls-replication", "yes",
-              "--dir", f"{work}/{port}", "--appendonly", "yes", "--appendfsync", "always", "--save", "",
-              "--repl-diskless-sync-delay", "0", *["--replicaof", "127.0.0.1", ports[0]] * (port != ports[0]))
+        pids[f"127.0.0.1:{port}"] = start(
+            stack, "valkey-server", "--bind", "127.0.0.1", "--port", "0", "--tls-port", port, "--tls-cert-file", certificate,
+            "--tls-key-file", key, "--tls-ca-cert-file", certificate, "--tls-auth-clients", "no", "--tls-replication", "yes",
+            "--dir", f"{work}/{port}", "--appendonly", "yes", "--appendfsync", "always", "--save", "",
+            "--repl-diskless-sync-delay", "0", *["--replicaof", "127.0.0.1", ports[0]] * (port != ports[0]))
     flags = ["-p", ports[0], "--tls", "--cacert", certificate]
     wait_for(lambda: succeeds("valkey-cli", *flags, "ping"), "Valkey listens")
     with Client(int(ports[0]), "127.0.0.1", ssl.create_default_context(cafile=certificate)) as client:
         wait_for(lambda: client("SET", "ready", 1) == "OK" and client("WAIT", 2, 100) == 2, "two replicas")
-    return Deployment(redis_flags=flags)
+    return Deployment(redis_flags=flags, pids=pids)

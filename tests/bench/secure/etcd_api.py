@@ -1,5 +1,10 @@
 #!/usr/bin/env python3
-"""Compares the etcd gateways of three secure nodes with etcd. docs/development/etcd-benchmarks.md has the method."""
+"""Measures the etcd gateways of three secure nodes with large keyspaces.
+
+`startup` restarts a gateway whose keyspace has a million keys of 36 bytes, and reports its start time and memory per key.
+`large` loads values of 20 kB and rewrites a quarter. It then updates 200 keys per second and compacts every five seconds,
+and reports the longest pause beside the disk's longest sync.
+"""
 from __future__ import annotations
 
 import argparse
@@ -15,39 +20,48 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 ROOT = Path(__file__).resolve().parents[3]
-os.environ.setdefault("SHARDKV_BIN_DIR", str(ROOT / "build/release/bin"))
 
 import deployments  # noqa: E402
 from etcd_gateway import EtcdNodes, etcdctl  # noqa: E402
+from workloads import Sample  # noqa: E402
 
 CLIENT = ROOT / "build/go/etcd-bench"
-RATES = (("latency", 1), ("get", 64), ("get", 1000), ("list", 1), ("watch", 1), ("put", 64), ("put", 1000), ("txn", 64), ("txn", 1000))
+
+
+def build_client():
+    subprocess.run([ROOT / "client/go/go.sh", "build", "-o", CLIENT, *ROOT.glob("tests/bench/etcd/*.go")], check=True)
 
 
 class System:
-    def run(self, workload, *flags):
-        return float(subprocess.check_output([CLIENT, f"-endpoints={self.endpoints}", *flags, workload],
-                                             env=os.environ | self.environment, timeout=7200))
+    def timed(self, workload, *flags):
+        """Returns the figure, and the seconds that the workload took."""
+        return [float(word) for word in subprocess.check_output([CLIENT, f"-endpoints={self.endpoints}", *flags, workload],
+                                                                env=os.environ | self.deployment.environment, timeout=7200).split()]
 
-    def gap(self, pid):
-        return round(self.run("gap", f"-kill={pid}", "-duration=5s"))
+    def run(self, workload, *flags):
+        return self.timed(workload, *flags)[0]
+
+    def rate(self, workload, *flags):
+        rate, seconds = self.timed(workload, *flags)
+        return Sample(rate, rate * seconds)
 
 
 class Gateways(System):
-    def __init__(self, stack):
+    def __init__(self, stack, build):
         self.nodes = stack.enter_context(EtcdNodes())
-        self.nodes.common_flags = ["--memory=6GiB"]
+        self.nodes.bin = build.resolve() / "bin"
+        self.nodes.common_flags = ["--memory=6GiB", deployments.SAME_PRIORITY]
         self.nodes.create()
         certs = self.nodes.work / "certs"
         made = json.loads(self.nodes.ctl("etcd", "create", "bench", f"--dir={certs}", "--json"))
-        self.environment = deployments.tls_environment(made["ca"], made["certificate"], made["key"])
+        self.deployment = deployments.Deployment(environment=deployments.tls_environment(made["ca"], made["certificate"], made["key"]),
+                                                 pids=deployments.node_pids(self.nodes))
         self.endpoints = ",".join(self.nodes.url(number).removeprefix("https://") for number in (1, 2, 3))
 
     def leader(self):
         keyspaces = json.loads(self.nodes.ctl("etcd", "list", "--json"))["keyspaces"]
         [number] = [keyspace["group"] for keyspace in keyspaces if keyspace["name"] == "bench"]
-        [group] = [group for group in self.nodes.settle(3)["groups"] if group["id"] == number]
-        return next(self.nodes.at(replica["node"]).replicas()[number] for replica in group["replicas"] if replica["role"] == "leader")
+        return deployments.leader_pid(self.nodes, number)
 
     def restart_gateway(self):
         """Returns the time to its first answer, and its resident bytes then."""
@@ -63,40 +77,20 @@ class Gateways(System):
 
 class Etcd(System):
     def __init__(self, stack):
-        deployment = deployments.etcd(stack, None)
-        self.pids, self.environment, self.endpoints = deployment.pids, deployment.environment, ",".join(deployment.pids)
+        self.deployment = deployments.etcd(stack)
+        self.endpoints = ",".join(self.deployment.pids)
         deployments.wait_for(lambda: self.ctl("endpoint", "health").returncode == 0, "etcd serves")
 
     def ctl(self, *arguments):
-        return etcdctl(self.endpoints, *arguments, tls=self.environment.values(), check=False)
+        return etcdctl(self.endpoints, *arguments, tls=self.deployment.environment.values(), check=False)
 
     def leader(self):
-        return next(self.pids[member["Endpoint"]] for member in json.loads(self.ctl("endpoint", "status", "-w", "json").stdout)
+        return next(self.deployment.pids[member["Endpoint"]] for member in json.loads(self.ctl("endpoint", "status", "-w", "json").stdout)
                     if member["Status"]["leader"] == member["Status"]["header"]["member_id"])
 
 
-def rates(stack, args):
-    systems = Gateways(stack), Etcd(stack)
-    for system in systems:
-        system.run("load")
-    for workload, in_flight in RATES:
-        pairs = [[system.run(workload, f"-in-flight={in_flight}", f"-duration={args.seconds}s") for system in systems]
-                 for _ in range(args.runs)]
-        print(f"{workload}, {in_flight} in flight:", ", ".join(f"{a:,.2f}/{b:,.2f} = {a / b:.2f}" for a, b in pairs), flush=True)
-
-
-def failover(stack, args):
-    ours = Gateways(stack)
-    for _ in range(args.runs):
-        gaps = {"leader": ours.gap(ours.leader()), "gateway": ours.gap(ours.nodes.gateway_pid(1))}
-        with contextlib.ExitStack() as members:
-            peer = Etcd(members)
-            gaps["etcd's leader"] = peer.gap(peer.leader())
-        print("ms without writes after killing", gaps, flush=True)
-
-
 def startup(stack, args):
-    ours = Gateways(stack)
+    ours = Gateways(stack, args.build)
     _, empty_bytes = ours.restart_gateway()
     ours.run("load", "-keys=1000000", "-value-size=16")
     for _ in range(args.runs):
@@ -116,7 +110,7 @@ def longest_sync_ms(path, until):
 
 
 def large(stack, args):
-    ours = Gateways(stack)
+    ours = Gateways(stack, args.build)
     shape = f"-keys={args.gigabytes * 50000}", "-value-size=20000"
     print(f"{args.gigabytes} GB: loaded in {ours.run('load', *shape):.0f} s", flush=True)
     ours.run("rewrite", *shape, f"-keys={args.gigabytes * 12500}")
@@ -130,14 +124,14 @@ def large(stack, args):
 
 
 def main():
-    parts = {"rates": rates, "failover": failover, "startup": startup, "large": large}
+    parts = {"startup": startup, "large": large}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="+", choices=parts)
-    parser.add_argument("--seconds", type=int, default=2, help="of one measurement (2)")
+    parser.add_argument("--build", type=Path, default=ROOT / "build/release")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--gigabytes", type=int, default=10, help="for `large` (10)")
     args = parser.parse_args()
-    subprocess.run([ROOT / "client/go/go.sh", "build", "-o", CLIENT, *ROOT.glob("tests/bench/etcd/*.go")], check=True)
+    build_client()
     for name in args.parts:
         with contextlib.ExitStack() as stack:
             parts[name](stack, args)

@@ -1,9 +1,13 @@
 #!/usr/bin/env python3
-"""Measures ordered prefixes on three secure nodes. docs/development/ordered-benchmarks.md has the method."""
+"""Measures large ordered prefixes on three secure nodes. Keys have 16 bytes, and values 128.
+
+`growth` writes the keys in order while two nodes join, and reports how evenly the bytes are spread.
+`large` loads the keys and waits for compactions. It measures YCSB E with 16 in flight, the longest of sequential puts
+without and with constant splits and merges, and deleting a tenth of the keys.
+"""
 from __future__ import annotations
 
 import argparse
-import collections
 import concurrent.futures
 import contextlib
 import json
@@ -14,55 +18,25 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import deployments  # noqa: E402
-from workloads import KEYS, LARGE_KEYS, Workloads  # noqa: E402
+from workloads import LARGE_KEYS, Workloads  # noqa: E402
 
 PREFIX = "0"  # of the load generators' keys
-WARM_UP_RUNS = 5
 
 
 def start_ordered(stack, args):
     cluster, deployment = deployments.secure_nodes(stack, args.build)
     cluster.ctl("ordered", "add", PREFIX, "--yes")
-    return cluster, Workloads(deployment, args.build, args.seconds)
+    return cluster, Workloads(deployment, args.build, args.seconds, args.keys)
 
 
 def ranges_of(cluster):
     return json.loads(cluster.ctl("ordered", "list", "--json"))["prefixes"][0]["ranges"]
 
 
-def compare(label, runs, ours, peer):
-    pairs = [(ours(), peer()) for _ in range(runs)]
-    print(f"{label}: " + ", ".join(f"{a:,.0f}/{b:,.0f} = {a / b:.2f}" for a, b in pairs), flush=True)
-
-
-def spread_load(cluster, ordered):
-    """Runs zipfian gets until every group has a range, for at most three minutes."""
-    ordered.load(KEYS)
-    began, groups = time.monotonic(), set(ordered.deployment.owners)
-    while {item["group"] for item in ranges_of(cluster)} != groups and time.monotonic() < began + 180:
-        ordered.bench("get", 64, "--distribution=zipfian")
-    counts = collections.Counter(item["group"] for item in ranges_of(cluster))
-    print(f"zipfian gets: after {time.monotonic() - began:.0f} s, the groups have {[counts[group] for group in groups]} ranges", flush=True)
-
-
-def rates(stack, args):
-    cluster, ordered = start_ordered(stack, args)
-    spread_load(cluster, ordered)
-    hashed = Workloads(deployments.secure(stack, args.build), args.build, args.seconds)
-    etcd = Workloads(deployments.etcd(stack, args.build), args.build, args.seconds)
-    for _ in range(WARM_UP_RUNS):  # ranges move when the load changes
-        ordered.ycsb("fifty")
-    for name, in_flight in (("fifty", 16), ("fifty64", 64)):
-        compare(f"50 rows, {in_flight} in flight, against etcd", args.runs, lambda name=name: ordered.ycsb(name),
-                lambda count=in_flight: etcd.bench("range", count, "--range-rows=50")["per_second"])
-    compare("gets, against hashed keys", args.runs, lambda: ordered.rate("get", 1000), lambda: hashed.rate("get", 1000))
-    compare("puts, against hashed keys", args.runs, lambda: ordered.rate("put", 1000), lambda: hashed.rate("put", 1000))
-
-
-def longest_put(ordered, keys, action):
+def longest_put(ordered, action):
     """The longest of sequential puts, in milliseconds, while `action` runs repeatedly."""
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        result = pool.submit(ordered.bench, "put", 1, keys=keys)
+        result = pool.submit(ordered.bench, "put", 1)
         while not concurrent.futures.wait([result], timeout=0.3).done:
             action()
         return round(result.result()["latency"]["max_ns"] / 1e6)
@@ -72,7 +46,7 @@ def growth(stack, args):
     cluster, ordered = start_ordered(stack, args)
     began = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        load = pool.submit(ordered.load, args.keys)  # fails if a call does
+        load = pool.submit(ordered.load)  # fails if a call does
         time.sleep(args.seconds)
         for number in (4, 5):
             cluster[number].start()
@@ -102,17 +76,16 @@ def wait_for_idle_machine():
 
 def large(stack, args):
     cluster, ordered = start_ordered(stack, args)
-    ordered.load(args.keys)
+    ordered.load()
     wait_for_idle_machine()
-    command = [f"{ordered.bin}/shardkv-ycsb", ordered.deployment.controllers, "E", args.keys, args.seconds]
-    print("YCSB E:", [round(json.loads(ordered.output(*command))["per_second"]) for _ in range(args.runs)], flush=True)
+    print("YCSB E:", [round(ordered.ycsb("E")["per_second"]) for _ in range(args.runs)], flush=True)
     cluster.ctl("ordered", "pause")
     wait_for_idle_machine()
     bound = f"{args.keys // 2 + 7:016}"
     actions = {"queries": lambda: [ranges_of(cluster) for _ in range(2)],
                "splits and merges": lambda: [cluster.ctl("ordered", step, bound) for step in ("split", "merge")]}
     for _ in range(args.runs):
-        print("longest put in ms, during", {name: longest_put(ordered, args.keys, action) for name, action in actions.items()}, flush=True)
+        print("longest put in ms, during", {name: longest_put(ordered, action) for name, action in actions.items()}, flush=True)
     for start, flags in ((args.keys // 2, ["--skip-count"]), (args.keys // 4 * 3, [])):
         wait_for_idle_machine()
         began, count = time.monotonic(), args.keys // 10
@@ -121,13 +94,13 @@ def large(stack, args):
 
 
 def main():
-    parts = {"rates": rates, "growth": growth, "large": large}
+    parts = {"growth": growth, "large": large}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="+", choices=parts)
     parser.add_argument("--build", default="build/release")
     parser.add_argument("--seconds", type=int, default=3, help="of one measurement (3)")
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--keys", type=int, default=LARGE_KEYS, help="for `growth` and `large` (10 million)")
+    parser.add_argument("--keys", type=int, default=LARGE_KEYS, help="(10 million)")
     args = parser.parse_args()
     for name in args.parts:
         with contextlib.ExitStack() as stack:

@@ -1,89 +1,125 @@
 #!/usr/bin/python3
-"""Measures three secure nodes beside simpler clusters, etcd and Valkey. docs/development/node-benchmarks.md has the method."""
+"""Measures three secure nodes beside etcd and Valkey, and rewrites the figures and chart of docs/development/benchmarks.md.
+
+It needs an idle machine, a current release build with tests, and Valkey 9.1 or later on PATH:
+
+    deploy/install-packages.sh bench go
+    micromamba create -p "$PWD/build/valkey" --override-channels -c conda-forge valkey-server
+    PATH=$PATH:$PWD/build/valkey/bin tests/bench/secure/run.py build/release
+
+The page has the method. Further details:
+- All processes have the same priority. A node has 4 GiB of memory, or 6 GiB with an etcd gateway.
+- The system that goes first changes with each round. The other one idles meanwhile, which takes some CPU time.
+- A measurement has a warm-up of 1 s, or 0.5 s with shardkv-ycsb, and none with the Go client. That client lists all keys
+  at least once, and sends 300 events to each watch stream, however long that takes.
+- CPU time covers the client's whole run, and assumes that the warm-up has the measured rate.
+- shardkv-bench takes latencies from a histogram, which overstates them by at most 0.8%.
+"""
 from __future__ import annotations
 
 import argparse
-import collections
 import contextlib
+import json
 import os
 import re
 import resource
 import shutil
-import statistics
+import subprocess
 import sys
+import time
+import traceback
+from pathlib import Path
 
-import deployments
-from workloads import ROWS, Workloads
+sys.dont_write_bytecode = True
 
-COLUMNS = {
-    "one": ("one group, plaintext", deployments.one_group),
-    "insecure": ("three nodes, `--insecure`", deployments.insecure),
-    "secure": ("three nodes, secure", deployments.secure),
-    "baseline": ("baseline, secure", deployments.secure),
-    "etcd": ("etcd, TLS", deployments.etcd),
-    "valkey": ("Valkey, TLS", deployments.valkey),
-}
-# label, numerator, denominator
-RATIOS = [
-    *((f"{ROWS[row][0]}: secure over `--insecure`", f"secure {row}", f"insecure {row}")
-      for row in ("put-64", "put-1000", "get-64", "get-1000")),
-    *((f"{ROWS[row][0]}: three groups over one", f"insecure {row}", f"one {row}") for row in ("put-64", "get-64")),
-    *((f"{ROWS[row][0]}, over Valkey's {label}", f"secure {row}", f"valkey {peer}") for row, peer, label in (
-        ("put-1000", "SET-16", "pipelined `SET`"), ("get-1000", "GET-16", "pipelined `GET`"), ("put-64", "SET", "`SET`"))),
-    ("latency of a transaction in one group, over a put", "secure put-1", "secure txn-1"),
-    ("latency of a transaction in two groups, over a put", "secure put-1", "secure txn-2"),
-    *((f"{ROWS[row][0]}, over Valkey", f"secure {row}", f"valkey {row}") for row in ROWS if row.isupper()),
-    *((f"{ROWS[row][0]}, over `SET` alone", f"secure {row}", "secure SET") for row in ROWS if row.startswith("beside")),
-    *((f"{ROWS[row][0]}, over puts to 100,000 keys", f"secure {row}", "secure put-1000") for row in ("large-load", "large-put")),
-    *((f"{ROWS[row][0]}, over the baseline", f"secure {row}", f"baseline {row}") for row in ROWS),
-]
+import report  # noqa: E402
+from sections import SECTIONS  # noqa: E402
+from workloads import KEYS  # noqa: E402
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGE = ROOT / "docs/development/benchmarks.md"
+TOOLS = "etcd", "etcdctl", "go", "valkey-server", "valkey-cli", "valkey-benchmark"
 
 
-def spread(values):
-    def text(value):
-        return f"{float(f'{value:.3g}'):,.0f}" if value >= 100 else f"{value:.2f}"
-    return text(statistics.median(values)) + f" [{text(min(values))}–{text(max(values))}]" * (len(values) > 1) if values else ""
+def output(*command):
+    return subprocess.check_output(command, text=True).strip()
 
 
-def print_tables(figures, columns, rows):
-    print("| per second |", " | ".join(COLUMNS[column][0] for column in columns), "|\n|---|" + "---:|" * len(columns))
-    for row in rows:
-        print(f"| {ROWS[row][0]} |", " | ".join(spread(figures[f"{column} {row}"]) for column in columns), "|")
-    print("\n| | ratio |\n|---|---:|")
-    for label, numerator, denominator in RATIOS:
-        if ratios := [above / below for above, below in zip(figures[numerator], figures[denominator], strict=False)]:
-            print(f"| {label} | {spread(ratios)} |")
+def describe_setup(args):
+    """The commit is that of the build's source directory."""
+    source = re.search(r"CMAKE_HOME_DIRECTORY:\w+=(.*)", (args.build / "CMakeCache.txt").read_text())[1]
+    git = "git", "--no-optional-locks", "-C", source
+    changes = " with changes" * bool(output(*git, "status", "--porcelain", "--untracked-files=no", "--", ":!docs", ":!*.md"))
+    ours, etcd, valkey = (re.search(r"\d+\.\d+\.\d+", output(program, "--version"))[0]
+                          for program in (args.build / "bin/shardkv", "etcd", "valkey-server"))
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    return (f"Measured on {time.strftime('%Y-%m-%d')}: shardkv {ours} (commit `{output(*git, 'rev-parse', '--short=8', 'HEAD')}`{changes}), "
+            f"etcd {etcd} and Valkey {valkey}.\nMachine: {len(os.sched_getaffinity(0))} cores "
+            f"({model[1] if model else os.uname().machine}), {memory_gib:.0f} GiB, Linux {os.uname().release.partition('-')[0]}.\n"
+            f"Workloads use {args.keys:,} keys, in {args.rounds} rounds of {args.seconds} s.")
+
+
+def measure(name, args):
+    title, peer, rows = SECTIONS[name]
+    began = time.monotonic()
+    section = {"title": title, "peer": peer, "setup": describe_setup(args), "load_average": os.getloadavg()[0], "rows": []}
+    with contextlib.ExitStack() as stack:
+        for label, unit, *measurements in rows(stack, args):
+            row = {"label": label, "unit": unit, "shardkv": [], "peer": []}
+            turns = list(zip(("shardkv", "peer"), measurements, strict=True))
+            for _ in range(args.rounds):
+                for side, measurement in turns:
+                    row[side].append(measurement())
+                turns.reverse()
+            section["rows"].append(row)
+            print(f"{name}, {time.monotonic() - began:.0f} s: {label}: speedup {report.spread(report.speedups(row))}", flush=True)
+    return section
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("build", type=Path, nargs="?", default=ROOT / "build/release")
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--only", nargs="+", choices=SECTIONS, default=list(SECTIONS), help="measure these, and reuse the other results")
+    choice.add_argument("--render", action="store_true", help="only rewrite the page from the saved results")
+    parser.add_argument("--results", type=Path, default=ROOT / "build/bench", metavar="DIR", help="for SECTION.json (build/bench)")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=int, default=2, help="of one measurement (2)")
+    parser.add_argument("--smoke", action="store_true", help="run one short round with few keys, and write only to DIR/smoke")
+    parser.set_defaults(keys=KEYS, watchers=1000, spread_seconds=60, page=PAGE)
+    args = parser.parse_args()
+    if min(args.rounds, args.seconds) < 1:
+        parser.error("--rounds and --seconds must be at least 1")
+    programs = *TOOLS, *(f"{args.build}/bin/shardkv{suffix}" for suffix in ("", "-redis", "-etcd", "-bench", "-ycsb"))
+    if not args.render and (missing := [program for program in programs if not shutil.which(program)]):
+        parser.error(f"cannot find {', '.join(missing)}; see --help")
+    if args.smoke:
+        args.results /= "smoke"
+        vars(args).update(rounds=1, seconds=1, keys=1000, watchers=10, spread_seconds=0, page=args.results / PAGE.name)
+    return args
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("build")
-    parser.add_argument("--baseline", metavar="BUILD", help="also measure the servers of this build, with the same clients")
-    parser.add_argument("--columns", nargs="+", choices=COLUMNS, default=list(COLUMNS))
-    parser.add_argument("--rows", metavar="REGEX", default="", help=f"selects from {', '.join(ROWS)}")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=int, default=3, help="per row and round")
-    arguments = parser.parse_args()
-    if not (shutil.which("etcd") and shutil.which("valkey-benchmark")):
-        parser.error("put etcd and the programs of Valkey 9.1 or later on PATH; conda-forge's package is valkey-server")
-    with contextlib.suppress(PermissionError):
-        os.setpriority(os.PRIO_PROCESS, 0, -10)  # for all processes alike; otherwise only shardkv's servers raise theirs
+    args = parse_arguments()
+    for name in [name for name in os.environ if name.startswith("SHARDKV_")]:
+        del os.environ[name]  # they describe another cluster
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    columns = [column for column in arguments.columns if column != "baseline" or arguments.baseline]
-    rows = [row for row in ROWS if re.search(arguments.rows, row)]
-    figures = collections.defaultdict(list)
-    for column in columns * arguments.rounds:
-        with contextlib.ExitStack() as stack:
-            deploy = COLUMNS[column][1]
-            deployment = deploy(stack, arguments.baseline if column == "baseline" else arguments.build)
-            workloads = Workloads(deployment, arguments.build, arguments.seconds)
-            for row in rows:
-                _, workload, *parameters = ROWS[row]
-                is_wanted = deploy is deployments.secure or not row.startswith("large")
-                if is_wanted and (figure := workload(workloads, *parameters)) is not None:
-                    figures[f"{column} {row}"].append(figure)
-                    print(column, row, spread([figure]), file=sys.stderr)
-    print_tables(figures, columns, rows)
+    args.results.mkdir(parents=True, exist_ok=True)
+    paths = {name: args.results / f"{name}.json" for name in SECTIONS}
+    failed = []
+    for name in [] if args.render else args.only:
+        try:
+            paths[name].write_text(json.dumps(measure(name, args), indent=1))
+        except (AssertionError, ZeroDivisionError, subprocess.SubprocessError):
+            traceback.print_exc()
+            failed.append(name)
+    if missing := [name for name, path in paths.items() if name in failed or not path.exists()]:
+        sys.exit(f"the page is unchanged, because sections failed or have no results; run again with --only {' '.join(missing)}")
+    sections = {name: json.loads(path.read_text()) for name, path in paths.items()}
+    args.page.write_text(report.page(PAGE.read_text(), sections))
+    args.page.with_suffix(".svg").write_text(report.chart(sections.values()))
+    print(f"wrote {args.page} and its chart")
 
 
 if __name__ == "__main__":
