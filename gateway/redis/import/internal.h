@@ -155,6 +155,7 @@ bool import__run_passes(struct import *import);
 /* Only compares, and names some differences. `keys` has a table of struct bytes for each database, or
  * is NULL for all keys. */
 bool import__verify(struct import *import, const struct hash_table *keys, uint64_t *equal_count);
+bool import__has_same_keys(struct import *import, unsigned db); /* likewise, ignoring the values */
 
 /* retry.c */
 void import__listen_for_cut_over(void);

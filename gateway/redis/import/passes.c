@@ -13,6 +13,7 @@ struct pass {
     struct import *import;
     bool copies; /* otherwise it reports the differences */
     bool stops_at_difference;
+    bool only_names;
     uint64_t equal_count;
     uint64_t different_count;
     uint64_t printed_ns;
@@ -52,19 +53,30 @@ static void reconcile(struct pass *pass, const struct key_batch *batch)
     print_progress(pass);
 }
 
-static void reconcile_surplus(struct pass *pass, const struct key_batch *batch)
+static void reconcile_absent(struct pass *pass, const struct key_batch *batch,
+                             struct remote *remote)
 {
-    struct value_reader sources[IMPORT_BATCH_KEYS];
-    struct key_batch surplus = {0};
-    import__read_headers(pass->import, pass->import->source, batch, sources);
+    struct value_reader values[IMPORT_BATCH_KEYS];
+    struct key_batch absent = {0};
+    import__read_headers(pass->import, remote, batch, values);
     for (size_t i = 0; i < batch->count; i++) {
-        if (sources[i].kind == VALUE_ABSENT) {
-            surplus.keys[surplus.count++] = batch->keys[i];
+        if (values[i].kind == VALUE_ABSENT) {
+            absent.keys[absent.count++] = batch->keys[i];
         }
     }
-    if (surplus.count > 0) {
-        reconcile(pass, &surplus);
+    if (absent.count > 0) {
+        reconcile(pass, &absent);
     }
+}
+
+static void reconcile_surplus(struct pass *pass, const struct key_batch *batch)
+{
+    reconcile_absent(pass, batch, pass->import->source);
+}
+
+static void reconcile_missing(struct pass *pass, const struct key_batch *batch)
+{
+    reconcile_absent(pass, batch, pass->import->target);
 }
 
 static void handle_by_source(struct pass *pass, const struct key_batch *batch, batch_fn handle)
@@ -154,7 +166,8 @@ static void reconcile_database(struct pass *pass, unsigned db)
     import__select(import, db);
     scan(pass, import->target, reconcile_surplus);
     for (size_t i = 0; i < import->sources.count && !import->source_lacks_db; i++) {
-        scan(pass, import->sources.items[i].remote, reconcile);
+        scan(pass, import->sources.items[i].remote,
+             pass->only_names ? reconcile_missing : reconcile);
     }
 }
 
@@ -180,6 +193,13 @@ bool import__verify(struct import *import, const struct hash_table *keys, uint64
     }
     import__recheck_source(import);
     *equal_count = pass.equal_count;
+    return pass.different_count == 0;
+}
+
+bool import__has_same_keys(struct import *import, unsigned db)
+{
+    struct pass pass = {.import = import, .stops_at_difference = true, .only_names = true};
+    reconcile_database(&pass, db);
     return pass.different_count == 0;
 }
 

@@ -1,4 +1,4 @@
-/* Ends the replication. With --follow, no step depends on the size of the data. */
+/* Ends the replication. With --follow, it scans only a database whose key counts prove nothing. */
 #include "gateway/redis/import/replica/follower.h"
 
 #include "base/clock.h"
@@ -61,17 +61,11 @@ static void read_key_counts(struct import_writer *writer, struct keyspace_line *
     }
 }
 
-static void report_unchecked(uint32_t db, const char *reason)
+/* Only keys without a TTL can be counted on both sides at different times. Returns whether it
+ * had to scan. */
+static bool check_keys(struct follower *follower)
 {
-    fprintf(stderr,
-            IMPORT_PROGRAM ": db %u: the number of keys was not checked, because %s; to compare "
-                           "all data, run the import with --passes=0\n",
-            db, reason);
-}
-
-/* Only keys without a TTL can be counted on both sides at different times. */
-static void check_key_counts(struct follower *follower)
-{
+    bool has_scanned = false;
     struct import_writer *writer = &follower->writer;
     struct keyspace_line found[LAYOUT_DATABASES];
     read_key_counts(writer, found);
@@ -83,14 +77,13 @@ static void check_key_counts(struct follower *follower)
             has_field_ttls |= follower->upstreams.items[i].status.has_field_ttls[db];
         }
         uint64_t count = found[db].is_exact ? found[db].persistent_count : 0;
+        const char *doubt = NULL;
         if (!found[db].is_exact && writer_has_keys(writer, db)) {
-            report_unchecked(db, "the target has no exact count");
-        } else if (count != expected && follower->import->loss_count > 0) {
-            report_unchecked(db, "some items were not copied");
+            doubt = "the target has no exact count";
         } else if (count < expected && has_field_ttls) {
-            report_unchecked(db, "the servers count hashes with field TTLs differently");
+            doubt = "the servers count hashes with field TTLs differently";
         } else if (count < expected && expected - count <= writer->checkpoint.empty_count) {
-            report_unchecked(db, "the source counts empty collections as keys");
+            doubt = "the source counts empty collections as keys";
         } else if (count != expected) {
             import_checkpoint_decode(&writer->checkpoint, BYTES_EMPTY);
             writer_commit(writer, NULL);
@@ -100,7 +93,14 @@ static void check_key_counts(struct follower *follower)
                          "with --replace",
                          db, expected, count);
         }
+        if (doubt != NULL) {
+            fprintf(stderr, IMPORT_PROGRAM ": db %u: comparing the names of all keys, because %s\n",
+                    db, doubt);
+            follower_verify_names(follower, db);
+            has_scanned = true;
+        }
     }
+    return has_scanned;
 }
 
 static void name_written_keys(struct follower *follower)
@@ -123,6 +123,10 @@ void follower_cut_over(struct follower *follower)
     for (uint64_t pass = 1; !is_quiet && pass < import->passes_max; pass++) {
         is_quiet = await_quiet(follower, QUIET_AFTER_WRITE_NS);
     }
+    /* A loss fails the import anyway. A client may write to the source during a scan. */
+    if (import->follows && is_quiet && import->loss_count == 0 && check_keys(follower)) {
+        is_quiet = await_quiet(follower, QUIET_NS);
+    }
     if (!import->follows) {
         checkpoint->positions = writer_positions(&follower->writer);
         if (is_quiet) {
@@ -132,7 +136,6 @@ void follower_cut_over(struct follower *follower)
         writer_commit(&follower->writer, NULL);
         writer_release(&follower->writer, checkpoint->positions != 0 ? "LATER" : "NOW");
     } else if (is_quiet) {
-        check_key_counts(follower);
         writer_release(&follower->writer, "FINAL");
     }
     if (!is_quiet) {

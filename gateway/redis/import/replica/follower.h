@@ -100,8 +100,9 @@ void follower_step(struct follower *follower);
 void follower_copy_libraries(struct follower *follower);
 
 /* verify.c */
-void upstream_note_keys(struct upstream *upstream); /* of `request` */
-void follower_verify(struct follower *follower);    /* throws at a difference */
+void upstream_note_keys(struct upstream *upstream);                 /* of `request` */
+void follower_verify(struct follower *follower);                    /* throws at a difference */
+void follower_verify_names(struct follower *follower, uint32_t db); /* likewise */
 void changed_keys_deinit(struct changed_keys *changed);
 
 /* cut_over.c. Sets `is_complete`. */

@@ -1,4 +1,4 @@
-/* The comparison that ends a run without --follow. If the run has resumed from a verified target, only
+/* The comparisons that end a run. If the run has resumed from a verified target, only
  * the keys of the replayed commands can differ. */
 #include "gateway/redis/import/replica/follower.h"
 
@@ -42,13 +42,29 @@ void upstream_note_keys(struct upstream *upstream)
     }
 }
 
+static void reopen_target(struct import *import)
+{
+    remote_close(import->target); /* it has been idle since the start */
+    import->target = NULL;
+    import->target = remote_open(import->to, "target", import->timeout_ms);
+}
+
+void follower_verify_names(struct follower *follower, uint32_t db)
+{
+    reopen_target(follower->import);
+    if (!import__has_same_keys(follower->import, db)) {
+        follower->import->is_hopeless = true;
+        remote_throw("db %u has other keys in the target than in the source; stop the clients of "
+                     "both, and rerun with --scan --replace instead of --follow",
+                     db);
+    }
+}
+
 void follower_verify(struct follower *follower)
 {
     struct import *import = follower->import;
     const struct changed_keys *changed = &follower->changed;
-    remote_close(import->target); /* it has been idle since the start */
-    import->target = NULL;
-    import->target = remote_open(import->to, "target", import->timeout_ms);
+    reopen_target(import);
     uint64_t count = 0;
     if (!import__verify(import, changed->is_complete ? changed->keys : NULL, &count)) {
         remote_throw("the comparison has found a difference");

@@ -102,14 +102,21 @@ class Following(FollowTest):
         self.assertEqual(self.target("DBSIZE"), 1)
         self.assertIn("but 1 in the target", follower.cut_over(1))
 
-    def test_a_count_that_cannot_be_checked_is_named(self):
+    def test_without_an_exact_count_the_cut_over_compares_the_keys(self):
         self.start_source()
         self.source("SET", "a", 1)
         line = b"db0:keys=1,expires=0,avg_ttl=0"
         for caveat in (b"db0:keys=12\r\n# Approximate db0", b"# Incomplete"):
             self.target("IMPORT", "RESET")
             with rewriting(self.gateway, line, caveat.ljust(len(line))) as to, Follower(f"--from={address(self.redis)}", f"--to={to}") as follower:
-                self.assertIn("db 0: the number of keys was not checked", follower.await_text("following").cut_over())
+                self.assertIn("db 0: comparing the names", follower.await_text("following").cut_over())
+        self.target("IMPORT", "RESET")
+        with rewriting(self.gateway, b"db0:keys=2,e", b"# Incomplete") as to, Follower(f"--from={address(self.redis)}", f"--to={to}") as follower:
+            follower.await_text("following")
+            self.put_row("0:foreign", STRING_HEAD)
+            self.assertIn('"foreign": exists only in the target', follower.cut_over(1))
+        self.run_import(0, "--scan", "--replace")
+        self.assertEqual(self.target("DEL", "a", "foreign"), 1)
 
     def test_an_empty_collection_in_the_source_is_no_difference(self):
         """Only bugs of Redis create one, so a proxy pretends it."""
@@ -117,8 +124,10 @@ class Following(FollowTest):
         run_all(self.source, [("SADD", "empty", "x"), ("SET", "a", 1)])
         with rewriting(self.redis, fields(b"empty", 1, b"x"), fields(b"empty", 0)) as source:
             self.enterContext(Follower(f"--from={source}", f"--to={address(self.gateway)}")).await_text("following").kill()
-        self.assertIn("empty collections", self.follow().cut_over())
+        self.assertIn('"empty": is missing from the target', self.follow().cut_over(1))  # without a proxy, it is not empty
         with rewriting(self.redis, encode("SCARD", "empty"), encode("SCARD", "none")) as source:
+            with Follower(f"--from={source}", f"--to={address(self.gateway)}") as follower:
+                self.assertIn("empty collections", follower.await_text("following").cut_over())
             self.run_import(0, "--passes=0", source=f"--from={source}")
 
 
