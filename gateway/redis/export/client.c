@@ -47,7 +47,7 @@ static const struct flag_set flag_set = {
     .summary = "Write a consistent snapshot of a gateway's data as an RDB file.",
     .usage = "FILE",
     .details = "A URL is HOST:PORT, redis://[USER:PASSWORD@]HOST[:PORT], or rediss://... for TLS.\n"
-               "FILE is created or replaced only if the export succeeds. Redis 7.0 or later and\n"
+               "FILE is created or replaced only if it has all the keys. Redis 7.0 or later and\n"
                "Valkey load it. If hash fields have TTLs, it needs Redis 7.4, or another --format.",
     .examples = "shardkv-redis export --from redis://127.0.0.1:6379 dump.rdb",
     .flags = flags,
@@ -64,6 +64,7 @@ static int fail_to_write(const char *path, const char *reason)
 static int receive(struct remote *gateway, const char *path)
 {
     size_t size = 0;
+    bool lacks_libraries = false;
     remote_send(gateway,
                 own_functions ? "REPLCONF export %s prefix %s functions own"
                               : "REPLCONF export %s prefix %s",
@@ -76,6 +77,7 @@ static int receive(struct remote *gateway, const char *path)
     for (; reply->type != REDIS_REPLY_INTEGER; reply = remote_read_more(gateway)) {
         if (reply->type == REDIS_REPLY_STATUS) {
             fprintf(stderr, PROGRAM ": warning: %s\n", reply->str);
+            lacks_libraries |= strstr(reply->str, EXPORT_LACKS_LIBRARIES) == reply->str;
             continue;
         }
         size += remote_expect(gateway, reply, REDIS_REPLY_STRING)->len;
@@ -88,7 +90,11 @@ static int receive(struct remote *gateway, const char *path)
     }
     printf("exported %lld key%s (%zu bytes) to %s\n", reply->integer,
            reply->integer == 1 ? "" : "s", size, path);
-    return EXIT_SUCCESS;
+    if (lacks_libraries) {
+        fprintf(stderr, PROGRAM ": the file has all keys, but not all libraries; rename the "
+                                "conflicting ones, or pass --own-functions\n");
+    }
+    return lacks_libraries ? EXIT_FAILURE : EXIT_SUCCESS;
 }
 
 static int run(const char *path)

@@ -326,7 +326,8 @@ static void write_warnings(struct exporter *exporter)
     }
     if (progress->conflict_count > 0) {
         warn(exporter,
-             "the file lacks private libraries (%" PRIu64
+             EXPORT_LACKS_LIBRARIES
+             " (%" PRIu64
              "), because other code in it has the same library or function name; their owners can "
              "copy them with FUNCTION DUMP",
              progress->conflict_count);

@@ -15,6 +15,10 @@ enum export_format {
 #define EXPORT_FORMATS "auto, redis-7.0, redis-7.4, valkey-9 or no-field-ttls"
 bool export_format_parse(struct bytes name, enum export_format *out);
 
+/* Starts the warning about conflicting libraries. It is no error, or any user could prevent an
+ * administrator's export. */
+#define EXPORT_LACKS_LIBRARIES "the file lacks private libraries"
+
 struct export_request {
     struct session *session;
     enum export_format format;

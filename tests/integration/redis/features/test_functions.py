@@ -49,11 +49,12 @@ def load(body, name="lib", function="f", top=""):
     return "FUNCTION", "LOAD", "REPLACE", f"#!lua name={name}\n{top} redis.register_function('{function}', function(keys) {body} end)"
 
 
-def export(name, *flags):
+def export(name, *flags, code=None):
     path = directory / "dump.rdb"
     path.unlink(missing_ok=True)
     result = subprocess.run([gateways[0].command[0], "export", f"--from={tokens[name]}@127.0.0.1:{gateways[0].port}", *flags, path],
                             capture_output=True, text=True, check=False)
+    assert code in (None, result.returncode), result
     return result.stderr, path.exists() and set(re.findall(rb"of_([a-z]{3})", path.read_bytes()))
 
 
@@ -181,7 +182,7 @@ class Functions(unittest.TestCase):
         for client, names in ((self.ann, "abc"), (self.bob, "bcd"), (self.root, "c")):
             for name in names:
                 client(*load(f"return '{name}'", name, name, " " * 600_000))
-        self.assertIn("other users (3)", export("root")[0])
+        self.assertIn("other users (3)", export("root", code=0)[0])
         with Redis("--dir", str(directory)) as redis, redis.client() as client:
             await_value(lambda: client("PING"), "PONG", 0.02)
             self.assertEqual([client("FCALL", name, 0) for name in "abcd"], [b"a", b"b", b"c", b"d"])
@@ -194,7 +195,8 @@ class Functions(unittest.TestCase):
         self.bob(*load("return 2", "other", "F"))
         self.bob(*load("return 3", "third", "g"))
         self.root(*load("return 4"))
-        self.assertCountEqual(re.findall(r"left out: user:\w+, library '(.*)'", export("root")[0]), ["lib", "other"])
+        export("root", "--own-functions", code=0)
+        self.assertCountEqual(re.findall(r"left out: user:\w+, library '(.*)'", export("root", code=1)[0]), ["lib", "other"])
         with Redis("--dir", str(directory)) as redis, redis.client() as client:
             await_value(lambda: client("PING"), "PONG", 0.02)
             self.assertEqual([client("FCALL", name, 0) for name in "fg"], [4, 3])
