@@ -1,6 +1,7 @@
 #include "gateway/redis/storage/sweeper/candidates.h"
 
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/redis/storage/sweeper/internal.h"
 #include "gateway/redis/storage/transaction/head.h"
 #include "proto/transaction.h"
 
@@ -84,7 +85,7 @@ int candidates_drop_reachable(struct candidates *key, struct store *store)
 {
     struct tx_result result;
     tx_run(store, keep_reachable, key, &result);
-    return result.code;
+    return sweeper__check(&result);
 }
 
 static int delete_last(struct candidates *key, struct store *store, size_t count)
@@ -152,5 +153,5 @@ int candidates_delete(struct candidates *key, struct store *store, uint64_t *del
         tx_run(store, delete_unreachable, &deletion, &result);
         *deleted_count += deletion.count;
     } while (result.code == SKV_BUSY && deletion.count > 0);
-    return result.code;
+    return sweeper__check(&result);
 }

@@ -31,7 +31,7 @@ void candidates_deinit(struct candidates *key);
 void candidates_add(struct candidates *key, struct page_id id);
 void candidates_drop_kept(struct candidates *key);
 
-/* These suspend, and return a skv_code. The first also resolves an intent. */
+/* These suspend, log a failure, and return a skv_code. The first also resolves an intent. */
 int candidates_drop_reachable(struct candidates *key, struct store *store);
 /* Deletes the unreachable pages, whose leases must be gone. After a failure, the rest remain in
  * `pages`. Adds to `deleted_count`. */

@@ -40,14 +40,6 @@ static struct hash_table queues; /* by store */
 static size_t queued_bytes;
 static bool skips_grace_period;
 
-static void report(int code, uint64_t left_count)
-{
-    if (code != SKV_OK) {
-        sweeper__report_failure(code);
-        metric_add(&redis_sweep_deferred_rows_count, left_count);
-    }
-}
-
 static bool next_is_page(const struct round *round, struct row_name *name)
 {
     return round->next < round->rows.count && layout_parse(round->rows.items[round->next], name) &&
@@ -65,7 +57,7 @@ static void delete_pages_of_key(struct round *round, struct row_name name)
     uint64_t deleted_count = 0;
     int code = candidates_delete(&key, round->store, &deleted_count);
     metric_add(&redis_sweep_deleted_rows_count, deleted_count);
-    report(code, key.pages.count);
+    metric_add(&redis_sweep_deferred_rows_count, code != SKV_OK ? key.pages.count : 0);
     candidates_deinit(&key);
 }
 

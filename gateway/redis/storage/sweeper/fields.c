@@ -55,9 +55,7 @@ int sweeper__purge(struct store *store, struct bytes head)
     layout_key_of_head(&purge.key, head);
     tx_run(store, run_purge, &purge, &result);
     buf_deinit(&purge.key);
-    if (result.code != SKV_OK) {
-        sweeper__report_failure(result.code);
-    } else if (purge.first_ms != 0) {
+    if (sweeper__check(&result) == SKV_OK && purge.first_ms != 0) {
         sweeper_track_fields(store, head, purge.first_ms);
     }
     return result.code;

@@ -22,7 +22,7 @@ struct sweep {
 };
 /* Suspends. Sweeps the rows with this prefix. Returns whether it has listed all of them. */
 bool sweeper__sweep(struct sweep *sweep, struct bytes prefix);
-void sweeper__report_failure(int code);
+int sweeper__check(const struct tx_result *result); /* logs a failure, and returns the code */
 /* Suspends. A throttled scan that only passes its chunks to `take`, until that returns false. A chunk
  * has a sized key and a varint TTL for each row. It waits out an outage. Returns a skv_code. */
 int sweeper__list(struct store *store, struct bytes prefix,

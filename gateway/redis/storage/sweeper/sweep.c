@@ -29,27 +29,38 @@ struct chunk {
     struct buf rows; /* for each row: sized key, varint TTL */
 };
 
-void sweeper__report_failure(int code)
+static void report_failure(const char *why)
 {
     static uint64_t logged_ms;
     metric_add(&redis_sweep_failures_count, 1);
     if (log_rate_limit(&logged_ms, loop_monotonic_ms(), WARNING_INTERVAL_MS)) {
-        log_event(LOG_WARN, "redis.sweep_failed", "why=\"%s\"", skv_code_text(code));
+        /* A quoted key stays out of the log. */
+        log_event(LOG_WARN, "redis.sweep_failed", "why=\"%.*s\"", (int)strcspn(why, "'\""), why);
     }
+}
+
+int sweeper__check(const struct tx_result *result)
+{
+    if (result->code != SKV_OK) { /* every tx_abort has the same code */
+        report_failure(result->code == SKV_INVALID ? result->error : skv_code_text(result->code));
+    }
+    return result->code;
 }
 
 static bool succeeded(struct sweep *sweep, int code)
 {
     if (code != SKV_OK) {
         sweep->code = code;
-        sweeper__report_failure(code);
+        report_failure(skv_code_text(code));
     }
     return code == SKV_OK;
 }
 
 static bool drop_reachable_pages(struct sweep *sweep, struct candidates *key)
 {
-    bool read = succeeded(sweep, candidates_drop_reachable(key, sweep->store));
+    int code = candidates_drop_reachable(key, sweep->store);
+    bool read = code == SKV_OK;
+    sweep->code = read ? sweep->code : code;
     sweep->has_live_pages |= key->head_has_pages;
     sweep->expire_at_ms = key->expire_at_ms;
     if (read && key->first_field_ms != 0) {
