@@ -158,6 +158,10 @@ void manifest_encode(const struct manifest *manifest, struct buf *out)
     if (manifest->linearizable) {
         (void)json_object_set_new(header, "linearizable", json_true());
     }
+    if (manifest->ttl_lag_ms != 0) {
+        (void)json_object_set_new(header, "ttl_lag_ms",
+                                  json_integer((json_int_t)manifest->ttl_lag_ms));
+    }
     const struct clock_sample *clock = &manifest->clock;
     if (clock->stamp.term != 0) {
         (void)json_object_set_new(
@@ -319,6 +323,8 @@ static bool take_header(const json_t *object, uint64_t format, struct manifest *
                 (json_is_null(cluster) || json_is_string(cluster)) &&
                 (json_object_get(object, "foundation") == NULL ||
                  take_hex(object, "foundation", &out->foundation)) &&
+                (json_object_get(object, "ttl_lag_ms") == NULL ||
+                 take_number(object, "ttl_lag_ms", &out->ttl_lag_ms)) &&
                 take_clock(json_object_get(object, "clock"), &out->clock) &&
                 (policy == NULL || saved_policy_from_text(json_string_value(policy), &out->policy));
     if (good) {

@@ -65,6 +65,7 @@ struct manifest {
     char *cluster;       /* NULL: it was not named */
     char *keyspace;      /* NULL: it has all keys */
     uint64_t begun_ms, ended_ms;
+    uint64_t ttl_lag_ms;      /* the TTLs were read up to this long after the shards' `time_ms` */
     bool consistent;          /* all shards are of one cluster snapshot */
     bool linearizable;        /* which is the exact state at manifest_time_ms */
     struct backup_sums total; /* its `sum` is not used */

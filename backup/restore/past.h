@@ -77,6 +77,7 @@ struct past_rows {
     struct shard_row row; /* the backup's next, */
     enum shard_step step; /* if this says that there is one */
     bool used;            /* it is behind */
+    uint64_t ttl_lag_ms;  /* of the manifest; 0 without `past` */
     uint64_t held_ms;     /* when the backup's rows were so */
     size_t next, end;     /* of the changes */
     size_t next_deletion; /* the first that starts after the last row */

@@ -1,6 +1,9 @@
 /* Merges a backup's rows with the journal's changes, in key order. See past.h. */
 #include "backup/restore/past.h"
 
+#include "base/min_max.h"
+#include "proto/limits.h"
+
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -38,6 +41,7 @@ bool past_rows_open(struct past_rows *rows, const struct past *past, const struc
         rows->held_ms = manifest->shards[shard].time_ms != 0 ? manifest->shards[shard].time_ms
                                                              : manifest->begun_ms;
         rows->held_ms += (uint64_t)past->backup_behind_ms;
+        rows->ttl_lag_ms = manifest->ttl_lag_ms;
     }
     if (!shard_rows_open(&rows->before, catalog, entry, shard)) {
         (void)fail_before(rows);
@@ -84,6 +88,9 @@ static bool take_changed(struct past_rows *rows, const struct past_change *chang
 static bool take_before(struct past_rows *rows, struct shard_row *row)
 {
     *row = rows->row;
+    if (row->ttl_ms != 0) {
+        row->ttl_ms = min_of(row->ttl_ms + rows->ttl_lag_ms, TTL_MS_MAX);
+    }
     return run_down(rows, row->key, rows->held_ms, &row->ttl_ms);
 }
 

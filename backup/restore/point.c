@@ -120,11 +120,11 @@ static void report_ttls(const struct past *past)
     uint64_t backup_ms = past->backup->manifest.begun_ms + (uint64_t)past->backup_behind_ms;
     uint64_t excess_ms =
         ttl_pauses_excess_ms(&past->pauses, (struct ttl_period){backup_ms, past->at_ms});
+    excess_ms += past->backup->manifest.ttl_lag_ms;
     if (excess_ms > CLOCK_SKEW_IGNORED_MS) {
         fprintf(stderr,
                 "note: restored TTLs are between 0 and %" PRIu64 " ms longer than they were at "
-                "the point. TTLs pause while a group is down, and the follower did not see exactly "
-                "when they ran\n",
+                "the point, because a snapshot takes time, and TTLs pause while a group is down\n",
                 excess_ms);
     }
 }

@@ -559,6 +559,9 @@ static void set_begun(struct taker *taker)
         begun_ms = newest->manifest.ended_ms + 1;
     }
     taker->manifest.begun_ms = begun_ms;
+    const struct cluster_snapshot *snapshot = &taker->pin.snapshot;
+    bool has_lag = taker->pin.held && snapshot->ended_ms > snapshot->began_ms;
+    taker->manifest.ttl_lag_ms = has_lag ? snapshot->ended_ms - snapshot->began_ms : 0;
 }
 
 /* The directory has the backup's first name. It keeps it after a lost snapshot, because a bucket

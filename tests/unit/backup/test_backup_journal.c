@@ -268,11 +268,17 @@ static void save(struct model *model, struct place *place, bool whole)
     assert_true(catalog_read(place, &catalog));
     const struct catalog_entry *parent = whole ? NULL : catalog_newest(&catalog);
     uint64_t id = (model->backup_count + 1) << 32;
+    uint64_t read_ms = model->now.time_ms + 20; /* of the TTLs: late, but before the next expiry */
+    for (uint32_t i = 0; i < KEYS; i++) {
+        uint64_t end_ms = model->now.rows[i].end_ms;
+        read_ms = end_ms > model->now.time_ms && end_ms <= read_ms ? end_ms - 1 : read_ms;
+    }
     struct manifest manifest = {.id = id,
                                 .parent = parent != NULL ? parent->manifest.id : 0,
                                 .foundation = model->head.foundation,
                                 .begun_ms = model->now.time_ms,
                                 .ended_ms = model->now.time_ms,
+                                .ttl_lag_ms = read_ms - model->now.time_ms,
                                 .shard_count = SHARDS};
     if (catalog.count > 0) {
         backup_name(manifest.begun_ms, id, folder);
@@ -292,7 +298,7 @@ static void save(struct model *model, struct place *place, bool whole)
                 good = shard_copy_put(
                     &copy,
                     &(struct shard_row){key_of(i, key), row->version,
-                                        row->end_ms != 0 ? row->end_ms - model->now.time_ms : 0,
+                                        row->end_ms != 0 ? row->end_ms - read_ms : 0,
                                         bytes_of(value, size)});
             }
         }
