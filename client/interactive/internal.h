@@ -95,6 +95,7 @@ enum read_phase {
     READ_QUEUE,
     READ_RESERVE,
     READ_FETCH,
+    READ_EXPIRIES,
     READ_KEYS,
     READ_RANGES,
     READ_CONFIRM,
@@ -110,12 +111,14 @@ struct tx_read {
     bool reserves;
     uint64_t generation; /* of the reservation before the fetch */
     uint32_t try_count;
+    uint32_t expiry_round_count;
     uint64_t instant_id; /* what skv_tx.instant_id will be */
 };
 
 struct tx_scanner {
     struct skv_scan *scan; /* or NULL */
     size_t page_bytes;
+    uint64_t opened_ns;
     uint64_t generation; /* of the reservation when it was opened */
     uint64_t checksum;
 };
@@ -264,6 +267,8 @@ int tx__check_reads(struct skv_tx *tx);
 /* ---- scan.c ---- */
 int tx__fetch_rows(struct skv_tx *tx);  /* a step: the stored rows of tx->read */
 int tx__check_scans(struct skv_tx *tx); /* a step, under a reservation: as tx__check_reads */
+/* A step: drops the fetched rows that have expired meanwhile. SKV_RETRY: fetch again. */
+int tx__drop_expired_rows(struct skv_tx *tx);
 void tx__clear_rows(struct skv_tx *tx);
 
 #endif

@@ -1,6 +1,6 @@
 /* Reads, and the proof that each is consistent with the earlier ones of its attempt.
  *
- *   QUEUE -> RESERVE -> FETCH -> KEYS -> RANGES -> CONFIRM
+ *   QUEUE -> RESERVE -> FETCH -> EXPIRIES -> KEYS -> RANGES -> CONFIRM
  *
  * A get ends after FETCH if its keys have not changed since the attempt's instant. Otherwise it moves
  * the instant: KEYS shows that the earlier keys are unchanged. Ranges, and absent keys without a read
@@ -11,7 +11,8 @@
  * its reservation after each such read, but keeps the ninth, because every new one must repeat
  * all earlier scans.
  *
- * A reservation does not stop expiry, so a scanned row with a TTL also counts as a single read.
+ * A reservation does not stop expiry, so EXPIRIES drops the rows that have expired during a scan.
+ * Afterwards, a scanned row with a TTL also counts as a single read.
  *
  * Before cluster version 0.4, a transaction of conditions replaces the reservation, retries only
  * back off, and scans fail. */
@@ -179,8 +180,14 @@ static int fetch(struct skv_tx *tx)
     if (code != SKV_OK) {
         return code;
     }
-    if (tx->read.scan.range == NULL) {
-        return take_values(tx);
+    return tx->read.scan.range == NULL ? take_values(tx) : enter(tx, READ_EXPIRIES);
+}
+
+static int check_expiries(struct skv_tx *tx)
+{
+    int code = tx__drop_expired_rows(tx);
+    if (code != SKV_OK) {
+        return code == SKV_RETRY ? begin_try(tx) : code;
     }
     add_rereads(tx);
     return enter(tx, READ_KEYS);
@@ -253,6 +260,8 @@ static int run_phase(struct skv_tx *tx)
         return reserve(tx);
     case READ_FETCH:
         return fetch(tx);
+    case READ_EXPIRIES:
+        return check_expiries(tx);
     case READ_KEYS:
         return check_keys(tx);
     case READ_RANGES:

@@ -12,6 +12,8 @@ enum {
     PAGE_BYTES_MIN = 128 * 1024,
     PAGES_IN_FLIGHT = 4,
     RENEWAL_CHECK_MS = 200,
+    TTL_MARGIN_MS = 100,
+    EXPIRY_ROUNDS_MAX = 3,
     READ_AHEAD_BYTES = PAGES_IN_FLIGHT * PAGE_BYTES_MIN,
     RANGE_SHARD_BYTES = 256,   /* for its reservation in a shard, without the bounds */
     ROWS_PER_STEP = 16 * 1024, /* an event loop then gets a turn */
@@ -42,6 +44,19 @@ static void truncate_rows(struct skv_tx *tx, size_t count)
     while (tx->rows.count > count) {
         free((void *)tx->rows.items[--tx->rows.count].key);
     }
+}
+
+static void remove_marked_rows(struct skv_tx *tx)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < tx->rows.count; i++) {
+        if (tx->rows.items[i].code == SKV_OK) {
+            tx->rows.items[kept++] = tx->rows.items[i];
+        } else {
+            free((void *)tx->rows.items[i].key);
+        }
+    }
+    tx->rows.count = kept;
 }
 
 void tx__clear_rows(struct skv_tx *tx)
@@ -81,6 +96,7 @@ static int open_scanner(struct skv_tx *tx, const struct tx_scan *scan, bool keys
                                              .bytes_max = READ_AHEAD_BYTES,
                                              .keys_only = keys_only,
                                              .backward = bounds->backward};
+    tx->scanner.opened_ns = tx__now_ns(tx);
     int code = skv_scan_open(tx->client, &options, &tx->scanner.scan, tx->why, sizeof(tx->why));
     if (code != SKV_OK) {
         return code;
@@ -139,6 +155,50 @@ int tx__fetch_rows(struct skv_tx *tx)
     tx->read.scan.checksum = tx->scanner.checksum;
     tx->read.scan.generation = tx->scanner.generation;
     return code;
+}
+
+/* A key never expires early, so a row with a longer TTL is still alive. */
+static void reread_expiring_rows(struct skv_tx *tx)
+{
+    uint64_t elapsed_ms = (tx__now_ns(tx) - tx->scanner.opened_ns) / NS_PER_MS;
+    uint64_t horizon_ms = elapsed_ms + elapsed_ms / 8 + TTL_MARGIN_MS;
+    for (size_t i = 0; i < tx->rows.count; i++) {
+        struct skv_row *row = &tx->rows.items[i];
+        if (row->ttl_ms != 0 && row->ttl_ms <= horizon_ms) {
+            tx__add_call(tx, (struct tx_call){.op = SKV_TTL, .key = key_of(row), .subject = row});
+        }
+    }
+}
+
+/* If a round drops no row, the rows are the state at its start. In a range whose keys keep
+ * expiring, every round drops one, so their number is limited. */
+int tx__drop_expired_rows(struct skv_tx *tx)
+{
+    if (tx->round.calls.count == 0 && tx->read.expiry_round_count < EXPIRY_ROUNDS_MAX) {
+        reread_expiring_rows(tx);
+    }
+    if (!tx__round_is_done(tx)) {
+        return SKV_PENDING;
+    }
+    for (size_t i = 0; i < tx->round.calls.count; i++) {
+        const struct tx_call *call = &tx->round.calls.items[i];
+        struct skv_row *row = call->subject;
+        if (call->result.outcome != SKV_DONE) {
+            return call->result.code;
+        }
+        if (call->result.version != row->version) {
+            row->code = SKV_NOT_FOUND;
+            tx->read.scan.checksum -= row_sum(key_of(row), row->version, BYTES_EMPTY);
+        }
+    }
+    tx__clear_round(tx);
+    size_t count = tx->rows.count;
+    remove_marked_rows(tx);
+    if (tx->rows.count == count) {
+        return SKV_OK;
+    }
+    tx->read.expiry_round_count++;
+    return count == tx->read.scan.limit ? SKV_RETRY : tx__wait_until(tx, 0);
 }
 
 /* NULL: all were true under the current reservation. An open scanner keeps its scan. */
@@ -235,15 +295,7 @@ static int merge_writes(struct skv_tx *tx, const struct scan_range *bounds)
     if (tx->rows.count > stored_count) {
         qsort(tx->rows.items, tx->rows.count, sizeof(struct skv_row), compare);
     }
-    size_t kept = 0;
-    for (size_t i = 0; i < tx->rows.count; i++) {
-        if (tx->rows.items[i].code == SKV_OK) {
-            tx->rows.items[kept++] = tx->rows.items[i];
-        } else {
-            free((void *)tx->rows.items[i].key);
-        }
-    }
-    tx->rows.count = kept;
+    remove_marked_rows(tx);
     return SKV_OK;
 }
 

@@ -163,6 +163,18 @@ class Isolation(Case):
         self.attempts(function)
         self.assertEqual(self.db.get(self.b).value, b"0")
 
+    def test_scan_sees_expiries_in_order(self):
+        """Two keys expire together, and large rows lie between them."""
+        prefix = self.prefix + "{one}"
+        for number in range(16):
+            self.db.put(f"{prefix}m{number}", bytes(200_000))
+        ttl_s = 0.05
+        for _ in range(30):
+            self.db.txn(*(shardkv.then_put(prefix + name, "", ttl=0.001 + ttl_s) for name in "az"))
+            rows = self.db.transact(lambda tx: tx.scan(prefix=prefix, tag="one"), timeout=HANG_S)
+            self.assertIn(len(rows), (16, 18))
+            ttl_s *= 0.7 if len(rows) == 18 else 1.3  # towards an expiry during the scan
+
     def test_function_never_sees_half_a_transaction(self):
         reads = (lambda tx, key: value_of(tx.get(key)), lambda tx, key: next((row.value for row in tx.scan(prefix=key)), None))
         for first in reads:
