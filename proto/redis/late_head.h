@@ -3,7 +3,7 @@
 #ifndef PROTO_REDIS_LATE_HEAD_H
 #define PROTO_REDIS_LATE_HEAD_H
 
-#include "proto/redis/head_row.h"
+#include "proto/redis/placeholder.h"
 
 enum { REDIS_TAG_FIELD_TTLS = 0x80, REDIS_TOLERATED_LAG_MS = 2000 };
 
@@ -12,7 +12,8 @@ static inline bool redis_head_is_late(struct bytes value, uint64_t row_expiry_ms
 {
     uint64_t deadline_ms = redis_head_deadline(value);
     return (value.size > 0 && (value.data[0] & REDIS_TAG_FIELD_TTLS) != 0) ||
-           (deadline_ms < row_expiry_ms && row_expiry_ms - deadline_ms > REDIS_TOLERATED_LAG_MS);
+           (deadline_ms < row_expiry_ms && row_expiry_ms - deadline_ms > REDIS_TOLERATED_LAG_MS &&
+            !redis_head_is_placeholder(value));
 }
 
 #endif

@@ -129,7 +129,7 @@ void interest_notify(const struct object *object)
     for (const struct interest *watch = TAILQ_FIRST(&key->interests); watch != NULL;
          watch = TAILQ_NEXT(watch, link)) {
         if (watch->owner->state != NULL) {
-            /* A key that is created and deleted again has the same version, 0. */
+            /* Without a placeholder, a key that is created and deleted again keeps version 0. */
             watch->owner->state->multi.watch_touched |= watch->version == 0;
         }
     }

@@ -4,6 +4,7 @@
 #include "gateway/common/memory/byte_queue.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/commands/groups.h"
+#include "gateway/redis/storage/placeholder.h"
 
 enum { IMMEDIATE_REMOVALS_MAX = 16 * 1024, IMMEDIATE_BYTES_MAX = 32 * 1024 * 1024 };
 
@@ -108,6 +109,7 @@ static void run_watch(struct call *call)
         fiber_yield_if_due();
         tx_charge(call->tx, interest_cost(tx_get(call->tx, call->db, call->argv[i])->key));
     }
+    tx_add_placeholders(call->tx);
     reply_ok(call->reply);
     for (size_t i = 1; i < call->argc; i++) {
         fiber_yield_if_due();
@@ -164,7 +166,11 @@ static bool watches_hold(struct tx *tx, const struct multi *multi)
 {
     for (const struct interest *watch = multi->watches; watch != NULL; watch = watch->next) {
         fiber_work(FIBER_ITEM_WORK);
-        if (object_version(tx_get(tx, watch->key->db, watch->key->name)) != watch->version) {
+        struct object *object = tx_get(tx, watch->key->db, watch->key->name);
+        uint64_t version = object_version(object);
+        /* A watch that got no placeholder ignores those of other clients. */
+        bool is_absent = object->type == OBJECT_NONE && version != UINT64_MAX;
+        if (watch->version == 0 ? !is_absent : version != watch->version) {
             return false;
         }
     }
@@ -251,9 +257,11 @@ const struct command multi_commands[] = {
                    "transaction at EXEC."},
     {"discard", run_discard, 1, .flags = CONTROL | COMMAND_ALONE},
     {"watch", run_watch, -2, CONTROL | COMMAND_ALONE, .keys = {1, -1, 1, 0},
-     .difference = "EXEC still runs if another gateway created a missing key and deleted it again, "
-                   "unless the client read it in between. "
-                   "Under heavy contention, EXEC can fail although the value is unchanged."},
+     .difference =
+         "It writes a hidden row for a missing key. If the user may not write the key, or at a "
+         "full disk or quota, it can miss that another gateway created and deleted the key. "
+         "EXEC can fail although nothing has changed: under heavy contention, or if a missing "
+         "key was first watched over five minutes ago."},
     {"unwatch", run_unwatch, 1, .flags = COMMAND_NO_SCRIPT | COMMAND_ALONE},
     {0},
 };

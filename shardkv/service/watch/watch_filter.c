@@ -15,7 +15,7 @@ static bool is_late_head(const struct kept_change *change)
 static bool matches(enum watch_filter filter, const struct kept_change *change)
 {
     if (filter == WATCH_FILTER_REDIS_HEADS || change->kind == KEY_EXPIRED) {
-        return may_be_redis_head(change->key);
+        return may_be_redis_head(change->key) && !redis_head_is_placeholder(change->value);
     }
     return change->kind == KEY_PUT && (is_redis_event_key(change->key) || is_late_head(change));
 }

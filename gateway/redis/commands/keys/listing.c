@@ -6,6 +6,7 @@
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/storage/accounting.h"
 #include "gateway/redis/storage/layout.h"
+#include "gateway/redis/storage/placeholder.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -82,7 +83,8 @@ static bool take_row(struct page_scan *page, const struct skv_row *row, struct b
             .key = bytes_of(memcpy(page->memory, key->data, key->size), key->size),
             .has_ttl = row->ttl_ms != 0,
             .must_read = listing->with_types || layout_is_intent(row->ttl_ms) ||
-                         (row->ttl_ms != 0 && !listing->with_overdue)};
+                         (row->ttl_ms != 0 &&
+                          (!listing->with_overdue || row->ttl_ms <= PLACEHOLDER_TTL_MS))};
         page->memory += key->size;
         page->memory_left -= key->size;
     }
@@ -150,6 +152,7 @@ static void overlay_changes(struct tx *tx, struct key_listing *listing, struct b
 struct type_batch {
     uint32_t db;
     bool with_types;
+    bool with_overdue;
     struct listed_key *keys[TYPE_BATCH_KEYS];
     size_t count;
     bool complete;
@@ -163,7 +166,8 @@ static void read_batch(struct tx *tx, void *context)
     }
     for (size_t i = 0; i < batch->count; i++) {
         struct listed_key *listed = batch->keys[i];
-        listed->absent = !tx_is_stored(tx, batch->db, listed->key);
+        listed->absent = !tx_is_stored(tx, batch->db, listed->key) &&
+                         !(batch->with_overdue && tx_has_overdue_head(tx, batch->db, listed->key));
         if (batch->with_types) {
             listed->type = tx_get(tx, batch->db, listed->key)->type;
         }
@@ -177,7 +181,9 @@ static void read_batch(struct tx *tx, void *context)
 static void read_types(struct tx *tx, struct key_listing *listing)
 {
     for (size_t at = 0; at < listing->count;) {
-        struct type_batch batch = {.db = listing->db, .with_types = listing->with_types};
+        struct type_batch batch = {.db = listing->db,
+                                   .with_types = listing->with_types,
+                                   .with_overdue = listing->with_overdue};
         for (; at < listing->count && batch.count < TYPE_BATCH_KEYS; at++) {
             if (listing->keys[at].must_read) {
                 batch.keys[batch.count++] = &listing->keys[at];

@@ -29,7 +29,7 @@ struct key_listing {
     struct bytes pattern;
     bool with_types;
     bool
-        with_overdue; /* may list keys after their deadline, which saves reading those with a TTL */
+        with_overdue; /* may list keys after their deadline, which saves reading those with a long TTL */
     struct key_position position;
     bool finished;
 

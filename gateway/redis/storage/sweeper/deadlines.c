@@ -22,7 +22,7 @@ struct window {
 int64_t sweeper__next_deadline_ms(struct bytes value)
 {
     struct head head;
-    if (!head_decode(value, &head)) {
+    if (!head_decode(value, &head) || redis_head_is_placeholder(value)) {
         return 0;
     }
     int64_t key_ms = head.expire_at_ms;

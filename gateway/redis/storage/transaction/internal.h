@@ -43,6 +43,8 @@ struct tx_entry {
     bool is_intent;        /* the row is an intent, and `stored` is its outcome, with: */
     int64_t intent_ttl_ms; /* 0: none */
 
+    uint64_t placeholder_until_ms; /* 0: the row is no placeholder */
+
     size_t unused_bytes; /* its part of the run's, until it is opened */
 
     struct head head; /* what `stored` holds, until object_reset */
@@ -218,7 +220,8 @@ void tx__open_fields(struct tx_entry *entry);
 void tx__encode_fields(struct tx_entry *entry);
 
 /* ---- hold.c ---- */
-bool tx__is_held(const struct tx_entry *entry); /* its stored head */
+bool tx__is_held(const struct tx_entry *entry);    /* its stored head */
+bool tx__note_placeholder(struct tx_entry *entry); /* returns whether its stored head is one */
 /* After tx__encode_fields: starts or ends the hold, and adjusts the row's TTL. */
 void tx__encode_hold(struct tx_entry *entry);
 

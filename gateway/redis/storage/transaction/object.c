@@ -194,7 +194,8 @@ uint64_t object_version(struct object *object)
     if (entry->changed) {
         return UINT64_MAX;
     }
-    return entry->stored.size > 0 || entry->tx->reads_as_stored ? entry->version : 0;
+    bool has_version = entry->stored.size > 0 || entry->placeholder_until_ms != 0;
+    return has_version || entry->tx->reads_as_stored ? entry->version : 0;
 }
 
 uint64_t tx_edit_count(const struct tx *tx)

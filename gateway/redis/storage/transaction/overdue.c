@@ -14,13 +14,14 @@
 #include "gateway/common/runtime/loop.h"
 #include "gateway/redis/storage/cluster_time.h"
 #include "gateway/redis/storage/sweeper.h"
+#include "proto/redis/placeholder.h"
 
 bool tx__is_overdue(const struct tx_entry *entry)
 {
     struct head head;
     return !entry->tx->reads_as_stored && head_decode(entry->stored, &head) &&
            head_deadline_ms(&head) != 0 && head_deadline_ms(&head) <= cluster_time_ms() &&
-           !(head.is_held && entry->tx->is_replaying);
+           !(head.is_held && entry->tx->is_replaying && !redis_head_is_placeholder(entry->stored));
 }
 
 static void note_deletion(struct tx_entry *entry)
@@ -41,13 +42,14 @@ struct tx_list tx__delete_overdue(struct tx *tx, const struct tx_list *entries)
     for (size_t i = 0; i < entries->count; i++) {
         struct tx_entry *entry = entries->items[i];
         fiber_work(FIBER_ITEM_WORK);
+        bool is_placeholder = tx__note_placeholder(entry);
         if (!tx__is_overdue(entry)) {
             continue;
         }
-        if (cluster_time_is_synchronized() && !tx__is_held(entry)) {
+        if (cluster_time_is_synchronized() && !tx__is_held(entry) && !is_placeholder) {
             tx__push(tx, &overdue, entry);
         } else {
-            entry->stored = BYTES_EMPTY; /* this clock must not destroy the key */
+            entry->stored = BYTES_EMPTY; /* the row stays; an unchecked clock may be wrong */
         }
     }
     if (overdue.count == 0) {

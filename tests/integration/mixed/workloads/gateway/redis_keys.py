@@ -76,7 +76,11 @@ class RedisTransfers(RedisWorkload):
 
     def exercise(self, rng: random.Random, one: Connection, other: Connection) -> bool:
         keys, amount = rng.sample(self.ACCOUNTS, 2), rng.randint(1, 99)
-        one("WATCH", *keys)
+        lock = key_in(rng.choice(SHARDS), "transfer-lock:", rng.randrange(4))
+        one("WATCH", lock)
+        other.pipeline([("SET", lock, 1), ("DEL", lock)])
+        expect(one.transaction(("GET", lock)) is None, f"WATCH missed that {lock} was created and deleted")
+        one("WATCH", lock, *keys)
         balances = [int(value or 0) + change for value, change in zip(one("MGET", *keys), (-amount, amount))]
         if rng.random() < 0.5:
             self.by_script(rng, other)
