@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
+#include "proto/redis/placeholder.h"
 #include "shardkv/machine/data_row.h"
 #include "shardkv/machine/keys.h"
 
@@ -209,7 +210,7 @@ int key_index_read_deadline(const struct store *store, uint32_t data_shard, stru
         return error == ERR_NOT_FOUND ? 0 : error;
     }
     error = data_row_decode(stored.bytes, &row);
-    if (error == 0) {
+    if (error == 0 && !redis_head_is_placeholder(row.value)) {
         *out = redis_head_deadline(row.value);
     }
     store->ops->value_release(store->store, &stored);
@@ -244,9 +245,10 @@ static int write_head(struct key_index *index, struct indexed_database *database
     if (shard == &index->empty) {
         shard = add_shard(index, database, row->shard);
     }
+    bool is_absent = row->deleted || redis_head_is_placeholder(row->value);
     struct head_change change = {.hash = key_index_hash(index, row->key),
                                  .new_ms =
-                                     row->deleted ? KEY_ABSENT : redis_head_deadline(row->value)};
+                                     is_absent ? KEY_ABSENT : redis_head_deadline(row->value)};
     if (shard->tally.is_compact || shard->next.is_compact) {
         int error = key_index_read_deadline(store, data_shard, row->key, &change.old_ms);
         if (error != 0 || change.old_ms == change.new_ms) {
@@ -285,7 +287,8 @@ void key_index_note(struct key_index *index, const struct overlay_row *row, bool
         struct indexed_prefix *prefix = index->prefixes.items[i];
         uint32_t db = 0;
         if (redis_head_database(row->key, buf_view(&prefix->prefix), &db)) {
-            prefix->databases[db].position += !has_expired;
+            prefix->databases[db].position +=
+                !has_expired && (row->deleted || !redis_head_is_placeholder(row->value));
         }
     }
 }

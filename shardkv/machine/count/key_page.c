@@ -3,6 +3,7 @@
 #include "shardkv/machine/count/key_page.h"
 
 #include "base/metrics.h"
+#include "proto/redis/placeholder.h"
 #include "shardkv/machine/kv_machine_internal.h"
 
 enum {
@@ -71,7 +72,9 @@ static int read_heads(struct kv_machine *machine, struct bytes prefix, struct ke
         uint32_t db = 0;
         if (redis_head_database(key, prefix, &db)) {
             uint64_t hash = key_index_hash(&machine->key_index, key);
-            ARRAY_PUSH(&page->keys, (struct key_slot){hash, redis_head_deadline(row.value)});
+            if (!redis_head_is_placeholder(row.value)) {
+                ARRAY_PUSH(&page->keys, (struct key_slot){hash, redis_head_deadline(row.value)});
+            }
             skipped_rows = 0;
         }
     }

@@ -99,11 +99,13 @@ void tx__conflict(struct tx *tx, struct tx_entry *entry)
     /* With a claim already in place, the cause is usually another transaction's claim. */
     if (tx->retries->conflicts >= CONFLICTS_BEFORE_CLAIM && !has_own_claim(entry)) {
         struct tx_list entries = {0};
-        tx__push(tx, &entries, entry);
+        if (entry->placeholder_until_ms == 0) { /* readers would not see a claim there */
+            tx__push(tx, &entries, entry);
+        }
         for (size_t i = 0; i < tx->reads.count; i++) {
             struct tx_entry *other = tx->reads.items[i];
             if (tx->retries->conflicts >= CONFLICTS_BEFORE_CLAIMING_ALL && other != entry &&
-                other->version != 0 && !other->watched && !has_own_claim(other)) {
+                other->stored.size > 0 && !other->watched && !has_own_claim(other)) {
                 tx__push(tx, &entries, other);
             }
         }

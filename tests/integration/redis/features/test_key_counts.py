@@ -109,7 +109,8 @@ class KeyCounts(unittest.TestCase):
 
         def is_unchanged_by_other_rows():
             before = position()
-            self.client.pipeline([("COPY", "k", "k", "DB", 1, "REPLACE"), ("PUBLISH", "channel", 1)])
+            self.client.pipeline([("COPY", "k", "k", "DB", 1, "REPLACE"), ("PUBLISH", "channel", 1),
+                                  ("WATCH", f"absent at {before}"), ["UNWATCH"]])
             cluster.ctl("delete --hex " + (b"redis:0:k\0\1p" + b"0" * 24).hex())
             return position() == before
 
