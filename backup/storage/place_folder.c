@@ -113,9 +113,40 @@ static bool list(struct place *place, const char *name, struct place_names *out)
     return good;
 }
 
+/* Gives what root has created to the journal's owner, whose schedule must verify and prune it.
+ * That user controls the path, so no symbolic link is followed. */
+static void give_to_journal_owner(const struct place *place, const char *name)
+{
+    struct stat journal;
+    if (geteuid() != 0 || fstatat(fd_of(place), JOURNAL_FOLDER, &journal, AT_SYMLINK_NOFOLLOW) != 0 ||
+        journal.st_uid == 0) {
+        return;
+    }
+    struct stat top;
+    if (fstat(fd_of(place), &top) != 0 || top.st_uid != journal.st_uid) {
+        return;
+    }
+    char path[BACKUP_PATH_BYTES_MAX];
+    (void)snprintf(path, sizeof(path), "%s", name);
+    int fd = fcntl(fd_of(place), F_DUPFD_CLOEXEC, 0);
+    for (char *rest = path; rest != NULL && fd >= 0;) {
+        int parent = fd;
+        fd = openat(parent, strsep(&rest, "/"), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+        (void)close(parent);
+    }
+    if (fd >= 0) {
+        (void)!fchown(fd, journal.st_uid, journal.st_gid); /* some mounts have fixed owners */
+        (void)close(fd);
+    }
+}
+
 static bool make_folder(struct place *place, const char *name)
 {
-    return mkdirat(fd_of(place), name, 0700) == 0 || fail_errno(place);
+    if (mkdirat(fd_of(place), name, 0700) != 0) {
+        return fail_errno(place);
+    }
+    give_to_journal_owner(place, name);
+    return true;
 }
 
 static bool remove_name(struct place *place, const char *name)
@@ -223,6 +254,8 @@ static int create_file(struct place *place, const char *name)
                  : -1;
     if (fd < 0) {
         (void)fail_errno(place);
+    } else {
+        give_to_journal_owner(place, name);
     }
     return fd;
 }

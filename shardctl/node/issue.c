@@ -8,6 +8,8 @@
 
 #include <openssl/pem.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 enum { PEM_BYTES_MAX = 64 * 1024, USER_BYTES_MAX = 64 };
 
@@ -42,6 +44,19 @@ static bool has_own_certificate(const struct issue_options *options)
     return strcmp(owner, options->user) == 0;
 }
 
+/* Keeps the file's owner, who must still be able to read it after a renewal by root. */
+static int replace_file(const char *dir, const char *name, struct bytes content)
+{
+    char path[VFS_PATH_BYTES_MAX];
+    struct stat before;
+    bool existed = vfs_path(path, dir, name) == 0 && lstat(path, &before) == 0;
+    int error = vfs_write_atomic(vfs_system(), dir, name, content);
+    if (error == 0 && existed) {
+        (void)!lchown(path, before.st_uid, before.st_gid);
+    }
+    return error;
+}
+
 static int save(struct ctl *ctl, const struct issue_options *options, const struct buf *key,
                 const json_t *reply)
 {
@@ -62,10 +77,10 @@ static int save(struct ctl *ctl, const struct issue_options *options, const stru
     (void)snprintf(certificate_name, sizeof(certificate_name), "%s.pem", stem);
     int error = vfs_make_dirs(vfs_system(), dir);
     error = error != 0 || key == NULL ? error : issuer_save(dir, key_name, buf_view(key));
-    error = error != 0 ? error : vfs_write_atomic(vfs_system(), dir, "ca.pem", ca);
+    error = error != 0 ? error : replace_file(dir, "ca.pem", ca);
     error = error != 0 ? error
-                       : vfs_write_atomic(vfs_system(), dir, certificate_name,
-                                          bytes_of_string(json_text(reply, "certificate")));
+                       : replace_file(dir, certificate_name,
+                                      bytes_of_string(json_text(reply, "certificate")));
     if (error != 0) {
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot write to %s: %s", dir, err_text(error));
     }

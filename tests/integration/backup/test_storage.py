@@ -1,6 +1,7 @@
 """Backup storage through shardctl: test_storage.py BIN_DIR [CLASS[.TEST]...]"""
 import base64
 import json
+import os
 import re
 import sys
 import time
@@ -180,6 +181,15 @@ class Encryption(StorageTest):
             self.ctl("backup", place)
             for path in [place, *place.rglob("*")]:
                 self.assertEqual(path.stat().st_mode & 0o777, 0o700 if path.is_dir() else 0o600, path)
+
+    def test_backup_by_root_belongs_to_the_owner_of_the_journal(self):
+        with self.following(self.place):
+            pass
+        owner = os.geteuid() or 1
+        for path in [self.place, *self.place.rglob("*")]:
+            os.chown(path, owner, -1)
+        self.ctl("backup", self.place)
+        self.assertEqual({path.stat().st_uid for path in self.place.rglob("*")}, {owner})
 
     def assert_all_refuse(self, message, place, directory, *flags):
         before = self.files(directory)

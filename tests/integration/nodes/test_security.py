@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import shutil
 import stat
 import subprocess
@@ -87,7 +88,11 @@ class Security(NodesTest):
             cluster.ctl("user", "add", "shop", "--role=orders")
             cluster.ctl("cert", "issue", "shop", f"--dir={certs}")
             key = (certs / "shop.key").read_bytes()
+            owner = os.geteuid() or 1  # root renews another user's files
+            for path in certs.iterdir():
+                os.chown(path, owner, -1)
             cluster.ctl("cert", "issue", "shop", f"--dir={certs}", "--ttl=30d")
+            self.assertEqual({path.stat().st_uid for path in certs.iterdir()}, {owner})
             self.assertEqual((certs / "shop.key").read_bytes(), key)
             shop = tls_flags(certs, "shop")
             cluster.ctl(*shop, "put", "orders/1", "open")
