@@ -247,8 +247,9 @@ static void forget_removed_nodes(struct round *round)
         bool is_gone = node->dead && state->view->silent_ms >= FORGET_AFTER_MS;
         if (is_empty && !is_gone && (!state->view->heard || state->view->stored_ports != 0)) {
             plan__wait(round,
-                       "node %s keeps its old replicas until their groups are healthy; to remove "
-                       "it without deleting them, stop it",
+                       node->dead ? "node %s will be removed in a few seconds if it stays silent"
+                                  : "node %s keeps its old replicas until their groups are "
+                                    "healthy; to remove it without deleting them, stop it",
                        node->address);
         } else if (is_empty) {
             topology_remove_node(topology, i);

@@ -304,6 +304,10 @@ static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
     }
     if (code == CTL_DONE && address != NULL && view.replicas[0].error != 0) {
         code = tell_silent(ctl, &view.replicas[0]);
+        if (ctl->tls_ca == NULL && strstr(view.replicas[0].text, "TLS") != NULL) {
+            fprintf(stderr, "note: the connection used no TLS; to use your profile, add the node "
+                            "to its file 'controllers'\n");
+        }
     } else if (code == CTL_DONE && address != NULL && view_is_node(&view.replicas[0]) &&
                view.replicas[0].status->attention[0] != '\0') {
         code = report_unhealthy_node(ctl, address, view.replicas[0].status->attention);

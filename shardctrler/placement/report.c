@@ -300,7 +300,7 @@ static void judge_node(struct report *report, const struct topology_node *node,
     if (totals->replicas > 0 || totals->has_controller) {
         add_reason(report, DEGRADED, "node %s %s for %" PRIu64 " s", node->address,
                    node->dead ? "is dead: silent" : "has been silent", view->silent_ms / 1000);
-    } else if (node->dead) {
+    } else if (node->dead && node->mode != TOPOLOGY_REMOVING) {
         add_reason(report, HEALTHY,
                    "node %s is dead, and its replicas were re-created; if it will not return, run "
                    "'shardctl node remove %s'",
