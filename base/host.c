@@ -1,6 +1,8 @@
 /* See host.h. */
 #include "base/host.h"
 
+#include "base/log.h"
+
 #include <netdb.h>
 #include <netinet/in.h>
 #include <stdbool.h>
@@ -67,4 +69,14 @@ enum host_scope host_scope_of(const char *address)
 bool host_is_wildcard(const char *address)
 {
     return strncmp(address, "0.0.0.0:", 8) == 0 || strncmp(address, "[::]:", 5) == 0;
+}
+
+void host_warn_of_loopback_name(const char *address)
+{
+    if (host_scope_of(address) == HOST_LOOPBACK_NAME) {
+        log_event(LOG_WARN, "server.loopback_only",
+                  "listen=%s hint=\"the name resolves to a loopback address, so other machines "
+                  "cannot connect; listen on an IP address, or correct /etc/hosts\"",
+                  address);
+    }
 }

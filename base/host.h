@@ -15,5 +15,7 @@ enum host_scope {
 enum host_scope host_scope_of(const char *address);
 /* Whether it stands for all interfaces. */
 bool host_is_wildcard(const char *address);
+/* For a listen address: logs server.loopback_only if its scope is HOST_LOOPBACK_NAME. */
+void host_warn_of_loopback_name(const char *address);
 
 #endif

@@ -2,11 +2,13 @@
 #include "client/client_rpc.h"
 
 #include "base/codec.h"
-#include "base/vfs/vfs.h"
 #include "base/rpc/tls/file_watch.h"
+#include "base/vfs/vfs.h"
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { TLS_FILE_COUNT = 3, TOKEN_FILE_BYTES_MAX = 4096 };
 
@@ -29,11 +31,17 @@ static int check_paths(const char *paths[TLS_FILE_COUNT], char *why, size_t why_
     return 0;
 }
 
+static const char *read_error_text(const char *path, int error)
+{
+    return access(path, R_OK) != 0 && errno == EACCES ? "permission denied" : err_text(error);
+}
+
 static int check_pem(const struct tls_texts *texts, const char *path, const char *pem, char *why,
                      size_t why_size)
 {
     if (path == texts->failed_path) {
-        (void)snprintf(why, why_size, "cannot read %.150s: %s", path, err_text(texts->error));
+        (void)snprintf(why, why_size, "cannot read %.150s: %s", path,
+                       read_error_text(path, texts->error));
         return texts->error == ERR_NOT_FOUND ? ERR_IO : texts->error;
     }
     if (strstr(pem, "-----BEGIN ") == NULL) {
@@ -54,7 +62,7 @@ static int read_token(const struct client_tls_files *files, struct buf *out, cha
         error = vfs_read_all(vfs_system(), files->token_file, TOKEN_FILE_BYTES_MAX, out);
         if (error != 0) {
             (void)snprintf(why, why_size, "cannot read %.150s: %s", files->token_file,
-                           err_text(error));
+                           read_error_text(files->token_file, error));
             return error == ERR_NOT_FOUND ? ERR_IO : error;
         }
     } else if (from != NULL) {

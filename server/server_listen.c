@@ -34,10 +34,7 @@ void server_listen_choose(struct server *server)
     const char *advertised = server_peers_address(&server->peers, server->settings.id);
     if ((advertised != NULL && strcmp(advertised, server->listen) != 0) ||
         !spans_machines(server)) {
-        log_event(LOG_WARN, "server.loopback_only",
-                  "listen=%s hint=\"the name resolves to a loopback address, so other machines "
-                  "cannot connect; set --listen to an IP address, or correct /etc/hosts\"",
-                  server->listen);
+        host_warn_of_loopback_name(server->listen);
         return;
     }
     /* gRPC binds this wildcard for both IPv4 and IPv6. */

@@ -60,8 +60,8 @@ static bool claim(struct place *place)
 {
     struct folder_place *folder = (struct folder_place *)(void *)place;
     if (folder->fd < 0 && mkdir(place->path, 0700) != 0 && errno != EEXIST) {
-        return place_fail(place, "cannot create the directory %s: %s",
-                          place->path, strerror(errno));
+        return place_fail(place, "cannot create the directory %s: %s", place->path,
+                          strerror(errno));
     }
     folder->fd =
         folder->fd < 0 ? open(place->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC) : folder->fd;
@@ -114,11 +114,12 @@ static bool list(struct place *place, const char *name, struct place_names *out)
 }
 
 /* Gives what root has created to the journal's owner, whose schedule must verify and prune it.
- * That user controls the path, so no symbolic link is followed. */
+ * That user controls the path, so no symbolic or hard link is followed. */
 static void give_to_journal_owner(const struct place *place, const char *name)
 {
     struct stat journal;
-    if (geteuid() != 0 || fstatat(fd_of(place), JOURNAL_FOLDER, &journal, AT_SYMLINK_NOFOLLOW) != 0 ||
+    if (geteuid() != 0 ||
+        fstatat(fd_of(place), JOURNAL_FOLDER, &journal, AT_SYMLINK_NOFOLLOW) != 0 ||
         journal.st_uid == 0) {
         return;
     }
@@ -135,7 +136,10 @@ static void give_to_journal_owner(const struct place *place, const char *name)
         (void)close(parent);
     }
     if (fd >= 0) {
-        (void)!fchown(fd, journal.st_uid, journal.st_gid); /* some mounts have fixed owners */
+        struct stat file;
+        if (fstat(fd, &file) == 0 && (S_ISDIR(file.st_mode) || file.st_nlink == 1)) {
+            (void)!fchown(fd, journal.st_uid, journal.st_gid); /* some mounts have fixed owners */
+        }
         (void)close(fd);
     }
 }

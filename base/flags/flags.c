@@ -464,7 +464,9 @@ static void help_alias(const struct flag *flag, FILE *out)
 
 static void help_flag(const struct flag *flag, FILE *out)
 {
-    if (flag->kind == FLAG_BOOL) {
+    if (flag->kind == FLAG_BOOL && strncmp(flag->name, "no-", 3) == 0) {
+        fprintf(out, "  --%s\n", flag->name);
+    } else if (flag->kind == FLAG_BOOL) {
         fprintf(out, "  --%s, --no-%s\n", flag->name, flag->name);
     } else {
         fprintf(out, "  --%s=%s\n", flag->name,

@@ -2,6 +2,7 @@
 #include "gateway/common/net/listener.h"
 
 #include "base/containers/array.h"
+#include "base/host.h"
 #include "gateway/common/net/socket.h"
 #include "gateway/common/process/log.h"
 #include "gateway/common/runtime/loop.h"
@@ -90,6 +91,7 @@ bool gateway_listener_open(const char *address, gateway_accept_fn on_client, cha
         snprintf(why, why_size, "cannot resolve --listen=%s: %s", address, gai_strerror(error));
         return false;
     }
+    host_warn_of_loopback_name(address);
     for (const struct addrinfo *at = list; at != NULL && error != EADDRINUSE; at = at->ai_next) {
         error = is_repeated(list, at) ? error : listen_on(at);
     }

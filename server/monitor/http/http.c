@@ -3,6 +3,7 @@
 #include "server/monitor/http/http.h"
 
 #include "base/clock.h"
+#include "base/host.h"
 #include "base/limits/attempts.h"
 #include "base/limits/budget.h"
 #include "base/limits/port_gate.h"
@@ -287,6 +288,7 @@ static int listen_at(const char *address, int *out)
     if (getaddrinfo(host, colon + 1, &hints, &found) != 0) {
         return ERR_INVALID;
     }
+    host_warn_of_loopback_name(address);
     int error = listen_on(found, out);
     freeaddrinfo(found);
     return error;
