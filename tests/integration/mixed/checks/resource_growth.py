@@ -63,13 +63,18 @@ def evaluate(samples: list[Sample]) -> tuple[str, list[str]]:
     if len(samples) < QUARTERS:
         return "", ["the run was too short"]
     quarters = [samples[len(samples) * i // QUARTERS:len(samples) * (i + 1) // QUARTERS] for i in range(1, QUARTERS)]
+    lasting = sorted(quarters[0][0].keys() & samples[-1].keys())
+    medians = {(process, unit): [statistics.median(sample[process][unit] for sample in quarter if process in sample) for quarter in quarters]
+               for process in lasting for unit in ABSOLUTE_TOLERANCE}
+    replicas = [process for process in lasting if " group " in process[0]]
     lines, failures = [], []
-    for process in sorted(quarters[0][0].keys() & samples[-1].keys()):
+    for process in lasting:
         cells = []
         for unit, tolerance in ABSOLUTE_TOLERANCE.items():
-            medians = [statistics.median(sample[process][unit] for sample in quarter if process in sample) for quarter in quarters]
-            cells.append("".join(f"{median:5.0f}" for median in medians) + f" {unit}")
-            before, after = medians[-2:]
+            cells.append("".join(f"{median:5.0f}" for median in medians[process, unit]) + f" {unit}")
+            before, after = medians[process, unit][-2:]
+            if unit == "files" and process in replicas:  # the clients' connections follow the leadership
+                before = max(medians[replica, unit][-2] for replica in replicas)
             if after > before * (1 + RELATIVE_TOLERANCE) + tolerance:
                 failures.append(f"{process[0]} grew from {before:.0f} to {after:.0f} {unit}")
         lines.append(f"{process[0]:<20}" + "   ".join(cells))

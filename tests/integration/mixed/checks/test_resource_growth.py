@@ -21,6 +21,13 @@ class Growth(unittest.TestCase):
         self.assertEqual(failures("MiB", lambda i: min(i, 50)), [])
         self.assertEqual(failures("files", lambda i: 500 * (i > 95)), [])
 
+    def test_connections_may_move_to_a_new_leader(self):
+        def run(files):
+            return evaluate([{("a group 1", 1): STEADY | {"files": 100 if i < 75 else 60},
+                              ("b group 1", 2): STEADY | {"files": 60 if i < 75 else files}} for i in range(100)])[1]
+        self.assertEqual(run(100), [])
+        self.assertEqual(run(120), ["b group 1 grew from 100 to 120 files"])
+
     def test_a_run_without_evidence_fails(self):
         self.assertIn("no process", failures("MiB", lambda _: 0, pid=lambda i: i // 50)[0])
         self.assertIn("too short", evaluate([])[1][0])
