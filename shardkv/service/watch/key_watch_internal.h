@@ -33,6 +33,7 @@ struct watcher {
     bool ended;    /* it is told nothing more */
     bool asks;     /* how far it was told; then it is in this list: */
     struct watcher *next_asking;
+    bool lacks_positions; /* also of shards that have not changed since the last report */
     /* While changes are being told: */
     struct buf out;
     /* So many changes of this piece (key_watch.piece_number) were sent, or are of no interest to it */

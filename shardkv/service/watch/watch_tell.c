@@ -361,6 +361,7 @@ static void step(struct key_watch *hub, struct watch *watch, const struct kv_tab
         }
         watch__list_remove(watch);
         watch->state = WATCH_LIVE;
+        watch->watcher->lacks_positions |= watch->resume; /* it may have passed other keys */
         watch_index_add(&hub->index, watch);
         watch__note_live(hub, watch, table);
         return;
@@ -473,11 +474,12 @@ static void tell_positions_to(struct key_watch *hub, struct watcher *watcher, bo
                               struct msg_shard_position *positions, bool *seen)
 {
     uint32_t count = 0;
+    bool wants_all = asked || watcher->lacks_positions;
     bool live = !watcher->full && !watcher->ended;
     for (const struct watch *watch = watcher->watches; live && watch != NULL;
          watch = watch->next_of_watcher) {
         live = watch->state == WATCH_LIVE;
-        if (live && !seen[watch->shard] && (asked || hub->told[watch->shard].unreported)) {
+        if (live && !seen[watch->shard] && (wants_all || hub->told[watch->shard].unreported)) {
             seen[watch->shard] = true;
             positions[count++] = (struct msg_shard_position){
                 .shard = watch->shard, .after = hub->told[watch->shard].number};
@@ -486,12 +488,13 @@ static void tell_positions_to(struct key_watch *hub, struct watcher *watcher, bo
     for (uint32_t i = 0; i < count; i++) {
         seen[positions[i].shard] = false;
     }
+    watcher->lacks_positions = !live;
     if (asked || (live && count > 0)) {
         const struct msg_watch_keys_response response = {
             .told_count = live ? count : 0, .told = positions, .positions = asked};
         struct buf bytes = {0};
         msg_watch_keys_response_encode(&response, &bytes);
-        (void)!rpc_stream_send(watcher->stream, &bytes); /* one that is full hears the next */
+        watcher->lacks_positions |= rpc_stream_send(watcher->stream, &bytes) != 0;
         buf_deinit(&bytes);
     }
 }
