@@ -106,10 +106,6 @@ void plan__retire_groups(struct round *round)
     if (round->has_foreign_data || round->holds_repairs || !all_lead) {
         return;
     }
-    /* After a forced recovery, the survivors have the only copies, and new machines are expected. */
-    if (round->staying_count < round->topology->settings.replicas) {
-        return;
-    }
     /* A removed node is often replaced soon, and its group would be retired and created again. */
     uint32_t wanted = groups_kept(round);
     if (count <= wanted + wanted * SURPLUS_PERCENT_MAX / 100) {

@@ -112,7 +112,6 @@ class Recovery(NodesTest):
                 wait_for(lambda machine=machine: len(list(machine.data.glob("superseded/*"))) == 3, "its replicas are set aside")
                 self.assertNotIn("node.replica_started", machine.log.read_text().split("node.replica_superseded")[0])
             self.assertEqual(cluster.ctl("get", "after"), "recovery")
-            self.assertNotIn("retire", [job["kind"] for job in cluster.report()["jobs"] + cluster.history()])
             use_only(cluster, survivor)
             token = cluster.ctl("node", "token")
             for machine in lost:
@@ -267,7 +266,7 @@ class Recovery(NodesTest):
             use_only(cluster, cluster[3])
             self.assert_advice(cluster)
             self.recover(cluster[3])
-            # The owners may change, because the cluster balances its groups.
+            # The owners may change, because a single node retires its second group.
             self.assertEqual([(item.shard, item.start) for item in ranges(cluster)], [(8, b"row/"), (9, b"row/2")])
             merge(cluster, "row/2")
             self.assert_rows(cluster)
