@@ -111,7 +111,6 @@ struct tx_read {
     bool reserves;
     uint64_t generation; /* of the reservation before the fetch */
     uint32_t try_count;
-    uint32_t expiry_round_count;
     uint64_t instant_id; /* what skv_tx.instant_id will be */
 };
 

@@ -13,7 +13,6 @@ enum {
     PAGES_IN_FLIGHT = 4,
     RENEWAL_CHECK_MS = 200,
     TTL_MARGIN_MS = 100,
-    EXPIRY_ROUNDS_MAX = 3,
     READ_AHEAD_BYTES = PAGES_IN_FLIGHT * PAGE_BYTES_MIN,
     RANGE_SHARD_BYTES = 256,   /* for its reservation in a shard, without the bounds */
     ROWS_PER_STEP = 16 * 1024, /* an event loop then gets a turn */
@@ -170,11 +169,11 @@ static void reread_expiring_rows(struct skv_tx *tx)
     }
 }
 
-/* If a round drops no row, the rows are the state at its start. In a range whose keys keep
- * expiring, every round drops one, so their number is limited. */
+/* If a round drops no row, the rows are the state at its start. Until then, or until the
+ * deadline, rounds repeat. */
 int tx__drop_expired_rows(struct skv_tx *tx)
 {
-    if (tx->round.calls.count == 0 && tx->read.expiry_round_count < EXPIRY_ROUNDS_MAX) {
+    if (tx->round.calls.count == 0) {
         reread_expiring_rows(tx);
     }
     if (!tx__round_is_done(tx)) {
@@ -197,7 +196,6 @@ int tx__drop_expired_rows(struct skv_tx *tx)
     if (tx->rows.count == count) {
         return SKV_OK;
     }
-    tx->read.expiry_round_count++;
     return count == tx->read.scan.limit ? SKV_RETRY : tx__wait_until(tx, 0);
 }
 

@@ -175,6 +175,19 @@ class Isolation(Case):
             self.assertIn(len(rows), (16, 18))
             ttl_s *= 0.7 if len(rows) == 18 else 1.3  # towards an expiry during the scan
 
+    def test_scan_sees_continuous_expiries_in_order(self):
+        """One key expires every 2 ms, and large rows lie between the even and the odd ones."""
+        prefix, count = self.prefix + "{one}", 1000
+        for number in range(16):
+            self.db.put(f"{prefix}m{number}", bytes(200_000))
+        self.db.txn(*(shardkv.then_put(f"{prefix}{'az'[number % 2]}{number}", str(number), ttl=0.1 + number / 500) for number in range(count)))
+        alive, deadline = range(count), time.monotonic() + HANG_S
+        while alive:
+            self.assertLess(time.monotonic(), deadline)
+            rows = self.db.transact(lambda tx: tx.scan(prefix=prefix, tag="one"), timeout=HANG_S)
+            alive = sorted(int(row.value) for row in rows if len(row.value) < 10)
+            self.assertEqual(alive, list(range(count - len(alive), count)))
+
     def test_function_never_sees_half_a_transaction(self):
         reads = (lambda tx, key: value_of(tx.get(key)), lambda tx, key: next((row.value for row in tx.scan(prefix=key)), None))
         for first in reads:
