@@ -170,8 +170,8 @@ typedef void (*tx_observer_fn)(void *context, struct bytes row_key);
 void tx_observe_rows(struct tx *tx, tx_observer_fn observer, void *context);
 /* Whether further commands should go into another transaction, to keep the commit small. */
 bool tx_is_full(const struct tx *tx);
-/* The version that was read; 0: the key was absent, and had no placeholder. UINT64_MAX: this run has
- * changed the object. */
+/* The version that was read, with the top bit flipped for a placeholder or an overdue head. 0: the key had
+ * no head. UINT64_MAX: this run has changed the object. */
 uint64_t object_version(struct object *object);
 /* After the commit: the value of a changed object's head row. */
 struct bytes object_committed_head(const struct object *object);

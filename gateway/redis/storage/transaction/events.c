@@ -94,8 +94,8 @@ static void load_entries(struct tx *tx, void *entries)
     tx__load(tx, *(struct tx_list *)entries);
 }
 
-/* The read deletes an overdue key, which reports its expiry. For `new`, the commit depends on whether
- * the key exists, but not on its version, so writers of one key still do not conflict. */
+/* The read deletes an overdue key, which reports its expiry. For `new`, the commit depends on its
+ * version: a row that is still present may have become a placeholder or an overdue head. */
 static void read_replaced(struct tx *tx, const struct selection *selections)
 {
     struct tx_list entries = {0};
@@ -117,12 +117,11 @@ static void read_replaced(struct tx *tx, const struct selection *selections)
     for (size_t i = 0; i < entries.count; i++) {
         struct tx_entry *entry = entries.items[i];
         fiber_work(FIBER_ITEM_WORK);
+        struct head head;
+        entry->claims = head_decode(entry->stored, &head) ? head.claims : BYTES_EMPTY;
         entry->was_absent = entry->stored.size == 0;
         if (selects(selections[entry->object.db], 'n')) {
-            enum txn_step_kind kind = entry->was_absent ? TXN_IF_VERSION : TXN_IF_PRESENT;
-            tx__push(tx, &tx->events.steps,
-                     tx__step(tx, kind, entry->row_key, BYTES_EMPTY,
-                              entry->was_absent ? entry->version : 0));
+            tx__push(tx, &tx->reads, entry);
         }
     }
 }

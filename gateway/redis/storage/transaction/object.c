@@ -194,8 +194,11 @@ uint64_t object_version(struct object *object)
     if (entry->changed) {
         return UINT64_MAX;
     }
-    bool has_version = entry->stored.size > 0 || entry->placeholder_until_ms != 0;
-    return has_version || entry->tx->reads_as_stored ? entry->version : 0;
+    if (entry->stored.size > 0 || entry->tx->reads_as_stored) {
+        return entry->version;
+    }
+    /* A head keeps its row's version when it becomes overdue. */
+    return entry->version != 0 && !entry->is_intent ? entry->version ^ (UINT64_C(1) << 63) : 0;
 }
 
 uint64_t tx_edit_count(const struct tx *tx)

@@ -1,5 +1,7 @@
 """WATCH notices every change of an absent key, and its placeholder is invisible to clients."""
+import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from cluster import wait_until
 from redis_gateway import BIN_DIR, Gateway
@@ -54,6 +56,35 @@ class WatchAbsent(unittest.TestCase):
         self.first("WATCH", "old")
         self.assertGreater(int(self.cluster.ctl("ttl", "redis:0:old").stdout), 5 * 60_000)
         self.assertTrue(commits(self.first))
+
+    def test_an_expired_head_that_an_import_holds_serves_as_a_placeholder(self):
+        head = b"\x19" + int(time.time() * 1000 - 1000).to_bytes(8, "little") + b"\x011"
+        self.cluster.ctl("put", "--hex", b"redis:0:held".hex(), head.hex()).check_returncode()
+        self.first("WATCH", "held")
+        self.assertTrue(commits(self.first))
+        self.first("WATCH", "held")
+        self.second("SET", "held", 1)
+        self.second("DEL", "held")
+        self.assertFalse(commits(self.first))
+
+    def test_a_set_that_races_with_a_placeholder_sends_new(self):
+        self.first("CONFIG", "SET", "notify-keyspace-events", "Kgn")
+        self.addCleanup(self.first, "CONFIG", "SET", "notify-keyspace-events", "")
+        listener = self.enterContext(self.gateways[1].client())
+        listener("SUBSCRIBE", "__keyspace@0__:raced")
+        slow_set = ["MSET", "raced", 1, *(word for number in range(5000) for word in (f"{{other}}{number}", 1))]
+        pool = self.enterContext(ThreadPoolExecutor(1))
+        for delay_ms in range(0, 40, 4):
+            self.first("SET", "raced", 1)
+            reply = pool.submit(self.first, *slow_set)
+            time.sleep(delay_ms / 1000)
+            self.second("DEL", "raced")
+            self.second("WATCH", "raced")
+            self.second("UNWATCH")
+            self.assertEqual(reply.result(), "OK")
+            for _ in range(1 + self.second("DEL", "raced")):
+                self.assertEqual(listener.read()[2], b"new")
+                self.assertEqual(listener.read()[2], b"del")
 
     def test_watch_works_at_a_full_quota(self):
         self.first("SET", "{full}a", "x" * 4000)
