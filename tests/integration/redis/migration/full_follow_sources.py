@@ -76,7 +76,10 @@ class LargeValues(FollowTest):
                                   ("ZADD", "zset", number / 7, text), ("XADD", "stream", number + 1, "f", text)])
         self.source.pipeline([("XGROUP", "CREATE", "stream", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "COUNT", 3, "STREAMS", "stream", ">"),
                               ("XDEL", "stream", 2), ("HPEXPIREAT", "hash", EXPIRY_MS, "FIELDS", 1, 7), ("PEXPIREAT", "list", EXPIRY_MS)])
-        self.follow().cut_over()
+        follower = self.enterContext(Follower(f"--from={address(self.redis)}", f"--to={address(self.gateway)}"))
+        for count in range(self.source("DBSIZE")):
+            wait_until(lambda count=count: self.target("DBSIZE") > count, "the next value arrives")
+        follower.await_text("following").cut_over()
         self.assert_copied()
 
 
