@@ -126,7 +126,7 @@ if command -v ccache >/dev/null; then
 fi
 targets=(sim_suite raft_suite)
 if [ $mixed = 1 ]; then
-    targets=(bin/{shardkv,shardctrler,shardctl,shardkv-worker,shardkv-redis,lincheck} lib/libshardkv.so stall-server)
+    targets=(programs lincheck libshardkv-shared stall-server machine-faults)
 elif [ $faults = 1 ]; then
     targets=(bin/{shardkv,shardctrler,shardctl,lincheck} {fault,crash_points,cluster}_suite)
 fi

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
 """Runs every feature of shardkv at once on real processes, under faults. docs/development/mixed-workload.md describes the checks."""
 # What each workload checks:
 #
