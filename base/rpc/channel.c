@@ -106,6 +106,8 @@ static bool plans_equal(const struct plan *a, const struct plan *b)
 struct rpc__connection {
     _Atomic uint32_t refs;
     grpc_channel *channel;
+    struct rpc__attempts *attempts; /* NULL without TLS */
+    struct rpc__closer *closer;
     struct plan plan;
     char *target;           /* the channel's, or its addresses from the hosts file */
     uint64_t lookup_due_ns; /* under the channel's lock; 0: the address is numeric */
@@ -179,8 +181,9 @@ static void connection_report(const struct rpc__connection *connection)
 void rpc__connection_unref(struct rpc__connection *connection)
 {
     connection_report(connection);
+    rpc__attempts_review(connection->attempts, connection->channel);
     if (atomic_fetch_sub_explicit(&connection->refs, 1, memory_order_acq_rel) == 1) {
-        rpc__handshake_destroy_channel(connection->channel);
+        rpc__closer_add(connection->closer, connection->channel, connection->attempts);
         free(connection->target);
         free(connection);
     }
@@ -240,8 +243,9 @@ static struct rpc__connection *connection_create(struct rpc *rpc, const char *ta
     connection->target = resolve_target(target);
     connection->lookup_due_ns = name != NULL ? next_lookup_ns() : 0;
     rpc__handshake_prepare();
-    connection->channel =
-        rpc__tls_channel_create(rpc, connection->target, plan.plaintext, &arguments);
+    connection->closer = rpc->closer;
+    connection->channel = rpc__tls_channel_create(rpc, connection->target, plan.plaintext,
+                                                  &arguments, &connection->attempts);
     rpc__handshake_track(rpc->tls != NULL ? connection->channel : NULL);
     connection->plan = plan;
     return connection;

@@ -211,6 +211,7 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
     pthread_mutex_init(&rpc->lock, NULL);
     pthread_cond_init(&rpc->idle, NULL);
     rpc->timers = rpc__timers_create();
+    rpc->closer = rpc__closer_create(rpc);
     rpc->queue_count = options->queue_count;
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         struct rpc__queue *queue = &rpc->queues[i];
@@ -241,6 +242,9 @@ void rpc_destroy(struct rpc *rpc)
         pthread_cond_wait(&rpc->idle, &rpc->lock);
     }
     pthread_mutex_unlock(&rpc->lock);
+    if (rpc->closer != NULL) {
+        rpc__closer_destroy(rpc->closer);
+    }
     for (uint32_t i = 0; i < rpc->queue_count; i++) {
         grpc_completion_queue_shutdown(rpc->queues[i].queue);
     }

@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "base/limits/budget.h"
 #include "base/outcomes.h"
+#include "base/rpc/closer.h"
 #include "base/rpc/limits/seats.h"
 #include "base/rpc/plaintext.h"
 #include "base/rpc/rpc.h"
@@ -125,6 +126,7 @@ struct rpc {
     size_t credential_count;
     bool is_foreign; /* the credentials are for another system, and also sent in plaintext */
     struct rpc__timers *timers;
+    struct rpc__closer *closer;               /* NULL in a delegate */
     _Atomic(struct rpc_guard *) server_check; /* or NULL */
 
     pthread_mutex_t lock;
@@ -155,8 +157,10 @@ void rpc__tls_destroy(struct rpc__tls *tls);
 grpc_server_credentials *rpc__tls_server_credentials(struct rpc_server *server);
 /* Changes when channels are to connect with other certificates. */
 uint32_t rpc__tls_generation(const struct rpc *rpc);
+/* gives the channel and *attempts, both for rpc__closer_add. */
 grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target, bool plaintext,
-                                      const grpc_channel_args *arguments);
+                                      const grpc_channel_args *arguments,
+                                      struct rpc__attempts **attempts);
 
 /* gives; free it with gpr_free. Like grpc_call_get_peer, but it also has the address of a socket
  * from rpc_plaintext_serve, which gRPC names "fd:N". */

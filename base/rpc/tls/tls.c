@@ -10,8 +10,8 @@
  *   servers   the core asks for the newest at every handshake (tls_fetch)
  *   channels  the next call or stream finds that the generation has changed (channel.c)
  *
- * `lock` guards `watch.accepted` and `channel_credentials`; the generation is
- * changed under it. Nothing else is locked within it. */
+ * `lock` guards `watch.accepted`; the generation is changed under it. Nothing else is locked
+ * within it. */
 #include "base/log.h"
 #include "base/mutant.h"
 #include "base/node/link.h"
@@ -32,7 +32,6 @@ enum { WHY_BYTES = 256 };
 struct rpc__tls {
     pthread_mutex_t lock;
     struct tls_watch watch;
-    grpc_channel_credentials *channel_credentials;
     _Atomic uint32_t generation; /* from 1 on */
     struct rpc__routes *routes;
     _Atomic bool allows_user_servers;
@@ -59,32 +58,41 @@ static grpc_ssl_pem_key_cert_pair pair_of(const struct tls_texts *texts)
     return (grpc_ssl_pem_key_cert_pair){text_of(&texts->key), text_of(&texts->certificate)};
 }
 
-static int refuse_user(const char *target, const char *pem, void *context)
+static int verify_any_server(const char *target, const char *pem, void *attempts)
 {
     (void)target;
-    (void)context;
-    return tls_is_user_certificate(pem);
+    (void)pem;
+    return !rpc__attempts_admit(attempts);
 }
 
-static grpc_channel_credentials *channel_credentials_of(const struct rpc__tls *tls,
-                                                        const struct tls_texts *texts)
+static int verify_server(const char *target, const char *pem, void *attempts)
+{
+    return tls_is_user_certificate(pem) || verify_any_server(target, pem, attempts);
+}
+
+/* takes a reference to `attempts`; gives */
+static grpc_channel_credentials *channel_credentials_of(struct rpc__tls *tls,
+                                                        struct rpc__attempts *attempts)
 {
     const grpc_ssl_verify_peer_options verify = {
-        .verify_peer_callback = tls->allows_user_servers ? NULL : refuse_user};
+        .verify_peer_callback = tls->allows_user_servers ? verify_any_server : verify_server,
+        .verify_peer_callback_userdata = attempts,
+        .verify_peer_destruct = rpc__attempts_unref};
+    pthread_mutex_lock(&tls->lock);
+    const struct tls_texts *texts = &tls->watch.accepted;
     grpc_ssl_pem_key_cert_pair pair = pair_of(texts);
     /* Our servers require a certificate, but the source of an import may not. */
     bool has_pair = texts->certificate.size > 0 || texts->key.size > 0;
-    return grpc_ssl_credentials_create_ex(text_of(&texts->ca), has_pair ? &pair : NULL, &verify, NULL);
+    grpc_channel_credentials *credentials =
+        grpc_ssl_credentials_create_ex(text_of(&texts->ca), has_pair ? &pair : NULL, &verify, NULL);
+    pthread_mutex_unlock(&tls->lock);
+    return credentials;
 }
 
 void rpc_allow_user_servers(struct rpc *rpc)
 {
-    struct rpc__tls *tls = rpc->tls;
-    if (tls != NULL && !atomic_exchange(&tls->allows_user_servers, true)) {
-        pthread_mutex_lock(&tls->lock);
-        grpc_channel_credentials_release(tls->channel_credentials);
-        tls->channel_credentials = channel_credentials_of(tls, &tls->watch.accepted);
-        pthread_mutex_unlock(&tls->lock);
+    if (rpc->tls != NULL) {
+        rpc->tls->allows_user_servers = true;
     }
 }
 
@@ -133,17 +141,15 @@ struct rpc__routes *rpc__tls_routes(const struct rpc *rpc)
 }
 
 grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target, bool plaintext,
-                                      const grpc_channel_args *arguments)
+                                      const grpc_channel_args *arguments,
+                                      struct rpc__attempts **attempts)
 {
-    if (rpc->tls == NULL || plaintext) {
-        grpc_channel_credentials *credentials = grpc_insecure_credentials_create();
-        grpc_channel *channel = grpc_channel_create(target, credentials, arguments);
-        grpc_channel_credentials_release(credentials);
-        return channel;
-    }
-    pthread_mutex_lock(&rpc->tls->lock);
-    grpc_channel *channel = grpc_channel_create(target, rpc->tls->channel_credentials, arguments);
-    pthread_mutex_unlock(&rpc->tls->lock);
+    *attempts = rpc->tls == NULL || plaintext ? NULL : rpc__attempts_create();
+    grpc_channel_credentials *credentials = *attempts == NULL
+                                                ? grpc_insecure_credentials_create()
+                                                : channel_credentials_of(rpc->tls, *attempts);
+    grpc_channel *channel = grpc_channel_create(target, credentials, arguments);
+    grpc_channel_credentials_release(credentials);
     return channel;
 }
 
@@ -223,12 +229,9 @@ static bool is_truncated(const char *pem)
 static void use_seen_files(struct rpc__tls *tls)
 {
     const struct tls_texts *seen = &tls->watch.seen;
-    grpc_channel_credentials *credentials = channel_credentials_of(tls, seen);
     char *former_ca = mem_strdup(text_of(&tls->watch.accepted.ca));
     pthread_mutex_lock(&tls->lock);
-    grpc_channel_credentials *former_credentials = tls->channel_credentials;
     tls_watch_accept(&tls->watch);
-    tls->channel_credentials = credentials;
     atomic_fetch_add_explicit(&tls->generation, 1, memory_order_release);
     pthread_mutex_unlock(&tls->lock);
     if (tls->ca_reloaded != NULL && strcmp(former_ca, text_of(&seen->ca)) != 0 &&
@@ -236,7 +239,6 @@ static void use_seen_files(struct rpc__tls *tls)
         rpc__routes_end_streams(tls->routes, false, "a CA is no longer trusted");
     }
     free(former_ca);
-    grpc_channel_credentials_release(former_credentials);
     log_event(LOG_INFO, "tls.renewed", "certificate=%s", tls->certificate_file);
 }
 
@@ -336,7 +338,6 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     tls->routes = rpc__routes_create();
     tls->ca_reloaded = options->ca_reloaded;
     tls_texts_set(&tls->watch.accepted, texts);
-    tls->channel_credentials = channel_credentials_of(tls, &tls->watch.accepted);
     if (options->tls_files != NULL) {
         thread_begin(tls, options->tls_files, options->tls_look_ns);
     }
@@ -350,7 +351,6 @@ void rpc__tls_destroy(struct rpc__tls *tls)
         return;
     }
     ticker_destroy(tls->ticker);
-    grpc_channel_credentials_release(tls->channel_credentials);
     tls_watch_deinit(&tls->watch);
     rpc__routes_destroy(tls->routes);
     free(tls->ca_file);
