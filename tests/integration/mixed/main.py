@@ -179,7 +179,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--skip", default="", help="comma-separated workloads and faults to leave out")
     add("--old", type=Path, metavar="DIR", help="start each round on the servers in DIR/bin, and upgrade under load")
     add("--require-overlap", action="store_true", help="fail if a pair never overlapped; implied by 30 minutes or more")
-    add("--check-growth", action="store_true", help="fail if memory, threads or open files grow; needs a round of over an hour")
+    add("--check-growth", action="store_true", help="fail if memory, threads or open files grow; needs a round of two hours")
     add("--keep-going", action="store_true", help="after a failure, let the other workloads finish the round")
     add("--dir", type=Path, help="where to create the data directory, which is kept after a failure (TMPDIR)")
     arguments = parser.parse_args()

@@ -1,6 +1,6 @@
 """Checks that the memory, threads and open files of long-lived processes do not grow (--check-growth).
 
-Caches, client sessions and request IDs fill for up to half an hour, so the first half of the run is a warm-up. The check
+Caches fill slowly, and client sessions expire only after an hour, so the first half of the run is a warm-up. The check
 compares the medians of the third and fourth quarters, for each process that ran throughout the last three quarters.
 """
 from __future__ import annotations
