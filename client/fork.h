@@ -17,7 +17,7 @@ bool client__is_inherited(const struct skv_client *client);
 typedef int (*client_open_fn)(const struct skv_options *options, const struct skv_login *login,
                               struct skv_client **out, char *why, size_t why_size);
 /* Returns the result of `open`. If that blocks on a lock that the child has inherited (see
- * base/rpc/handshakes.h), returns SKV_UNAVAILABLE a few seconds after the open timeout. */
+ * base/rpc/lifetime/handshakes.h), returns SKV_UNAVAILABLE a few seconds after the open timeout. */
 int client__open_guarded(client_open_fn open, const struct skv_options *options,
                          const struct skv_login *login, struct skv_client **out, char *why,
                          size_t why_size);

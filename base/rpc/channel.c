@@ -11,7 +11,7 @@
  * the channel is disconnected and its entry in the hosts file (hosts_file.h) has changed. */
 #include "base/flags/flags.h"
 #include "base/mutant.h"
-#include "base/rpc/handshakes.h"
+#include "base/rpc/lifetime/handshakes.h"
 #include "base/rpc/resolver/hosts_file.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"

@@ -8,8 +8,8 @@
  * channels, then the queues, the threads, the core. Nothing may be started on a queue that was shut
  * down, and nothing can be: whoever starts something holds a server or a channel. */
 #include "base/threads/thread.h"
-#include "base/rpc/grpc_lifetime.h"
-#include "base/rpc/handshakes.h"
+#include "base/rpc/lifetime/grpc_lifetime.h"
+#include "base/rpc/lifetime/handshakes.h"
 #include "base/rpc/rpc_internal.h"
 #include <string.h>
 

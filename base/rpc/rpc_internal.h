@@ -17,7 +17,7 @@
 #include "base/clock.h"
 #include "base/limits/budget.h"
 #include "base/outcomes.h"
-#include "base/rpc/closer.h"
+#include "base/rpc/lifetime/closer.h"
 #include "base/rpc/limits/seats.h"
 #include "base/rpc/plaintext.h"
 #include "base/rpc/rpc.h"

@@ -13,7 +13,7 @@ import sysconfig
 from pathlib import Path
 
 LIBRARY = "libshardkv.so.0"
-PREFIX = "shardkv-"  # base/rpc/grpc_globals.c finds the copies by it
+PREFIX = "shardkv-"  # base/rpc/lifetime/grpc_globals.c finds the copies by it
 SYSTEM = re.compile(r"(libc|libm|libdl|librt|libpthread|libresolv|libgcc_s|libstdc\+\+)\.so|ld-linux")
 STATIC_PACKAGES = {"libnanopb-dev"}
 

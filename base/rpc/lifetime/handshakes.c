@@ -1,5 +1,5 @@
 /* See handshakes.h. */
-#include "base/rpc/handshakes.h"
+#include "base/rpc/lifetime/handshakes.h"
 
 #include "base/clock.h"
 

@@ -1,7 +1,7 @@
 /* See grpc_lifetime.h. */
-#include "base/rpc/grpc_lifetime.h"
+#include "base/rpc/lifetime/grpc_lifetime.h"
 
-#include "base/rpc/grpc_globals.h"
+#include "base/rpc/lifetime/grpc_globals.h"
 #include "base/threads/thread.h"
 
 #include <grpc/grpc.h>

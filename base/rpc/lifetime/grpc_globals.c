@@ -1,5 +1,5 @@
 /* See grpc_globals.h. */
-#include "base/rpc/grpc_globals.h"
+#include "base/rpc/lifetime/grpc_globals.h"
 
 #include "base/bytes.h"
 

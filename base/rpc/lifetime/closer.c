@@ -1,8 +1,8 @@
 /* See closer.h. */
-#include "base/rpc/closer.h"
+#include "base/rpc/lifetime/closer.h"
 
 #include "base/containers/array.h"
-#include "base/rpc/handshakes.h"
+#include "base/rpc/lifetime/handshakes.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/threads/thread.h"
 
