@@ -1,11 +1,11 @@
 /* See server_limits.h.
  *
- * Memory. The C library keeps what was freed in small pieces: after a crowd of connections has
- * gone, hundreds of MiB. So from time to time what is free is compared with the least that was free
- * since it was last given back; when much was added, all of it is given back. A burst that comes and
- * goes between two looks takes pages that were given back, and leaves as much free as before: so the
- * process's own pages are compared as well. Giving back holds up allocations for about 0.1 ms a MiB,
- * so it is not done for little.
+ * Memory. The C library keeps freed small blocks resident: hundreds of MiB after many connections
+ * have closed. So the server trims the heap when its free memory has grown by one step since the
+ * last trim. A burst between two checks reuses trimmed pages and leaves as much free as before, so
+ * the same growth of the anonymous resident memory also counts. A trim blocks allocations for about
+ * 0.1 ms per MiB. The step is therefore 1/32 of the resident memory, from 1 to 64 MiB. With a fixed
+ * large step, a small process would keep its highest peak.
  *
  * Cores. When a thousand clients start on the servers' own machine, their threads and the servers'
  * wait for the same cores, a replica hears its leader too late, and the group elects another. So a
@@ -49,7 +49,9 @@ enum {
      * raises it to 32 MiB after the first large free and a burst would stay in memory for ever. */
     MALLOC_MMAP_THRESHOLD_BYTES = 16 * 1024 * 1024,
     MALLOC_TRIM_THRESHOLD_BYTES = 32 * 1024 * 1024,
-    TRIM_BYTES_MIN = 64 * 1024 * 1024,
+    TRIM_STEP_SHARE = 32,
+    TRIM_STEP_BYTES_MIN = 1024 * 1024,
+    TRIM_STEP_BYTES_MAX = 64 * 1024 * 1024,
 };
 
 static void go_before_others(int nice_value)
@@ -137,8 +139,10 @@ void server_limits_trim(void)
     size_t now_bytes = own_bytes();
     least_free_bytes = free_bytes < least_free_bytes ? free_bytes : least_free_bytes;
     least_own_bytes = now_bytes < least_own_bytes ? now_bytes : least_own_bytes;
-    if (free_bytes - least_free_bytes >= TRIM_BYTES_MIN ||
-        (free_bytes >= TRIM_BYTES_MIN && now_bytes - least_own_bytes >= TRIM_BYTES_MIN)) {
+    size_t step_bytes =
+        max_of(TRIM_STEP_BYTES_MIN, min_of(now_bytes / TRIM_STEP_SHARE, TRIM_STEP_BYTES_MAX));
+    if (free_bytes - least_free_bytes >= step_bytes ||
+        (free_bytes >= step_bytes && now_bytes - least_own_bytes >= step_bytes)) {
         (void)malloc_trim(0);
         least_free_bytes = mallinfo2().fordblks; /* still counted, though no longer resident */
         least_own_bytes = own_bytes();

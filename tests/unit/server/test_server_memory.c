@@ -24,11 +24,13 @@ static size_t resident_bytes(void)
     return pages * (size_t)sysconf(_SC_PAGESIZE);
 }
 
-/* 256 MiB come and go. What is left at their end keeps the C library from giving them back. */
-static void burst(void **left)
+/* Allocates and frees `mib` MiB. The block `left` follows them in the heap, so that the C library
+ * does not return them by itself. */
+static void burst(int mib, void **left)
 {
     static void *pieces[PIECES];
-    for (int i = 0; i < PIECES; i++) {
+    int count = mib * MIB / PIECE_BYTES;
+    for (int i = 0; i < count; i++) {
         pieces[i] = malloc(PIECE_BYTES);
         assert_non_null(pieces[i]);
         memset(pieces[i], i, PIECE_BYTES);
@@ -37,9 +39,25 @@ static void burst(void **left)
         *left = malloc(PIECE_BYTES);
         assert_non_null(*left);
     }
-    for (int i = 0; i < PIECES; i++) {
+    for (int i = 0; i < count; i++) {
         free(pieces[i]);
     }
+}
+
+/* Otherwise the resident memory of a small replica only ever rises, to its highest peak. */
+static void test_a_small_process_returns_small_bursts(void **state)
+{
+    (void)state;
+    void *left = NULL;
+    server_limits_trim();
+    size_t before_bytes = resident_bytes();
+    for (int i = 0; i < 3; i++) {
+        burst(8, &left);
+        assert_in_range(resident_bytes(), before_bytes + 6 * MIB, SIZE_MAX);
+        server_limits_trim();
+        assert_in_range(resident_bytes(), 0, before_bytes + 2 * MIB);
+    }
+    free(left);
 }
 
 /* Also when it came and went between two looks, and took what an earlier one had left. */
@@ -50,7 +68,7 @@ static void test_every_burst_is_given_back(void **state)
     server_limits_trim();
     size_t before_bytes = resident_bytes();
     for (int i = 0; i < 3; i++) {
-        burst(&left);
+        burst(256, &left);
         assert_in_range(resident_bytes(), before_bytes + 200 * MIB, SIZE_MAX);
         server_limits_trim();
         assert_in_range(resident_bytes(), 0, before_bytes + 32 * MIB);
@@ -60,6 +78,9 @@ static void test_every_burst_is_given_back(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_every_burst_is_given_back)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_a_small_process_returns_small_bursts),
+        cmocka_unit_test(test_every_burst_is_given_back),
+    };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
