@@ -393,6 +393,7 @@ def run(arguments: argparse.Namespace, net: network.Network) -> bool:
     exclusive = [name for name in arguments.faults if arguments.nodes or (name in scenarios.NAMES and name != "lull")]
     matrix = Matrix(arguments.workloads, [name for name in arguments.faults if name in faults.NAMES and name not in exclusive],
                     exclusive + (["upgrade"] if arguments.old else []))
+    matrix.is_enforced = require_overlap
     for name in GATEWAY_WORKLOADS:
         matrix.exempt(name, "upgrade")
     deadline, seed = now() + arguments.minutes * 60, arguments.seed

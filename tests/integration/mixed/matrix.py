@@ -14,6 +14,7 @@ class Matrix:
     def __init__(self, workloads: list[str], faults: list[str], exclusive: list[str]) -> None:
         """`exclusive` faults run without any other fault, so only their pairs with workloads are required."""
         self.names = workloads + faults + exclusive
+        self.is_enforced = False  # whether a missing pair fails the run
         self._required = {frozenset(pair) for pair in itertools.combinations(workloads + faults, 2)}
         self._required |= {frozenset(pair) for pair in itertools.product(workloads, exclusive)}
         self._lock = threading.Lock()
@@ -52,6 +53,16 @@ class Matrix:
         with self._lock:
             pairs = (frozenset((name, other)) for other in +self._active)
             return any(pair in self._required and not self._counts[pair] for pair in pairs)
+
+    def is_due(self, name: str, late_s: float, patience_s: float) -> bool:
+        """Whether `name` should start now, `late_s` after its planned start (negative: before it).
+
+        It starts early to cover a missing pair. If that pair would fail the run, it also waits up to `patience_s` for it.
+        """
+        if self.wants(name) or late_s >= patience_s:
+            return True
+        with self._lock:
+            return late_s >= 0 and not (self.is_enforced and any(name in pair and not self._counts[pair] for pair in self._required))
 
     def render(self) -> str:
         lines = []

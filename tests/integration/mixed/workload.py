@@ -313,18 +313,23 @@ class Workload:
         """Ends with the first successful step that finishes after the faults are over."""
         rng = self.round.random(f"{self.name} {thread}")
         while not self.round.aborted.is_set():
+            began = now()
             succeeded = self.attempt(rng, thread)
             if succeeded and self.round.ending.is_set():
                 return
-            self._pause(rng.uniform(0, 2 * self.pause_s))
+            step_s = now() - began
+            self._pause(rng.uniform(0, 2 * self.pause_s), patience_s=step_s if step_s > SLOW_STEP_S else 0)
             if self.round.ending.is_set() and succeeded:
                 return
 
-    def _pause(self, seconds: float) -> None:
-        """A long pause ends early if the workload can cover a missing pair of the matrix."""
+    def _pause(self, seconds: float, patience_s: float) -> None:
+        """The matrix shortens or extends the pause, so that the next step covers a missing pair.
+
+        Chance is not enough for a backup, which is active for seconds and then waits minutes for its restore.
+        """
         deadline = now() + seconds
         time.sleep(min(seconds, 2 if not self.round.ending.is_set() else 0.1))
         while not self.round.ending.is_set() and not self.round.aborted.is_set():
-            if now() >= deadline or self.round.matrix.wants(self.name):
+            if self.round.matrix.is_due(self.name, now() - deadline, patience_s):
                 return
             time.sleep(0.1)
