@@ -338,7 +338,7 @@ struct kv_live_changes {
 int kv_live_changes(struct kv_machine *machine, uint32_t shard, uint64_t number, uint64_t to_group,
                     uint64_t after, size_t bytes_max, struct kv_live_changes *out) MUST_USE;
 /* The changes after number `after` that are kept for watchers, packed for KV_COMMAND_HISTORY; it skips those that are
- * gone. `now_ms` is the log time. Sets all of `out` but `to`. Errors of kv_live_check. */
+ * gone. `now_ms` is the log time. `out->to` is the shard's newest change. Errors of kv_live_check. */
 struct kv_history_request {
     uint32_t shard;
     uint64_t number, to_group;

@@ -82,10 +82,15 @@ static bool history_job(void *context, bool stopping)
                                                .unix_ms = unix_ms,
                                                .bytes_max = call->bytes_max};
     int error = stopping ? ERR_SHUTDOWN : kv_history_read(options->machine, &request, &history);
+    if (error == 0 && call->brakes && !history.frozen) {
+        /* Half, because Changes fetches the same writes again, and admits more for them. */
+        kv_service_brake(options->status, call->request.shard, history.rows.size / 2);
+    }
     move__reply_read(call->service, call->call,
                      &(struct msg_peer_read_response){.error = error,
                                                       .rows = buf_view(&history.rows),
                                                       .end = history.end,
+                                                      .to_change = history.to,
                                                       .frozen = history.frozen});
     buf_deinit(&history.rows);
     move__call_free(call);

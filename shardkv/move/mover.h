@@ -131,7 +131,7 @@ struct mover_action {
     uint64_t to_group;
     struct buf after_row;  /* READ, READ_LIVE: given */
     uint64_t after_change; /* CHANGES, HISTORY */
-    bool brakes;           /* CHANGES: the source is to slow down writes to the shard */
+    bool brakes;           /* CHANGES, HISTORY: the source is to throttle writes to the shard */
     bool live;             /* OPEN: we can copy what is served on */
     bool rows_end;         /* we can take keys that expire, */
     bool parts;            /* and parts of transactions over several shards */

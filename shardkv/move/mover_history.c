@@ -1,16 +1,30 @@
 /* Copies a migrating shard's watch history from its source (shardkv/machine/watch/kv_watch.c).
  *
- * The copy runs in rounds, each until the source has no more changes. While the source serves the shard, a round runs
- * before each Changes call, so clients wait only for the final round, between Totals and INSTALL. A source that keeps
- * no changes says so in its replies, and costs no call.
+ * While the source serves the shard, the copy catches up before each Changes call, so clients wait only for the final
+ * part, between Totals and INSTALL. A source that keeps no changes says so in its replies, and costs no call.
  *
- * A round continues after the last change that this replica has imported, so a new leader repeats nothing.
+ * The copy catches up in rounds, each up to the change that was the source's newest at its start. The history has every
+ * write, so it can outrun the copy while few rows change. A round that is no smaller than the previous one shows that,
+ * and the next Changes reply escalates the migration (is_near). A 0.3 source reports no newest change, and has one round.
+ *
+ * The copy continues after the last change that this replica has imported, so a new leader repeats nothing.
  *
  * Until an upgrade from 0.2 is finalized, watchers must read older changes at the source. */
 #include "shardkv/move/mover_internal.h"
 
-/* Ends a round on a served shard, even if clients write faster than the history is copied. */
-enum { ROUND_CHUNKS_MAX = 4096 };
+/* Starts the next round if this one is complete. False: this one has become as large as the previous one. */
+static bool is_catching_up(struct history_copy *history, uint64_t imported)
+{
+    uint64_t bytes = history->round_bytes;
+    if (history->last_round_bytes != 0 && bytes >= history->last_round_bytes) {
+        *history = (struct history_copy){.outrun_bytes = bytes};
+        return false;
+    }
+    if (history->round_until != 0 && imported >= history->round_until) {
+        *history = (struct history_copy){.due = true, .last_round_bytes = bytes};
+    }
+    return true;
+}
 
 bool mover__copy_history(struct mover *mover, struct task *task, enum mover_verb next,
                          uint64_t now_ns)
@@ -30,9 +44,14 @@ bool mover__copy_history(struct mover *mover, struct task *task, enum mover_verb
         }
         return history->final;
     }
+    uint64_t imported = mover->options.imported(mover->options.context, task->shard);
+    if (!history->final && !is_catching_up(history, imported)) {
+        return false;
+    }
     struct mover_action *action = mover__call(mover, task, MOVER_HISTORY, now_ns);
     if (action != NULL) {
-        action->after_change = mover->options.imported(mover->options.context, task->shard);
+        action->after_change = imported;
+        action->brakes = task->brakes;
     }
     return true;
 }
@@ -48,8 +67,9 @@ void mover__history_replied(struct mover *mover, struct task *task, const struct
     if (task->number >= KV_JOB_NAMES) {
         mover__count_copied(mover, task, reply->rows.size, now_ns);
     }
-    history->chunks++;
-    history->completes = reply->end || (!history->final && history->chunks >= ROUND_CHUNKS_MAX);
+    history->round_until = history->round_until != 0 ? history->round_until : reply->to_change;
+    history->round_bytes += reply->rows.size;
+    history->completes = reply->end;
     if (reply->rows.size == 0 && !history->final) {
         mover__history_proposed(task, true);
         return;

@@ -86,9 +86,11 @@ struct totals_ahead {
 /* The copy of a shard's watch history: mover_history.c. */
 struct history_copy {
     bool due;        /* the source may have changes that are not here yet */
-    bool final;      /* the totals are here, so this round must see the shard frozen */
-    bool completes;  /* the proposal in flight ends the round */
-    uint32_t chunks; /* fetched in this round */
+    bool final;      /* the totals are here, so the copy must see the shard frozen */
+    bool completes;  /* the proposal in flight has the source's newest change */
+    uint64_t round_until; /* the change that ends this round; 0: unknown */
+    uint64_t round_bytes, last_round_bytes;
+    uint64_t outrun_bytes; /* of a round that did not shrink, until the next Changes reply */
 };
 
 struct task {

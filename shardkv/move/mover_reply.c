@@ -284,9 +284,11 @@ static bool is_near(const struct mover *mover, struct task *task, const struct m
     if (task->round_bytes == 0) {
         task->bytes_before_round = mover->table->shards[task->shard].bytes;
     }
-    task->round_bytes += reply->rows.size;
+    task->round_bytes += reply->rows.size + task->history.outrun_bytes;
     bool is_job = task->number >= KV_JOB_NAMES;
-    bool outrun = !reply->frozen && is_outrun(mover, task, reply->end);
+    bool outrun =
+        !reply->frozen && (task->history.outrun_bytes != 0 || is_outrun(mover, task, reply->end));
+    task->history.outrun_bytes = 0;
     bool brakes = outrun && !is_job && !task->brakes && task->round_bytes >= BRAKE_FROM_BYTES;
     bool near = outrun ? !brakes : reply->end && task->round_bytes < NEAR_BYTES;
     if (outrun) {

@@ -77,7 +77,7 @@ set(long_sim_tests sim.TransactionsTogether sim.ImportedHistoryIsReleased sim.Bu
     sim.ChangesWhileJobsRun sim.LeaseAndADelayedOrder sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.KeysExpire
     sim.TtlThroughGroupRestarts sim.ScrubFindsNothing sim.JobStandsForLong sim.TablesOutliveFaults sim.LeasePause sim.CopyGoesOn
     sim.ControllersRebuilt sim.DestinationDiesAtHandOver sim.RequestsMigrateAndExpire
-    sim.LargeTransactions sim.InteractiveScans)
+    sim.LargeTransactions sim.InteractiveScans sim.WatchedWritersAreSlowedDown sim.HistoryOutrunsTheLimit)
 # These also run on ordered keys, as NAMEOrdered (cluster/ranges/churn.h).
 set(long_ordered sim.WatchTellsEachChangeOnce sim.TransactionsWithoutOwners sim.GroupTransactions sim.NoWriteSkew
     sim.TransactionsAmongOthers sim.RequestAttemptsRace sim.KeysExpire sim.ScrubFindsNothing sim.MultiKeyReads sim.FollowerReads

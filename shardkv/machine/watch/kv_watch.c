@@ -163,6 +163,7 @@ int kv_history_read(struct kv_machine *machine, const struct kv_history_request 
     /* Checked before the read: a shard's last changes are published before it is seen as frozen. */
     out->frozen = kv_move_check(machine, request->shard, request->number, request->to_group) == 0;
     out->end = false;
+    out->to = change_log_newest(machine->changes, request->shard);
     struct change_piece *piece = mem_calloc(1, sizeof(*piece));
     uint64_t after = request->after;
     bool fits = true;

@@ -8,7 +8,8 @@
  *   a copy resumes after a crash
  *                         CopyGoesOn, JobOutlivesLeaders, SourceRestarts, DestinationCrashes;
  *                         fault.J7, fault.J8
- *   a busy shard arrives  BusyShardArrives, WritersAreSlowedDown; jobs.BusyShardArrives
+ *   a busy shard arrives  BusyShardArrives, WritersAreSlowedDown,
+ *                         WatchedWritersAreSlowedDown, HistoryOutrunsTheLimit; jobs.BusyShardArrives
  *   the source deletes only verified data
  *                         SourceLies; fault.J10.Sums
  *   cancelling leaves the source intact
@@ -185,9 +186,8 @@ enum {
 
 /* Shard 0 is written several times as fast as the destination can take it, with no limit. Frozen then, it would be
  * nobody's for five seconds. */
-static void writers_are_slowed_down(void)
+static void move_hot_shard(struct shard_test *test)
 {
-    struct shard_test *test = job_test_open();
     struct group *destination = shard_test_group(test, 101);
     struct owner_wait arrived = {destination, 0};
     char *value = mem_calloc(1, SHARD_TEST_LARGE_BYTES + 1);
@@ -212,6 +212,28 @@ static void writers_are_slowed_down(void)
     SIM_CHECK_CMP(longest_ns / SIM_MS, <, 8 * HOT_APPLY_MS);
     shard_test_check_filled(test);
     shard_test_close(test);
+}
+
+static void writers_are_slowed_down(void)
+{
+    move_hot_shard(job_test_open());
+}
+
+/* The source keeps a history for some time after a watch, and the destination must copy that too. */
+static void watched_writers_are_slowed_down(void)
+{
+    struct shard_test *test = job_test_open();
+    char key[SIM_NAME_BYTES_MAX];
+    clerk_key_in_shard(0, SHARD_TEST_SHARDS, 0, key);
+    const struct skv_watch_options options = {
+        .size = sizeof(options), .key = key, .key_size = strlen(key)};
+    struct skv_watch *watch = NULL;
+    struct sim_host *former = sim_enter(test->clerk.host);
+    SIM_CHECK_EQ(skv_watch_open(test->clerk.client, &options, 30000, &watch, NULL, 0), SKV_OK);
+    skv_watch_close(watch);
+    sim_leave(former);
+    sim_world()->limit_ns += 120 * SIM_S; /* the destination needs 20 s for a full history */
+    move_hot_shard(test);
 }
 
 /* ---- who confirms the totals ---- */
@@ -378,6 +400,7 @@ struct suite_list suite_hand_over(void)
         {.name = "sim.CopyGoesOn", .run = copy_goes_on},
         {.name = "sim.BusyShardArrives", .run = busy_shard_arrives},
         {.name = "sim.WritersAreSlowedDown", .run = writers_are_slowed_down},
+        {.name = "sim.WatchedWritersAreSlowedDown", .run = watched_writers_are_slowed_down},
         {.name = "sim.SilentReplicaHoldsUpNoHandOver", .run = silent_replica_holds_up_no_hand_over},
         {.name = "sim.ChangesAcrossHandOvers", .run = changes_across_hand_overs},
         {.name = "sim.ShardsAreSwapped", .run = shards_are_swapped, .also_ordered = true},

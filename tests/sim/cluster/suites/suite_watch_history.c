@@ -179,6 +179,26 @@ static void history_migrates(void)
     free(scene);
 }
 
+/* The one key is copied at once, but its history grows several times as fast as the limit lets it be copied. */
+static void history_outruns_the_limit(void)
+{
+    struct scene *scene = scene_open();
+    struct cluster *cluster = scene->test->cluster;
+    (void)cluster_join_one(cluster, 101);
+    cluster_wait_settled(cluster, SETTLE_NS);
+    cluster->ahead = true;
+    (void)cluster_change_jobs(cluster, MSG_JOB_LIMIT, 32 * 1024);
+    sim_run(SIM_S);
+    uint64_t to = 201 - shard_test_owner(scene->test, 0);
+    (void)cluster_move(cluster, 0, to);
+    struct owner_wait wait = {.group = shard_test_group(scene->test, to), .shard = 0};
+    bool serves = sim_run_until(60 * SIM_S, job_owner_serves, &wait);
+    SIM_CHECK(serves);
+    scene_check(scene);
+    shard_test_close(scene->test);
+    free(scene);
+}
+
 static void replace_group(struct scene *scene, uint64_t from, uint64_t to)
 {
     sim_run(2 * SIM_S);
@@ -249,6 +269,7 @@ struct suite_list suite_watch_history(void)
     static const struct suite_test tests[] = {
         {.name = "sim.HistoryMigrates", .run = history_migrates, .seeds = 2},
         {.name = "sim.HistoryOutlivesItsSource", .run = history_outlives_its_source},
+        {.name = "sim.HistoryOutrunsTheLimit", .run = history_outruns_the_limit, .seeds = 2},
         {.name = "sim.ImportedHistoryIsReleased", .run = imported_history_is_released},
     };
     return (struct suite_list){tests, sizeof(tests) / sizeof(tests[0])};
