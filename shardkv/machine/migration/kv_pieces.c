@@ -4,7 +4,9 @@
  * its own for each piece would copy or flush the shard's buffered rows a hundred times a second, and sort them
  * again; and each time commands would wait, since a view is opened between two
  * of them. What changes meanwhile the destination gets as changes (kv_live.c), so the view's age is no matter, but
- * it holds what was deleted since on the disk. So a reader lives for KV_PIECES_BYTES_MAX, and while it is used.
+ * it holds what was deleted since on the disk. So a view lives for KV_PIECES_BYTES_MAX, and while it is used.
+ * The next view ends at the last key of the previous one. Later keys arrive as changes, where the destination notices
+ * that clients add them faster than it copies.
  *
  * Reading is for any thread. Whoever reads takes the reader off the list, so nobody waits for him. */
 #include "shardkv/machine/kv_machine_internal.h"
@@ -24,21 +26,31 @@ struct piece_reader {
     uint64_t number;
     uint64_t to_group;
     struct store_view *view;
-    struct store_iterator *iterator; /* at the first row behind `after` */
+    struct store_iterator *iterator; /* at the first row after `after`; NULL between two views */
     struct buf after;                /* key of the last row that was given; empty: none */
-    uint64_t bytes;                  /* that were given */
+    struct buf end;                  /* exclusive store key; empty: the shard's end */
+    uint64_t bytes;                  /* that were given from this view */
     uint64_t until_ms;               /* log time from which on nobody is taken to come back */
 };
 
-static void reader_close(struct kv_machine *machine, struct piece_reader *reader)
+static void close_view(struct kv_machine *machine, struct piece_reader *reader)
 {
     const struct store_ops *ops = machine->store.ops;
+    ops->iterator_destroy(reader->iterator);
+    if (reader->view != NULL) {
+        ops->view_close(machine->store.store, reader->view);
+    }
+    reader->iterator = NULL;
+    reader->view = NULL;
+    reader->bytes = 0;
+}
+
+static void reader_close(struct kv_machine *machine, struct piece_reader *reader)
+{
     if (reader != NULL) {
-        ops->iterator_destroy(reader->iterator);
-        if (reader->view != NULL) {
-            ops->view_close(machine->store.store, reader->view);
-        }
+        close_view(machine, reader);
         buf_deinit(&reader->after);
+        buf_deinit(&reader->end);
         free(reader);
     }
 }
@@ -161,10 +173,34 @@ static int reader_open(struct kv_machine *machine, struct piece_reader *reader,
     }
     kv__apply_unlock(machine);
     if (error == 0) {
+        buf_clear(&reader->after);
         buf_append_bytes(&reader->after, after_row);
+        if (reader->end.size == 0) {
+            buf_append_bytes(&reader->end, store_key_view(&to));
+        }
         reader->iterator = ops->iterator_create(machine->store.store, reader->view,
-                                                store_key_view(&from), store_key_view(&to));
+                                                store_key_view(&from), buf_view(&reader->end));
     }
+    return error;
+}
+
+/* Closes a view that has rows left, and limits the next view to its last key. */
+static int retire_view(struct kv_machine *machine, struct piece_reader *reader)
+{
+    const struct store_ops *ops = machine->store.ops;
+    struct store_iterator *last =
+        ops->iterator_create_backward(machine->store.store, reader->view,
+                                      ops->iterator_key(reader->iterator), buf_view(&reader->end));
+    struct buf end = {0};
+    if (ops->iterator_valid(last)) {
+        buf_append_bytes(&end, ops->iterator_key(last));
+        buf_append(&end, "", 1);
+    }
+    int error = ops->iterator_error(last);
+    ops->iterator_destroy(last);
+    close_view(machine, reader);
+    buf_deinit(&reader->end);
+    reader->end = end;
     return error;
 }
 
@@ -176,7 +212,7 @@ static int reader_find(struct kv_machine *machine, uint32_t shard, uint64_t numb
     if (reader != NULL && reader->number == number && reader->to_group == to_group &&
         bytes_equal(buf_view(&reader->after), after_row)) {
         *out = reader;
-        return 0;
+        return reader->iterator != NULL ? 0 : reader_open(machine, reader, after_row);
     }
     reader_close(machine, reader);
     reader = mem_calloc(1, sizeof(*reader));
@@ -235,7 +271,10 @@ int kv_live_read(struct kv_machine *machine, uint32_t shard, uint64_t number, ui
     kv__heard(machine, shard, 0,
               error == 0 && reader->bytes > 0); /* it has what it was given last */
     error = error != 0 ? error : read_piece(machine, reader, bytes_max, out);
-    if (error == 0 && !out->end && reader->bytes < KV_PIECES_BYTES_MAX) {
+    if (error == 0 && !out->end && reader->bytes >= KV_PIECES_BYTES_MAX) {
+        error = retire_view(machine, reader);
+    }
+    if (error == 0 && !out->end) {
         reader_keep(machine, reader);
     } else {
         reader_close(machine, reader);

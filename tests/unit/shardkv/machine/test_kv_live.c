@@ -18,6 +18,7 @@ struct fixture {
     struct rng rng;
     uint64_t sequences[CLIENTS];
     bool expires; /* keys do: half of them soon, the others not before it is all over */
+    uint32_t next_key; /* of writers that add ascending keys; 0: they choose among KEYS */
 };
 
 enum { SOON_MS = 50, LATER_MS = 100 * 1000 };
@@ -113,7 +114,9 @@ static void write_some(struct fixture *fixture, uint32_t count)
         char key[16];
         char value[64];
         uint32_t client = (uint32_t)rng_below(&fixture->rng, CLIENTS);
-        snprintf(key, sizeof(key), "key%u", (unsigned)rng_below(&fixture->rng, KEYS));
+        snprintf(key, sizeof(key), "key%u",
+                 fixture->next_key != 0 ? fixture->next_key++
+                                        : (unsigned)rng_below(&fixture->rng, KEYS));
         snprintf(value, sizeof(value), "%0*u", (int)rng_between(&fixture->rng, 1, 60), i);
         const enum op_kind kinds[] = {OP_PUT, OP_PUT, OP_APPEND, OP_DELETE};
         struct op op = {.kind = kinds[rng_below(&fixture->rng, 4)],
@@ -526,6 +529,32 @@ static void test_largest_value_travels_alone(void **state)
     buf_deinit(&large);
 }
 
+/* Otherwise the first pass never ends if clients add ascending keys faster than they are copied. */
+static void test_first_pass_of_a_large_shard_leaves_later_keys_to_the_changes(void **state)
+{
+    enum { LARGE_KEYS = 34 }; /* need two views */
+    struct fixture *fixture = *state;
+    void *value = test_calloc(1, VALUE_BYTES_MAX);
+    for (uint32_t i = 0; i < LARGE_KEYS; i++) {
+        char key[] = {'a', (char)('0' + i), '\0'}; /* before the keys of write_some */
+        struct op put = {.kind = OP_PUT, .key = KEY(key), .value = bytes_of(value, VALUE_BYTES_MAX)};
+        assert_int_equal(kv_single_op(&fixture->source, 0, &put).error, 0);
+    }
+    test_free(value);
+    rng_init(&fixture->rng, 1);
+    fixture->next_key = 1000;
+    leave(fixture);
+    copy_keys(fixture, 1);
+    /* Up to three writes precede the first read. */
+    assert_in_range(record_of(&fixture->destination).rows, LARGE_KEYS, LARGE_KEYS + 3);
+    assert_int_equal(run(&fixture->source, KV_COMMAND_HAND_OVER, 2), 0);
+    assert_true(copy_changes(fixture, MOVE_CHUNK_BYTES));
+    assert_in_range(record_of(&fixture->destination).rows, LARGE_KEYS + 10, 4 * LARGE_KEYS);
+    assert_int_equal(kv_copy_shard(&fixture->source, &fixture->destination, 0, 2, MOVE_CHUNK_BYTES),
+                     0);
+    assert_int_equal(kv_single_state(&fixture->destination, 0), SHARD_SERVING);
+}
+
 #define LIVE_TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -537,6 +566,7 @@ int main(void)
         LIVE_TEST(test_row_that_is_written_again_and_again_is_noted_once),
         LIVE_TEST(test_replica_that_has_not_heard_of_the_notes_gives_no_rows),
         LIVE_TEST(test_largest_value_travels_alone),
+        LIVE_TEST(test_first_pass_of_a_large_shard_leaves_later_keys_to_the_changes),
         LIVE_TEST(test_shard_with_keys_that_expire_is_kept_from_who_cannot_read_them),
         LIVE_TEST(test_leaving_shard_that_is_given_back_never_stops),
         LIVE_TEST(test_shard_given_back_after_it_froze_keeps_nothing_of_the_copy),
