@@ -7,6 +7,7 @@ if(SHARDKV_OTHER_BIN_DIR)  # Python's grpc module loads the system's libstdc++, 
 endif()
 set(routine_faults scheduled-backups,swap-addresses,rotate-ca)
 set(copy_faults revert-to-alone,clone,revert,journal-faults)
+set(fitness_faults full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock)
 skv_test(mixed.CycleChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/checks/test_dependency_cycles.py)
 skv_test(mixed.GrowthChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/checks/test_resource_growth.py)
 skv_test(mixed.OverlapSchedule default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/test_matrix.py)
@@ -32,13 +33,15 @@ if(SHARDKV_SANITIZE STREQUAL "address")
     sanitized_mixed_test(Operations drain,${routine_faults} registers,transactions,interactive)
     sanitized_mixed_test(Greedy greedy-client registers,transactions,interactive,api-streams,redis-counters)
     sanitized_mixed_test(Fencing lost-machines registers,transactions,interactive)
-    sanitized_mixed_test(Fitness full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock registers,transactions,interactive)
+    sanitized_mixed_test(Fitness ${fitness_faults} registers,transactions,interactive)
 endif()
 # These have deadlines and fill two cores. Their servers keep the normal CPU priority, so those of other tests would starve them.
 skv_test(mixed.Short full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --skip ca-rotation ${mixed_library})
 skv_test(mixed.Nodes full TIMEOUT 1200 PROPERTIES RUN_SERIAL TRUE
-    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --skip ${routine_faults},${copy_faults})
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --skip ${routine_faults},${copy_faults},${fitness_faults})
+skv_test(mixed.UnfitMachines full TIMEOUT 1200 PROPERTIES RUN_SERIAL TRUE
+    COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${fitness_faults})
 skv_test(mixed.CopiedDisks full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
     COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${copy_faults})
 skv_test(mixed.Routine full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
