@@ -29,6 +29,9 @@ if(SHARDKV_SANITIZE STREQUAL "address")
             COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --nodes --faults ${faults} --workloads ${workloads}
                 --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
     endfunction()
+    skv_test(mixed.SanitizedShort full TIMEOUT 900 PROPERTIES RUN_SERIAL TRUE
+        COMMAND ${PYTHON3} ${here}/mixed/main.py --build ${build} --seed 1 --skip ca-rotation
+            --workloads registers,transactions,interactive,chains,ttls,watches,backups --observer ${SHARDKV_RELEASE_DIR}/bin/shardctl)
     sanitized_mixed_test(Recovery revert-to-alone,revert,journal-faults registers,transactions,interactive,chains,ttls,redis-large)
     sanitized_mixed_test(Operations drain,${routine_faults} registers,transactions,interactive)
     sanitized_mixed_test(Greedy greedy-client registers,transactions,interactive,api-streams,redis-counters)
