@@ -112,6 +112,19 @@ int client__code(int error)
     }
 }
 
+int client__explain(struct skv_client *client, int code)
+{
+    char reason[SKV_ERROR_TEXT_BYTES];
+    if ((code != SKV_UNAVAILABLE && code != SKV_TIMEOUT) ||
+        !controller_client_is_denied(client->controllers, reason, sizeof(reason))) {
+        return code;
+    }
+    pthread_mutex_lock(&client->mutex);
+    router_note_denied(client->router, reason);
+    pthread_mutex_unlock(&client->mutex);
+    return SKV_DENIED;
+}
+
 /* ---- rounds ---- */
 
 /* Mutex held. */
@@ -213,12 +226,15 @@ static void send_batches(struct skv_client *client, struct round *round)
     }
 }
 
-static int completion_code(const struct router_completion *completion)
+static int completion_code(struct skv_client *client, const struct router_completion *completion)
 {
+    int code = client__code(completion->error);
+    if (completion->outcome != OUTCOME_NOT_DONE) {
+        return code;
+    }
     bool replans = completion->error == ERR_SHARD_RANGE &&
-                   completion->outcome == OUTCOME_NOT_DONE &&
                    (completion->kind == OP_TXN || completion->kind == OP_TXN_PART);
-    return replans ? CLIENT_SHARD_RANGE : client__code(completion->error);
+    return replans ? CLIENT_SHARD_RANGE : client__explain(client, code);
 }
 
 static void deliver_completions(struct skv_client *client, struct round *round)
@@ -234,7 +250,7 @@ static void deliver_completions(struct skv_client *client, struct round *round)
         struct started *started = completion->context;
         struct skv_result result = {
             .outcome = (enum skv_outcome)completion->outcome,
-            .code = completion_code(completion),
+            .code = completion_code(client, completion),
             .version = completion->version,
             .value = completion->value.data,
             .value_size = completion->value.size,

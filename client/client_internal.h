@@ -130,6 +130,9 @@ void client__locks_close(struct skv_client *client);
 void client__pump(struct skv_client *client);
 /* The errors of the house in the words of shardkv.h. */
 int client__code(int error);
+/* For the code of a call that was not executed. A client that the controllers deny cannot find the groups that would deny
+ * it, so SKV_UNAVAILABLE and SKV_TIMEOUT become SKV_DENIED. Without the client's mutex. */
+int client__explain(struct skv_client *client, int code);
 /* skv_result.code of a transaction command that must be planned again (router.h). Not for applications. */
 enum { CLIENT_SHARD_RANGE = -ERR_SHARD_RANGE };
 /* Completes `routed`, a field-by-field copy of `command`, with its operation and options. If the

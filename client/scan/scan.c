@@ -410,7 +410,11 @@ const struct skv_row *skv_scan_next(struct skv_scan *scan, uint32_t timeout_ms)
         scan->refusal = 0;
         break;
     }
+    bool has_failed = step == SCAN_WAIT && scan->last_error != 0;
     pthread_mutex_unlock(&scan->mutex);
+    if (has_failed) {
+        scan->row.code = client__explain(scan->client, scan->row.code);
+    }
     return &scan->row;
 }
 

@@ -179,7 +179,7 @@ int client__snapshot(struct skv_client *client, const struct skv_key *keys, size
             .key_count = (uint32_t)count,
             .deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS,
         };
-        code = read_together(client, &wanted);
+        code = client__explain(client, read_together(client, &wanted));
     }
     for (size_t i = 0; i < count && code != SKV_OK; i++) {
         skv_result_free(&results[i]);

@@ -345,10 +345,15 @@ class Access(unittest.TestCase):
         eventually(has_row)
 
     def test_watch_without_group(self) -> None:
-        watch = self.connect("reader").watch(prefix="k/")
+        """Only the controllers can report the revocation, to watches and to other calls."""
+        db = self.connect("reader")
+        watch = db.watch(prefix="k/")
         kill(*self.group)
         self.ctl("cert revoke reader.pem")
         self.assert_denied("revoked", watch.next, HANG_S)
+        self.assert_denied("revoked", lambda: db.get("k/1", timeout=1))
+        self.assert_denied("revoked", lambda: db.snapshot([f"k/{i}" for i in range(10000)], timeout=1))
+        self.assert_denied("revoked", lambda: list(db.scan(prefix="k/", timeout=3)))
 
     def test_large_transaction(self) -> None:
         """Permission for its keys is enough, and it is needed for each of them."""

@@ -74,9 +74,9 @@ class Credentials(Workload):
         if not is_denied(lambda: self.watch.next(0.1)):
             expect(not overdue, f"a watch continues long after the {self.ending} of its credential")
             return False
-        # The client can no longer update its shard map, so a moved shard may be unreachable instead of denying it.
+        # The client can no longer update its shard map, so the read of a moved shard may be denied only at its timeout.
         reads = (functools.partial(self.guest.get, key_in(shard, self.prefix, ""), timeout=1) for shard in range(SHARD_COUNT))
-        if any(is_denied(read) is False for read in reads):
+        if not all(is_denied(read) for read in reads):
             return False
         self.round.count(f"credential {self.ending}")
         self.close()
