@@ -222,8 +222,9 @@ class Cluster:
         return owners
 
     def await_migrations(self) -> None:
+        """In one call: each new `wait` also includes the range migrations that have started meanwhile."""
         try:
-            self.ctl.until_done("wait", "--wait-timeout=20s")
+            self.ctl.until_done("wait", f"--wait-timeout={PATIENCE_S}s")
         except Violation as error:
             raise Violation(f"{error}\n{self._describe_migrations()}") from None
 
