@@ -233,7 +233,7 @@ refuse 4 "not found" root get k/140
 
 # ---- the audit log: what happened, and no secret
 
-said() { grep -qE "$1" "$work/audit" || fail "the audit log has no line with $1"; }
+said() { until_true 15 grep -qE "$1" "$work/audit" || fail "the audit log has no line with $1"; }
 said '"event":"admin","user":"root".*Controller/Join","what":"groups 1","outcome":"OK"'
 said '"event":"admin","user":"root".*"what":"user grant-role bob orders"'
 said '"event":"refused","user":"bob".*"key":"other"'

@@ -131,6 +131,7 @@ def paced_learner(group: Group) -> None:
     group.succeed("member", "add", "1", f"3={group.replicas[2]}")
     begun = time.monotonic()
     group.succeed("member", "promote", "1", "3")
+    wait(lambda: any(group.logged(number, "snapshot.made") for number in (1, 2)), "the snapshot to be logged")
     made = [line for number in (1, 2) for line in group.path(number, ".log").read_text().splitlines() if "snapshot.made" in line]
     print(f"promoted after {time.monotonic() - begun:.1f} s; {made}")
     assert load.poll() is None

@@ -6,8 +6,9 @@ import unittest
 
 import etcd_gateway
 from etcd_client import Etcd, prefix
+from etcd_keyspaces import contents
 from nodes import wait_for
-from test_import import ALL, Import, ImportCase, put_many
+from test_import import Import, ImportCase, put_many
 
 
 class ImportFaultsTest(ImportCase):
@@ -97,7 +98,7 @@ class ImportFaultsTest(ImportCase):
             with Import(nodes, f"--from={self.gateway.url}", "--keyspace=kube") as run:
                 run.finish(0, "and 700 leases")
             with Etcd(nodes.url(2).removeprefix("https://"), files / "ca.pem", files / "etcd-kube.pem", files / "etcd-kube.key") as copy:
-                self.assertEqual(copy.Range(**ALL).kvs, source.Range(**ALL).kvs)
+                self.assertEqual(contents(copy), contents(source))
                 self.assertEqual(len(copy.LeaseLeases().leases), 700)
             nodes.ctl("etcd", "delete", "kube", "--yes")
             source.Put(key=b"b")

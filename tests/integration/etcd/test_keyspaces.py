@@ -230,7 +230,9 @@ class Keyspaces(KeyspaceTest):
         self.nodes.ctl("etcd", "delete", "open", "--yes")
         former = self.connect(files, 2)
         self.assertEqual(failure(former.Put, key=b"k"), DENIED)
-        self.connect(self.create("open"), 2).Put(key=b"k")
+        current = self.connect(self.create("open"), 2)
+        self.assertEqual(contents(current), [])
+        current.Put(key=b"k")
         self.assertEqual(failure(former.Put, key=b"k"), DENIED)
 
 

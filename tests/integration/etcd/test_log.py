@@ -1,5 +1,4 @@
 """Several gateways share one log."""
-import re
 import unittest
 
 from etcd_client import Etcd, prefix
@@ -82,7 +81,13 @@ class Log(LogCase):
             self.assertIn("corrupt", error_of(client.Range, key=b"a", serializable=serializable))
         self.ctl("delete", ROWS + "h")
         self.assertIn("keyspace", error_of(client.Put, key=b"a"))
-        self.connect().Put(key=b"a", value=b"new")
+        with client.gateway.paused():  # so the next call arrives before the gateway has loaded the new keyspace
+            self.connect().Put(key=b"a", value=b"new")
+            early = client.Range.future(key=b"a")
+        if early.exception():
+            self.assertEqual(early.details(), "etcdserver: no leader")
+        else:
+            self.assertEqual([kv.value for kv in early.result().kvs], [b"new"])
         self.assertEqual([(kv.value, kv.version) for kv in state(client)], [(b"new", 1)])
 
     def test_only_unused_and_deleted_keyspaces_are_unloaded(self):
@@ -118,7 +123,7 @@ class Log(LogCase):
         for grant in [writer.LeaseGrant.future(TTL=600) for _ in range(100)]:
             grant.result()
         reader = self.connect()
-        loaded = int(re.search(r"etcd.loaded .*bytes=(\d+)", reader.gateway.log())[1])
+        loaded = int(reader.gateway.await_log(r"etcd.loaded .*bytes=(\d+)")[1])
         wait_for(lambda: metric(reader, "charged_memory_bytes") >= metric(reader, "index_bytes") >= loaded + 100 * 40, "both are charged")
 
     def test_a_small_gateway_stops_catching_up_at_its_memory_limit(self):

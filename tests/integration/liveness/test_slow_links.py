@@ -74,7 +74,7 @@ class SlowLinks(ClusterTest):
         wait_for(has_caught_up, "the follower")
         self.await_healthy(group)
         self.assertEqual(term(group), first_term)
-        self.assertEqual("snapshot.restored" in follower.log(), by_snapshot)
+        wait_for(lambda: ("snapshot.restored" in follower.log()) == by_snapshot, "the log to show how the follower caught up")
         self.assertEqual(follower.log()[log_size:].partition(f"leader={leader.id}")[2].count("role=candidate"), 0)
         self.assert_copies(follower.link.inbound.byte_count, 1)
 

@@ -142,7 +142,7 @@ class Budget(NodesTest):
     def test_ControllerFlood(self):
         self.start()
         controller = f"{self.nodes[1].host}:7402"
-        self.assertTrue(self.nodes[1].logged("memory.budget", f"bytes={96 * MIB} "))
+        wait_for(lambda: self.nodes[1].logged("memory.budget", f"bytes={96 * MIB} "), "the controller logs its budget")
         heavy = self.connect("heavy", controller).channel
         watches = [heavy.unary_stream("/shardkv.v1.Controller/Watch")(b"") for _ in range(200)]
         calls = [heavy.unary_unary(f"/shardkv.v1.Controller/{method}").future(b"", timeout=120)

@@ -234,6 +234,7 @@ class Fencing(NodesTest):
                 shutil.copytree(machine.data, f"{machine.data}.image")
                 machine.start()
             self.recover(cluster[1], lost)
+            wait_for(lambda: any(machine.logged("node.group_recovered") for machine in survivors), "the recovery is logged")
             other, chosen = sorted(survivors, key=lambda machine: machine.logged("node.group_recovered"))
             kill(*survivors)
             other.destroy()

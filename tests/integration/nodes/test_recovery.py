@@ -210,11 +210,12 @@ class Recovery(NodesTest):
                 cluster[number].kill()
             use_only(cluster, stale.start(), best.start())
             wait_for(lambda: best.address in run(stale, "--dry-run").stdout.split("\n")[0], "both nodes answer")
-            for words in (f"recovered group 1 on {best.address}", "recovered the controllers"):
+            for count, words in enumerate((f"recovered group 1 on {best.address}", "recovered the controllers"), 1):
                 with subprocess.Popen(command(stale, "--confirm=recover"), stdout=subprocess.PIPE, text=True,
                                       env=cluster.environment) as process:
                     read_until(process, words)
                     process.kill()
+                wait_for(lambda count=count: best.log.read_text().count("node.group_recovered") >= count, "the recovery is logged")
                 best.kill()
                 best.start()
                 wait_for(lambda: run(best, "--dry-run").returncode == 0, "the node is back")

@@ -34,9 +34,6 @@ class GatewayTest(unittest.TestCase):
     def await_figure(self, name, value):
         wait_until(lambda: self.figure(name) == value, f"{name} is {value}")
 
-    def await_log(self, text):
-        wait_until(lambda: text in self.gateway.log(), f"the log contains {text}")
-
 
 class Memory(GatewayTest):
     def test_a_client_may_write_a_million_commands_before_it_reads(self):
@@ -51,7 +48,7 @@ class Memory(GatewayTest):
         with self.assertRaises(ConnectionError):
             for _ in range(200):
                 client.socket.sendall(encode("ECHO", "x" * 1000) * 1000)
-        self.await_log("limit=client-memory")
+        self.gateway.await_log("limit=client-memory")
         self.assertLess(self.figure("mem_clients_normal"), MIB)
 
     def test_a_fast_writer_is_slowed_down(self):
@@ -78,7 +75,7 @@ class Memory(GatewayTest):
         wait_until(lambda: self.figure("mem_clients_normal") >= 7 * MIB, "the request is buffered")
         self.assertEqual(len(small("ECHO", "x" * 2 * MIB)), 2 * MIB)
         self.assertRaises(ConnectionError, large.read)
-        self.await_log("limit=total-client-memory")
+        self.gateway.await_log("limit=total-client-memory")
 
     def test_commands_queued_by_multi_count(self):
         self.start("--total-client-memory=8MiB")
@@ -87,7 +84,7 @@ class Memory(GatewayTest):
         with self.assertRaises(ConnectionError):
             for _ in range(1000):
                 client("ECHO", "x" * 20000)
-        self.await_log("limit=total-client-memory")
+        self.gateway.await_log("limit=total-client-memory")
 
     def test_watched_keys_count(self):
         self.start("--total-client-memory=8MiB")
@@ -95,7 +92,7 @@ class Memory(GatewayTest):
         with self.assertRaises(ConnectionError):
             for i in range(500):
                 client("WATCH", *(f"{i}:{j:03000}" for j in range(10)))
-        self.await_log("limit=total-client-memory")
+        self.gateway.await_log("limit=total-client-memory")
 
     def test_running_commands_share_a_limit(self):
         self.start("--total-client-memory=8MiB", "--script-timeout=60s")
@@ -163,7 +160,7 @@ class Connections(GatewayTest):
         pid = self.gateway.process.pid
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (len(os.listdir(f"/proc/{pid}/fd")) + 20,) * 2)
         *others, last = [self.connect() for _ in range(30)]
-        self.await_log("redis.accept_failed")
+        self.gateway.await_log("redis.accept_failed")
         self.assertEqual(self.observer("PING"), "PONG")
         for client in others:
             client.close()
@@ -195,7 +192,7 @@ class Process(GatewayTest):
             outage.callback(cluster.processes["c"].send_signal, signal.SIGCONT)
             cluster.processes["c"].send_signal(signal.SIGSTOP)
             started = pool.submit(self.enterContext, self.gateway)
-            self.await_log("redis.cluster_unreachable")
+            self.gateway.await_log("redis.cluster_unreachable")
             self.assertRaises(ConnectionRefusedError, self.connect)
         started.result()
         self.assertEqual(exchange(self.gateway, b"QUIT\r\n"), b"+OK\r\n")
@@ -206,7 +203,7 @@ class Process(GatewayTest):
         self.start(f"--config={config}")
         config.write_text("log-level = info\n")
         self.gateway.process.send_signal(signal.SIGHUP)
-        self.await_log('"redis.reloaded"')
+        self.gateway.await_log('"redis.reloaded"')
         self.assertNotIn("redis.listening", self.gateway.log())
         self.assertEqual(self.figure("maxclients"), 7)
 

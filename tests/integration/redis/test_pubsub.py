@@ -120,7 +120,7 @@ class PubSub(TwoGatewaysTest):
             client("PUBLISH", "flood", b"x" * 2**17)
             self.assertEqual(len(fast.read()[2]), 2**17)
         self.await_count(client, "flood", 1)
-        self.assertIn("slow_reader", self.far.log())
+        self.far.await_log("slow_reader")
 
     def test_a_restore_delivers_nothing_again(self):
         subscriber, client = self.subscribe(self.far, "restored"), self.connect(self.near)

@@ -120,7 +120,7 @@ class Sweeper(unittest.TestCase):
         sweeper.await_passes(2)
         self.assertEqual(list_rows(cluster, "kill:"), kept | protected | {decision})
         self.assertGreater(sweeper.metric("sweep_failures_total"), 0)
-        self.assertIn('redis.sweep_failed why="ERR the value of "', sweeper.log())
+        sweeper.await_log('redis.sweep_failed why="ERR the value of "')
         sweeper.kill()
         delete_row(lease)
         delete_row("kill:0:corrupt")

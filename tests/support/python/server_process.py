@@ -2,6 +2,7 @@
 import contextlib
 import glob
 import os
+import re
 import shutil
 import signal
 import socket
@@ -72,6 +73,11 @@ class ServerProcess(contextlib.AbstractContextManager):
     def log(self):
         with open(os.path.join(self.work, "log"), errors="replace") as log:
             return log.read()
+
+    def await_log(self, pattern):
+        """Returns the match. A thread writes the log, so a line can appear after the reply that it precedes."""
+        wait_until(lambda: re.search(pattern, self.log()), f"the log matches {pattern}")
+        return re.search(pattern, self.log())
 
     @contextlib.contextmanager
     def paused(self):

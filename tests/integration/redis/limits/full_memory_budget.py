@@ -75,7 +75,7 @@ class MemoryBudget(unittest.TestCase):
         self.assertRegex(reply.text, "^OOM")
 
     def test_large_results_are_refused(self):
-        self.assertIn(f"memory.budget bytes={BUDGET}", self.gateway.log())
+        self.gateway.await_log(f"memory.budget bytes={BUDGET}")
         self.heavy.pipeline([("SET", "string", "x" * MIB), ("SADD", "set", "x" * 10000), ("HSET", "hash", "x" * 10000, 1),
                              ("SETRANGE", "sparse", 400 * MIB, "x")])
         for command in (("MGET", *["string"] * 300), ("SRANDMEMBER", "set", -30000), ("HRANDFIELD", "hash", -30000), ("GET", "sparse"),

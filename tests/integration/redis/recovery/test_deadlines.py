@@ -114,7 +114,9 @@ class WrongClocks(unittest.TestCase):
             for reader in clients:
                 self.assertEqual([round(reader("TTL", key), -3) for key in ("relative", "absolute")], [4000, 4000])
                 self.assertEqual(reader("KEYS", "*"), [b"absolute", b"relative"])
-        self.assertEqual(["redis.clock_differs" in gateway.log() for gateway in gateways], [False, True, True])
+        for gateway in gateways[1:]:
+            gateway.await_log("redis.clock_differs")
+        self.assertNotIn("redis.clock_differs", gateways[0].log())
 
 
 if __name__ == "__main__":
