@@ -584,8 +584,8 @@ static int follow_chunks(struct txn_run *run, struct txn_chunk_row *row)
     uint32_t same = 0;
     for (uint32_t i = 0; i < run->count; i++) {
         int order = bytes_compare(run->steps[i].key, last);
-        if (order < 0) {
-            return ERR_INVALID;
+        if (order < 0) { /* after a merge, the earlier chunk may be one of another planned shard */
+            return kv_txns_misplaced(run->machine, own->shard);
         }
         same += order == 0;
     }

@@ -268,6 +268,20 @@ static void test_large_transaction_delays_a_split_for_a_limited_time(void **stat
     }
 }
 
+/* The client planned two shards, and has lost its lease without knowing it. */
+static void test_chunk_that_follows_one_of_a_merged_shard_is_planned_again(void **state)
+{
+    (void)state;
+    struct txn_part chunk = {.verb = TXN_PREPARE, .large = true, .id = {{1}}, .home = KEY("o1")};
+    assert_int_equal(SPLIT(), 0);
+    EXPECT(with_steps(chunk, STEPS(PUT("o1"))), 0);
+    assert_int_equal(MERGE(), 0);
+    assert_int_equal(verb(TXN_CANCEL, 1, "o1").error, 0);
+    EXPECT(with_steps(chunk, STEPS(PUT("o7"))), 0);
+    chunk.chunk = 1;
+    EXPECT(with_steps(chunk, STEPS(PUT("o2"))), ERR_SHARD_RANGE);
+}
+
 /* A rebuilt config takes the number LOWER from the group, and gives its keys to UPPER. */
 static int renumber(void)
 {
@@ -509,6 +523,7 @@ int main(void)
         TEST(test_split_waits_for_a_part_on_both_sides_and_admits_no_other),
         TEST(test_two_parts_of_one_transaction_never_share_a_shard),
         TEST(test_large_transaction_delays_a_split_for_a_limited_time),
+        TEST(test_chunk_that_follows_one_of_a_merged_shard_is_planned_again),
         TEST(test_repair_of_a_served_copy_waits_for_a_large_transaction),
         TEST(test_repair_does_not_wait_for_a_lost_coordinator),
         TEST(test_repair_keeps_a_large_transaction_whose_coordinator_is_slow),
