@@ -11,5 +11,5 @@ foreach(script ${scripts})
         COMMAND ${PYTHON3} ${script})
 endforeach()
 
-# Their leases have deadlines, and their nodes keep the normal CPU priority.
-set_tests_properties(etcd.kubernetes etcd.patroni PROPERTIES RUN_SERIAL ON)
+# Their leases or writes have deadlines, and their nodes keep the normal CPU priority.
+set_tests_properties(etcd.check_perf etcd.kubernetes etcd.patroni PROPERTIES RUN_SERIAL ON)

@@ -103,8 +103,10 @@ class Faults(TwoClients):
         renewed = self.grant(3)
         self.put(b"renewed", lease=renewed)
         self.put(b"abandoned", lease=self.grant(3))
-        for server in self.servers:
+        for server, client in zip(self.servers, (self.a, self.b), strict=True):
             server.kill()
+            with self.assertRaises(grpc.RpcError):  # an idle client may not notice that its connection is closed
+                client.Status()
         time.sleep(3.5)
         for server, client in zip(self.servers, (self.a, self.b), strict=True):
             server.start()
