@@ -4,7 +4,9 @@ SHARDKV_OLD_BIN_DIR has the released programs.
 """
 import json
 import os
+import re
 import subprocess
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -15,6 +17,7 @@ SHARDCTL = os.path.join(os.environ["SHARDKV_OLD_BIN_DIR"], "shardctl")
 VERSION = subprocess.check_output([SHARDCTL, "--version"], text=True)
 # 0.1 replaces the server's text with its own.
 REFUSAL = "ordered prefix|not supported by this version" if " 0.1." in VERSION else "ordered prefix"
+ATTEMPT_S = 1.5  # the released libraries wait at least this long for a reply, and then send the request again
 
 
 class OldClients(unittest.TestCase):
@@ -26,9 +29,19 @@ class OldClients(unittest.TestCase):
         for key in ("o.a", "o/a", "o/x{t}", "o0a"):
             cls.cluster.must("put", key, "v")
 
+    def setUp(self):
+        self.first_terms = self.terms()
+
+    def terms(self):
+        terms = re.findall(r'"term": ?"?(\d+)', self.cluster.must("status", "--json"))
+        self.assertTrue(terms)
+        return terms
+
     def start(self, *arguments):
+        began = time.monotonic()
         process = subprocess.Popen([SHARDCTL, *arguments, "--timeout=60s"], env=self.cluster.environment, text=True,
                                    stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        process.began = began
         self.enterContext(process)
         self.addCleanup(process.kill)
         return process
@@ -42,8 +55,11 @@ class OldClients(unittest.TestCase):
     def assert_refused(self, process):
         out, error = process.communicate(timeout=50)
         self.assertGreater(process.returncode, 0, (process.args, out))
-        self.assertRegex(error, REFUSAL, process.args)
-        self.assertNotIn("outcome unknown", error)
+        if "outcome unknown" in error:  # correct only after a lost attempt; the client then omits the server's text
+            self.assertRegex(error, "permission denied|not supported|no space", process.args)
+            self.assertTrue(time.monotonic() - process.began >= ATTEMPT_S or self.terms() != self.first_terms, error)
+        else:
+            self.assertRegex(error, REFUSAL, process.args)
         return out
 
     def need(self, command):
