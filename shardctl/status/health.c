@@ -20,6 +20,9 @@ struct goals {
         uint64_t commit;
     } * items;
     size_t count;
+    /* A replica is behind a goal that was set in this round. That proves nothing yet, because the
+     * replicas answer at different times. */
+    bool needs_another_round;
 };
 
 static uint64_t most_committed(const struct view *view, uint64_t group_id)
@@ -43,6 +46,18 @@ static uint64_t most_committed(const struct view *view, uint64_t group_id)
     return commit;
 }
 
+static bool is_any_behind(const struct view *view, uint64_t group_id, uint64_t commit)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        const struct view_replica *replica = &view->replicas[i];
+        if (replica->group_id == group_id && replica->error == 0 &&
+            replica->status->applied < commit) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static uint64_t goal_of(struct goals *goals, const struct view *view, uint64_t group_id)
 {
     for (size_t i = 0; i < goals->count; i++) {
@@ -51,6 +66,10 @@ static uint64_t goal_of(struct goals *goals, const struct view *view, uint64_t g
         }
     }
     uint64_t commit = most_committed(view, group_id);
+    if (commit == 0) {
+        return 0; /* a later round sets the goal */
+    }
+    goals->needs_another_round |= is_any_behind(view, group_id, commit);
     goals->items = mem_realloc(goals->items, (goals->count + 1) * sizeof(goals->items[0]));
     goals->items[goals->count].group_id = group_id;
     goals->items[goals->count++].commit = commit;
@@ -95,7 +114,7 @@ static int look_at_all(struct ctl *ctl, uint64_t each_ns, struct goals *goals, s
     return CTL_DONE;
 }
 
-/* Looks until nothing is wrong that may pass, at most for `lag_ns`. */
+/* Repeats the check while a problem may be transient. The last round ends after `lag_ns`. */
 static int look_well(struct ctl *ctl, const char *address, uint64_t lag_ns, struct view *view,
                      struct findings *findings)
 {
@@ -108,13 +127,14 @@ static int look_well(struct ctl *ctl, const char *address, uint64_t lag_ns, stru
         bool may_pass;
         code = CTL_DONE;
         *findings = (struct findings){0};
+        goals.needs_another_round = false;
         if (address != NULL) {
             look_at_group_of(ctl, address, each_ns, &goals, view, findings);
         } else {
             code = look_at_all(ctl, each_ns, &goals, view, findings);
         }
         if (code != CTL_DONE || findings_problems(findings, address, &may_pass) == 0 || !may_pass ||
-            clock_now_ns(ctl->clock) >= deadline_ns) {
+            (clock_now_ns(ctl->clock) >= deadline_ns && !goals.needs_another_round)) {
             break;
         }
         findings_deinit(findings);

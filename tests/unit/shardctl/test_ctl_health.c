@@ -54,6 +54,7 @@ static void answer_status(void *context, struct rpc_call *call, struct bytes req
     pthread_mutex_lock(&world.mutex);
     msg_status_response_encode(status, &bytes);
     status->applied += server->applies;
+    status->commit = status->commit > status->applied ? status->commit : status->applied;
     struct msg_scrub_status *scrub = &status->scrub;
     if (scrub->shards_total > 0) {
         scrub->shards_done += server->compares;
@@ -317,6 +318,26 @@ static void test_health_gives_a_follower_time_to_follow(void **state)
     world_end();
 }
 
+/* Under load, a replica that answers later has more entries. One round can outlast --lag. */
+static void test_health_does_not_compare_answers_of_one_round(void **state)
+{
+    (void)state;
+    for (uint32_t ahead = 1; ahead <= 2; ahead++) { /* the leader, then a follower */
+        world_begin(true);
+        for (uint32_t i = 1; i < SERVERS; i++) {
+            world.servers[i].applies = 10;
+        }
+        world.servers[ahead].status.commit = COMMITTED + 2;
+        world.servers[ahead].status.applied = COMMITTED + 2;
+        expect_out_keywords(RUN("health", "--lag=0"), "healthy & 4 servers");
+        world_end();
+    }
+    world_begin(true);
+    world.servers[2].status.commit = COMMITTED + 2;
+    expect_error(RUN("health", "--lag=0"), 1, "new, empty group");
+    world_end();
+}
+
 static void test_health_names_who_does_not_answer(void **state)
 {
     (void)state;
@@ -444,6 +465,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(test_health_says_yes_when_all_is_well),
         cmocka_unit_test(test_health_names_each_replica_that_is_not_well),
         cmocka_unit_test(test_health_gives_a_follower_time_to_follow),
+        cmocka_unit_test(test_health_does_not_compare_answers_of_one_round),
         cmocka_unit_test(test_health_names_who_does_not_answer),
         cmocka_unit_test(test_versions_are_a_note),
         cmocka_unit_test(test_status_shows_what_needs_attention),
