@@ -12,6 +12,7 @@ import argparse
 import json
 import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
+from threading import Barrier
 
 import shardkv
 
@@ -39,8 +40,9 @@ def step(db: shardkv.Client, key: str, name: str, number: int) -> int:
             pass
 
 
-def count(key: str, name: str, steps: int) -> int:
+def count(key: str, name: str, steps: int, start: Barrier) -> int:
     with shardkv.connect() as db:
+        start.wait(timeout=60)  # otherwise one process can finish before the next has started
         return sum(step(db, key, name, number) for number in range(1, steps + 1))
 
 
@@ -53,8 +55,9 @@ def main() -> None:
     with shardkv.connect() as db:
         db.delete(options.key)
     spawn = multiprocessing.get_context("spawn")  # a process that is forked after its parent has connected cannot connect
-    with ProcessPoolExecutor(options.processes, spawn) as pool:
-        work = [pool.submit(count, options.key, f"process {i}", options.steps) for i in range(options.processes)]
+    with spawn.Manager() as manager, ProcessPoolExecutor(options.processes, spawn) as pool:
+        start = manager.Barrier(options.processes)
+        work = [pool.submit(count, options.key, f"process {i}", options.steps, start) for i in range(options.processes)]
         lost = [one.result() for one in work]
     with shardkv.connect() as db:
         steps, _ = read(db, options.key)
