@@ -152,6 +152,7 @@ integration)
     deploy/install-packages.sh build test apps lint
     fetch_promtool
     fetch_grpcurl
+    install_npm_packages release
     test_default
     test_long_and_threaded
     test_processes release -L integration
@@ -181,6 +182,7 @@ full)
     fetch_grpcurl
     fetch_minio
     fetch_kubernetes
+    install_npm_packages release $sanitized
     [ $sanitized = asan ] || deploy/install-packages.sh coverage
     test_parts "${parts[@]}"
     if [ $sanitized = asan ]; then

@@ -46,6 +46,13 @@ fetch_promtool() {
     ) || echo "promtool could not be downloaded; monitor.Rules will be skipped"
 }
 
+# install_npm_packages BUILD...: npm writes thousands of files, which can take minutes while the servers of other tests run.
+install_npm_packages() {
+    mkdir -p "${@/#/build/}"
+    python3 -B tests/support/python/node_package.py "${@/#/build/}" ||
+        echo "the npm packages could not be installed; the tests that need them may fail"
+}
+
 # For the guide's examples. Debian 12 has no package of grpcurl.
 fetch_grpcurl() {
     PATH=$PATH:$PWD/build/grpcurl/bin

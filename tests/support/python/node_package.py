@@ -1,8 +1,12 @@
-"""Packs the Node.js package and installs the tarball, as docs/guide/node.md describes."""
+"""Installs the npm packages of the tests into a build directory.
+
+    node_package.py BUILD_DIR...    install all of them now, and not in the first test that needs them
+"""
 import fcntl
 import hashlib
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -28,7 +32,10 @@ def npm(directory: Path, *arguments: str) -> None:
 
 
 def install(build: Path) -> Path:
-    """Returns the node_modules of an application that uses the package. Tests share it until a source changes."""
+    """Packs the Node.js package and installs the tarball, as docs/guide/node.md describes.
+
+    Returns the node_modules of an application that uses the package. Tests share it until a source changes.
+    """
     work = build / "node-package"
     package, application, stamp = work / "client/node", work / "application", work / "digest"
     digest = hashlib.sha256(b"".join(path.read_bytes() for path in sources())).hexdigest()
@@ -51,3 +58,24 @@ def install(build: Path) -> Path:
 def typescript_compiler(build: Path) -> Path:
     """It exists after install()."""
     return build / "node-package/client/node/node_modules/typescript/bin/tsc"
+
+
+def install_redis_libraries(build: Path) -> Path:
+    """Returns the node_modules of the Redis applications. Tests share it until the lock file changes."""
+    apps, work = ROOT / "tests/integration/redis/apps", build / "redis-apps"
+    stamp, pinned = work / "installed.json", (apps / "package-lock.json").read_bytes()
+    work.mkdir(exist_ok=True)
+    with (work / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not stamp.exists() or stamp.read_bytes() != pinned:
+            for name in (".npmrc", "package.json", "package-lock.json"):
+                shutil.copy(apps / name, work)
+            npm(work, "ci", "--ignore-scripts", "--omit=optional")
+            stamp.write_bytes(pinned)
+    return work / "node_modules"
+
+
+if __name__ == "__main__":
+    for directory in sys.argv[1:]:
+        install(Path(directory).resolve())
+        install_redis_libraries(Path(directory).resolve())
