@@ -207,7 +207,8 @@ class Repair(NodesTest):
             cluster.ctl("leave", "2", "--force")
             rebuild = ("config", "rebuild", "--force", "--without=2")
             phrase = re.search(r"Type '(.* without 4 shards)'", cluster.run(*rebuild, input="").stderr)[1]
-            self.assertEqual(cluster.run(*rebuild, input=phrase + "\n").returncode, 0)
+            done = cluster.run(*rebuild, input=phrase + "\n")
+            self.assertEqual(done.returncode, 0, f"typed '{phrase}'\n{done.stdout}{done.stderr}")
             for shard, owner in enumerate(json.loads(cluster.ctl("query", "--json"))["owners"]):
                 if owner == 0:
                     cluster.ctl("move", str(shard), str((1, 3, 4)[shard % 3]))
