@@ -353,7 +353,10 @@ class Access(unittest.TestCase):
         self.assert_denied("revoked", watch.next, HANG_S)
         self.assert_denied("revoked", lambda: db.get("k/1", timeout=1))
         self.assert_denied("revoked", lambda: db.snapshot([f"k/{i}" for i in range(10000)], timeout=1))
-        self.assert_denied("revoked", lambda: list(db.scan(prefix="k/", timeout=3)))
+        # A scan reports the denial when its first read has timed out, and does not wait for the caller's timeout.
+        self.assert_denied("revoked", lambda: list(db.scan(prefix="k/", timeout=HANG_S)))
+        self.assert_denied("revoked", lambda: list(db.scan(prefix="k/", consistent=True, timeout=HANG_S)))
+        self.assert_denied("revoked", lambda: db.delete_prefix("k/", timeout=HANG_S))
 
     def test_large_transaction(self) -> None:
         """Permission for its keys is enough, and it is needed for each of them."""
