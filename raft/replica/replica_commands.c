@@ -173,6 +173,20 @@ bool replica__commands_gather(const struct replica *replica)
            now.last.index - now.commit >= replica->options.entries_ahead;
 }
 
+static _Thread_local bool is_changing_leader; /* only while the refused callbacks run */
+
+bool node_refused_for_leader_change(void)
+{
+    return is_changing_leader;
+}
+
+static struct raft_status current_status(const struct replica *replica)
+{
+    struct raft_status status;
+    raft_core_status(replica->core, &status);
+    return status;
+}
+
 static void commands_fail(struct command *commands, size_t count, int error)
 {
     for (size_t i = 0; i < count; i++) {
@@ -272,7 +286,9 @@ void replica__commands_flush(struct replica *replica)
             commands_fail(replica->commands + at, count, error);
             at += count;
         } else {
+            is_changing_leader = current_status(replica).transfer_pending;
             commands_fail(replica->commands + at, replica->command_count - at, error);
+            is_changing_leader = false;
             at = replica->command_count;
         }
     }
@@ -427,7 +443,9 @@ void replica__reads_flush(struct replica *replica)
     int error = raft_core_read(replica->core, group->context);
     if (error != 0) {
         replica__read_index_decided(replica, group, 0);
+        is_changing_leader = !current_status(replica).read_ready;
         replica__read_group_fail(replica, group, error);
+        is_changing_leader = false;
         return;
     }
     if (replica->reads_asked == NULL) {

@@ -153,6 +153,9 @@ uint64_t node_slow_parts(struct msg_slow_parts *out);
 
 /* The callback of node_read(). */
 typedef void (*node_read_fn)(void *context, int error);
+/* Inside a node_done_fn or node_read_fn that gets ERR_BUSY: whether the cause is a leader change,
+ * and not overload. False everywhere else. */
+bool node_refused_for_leader_change(void);
 
 /* How an administrative request ended; exactly once iff OK was returned, on the loop or apply
  * thread; must not block. */

@@ -208,7 +208,10 @@ static void call_count(const struct block_call *call, int error, struct bytes re
     if (call->begun_ns != 0 && (error == 0 || !call->replica.allowed)) {
         took_ns = service__took_ns(service, call->begun_ns);
         struct kv_table *table = kv_machine_table(service->options.machine);
-        op_metrics_add_block(service->operations, table->map, call->block, error, results, took_ns);
+        /* BUSY would count as a failure of an overloaded server. */
+        int outcome = error == ERR_BUSY && node_refused_for_leader_change() ? ERR_NOT_LEADER : error;
+        op_metrics_add_block(service->operations, table->map, call->block, outcome, results,
+                             took_ns);
         kv_table_unref(table);
     }
     if (error == 0) {

@@ -74,12 +74,13 @@ static bool is_answer(int error)
            error == ERR_NOT_INTEGER || error == ERR_OVERFLOW;
 }
 
-/* Migrations and leader changes cause these, and the client repeats or has repeated the operation. */
+/* Migrations, splits, merges and leader changes cause these. The client repeats the operation, or
+ * already has. */
 static bool is_redirect(int error)
 {
     return error == ERR_NOT_LEADER || error == ERR_LEADER_LOST || error == ERR_SHUTDOWN ||
            error == ERR_WRONG_GROUP || error == ERR_SHARD_MOVING || error == ERR_CONFIG_BEHIND ||
-           error == ERR_SEQUENCE_STALE;
+           error == ERR_SHARD_RANGE || error == ERR_SEQUENCE_STALE;
 }
 
 void op_metrics_add_refused(struct op_metrics *metrics, enum op_kind kind, int error,

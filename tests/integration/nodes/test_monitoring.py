@@ -42,6 +42,8 @@ class Monitoring(NodesTest):
             wait_for(lambda: [hot["share"] for hot in put_and_report()["hot_shards"]] == [1], "one shard has all operations")
 
             with cluster.load():
+                for group in "1234" * 5:  # a leader refuses the writes that arrive during a transfer
+                    cluster.run("transfer", group)
                 other.set_faults(clock_offset_s=60)
                 wait_for_samples(exporter, f'shardkv_node_problem{{node="{other.address}",signal="clock_offset"}} 1',
                                  'shardkv_cluster_health{state="degraded"} 1')

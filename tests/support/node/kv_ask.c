@@ -24,6 +24,7 @@ static void command_done(void *context, int error, struct raft_position position
     ASSERT(!ask->answered);
     ask->answered = true;
     ask->error = error;
+    ask->is_leader_change = node_refused_for_leader_change();
     ask->position = position;
     if (error == 0) {
         struct bytes value;

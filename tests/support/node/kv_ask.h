@@ -11,6 +11,7 @@ struct kv_ask {
     bool answered;
     int error; /* of the node */
     int code;  /* of the machine, when error is 0 */
+    bool is_leader_change;
     struct raft_position position;
     struct buf value; /* of a read */
     struct state_machine *sm;

@@ -195,7 +195,7 @@ static void alone_tick(struct alone *alone)
 }
 
 /* Wins an election with peer 2's votes, and commits its first entry with it. */
-static void alone_lead(struct alone *alone)
+static void alone_win_election(struct alone *alone)
 {
     alone_meet_peers(alone);
     for (uint32_t i = 0; alone_status(alone).raft.state != RAFT_LEADER; i++) {
@@ -214,6 +214,11 @@ static void alone_lead(struct alone *alone)
             alone_tick(alone);
         }
     }
+}
+
+static void alone_lead(struct alone *alone)
+{
+    alone_win_election(alone);
     struct raft_status status = alone_status(alone).raft;
     alone_hear(alone, 2,
                &(struct raft_message){
@@ -346,6 +351,7 @@ static void test_alone_newcomer_votes_only_for_who_means_it(void **state)
 struct answer {
     unsigned count;
     int error;
+    bool is_leader_change;
 };
 
 static void answered(void *context, int error, struct raft_position position, struct bytes result)
@@ -355,6 +361,7 @@ static void answered(void *context, int error, struct raft_position position, st
     (void)result;
     answer->count++;
     answer->error = error;
+    answer->is_leader_change = node_refused_for_leader_change();
 }
 
 static struct blob *put_command(const char *value)
@@ -546,6 +553,26 @@ static void settle_but_apply(struct alone *alone)
     }
 }
 
+static void read_answered(void *context, int error)
+{
+    answered(context, error, (struct raft_position){0}, BYTES_EMPTY);
+}
+
+static void test_alone_read_before_the_first_commit_is_no_overload(void **state)
+{
+    (void)state;
+    struct alone alone;
+    struct answer answer = {0};
+    alone_open(&alone);
+    alone_win_election(&alone);
+    replica_read(alone.replica, read_answered, &answer);
+    alone_settle(&alone);
+    assert_int_equal(answer.error, ERR_BUSY);
+    assert_true(answer.is_leader_change);
+    assert_false(node_refused_for_leader_change());
+    alone_close(&alone);
+}
+
 /* The log and the peers go on, so everything is committed; only its own store stands still. */
 static void test_alone_store_that_stands_still_bounds_what_is_taken(void **state)
 {
@@ -573,6 +600,7 @@ static void test_alone_store_that_stands_still_bounds_what_is_taken(void **state
         taken += answer.count == 0 ? 1 : 0;
     }
     assert_int_equal(answer.error, ERR_BUSY);
+    assert_false(answer.is_leader_change);
     assert_true(taken > COMMANDS - 20);
     blob_unref(command);
     alone_close(&alone);
@@ -643,6 +671,7 @@ int main(void)
         cmocka_unit_test(test_alone_acceptance_follows_the_sync_and_the_mark_it),
         cmocka_unit_test(test_alone_committed_is_applied_when_it_is_durable_here),
         cmocka_unit_test(test_alone_follower_read_needs_its_own_reply_and_entry),
+        cmocka_unit_test(test_alone_read_before_the_first_commit_is_no_overload),
         cmocka_unit_test(test_alone_store_that_stands_still_bounds_what_is_taken),
     };
     log_set_level(getenv("TEST_LOG") == NULL ? (enum log_level)(LOG_ERROR + 1) : LOG_INFO);

@@ -211,6 +211,7 @@ static void test_gather_ends_before_a_transfer(void **state)
     const struct kv_ask *late = put(&scene, 10);
     assert_true(late->answered);
     assert_int_equal(late->error, ERR_BUSY);
+    assert_true(late->is_leader_change);
     harness_heal(scene.harness);
     assert_true(kv_ask_wait(scene.harness, gathered, LIMIT_NS));
     assert_int_equal(gathered->error, 0);

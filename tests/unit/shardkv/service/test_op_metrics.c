@@ -70,6 +70,7 @@ static void test_op_metrics_block_counts_each_operation(void **state)
     assert_told(metrics, TOTAL "\"put\",outcome=\"NOT_LEADER\"} 4\n");
     assert_int_equal(op_metrics_of_shard(metrics, 3), 6);
 
+    op_metrics_add_block(metrics, NULL, buf_view(&block), ERR_SHARD_RANGE, BYTES_EMPTY, 1000);
     assert_told(metrics, "shardkv_operations_failed_total 0\n");
     op_metrics_add_block(metrics, NULL, buf_view(&block), ERR_BUSY, BYTES_EMPTY, 1000);
     assert_told(metrics, "shardkv_operations_failed_total 6\n");
