@@ -1,7 +1,8 @@
 """The largest and slowest arguments of each Redis command.
 
 In a template, S, L, H, E, Z and X are a large string, list, hash, set, sorted set and stream. D is a destination.
-T is about the longest string that LCS accepts. BIG leaves space for a field name within the limit of an element.
+P is a dense HyperLogLog. T is about the longest string that LCS accepts.
+BIG leaves space for a field name within the limit of an element.
 Matching takes the product of two lengths, so GLOB is short enough to finish against LONG.
 """
 from __future__ import annotations
@@ -17,7 +18,7 @@ PREFIX = "greedy:"
 SCRIPT = "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e6) .. i end"
 REGISTER = "#!lua name=greedy\nfor i = 1, {} do redis.register_function('f' .. i, function() while true do end end) end"
 NUMBERS = list(range(1, COUNT + 1))
-WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX + name] * 20 for name in "SEZX"} | {
+WORDS = {name: [PREFIX + name] for name in "SLHEZXTDP"} | {f"{name}...": [PREFIX + name] * 20 for name in "SEZXP"} | {
     "KEYS...": [f"{PREFIX}none:{number}" for number in NUMBERS], "N": [COUNT], "N...": NUMBERS, "0...": [0] * 20,
     "PAIRS...": [word for number in NUMBERS for word in (f"{PREFIX}pair:{number}", number)],
     "POINTS...": [word for number in NUMBERS for word in (number % 180, number % 83, number)],
@@ -36,7 +37,7 @@ WORDS = {name: [PREFIX + name] for name in "SLHEZXTD"} | {f"{name}...": [PREFIX 
 FIXTURES = {"S": ["SETRANGE S 8000000 BIG"], "L": ["RPUSH L N..."], "H": ["HSET H N... LONG 1 a BIG"], "E": ["SADD E N... LONG"],
             "QUEUE": ["EVAL ENTRIES 1 QUEUE N", "XGROUP CREATE QUEUE g 0 MKSTREAM", "XGROUP CREATE QUEUE new 0 MKSTREAM",
                       "XREADGROUP GROUP g c STREAMS QUEUE >"],
-            "Z": ["ZADD Z N... 0 LONG"], "X": ["XADD X 1 N...", "XADD X 2 a BIG"], "T": ["SET T TEXT"]}
+            "Z": ["ZADD Z N... 0 LONG"], "X": ["XADD X 1 N...", "XADD X 2 a BIG"], "T": ["SET T TEXT"], "P": ["PFADD P N..."]}
 
 # Commands: arguments; other arguments
 TEMPLATES = """
@@ -93,8 +94,9 @@ HEXPIRETIME, HPEXPIRETIME, HTTL, HPTTL, HPERSIST, HGETDEL: H FIELDS N N...
 HGETEX: H PX 1 FIELDS N N...
 HSETEX: H PX 1 FIELDS N N... N...
 PFADD: D N... BIG
-PFCOUNT, PFMERGE: KEYS...; S
-PFDEBUG: GETREG S
+PFCOUNT: KEYS...; P...; S
+PFMERGE: D KEYS...; D P...; S
+PFDEBUG: GETREG P; GETREG S
 GEOADD: Z POINTS...
 GEODIST: Z LONG LONG
 GEOHASH, GEOPOS: Z N...
@@ -167,7 +169,8 @@ CLIENT KILL: ID MAX
 CLIENT LIST: ID N...
 CLIENT UNBLOCK: MAX
 CLIENT TRACKING: ON BCAST PREFIX BIG; ON BCAST PREFIX greedy:
-CLIENT CACHING, CLIENT NO-EVICT, CLIENT NO-TOUCH, CLIENT REPLY: BIG
+CLIENT CACHING: BIG
+CLIENT NO-EVICT, CLIENT NO-TOUCH, CLIENT REPLY: ON; BIG
 CLIENT PAUSE: 200
 CLIENT GETREDIR, CLIENT TRACKINGINFO, CLIENT UNPAUSE:
 SELECT: 15
@@ -175,7 +178,8 @@ IMPORT APPLY: 0 a b c REPLAY LARGE
 IMPORT CLAIM: BIG
 IMPORT KEYS: 0 greedy:
 IMPORT PENDING: QUEUE g LONG 1 1 1
-IMPORT BEGIN, IMPORT RELEASE: BIG NOW
+IMPORT BEGIN: BIG WRITABLE
+IMPORT RELEASE: BIG NOW
 IMPORT STATE, IMPORT STOP, IMPORT RESET, IMPORT HELP:
 WAIT: MAX 200
 COMMAND GETKEYS: MSET PAIRS...
@@ -191,6 +195,8 @@ DBSIZE, RANDOMKEY, PUBSUB NUMPAT, SCRIPT FLUSH, SCRIPT KILL, ACL WHOAMI, CLIENT 
 COMMAND, COMMAND COUNT, CONFIG RESETSTAT, ROLE, TIME, MULTI, EXEC, DISCARD, UNWATCH, FLUSHDB, FLUSHALL:
 OBJECT HELP, XINFO HELP, PUBSUB HELP, SCRIPT HELP, ACL HELP, CLIENT HELP, COMMAND HELP, CONFIG HELP, MEMORY HELP:
 """
+# These are large on purpose, and must be refused. Any other template that is refused as invalid tests nothing.
+INVALID = {"PFCOUNT S", "PFMERGE S", "PFDEBUG GETREG S", "CLIENT NO-EVICT BIG", "CLIENT NO-TOUCH BIG", "CLIENT REPLY BIG"}
 BEFORE = {"EXEC": ["MULTI", *["GET S"] * 1000], "DISCARD": ["MULTI", *["SET D BIG"] * 16], "UNWATCH": ["WATCH KEYS..."]}
 
 

@@ -173,6 +173,8 @@ class Walk:
             outcome = reply.text if isinstance(reply, Error) else "OK"
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(send_unread, [self.log_in() for _ in range(8)]))
+        if templates[-1] in redis_inputs.INVALID:
+            return outcome, outcome != "OK"
         return outcome, not re.search("syntax error|wrong number|NOPERM|WRONGTYPE", outcome)
 
     # ---- the walk
@@ -197,13 +199,13 @@ class Walk:
                 continue
             print(f"{name:44}", end=" ", flush=True)
             began = time.monotonic()
-            outcome, is_valid = step()
+            outcome, is_expected = step()
             latencies = self.latencies()
             share, process = max((take_peak(pid) / size, process) for pid, (process, size) in self.budgets.items())
             print(f"{time.monotonic() - began:4.1f} s; {process} at {share:4.0%}; second user up to",
                   "/".join(f"{1000 * max(times):.0f}" for times in latencies.values()), f"ms; {outcome[:100]}")
             faults += [f"{name}: {process} took {share:.0%} of its budget"] * (share > 1.25)
-            faults += [f"{name}: the input is invalid: {outcome}"] * (not is_valid)
+            faults += [f"{name}: unexpected outcome: {outcome}"] * (not is_expected)
             for interface, times in latencies.items():
                 loaded[interface] += times
         for interface, times in idle.items():
