@@ -7,7 +7,8 @@ import unittest
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
-STUBS = "build() { :; }; fetch_promtool() { :; }; fetch_grpcurl() { :; }; fetch_minio() { :; }; fetch_kubernetes() { :; }\n"
+STUBS = "".join(f"{name}() {{ :; }}\n" for name in (
+    "build", "fetch_promtool", "fetch_grpcurl", "fetch_minio", "fetch_kubernetes", "install_npm_packages"))
 
 
 class Parts(unittest.TestCase):
