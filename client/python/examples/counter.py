@@ -12,7 +12,6 @@ import argparse
 import json
 import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
-from threading import Barrier
 
 import shardkv
 
@@ -40,9 +39,8 @@ def step(db: shardkv.Client, key: str, name: str, number: int) -> int:
             pass
 
 
-def count(key: str, name: str, steps: int, start: Barrier) -> int:
+def count(key: str, name: str, steps: int) -> int:
     with shardkv.connect() as db:
-        start.wait(timeout=60)  # otherwise one process can finish before the next has started
         return sum(step(db, key, name, number) for number in range(1, steps + 1))
 
 
@@ -55,9 +53,9 @@ def main() -> None:
     with shardkv.connect() as db:
         db.delete(options.key)
     spawn = multiprocessing.get_context("spawn")  # a process that is forked after its parent has connected cannot connect
-    with spawn.Manager() as manager, ProcessPoolExecutor(options.processes, spawn) as pool:
-        start = manager.Barrier(options.processes)
-        work = [pool.submit(count, options.key, f"process {i}", options.steps, start) for i in range(options.processes)]
+    start = spawn.Barrier(options.processes)  # otherwise one process can finish before the next has started
+    with ProcessPoolExecutor(options.processes, spawn, initializer=start.wait, initargs=(60,)) as pool:
+        work = [pool.submit(count, options.key, f"process {i}", options.steps) for i in range(options.processes)]
         lost = [one.result() for one in work]
     with shardkv.connect() as db:
         steps, _ = read(db, options.key)
