@@ -28,6 +28,7 @@ enum {
     WAITING_BYTES_MAX = 1024 * 1024,
     ENTRY_OVERHEAD_BYTES = 32, /* of an entry and its place */
     HEAD_ALIGNMENT = 8,
+    RING_CAPACITY_MIN = 16,
     CHUNK_BYTES_MAX = 4 * 1024 * 1024,
     CHUNK_BYTES_MIN = 64 * 1024,
     CHUNKS = 16,     /* for all that is kept, if that is not too many or too few */
@@ -100,19 +101,27 @@ static uint32_t ring_slot(const struct ring *ring, uint32_t index)
     return (ring->first + index) & (ring->capacity - 1);
 }
 
-/* The array's items in their order, in one of twice the size. */
-static void *ring_grow(struct ring *ring, void *items, size_t item_bytes)
+/* Returns the array that replaces `items` if that is full or three quarters empty, and otherwise `items`.
+ * Without shrinking, each shard would keep an array for the most changes that it ever had. */
+static void *ring_fit(struct ring *ring, void *items, size_t item_bytes)
 {
-    uint32_t capacity = ring->capacity == 0 ? 16 : ring->capacity * 2;
-    uint8_t *grown = mem_alloc(capacity * item_bytes);
+    if (ring->count < ring->capacity &&
+        (ring->count > ring->capacity / 4 || ring->capacity == RING_CAPACITY_MIN)) {
+        return items;
+    }
+    uint32_t capacity = RING_CAPACITY_MIN;
+    while (capacity < ring->count * 2) {
+        capacity *= 2;
+    }
+    uint8_t *resized = mem_alloc(capacity * item_bytes);
     for (uint32_t i = 0; i < ring->count; i++) {
         const uint8_t *from = (const uint8_t *)items + ring_slot(ring, i) * item_bytes;
-        memcpy(grown + i * item_bytes, from, item_bytes);
+        memcpy(resized + i * item_bytes, from, item_bytes);
     }
     free(items);
     ring->first = 0;
     ring->capacity = capacity;
-    return grown;
+    return resized;
 }
 
 static void ring_drop_first(struct ring *ring)
@@ -193,6 +202,7 @@ static void drop_oldest(struct change_log *log)
     if (shard->ring.count > 0 && shard->places[ring_slot(&shard->ring, 0)] == log->first_place) {
         shard->gone = number_at(log, shard, 0);
         ring_drop_first(&shard->ring);
+        shard->places = ring_fit(&shard->ring, shard->places, sizeof(*shard->places));
     }
     log->bytes -= entry->bytes;
     if (log->ring.count == 1 || log->entries[ring_slot(&log->ring, 1)].owner != entry->owner) {
@@ -285,9 +295,7 @@ static void append_to_shard(struct change_log *log, const struct head *change, u
         shard->gone = previous;
         shard->gap_end = shard->gone;
     }
-    if (shard->ring.count == shard->ring.capacity) {
-        shard->places = ring_grow(&shard->ring, shard->places, sizeof(*shard->places));
-    }
+    shard->places = ring_fit(&shard->ring, shard->places, sizeof(*shard->places));
     shard->places[ring_slot(&shard->ring, shard->ring.count)] = place;
     shard->ring.count++;
     shard->last = change->number;
@@ -297,9 +305,7 @@ static void append(struct change_log *log, const uint8_t *at, struct blob *owner
 {
     const struct head *head = head_at(at);
     struct ring *ring = &log->ring;
-    if (ring->count == ring->capacity) {
-        log->entries = ring_grow(ring, log->entries, sizeof(*log->entries));
-    }
+    log->entries = ring_fit(ring, log->entries, sizeof(*log->entries));
     if (ring->count == 0 || log->entries[ring_slot(ring, ring->count - 1)].owner != owner) {
         (void)blob_ref(owner);
     }
@@ -408,8 +414,10 @@ void change_log_forget_shard(struct change_log *log, uint32_t shard)
     publish_waiting(log);
     pthread_mutex_lock(&log->mutex);
     if (shard < log->shard_count) {
-        log->shards[shard].ring.count = 0;
-        log->shards[shard].gone = 0;
+        struct shard_changes *changes = &log->shards[shard];
+        changes->ring.count = 0;
+        changes->gone = 0;
+        changes->places = ring_fit(&changes->ring, changes->places, sizeof(*changes->places));
     }
     imported_changes_forget(&log->imported, shard);
     pthread_mutex_unlock(&log->mutex);

@@ -9,6 +9,7 @@
 enum {
     /* No more than change_log.c charges, so that a whole history of the same size fits. */
     CHANGE_OVERHEAD_BYTES = 72,
+    SPARE_SLOTS = 16,
 };
 
 struct imported_change {
@@ -31,6 +32,18 @@ struct imported_shard {
     size_t capacity;
 };
 
+/* Moves the changes to the front of an array that has room for half as many again. */
+static void resize(struct imported_shard *shard)
+{
+    if (shard->first > 0) {
+        memmove(shard->changes, shard->changes + shard->first,
+                shard->count * sizeof(*shard->changes));
+        shard->first = 0;
+    }
+    shard->capacity = shard->count + shard->count / 2 + SPARE_SLOTS;
+    shard->changes = mem_realloc(shard->changes, shard->capacity * sizeof(*shard->changes));
+}
+
 static void drop_first(struct imported_changes *imported, struct imported_shard *shard)
 {
     ASSERT(shard->changes != NULL);
@@ -42,6 +55,8 @@ static void drop_first(struct imported_changes *imported, struct imported_shard 
     if (shard->count == 0) {
         free(shard->changes);
         *shard = (struct imported_shard){.range = shard->range};
+    } else if (shard->capacity > 2 * (shard->count + SPARE_SLOTS)) {
+        resize(shard);
     }
 }
 
@@ -89,16 +104,10 @@ static void evict_oldest(struct imported_changes *imported)
 /* The slot after the shard's last change. */
 static struct imported_change *next_slot(struct imported_shard *shard)
 {
-    size_t count = shard->count;
-    if (shard->first + count == shard->capacity) {
-        if (shard->first > 0) {
-            memmove(shard->changes, shard->changes + shard->first, count * sizeof(*shard->changes));
-            shard->first = 0;
-        }
-        shard->capacity = count + count / 2 + 16;
-        shard->changes = mem_realloc(shard->changes, shard->capacity * sizeof(*shard->changes));
+    if (shard->first + shard->count == shard->capacity) {
+        resize(shard);
     }
-    return &shard->changes[shard->first + count];
+    return &shard->changes[shard->first + shard->count];
 }
 
 void imported_changes_add(struct imported_changes *imported, const struct kept_change *change)

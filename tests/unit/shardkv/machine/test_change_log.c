@@ -10,6 +10,7 @@
 #include "base/rng.h"
 #include "shardkv/machine/watch/change_log.h"
 
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -377,6 +378,55 @@ static void test_change_log_continues_across_markers(void **state)
     check_skipping(change_log_import);
 }
 
+/* It does not change under a sanitizer, which has its own allocator. */
+static size_t heap_bytes(void)
+{
+    struct mallinfo2 info = mallinfo2();
+    return info.uordblks + info.hblkhd;
+}
+
+/* One shard after the other fills the history. Each keeps its last change, which is the newest by time. */
+static void check_memory(void (*keep)(struct change_log *, const struct kept_change *), bool forget)
+{
+    enum { BUDGET = 1024 * 1024, BUSY_SHARDS = 64, COUNT = 12000 };
+    size_t before = heap_bytes();
+    struct change_log *log = change_log_create(BUDGET);
+    for (uint32_t shard = 0; shard < BUSY_SHARDS; shard++) {
+        for (uint64_t i = 1; i <= COUNT; i++) {
+            keep(log, &(struct kept_change){.shard = shard,
+                                            .kind = KEY_PUT,
+                                            .number = i,
+                                            .time_ms = i == COUNT ? BUSY_SHARDS : shard,
+                                            .key = bytes_of("k", 1)});
+        }
+        (void)change_log_publish(log);
+        assert_true(change_log_covers(log, shard, COUNT / 2, COUNT));
+        if (forget) {
+            change_log_forget_shard(log, shard);
+        }
+    }
+    assert_in_range(heap_bytes(), 0, before + 3 * (size_t)BUDGET);
+    change_log_destroy(log);
+}
+
+static void test_change_log_frees_the_index_of_a_quiet_shard(void **state)
+{
+    (void)state;
+    check_memory(change_log_add, false);
+}
+
+static void test_change_log_frees_the_index_of_a_forgotten_shard(void **state)
+{
+    (void)state;
+    check_memory(change_log_add, true);
+}
+
+static void test_change_log_frees_the_slots_of_evicted_imports(void **state)
+{
+    (void)state;
+    check_memory(change_log_import, false);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -390,6 +440,9 @@ int main(void)
         cmocka_unit_test(test_change_log_evicts_imported_changes_by_age),
         cmocka_unit_test(test_change_log_finds_unread_and_recent_changes),
         cmocka_unit_test(test_change_log_continues_across_markers),
+        cmocka_unit_test(test_change_log_frees_the_index_of_a_quiet_shard),
+        cmocka_unit_test(test_change_log_frees_the_index_of_a_forgotten_shard),
+        cmocka_unit_test(test_change_log_frees_the_slots_of_evicted_imports),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
