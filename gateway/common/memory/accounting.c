@@ -25,8 +25,8 @@ void accounting_init(uint64_t process_bytes, uint64_t fallback_bytes, accounting
         process_bytes = max_of(process_bytes, PROCESS_BYTES_MIN);
         /* The rest is for the budget's reserve, the caches, gRPC's buffers and fragmentation. */
         limit_bytes = (process_bytes - IDLE_PROCESS_BYTES) / 8 * 5;
-        resident_init(process_bytes);
     }
+    resident_init(process_bytes);
     evict_largest = evict;
     budget_set_limit(budget_client_memory(), limit_bytes);
     log_event(LOG_INFO, "memory.budget", "bytes=%" PRIu64 " clients=%" PRIu64, process_bytes,

@@ -4,7 +4,7 @@
 
 #include <stdint.h>
 
-/* Without this call, the other functions do nothing. */
+/* `process_bytes` is the memory budget; 0: there is none. */
 void resident_init(uint64_t process_bytes);
 /* Call it after charging `size` bytes, and before allocating them. */
 void resident_note_growth(uint64_t size);

@@ -63,8 +63,8 @@ class MemoryBudget(unittest.TestCase):
         self.assertEqual(client("AUTH", tokens["heavy"]), "OK")
         return client
 
-    def status(self, name):
-        return int(re.search(rf"{name}:\s*(\d+)", (self.proc / "status").read_text())[1]) * 1024
+    def status(self, name, proc=None):
+        return int(re.search(rf"{name}:\s*(\d+)", ((proc or self.proc) / "status").read_text())[1]) * 1024
 
     def charged(self):
         """Without the logins, which outlast their connections."""
@@ -170,6 +170,22 @@ class MemoryBudget(unittest.TestCase):
             self.assertEqual(self.light("SET", "light", bytes(100000)), "OK")
             self.assertEqual(self.heavy(end), "OK")
             wait_until(lambda: self.is_sanitized or self.status("VmRSS") < BUDGET / 2, "the memory is returned")
+
+    def test_a_small_peak_is_returned_with_any_budget(self):
+        for budget in ("0", "4GiB"):
+            with self.subTest(budget), Gateway(SimpleNamespace(environment=cluster.environment("root")), f"--memory={budget}") as gateway, \
+                    gateway.client() as large, gateway.client() as small:
+                def anonymous(proc=Path(f"/proc/{gateway.process.pid}")):
+                    return self.status("RssAnon", proc)
+
+                for client in (large, small):
+                    self.assertEqual(client.pipeline([("AUTH", tokens["heavy"]), ("MULTI",)]), ["OK", "OK"])
+                before = anonymous()
+                for _ in range(400):  # the small blocks keep the heap from shrinking by itself
+                    self.assertEqual([large("ECHO", bytes(60000)), small("ECHO", bytes(2000))], ["QUEUED"] * 2)
+                self.assertGreater(anonymous(), before + 16 * MIB)
+                self.assertEqual(large("DISCARD"), "OK")
+                wait_until(lambda limit=before + 10 * MIB: self.is_sanitized or anonymous() < limit, "the memory is returned")
 
     def test_a_lighter_user_displaces_clients_that_do_not_read(self):
         self.heavy("SETRANGE", "unread", 3 * MIB, "x")
