@@ -339,6 +339,7 @@ def run_round(arguments: argparse.Namespace, net: network.Network, matrix: Matri
     cluster.stall_library = arguments.stall_library
     if isinstance(cluster, NodeCluster):
         cluster.settings = quick_nodes.SETTINGS if arguments.quick else []
+        cluster.server_settings = resource_growth.SERVER_SETTINGS if arguments.check_growth else []
         cluster.starts_alone = "revert-to-alone" in arguments.faults
         cluster.faults_build = arguments.faults_build
     round_ = Round(cluster, matrix, seed, arguments.keep_going, timed=not arguments.quick)

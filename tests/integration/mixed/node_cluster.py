@@ -75,6 +75,7 @@ class NodeCluster(Cluster):
         self.controllers = ",".join(f"{network.ip(host)}:7400" for host in range(ADDRESS_COUNT))
         self.machines: list[Machine] = []
         self.settings: list[str] = []  # further ones, for all replicas
+        self.server_settings: list[str] = []  # further ones, for data replicas
         self.starts_alone = False
         self.lone_image: Machine | None = None  # of the first machine, from before the others joined
         # From the logs:
@@ -92,7 +93,7 @@ class NodeCluster(Cluster):
         shared += [f"disk-reserve={'64MiB' if self.faults_build else 0}", "flush-log-size=1MiB", *self.settings]
         (self.directory / "controller.conf").write_text("\n".join([*shared, ""]))
         threads = ["compaction-threads=3"] if self.server_bin_dir == self.bin_dir else []  # 0.3 lacks the flag
-        (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", *threads, ""]))
+        (self.directory / "server.conf").write_text("\n".join([*shared, "memtable-size=1MiB", *threads, *self.server_settings, ""]))
         count = 1 if self.starts_alone else MACHINES_MIN
         flags = ["--join=" + ",".join(map(self.network.ip, range(count))), f"--token={secrets.token_hex(16)}"]
         for _ in range(count):

@@ -17,6 +17,8 @@ QUARTERS = 4
 # How far a median may rise. The absolute part covers the calls that happen to be in flight.
 RELATIVE_TOLERANCE = 0.05
 ABSOLUTE_TOLERANCE = {"MiB": 2, "threads": 2, "files": 4}
+# With their default sizes, these still fill after the warm-up, which the check cannot tell from a leak.
+SERVER_SETTINGS = ["block-cache-size=4MiB", "row-cache-size=1MiB", "watch-history-size=8MiB"]
 
 Usage = dict[str, float]  # has the keys of ABSOLUTE_TOLERANCE
 Sample = dict[tuple[str, int], Usage]  # by a process's name and ID
