@@ -1,6 +1,6 @@
 /* The file `<data>/damaged`: what was found wrong with this replica's data. Whoever finds that the disk lies (a block
  * that does not read back, rows that differ from the other replicas') notes it here and ends the process; the next
- * start reads the note before it opens anything, and never answers from that data again (replica_recover.c). */
+ * start reads the note before it opens anything, and never answers from that data again (server_data.c). */
 #ifndef RAFT_NODE_DAMAGE_H
 #define RAFT_NODE_DAMAGE_H
 

@@ -44,6 +44,7 @@ static const struct regression {
     {"sim.Swarm", 1795297968431, "a retired server's disk was mended under its successor"},
     {"sim.Swarm", 1795285772852, "a replica that was stopping was polled"},
     {"sim.Swarm", 1796279288499, "members and clients waited for each other at the end"},
+    {"sim.Swarm", 334, "a flipped bit in an attachment counted as harmless"},
     {"sim.LeaseAndADelayedOrder", 1795286944926, "votes wait for a slow disk"},
     {"sim.WipedGroupRejoins", 1795286944509, "frames outlived their process"},
 };

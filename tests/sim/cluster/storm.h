@@ -38,6 +38,7 @@ enum plan_step {
     PLAN_REMOVE,
     PLAN_RETIRE,
     PLAN_HEAL, /* `added` came back with an empty disk: the group gives it its data again */
+    PLAN_WIPE, /* `added` runs with a corrupt file that its start did not read */
 };
 struct member_plan {
     struct group *group;
@@ -98,6 +99,9 @@ struct member_plan *storm_idle_plan(struct storm *storm, struct group *group);
 void storm_replace(struct member_plan *plan, struct server *damaged);
 /* A member whose disk lost something, and is empty now, starts with the flags it always had. */
 void storm_heal(struct member_plan *plan, struct server *server);
+/* As storm_heal, but the member first runs for a while, and may find the corruption and exit. Until
+ * then it counts as the group's one lost replica, and it is not restarted on that disk. */
+void storm_heal_later(struct member_plan *plan, struct server *server);
 /* Takes what is under way a step further, where it can go on. */
 void storm_members_advance(struct storm *storm);
 bool storm_members_are_quiet(const struct storm *storm);

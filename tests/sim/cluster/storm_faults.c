@@ -173,12 +173,12 @@ static void keep_segment(void *context, const char *name)
     }
 }
 
-/* False: there was nothing to take. */
-static bool take_something(struct server *server)
+/* False: there was nothing to take. `path` receives the file that was removed or corrupted. */
+static bool take_something(struct server *server, char path[VFS_PATH_BYTES_MAX])
 {
     struct fake_vfs *disk = server->host->disk;
     const struct vfs *vfs = fake_vfs_vfs(disk);
-    char path[VFS_PATH_BYTES_MAX] = "";
+    path[0] = '\0';
     uint64_t bit = 0;
     if (sim_between(0, 2) == 0) {
         int error = vfs->list(vfs->context, "data/wal", keep_segment, path);
@@ -211,11 +211,16 @@ void storm_hurt_disk(struct storm *storm)
         storm_heal(plan, server);
         return;
     }
-    if (!take_something(server)) {
+    char path[VFS_PATH_BYTES_MAX];
+    if (!take_something(server, path)) {
         return;
     }
     server->host->disk_fails = true;
     server_start(server);
+    if (!server->host->damaged && strstr(path, ".attached") != NULL) {
+        storm_heal_later(plan, server); /* an attachment is verified when its entry is read */
+        return;
+    }
     if (!server->host->damaged) {
         sim_sometimes(S_FLIP_HARMLESS);
         return;

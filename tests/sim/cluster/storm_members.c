@@ -119,6 +119,14 @@ void storm_heal(struct member_plan *plan, struct server *server)
     plan->step = PLAN_HEAL;
 }
 
+void storm_heal_later(struct member_plan *plan, struct server *server)
+{
+    server->host->damaged = true;
+    plan->added = server;
+    plan->again_ns = sim_now_ns() + sim_between(500, 3000) * SIM_MS;
+    plan->step = PLAN_WIPE;
+}
+
 /* It counts again, on the disk that it has now. */
 static bool is_healed(struct server *server)
 {
@@ -162,6 +170,7 @@ static bool plan_step_is_done(const struct member_plan *plan, const struct raft_
         return added != NULL && added->role == RAFT_VOTER && is_healed(plan->added);
     case PLAN_NONE:
     case PLAN_RETIRE:
+    case PLAN_WIPE:
         break;
     }
     UNREACHABLE();
@@ -192,6 +201,11 @@ static void plan_next(struct member_plan *plan)
     case PLAN_HEAL:
         plan->step = PLAN_NONE;
         sim_sometimes(S_REPLICA_HEALED);
+        break;
+    case PLAN_WIPE:
+        server_reap(plan->added);
+        server_kill(plan->added);
+        storm_heal(plan, plan->added);
         break;
     case PLAN_NONE:
         break;
@@ -237,7 +251,7 @@ static void plan_advance(struct member_plan *plan)
     if (plan->step == PLAN_NONE || plan->waiting || sim_now_ns() < plan->again_ns) {
         return;
     }
-    if (plan->step == PLAN_RETIRE) {
+    if (plan->step == PLAN_RETIRE || plan->step == PLAN_WIPE) {
         plan_next(plan);
     } else if (committed_membership(plan->group, &members)) {
         if (plan_step_is_done(plan, &members)) {

@@ -50,7 +50,7 @@ struct sim_host {
                               * start when the world's clocks drift */
     uint64_t wall_offset_ns; /* its wall clock was set: added, modulo 2^64 */
     bool disk_fails;         /* a process that ends itself now has reason to */
-    bool damaged;            /* a start found its files not to be what was written */
+    bool damaged;            /* its files are corrupt, so it is not restarted */
     struct fake_vfs *disk;   /* NULL for clients */
     struct rpc_server *listener; /* NULL: nothing listens */
     struct node *node;           /* NULL: no replica runs */
