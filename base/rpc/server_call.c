@@ -58,6 +58,7 @@ struct rpc_call {
     bool is_answer_sent;
     struct rpc__receiver receiver;
     struct rpc__seat seat;
+    struct rpc__burst *burst;
     struct charge slot;   /* in the server's `calls` */
     struct charge memory; /* `fixed_bytes`, and the request or the reply */
     uint64_t fixed_bytes;
@@ -96,6 +97,7 @@ static void call_free(struct rpc_call *call)
     if (call->call != NULL) {
         grpc_call_unref(call->call);
     }
+    rpc__burst_finish(call->burst);
     char *peer = atomic_load_explicit(&call->peer, memory_order_acquire);
     if (peer != NULL) {
         gpr_free(peer);
@@ -498,6 +500,7 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     }
     call->begun_ns = clock_now_ns(clock_system());
     const char *peer = rpc_call_peer(call); /* newer gRPC forgets it when the call is cancelled */
+    call->burst = rpc__burst_begin(peer);
     if (!atomic_load(&server->stopping)) {
         rpc__slot_renew(server, call->method, call->queue);
     }
@@ -582,6 +585,7 @@ struct unknown_call {
     grpc_call_details details;
     grpc_metadata_array initial;
     struct rpc__failure failure;
+    struct rpc__burst *burst;
     int cancelled;
 };
 
@@ -593,6 +597,7 @@ static void unknown_free(struct unknown_call *unknown)
     if (unknown->call != NULL) {
         grpc_call_unref(unknown->call);
     }
+    rpc__burst_finish(unknown->burst);
     free(unknown);
     rpc__server_release(server);
 }
@@ -615,6 +620,9 @@ static void unknown_begin_run(struct rpc__tag *tag, bool ok)
     if (!atomic_load(&unknown->server->stopping)) {
         rpc__unknown_post(unknown->server, unknown->queue);
     }
+    char *peer = rpc__peer_of_call(unknown->call);
+    unknown->burst = rpc__burst_begin(peer);
+    gpr_free(peer);
     metric_add(&rpc_server_unknown_method_count, 1);
     rpc__failure_init(&unknown->failure, NULL, ERR_UNSUPPORTED, "no such method");
     grpc_op ops[3] = {0};

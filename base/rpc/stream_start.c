@@ -193,6 +193,7 @@ static void accept_run(struct rpc__tag *tag, bool ok)
     char *peer = rpc__peer_of_call(stream->call);
     stream->peer = mem_strdup(peer);
     gpr_free(peer);
+    stream->burst = rpc__burst_begin(stream->peer);
     stream->account =
         rpc__account(server, stream->method->name, stream->peer,
                      rpc__guard_rules(server->guard) != 0 ? rpc_stream_caller(stream) : NULL);

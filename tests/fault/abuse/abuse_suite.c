@@ -17,7 +17,8 @@
  *   UnreadAnswers             large responses that are never read; 704 MiB; the limit of unread
  *                             replies
  *   Floods                    pings, settings, endless headers; 32 MiB; gRPC
- *   Resets                    calls cancelled immediately; 128 MiB; SERVER_READ_TURN_BYTES
+ *   Resets                    calls cancelled immediately; 128 MiB; SERVER_READ_TURN_BYTES and
+ *                             bursts.h
  *   ConnectionChurn           6,000 short connections; 128 MiB
  *   TenThousandConnections    10,000 open connections; 391 MiB; at most 40 KiB per connection
  *   MoreConnectionsThanFiles  more connections than file descriptors; 256 MiB; connection limit
