@@ -183,9 +183,30 @@ static int decode_members_of(bool known, bool departed)
     return decode_after(first, &second);
 }
 
+static int decode_one(uint64_t number)
+{
+    struct config *config = config_create(number, SHARDS);
+    struct buf bytes = {0};
+    struct buf record = {0};
+    put_u8(&record, 1);
+    config_encode(config, &record);
+    put_varint(&bytes, 1);
+    put_sized(&bytes, buf_view(&record));
+    struct reader reader = reader_of(buf_view(&bytes));
+    struct history *history = NULL;
+    int error = history_decode(&reader, &history);
+    history_destroy(history);
+    config_free(config);
+    buf_deinit(&record);
+    buf_deinit(&bytes);
+    return error;
+}
+
 static void test_history_that_cannot_be_is_refused(void **state)
 {
     (void)state;
+    assert_int_equal(decode_one(0), 0);
+    assert_int_equal(decode_one(1), ERR_CORRUPT);
     assert_int_equal(decode_two(0, 0), 0);
     assert_int_equal(decode_two(1, 0), ERR_CORRUPT); /* config 1 in the place of config 0 */
     assert_int_equal(decode_two(0, 9), ERR_CORRUPT); /* nobody is group 9 */
