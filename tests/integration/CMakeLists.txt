@@ -214,7 +214,8 @@ endforeach()
 
 # ---- The KeyValue service
 skv_test(api.Calls integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Calls)
-skv_test(api.Faults integration COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Faults)
+# A server must write 3,072 responses within its stop grace of one second, which takes most of a core.
+skv_test(api.Faults integration PROPERTIES RUN_SERIAL TRUE COMMAND ${PYTHON3} ${here}/api/test_unary.py ${bin} Faults)
 skv_test(api.Interact integration COMMAND ${PYTHON3} ${here}/api/test_interact.py ${build} Protocol)
 skv_test(api.InteractFaults full COMMAND ${PYTHON3} ${here}/api/test_interact.py ${build} Faults)
 skv_test(api.CrowdedWatches integration COMMAND ${PYTHON3} ${here}/api/test_crowded.py ${build} Watches)
