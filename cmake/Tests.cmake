@@ -56,7 +56,7 @@ endfunction()
 # These tests also get the label `dependencies`: they run against current gRPC, RocksDB and libcurl as well.
 set(dependency_pattern "^test_(rpc_|server_reads|server_unlink|client_library|store|write_buffer|backup_s3|install)"
     "^(rpc_torture|store.Stress|mixed.Quick|mixed.Short|cluster.RocksDbVersions|python.Fork)$" "^cluster.Backup(Bucket|Storage)" "^tls[.]"
-    "^abuse.(WrongCalls|Resets|MoreConnectionsThanFiles)$")
+    "^abuse.(WrongCalls|Resets|UnreadErrors|ConcurrentResets|MoreConnectionsThanFiles)$")
 list(JOIN dependency_pattern "|" dependency_pattern)
 add_custom_target(dependency_tests)
 add_dependencies(dependency_tests programs libshardkv-shared libshardkv-static lincheck stall-server)

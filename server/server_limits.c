@@ -100,6 +100,7 @@ void server_limits_set(uint64_t priority)
     server_accept_link();
     server_reads_take_turns();
     server_reads_observe(rpc_intake_note_read);
+    server_reads_gate(rpc_intake_check_read);
     (void)mallopt(M_ARENA_MAX, (int)malloc_arena_count());
     (void)mallopt(M_MMAP_THRESHOLD, MALLOC_MMAP_THRESHOLD_BYTES);
     (void)mallopt(M_TRIM_THRESHOLD, MALLOC_TRIM_THRESHOLD_BYTES);

@@ -47,6 +47,7 @@ enum {
 
 static bool takes_turns;
 static uint64_t (*read_observer)(int socket, size_t bytes);
+static uint64_t (*read_gate)(int socket);
 
 /* Written before gRPC first reads the file. The fields are atomic, because only the kernel orders the
  * two threads. */
@@ -97,6 +98,11 @@ void server_reads_take_turns(void)
 void server_reads_observe(uint64_t (*observer)(int socket, size_t bytes))
 {
     read_observer = observer;
+}
+
+void server_reads_gate(uint64_t (*gate)(int socket))
+{
+    read_gate = gate;
 }
 
 __attribute__((visibility("default"))) int epoll_ctl(int epoll, int operation, int file,
@@ -203,6 +209,13 @@ static int check_pause(int file)
     return bell->resume_ns != 0 ? EAGAIN : 0;
 }
 
+static int check_gate(int file)
+{
+    uint64_t pause_ns = read_gate != NULL ? read_gate(file) : 0;
+    pause_file(file, pause_ns);
+    return pause_ns != 0 && bells[file].resume_ns != 0 ? EAGAIN : 0; /* the pause may have failed */
+}
+
 /* ---- turns ---- */
 
 /* Where the kernel has put how many bytes are left to read, or NULL. */
@@ -242,6 +255,7 @@ __attribute__((visibility("default"))) ssize_t recvmsg(int file, struct msghdr *
         return syscall(SYS_recvmsg, file, message, flags);
     }
     int error = check_pause(file);
+    error = error != 0 ? error : check_gate(file);
     if (error != 0) {
         taken = 0;
         errno = error;

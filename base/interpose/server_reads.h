@@ -19,6 +19,8 @@ void server_reads_limit(int socket, uint32_t bytes_max);
 /* Before any thread exists. `observer` runs inside gRPC, after each read that takes turns. It returns
  * 0, or for how many nanoseconds the socket is not read. After a pause, it runs with 0 bytes. */
 void server_reads_observe(uint64_t (*observer)(int socket, size_t bytes));
+/* The same, but `gate` runs before each such read, and may postpone it. */
+void server_reads_gate(uint64_t (*gate)(int socket));
 /* Before gRPC gets the socket: its TLS handshake waits as attempts_begin_handshake says. */
 void server_reads_expect_handshake(int socket);
 

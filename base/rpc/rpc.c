@@ -69,12 +69,24 @@ static void tag_run(const grpc_event *event)
     tag->run(tag, event->success != 0);
 }
 
+/* Does not wait. */
+static grpc_event poll_event(struct rpc__queue *queue)
+{
+    rpc__read_ahead_report(RPC__QUEUE_POLLING);
+    grpc_event event =
+        grpc_completion_queue_next(queue->queue, gpr_time_0(GPR_CLOCK_MONOTONIC), NULL);
+    if (event.type != GRPC_OP_COMPLETE) {
+        rpc__read_ahead_report(RPC__QUEUE_IDLE);
+    }
+    rpc__read_ahead_report(RPC__QUEUE_BUSY);
+    return event;
+}
+
 /* What has arrived without waiting for more, after the first. False: the queue is shut down. */
 static bool take_the_rest(struct rpc__queue *queue)
 {
     for (uint32_t i = 1; i < RPC__TAGS_A_TURN; i++) {
-        grpc_event event =
-            grpc_completion_queue_next(queue->queue, gpr_time_0(GPR_CLOCK_MONOTONIC), NULL);
+        grpc_event event = poll_event(queue);
         if (event.type != GRPC_OP_COMPLETE) {
             return event.type != GRPC_QUEUE_SHUTDOWN;
         }
@@ -128,13 +140,15 @@ static grpc_event next_event(struct rpc__queue *queue)
 {
     grpc_event event;
     do {
-        event = grpc_completion_queue_next(queue->queue, gpr_time_0(GPR_CLOCK_MONOTONIC), NULL);
+        event = poll_event(queue);
         queue->reads_wait = event.type == GRPC_QUEUE_TIMEOUT;
         if (event.type != GRPC_QUEUE_TIMEOUT) {
             return event;
         }
     } while (start_answers(queue, true));
+    rpc__read_ahead_report(RPC__QUEUE_IDLE);
     event = grpc_completion_queue_next(queue->queue, gpr_inf_future(GPR_CLOCK_REALTIME), NULL);
+    rpc__read_ahead_report(RPC__QUEUE_BUSY);
     pthread_mutex_lock(&queue->answers_lock);
     queue->awake = true;
     pthread_mutex_unlock(&queue->answers_lock);
@@ -162,6 +176,7 @@ static void *queue_main(void *argument)
         }
         (void)start_answers(queue, false);
     }
+    rpc__read_ahead_report(RPC__QUEUE_IDLE);
     return NULL;
 }
 

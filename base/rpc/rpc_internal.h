@@ -18,7 +18,8 @@
 #include "base/limits/budget.h"
 #include "base/outcomes.h"
 #include "base/rpc/lifetime/closer.h"
-#include "base/rpc/limits/bursts.h"
+#include "base/rpc/limits/read_ahead.h"
+#include "base/rpc/limits/refusals.h"
 #include "base/rpc/limits/seats.h"
 #include "base/rpc/plaintext.h"
 #include "base/rpc/rpc.h"
@@ -511,7 +512,7 @@ struct rpc_stream {
     char *peer;
     uint64_t account; /* server side */
     struct rpc__receiver receiver;
-    struct rpc__burst *burst;
+    struct rpc__refusal refusal;
     uint64_t send_bytes_max;
     struct rpc__link link;   /* the server's or channel's lock */
     bool evicted;            /* server side; the server's lock, as for the next */

@@ -58,7 +58,7 @@ struct rpc_call {
     bool is_answer_sent;
     struct rpc__receiver receiver;
     struct rpc__seat seat;
-    struct rpc__burst *burst;
+    struct rpc__refusal refusal;
     struct charge slot;   /* in the server's `calls` */
     struct charge memory; /* `fixed_bytes`, and the request or the reply */
     uint64_t fixed_bytes;
@@ -97,7 +97,7 @@ static void call_free(struct rpc_call *call)
     if (call->call != NULL) {
         grpc_call_unref(call->call);
     }
-    rpc__burst_finish(call->burst);
+    rpc__refusal_finish(&call->refusal);
     char *peer = atomic_load_explicit(&call->peer, memory_order_acquire);
     if (peer != NULL) {
         gpr_free(peer);
@@ -224,6 +224,10 @@ static void answer_give(struct rpc_call *call)
 {
     struct rpc__queue *queue = call->queue;
     bool left = false;
+    if (call->failure_set && call->memory.amount == 0) {
+        rpc__refusal_begin(&call->refusal, rpc_call_peer(call),
+                           rpc__call_bytes(&call->initial, NULL));
+    }
     if (!pthread_equal(pthread_self(), queue->thread)) {
         pthread_mutex_lock(&queue->answers_lock);
         left = queue->awake;
@@ -500,7 +504,6 @@ static void begin_run(struct rpc__tag *tag, bool ok)
     }
     call->begun_ns = clock_now_ns(clock_system());
     const char *peer = rpc_call_peer(call); /* newer gRPC forgets it when the call is cancelled */
-    call->burst = rpc__burst_begin(peer);
     if (!atomic_load(&server->stopping)) {
         rpc__slot_renew(server, call->method, call->queue);
     }
@@ -585,7 +588,7 @@ struct unknown_call {
     grpc_call_details details;
     grpc_metadata_array initial;
     struct rpc__failure failure;
-    struct rpc__burst *burst;
+    struct rpc__refusal refusal;
     int cancelled;
 };
 
@@ -597,7 +600,7 @@ static void unknown_free(struct unknown_call *unknown)
     if (unknown->call != NULL) {
         grpc_call_unref(unknown->call);
     }
-    rpc__burst_finish(unknown->burst);
+    rpc__refusal_finish(&unknown->refusal);
     free(unknown);
     rpc__server_release(server);
 }
@@ -621,7 +624,7 @@ static void unknown_begin_run(struct rpc__tag *tag, bool ok)
         rpc__unknown_post(unknown->server, unknown->queue);
     }
     char *peer = rpc__peer_of_call(unknown->call);
-    unknown->burst = rpc__burst_begin(peer);
+    rpc__refusal_begin(&unknown->refusal, peer, rpc__call_bytes(&unknown->initial, NULL));
     gpr_free(peer);
     metric_add(&rpc_server_unknown_method_count, 1);
     rpc__failure_init(&unknown->failure, NULL, ERR_UNSUPPORTED, "no such method");

@@ -209,7 +209,7 @@ static void close_if_over(struct rpc_stream *stream)
     }
     core_parts_free(stream);
     grpc_call_unref(call);
-    rpc__burst_finish(stream->burst);
+    rpc__refusal_finish(&stream->refusal);
     struct rpc_channel *channel = stream->channel;
     struct rpc__connection *connection = stream->connection;
     struct rpc_server *server = stream->server;

@@ -81,6 +81,7 @@ static void accept_refuse(struct rpc_stream *stream, int error, const char *text
     ops[0].op = GRPC_OP_SEND_INITIAL_METADATA;
     ops[2].op = GRPC_OP_RECV_CLOSE_ON_SERVER;
     ops[2].data.recv_close_on_server.cancelled = &stream->cancelled;
+    rpc__refusal_begin(&stream->refusal, stream->peer, rpc__call_bytes(&stream->initial, NULL));
     pthread_mutex_lock(&stream->lock);
     stream->refused = true;
     stream->send_broken = true;
@@ -193,7 +194,6 @@ static void accept_run(struct rpc__tag *tag, bool ok)
     char *peer = rpc__peer_of_call(stream->call);
     stream->peer = mem_strdup(peer);
     gpr_free(peer);
-    stream->burst = rpc__burst_begin(stream->peer);
     stream->account =
         rpc__account(server, stream->method->name, stream->peer,
                      rpc__guard_rules(server->guard) != 0 ? rpc_stream_caller(stream) : NULL);

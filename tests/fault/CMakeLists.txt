@@ -26,7 +26,8 @@ skv_test(fault.CrashPoints full TIMEOUT 600 COMMAND crash_points_suite CrashPoin
 # Malformed requests, slow clients and lying peers. ABUSE_FACTOR=10 in the environment does ten times as much of each.
 skv_suite(abuse SOURCES abuse/*.c USES raft-runtime
     INTEGRATION WrongCalls RandomFrames HalfOpen LyingPeers
-    FULL SlowBodies UnreadAnswers Floods Resets ConnectionChurn TenThousandConnections MoreConnectionsThanFiles)
+    FULL SlowBodies UnreadAnswers Floods Resets UnreadErrors ConcurrentResets ConnectionChurn
+        TenThousandConnections MoreConnectionsThanFiles)
 
 skv_test_program(store_stress SOURCES store/*.c USES shardkv RocksDB::rocksdb-shared)
 skv_test(store.StressShort integration COMMAND store_stress --seeds 1)

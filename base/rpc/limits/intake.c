@@ -161,17 +161,13 @@ static void track_upload_locked(struct rpc__sender *sender)
     }
 }
 
-static bool serves_cluster(const struct rpc__sender *sender)
-{
-    return sender->refs > sender->call_count + sender->stream_count;
-}
-
 /* When memory is short, only the account's oldest upload continues. It too waits if it would be
  * refused, and calls in progress are about to free memory. */
 static bool must_pause_locked(const struct rpc__sender *sender)
 {
     struct rpc__intake *intake = sender->intake;
-    if (sender->upload.next == NULL || serves_cluster(sender) ||
+    bool serves_cluster = sender->refs > sender->call_count + sender->stream_count;
+    if (sender->upload.next == NULL || serves_cluster ||
         clock_now_ns(clock_system()) > sender->wait_until_ns) {
         return false;
     }
@@ -235,17 +231,19 @@ static int64_t take_early_bytes_locked(uint64_t hash)
 }
 
 /* The socket may also be an outgoing connection, whose replies must not wait. */
-static bool is_incoming(const struct rpc__intake *intake, int socket)
+static bool must_slow_early_read(struct rpc__intake *intake, int socket)
 {
     struct sockaddr_in6 local = {0}; /* IPv4 has its port at the same offset */
     socklen_t size = sizeof(local);
-    return getsockname(socket, (struct sockaddr *)&local, &size) == 0 &&
+    return 4 * budget_total(&intake->budget) > current_limit(intake) &&
+           getsockname(socket, (struct sockaddr *)&local, &size) == 0 &&
            ntohs(local.sin6_port) == rpc_server_port(intake->server);
 }
 
 uint64_t rpc_intake_note_read(int socket, size_t bytes)
 {
     static _Atomic size_t totals[SOCKETS_MAX];
+    rpc__read_ahead_wait(bytes);
     if ((bytes > 0 && bytes < READ_BYTES_MIN) || socket < 0 || socket >= SOCKETS_MAX) {
         return 0;
     }
@@ -259,7 +257,6 @@ uint64_t rpc_intake_note_read(int socket, size_t bytes)
     bool is_early = true;
     uint64_t hash = hash_of(peer);
     pthread_mutex_lock(&mutex);
-    bool is_burst = rpc__burst_must_pause(peer, clock_now_ns(clock_system()));
     for (struct rpc__link *at = intakes.next; at != &intakes; at = at->next) {
         struct rpc__intake *intake = RPC_CONTAINER_OF(at, struct rpc__intake, link);
         struct rpc__sender *sender = hash_table_find(&intake->senders, hash, has_peer, peer);
@@ -267,12 +264,10 @@ uint64_t rpc_intake_note_read(int socket, size_t bytes)
             is_early = false;
             add_locked(sender, (int64_t)(steps * STEP_BYTES));
             follow_limit_locked(intake);
-            if (must_pause_locked(sender) || (is_burst && !serves_cluster(sender))) {
+            if (must_pause_locked(sender)) {
                 pause_ns = PAUSE_NS + intake->upload_count * PAUSE_PER_UPLOAD_NS;
             }
-        } else if ((is_burst ||
-                    (bytes > 0 && 4 * budget_total(&intake->budget) > current_limit(intake))) &&
-                   is_incoming(intake, socket)) {
+        } else if (bytes > 0 && must_slow_early_read(intake, socket)) {
             pause_ns = PAUSE_NS;
         }
     }
@@ -282,6 +277,11 @@ uint64_t rpc_intake_note_read(int socket, size_t bytes)
     }
     pthread_mutex_unlock(&mutex);
     return pause_ns;
+}
+
+uint64_t rpc_intake_check_read(int socket)
+{
+    return rpc__refusals_must_pause(socket) ? PAUSE_NS : 0;
 }
 
 static int64_t wire_bytes(uint64_t bytes)

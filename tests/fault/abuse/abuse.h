@@ -11,6 +11,8 @@ void test_slow_bodies(void);
 void test_unread_answers(void);
 void test_floods(void);
 void test_resets(void);
+void test_unread_errors(void);
+void test_concurrent_resets(void);
 void test_connection_churn(void);
 void test_ten_thousand_connections(void);
 void test_more_connections_than_files(void);

@@ -18,7 +18,9 @@
  *                             replies
  *   Floods                    pings, settings, endless headers; 32 MiB; gRPC
  *   Resets                    calls cancelled immediately; 128 MiB; SERVER_READ_TURN_BYTES and
- *                             bursts.h
+ *                             refusals.h
+ *   UnreadErrors              the same behind a response that is never read; 64 MiB; refusals.h
+ *   ConcurrentResets          resets on 16 connections at once; 192 MiB; read_ahead.h
  *   ConnectionChurn           6,000 short connections; 128 MiB
  *   TenThousandConnections    10,000 open connections; 391 MiB; at most 40 KiB per connection
  *   MoreConnectionsThanFiles  more connections than file descriptors; 256 MiB; connection limit
@@ -38,6 +40,8 @@ static const struct suite_test tests[] = {
     {"UnreadAnswers", test_unread_answers},
     {"Floods", test_floods},
     {"Resets", test_resets},
+    {"UnreadErrors", test_unread_errors},
+    {"ConcurrentResets", test_concurrent_resets},
     {"ConnectionChurn", test_connection_churn},
     {"TenThousandConnections", test_ten_thousand_connections},
     {"MoreConnectionsThanFiles", test_more_connections_than_files},

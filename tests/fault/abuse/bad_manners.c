@@ -5,6 +5,7 @@
 #include "fault/abuse/pusher.h"
 #include "fault/abuse/scene.h"
 #include "base/clock.h"
+#include "base/threads/thread.h"
 #include "client/shardkv.h"
 #include "support/suite.h"
 #include "proto/command.h"
@@ -310,13 +311,10 @@ static void put_flood(struct buf *out, enum flood flood, uint32_t *round)
 
 /* Nothing is read; the flood goes on as long as the server takes some of it within `patience_s`, up
  * to `bytes_max`. */
-static void send_flood(struct scene *scene, enum scene_victim victim, uint32_t number,
-                       enum flood flood, uint64_t bytes_max, double patience_s)
+static void flood_connection(int fd, enum flood flood, uint32_t round, uint64_t bytes_max,
+                             double patience_s)
 {
     struct buf bytes = {0};
-    http_put_preface(&bytes);
-    int fd = connect_and_send(scene, victim, number, buf_view(&bytes));
-    uint32_t round = 0;
     for (uint64_t sent = 0; sent < bytes_max; sent += bytes.size) {
         buf_clear(&bytes);
         put_flood(&bytes, flood, &round);
@@ -325,6 +323,16 @@ static void send_flood(struct scene *scene, enum scene_victim victim, uint32_t n
         }
     }
     buf_deinit(&bytes);
+}
+
+static void send_flood(struct scene *scene, enum scene_victim victim, uint32_t number,
+                       enum flood flood, uint64_t bytes_max, double patience_s)
+{
+    struct buf bytes = {0};
+    http_put_preface(&bytes);
+    int fd = connect_and_send(scene, victim, number, buf_view(&bytes));
+    buf_deinit(&bytes);
+    flood_connection(fd, flood, 0, bytes_max, patience_s);
     close(fd);
 }
 
@@ -353,6 +361,63 @@ void test_resets(void)
         send_flood(scene, victim, i, FLOOD_RESET, 5 * MIB, 30);
     }
     scene_end(scene, 128 * MIB);
+}
+
+/* Large responses fill the socket's buffers. gRPC frees no call while that write is unfinished. */
+void test_unread_errors(void)
+{
+    enum { GETS = 12, WINDOW_BYTES = 1 << 30 };
+    static const char key[] = "large";
+    static const uint8_t window[4] = {WINDOW_BYTES >> 24};
+    struct scene *scene = scene_begin("unreaderrors");
+    struct skv_client *client = open_client(scene);
+    put_large_values(client, key, 1);
+    skv_close(client);
+    struct buf bytes = {0};
+    http_put_preface_window(&bytes, WINDOW_BYTES);
+    http_put_frame(&bytes, HTTP_WINDOW_UPDATE, 0, 0, bytes_of(window, sizeof(window)));
+    for (uint32_t i = 0; i < GETS; i++) {
+        put_get_call(&bytes, 2 * i + 1, key);
+    }
+    int fd = connect_and_send(scene, SCENE_GROUP, 0, buf_view(&bytes));
+    buf_deinit(&bytes);
+    pause_ms(1000);
+    flood_connection(fd, FLOOD_RESET, 2 * GETS, 20 * MIB, 3);
+    close(fd);
+    scene_end(scene, 64 * MIB);
+}
+
+struct flooder {
+    pthread_t thread;
+    struct scene *scene;
+    enum scene_victim victim;
+    uint32_t number;
+};
+
+static void *flood_with_resets(void *context)
+{
+    struct flooder *flooder = context;
+    send_flood(flooder->scene, flooder->victim, flooder->number, FLOOD_RESET, 3 * MIB, 30);
+    return NULL;
+}
+
+void test_concurrent_resets(void)
+{
+    enum { CONNECTIONS = 16 };
+    struct scene *scene = scene_begin("concurrentresets");
+    for (uint32_t round = 0; round < SCENE_VICTIMS * scene_factor(); round++) {
+        struct flooder flooders[CONNECTIONS];
+        for (uint32_t i = 0; i < CONNECTIONS; i++) {
+            flooders[i] = (struct flooder){
+                .scene = scene, .victim = (enum scene_victim)(round % SCENE_VICTIMS), .number = i};
+            CHECK_EQ(thread_start(&flooders[i].thread, "flood", flood_with_resets, &flooders[i]),
+                     0);
+        }
+        for (uint32_t i = 0; i < CONNECTIONS; i++) {
+            pthread_join(flooders[i].thread, NULL);
+        }
+    }
+    scene_end(scene, 192 * MIB);
 }
 
 /* ---- connections that come and go ---- */
