@@ -158,6 +158,7 @@ static grpc_event next_event(struct rpc__queue *queue)
 static void *queue_main(void *argument)
 {
     struct rpc__queue *queue = argument;
+    rpc__read_ahead_join(queue->rpc, queue->rpc->queue_count);
     bool open = true;
     while (open) {
         grpc_event event = next_event(queue);

@@ -161,13 +161,17 @@ static void track_upload_locked(struct rpc__sender *sender)
     }
 }
 
+static bool serves_cluster(const struct rpc__sender *sender)
+{
+    return sender->refs > sender->call_count + sender->stream_count;
+}
+
 /* When memory is short, only the account's oldest upload continues. It too waits if it would be
  * refused, and calls in progress are about to free memory. */
 static bool must_pause_locked(const struct rpc__sender *sender)
 {
     struct rpc__intake *intake = sender->intake;
-    bool serves_cluster = sender->refs > sender->call_count + sender->stream_count;
-    if (sender->upload.next == NULL || serves_cluster ||
+    if (sender->upload.next == NULL || serves_cluster(sender) ||
         clock_now_ns(clock_system()) > sender->wait_until_ns) {
         return false;
     }
@@ -231,12 +235,11 @@ static int64_t take_early_bytes_locked(uint64_t hash)
 }
 
 /* The socket may also be an outgoing connection, whose replies must not wait. */
-static bool must_slow_early_read(struct rpc__intake *intake, int socket)
+static bool is_incoming(const struct rpc__intake *intake, int socket)
 {
     struct sockaddr_in6 local = {0}; /* IPv4 has its port at the same offset */
     socklen_t size = sizeof(local);
-    return 4 * budget_total(&intake->budget) > current_limit(intake) &&
-           getsockname(socket, (struct sockaddr *)&local, &size) == 0 &&
+    return getsockname(socket, (struct sockaddr *)&local, &size) == 0 &&
            ntohs(local.sin6_port) == rpc_server_port(intake->server);
 }
 
@@ -267,7 +270,8 @@ uint64_t rpc_intake_note_read(int socket, size_t bytes)
             if (must_pause_locked(sender)) {
                 pause_ns = PAUSE_NS + intake->upload_count * PAUSE_PER_UPLOAD_NS;
             }
-        } else if (bytes > 0 && must_slow_early_read(intake, socket)) {
+        } else if (bytes > 0 && 4 * budget_total(&intake->budget) > current_limit(intake) &&
+                   is_incoming(intake, socket)) {
             pause_ns = PAUSE_NS;
         }
     }
@@ -281,7 +285,20 @@ uint64_t rpc_intake_note_read(int socket, size_t bytes)
 
 uint64_t rpc_intake_check_read(int socket)
 {
-    return rpc__refusals_must_pause(socket) ? PAUSE_NS : 0;
+    char peer[RPC_PEER_BYTES_MAX];
+    if (!rpc__refusals_must_pause(socket) || !rpc__peer_of_socket(socket, peer)) {
+        return 0;
+    }
+    bool is_client = false;
+    pthread_mutex_lock(&mutex);
+    for (struct rpc__link *at = intakes.next; at != &intakes; at = at->next) {
+        struct rpc__intake *intake = RPC_CONTAINER_OF(at, struct rpc__intake, link);
+        const struct rpc__sender *sender =
+            hash_table_find(&intake->senders, hash_of(peer), has_peer, peer);
+        is_client |= sender != NULL ? !serves_cluster(sender) : is_incoming(intake, socket);
+    }
+    pthread_mutex_unlock(&mutex);
+    return is_client ? PAUSE_NS : 0;
 }
 
 static int64_t wire_bytes(uint64_t bytes)

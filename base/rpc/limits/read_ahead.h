@@ -6,11 +6,12 @@
  * and no budget can count it yet.
  *
  * A queue's thread is *behind* once gRPC's threads have read 16 KiB since its queue was last empty.
- * While any is behind, gRPC's threads wait after each read. */
+ * While all threads of one `struct rpc` are behind, gRPC's threads wait after each read. */
 #ifndef RPC_LIMITS_READ_AHEAD_H
 #define RPC_LIMITS_READ_AHEAD_H
 
 #include <stddef.h>
+#include <stdint.h>
 
 /* A queue's thread reports each of these states when it enters it. */
 enum rpc__queue_state {
@@ -19,9 +20,12 @@ enum rpc__queue_state {
     RPC__QUEUE_BUSY,
 };
 
+/* Before its first report. `rpc` identifies the `thread_count` threads that share their work. */
+void rpc__read_ahead_join(const void *rpc, uint32_t thread_count);
 void rpc__read_ahead_report(enum rpc__queue_state state);
-/* After a read, on any thread. One of gRPC's own waits while a queue's thread is behind, for at
- * most 250 ms. Other threads may hold locks that a queue's thread needs, and never wait. */
+/* After a read, on any thread. Only gRPC's own threads wait, for at most 250 ms. They hold the
+ * connection's read lock, which a queue's thread needs to close it. So they also stop waiting
+ * after 50 ms in which no thread that is behind has taken an event. */
 void rpc__read_ahead_wait(size_t bytes);
 
 #endif

@@ -12,6 +12,7 @@
 
 enum {
     SOCKETS_MAX = 65536,
+    FREE_BYTES = 128 * 1024, /* of each connection; about what a TLS connection itself costs */
     PAUSE_BYTES = 4 * 1024 * 1024,
     LIMIT_BYTES_MIN = 64 * 1024 * 1024,
     LIMIT_BYTES_MAX = 384 * 1024 * 1024,
@@ -24,15 +25,16 @@ enum {
 struct rpc__refused_connection {
     uint64_t hash;
     uint64_t bytes;
-    bool is_counted; /* in `connections` and `total_bytes`; false after it was closed */
+    bool is_counted; /* in `connections` and `total_bytes` */
+    bool is_closing; /* in `closing_bytes` */
     char peer[];
 };
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct hash_table connections;
 /* These are also read without the mutex. */
-static _Atomic uint64_t total_bytes;
-static _Atomic uint64_t closing_bytes; /* of the connections that are not counted */
+static _Atomic uint64_t total_bytes; /* beyond FREE_BYTES for each connection */
+static _Atomic uint64_t closing_bytes;
 static _Atomic uint64_t closed_ns;
 
 static uint64_t hash_of(const char *peer)
@@ -50,11 +52,24 @@ static struct rpc__refused_connection *find_locked(const char *peer)
     return hash_table_find(&connections, hash_of(peer), has_peer, peer);
 }
 
+static uint64_t excess_of(const struct rpc__refused_connection *connection)
+{
+    return connection->bytes - min_of(connection->bytes, FREE_BYTES);
+}
+
+static void set_bytes_locked(struct rpc__refused_connection *connection, uint64_t bytes)
+{
+    uint64_t excess_before = excess_of(connection);
+    connection->bytes = bytes;
+    uint64_t change = excess_of(connection) - excess_before; /* modulo 2^64 */
+    total_bytes += connection->is_counted ? change : 0;
+    closing_bytes += connection->is_closing ? change : 0;
+}
+
 static void uncount_locked(struct rpc__refused_connection *connection)
 {
     hash_table_remove(&connections, connection->hash, connection);
-    total_bytes -= connection->bytes;
-    closing_bytes += connection->bytes;
+    total_bytes -= excess_of(connection);
     connection->is_counted = false;
 }
 
@@ -63,20 +78,26 @@ static void uncount_locked(struct rpc__refused_connection *connection)
 static void close_heavy_connections_locked(void)
 {
     static uint64_t logged_ns;
-    uint64_t heavy_bytes = total_bytes / hash_table_count(&connections) / 2;
+    uint64_t heavy_bytes = FREE_BYTES + total_bytes / hash_table_count(&connections) / 2;
     for (int socket = 0; socket < SOCKETS_MAX; socket++) {
         char peer[RPC_PEER_BYTES_MAX];
         uint64_t cookie = socket_cookie(socket);
-        const struct rpc__refused_connection *connection =
+        struct rpc__refused_connection *connection =
             cookie != 0 && rpc__peer_of_socket(socket, peer) ? find_locked(peer) : NULL;
-        if (connection != NULL && connection->bytes >= heavy_bytes &&
-            socket_disconnect(socket, cookie) &&
-            log_rate_limit(&logged_ns, clock_now_ns(clock_system()), LOG_INTERVAL_S * NS_PER_S)) {
+        if (connection == NULL || connection->bytes < heavy_bytes ||
+            !socket_disconnect(socket, cookie)) {
+            continue;
+        }
+        uncount_locked(connection);
+        connection->is_closing = true;
+        closing_bytes += excess_of(connection);
+        closed_ns = clock_now_ns(clock_system());
+        if (log_rate_limit(&logged_ns, closed_ns, LOG_INTERVAL_S * NS_PER_S)) {
             log_event(LOG_WARN, "server.connection_dropped",
                       "listener=grpc peer=%s limit=unread-errors", peer);
         }
     }
-    closed_ns = clock_now_ns(clock_system());
+    /* The others have no socket any more, or gRPC has not named their peer. */
     for (size_t i = hash_table_count(&connections); i-- > 0;) {
         struct rpc__refused_connection *connection = hash_table_at(&connections, i);
         if (connection->bytes >= heavy_bytes) {
@@ -99,8 +120,7 @@ void rpc__refusal_begin(struct rpc__refusal *refusal, const char *peer, uint64_t
         hash_table_add(&connections, connection->hash, connection);
     }
     *refusal = (struct rpc__refusal){connection, bytes};
-    connection->bytes += bytes;
-    total_bytes += bytes;
+    set_bytes_locked(connection, connection->bytes + bytes);
     if (total_bytes > min_of(max_of(limit, LIMIT_BYTES_MIN), LIMIT_BYTES_MAX)) {
         close_heavy_connections_locked();
     }
@@ -114,8 +134,7 @@ void rpc__refusal_finish(struct rpc__refusal *refusal)
         return;
     }
     pthread_mutex_lock(&mutex);
-    connection->bytes -= refusal->bytes;
-    *(connection->is_counted ? &total_bytes : &closing_bytes) -= refusal->bytes;
+    set_bytes_locked(connection, connection->bytes - refusal->bytes);
     if (connection->bytes == 0) {
         if (connection->is_counted) {
             uncount_locked(connection);
@@ -131,7 +150,7 @@ bool rpc__refusals_must_pause(int socket)
         return true;
     }
     char peer[RPC_PEER_BYTES_MAX];
-    if (total_bytes <= PAUSE_BYTES || !rpc__peer_of_socket(socket, peer)) {
+    if (total_bytes <= PAUSE_BYTES - FREE_BYTES || !rpc__peer_of_socket(socket, peer)) {
         return false;
     }
     pthread_mutex_lock(&mutex);

@@ -8,10 +8,10 @@
  * A connection whose refusals hold over 4 MiB is not read. This cannot block a client that reads,
  * because an error needs no flow-control window.
  *
- * All refusals together may hold a quarter of the client budget, from 64 to 384 MiB. Beyond that,
- * each connection with at least half the average is closed. gRPC would notice that only after one
- * more read of every other connection. So none is read until those refusals are freed, for at most
- * one second. */
+ * Beyond 128 KiB for each connection, all refusals together may hold a quarter of the client budget,
+ * from 64 to 384 MiB. Then each connection with at least half the average excess is closed. gRPC
+ * would notice that only after one more read of every other connection. So all should pause until
+ * those refusals are freed, for at most one second. */
 #ifndef RPC_LIMITS_REFUSALS_H
 #define RPC_LIMITS_REFUSALS_H
 

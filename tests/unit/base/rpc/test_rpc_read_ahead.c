@@ -9,9 +9,9 @@
 
 #include <cmocka.h>
 
-enum { LIMIT_BYTES = 16 * 1024, MANY_READS = 1000 };
+enum { LIMIT_BYTES = 16 * 1024, MANY_READS = 2000 };
 
-#define WAIT_MAX_NS (250 * NS_PER_MS)
+#define STALL_NS (50 * NS_PER_MS)
 
 struct reader {
     const char *name;
@@ -41,17 +41,24 @@ static struct reader read_on_thread(const char *name, int count, size_t bytes)
     return reader;
 }
 
-/* Reads that waited would take 250 seconds. */
+/* Reads that waited would take 100 seconds. */
 static void expect_no_waits(const char *name, size_t bytes)
 {
-    assert_true(read_on_thread(name, MANY_READS, bytes).elapsed_ns < MANY_READS * WAIT_MAX_NS / 10);
+    assert_true(read_on_thread(name, MANY_READS, bytes).elapsed_ns < MANY_READS * STALL_NS / 10);
+}
+
+static void fall_behind_with(uint32_t thread_count)
+{
+    static const char rpc;
+    rpc__read_ahead_join(&rpc, thread_count);
+    (void)read_on_thread("event_engine", 1, 1); /* nothing is tracked before the first read */
+    rpc__read_ahead_report(RPC__QUEUE_BUSY);
+    (void)read_on_thread("event_engine", 1, LIMIT_BYTES);
 }
 
 static void fall_behind(void)
 {
-    (void)read_on_thread("event_engine", 1, 1); /* nothing is tracked before the first read */
-    rpc__read_ahead_report(RPC__QUEUE_BUSY);
-    (void)read_on_thread("event_engine", 1, LIMIT_BYTES);
+    fall_behind_with(1);
 }
 
 static void test_grpc_thread_waits_until_the_queue_is_empty(void **state)
@@ -61,8 +68,8 @@ static void test_grpc_thread_waits_until_the_queue_is_empty(void **state)
     rpc__read_ahead_report(RPC__QUEUE_POLLING);
     rpc__read_ahead_report(RPC__QUEUE_BUSY); /* a further event is no progress */
     rpc__read_ahead_wait(1);                 /* nor is a read by its handler */
-    assert_true(read_on_thread("default-executo", 1, 1).elapsed_ns >= WAIT_MAX_NS);
-    assert_true(read_on_thread("event_engine", 1, 1).elapsed_ns >= WAIT_MAX_NS);
+    assert_true(read_on_thread("default-executo", 1, 1).elapsed_ns >= STALL_NS);
+    assert_true(read_on_thread("event_engine", 1, 1).elapsed_ns >= STALL_NS);
     rpc__read_ahead_report(RPC__QUEUE_IDLE);
     expect_no_waits("event_engine", LIMIT_BYTES);
 }
@@ -87,6 +94,14 @@ static void test_reads_within_the_limit_do_not_wait(void **state)
     rpc__read_ahead_report(RPC__QUEUE_IDLE);
 }
 
+static void test_no_wait_while_another_queue_keeps_up(void **state)
+{
+    (void)state;
+    fall_behind_with(2);
+    expect_no_waits("event_engine", LIMIT_BYTES);
+    rpc__read_ahead_report(RPC__QUEUE_IDLE);
+}
+
 static void test_other_threads_never_wait(void **state)
 {
     (void)state;
@@ -101,6 +116,7 @@ int main(void)
         cmocka_unit_test(test_grpc_thread_waits_until_the_queue_is_empty),
         cmocka_unit_test(test_read_while_polling_shows_an_empty_queue),
         cmocka_unit_test(test_reads_within_the_limit_do_not_wait),
+        cmocka_unit_test(test_no_wait_while_another_queue_keeps_up),
         cmocka_unit_test(test_other_threads_never_wait),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

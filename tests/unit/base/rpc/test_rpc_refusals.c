@@ -1,5 +1,6 @@
 #include "base/clock.h"
 #include "base/limits/budget.h"
+#include "base/rpc/limits/intake.h"
 #include "base/rpc/limits/refusals.h"
 
 #include <arpa/inet.h>
@@ -12,7 +13,8 @@
 
 #include <cmocka.h>
 
-#define MIB (UINT64_C(1) << 20)
+#define MIB        (UINT64_C(1) << 20)
+#define FREE_BYTES (MIB / 8)
 
 struct connection {
     int client;
@@ -69,6 +71,7 @@ static void test_connection_pauses_until_its_refusals_are_written(void **state)
     struct rpc__refusal last = {0};
     rpc__refusal_begin(&last, heavy.peer, 1);
     assert_true(rpc__refusals_must_pause(heavy.server));
+    assert_int_equal(rpc_intake_check_read(heavy.server), 0); /* no RPC server has accepted it */
     assert_false(rpc__refusals_must_pause(light.server));
     rpc__refusal_finish(&last);
     assert_false(rpc__refusals_must_pause(heavy.server));
@@ -84,7 +87,7 @@ static void expect_limit(uint64_t budget_bytes, uint64_t limit_bytes)
     struct connection light = open_connection();
     refuse(&light, 0, MIB);
     refuse(&first, 0, limit_bytes / 2);
-    refuse(&second, 0, limit_bytes / 2 - MIB);
+    refuse(&second, 0, limit_bytes / 2 - MIB + 3 * FREE_BYTES);
     assert_false(is_disconnected(&first));
     assert_false(is_disconnected(&second));
     uint64_t start_ns = clock_now_ns(clock_system());
@@ -113,11 +116,25 @@ static void test_heavy_connections_are_closed_beyond_the_limit(void **state)
     expect_limit(4096 * MIB, 384 * MIB);
 }
 
+static void test_refusals_without_a_socket_affect_no_connection(void **state)
+{
+    (void)state;
+    struct connection light = open_connection();
+    refuse(&light, 0, FREE_BYTES);
+    struct rpc__refusal unnamed = {0};
+    rpc__refusal_begin(&unnamed, "unknown", 1024 * MIB);
+    assert_false(rpc__refusals_must_pause(light.server));
+    assert_false(is_disconnected(&light));
+    rpc__refusal_finish(&unnamed);
+    close_connection(&light);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_connection_pauses_until_its_refusals_are_written),
         cmocka_unit_test(test_heavy_connections_are_closed_beyond_the_limit),
+        cmocka_unit_test(test_refusals_without_a_socket_affect_no_connection),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
