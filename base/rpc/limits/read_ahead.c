@@ -26,7 +26,7 @@ static pthread_once_t once = PTHREAD_ONCE_INIT;
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t caught_up;
 static TAILQ_HEAD(, busy_thread) busy = TAILQ_HEAD_INITIALIZER(busy);
-static _Atomic uint64_t read_bytes; /* by gRPC's threads; always 0 in clients */
+static _Atomic uint64_t read_bytes;  /* by gRPC's threads; always 0 in clients */
 static _Atomic uint64_t event_count; /* taken by threads that are behind */
 
 static void initialize(void)
