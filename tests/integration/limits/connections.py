@@ -11,9 +11,10 @@ import rpc_inputs
 from key_value_api import OPTIONS
 
 HEALTH = "/grpc.health.v1.Health/Check"
-DATA, HEADERS, SETTINGS, WINDOW_UPDATE = 0, 1, 4, 8
+DATA, HEADERS, RST_STREAM, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
 ACK, END_STREAM, END_HEADERS, INITIAL_WINDOW_SIZE = 1, 1, 4, 4
 FILL_S, LOAD_S = 120, 3
+CANCELING_CONNECTIONS, CANCELED_CALLS = 24, 2000
 
 
 def frame(kind, flags, stream, body):
@@ -71,6 +72,22 @@ def large_reads():
     """One for each kind of server."""
     paths = ("/shardkv.api.v1.KeyValue/Get", "/shardkv.v1.Kv/Get", "/shardkv.v1.Controller/Watch")
     return b"".join(call(3 + 2 * i, path, rpc_inputs.requests(path)[0]) for i, path in enumerate(paths))
+
+
+def cancel_unread(address, tls, path, request):
+    """Sends `request` until its unread replies block the server's writes, then cancels calls. Returns the number of connections."""
+    reads = b"".join(call(stream, path, request) for stream in range(3, 15, 2))
+    canceled = b"".join(call(stream, path, b"") + frame(RST_STREAM, 0, stream, bytes(4)) for stream in range(15, 15 + 2 * CANCELED_CALLS, 2))
+    held = []
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):
+            for _ in range(CANCELING_CONNECTIONS):
+                held.append(connect(stack, address, tls, None))
+        send(held, reads)
+        time.sleep(1)
+        send(held, canceled)
+        time.sleep(LOAD_S)
+    return len(held)
 
 
 def occupy(address, tls, credentials, reads):

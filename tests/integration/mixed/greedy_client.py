@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from node_faults import NodeFaults
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "limits"))
+import connections as raw_connections
 import redis_inputs
 import rpc_inputs
 
@@ -118,14 +119,18 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
                     f"role grant-permission greedy readwrite redis:0:{redis_inputs.PREFIX}"):
         faults.ctl.until_done(*command.split(), done_if="already")
     token = faults.ctl.json("user", "token", "greedy")["token"]
-    ca, certificate, key = (Path(path).read_bytes() for path in cluster._tls_files("greedy"))
-    credentials = grpc.ssl_channel_credentials(ca, key, certificate)
+    ca, certificate, key = cluster._tls_files("greedy")
+    credentials = grpc.ssl_channel_credentials(*(Path(path).read_bytes() for path in (ca, key, certificate)))
+    tls = ssl.create_default_context(cafile=ca)
+    tls.load_cert_chain(certificate, key)
+    tls.set_alpn_protocols(["h2"])
 
     def put_large() -> None:
         db.put(rpc_inputs.LARGE[0], b"x" * (2 << 20))
 
     def take_all(rng: random.Random) -> None:
         with faults.round.reporting("the greedy client"):
+            canceling = 0
             while not over.is_set():
                 for path in METHODS:
                     group = next(item for item in cluster.report()["groups"] if item["id"] == cluster.owners()[rpc_inputs.SHARD])
@@ -134,9 +139,11 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
                     rpc_inputs.flood(address, credentials, path, rpc_inputs.requests(path)[0], put_large)
                     if path.endswith("/Get"):
                         rpc_inputs.flood(address, credentials, path, rpc_inputs.requests(path)[0] + PADDING, put_large)
+                        canceling += raw_connections.cancel_unread(address, tls, path, rpc_inputs.requests(path)[0])
                 if gateways is not None:
                     load_private_script(gateways, token, rng)
                     send_unread(gateways, token, rng)
+            expect(canceling > 0, "no connection could be opened to cancel calls")
 
     with cluster.connect(timeout=60) as db, faults.round.injecting("greedy-client", "reads no reply"):
         put_large()

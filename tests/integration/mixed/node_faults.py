@@ -17,8 +17,8 @@
 #   replication-factor  the factor rises to five and returns to three
 #   lost-controllers, lost-majority
 #                       optional: node recover
-#   greedy-client       optional: one user floods with uploads, reads no replies and must not see others' scripts, another
-#                       sends costly batches, and callers without credentials flood the ports, during a drain
+#   greedy-client       optional: one user floods with uploads and canceled calls, reads no replies and must not see others'
+#                       scripts, another sends costly batches, and callers without credentials flood the ports, during a drain
 #   lost-machines       optional: two of three machines are given up, and return
 #   kill, migration, rest
 #                       optional, for --check-growth: the last machine loses power, a shard moves, or nothing happens for a
