@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import grpc
-from cluster import expect
+from cluster import expect, wait_until
 from gateways import Connection, Disconnected, Gateways, Refused
 
 if TYPE_CHECKING:
@@ -34,6 +34,7 @@ IDLE_CONNECTIONS = 1100  # above every port's limit for one address
 WRONG_LOGINS = 20
 COSTLY_WRITES = 12
 HANDSHAKES = 300
+BLOCKING_KEY = rpc_inputs.PREFIX + b"blocking"
 PADDING = rpc_inputs.varint(1000 << 3 | 2) + rpc_inputs.sized(bytes(4 << 20))  # an unknown field: the upload stores nothing
 
 
@@ -128,25 +129,37 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
     def put_large() -> None:
         db.put(rpc_inputs.LARGE[0], b"x" * (2 << 20))
 
+    def leader_address(path: str) -> str:
+        group = next(item for item in cluster.report()["groups"] if item["id"] == cluster.owners()[rpc_inputs.SHARD])
+        leader = max(group["replicas"], key=lambda replica: replica["role"] == "leader")
+        return str(leader["node" if "KeyValue" in path else "address"])
+
+    def cancel_unread(path: str) -> None:
+        request = rpc_inputs.class_of(rpc_inputs.methods()[path].input_type)(key=BLOCKING_KEY)
+        raw_connections.cancel_unread(leader_address(path), tls, path, request.SerializeToString())
+
+    def count_drops() -> int:
+        return sum(server.log.read_bytes().count(b"limit=unread-errors") for server in cluster.servers())
+
     def take_all(rng: random.Random) -> None:
         with faults.round.reporting("the greedy client"):
-            canceling = 0
             while not over.is_set():
                 for path in METHODS:
-                    group = next(item for item in cluster.report()["groups"] if item["id"] == cluster.owners()[rpc_inputs.SHARD])
-                    leader = max(group["replicas"], key=lambda replica: replica["role"] == "leader")
-                    address = leader["node" if "KeyValue" in path else "address"]
+                    address = leader_address(path)
                     rpc_inputs.flood(address, credentials, path, rpc_inputs.requests(path)[0], put_large)
                     if path.endswith("/Get"):
                         rpc_inputs.flood(address, credentials, path, rpc_inputs.requests(path)[0] + PADDING, put_large)
-                        canceling += raw_connections.cancel_unread(address, tls, path, rpc_inputs.requests(path)[0])
+                        cancel_unread(path)
                 if gateways is not None:
                     load_private_script(gateways, token, rng)
                     send_unread(gateways, token, rng)
-            expect(canceling > 0, "no connection could be opened to cancel calls")
 
     with cluster.connect(timeout=60) as db, faults.round.injecting("greedy-client", "reads no reply"):
         put_large()
+        db.put(BLOCKING_KEY, bytes(raw_connections.BLOCKING_BYTES))
+        drops = count_drops()
+        cancel_unread("/shardkv.api.v1.KeyValue/Get")  # any node serves it, so a change of leader does not matter
+        expect(wait_until(lambda: count_drops() > drops, 30), "no server closed a connection that cancels calls and does not read")
         threads = [threading.Thread(target=take_all, args=(random.Random(rng.random()),)),
                    threading.Thread(target=append_in_costly_batches, args=(faults, over, db)),
                    threading.Thread(target=call_without_credentials, args=(faults, over, random.Random(rng.random())))]
@@ -159,4 +172,5 @@ def run(faults: NodeFaults, rng: random.Random) -> None:
             for thread in threads:
                 thread.join()
         db.delete(rpc_inputs.LARGE[0])
+        db.delete(BLOCKING_KEY)
         faults.settle()
