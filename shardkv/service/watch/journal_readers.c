@@ -59,8 +59,7 @@ void journal_readers_close(struct journal_readers *readers, const void *stream, 
     struct journal_reader *reader = find(readers, stream);
     if (reader != NULL) {
         reader->last.stream = NULL;
-        uint64_t grace_ms = now_ms + JOURNAL_RECONNECT_MS;
-        reader->expires_ms = reader->patience_ms > grace_ms ? reader->patience_ms : grace_ms;
+        reader->expires_ms = now_ms + JOURNAL_PATIENCE_MS;
     }
     pthread_mutex_unlock(&readers->mutex);
 }

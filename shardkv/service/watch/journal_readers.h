@@ -6,9 +6,9 @@
  * needs. The other three quarters absorb commands in flight and other clients' writes.
  *
  * The wait is bounded. A reader that has lagged for JOURNAL_PATIENCE_MS is ignored until it has caught
- * up. A reader outlives its stream by JOURNAL_RECONNECT_MS, and its ID identifies it on the next one.
- * One that lags when its stream closes keeps the rest of its time, because the connection to a frozen
- * process breaks after a few seconds. No change is kept longer for a reader.
+ * up. A reader outlives its stream by the same time, because the connection to a frozen process breaks
+ * after a few seconds, possibly before it lags. Its ID identifies it on the next stream. No change is
+ * kept longer for a reader.
  *
  * A reader can claim any ID and position, so the group also has one budget for all waits. It starts at
  * JOURNAL_PATIENCE_MS, which is also its maximum. Time counts against it from a lag until the next
@@ -26,7 +26,6 @@
 enum {
     JOURNAL_READERS_MAX = 32, /* further ones are ignored */
     JOURNAL_PATIENCE_MS = 20000,
-    JOURNAL_RECONNECT_MS = 3000,
     JOURNAL_BYTES_PER_MS_MIN = 256,
 };
 

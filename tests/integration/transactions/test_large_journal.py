@@ -97,6 +97,14 @@ class Journal(unittest.TestCase):
         time.sleep(9)  # the client's lease expires meanwhile, and the follower's connection breaks
         self.assert_follower_catches_up()
 
+    def test_transaction_waits_for_a_follower_whose_connection_broke_before(self):
+        self.db.put("early", bytes(range(256)) * 1536)  # blocks the connection, but is less than a quarter of the history
+        time.sleep(9)  # a blocked connection breaks after five seconds
+        self.commit(8 * MIB)
+        time.sleep(2)  # long enough to overwrite the history
+        self.assert_follower_catches_up()
+        self.assertEqual(self.writer.wait(), 0)
+
     def test_stuck_follower_does_not_block_the_transaction(self):
         began = time.monotonic()
         self.commit(8 * MIB)

@@ -68,10 +68,10 @@ static void test_closed_streams_expire_and_free_their_slots(void **state)
     for (uint32_t i = 0; i <= JOURNAL_READERS_MAX; i++) {
         journal_readers_close(&readers, &streams[i], 0);
     }
-    assert_true(journal_readers_lag(&readers, at(2, JOURNAL_RECONNECT_MS - 1)));
-    assert_false(journal_readers_lag(&readers, at(2, JOURNAL_RECONNECT_MS)));
-    journal_readers_report(&readers, from(JOURNAL_READERS_MAX, 1), at(2, JOURNAL_RECONNECT_MS));
-    assert_true(journal_readers_lag(&readers, at(2, JOURNAL_RECONNECT_MS)));
+    assert_true(journal_readers_lag(&readers, at(2, JOURNAL_PATIENCE_MS - 1)));
+    assert_false(journal_readers_lag(&readers, at(2, JOURNAL_PATIENCE_MS)));
+    journal_readers_report(&readers, from(JOURNAL_READERS_MAX, 1), at(2, JOURNAL_PATIENCE_MS));
+    assert_true(journal_readers_lag(&readers, at(2, JOURNAL_PATIENCE_MS)));
     journal_readers_deinit(&readers);
 }
 
