@@ -216,6 +216,35 @@ int msg_api_transaction_decode(struct bytes input, struct msg_api_operations *ou
                        out);
 }
 
+static int visit_list(struct bytes input, uint32_t tag, decode_fn decode, msg_api_step_fn visit,
+                      void *context)
+{
+    struct fields fields = fields_of(input);
+    while (next_field(&fields)) {
+        if (fields.tag == tag) {
+            struct msg_api_operation step = {0};
+            keep_error(&fields, decode(as_bytes(&fields), &step));
+            keep_error(&fields, fields.error == 0 ? visit(context, &step) : 0);
+        }
+    }
+    return fields.error;
+}
+
+int msg_api_interact_steps(struct bytes input, msg_api_step_fn visit, void *context)
+{
+    int error =
+        visit_list(input, TAG(InteractRequest, conditions), decode_condition, visit, context);
+    return error != 0
+               ? error
+               : visit_list(input, TAG(InteractRequest, mutations), decode_oneof, visit, context);
+}
+
+static int count_step(void *count, const struct msg_api_operation *step)
+{
+    (void)step;
+    return ++*(uint32_t *)count > MSG_API_STEPS_MAX ? ERR_TOO_LARGE : 0;
+}
+
 int msg_api_interact_decode(struct bytes input, struct msg_api_interact *out)
 {
     *out = (struct msg_api_interact){0};
@@ -240,10 +269,7 @@ int msg_api_interact_decode(struct bytes input, struct msg_api_interact *out)
             break;
         }
     }
-    keep_error(&fields, decode_list(input, TAG(InteractRequest, conditions), decode_condition,
-                                    MSG_API_STEPS_MAX, &out->steps));
-    keep_error(&fields, decode_list(input, TAG(InteractRequest, mutations), decode_oneof,
-                                    MSG_API_STEPS_MAX, &out->steps));
+    keep_error(&fields, msg_api_interact_steps(input, count_step, &out->step_count));
     return fields.error;
 }
 

@@ -59,12 +59,16 @@ enum msg_api_tx_action {
 };
 struct msg_api_interact {
     uint32_t timeout_ms;
-    struct msg_api_operations steps; /* as of a TransactionRequest */
+    uint32_t step_count; /* conditions and mutations */
     enum msg_api_tx_action action;
     struct bytes argument; /* an encoded SnapshotReadRequest or ScanRequest, or a ticket */
 };
 /* A `finish` or `commit` that is set to false is ERR_PROTOCOL. */
 int msg_api_interact_decode(struct bytes input, struct msg_api_interact *out) MUST_USE;
+/* Visits the conditions of a valid InteractRequest, then its mutations. Stops at the first result
+ * other than 0, and returns it. An array of these steps could be far larger than the request. */
+typedef int (*msg_api_step_fn)(void *context, const struct msg_api_operation *step);
+int msg_api_interact_steps(struct bytes input, msg_api_step_fn visit, void *context) MUST_USE;
 
 enum msg_api_outcome { MSG_API_EXECUTED = 1, MSG_API_NOT_EXECUTED = 2, MSG_API_UNKNOWN = 3 };
 

@@ -69,8 +69,8 @@ uint64_t api_process_memory(void)
 
 uint64_t api_client_memory(uint64_t bytes)
 {
-    /* The last quarter is for the budget's reserve, short-lived copies and fragmentation. */
-    return max_of((bytes - min_of(bytes, IDLE_PROCESS_BYTES)) / 4 * 3, CLIENT_BYTES_MIN);
+    /* Incomplete requests may take the last third (base/rpc/limits/intake.c). */
+    return max_of((bytes - min_of(bytes, IDLE_PROCESS_BYTES)) / 3 * 2, CLIENT_BYTES_MIN);
 }
 
 void api_set_process_memory(uint64_t bytes)

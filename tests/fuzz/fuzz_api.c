@@ -22,6 +22,12 @@ static void check_operation(const struct msg_api_operation *operation, struct by
     check_view(operation->request_id, input);
 }
 
+static int check_step(void *input, const struct msg_api_operation *step)
+{
+    check_operation(step, *(struct bytes *)input);
+    return 0;
+}
+
 void fuzz_one(struct bytes input)
 {
     struct msg_api_operation operation;
@@ -41,11 +47,9 @@ void fuzz_one(struct bytes input)
     struct msg_api_interact request;
     if (msg_api_interact_decode(input, &request) == 0) {
         check_view(request.argument, input);
-        for (uint32_t i = 0; i < request.steps.count; i++) {
-            check_operation(&request.steps.items[i], input);
-        }
+        int error = msg_api_interact_steps(input, check_step, &input);
+        ASSERT(error == 0);
     }
-    free(request.steps.items);
 }
 
 bool fuzz_seed(uint32_t index, struct buf *out)

@@ -217,7 +217,7 @@ static int check_order(const struct interact_task *self, const char **why)
     } else if (is_commit != (self->state == MSG_API_TX_PREPARED)) {
         *why = is_commit ? "'commit' must follow PREPARED; send 'finish' first"
                          : "only 'commit' may follow PREPARED; cancel the call to abort";
-    } else if ((is_commit || is_resolve) && request->steps.count > 0) {
+    } else if ((is_commit || is_resolve) && request->step_count > 0) {
         *why = "'commit' and 'resolve' take no conditions or mutations; send them with 'finish'";
     } else {
         return SKV_OK;
@@ -251,11 +251,17 @@ static int open_transaction(struct interact_task *self, uint64_t now_ns, const c
     return code;
 }
 
-static int add_step(struct skv_tx *tx, const struct msg_api_operation *operation, const char **why)
+struct step_target {
+    struct skv_tx *tx;
+    const char **why;
+};
+
+static int add_step(void *context, const struct msg_api_operation *operation)
 {
+    const struct step_target *target = context;
     struct api_decimal delta;
     struct txn_step made;
-    int code = api_step_make(operation, &delta, &made, why);
+    int code = api_step_make(operation, &delta, &made, target->why);
     if (code != SKV_OK) {
         return code;
     }
@@ -265,11 +271,11 @@ static int add_step(struct skv_tx *tx, const struct msg_api_operation *operation
                                   .value = made.value.data,
                                   .value_size = made.value.size,
                                   .version = made.version};
-    code = skv_tx_step(tx, &step, sizeof(step));
+    code = skv_tx_step(target->tx, &step, sizeof(step));
     if (code == SKV_OK || code == SKV_CONFLICT) { /* the action reports a conflict */
         return SKV_OK;
     }
-    *why = code == SKV_BUSY ? API_MEMORY_TEXT : skv_tx_error(tx);
+    *target->why = code == SKV_BUSY ? API_MEMORY_TEXT : skv_tx_error(target->tx);
     return code;
 }
 
@@ -345,8 +351,8 @@ static int take_request(struct interact_task *self, struct bytes message, uint64
     if (code == SKV_OK && self->tx == NULL) {
         code = open_transaction(self, now_ns, why);
     }
-    for (uint32_t i = 0; i < self->request.steps.count && code == SKV_OK; i++) {
-        code = add_step(self->tx, &self->request.steps.items[i], why);
+    if (code == SKV_OK) {
+        code = msg_api_interact_steps(message, add_step, &(struct step_target){self->tx, why});
     }
     return code != SKV_OK ? code : take_action(self, why);
 }
@@ -375,7 +381,6 @@ static uint64_t await_request(struct interact_task *self, uint64_t now_ns)
     }
     const char *why = NULL;
     code = take_request(self, message, now_ns, &why);
-    free(self->request.steps.items);
     self->phase = ACTING;
     return code == SKV_OK ? act(self) : task_fail(task, code, why);
 }
@@ -407,8 +412,6 @@ const struct task_kind API_INTERACT_TASK = {
 bool api_interact_is_resolve(struct bytes message)
 {
     struct msg_api_interact request = {0};
-    bool is_valid =
-        message.size <= RESOLVE_BYTES_MAX && msg_api_interact_decode(message, &request) == 0;
-    free(request.steps.items);
-    return is_valid && request.action == MSG_API_TX_RESOLVE;
+    return message.size <= RESOLVE_BYTES_MAX && msg_api_interact_decode(message, &request) == 0 &&
+           request.action == MSG_API_TX_RESOLVE;
 }

@@ -118,10 +118,21 @@ static void test_idle_watches_leave_memory_for_the_largest_change(void **state)
     charge_release(&idle);
 }
 
+/* Incomplete requests may take half of the clients' limit in addition. */
+static void test_client_memory_leaves_room_for_incomplete_requests(void **state)
+{
+    (void)state;
+    for (uint64_t bytes = 192 << 20; bytes <= UINT64_C(8) << 30; bytes *= 2) {
+        uint64_t limit = api_client_memory(bytes);
+        assert_in_range(limit + limit / 2, bytes / 4 * 3, bytes - (24 << 20));
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_idle_watches_leave_memory_for_the_largest_change),
+        cmocka_unit_test(test_client_memory_leaves_room_for_incomplete_requests),
         cmocka_unit_test(test_status_code_separates_unknown_from_not_executed),
         cmocka_unit_test(test_status_text_with_binary_key_is_valid_utf8),
         cmocka_unit_test(test_timeout_ends_before_the_deadline),
