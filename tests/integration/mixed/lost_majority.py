@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from node_faults import NodeFaults
 
 NAMES = ["lost-controllers", "lost-majority", "lost-machines"]
+KEY_LIST_DELAY_S = 10  # heartbeats are one second apart
 
 
 def isolate_leader(cluster: NodeCluster, group: int) -> Machine:
@@ -66,8 +67,13 @@ def lose_machines(faults: NodeFaults, rng: random.Random) -> None:
         for machine in lost:
             cluster.replace_disk(machine)
         faults.settle()
-        refusal = faults.ctl(f"--tls-cert={former}/node.pem", f"--tls-key={former}/node.key", "query")
-        expect(refusal.code != 0 and "certificate of" in refusal.err, f"a lost machine's key still counts: {refusal}")
+
+        def is_refused() -> bool:
+            query = faults.ctl(f"--tls-cert={former}/node.pem", f"--tls-key={former}/node.key", "query")
+            return query.code != 0 and "certificate of" in query.err
+
+        # The removal may have just finished, and each node learns of it from its next heartbeat.
+        expect(wait_until(is_refused, KEY_LIST_DELAY_S), "the cluster still accepts a lost machine's key")
 
 
 def run(faults: NodeFaults, rng: random.Random, name: str) -> None:
