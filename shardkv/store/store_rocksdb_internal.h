@@ -178,6 +178,14 @@ void store__note_garbage(struct store_rocksdb *db, const struct store_row *const
 bool store__pass_is_tight(const struct store_rocksdb *db);
 void store__hold_pass(const struct store_rocksdb *db);
 
+/* RocksDB leaves the output of a canceled compaction on the disk until it next searches the
+ * directory for unused files, hours later. This starts the search. */
+int store__delete_unused_files(const struct store_rocksdb *db);
+/* Use it instead of rocksdb_set_options: see store_rocksdb_deletions.c. It ends the process if any
+ * of RocksDB's writes fails meanwhile. */
+int store__set_options(const struct store_rocksdb *db, int count, const char *const *names,
+                       const char *const *values);
+
 /* Before the database is opened and the staging files are removed: see store_rocksdb_recovery.c. */
 int store__restore_ingested_files(const struct store_rocksdb *db);
 

@@ -296,12 +296,10 @@ static int apply(const struct store_rocksdb *db, const struct store__tuning *tun
         names[i] = options[i].name;
         values[i] = texts[i];
     }
-    char *message = NULL;
     int count = tuning->table_bytes > 0      ? COUNT
                 : tuning->memtable_bytes > 0 ? COUNT_WITH_MEMTABLE
                                              : COUNT_WITHOUT_SIZES;
-    rocksdb_set_options(db->db, count, names, values, &message);
-    return store__failed(db, "set_options", message);
+    return store__set_options(db, count, names, values);
 }
 
 static bool is_same(const struct store__tuning *a, const struct store__tuning *b)

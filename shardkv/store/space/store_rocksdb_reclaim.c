@@ -256,29 +256,6 @@ void store__hold_pass(const struct store_rocksdb *db)
     }
 }
 
-/* RocksDB leaves the output of a canceled compaction on the disk until it next searches the
- * directory for unused files, hours later. Enabling file deletions starts that search. Before
- * RocksDB 9.0 the function has an additional `force` parameter. */
-static void delete_canceled_output(const struct store_rocksdb *db)
-{
-    typedef void (*enable_fn)(rocksdb_t *, char **);
-    typedef void (*old_enable_fn)(rocksdb_t *, unsigned char, char **);
-    enable_fn enable = _Generic(&rocksdb_enable_file_deletions, enable_fn
-                                : rocksdb_enable_file_deletions, old_enable_fn
-                                : NULL);
-    old_enable_fn old_enable = _Generic(&rocksdb_enable_file_deletions, old_enable_fn
-                                        : rocksdb_enable_file_deletions, enable_fn
-                                        : NULL);
-    char *message = NULL;
-    rocksdb_disable_file_deletions(db->db, &message);
-    if (enable != NULL) {
-        enable(db->db, &message);
-    } else {
-        old_enable(db->db, 0, &message);
-    }
-    (void)store__failed(db, "delete_files", message);
-}
-
 /* Before RocksDB 9.2, a cancellation waits for automatic compactions (docs/internals/rocksdb.md), and
  * this thread cannot watch the disk meanwhile. So no further one may start. */
 static void set_canceling(struct store_rocksdb *db, bool is_canceling)
@@ -315,7 +292,7 @@ static int compact(struct store_rocksdb *db, bool rewrites_bottom)
         rocksdb_disable_manual_compaction(db->db);
         pthread_join(thread, NULL);
         rocksdb_enable_manual_compaction(db->db);
-        delete_canceled_output(db);
+        (void)store__delete_unused_files(db);
         set_canceling(db, false);
     }
     atomic_store(&db->space.floor_bytes, 0);

@@ -115,10 +115,9 @@ static void shrink_levels(struct stress_worker *worker)
                                   worker->run->seed % 2 == 0 ? "8" : "3",
                                   "0", /* compactions are concurrent even without a backlog */
                                   worker->forces_blob_gc ? "true" : "false"};
-    struct store_rocksdb *db = stress_rocksdb(worker);
-    char *message = NULL;
-    rocksdb_set_options(db->db, sizeof(names) / sizeof(names[0]), names, values, &message);
-    stress_check(worker, "set_options", store__failed(db, "set_options", message));
+    int count = sizeof(names) / sizeof(names[0]);
+    stress_check(worker, "set_options",
+                 store__set_options(stress_rocksdb(worker), count, names, values));
 }
 
 void stress_resume(struct stress_worker *worker)

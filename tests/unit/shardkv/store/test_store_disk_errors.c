@@ -5,7 +5,7 @@
  * forked once it has threads.
  *
  * RocksDB 7.8.3 has these bugs after a disk error, listed by the version that fixes them.
- * Neither this test nor the stress test reproduces them.
+ * The tests reproduce only the first, by a change of options, which the store guards.
  *   - 9.5, 9.6: after a failed MANIFEST rotation, it deletes the last good MANIFEST, or a
  *     checkpoint looks for a missing one. The replica must copy its data again.
  *   - 8.9, 9.5: error recovery races with closing or ingestion, and crashes.
@@ -19,6 +19,7 @@
 #include "fault/store/faults.h"
 #include "shardkv/store/store_failure.h"
 #include "shardkv/store/store_rocksdb_internal.h"
+#include "unit/shardkv/store/call_real.h"
 
 #include <fcntl.h>
 #include <signal.h>
@@ -92,6 +93,55 @@ static int flush_rows(const struct trial *trial, const struct store *store)
     store->ops->batch_destroy(batch);
     fault_arm(trial->kind, trial->call);
     return error != 0 ? error : store->ops->flush(store->store);
+}
+
+static int change_options(const struct store *store)
+{
+    return store__set_options(store->store, 1, (const char *const[]){"disable_auto_compactions"},
+                              (const char *const[]){"true"});
+}
+
+static int only_change_options(const struct trial *trial, const struct store *store)
+{
+    int error = flush_rows(&(struct trial){.call = 0 /* no fault */}, store);
+    ASSERT(error == 0);
+    fault_arm(trial->kind, trial->call);
+    return change_options(store);
+}
+
+static int flush_then_change_options(const struct trial *trial, const struct store *store)
+{
+    int error = flush_rows(trial, store);
+    if (fault_struck()) {
+        (void)change_options(store);
+    }
+    return error;
+}
+
+static struct {
+    const struct trial *trial; /* NULL: no flush is due */
+    const struct store *store;
+    int error;
+} concurrent_flush;
+
+/* Replaces RocksDB's function, to fail a flush after the store's checks. */
+void rocksdb_set_options(rocksdb_t *db, int count, const char *const keys[],
+                         const char *const values[], char **errptr)
+{
+    if (concurrent_flush.trial != NULL) {
+        concurrent_flush.error = flush_rows(concurrent_flush.trial, concurrent_flush.store);
+        concurrent_flush.trial = NULL;
+    }
+    CALL_REAL(rocksdb_set_options, db, count, keys, values, errptr);
+}
+
+static int flush_while_changing_options(const struct trial *trial, const struct store *store)
+{
+    concurrent_flush.trial = trial;
+    concurrent_flush.store = store;
+    (void)change_options(store);
+    ASSERT(concurrent_flush.trial == NULL);
+    return concurrent_flush.error;
 }
 
 static int take_table(const struct trial *trial, const struct store *store, const char *file)
@@ -235,6 +285,21 @@ static void test_failed_flush_leaves_a_store_that_opens(void **state)
     fail_each_call_each_way(*state, flush_rows);
 }
 
+static void test_failed_change_of_options_leaves_a_store_that_opens(void **state)
+{
+    fail_each_call_each_way(*state, only_change_options);
+}
+
+static void test_options_after_a_failed_flush_leave_a_store_that_opens(void **state)
+{
+    fail_each_call_each_way(*state, flush_then_change_options);
+}
+
+static void test_options_during_a_failed_flush_leave_a_store_that_opens(void **state)
+{
+    fail_each_call_each_way(*state, flush_while_changing_options);
+}
+
 static void test_failed_ingestion_leaves_a_store_that_opens(void **state)
 {
     fail_each_call_each_way(*state, ingest_rows);
@@ -256,6 +321,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(test_failed_flush_leaves_a_store_that_opens),
+        TEST(test_failed_change_of_options_leaves_a_store_that_opens),
+        TEST(test_options_after_a_failed_flush_leave_a_store_that_opens),
+        TEST(test_options_during_a_failed_flush_leave_a_store_that_opens),
         TEST(test_failed_ingestion_leaves_a_store_that_opens),
         TEST(test_failed_shared_table_leaves_a_store_that_opens),
         TEST(test_failed_copied_table_leaves_a_store_that_opens),

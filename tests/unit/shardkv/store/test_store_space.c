@@ -8,9 +8,9 @@
 #include "shardkv/store/space/store_skips.h"
 #include "shardkv/store/space/store_space.h"
 #include "shardkv/store/store_rocksdb_internal.h"
+#include "unit/shardkv/store/call_real.h"
 
 #include <dirent.h>
-#include <dlfcn.h>
 #include <rocksdb/c.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -321,14 +321,6 @@ static void test_write_that_does_not_fit_waits_until_space_or_shutdown(void **st
  * compaction waits, as it does behind an automatic one. */
 static const struct store *blocked_store;
 static atomic_bool auto_compactions_paused, cancel_began, paused_when_canceled;
-
-#define CALL_REAL(name, ...)                                                                       \
-    do {                                                                                           \
-        __typeof__(name) *real;                                                                    \
-        void *symbol = dlsym(RTLD_NEXT, #name);                                                    \
-        memcpy(&real, &symbol, sizeof(real));                                                      \
-        real(__VA_ARGS__);                                                                         \
-    } while (0)
 
 void rocksdb_set_options(rocksdb_t *db, int count, const char *const keys[],
                          const char *const values[], char **errptr)
