@@ -1,6 +1,7 @@
 /* See closer.h. */
 #include "base/rpc/lifetime/closer.h"
 
+#include "base/assert.h"
 #include "base/containers/array.h"
 #include "base/rpc/lifetime/handshakes.h"
 #include "base/rpc/rpc_internal.h"
@@ -34,20 +35,33 @@ struct rpc__closer {
 struct rpc__attempts *rpc__attempts_create(void)
 {
     struct rpc__attempts *attempts = mem_calloc(1, sizeof(*attempts));
-    atomic_init(&attempts->refs, 2);
+    atomic_store(&attempts->refs, 2);
     return attempts;
+}
+
+/* gRPC's threads call this first. ThreadSanitizer cannot see how gRPC hands them the pointer, and
+ * this load orders them after the creation. */
+static void assert_referenced(struct rpc__attempts *attempts)
+{
+    uint32_t refs = atomic_load(&attempts->refs);
+    ASSERT(refs > 0);
 }
 
 void rpc__attempts_unref(void *context)
 {
     struct rpc__attempts *attempts = context;
-    if (attempts != NULL && atomic_fetch_sub(&attempts->refs, 1) == 1) {
+    if (attempts == NULL) {
+        return;
+    }
+    assert_referenced(attempts);
+    if (atomic_fetch_sub(&attempts->refs, 1) == 1) {
         free(attempts);
     }
 }
 
 bool rpc__attempts_admit(struct rpc__attempts *attempts)
 {
+    assert_referenced(attempts);
     attempts->may_await_settings = true;
     if (attempts->is_closing) {
         attempts->may_await_settings = false; /* the previous attempt has ended, too */
