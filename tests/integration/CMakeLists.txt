@@ -10,6 +10,7 @@ set(copy_faults revert-to-alone,clone,revert,journal-faults)
 set(fitness_faults full-disk,slow-disk,no-incoming,no-outgoing,wrong-clock)
 skv_test(mixed.CycleChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/checks/test_dependency_cycles.py)
 skv_test(mixed.GrowthChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/checks/test_resource_growth.py)
+skv_test(mixed.WatchChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/checks/test_watch_tokens.py)
 skv_test(mixed.OverlapSchedule default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/test_matrix.py)
 skv_test(mixed.EtcdChecker default NO_SANITIZER COMMAND ${PYTHON3} -B ${here}/mixed/workloads/etcd/test_etcd_history.py)
 skv_test(mixed.Quick default NO_SANITIZER TIMEOUT 900

@@ -6,17 +6,20 @@ produce the same (kind, key, value).
 from __future__ import annotations
 
 import collections
+import contextlib
 import itertools
 import random
 from typing import Any
 
 from cluster import PATIENCE_S, expect
 from keys import SHARD_COUNT, SHARD_WITHOUT_TTLS, TAGS, key_in, shard_of
+from watch_tokens import has_reached, has_spans
 from workload import Outcome, Round, Workload, Write, check_transient, now
 
 import shardkv
 
 PREFIX = "watch/"
+REFERENCE_INTERVAL_S = 0.5
 Event = tuple[str, str, str]  # kind, key, value
 
 
@@ -31,6 +34,8 @@ class Watcher:
         self.expiries: dict[str, bool] = {}  # keys with a TTL, and whether the expiry must be delivered
         self.versions = dict.fromkeys(shards, 0)
         self.positions = dict.fromkeys(shards, now())  # the watch has passed all changes from before this time
+        self.ranges_position = now()  # the same for ranges without this workload's keys; see track_ranges
+        self.reference: tuple[float, bytes] | None = None
         self.token: bytes | None = None
         self.watch: shardkv.Watch | None = None
         self.away_until = 0.0
@@ -56,6 +61,29 @@ class Watcher:
 
     def caught_up(self) -> bool:
         return not any(self.due.values())
+
+    def reads_other_ranges(self) -> bool:
+        token = self.watch.token if self.watch is not None else self.token
+        return "key" not in self.selector and token is not None and has_spans(token)
+
+    def track_ranges(self) -> None:
+        """Each range has its own position, and a tag watch reads all ranges. Deliveries do not show those positions.
+
+        A new watch starts at the present, so its token is a reference: a watch that reaches it has passed that time everywhere.
+        """
+        if self.watch is None or not self.reads_other_ranges():
+            return
+        (name,) = self.selector.values()
+        if self.reference is not None and has_reached(self.watch.token, self.reference[1], name.encode()):
+            self.ranges_position, self.reference = self.reference[0], None
+            self.round.count("watch references reached")
+        if self.reference is None and (began := now()) > self.ranges_position + REFERENCE_INTERVAL_S:
+            with contextlib.suppress(shardkv.NotDone), self.db.watch(**self.selector, timeout=1) as watch:
+                self.reference = (began, watch.token)
+
+    def position(self) -> float:
+        """The watch has passed all changes from before this time, in every shard that it reads."""
+        return min(*self.positions.values(), self.ranges_position if self.reads_other_ranges() else now())
 
     def drain(self) -> None:
         while self.watch is not None and (change := self.watch.next(timeout=0.001)) is not None:
@@ -89,7 +117,7 @@ class Watcher:
     def on_lost(self) -> None:
         """Change logs are in memory: only a stop or a Raft snapshot drops changes, as the run never fills a log."""
         self.round.cluster.read_logs()
-        position = min(self.positions.values())
+        position = self.position()
         expect(position < max(self.round.cluster.history_dropped_at, self.round.upgraded_since),
                f"{self.name} reported 'lost', but no replica has stopped or installed a snapshot since its position "
                f"at {position - self.round.began:.2f} s")
@@ -116,7 +144,7 @@ class Watches(Workload):
         return all(watcher.watch is None for watcher in self.watchers)
 
     def all_past(self, moment: float) -> bool:
-        return all(min(watcher.positions.values()) > moment for watcher in self.watchers)
+        return all(watcher.position() > moment for watcher in self.watchers)
 
     def write(self, rng: random.Random) -> bool:
         number, write = next(self.numbers), Write()
@@ -155,6 +183,7 @@ class Watches(Workload):
             except shardkv.NotDone as error:
                 check_transient(error)
             watcher.drain()
+            watcher.track_ranges()
         return done
 
     def finish(self) -> None:
