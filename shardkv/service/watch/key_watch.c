@@ -19,6 +19,7 @@
 #include <stdlib.h>
 
 METRIC(watched_keys, GAUGE, "active watches: one per key, and one per shard for a prefix")
+METRIC(watch_lost_count, COUNTER, "times that a watch of a shard was notified of lost changes")
 
 enum { REQUESTS_RESUME = 512 }; /* below REQUESTS_MAX of watch_stream.c */
 enum {
@@ -123,6 +124,7 @@ void watch__answer(struct key_watch *hub, const struct watch *watch, int error, 
     hub->options.fill_header(hub->options.context, watch->shard, error, text, &response->header);
     response->watch_id = watch->id;
     response->map_view = watch->map_view;
+    metric_add(&watch_lost_count, response->lost);
     msg_watch_keys_response_encode(response, &bytes);
     if (rpc_stream_send(watcher->stream, &bytes) != 0) {
         watcher->ended = true; /* it comes back, and goes on where it was */

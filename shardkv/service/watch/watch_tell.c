@@ -11,7 +11,6 @@
 #include <stdlib.h>
 
 METRIC(watch_told_count, COUNTER, "changes sent to watchers")
-METRIC(watch_lost_count, COUNTER, "watches whose next change was no longer in the change log")
 
 enum {
     PIECES_A_TURN = 16,
@@ -315,7 +314,6 @@ static void lose(struct key_watch *hub, struct watch *watch, const struct kv_tab
         watch__refuse(hub, watch, table, error, NULL);
         return;
     }
-    metric_add(&watch_lost_count, 1);
     /* After a jump to a version floor it resumes at the floor, and so sees every restored row. */
     uint64_t floor = change_log_floor(hub->changes, watch->shard);
     watch->after = floor > watch->after ? floor : newest;
@@ -446,7 +444,6 @@ static void tell_floor(struct key_watch *hub, uint32_t shard, const struct kv_ta
              watch = watch->next_of_watcher) {
             if (watch->state == WATCH_LIVE && watch->shard == shard && watch->after < floor) {
                 struct msg_watch_keys_response response = {.after = floor, .lost = true};
-                metric_add(&watch_lost_count, 1);
                 watch->after = floor;
                 watch__answer(hub, watch, 0, NULL, &response);
             }

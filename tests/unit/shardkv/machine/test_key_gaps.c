@@ -3,10 +3,10 @@
 #include "support/kv_fixture.h"
 
 #include "base/codec.h"
-#include "base/metrics.h"
 #include "shardkv/machine/expiry_index.h"
 #include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/store/space/store_skips.h"
+#include "unit/base/metric_value.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -55,16 +55,9 @@ static void run(struct kv_single *single, enum kv_command_kind kind, struct byte
 /* Since the last call. */
 static uint64_t skipped(void)
 {
-    static const char name[] = "\nshardkv_scan_skipped_total ";
     static uint64_t total;
-    struct buf text = {0};
-    metrics_text(&text);
-    put_u8(&text, 0);
-    const char *line = strstr((const char *)text.data, name);
-    ASSERT(line != NULL);
     uint64_t before = total;
-    total = strtoull(line + strlen(name), NULL, 10);
-    buf_deinit(&text);
+    total = metric_value("shardkv_scan_skipped_total");
     return total - before;
 }
 

@@ -6,6 +6,7 @@
 #include "server/auth/auth.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/service/watch/key_watch_internal.h"
+#include "unit/base/metric_value.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -197,6 +198,7 @@ static void test_kv_watch_goes_on_where_it_was_or_says_what_is_lost(void **state
     put(fixture, key, "2");
     put(fixture, key, "3");
     client_expect(&client, "1:put=2 1:put=3 ");
+    uint64_t losses = metric_value("shardkv_watch_lost_total");
     resume(&client, 2, 1);
     client_expect(&client, "2:from1 2:put=2 2:put=3 ");
     resume(&client, 3, 2);
@@ -207,6 +209,7 @@ static void test_kv_watch_goes_on_where_it_was_or_says_what_is_lost(void **state
     client_expect(&client, "5:lost3 ");
     resume(&client, 6, 99); /* of another history */
     client_expect(&client, "6:lost3 ");
+    assert_int_equal(metric_value("shardkv_watch_lost_total") - losses, 2);
     put(fixture, key, "4");
     client_expect(&client, "123456:put=4 ");
     client_close(&client);

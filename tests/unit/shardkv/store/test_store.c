@@ -8,12 +8,12 @@
 #include <cmocka.h>
 
 #include "base/codec.h"
-#include "base/metrics.h"
 #include "base/rng.h"
 #include "base/vfs/vfs.h"
 #include "support/fake_store.h"
 #include "shardkv/store/store_rocksdb_internal.h"
 #include "shardkv/store/write_buffer.h"
+#include "unit/base/metric_value.h"
 #include "support/fake_store.h"
 #include <dlfcn.h>
 #include <stdio.h>
@@ -703,14 +703,7 @@ static void test_store_rocksdb_new_ground_is_not_durable_before_older_rows(void 
 
 static uint64_t merge_rests(void)
 {
-    struct buf text = {0};
-    metrics_text(&text);
-    put_u8(&text, 0);
-    const char *line = strstr((const char *)text.data, "\nshardkv_store_merge_rests");
-    assert_non_null(line);
-    uint64_t count = strtoull(strchr(line, ' '), NULL, 10);
-    buf_deinit(&text);
-    return count;
+    return metric_value("shardkv_store_merge_rests_total");
 }
 
 static atomic_bool is_scanned;

@@ -3,9 +3,9 @@
 #include "unit/base/vfs_test.h"
 
 #include "base/codec.h"
-#include "base/metrics.h"
 #include "base/rng.h"
 #include "shardkv/store/store_rocksdb_internal.h"
+#include "unit/base/metric_value.h"
 
 #include <string.h>
 
@@ -104,14 +104,7 @@ static uint32_t check_piece(const struct store *store, const struct store_view *
 
 static uint64_t resumed(void)
 {
-    struct buf text = {0};
-    metrics_text(&text);
-    put_u8(&text, 0);
-    const char *line = strstr((const char *)text.data, "\nshardkv_store_iterators_resumed");
-    assert_non_null(line);
-    uint64_t count = strtoull(strchr(line, ' '), NULL, 10);
-    buf_deinit(&text);
-    return count;
+    return metric_value("shardkv_store_iterators_resumed_total");
 }
 
 /* Readers of several views take turns, stop short, read a piece again, and have bounds that come and go. */
