@@ -38,6 +38,9 @@ refuse() {
 allow() { # USER words...
     refuse 0 "" "$@"
 }
+all_follow() { as_root auth status | grep "all 6 servers"; }
+# One successful call would not show this: the next one may reach another server.
+await_rules() { until_true 3 all_follow || fail "not all servers have the new rules within 3 seconds"; }
 
 controllers="$(at 0),$(at 1),$(at 2)"
 group="$(at 3),$(at 4),$(at 5)"
@@ -67,14 +70,14 @@ allow root auth enable
 refuse 0 "all 6 servers" root auth status
 refuse 1 "no user & 'bob'" bob get orders/1
 allow root user add bob
-known() { ! as bob "$ctl" get orders/1 >"$work/said" 2>&1 && has_keywords "'bob' & has no permission" "$work/said"; }
-until_true 3 known || fail "a new user is not known within 3 seconds"
+await_rules
 refuse 1 "'bob' & has no permission" bob get orders/1
 allow root role add orders
 allow root role grant-permission orders read orders/
 allow root user grant-role bob orders
 can() { as "$@" >"$work/out" 2>"$work/err"; }
-until_true 3 can bob "$ctl" get orders/1 || fail "a right that was given is not known within 3 seconds"
+await_rules
+allow bob get orders/1
 refuse 1 "'bob' & write & 'orders/1'" bob put orders/1 two
 refuse 1 "'bob' & read & 'other'" bob get other
 refuse 1 "'bob' & read & all keys" bob ls
@@ -101,7 +104,8 @@ refuse 0 "would delete 1 key" bob delete --prefix orders/ --dry-run
 refuse 1 "'bob' & write & 'orders/job.lock' & not run" bob lock orders/job -- true
 allow bob status
 allow root role grant-permission orders write orders/
-until_true 3 can bob "$ctl" put orders/1 two || fail "the right to write is not known within 3 seconds"
+await_rules
+allow bob put orders/1 two
 
 # ---- locks and range deletion need permission to read and write their keys
 
@@ -139,7 +143,8 @@ allow root quota remove --user=bob
 as_root user add app --role=orders --token >"$work/token" 2>"$work/err" || fail "no token"
 grep -q '^app\.[0-9a-f]\{64\}$' "$work/token" || fail "that is no token: $(cat "$work/token")"
 by_token() { as alice "$ctl" get orders/1 --token-file "$work/token"; }
-until_true 3 by_token || fail "the token is not known within 3 seconds"
+await_rules
+by_token >"$work/out" || fail "the token is refused"
 refuse 1 "'app' & read & 'other'" root get other --token-file "$work/token"
 SHARDKV_TOKEN=$(cat "$work/token") refuse 1 "'app' & admin" root user list
 sed 's/.$/x/' "$work/token" >"$work/wrong"
@@ -198,7 +203,8 @@ allow root role add kw
 allow root role grant-permission kw write k/
 allow root user add writer --role=kw
 allow root user add idle
-until_true 3 can writer "$ctl" put k/1 x || fail "a writer cannot write"
+await_rules
+allow writer put k/1 x
 probe 0 alice # nobody
 probe 0 idle  # a user without a role
 probe 1 reader
@@ -290,7 +296,6 @@ lose_controllers() {
     for i in 1 2 3; do start_controller $i "$@"; done
     until_true 15 as_root query || fail "no new controllers"
 }
-all_follow() { as_root auth status | grep "all 6 servers"; }
 rules() { as_root user list && as_root role list && as_root quota list | grep '^prefix'; }
 rules_are_back() {
     until_true 15 all_follow || fail "not all servers follow the new controllers"

@@ -101,7 +101,7 @@ class Memory(GatewayTest):
         holder.send("EVAL", "redis.call('SET', 'held', string.rep('x', 1e7)) while true do end", 0)
         wait_until(lambda: getattr(other("GET", "shared-limit"), "text", "").startswith("OOM"), "a large command is refused")
         self.assertEqual(other("STRLEN", "shared-limit"), 2 * MIB)
-        self.assertEqual(other("SCRIPT", "KILL"), "OK")
+        wait_until(lambda: other("SCRIPT", "KILL") == "OK", "the script has run long enough to be killed")
         holder.read()
         self.assertEqual(len(other("GET", "shared-limit")), 2 * MIB)
 
