@@ -239,6 +239,10 @@ static void add_given_away(struct planner *planner, const struct plan_group *gro
 static void add_facts(struct planner *planner, const struct plan_group *group)
 {
     uint64_t id = group->group.id;
+    /* Saved configs that the group has passed may be placeholders from an earlier rebuild or restore
+     * (history_restore). So a shard that it has served since then is compared with a later one. */
+    const struct config *saved = last_saved(planner);
+    uint64_t oldest = saved != NULL ? min_of(saved->number, group->config_number) : 0;
     for (uint32_t i = 0; i < group->shard_count; i++) {
         const struct msg_shard_status *shard = &group->shards[i];
         uint64_t number = shard->config_number;
@@ -251,7 +255,7 @@ static void add_facts(struct planner *planner, const struct plan_group *group)
                 add_given_away(planner, group, shard);
                 break;
             }
-            add_fact(planner, shard->shard, number, id, true);
+            add_fact(planner, shard->shard, max_of(number, oldest), id, true);
             if (group->config_number >=
                 number) { /* else it was to leave, and has just been given back */
                 add_fact(planner, shard->shard, group->config_number, id, true);
@@ -716,12 +720,32 @@ static uint64_t next_change(const struct planner *planner, uint64_t number)
     return next;
 }
 
+/* The controllers fill a gap with copies of the config before it. A group inside a saved gap has its
+ * shards as in the config after the gap, or it would have pinned it. So that one starts the gap too. */
+static void give_saved(struct config_plan *plan, const struct config *saved)
+{
+    size_t count = plan->config_count;
+    const struct config *last = count > 0 ? plan->configs[count - 1] : NULL;
+    if (last != NULL && last->number + 1 < saved->number) {
+        struct config *early = config_clone(saved);
+        early->number = last->number + 1;
+        early->job_count = 0;
+        for (uint32_t i = 0; i < saved->job_count; i++) {
+            if (saved->jobs[i].since <= early->number) {
+                early->jobs[early->job_count++] = saved->jobs[i];
+            }
+        }
+        give(plan, early);
+    }
+    give(plan, config_clone(saved));
+}
+
 static void make_configs(struct planner *planner)
 {
     struct config_plan *plan = planner->plan;
     for (size_t i = 0; i < planner->input->saved_count; i++) {
         if (planner->input->saved[i]->number > 0) {
-            give(plan, config_clone(planner->input->saved[i]));
+            give_saved(plan, planner->input->saved[i]);
         }
     }
     if (plan->config_count == 0) {

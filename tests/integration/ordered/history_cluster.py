@@ -39,6 +39,11 @@ class HistoryCluster(Cluster):
         self.start("c", "shardctrler", "--id", "1", "--peers", f"1={self.controllers}", "--shards", str(self.shards))
         self.must("query")
 
+    def replace_controller(self):
+        self.stop("c")
+        shutil.rmtree(self.path("c"))
+        self.start_controller()
+
     def start_group(self, group):
         self.start(f"g{group}", "shardkv", "--group", str(group), "--id", "1", "--peers", f"1={self.addresses[group]}")
 
@@ -83,6 +88,16 @@ class HistoryCluster(Cluster):
         shard = self.shard_of(1)
         for _ in range(count):
             assert self.call("Move", shard=shard, group_id=1).header.code == 0
+
+    def move(self, shard, group):
+        """Unlike --wait, it does not need the other groups."""
+        self.must("move", str(shard), str(group))
+        self.must("query", accept=lambda _: self.latest().owners[shard] == group)
+
+    def saved(self):
+        """The numbers of the configs in the file `saved`."""
+        with open(self.path("saved"), encoding="utf-8") as lines:
+            return {json.loads(line).get("number") for line in lines}
 
     def await_truncation(self, number):
         self.must("query", accept=lambda _: "was truncated" in self.call("Query", number=number).header.message)

@@ -1,6 +1,5 @@
 """A cluster whose config numbers are beyond the former ceiling."""
 import pathlib
-import shutil
 import unittest
 
 from history_cluster import HistoryCluster
@@ -26,9 +25,7 @@ class History(unittest.TestCase):
         cluster.must("config", "save", cluster.path("saved"))
         for repair in (("restore", cluster.path("saved")),
                        ("rebuild", "--from", ",".join(cluster.addresses[group] for group in (1, 2, 3)))):
-            cluster.stop("c")
-            shutil.rmtree(cluster.path("c"))
-            cluster.start_controller()
+            cluster.replace_controller()
             cluster.repair_configs(*repair)
             cluster.must("move", "0", str(cluster.latest().owners[0] % 3 + 1), "--wait")
             self.assertEqual(cluster.values(), {"kept"})

@@ -292,6 +292,48 @@ static void test_what_came_after_the_save_is_added(void **state)
     assert_int_equal(newest->owners[3], 2);
 }
 
+/* After a rebuild, the history starts with configs that have no owners. */
+static void test_saved_placeholders_contradict_no_group(void **state)
+{
+    struct fixture *fixture = *state;
+    save(fixture);
+    config_free(fixture->saved[0]);
+    fixture->saved[0] = config_create(1, SHARDS);
+    fixture->group_count = 1;
+    serves(fixture, 1, 0, SHARDS);
+    for (uint64_t applied = 2; applied <= 5; applied++) {
+        fixture->groups[0].config_number = applied;
+        assert_non_null(make(fixture));
+        assert_int_equal(fixture->plan.problems_found, 0);
+    }
+    fixture->saved[2]->owners[0] = 0; /* the newest one is never a placeholder */
+    assert_null(make(fixture));
+    assert_true(config_plan_has(&fixture->plan, PLAN_CONTRADICTION));
+}
+
+/* Group 2 got shard 0 in a config that was not saved, and is still inside the gap. */
+static void test_saved_gap_has_the_owners_of_its_end(void **state)
+{
+    struct fixture *fixture = *state;
+    save(fixture);
+    struct config *newest = fixture->saved[2];
+    const struct config_job jobs[] = {
+        {.number = 1, .shard = 1, .to = 2, .since = 2, .why = CONFIG_JOB_MOVE},
+        {.number = 2, .shard = 2, .to = 2, .since = 400, .why = CONFIG_JOB_MOVE}};
+    newest->number = 500;
+    newest->groups = mem_realloc(newest->groups, 2 * sizeof(*newest->groups));
+    newest->groups[newest->group_count++] = fixture->groups[1].group;
+    newest->owners[0] = newest->sources[0] = 2;
+    config_set_jobs(newest, jobs, 2);
+    newest->jobs_made = 2;
+    fixture->group_count = 0;
+    assert_int_equal(make(fixture)->number, 500);
+    assert_int_equal(under(fixture, 2)->owners[0], 1);
+    assert_int_equal(under(fixture, 300)->owners[0], 2);
+    assert_int_equal(under(fixture, 300)->job_count, 1);
+    assert_int_equal(under(fixture, 500)->job_count, 2);
+}
+
 static void test_saved_configs_of_another_past_are_refused(void **state)
 {
     struct fixture *fixture = *state;
@@ -373,6 +415,8 @@ int main(void)
         PLAN_TEST(test_no_group_with_a_config_is_no_plan),
         PLAN_TEST(test_saved_configs_come_back_as_they_were),
         PLAN_TEST(test_what_came_after_the_save_is_added),
+        PLAN_TEST(test_saved_placeholders_contradict_no_group),
+        PLAN_TEST(test_saved_gap_has_the_owners_of_its_end),
         PLAN_TEST(test_saved_configs_of_another_past_are_refused),
         PLAN_TEST(test_file_keeps_everything_and_any_change_is_found),
     };
