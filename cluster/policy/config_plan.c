@@ -225,12 +225,12 @@ static void add_return(struct planner *planner, const struct plan_group *group,
 }
 
 static void add_given_away(struct planner *planner, const struct plan_group *group,
-                           const struct msg_shard_status *shard)
+                           const struct msg_shard_status *shard, uint64_t oldest)
 {
     uint64_t number = shard->config_number;
     add_fact(planner, shard->shard, number - 1, group->group.id, false);
     if (shard->peer_group == 0 || find_group(planner, shard->peer_group) != NULL) {
-        add_fact(planner, shard->shard, number, shard->peer_group, true);
+        add_fact(planner, shard->shard, number, shard->peer_group, number >= oldest);
     } else if (shard->state != SHARD_DROPPING) {
         add_return(planner, group, shard);
     }
@@ -240,7 +240,7 @@ static void add_facts(struct planner *planner, const struct plan_group *group)
 {
     uint64_t id = group->group.id;
     /* Saved configs that the group has passed may be placeholders from an earlier rebuild or restore
-     * (history_restore). So a shard that it has served since then is compared with a later one. */
+     * (history_restore). So nothing that it reports is compared with a config before `oldest`. */
     const struct config *saved = last_saved(planner);
     uint64_t oldest = saved != NULL ? min_of(saved->number, group->config_number) : 0;
     for (uint32_t i = 0; i < group->shard_count; i++) {
@@ -252,7 +252,7 @@ static void add_facts(struct planner *planner, const struct plan_group *group)
         switch ((enum shard_state)shard->state) {
         case SHARD_SERVING:
             if (shard->peer_group != 0) { /* on its way, and served until it is there */
-                add_given_away(planner, group, shard);
+                add_given_away(planner, group, shard, oldest);
                 break;
             }
             add_fact(planner, shard->shard, max_of(number, oldest), id, true);
@@ -267,7 +267,7 @@ static void add_facts(struct planner *planner, const struct plan_group *group)
             break;
         case SHARD_FROZEN:
         case SHARD_DROPPING:
-            add_given_away(planner, group, shard);
+            add_given_away(planner, group, shard, oldest);
             break;
         case SHARD_ABSENT:
             break;

@@ -311,6 +311,31 @@ static void test_saved_placeholders_contradict_no_group(void **state)
     assert_true(config_plan_has(&fixture->plan, PLAN_CONTRADICTION));
 }
 
+/* Group 2 gave shard 0 to group 1 in config 2, now a placeholder, and has not deleted its copy. */
+static void test_saved_placeholders_contradict_no_old_copy(void **state)
+{
+    struct fixture *fixture = *state;
+    save(fixture);
+    config_free(fixture->saved[1]);
+    fixture->saved[1] = config_create(2, SHARDS);
+    fixture->group_count = 2;
+    fixture->groups[0].config_number = 3;
+    fixture->groups[1].config_number = 3;
+    serves(fixture, 1, 0, SHARDS);
+    const enum shard_state states[] = {SHARD_FROZEN, SHARD_DROPPING};
+    for (size_t i = 0; i < sizeof(states) / sizeof(*states); i++) {
+        fixture->groups[1].shard_count = 0;
+        says(fixture, 2, 0, states[i], 2, 1);
+        const struct config *newest = make(fixture);
+        assert_non_null(newest);
+        assert_int_equal(newest->owners[0], 1);
+        assert_int_equal(fixture->plan.problems_found, 0);
+    }
+    fixture->groups[1].config_number = 2; /* a config that the group has not passed must agree */
+    assert_null(make(fixture));
+    assert_true(config_plan_has(&fixture->plan, PLAN_CONTRADICTION));
+}
+
 /* Group 2 got shard 0 in a config that was not saved, and is still inside the gap. */
 static void test_saved_gap_has_the_owners_of_its_end(void **state)
 {
@@ -416,6 +441,7 @@ int main(void)
         PLAN_TEST(test_saved_configs_come_back_as_they_were),
         PLAN_TEST(test_what_came_after_the_save_is_added),
         PLAN_TEST(test_saved_placeholders_contradict_no_group),
+        PLAN_TEST(test_saved_placeholders_contradict_no_old_copy),
         PLAN_TEST(test_saved_gap_has_the_owners_of_its_end),
         PLAN_TEST(test_saved_configs_of_another_past_are_refused),
         PLAN_TEST(test_file_keeps_everything_and_any_change_is_found),
