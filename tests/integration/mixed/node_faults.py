@@ -350,7 +350,7 @@ class NodeFaults:
 
         def count(event: str) -> int:
             self.cluster.read_logs()
-            return sum(number for (_, name), number in self.cluster.group_events.items() if name == event)
+            return sum(number for (_, name), number in self.cluster.group_events.copy().items() if name == event)
 
         def matches() -> dict[int, dict[str, int]]:
             """For each data group, the last entry that each host has acknowledged."""

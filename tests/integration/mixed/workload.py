@@ -273,7 +273,11 @@ class Workload:
         raise NotImplementedError
 
     def check_image(self, image: Image) -> None:
-        """Checks the rows with `prefix`. Called on other workloads' threads."""
+        """Checks the rows with `prefix`. Called on other workloads' threads.
+
+        Iterate over the copy() of a dict that step() changes. list(d.items()) is not atomic: it can start a garbage
+        collection, in which a finalizer lets other threads run.
+        """
 
     def check_restored(self, db: shardkv.Client, restore_began: float) -> None:
         """Checks a cluster that a backup was restored into. Called on other workloads' threads."""

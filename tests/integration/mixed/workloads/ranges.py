@@ -75,7 +75,7 @@ class Series(Workload):
         return True
 
     def check_image(self, image: Image) -> None:
-        for key, write in list(self.writes.items()):
+        for key, write in self.writes.copy().items():
             value = image.rows.get(key)
             expect(value is not None or not write.required_in(image), f"{key} is missing")
             expect(value is None or (value == "x" and write.possible_in(image)), f"{key} has the value {value!r}")

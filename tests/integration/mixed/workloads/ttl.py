@@ -117,7 +117,7 @@ class Ttls(Workload):
                f"some of {keys} have not expired after {PATIENCE_S} s")
 
     def check_image(self, image: Image) -> None:
-        for key, (acknowledged, has_ttl) in list(self.renewed.items()):
+        for key, (acknowledged, has_ttl) in self.renewed.copy().items():
             if acknowledged < image.began:
                 expect(image.rows.get(key) == VALUE, f"{key} is missing, although it was renewed before it expired")
                 expect(image.expiring is None or (key in image.expiring) == has_ttl,
