@@ -70,6 +70,13 @@ static void list_add(struct session_cache *cache, struct session_entry *entry)
     cache->newest = entry;
 }
 
+static void list_add_oldest(struct session_cache *cache, struct session_entry *entry)
+{
+    entry->newer = cache->oldest;
+    *(cache->oldest != NULL ? &cache->oldest->older : &cache->newest) = entry;
+    cache->oldest = entry;
+}
+
 static void charge(struct session_cache *cache, struct session_entry *entry)
 {
     uint32_t bytes =
@@ -128,6 +135,11 @@ int session_cache_get(struct session_cache *cache, const struct store *store, ui
 {
     struct session_entry *entry = find(cache, shard, client_id);
     if (entry != NULL) {
+        if (entry->cold) { /* the trim stops at the first entry that is not cold */
+            entry->cold = false;
+            list_remove(cache, entry);
+            list_add(cache, entry);
+        }
         entry->used = true;
         *out = entry;
         return 0;
@@ -218,11 +230,21 @@ void session_cache_write(struct session_cache *cache, const struct store *store,
         session_encode(&entry->session, scratch);
         store->ops->batch_put(batch, store_key_view(&key), buf_view(scratch));
         charge(cache, entry);
+        if (entry->cold) {
+            list_remove(cache, entry);
+            list_add_oldest(cache, entry);
+        }
     }
 }
 
 void session_cache_trim(struct session_cache *cache)
 {
+    struct session_entry *next = NULL;
+    for (struct session_entry *entry = cache->oldest; entry != NULL && entry->cold && !entry->dirty;
+         entry = next) {
+        next = entry->newer;
+        forget(cache, entry);
+    }
     /* Twice round: what was used is spared the first time. */
     for (uint64_t i = 2ull * cache->count; i > 0 && session_cache_is_full(cache); i--) {
         struct session_entry *entry = cache->oldest;

@@ -14,6 +14,9 @@ struct session_entry {
     struct session session;
     bool dirty;
     bool used; /* since the last search for something to forget passed it (CLOCK) */
+    /* Set by the caller on a dirty entry that no request has asked for. The first trim after its write evicts
+     * it, even from a cache that is not full. session_cache_get clears the flag. */
+    bool cold;
     uint32_t charged_bytes;
     struct session_entry *hash_next;
     struct session_entry *newer; /* of the list that is searched for it */
@@ -50,8 +53,8 @@ bool session_cache_has_dirty(const struct session_cache *cache);
 /* Puts every dirty session into `batch` and calls them clean. `scratch` is cleared and used. */
 void session_cache_write(struct session_cache *cache, const struct store *store,
                          struct store_batch *batch, struct buf *scratch);
-/* Forgets clean ones until the bound holds or all that is left is dirty. Entries given out before
- * are no longer good. */
+/* Evicts the clean entries that are cold, and then other clean ones until the bound holds. Invalidates all entry
+ * pointers. */
 void session_cache_trim(struct session_cache *cache);
 /* After a trim: what is dirty must be written before more can be forgotten. */
 bool session_cache_is_full(const struct session_cache *cache);

@@ -93,6 +93,7 @@ static int merge_session(struct step *step, uint64_t client_id, const struct ses
     }
     session_merge(&entry->session, session);
     session_cache_mark_dirty(&machine->sessions, entry);
+    entry->cold = true; /* most inherited sessions belong to clients that have disconnected */
     step->cost += entry->session.count * sizeof(struct session_result) / BYTES_PER_COST;
     return 0;
 }

@@ -289,6 +289,36 @@ static void test_session_cache_forgets_clean_ones_and_finds_them_in_the_store(vo
     fake_store_destroy(fake);
 }
 
+static void test_session_cache_evicts_cold_entries_once_written_and_unused(void **state)
+{
+    (void)state;
+    struct fake_store *fake = fake_store_create(NULL);
+    struct store store = fake_store_as_store(fake);
+    struct session_cache cache;
+    session_cache_init(&cache, 1 << 20);
+    struct store_batch *batch = store.ops->batch_create(store.store);
+    struct buf scratch = {0};
+    struct session_entry *entry = NULL;
+    for (uint64_t client = 1; client <= 10; client++) {
+        entry = session_cache_add(&cache, 3, client);
+        session_cache_mark_dirty(&cache, entry);
+        entry->cold = client != 5;
+    }
+    session_cache_trim(&cache);
+    assert_int_equal(cache.count, 10);
+    session_cache_write(&cache, &store, batch, &scratch);
+    assert_int_equal(store.ops->write(store.store, batch), 0);
+    assert_int_equal(session_cache_get(&cache, &store, 3, 2, &entry), 0);
+    session_cache_trim(&cache);
+    assert_int_equal(cache.count, 2);
+    assert_int_equal(cache.oldest->client_id, 5);
+    assert_int_equal(cache.newest->client_id, 2);
+    buf_deinit(&scratch);
+    store.ops->batch_destroy(batch);
+    session_cache_deinit(&cache);
+    fake_store_destroy(fake);
+}
+
 /* One client has a session in each shard. There are far more of them than the cache has lists, so
  * that some share one. */
 static void test_session_cache_keeps_a_clients_shards_apart(void **state)
@@ -384,6 +414,7 @@ int main(void)
         cmocka_unit_test(test_overlay_keeps_the_last_of_each_key),
         cmocka_unit_test(test_overlay_appends_own_their_bytes),
         cmocka_unit_test(test_session_cache_forgets_clean_ones_and_finds_them_in_the_store),
+        cmocka_unit_test(test_session_cache_evicts_cold_entries_once_written_and_unused),
         cmocka_unit_test(test_session_cache_spreads_clients_and_shards),
         cmocka_unit_test(test_session_cache_keeps_a_clients_shards_apart),
         cmocka_unit_test(test_move_rows_survive_packing_and_sum_in_any_order),

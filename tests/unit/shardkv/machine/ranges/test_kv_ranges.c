@@ -6,6 +6,7 @@
 #include "proto/request/reservation.h"
 #include "proto/transaction.h"
 #include "raft/replica/session.h"
+#include "shardkv/machine/kv_machine_internal.h"
 #include "shardkv/machine/ranges/kv_fence.h"
 
 #include <stdio.h>
@@ -342,6 +343,26 @@ static void test_retries_execute_once_in_every_step(void **state)
     }
     assert_int_equal(record_of(a, LOW).session_count, CLIENTS);
     assert_int_equal(record_of(a, LOW).requests.last, CLIENTS); /* no copy was added again */
+}
+
+static void test_inherited_sessions_are_cached_only_when_used(void **state)
+{
+    (void)state;
+    enum { CLIENTS = 600 };
+    const struct session_cache *cache = &a->replica.machine->sessions;
+    uint64_t first = append(0, 0, "k7");
+    for (uint64_t i = 1; i <= CLIENTS; i++) {
+        (void)append(i, 1, "k7");
+    }
+    assert_int_equal(cache->count, CLIENTS);
+    transfer(LOW, HIGH, "k5");
+    (void)inherit(a, HIGH);
+    assert_int_equal(record_of(a, HIGH).session_count, CLIENTS);
+    assert_int_equal(cache->count, CLIENTS);
+    for (uint64_t i = 1; i <= CLIENTS; i++) {
+        assert_int_equal(append(i, 1, "k7"), first + i);
+        assert_int_equal(cache->count, CLIENTS + i);
+    }
 }
 
 static void test_oversized_session_union_makes_the_oldest_stale(void **state)
@@ -744,6 +765,7 @@ int main(void)
         RANGE_TEST(test_state_does_not_grow_with_configs),
         RANGE_TEST(test_skip_transfers_keys_only_in_the_next_config),
         RANGE_TEST(test_retries_execute_once_in_every_step),
+        RANGE_TEST(test_inherited_sessions_are_cached_only_when_used),
         RANGE_TEST(test_oversized_session_union_makes_the_oldest_stale),
         RANGE_TEST(test_transferred_keys_expire_during_and_after_inheritance),
         RANGE_TEST(test_merge_neither_revives_a_key_nor_expires_one_early),
