@@ -166,6 +166,7 @@ static int make_plan(struct ctl *ctl, const struct config_flags *flags,
 {
     const struct timespec pause = {.tv_nsec = 300 * (long)NS_PER_MS};
     uint64_t deadline_ns = ctl_deadline_ns(ctl);
+    size_t most_groups = 0;
     for (;;) {
         struct config_groups groups;
         const struct config *newest =
@@ -183,7 +184,11 @@ static int make_plan(struct ctl *ctl, const struct config_flags *flags,
         }
         bool good =
             code != CTL_DONE || (groups.leaderless == 0 && !config_plan_has(out, PLAN_MISSING));
-        bool is_last = good || clock_now_ns(ctl->clock) >= deadline_ns;
+        /* A group that has answered before is probably just slow, so it gets a second timeout. */
+        most_groups = groups.group_count > most_groups ? groups.group_count : most_groups;
+        uint64_t extra_ns = groups.group_count < most_groups ? ctl->timeout_ns : 0;
+        uint64_t now_ns = clock_now_ns(ctl->clock);
+        bool is_last = good || (now_ns >= deadline_ns && now_ns - deadline_ns >= extra_ns);
         if (is_last && code == CTL_DONE) {
             code = roles_lost_find(ctl, &groups.view, lost);
         }
