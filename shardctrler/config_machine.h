@@ -53,7 +53,7 @@ enum config_level {
 };
 
 enum {
-    /* Live sessions; about 100 bytes each, so 1.6 MB. Idle ones are forgotten after SESSION_TTL_MS. */
+    /* About 250 bytes each, so 4 MB. A full table drops those that are idle for SESSION_TTL_MS. */
     CONFIG_SESSIONS_MAX = 16384,
 };
 
