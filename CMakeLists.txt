@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(shardkv VERSION 0.4.0 LANGUAGES C)
+project(shardkv VERSION 0.5.0 LANGUAGES C)
 
 # Part of another project (add_subdirectory, FetchContent) this is the library alone: the targets shardkv::shardkv and
 # shardkv::static, of which only what the parent links with is built. It needs neither RocksDB nor Jansson.

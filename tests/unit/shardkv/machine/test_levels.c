@@ -78,7 +78,8 @@ static void test_levels_keep_their_numbers(void **state)
     assert_int_equal(NODE_LEVEL_V0_2, 9);
     assert_int_equal(NODE_LEVEL_V0_3, 10);
     assert_int_equal(NODE_LEVEL_V0_4, 11);
-    assert_int_equal(NODE_LEVEL_NEWEST, 11);
+    assert_int_equal(NODE_LEVEL_V0_5, 12);
+    assert_int_equal(NODE_LEVEL_NEWEST, 12);
     assert_int_equal(CONFIG_LEVEL_V0_1, 0);
     assert_int_equal(CONFIG_LEVEL_V0_2, 4);
     assert_int_equal(CONFIG_LEVEL, 4);
