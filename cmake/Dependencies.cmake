@@ -33,6 +33,7 @@ if(SHARDKV_PROGRAMS)
     pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)      # libcurl4-openssl-dev
     skv_check_version(libcurl "${CURL_VERSION}" "${CURL_LIBDIR}")
     pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET libcrypto)  # libssl-dev
+    find_library(ZXCVBN_LIBRARY zxcvbn REQUIRED)                  # libzxcvbn-dev
     pkg_check_modules(MICROHTTPD REQUIRED IMPORTED_TARGET libmicrohttpd)  # libmicrohttpd-dev
     pkg_check_modules(GNUTLS REQUIRED IMPORTED_TARGET gnutls)  # that one's TLS, and installed with it
 endif()

@@ -11,6 +11,7 @@
 #include "base/threads/cpu_count.h"
 #include "node/agent_internal.h"
 #include "node/discovery.h"
+#include "node/exposure.h"
 #include "node/memory/shares.h"
 #include "node/recent_logs.h"
 #include "node/recovery/recovery.h"
@@ -239,12 +240,18 @@ static void check_settings(struct agent *agent)
     (void)snprintf(agent->address, sizeof(agent->address), "127.0.0.1:%d", TOPOLOGY_PORT_DEFAULT);
     agent->tls = agent->settings.tls;
     /* Some settings of the gateway need TLS. A check does not open the built-in CA's files. */
-    bool is_secure =
-        agent->settings.has_token || (agent->settings.join_count > 0 && !agent->settings.insecure);
-    if (is_secure && agent->tls.ca == NULL) {
+    bool is_enrolled = agent_has_certificate(agent->settings.data);
+    if ((agent->settings.has_token || is_enrolled) && agent->tls.ca == NULL) {
         agent->tls = (struct rpc_tls_files){"ca.pem", "node.pem", "node.key"};
     }
-    if (create_supervisor(agent)) {
+    char why[512];
+    char address[ADDRESS_BYTES_MAX];
+    bool has_address =
+        agent->settings.listen != NULL && agent_choose_address(&agent->settings, address);
+    if (agent_check_exposure(&agent->settings, has_address ? address : agent->address,
+                             agent->tls.ca != NULL, why, sizeof(why)) != 0) {
+        agent__fail(agent, SERVER_EXIT_USAGE, "%s", why);
+    } else if (create_supervisor(agent)) {
         printf("%s: the settings are valid\n", path != NULL ? path : "shardkv node");
     }
 }

@@ -4,6 +4,7 @@
  * through a config file and SIGHUP. */
 #include "node/child.h"
 
+#include "base/exposure.h"
 #include "base/host.h"
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
@@ -28,7 +29,8 @@ static const char *const reserved[] = {
     "cluster",   "id",          "listen",       "peers",      "data",
     "group",     "controllers", "new-group",    "shards",     "snapshot-rate",
     "metrics",   "metrics-tls", "tls-ca",       "tls-cert",   "tls-key",
-    "log-level", "log-format",  "cpu-priority", "join-token", NULL,
+    "log-level", "log-format",  "cpu-priority", "join-token", "insecure",
+    NULL,
 };
 
 /* The settings file of a controller or gateway may replace its share. */
@@ -126,8 +128,10 @@ static void become_child(pid_t parent, int log_fd, int ring_fd, char **arguments
 }
 
 /* takes the words. `ring_fd` is for the recent log, or -1. */
-static pid_t spawn(struct words *arguments, int log_fd, int ring_fd)
+static pid_t spawn(const struct agent_settings *settings, struct words *arguments, int log_fd,
+                   int ring_fd)
 {
+    static char insecure[] = EXPOSURE_VARIABLE "=1";
     static char supervised[] = "SHARDKV_SUPERVISED=1";
     static char run_by_node[] = "SHARDKV_RUN_BY_NODE=1";
     ARRAY(char *) environment = {0};
@@ -135,6 +139,9 @@ static pid_t spawn(struct words *arguments, int log_fd, int ring_fd)
         if (is_inherited(*variable)) {
             ARRAY_PUSH(&environment, *variable);
         }
+    }
+    if (settings->insecure) {
+        ARRAY_PUSH(&environment, insecure);
     }
     ARRAY_PUSH(&environment, supervised);
     ARRAY_PUSH(&environment, run_by_node);
@@ -268,7 +275,7 @@ pid_t child_start(const struct child_common *common, const struct replica_spec *
     add_arguments(common, spec, &common->extra_settings[child_kind_of(spec->name)], &words);
     child_path(common, spec->name, ".conf", path);
     add(&words, "--config=%s", path);
-    return spawn(&words, log_stderr_fd(), recent_logs_open(spec->name));
+    return spawn(common->options.settings, &words, log_stderr_fd(), recent_logs_open(spec->name));
 }
 
 /* ---- settings ---- */
@@ -311,7 +318,7 @@ pid_t child_start_backups(const struct supervisor_options *options, const char *
     add(&words, "--controllers=%s", options->address);
     add(&words, "--cluster=%s", cluster);
     add_tls_arguments(options, &words);
-    return spawn(&words, socket, -1);
+    return spawn(options->settings, &words, socket, -1);
 }
 
 bool child_find_programs(struct child_common *common)
@@ -342,7 +349,7 @@ static bool program_accepts(const struct child_common *common, enum child_kind k
     add(&words, "--config=%s", path);
     add(&words, "--check");
     int status = 0;
-    pid_t pid = spawn(&words, log_stderr_fd(), -1);
+    pid_t pid = spawn(common->options.settings, &words, log_stderr_fd(), -1);
     return pid > 0 && waitpid(pid, &status, 0) == pid && status == 0;
 }
 

@@ -8,15 +8,15 @@
 #include "proto/methods.h"
 #include "server/api/memory.h"
 #include "server/monitor/http/exporter.h"
+#include "server/monitor/http_access.h"
 
 #define REPORT_NS (2 * NS_PER_S)
-/* Scrapes need no authorization, so their rate must not determine the controllers' load. */
+/* The rate of scrapes must not determine the controllers' load. */
 #define CLUSTER_METRICS_LIFETIME_NS (5 * NS_PER_S)
 
 struct observability {
     struct web *web;
     struct exporter *exporter;
-    struct exporter_tls exporter_tls;
     /* Only the exporter's thread uses these. */
     struct buf cluster_metrics;
     uint64_t cluster_metrics_due_ns;
@@ -109,13 +109,15 @@ bool agent__open_observability(struct agent *agent)
         !agent__check_listening(agent, settings->web, web_open(&web, &observability->web))) {
         return false;
     }
-    observability->exporter_tls = (struct exporter_tls){agent->tls.certificate, agent->tls.key};
+    const struct exporter_security security = {.tls = agent->tls,
+                                               .wants_tls = settings->metrics_tls,
+                                               .insecure = settings->insecure,
+                                               .admit = http_access_admit,
+                                               .admit_context = agent__auth(agent)};
     return settings->metrics == NULL ||
-           agent__check_listening(
-               agent, settings->metrics,
-               exporter_open(settings->metrics,
-                             settings->metrics_tls ? &observability->exporter_tls : NULL,
-                             merge_metrics, agent, &observability->exporter));
+           agent__check_listening(agent, settings->metrics,
+                                  exporter_open(settings->metrics, &security, merge_metrics, agent,
+                                                &observability->exporter));
 }
 
 void agent__close_observability(struct agent *agent)

@@ -2,6 +2,7 @@
 #include "node/settings.h"
 
 #include "base/assert.h"
+#include "base/exposure.h"
 #include "base/flags/secrets.h"
 #include "base/host.h"
 #include "base/log.h"
@@ -41,8 +42,8 @@ static void describe_flags(struct agent_settings *s, struct texts *texts,
          "addresses of some nodes, HOST[:PORT],... For a new cluster, use the same list "
          "everywhere"},
         {"token", FLAG_STRING, &texts->token, 0, 0, false, "SHARDKV_JOIN_TOKEN", "SECRET",
-         "join token, for which the cluster issues this node's certificate. Choose the first one "
-         "yourself; later ones come from `shardctl node token`"},
+         "join token, for which the cluster issues this node's certificate. Create the first one "
+         "with `openssl rand -hex 16`; later ones come from `shardctl node token`"},
         {"zone", FLAG_STRING, &s->zone, 0, 0, false, "SHARDKV_ZONE", "NAME",
          "failure domain of this machine; a group's replicas are spread over zones"},
         {"listen", FLAG_STRING, &s->listen, 0, 0, false, "SHARDKV_LISTEN", "ADDR",
@@ -58,17 +59,18 @@ static void describe_flags(struct agent_settings *s, struct texts *texts,
         {"web", FLAG_STRING, &s->web, 0, 0, false, "SHARDKV_WEB", "ADDR",
          "HOST:PORT on which to serve the read-only status page; disabled if not set"},
         {"metrics", FLAG_STRING, &s->metrics, 0, 0, false, "SHARDKV_METRICS", "ADDR",
-         "HOST:PORT on which to serve the Prometheus metrics of all replicas; disabled if not set"},
+         "HOST:PORT on which to serve the Prometheus metrics of all replicas; disabled if not set. "
+         "Beyond loopback, scrapers use HTTPS and a client certificate or token"},
         {"metrics-tls", FLAG_BOOL, &s->metrics_tls, 0, 0, false, "SHARDKV_METRICS_TLS", NULL,
-         "serve metrics over HTTPS, with this node's certificate"},
+         "serve metrics over HTTPS also on loopback or with --insecure, where scrapers need no "
+         "credentials"},
         {"tls-ca", FLAG_STRING, &s->tls.ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",
          "instead of --token: PEM certificates of your own CA"},
         {"tls-cert", FLAG_STRING, &s->tls.certificate, 0, 0, false, "SHARDKV_TLS_CERT", "FILE",
          "with --tls-ca: PEM certificate that names this node's host"},
         {"tls-key", FLAG_STRING, &s->tls.key, 0, 0, false, "SHARDKV_TLS_KEY", "FILE",
          "with --tls-ca: PEM private key"},
-        {"insecure", FLAG_BOOL, &s->insecure, 0, 0, false, "SHARDKV_INSECURE", NULL,
-         "instead of --token: use neither TLS nor authorization"},
+        EXPOSURE_FLAG(&s->insecure),
         {"server-config", FLAG_STRING, &s->server_config, 0, 0, false, NULL, "FILE",
          "further settings for the data replicas, in the format of `shardkv --config`"},
         {"controller-config", FLAG_STRING, &s->controller_config, 0, 0, false, NULL, "FILE",
@@ -190,9 +192,8 @@ static const char *find_problem(const struct agent_settings *s)
     if (tls_count != 0 && tls_count != 3) {
         return "--tls-ca, --tls-cert and --tls-key must be used together: set all three or none";
     }
-    if (s->has_token + (tls_count > 0) + s->insecure > 1) {
-        return "use only one of --token, --tls-ca and --insecure; note that SHARDKV_TLS_CA sets "
-               "--tls-ca";
+    if (s->has_token && tls_count > 0) {
+        return "use only one of --token and --tls-ca; note that SHARDKV_TLS_CA sets --tls-ca";
     }
     if (s->listen != NULL && topology_parse_address(bytes_of_string(s->listen), address) != 0) {
         return "--listen: expected HOST or HOST:PORT with a port up to 65436";
@@ -231,6 +232,7 @@ static const char *find_problem(const struct agent_settings *s)
 static int check(struct agent_settings *s, const struct texts *texts, char *why)
 {
     s->has_token = texts->token != NULL;
+    s->is_token_guessable = s->has_token && join_token_is_guessable(texts->token);
     const char *problem = s->has_token && join_token_derive(texts->token, &s->token_key) != 0
                               ? "--token: " JOIN_TOKEN_ADVICE
                               : find_problem(s);

@@ -37,6 +37,7 @@ struct agent_settings {
     const char *log_format;
     uint64_t cpu_priority;
     bool has_token;
+    bool is_token_guessable;
     struct join_key token_key;
     uint32_t join_count;
     char join[AGENT_JOIN_MAX][ADDRESS_BYTES_MAX];

@@ -5,6 +5,7 @@
 #include "base/host.h"
 #include "base/rng.h"
 #include "cluster/control/issuer.h"
+#include "node/exposure.h"
 
 #include <errno.h>
 #include <sys/stat.h>
@@ -162,8 +163,6 @@ static bool choose_security(struct agent *agent)
                                                            : AGENT_PLAINTEXT;
     if (was_own && agent->security != AGENT_OWN_CA) {
         problem = "this node uses your own CA; start it with --tls-ca, --tls-cert and --tls-key";
-    } else if (was_builtin && settings->insecure) {
-        problem = "this node's cluster uses TLS; remove --insecure";
     } else if (stored[0] != '\0' && !was_builtin && settings->has_token && !is_alone(agent)) {
         problem = "a cluster of several insecure nodes cannot switch to --token; restart all nodes "
                   "with your own CA instead";
@@ -204,7 +203,7 @@ static bool has_new_entry(const struct agent_settings *settings, const char *sto
 static bool choose_address(struct agent *agent)
 {
     const struct agent_settings *settings = &agent->settings;
-    bool is_registered = agent__has_cluster(agent) || has_file(agent, "tls/node.pem");
+    bool is_registered = agent__has_cluster(agent) || agent_has_certificate(agent->dir);
     const char *stored = is_registered ? json_text(agent->state, "address") : "";
     bool may_grow = is_alone(agent) && strcmp(json_text(agent->state, "tls"), "none") == 0;
     if (stored[0] != '\0' && settings->listen == NULL && !(may_grow && settings->join_count > 0) &&
@@ -218,14 +217,9 @@ static bool choose_address(struct agent *agent)
     if (stored[0] == '\0' || may_grow || json_object_get(agent->state, "bootstrap") != NULL) {
         (void)json_object_set_new(agent->state, "address", json_string(agent->address));
     }
-    char bound[ADDRESS_BYTES_MAX];
-    agent_listen_address(agent->address, 0, bound);
-    bool is_exposed = settings->join_count > 0 || host_scope_of(bound) != HOST_LOOPBACK ||
-                      (settings->web != NULL && host_scope_of(settings->web) != HOST_LOOPBACK);
-    if (agent->security == AGENT_PLAINTEXT && is_exposed && !settings->insecure) {
-        agent__fail(agent, SERVER_EXIT_USAGE,
-                    "a node that joins others or listens beyond loopback needs --token, or "
-                    "--tls-ca with your own CA, or --insecure for a trusted network");
+    char why[512];
+    if (agent_check_exposure(settings, agent->address, agent->security != AGENT_PLAINTEXT, why, sizeof(why)) != 0) {
+        agent__fail(agent, SERVER_EXIT_USAGE, "%s", why);
         return false;
     }
     return true;

@@ -1,6 +1,7 @@
 /* See server_listen.h. */
 #include "server/server_listen.h"
 
+#include "base/exposure.h"
 #include "base/log.h"
 #include "proto/messages/messages.h"
 #include "server/server_main.h"
@@ -23,7 +24,7 @@ static bool spans_machines(const struct server *server)
     return remote;
 }
 
-void server_listen_choose(struct server *server)
+static void choose_address(struct server *server)
 {
     struct server_listen *state = &server->listen_state;
     state->scope = host_scope_of(server->listen);
@@ -34,18 +35,47 @@ void server_listen_choose(struct server *server)
     const char *advertised = server_peers_address(&server->peers, server->settings.id);
     if ((advertised != NULL && strcmp(advertised, server->listen) != 0) ||
         !spans_machines(server)) {
-        host_warn_of_loopback_name(server->listen);
         return;
     }
     /* gRPC binds this wildcard for both IPv4 and IPv6. */
     (void)snprintf(state->wildcard, sizeof(state->wildcard), "0.0.0.0:%lu",
                    strtoul(strrchr(server->listen, ':') + 1, NULL, 10));
-    log_event(LOG_WARN, "server.all_interfaces",
-              "name=%s listen=%s hint=\"the name resolves to a loopback address, which other "
-              "machines cannot reach; set --listen to an IP address to use one interface\"",
-              server->listen, state->wildcard);
+    state->replaced_name = server->listen;
     server->listen = state->wildcard;
     state->scope = HOST_LOCAL;
+}
+
+int server_listen_choose(struct server *server, char *why, size_t why_size)
+{
+    const struct server_settings *settings = &server->settings;
+    choose_address(server);
+    bool has_tls = settings->tls_ca != NULL;
+    bool is_optional = settings->tls_mode != NULL && strcmp(settings->tls_mode, "optional") == 0;
+    /* A node has checked this address already. Until it restarts after an upgrade, it does not pass
+     * --insecure on to the replicas that it starts. */
+    bool insecure = settings->insecure || (!has_tls && getenv("SHARDKV_RUN_BY_NODE") != NULL);
+    server->listen_state.may_accept_plaintext =
+        !exposure_needs_protection(server->listen, insecure);
+    const struct listener listeners[] = {
+        {settings->listen != NULL ? "--listen" : "--peers", server->listen, has_tls && !is_optional,
+         has_tls ? "remove --tls-mode=optional" : EXPOSURE_SET_TLS_FILES},
+        {"--metrics", settings->metrics, has_tls, EXPOSURE_SET_TLS_FILES},
+    };
+    return exposure_check(listeners, sizeof(listeners) / sizeof(listeners[0]), insecure, why,
+                          why_size);
+}
+
+void server_listen_log_choice(const struct server *server)
+{
+    const struct server_listen *state = &server->listen_state;
+    if (state->replaced_name != NULL) {
+        log_event(LOG_WARN, "server.all_interfaces",
+                  "name=%s listen=%s hint=\"the name resolves to a loopback address, which other "
+                  "machines cannot reach; set --listen to an IP address to use one interface\"",
+                  state->replaced_name, state->wildcard);
+    } else if (state->scope == HOST_LOOPBACK_NAME) {
+        host_warn_of_loopback_name(server->listen);
+    }
 }
 
 static bool is_beyond_loopback(const struct server *server)

@@ -4,6 +4,7 @@
 #include "server/server_main.h"
 
 #include "base/assert.h"
+#include "base/exposure.h"
 #include "base/interpose/server_accept.h"
 #include "base/log.h"
 #include "base/min_max.h"
@@ -217,10 +218,11 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
         {"slow", FLAG_DURATION, &s->slow_ns, 0, 3600 * NS_PER_S, false, "SHARDKV_SLOW", "TIME",
          "log calls and writes that take longer than this, with a latency breakdown; 0 disables"},
         {"metrics", FLAG_STRING, &s->metrics, 0, 0, false, "SHARDKV_METRICS", "ADDR",
-         "HOST:PORT on which to serve Prometheus metrics, at /metrics; disabled if not set"},
+         "HOST:PORT on which to serve Prometheus metrics, at /metrics; disabled if not set. Beyond "
+         "loopback, scrapers use HTTPS and a client certificate or token"},
         {"metrics-tls", FLAG_BOOL, &s->metrics_tls, 0, 0, false, "SHARDKV_METRICS_TLS", NULL,
-         "serve metrics over HTTPS, using --tls-cert and --tls-key; scrapers need no client "
-         "certificate"},
+         "serve metrics over HTTPS also on loopback or with --insecure, where scrapers need no "
+         "credentials"},
         {"tls-ca", FLAG_STRING, &s->tls_ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",
          "PEM CA certificates for verifying peers and clients; requires --tls-cert and --tls-key"},
         {"tls-cert", FLAG_STRING, &s->tls_certificate, 0, 0, false, "SHARDKV_TLS_CERT", "FILE",
@@ -231,7 +233,8 @@ static void flags_fill(struct server_settings *s, struct flag_file *config,
         {"tls-mode", FLAG_STRING, &s->tls_mode, 0, 0, false, "SHARDKV_TLS_MODE", "WORD",
          "optional: also use plaintext, while a cluster switches to TLS; required: use only TLS. "
          "By default, a server that last ran without TLS uses plaintext until all servers have "
-         "TLS"},
+         "TLS. Beyond loopback, plaintext needs --insecure"},
+        EXPOSURE_FLAG(&s->insecure),
         {"audit-log", FLAG_STRING, &s->audit_log, 0, 0, false, "SHARDKV_AUDIT_LOG", "FILE",
          "file that receives a JSON record for each administrative call and each refusal; - "
          "means standard error, the default after `shardctl auth enable`"},
@@ -448,6 +451,10 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
         if (error == 0 && program->check != NULL) {
             error = program->check(program->check_context, message, sizeof(message));
         }
+        if (error == 0) {
+            server->controllers = program->controllers != NULL ? *program->controllers : NULL;
+            error = server_listen_choose(server, message, sizeof(message));
+        }
         if (error != 0) {
             flag_file_locate(&set, message, sizeof(message));
         }
@@ -663,7 +670,7 @@ enum server_exit server_main_open(struct server *server, uint64_t group_id)
         server_main_close(server);
         return SERVER_EXIT_FAILURE;
     }
-    server_listen_choose(server);
+    server_listen_log_choice(server);
     node_options_fill(server, group_id);
     server_notify_status("opening the data in %s", server->settings.data);
     enum server_exit code = server_data_open(server);

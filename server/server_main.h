@@ -64,6 +64,7 @@ struct server_settings {
     const char *tls_certificate;
     const char *tls_key;
     const char *tls_mode;  /* "optional", "required" or NULL */
+    bool insecure;         /* see base/exposure.h */
     const char *audit_log; /* NULL: nobody asked for it */
     bool audit_writes;
     uint64_t tick_ns;
@@ -83,7 +84,7 @@ struct server_settings {
     uint64_t cpu_priority;       /* the nice value is this much below 0 */
 };
 
-enum { SERVER_FLAG_COUNT = 32, SERVER_FLAGS_MAX = 48, SERVER_LIVE_FLAGS_MAX = 2 };
+enum { SERVER_FLAG_COUNT = 33, SERVER_FLAGS_MAX = 49, SERVER_LIVE_FLAGS_MAX = 2 };
 
 /* A numeric flag, with the default 0, that SIGHUP changes in the running server. */
 struct server_live_flag {
@@ -104,6 +105,7 @@ struct server_program {
     /* What the program's own flags cannot see alone, with the flag's `--name` in `why`; or NULL. */
     int (*check)(const void *context, char *why, size_t why_size);
     const void *check_context;
+    const char *const *controllers; /* the value of its --controllers, or NULL if it has none */
 };
 
 struct server {
@@ -118,7 +120,7 @@ struct server {
     uint64_t cluster_id;
     const char *listen;
     struct server_listen listen_state;
-    const char *controllers; /* a group's --controllers, set before server_main_open; or NULL */
+    const char *controllers; /* a group's --controllers, or NULL */
     uint64_t memtable_bytes; /* a group's, set before server_main_open; or 0 */
     /* damaged data waits in --data until the replica has all of its group's again */
     bool data_aside;

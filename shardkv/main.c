@@ -590,7 +590,6 @@ static enum server_exit serve(struct program *program)
     program->memory_plan = memory_plan_make(&program->memory, &system);
     budget_set_limit(budget_client_memory(), program->memory_plan.client_bytes);
     program->server.memtable_bytes = program->memory_plan.sizes.memtable_bytes;
-    program->server.controllers = program->controllers;
     enum server_exit code = server_main_open(&program->server, program->group_id);
     if (code != SERVER_EXIT_OK) {
         return code;
@@ -670,7 +669,8 @@ int main(int argc, char **argv)
                    "to it.",
         .version = SHARDKV_VERSION,
         .examples = "shardkv --cluster prod --group 1 --id 1 --data /var/lib/shardkv/1 "
-                    "--peers 1=a:7100,2=b:7100,3=c:7100 --controllers a:7000,b:7000,c:7000\n"
+                    "--peers 1=a:7100,2=b:7100,3=c:7100 --controllers a:7000,b:7000,c:7000 "
+                    "--tls-ca ca.pem --tls-cert a.pem --tls-key a.key\n"
                     "shardkv --config /etc/shardkv/1.conf\n"
                     "shardkv --config /etc/shardkv/1.conf --check",
         .details = "To have replicas placed and repaired automatically, see `shardkv node --help`.",
@@ -678,6 +678,7 @@ int main(int argc, char **argv)
         .flag_count = sizeof(flags) / sizeof(flags[0]),
         .check = check_flags,
         .check_context = &program,
+        .controllers = &program.controllers,
     };
     enum server_exit code = SERVER_EXIT_OK;
     if (!server_main_parse(&description, argc, argv, &program.server, &code)) {

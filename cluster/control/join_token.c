@@ -11,8 +11,9 @@
 #include <openssl/rand.h>
 #include <stdio.h>
 #include <string.h>
+#include <zxcvbn.h>
 
-enum { ITERATIONS = 100000 };
+enum { ITERATIONS = 100000, STRENGTH_BITS_MIN = 88, ESTIMATED_BYTES_MAX = 128 };
 
 static void format_hex(const uint8_t *bytes, size_t size, char *out)
 {
@@ -21,12 +22,21 @@ static void format_hex(const uint8_t *bytes, size_t size, char *out)
     }
 }
 
+bool join_token_is_guessable(const char *token)
+{
+    char start[ESTIMATED_BYTES_MAX + 1]; /* the estimate's cost grows faster than the length */
+    (void)snprintf(start, sizeof(start), "%s", token);
+    return ZxcvbnMatch(start, NULL, NULL) < STRENGTH_BITS_MIN;
+}
+
 void join_token_create(char out[JOIN_TOKEN_BYTES])
 {
-    uint8_t secret[JOIN_TOKEN_BYTES / 2];
-    int ok = RAND_bytes(secret, sizeof(secret));
-    ASSERT(ok == 1);
-    format_hex(secret, sizeof(secret), out);
+    do {
+        uint8_t secret[JOIN_TOKEN_BYTES / 2];
+        int ok = RAND_bytes(secret, sizeof(secret));
+        ASSERT(ok == 1);
+        format_hex(secret, sizeof(secret), out);
+    } while (join_token_is_guessable(out));
 }
 
 int join_token_derive(const char *token, struct join_key *out)

@@ -6,7 +6,7 @@
  *     response MAC  HMAC-SHA256(key, "response" || request MAC || JSON)
  *
  * A request contains a new public key, so its response is of no use for another request. An
- * eavesdropper can guess tokens offline; the minimum length and the slow derivation counter that.
+ * eavesdropper can guess tokens offline, so the derivation is slow and guessable tokens are refused.
  * Thread-safe. */
 #ifndef CONTROL_JOIN_TOKEN_H
 #define CONTROL_JOIN_TOKEN_H
@@ -17,7 +17,7 @@
 enum { JOIN_KEY_BYTES = 32, JOIN_MAC_BYTES = 32, JOIN_TOKEN_BYTES_MIN = 16, JOIN_TOKEN_BYTES = 33 };
 
 #define JOIN_TOKEN_ADVICE                                                                          \
-    "a join token needs at least 16 characters; create one with 'openssl rand -hex 16'"
+    "this join token is too short or too easy to guess; create one with 'openssl rand -hex 16'"
 
 struct join_key {
     uint8_t bytes[JOIN_KEY_BYTES];
@@ -25,6 +25,9 @@ struct join_key {
 
 /* 128 random bits, in hexadecimal. */
 void join_token_create(char out[JOIN_TOKEN_BYTES]);
+/* Whether a password cracker would need fewer than 2^88 guesses, by zxcvbn's estimate. That accepts
+ * 32 random hexadecimal digits, and refuses words, sequences and repetitions. */
+bool join_token_is_guessable(const char *token);
 /* Ignores surrounding white space. ERR_INVALID: see JOIN_TOKEN_ADVICE. */
 int join_token_derive(const char *token, struct join_key *out) MUST_USE;
 

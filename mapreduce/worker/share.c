@@ -4,6 +4,7 @@
 #include "base/host.h"
 #include "base/clock.h"
 #include "base/codec.h"
+#include "base/exposure.h"
 #include "base/threads/queue.h"
 #include "base/threads/thread.h"
 #include "base/vfs/fd_read.h"
@@ -180,6 +181,11 @@ static int listen_at(struct share *share, const struct share_options *options, c
         (void)snprintf(why, why_size,
                        "cannot determine this worker's address; set --address=HOST:PORT");
         return ERR_UNAVAILABLE;
+    }
+    const struct listener listener = {"--address", listened, options->tls.ca != NULL,
+                                      EXPOSURE_SET_TLS_FILES};
+    if (exposure_check(&listener, 1, options->insecure, why, why_size) != 0) {
+        return ERR_INVALID;
     }
     const struct rpc_server_options server = rpc_server_options_default(listened);
     int error = rpc_server_create(share->rpc, &server, &share->server);

@@ -28,6 +28,7 @@ struct share_options {
     const char *address;
     const char *controllers; /* host:port,... */
     struct client_tls_files tls;
+    bool insecure; /* see base/exposure.h */
 };
 /* gives *out; otherwise `why` says what is wrong. */
 int share_start(const struct share_options *options, struct share **out, char *why,

@@ -1,5 +1,6 @@
 /* shardkv-worker: runs tasks of jobs (mapreduce/worker/slot.h). The program's own copies that run one task each begin here,
  * too (mapreduce/worker/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
+#include "base/exposure.h"
 #include "base/flags/flags.h"
 #include "base/host.h"
 #include "base/log.h"
@@ -25,6 +26,7 @@ struct settings {
     const char *address, *folder, *token_file, *hidden, *writable;
     bool sandbox;
     uint64_t slots;
+    bool insecure;
 };
 
 /* Where the process waits for a signal: at first blocked, so that the slots' threads inherit that. */
@@ -84,7 +86,8 @@ static int open_folder(const struct settings *settings, struct worker *worker, s
                                           .controllers = settings->controllers,
                                           .tls = {.ca = settings->tls_ca,
                                                   .certificate = settings->tls_certificate,
-                                                  .key = settings->tls_key}};
+                                                  .key = settings->tls_key},
+                                          .insecure = settings->insecure};
     char parent[PATH_MAX]; /* absolute, because user code may change its directory */
     if (realpath(find_parent(settings), parent) == NULL ||
         folder_create(parent, worker->folder) != 0) {
@@ -221,6 +224,7 @@ int main(int argc, char **argv)
         {"address", FLAG_STRING, &settings.address, 0, 0, false, NULL, "HOST:PORT",
          "Address at which other workers reach this one. By default, a free port on the "
          "interface that reaches the controllers."},
+        EXPOSURE_FLAG(&settings.insecure),
         {"dir", FLAG_STRING, &settings.folder, 0, 0, false, NULL, "DIR",
          "Directory for map output. By default, TMPDIR or /var/tmp."},
         {"tls-ca", FLAG_STRING, &settings.tls_ca, 0, 0, false, "SHARDKV_TLS_CA", "FILE",

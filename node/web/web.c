@@ -2,10 +2,8 @@
  * other requests. Every request is authorized again, because a page keeps its connection open. */
 #include "node/web/web.h"
 
-#include "base/limits/budget.h"
 #include "node/web/static_files.h"
-#include "proto/methods.h"
-#include "server/monitor/http/http.h"
+#include "server/monitor/http_access.h"
 
 #include <arpa/inet.h>
 #include <pthread.h>
@@ -81,68 +79,6 @@ static bool is_own_host(const struct web *web, const char *header)
            inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1;
 }
 
-static void read_enabled(void *enabled, const struct roles *roles)
-{
-    *(bool *)enabled = roles->enabled;
-}
-
-static enum http_status authorize(struct auth *auth, const struct http_request *request,
-                                  uint64_t *account)
-{
-    /* auth_still_admits would allow the status of a server that has neither rules nor members. */
-    if (auth != NULL && !auth_is_confirmed(auth)) {
-        return HTTP_UNAVAILABLE;
-    }
-    const struct http_certificate *certificate = &request->certificate;
-    if (certificate->state == HTTP_CERTIFICATE_INVALID ||
-        (request->token != NULL && request->token[0] == '\0')) {
-        return HTTP_UNAUTHORIZED;
-    }
-    const struct rpc_caller caller = {
-        .peer = "",
-        .is_certified = true, /* otherwise auth ignores the token */
-        .common_name = certificate->common_name != NULL ? certificate->common_name : "",
-        .names = (const char *const *)certificate->names,
-        .name_count = certificate->name_count,
-        .token = request->token != NULL ? request->token : "",
-        .certificate = certificate->pem != NULL ? certificate->pem : "",
-    };
-    char user[ROLES_NAME_BYTES_MAX];
-    auth_user_of(auth, &caller, user);
-    if (certificate->state == HTTP_CERTIFICATE_NONE) {
-        /* With authorization disabled, auth admits every caller, because it relies on the
-         * handshake to require a certificate. This server's handshake does not. */
-        bool enabled = false;
-        if (user[0] != '\0') {
-            auth_read_roles(auth, read_enabled, &enabled);
-        }
-        if (!enabled) {
-            return HTTP_UNAUTHORIZED;
-        }
-    }
-    if (auth_still_admits(auth, METHOD_ADMIN_STATUS, &caller)) {
-        *account = account_of_user(bytes_of_string(user[0] != '\0' ? user : caller.common_name));
-        return HTTP_OK;
-    }
-    return user[0] != '\0' ? HTTP_FORBIDDEN : HTTP_UNAUTHORIZED;
-}
-
-static struct http_response refuse(enum http_status status)
-{
-    if (status == HTTP_UNAVAILABLE) {
-        return http_text(status, "This node has not received the access rules yet. Try again.\n");
-    }
-    if (status == HTTP_FORBIDDEN) {
-        return http_text(status, "This user has no permissions. Grant it a role.\n");
-    }
-    struct http_response response =
-        http_text(status, "Present a valid client certificate. If authorization is enabled, you "
-                          "can instead enter a user's token as the password.\n");
-    response.header =
-        (struct http_header){"WWW-Authenticate", "Basic realm=\"shardkv\", charset=\"UTF-8\""};
-    return response;
-}
-
 /* ---- content ---- */
 
 /* gives. Requests that arrive during a refresh share its result. */
@@ -193,10 +129,11 @@ static struct http_response handle(void *context, const struct http_request *req
     struct web *web = context;
     uint64_t account = 0;
     if (web->options.tls != NULL) {
-        enum http_status status = authorize(web->options.auth, request, &account);
-        if (status != HTTP_OK) {
-            return refuse(status);
+        struct http_response verdict = http_access_admit(web->options.auth, request);
+        if (verdict.status != HTTP_OK) {
+            return verdict;
         }
+        account = verdict.account;
     } else if (request->listens_on_loopback && !is_own_host(web, request->host)) {
         return http_text(HTTP_FORBIDDEN, "Unknown host name. Use localhost or an IP address.\n");
     }

@@ -1,10 +1,7 @@
 /* A node's read-only status page. It serves the static files of this directory, which are compiled
  * into the program, and the cluster report at /report.json. It has its own threads.
  *
- * With TLS, it uses HTTPS and admits the callers that may run `shardctl status`: they present a
- * client certificate, or a user's token as the password of HTTP basic authentication or as a bearer
- * token. While authorization is disabled, a certificate is required. Until the rules are confirmed
- * (auth_confirm), every request gets 503.
+ * With TLS, it uses HTTPS and admits callers by server/monitor/http_access.h.
  *
  * Without TLS the cluster has no authorization, and neither has the page. On a loopback address it
  * then refuses requests for foreign host names, which prevents DNS rebinding. */

@@ -5,6 +5,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "server/monitor/health.h"
+#include "server/monitor/http_access.h"
 #include "server/monitor/metrics_call.h"
 #include "server/monitor/node_metrics.h"
 #include "server/monitor/http/process_metrics.h"
@@ -79,13 +80,16 @@ static enum server_exit open_metrics(struct monitor *monitor)
         return SERVER_EXIT_OK;
     }
     const struct server_settings *settings = &monitor->options.server->settings;
-    const struct exporter_tls tls = {.certificate = settings->tls_certificate,
-                                     .key = settings->tls_key};
-    int error = exporter_open(address, settings->metrics_tls ? &tls : NULL, collect, monitor,
-                              &monitor->exporter);
+    const struct exporter_security security = {
+        .tls = {settings->tls_ca, settings->tls_certificate, settings->tls_key},
+        .wants_tls = settings->metrics_tls,
+        .insecure = settings->insecure,
+        .admit = http_access_admit,
+        .admit_context = monitor->options.server->auth};
+    int error = exporter_open(address, &security, collect, monitor, &monitor->exporter);
     if (error == ERR_UNSUPPORTED) {
-        server_main_complain("--metrics-tls: cannot serve with the certificate in %s",
-                             tls.certificate);
+        server_main_complain("--metrics: cannot serve HTTPS with the certificate in %s",
+                             settings->tls_certificate);
         return SERVER_EXIT_USAGE;
     }
     if (error != 0) {

@@ -280,6 +280,8 @@ struct tls_transition *tls_transition_create(const struct server *server)
                                                 : marker_exists(settings->data);
     if (settings->tls_ca == NULL || !may_allow) {
         transition->policy.state = TLS_STATE_REQUIRED;
+    } else if (!server->listen_state.may_accept_plaintext) {
+        become_required(transition, "beyond loopback, plaintext needs --insecure");
     } else if (authorization_is_on(server)) {
         become_required(transition, "authorization is enabled");
     } else if (settings->tls_mode != NULL) {

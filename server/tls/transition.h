@@ -1,6 +1,7 @@
 /* Switching a running cluster to TLS (docs/operations/tls.md).
  *
- * A server with TLS also accepts and opens plaintext connections if authorization is off, and
+ * A server with TLS also accepts and opens plaintext connections if base/exposure.h permits that,
+ * authorization is off, and
  *   - it has --tls-mode=optional, or
  *   - it has no --tls-mode, its data directory has the marker file, and policy.h allows it.
  * A server without TLS creates the marker if it knows that authorization is off. A server removes it

@@ -102,10 +102,11 @@ static int prepare(struct init *init)
     if (problem == NULL && list == NULL) {
         problem = "no nodes specified: use --join=HOST,... as on the nodes";
     } else if (problem == NULL && init->insecure && (init->token != NULL || ctl->tls_ca != NULL)) {
-        problem = "use only one of --token, --tls-ca and --insecure, as on the nodes; note that "
+        problem = "use only one of --token, --tls-ca and --insecure; note that "
                   "SHARDKV_JOIN_TOKEN and SHARDKV_TLS_CA set the first two";
     } else if (problem == NULL && init->token != NULL &&
-               join_token_derive(init->token, &init->key)) {
+               (join_token_is_guessable(init->token) ||
+                join_token_derive(init->token, &init->key) != 0)) {
         problem = JOIN_TOKEN_ADVICE;
     }
     if (problem != NULL) {

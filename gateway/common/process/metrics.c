@@ -30,11 +30,12 @@ static void write_metrics(void *context, struct buf *out)
 bool gateway_metrics_open(void (*append)(struct buf *out), char *why, size_t why_size)
 {
     const struct gateway_options *options = gateway_options();
-    const struct exporter_tls tls = {options->cluster_tls.certificate, options->cluster_tls.key};
+    const struct exporter_security security = {.tls = options->cluster_tls,
+                                               .wants_tls = options->metrics_tls,
+                                               .insecure = options->insecure};
     append_labeled = append;
     started_unix_s = (double)loop_unix_ms() / 1000;
-    int error = exporter_open(options->metrics, options->metrics_tls ? &tls : NULL, write_metrics,
-                              NULL, &exporter);
+    int error = exporter_open(options->metrics, &security, write_metrics, NULL, &exporter);
     if (error != 0) {
         snprintf(why, why_size, "cannot serve --metrics=%s: %s", options->metrics,
                  error == ERR_EXISTS        ? "the address is in use"

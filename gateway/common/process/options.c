@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/exposure.h"
 #include "client/controller/controller_client.h"
 #include "gateway/common/process/log.h"
 
@@ -56,6 +57,7 @@ static const struct flag flags[] = {
      "PEM private key for --listen-tls-cert"},
     {"listen-tls-ca", FLAG_STRING, &parsed.listen_tls.ca, 0, 0, false, NULL, "FILE",
      "require clients to present a certificate from one of these PEM CAs"},
+    EXPOSURE_FLAG(&parsed.insecure),
     {"max-clients", FLAG_UINT, &parsed.clients_max, 1, 1000000, false, NULL, "N",
      "maximum number of connections; lowered if the limit on open files requires it"},
     {"memory", FLAG_BYTES, &parsed.memory_bytes, 0, 1ULL << 50, false, NULL, "SIZE",
@@ -64,9 +66,11 @@ static const struct flag flags[] = {
     {"stop-grace", FLAG_DURATION, &parsed.stop_grace_ns, 0, HOUR_NS, false, NULL, "TIME",
      "how long in-flight requests may run after a shutdown request"},
     {"metrics", FLAG_STRING, &parsed.metrics, 0, 0, false, NULL, "ADDR",
-     "HOST:PORT on which to serve Prometheus metrics, at /metrics; disabled if not set"},
+     "HOST:PORT on which to serve Prometheus metrics, at /metrics; disabled if not set. Beyond "
+     "loopback, scrapers use HTTPS and a client certificate of --tls-ca"},
     {"metrics-tls", FLAG_BOOL, &parsed.metrics_tls, 0, 0, false, NULL, NULL,
-     "serve metrics over HTTPS, using --tls-cert and --tls-key"},
+     "serve metrics over HTTPS also on loopback or with --insecure, where scrapers need no "
+     "credentials"},
     {"log-level", FLAG_STRING, &parsed.log_level, 0, 0, false, "SHARDKV_LOG_LEVEL", "WORD",
      "log level: debug, info, warn or error; reloaded on SIGHUP"},
     {"log-format", FLAG_STRING, &parsed.log_format, 0, 0, false, "SHARDKV_LOG_FORMAT", "WORD",
@@ -187,6 +191,33 @@ static int parse(struct parse_result *result)
     return error != 0 ? error : check_values(result);
 }
 
+static bool requires_token(void)
+{
+    return gateway->requires_token != NULL && gateway->requires_token();
+}
+
+bool gateway_options_protect_clients(void)
+{
+    return loaded.listen_tls.ca != NULL || (loaded.listen_tls.key != NULL && requires_token());
+}
+
+/* NULL, or `message`. */
+static const char *find_exposure(char message[MESSAGE_BYTES])
+{
+    const struct listener listeners[] = {
+        {"--listen", loaded.listen, gateway_options_protect_clients(),
+         requires_token() ? "set --listen-tls-cert and --listen-tls-key"
+                          : "set --listen-tls-ca, --listen-tls-cert and --listen-tls-key"},
+        {"--metrics", loaded.metrics, loaded.cluster_tls.ca != NULL, EXPOSURE_SET_TLS_FILES},
+    };
+    if (exposure_check(listeners, sizeof(listeners) / sizeof(listeners[0]), loaded.insecure,
+                       message, MESSAGE_BYTES) == 0) {
+        return NULL;
+    }
+    flag_file_locate(&flag_set, message, MESSAGE_BYTES);
+    return message;
+}
+
 bool gateway_options_load(const struct gateway_program *program, int argc, char **argv,
                           int *exit_code)
 {
@@ -209,6 +240,7 @@ bool gateway_options_load(const struct gateway_program *program, int argc, char 
     }
     loaded = parsed;
     const char *problem = error != 0 ? result.message : program->check();
+    problem = problem != NULL ? problem : find_exposure(result.message);
     if (problem != NULL) {
         fprintf(stderr, "%s: %s\n", name, problem);
         *exit_code = GATEWAY_EXIT_USAGE;

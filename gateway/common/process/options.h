@@ -15,6 +15,7 @@ struct gateway_options {
     const char *cluster;
     struct rpc_tls_files cluster_tls;
     struct rpc_tls_files listen_tls;
+    bool insecure;
     const char *token_file;
     uint64_t timeout_ns;
     uint64_t stop_grace_ns;
@@ -35,6 +36,8 @@ struct gateway_program {
     struct flag_set flags; /* with only its own flags, whose values hold their defaults */
     /* Validates those values after the first parse. Returns NULL, or what is wrong. */
     const char *(*check)(void);
+    /* Whether each client must present a token. NULL: the protocol has no tokens. */
+    bool (*requires_token)(void);
 };
 
 /* Also configures the log. False: it has printed help, the version, the result of --check or an error,
@@ -43,6 +46,8 @@ bool gateway_options_load(const struct gateway_program *program, int argc, char 
                           int *exit_code);
 /* Any thread; constant once loaded. */
 const struct gateway_options *gateway_options(void);
+/* Whether clients need TLS, and a certificate or token. */
+bool gateway_options_protect_clients(void);
 /* Reads the config file again, and applies its log level. */
 void gateway_options_reload(void);
 

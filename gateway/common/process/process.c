@@ -2,7 +2,7 @@
 #include "gateway/common/process/process.h"
 
 #include "base/assert.h"
-#include "base/host.h"
+#include "base/exposure.h"
 #include "base/log/log_stderr.h"
 #include "gateway/common/memory/resident.h"
 #include "gateway/common/net/tls.h"
@@ -58,13 +58,6 @@ static uint64_t fit_clients(uint64_t wanted)
     return possible;
 }
 
-bool gateway_is_exposed(void)
-{
-    enum host_scope scope = host_scope_of(gateway_options()->listen);
-    return scope != HOST_LOOPBACK && scope != HOST_LOOPBACK_NAME &&
-           gateway_options()->listen_tls.ca == NULL;
-}
-
 /* Repeats until the cluster answers, or the settings prove wrong. */
 static int reach_cluster(char why[SKV_ERROR_TEXT_BYTES])
 {
@@ -94,6 +87,11 @@ static void start(void *context)
         exit_code = EXIT_FAILURE;
         loop_stop();
         return;
+    }
+    if (!gateway_options_protect_clients() && exposure_needs_protection(options->listen, false)) {
+        log_event(LOG_WARN, gateway_event("exposed"),
+                  "address=%s why=\"--insecure admits clients without TLS or credentials\"",
+                  options->listen);
     }
     gateway->listening();
 }

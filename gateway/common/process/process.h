@@ -21,7 +21,5 @@ struct gateway_service {
 /* Call it after gateway_options_load. It exits the process. */
 _Noreturn void gateway_run(const struct gateway_service *service);
 uint64_t gateway_uptime_ms(void);
-/* Whether other machines can connect without a client certificate. */
-bool gateway_is_exposed(void);
 
 #endif

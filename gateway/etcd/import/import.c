@@ -2,6 +2,7 @@
 #include "gateway/etcd/import/import.h"
 
 #include "base/clock.h"
+#include "base/exposure.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/vfs/vfs.h"
 #include "gateway/common/process/options.h"
@@ -16,6 +17,7 @@ static struct import_options options = {.keyspace = ETCD_DEFAULT_KEYSPACE,
 static const char *from;
 static const char *password_file;
 static struct rpc_tls_files tls_files;
+static bool insecure;
 static uint64_t timeout_ns = 120 * NS_PER_S;
 static uint64_t lease_ttl_ns;
 static char message[1024];
@@ -43,6 +45,7 @@ static const struct flag flags[] = {
      "PEM certificate to present to the source"},
     {"from-tls-key", FLAG_STRING, &tls_files.key, 0, 0, false, NULL, "FILE",
      "PEM private key for --from-tls-cert"},
+    EXPOSURE_PASSWORD_FLAG(&insecure),
     {"controllers", FLAG_STRING, &options.cluster.controllers, 0, 0, false, "SHARDKV_CONTROLLERS",
      "ADDR,...", "addresses of the target's controllers; defaults to shardctl's profile"},
     {"cluster", FLAG_STRING, &options.cluster.cluster, 0, 0, false, "SHARDKV_CLUSTER", "NAME",
@@ -117,7 +120,7 @@ static const char *load_tls(bool uses_tls)
     return NULL;
 }
 
-static const char *load_password(void)
+static const char *load_password(bool uses_tls)
 {
     struct buf *password = &options.password;
     const char *variable = getenv("SHARDKV_IMPORT_FROM_PASSWORD");
@@ -128,6 +131,11 @@ static const char *load_password(void)
     }
     while (password->size > 0 && strchr("\r\n", password->data[password->size - 1]) != NULL) {
         password->size--;
+    }
+    for (size_t i = 0; i < options.addresses.count && password->size > 0 && !uses_tls; i++) {
+        if (exposure_needs_protection(options.addresses.items[i], insecure)) {
+            return "--from: " EXPOSURE_PASSWORD_REFUSAL;
+        }
     }
     return (options.user == NULL) != (password->size == 0)
                ? "--from-user and a password must be used together"
@@ -150,7 +158,7 @@ static const char *complete_options(void)
     bool uses_tls = bytes_has_prefix(bytes_of_string(from), bytes_of_string("https://"));
     const char *problem = parse_urls(uses_tls);
     problem = problem != NULL ? problem : load_tls(uses_tls);
-    return problem != NULL ? problem : load_password();
+    return problem != NULL ? problem : load_password(uses_tls);
 }
 
 int etcd_import_main(int argc, char **argv)

@@ -64,10 +64,6 @@ static void listening(void)
         .allows_anonymous = options->cluster_tls.ca == NULL || etcd_options()->allow_anonymous,
         .timeout_ms = timeout_ms,
     });
-    if (gateway_is_exposed()) {
-        log_event(LOG_WARN, "etcd.exposed", "address=%s why=\"clients need no credentials\"",
-                  options->listen);
-    }
 }
 
 static void tick(void)

@@ -1,6 +1,7 @@
 #include "gateway/redis/export/client.h"
 
 #include "base/clock.h"
+#include "base/exposure.h"
 #include "base/flags/secrets.h"
 #include "gateway/redis/export/export.h"
 #include "gateway/redis/export/output.h"
@@ -40,6 +41,7 @@ static const struct flag flags[] = {
      "PEM certificate to present to the gateway"},
     {"from-tls-key", FLAG_STRING, &from.tls_key, 0, 0, false, NULL, "FILE",
      "PEM private key for --from-tls-cert"},
+    EXPOSURE_PASSWORD_FLAG(&from.insecure),
 };
 
 static const struct flag_set flag_set = {

@@ -1,6 +1,7 @@
 /* See endpoint.h. */
 #include "gateway/redis/import/endpoint.h"
 
+#include "base/exposure.h"
 #include "base/flags/flags.h"
 #include "base/vfs/vfs.h"
 
@@ -114,7 +115,15 @@ const char *endpoint_parse(struct endpoint *endpoint)
         return "TLS files require a rediss:// URL";
     }
     const char *problem = parse_host(endpoint, at != NULL ? at + 1 : text);
-    return problem != NULL ? problem : add_credential_options(endpoint);
+    problem = problem != NULL ? problem : add_credential_options(endpoint);
+    return problem == NULL && endpoint_exposes_password(endpoint) ? EXPOSURE_PASSWORD_REFUSAL
+                                                                  : problem;
+}
+
+bool endpoint_exposes_password(const struct endpoint *endpoint)
+{
+    return endpoint->password.size > 0 && !endpoint->uses_tls &&
+           exposure_needs_protection(endpoint->address, endpoint->insecure);
 }
 
 void endpoint_deinit(struct endpoint *endpoint)

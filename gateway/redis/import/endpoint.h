@@ -15,6 +15,7 @@ struct endpoint {
     const char *tls_ca;
     const char *tls_certificate;
     const char *tls_key;
+    bool insecure;
 
     /* Set by endpoint_parse. */
     bool uses_tls;
@@ -27,6 +28,8 @@ struct endpoint {
 /* Accepts [redis[s]://][[USER]:PASSWORD@]HOST[:PORT]. Returns NULL, or a static message that
  * contains no part of the input. */
 const char *endpoint_parse(struct endpoint *endpoint);
+/* Whether logging in at its address would break the rule of base/exposure.h. */
+bool endpoint_exposes_password(const struct endpoint *endpoint);
 void endpoint_deinit(struct endpoint *endpoint);
 
 #endif

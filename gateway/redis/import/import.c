@@ -2,6 +2,7 @@
 #include "gateway/redis/import/import.h"
 
 #include "base/clock.h"
+#include "base/exposure.h"
 #include "base/flags/secrets.h"
 #include "gateway/redis/import/internal.h"
 #include "gateway/redis/server/options.h"
@@ -63,6 +64,7 @@ static const struct flag flags[] = {
      "PEM certificate to present to the target"},
     {"to-tls-key", FLAG_STRING, &to.tls_key, 0, 0, false, NULL, "FILE",
      "PEM private key for --to-tls-cert"},
+    EXPOSURE_PASSWORD_FLAG(&from.insecure),
 };
 
 static const struct flag_set flag_set = {
@@ -135,6 +137,7 @@ static int parse_arguments(int argc, char **argv)
         return ERR_INVALID;
     }
     from.password_option = getenv("SHARDKV_IMPORT_FROM_PASSWORD");
+    to.insecure = from.insecure;
     to.password_option = getenv("SHARDKV_IMPORT_TO_PASSWORD");
     bool valid = (files != NULL || parse_endpoint(argc, argv, "--from", &from)) &&
                  parse_endpoint(argc, argv, "--to", &to);

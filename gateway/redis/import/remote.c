@@ -2,6 +2,7 @@
  * moves the bytes. */
 #include "gateway/redis/import/remote.h"
 
+#include "base/exposure.h"
 #include "base/assert.h"
 #include "base/flags/flags.h"
 
@@ -212,6 +213,9 @@ static void start_tls(struct remote *remote)
 static void authenticate(struct remote *remote)
 {
     const struct endpoint *endpoint = remote->endpoint;
+    if (endpoint_exposes_password(endpoint)) { /* a node that a Redis Cluster has named */
+        remote_fail(remote, EXPOSURE_PASSWORD_REFUSAL);
+    }
     if (endpoint->user.size > 0) {
         remote_send(remote, "AUTH %b %b", BINARY(endpoint->user), BINARY(endpoint->password));
     } else {

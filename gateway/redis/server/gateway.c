@@ -53,13 +53,6 @@ static int connect_cluster(char why[SKV_ERROR_TEXT_BYTES])
 
 static void listening(void)
 {
-    const struct gateway_options *options = gateway_options();
-    bool is_open = !logins_are_supported() || redis_options()->allow_anonymous;
-    if (gateway_is_exposed() && (is_open || options->listen_tls.key == NULL)) {
-        log_event(LOG_WARN, "redis.exposed", "address=%s why=\"%s\"", options->listen,
-                  is_open ? "clients need no credentials"
-                          : "tokens cross the network unencrypted; set --listen-tls-cert");
-    }
     while (own_code != SKV_OK && redis_options()->allow_anonymous) {
         log_event(LOG_WARN, "redis.anonymous_denied", "why=\"%s\"", own_why);
         fiber_sleep_ms(DENIED_RETRY_MS);

@@ -44,6 +44,11 @@ static const char *check(void)
     return layout_set_prefix(parsed.key_prefix) ? NULL : message;
 }
 
+static bool requires_token(void)
+{
+    return gateway_options()->cluster_tls.ca != NULL && !parsed.allow_anonymous;
+}
+
 const struct gateway_program redis_program = {
     .name = "redis",
     .subcommands = "`import`, `export` or `commands`",
@@ -52,6 +57,7 @@ const struct gateway_program redis_program = {
     .metrics_variable = "SHARDKV_REDIS_METRICS",
     .timeout_ns = 60 * NS_PER_S,
     .check = check,
+    .requires_token = requires_token,
     .flags.program = "shardkv-redis",
     .flags.summary = "Serve Redis clients from a shardkv cluster.",
     .flags.usage = "",

@@ -1,7 +1,7 @@
 /* See exporter.h. */
 #include "server/monitor/http/exporter.h"
 
-#include "server/monitor/http/http.h"
+#include "base/exposure.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -12,11 +12,27 @@ struct exporter {
     struct http_server *server;
     exporter_tell_fn tell;
     void *context;
+    http_admit_fn admit; /* NULL: clients need no credentials */
+    void *admit_context;
 };
+
+static struct http_response admit_certified(void *context, const struct http_request *request)
+{
+    (void)context;
+    return request->certificate.state == HTTP_CERTIFICATE_VERIFIED
+               ? (struct http_response){.status = HTTP_OK}
+               : http_text(HTTP_FORBIDDEN, "Present a client certificate of the cluster's CA.\n");
+}
 
 static struct http_response handle(void *context, const struct http_request *request)
 {
     const struct exporter *exporter = context;
+    if (exporter->admit != NULL) {
+        struct http_response verdict = exporter->admit(exporter->admit_context, request);
+        if (verdict.status != HTTP_OK) {
+            return verdict;
+        }
+    }
     if (strcmp(request->path, "/metrics") != 0) {
         return http_text(HTTP_NOT_FOUND, "The metrics are at /metrics.\n");
     }
@@ -27,19 +43,26 @@ static struct http_response handle(void *context, const struct http_request *req
                                   .body = blob_take_buf(&text)};
 }
 
-int exporter_open(const char *address, const struct exporter_tls *tls, exporter_tell_fn tell,
-                  void *context, struct exporter **out)
+int exporter_open(const char *address, const struct exporter_security *security,
+                  exporter_tell_fn tell, void *context, struct exporter **out)
 {
+    struct exporter_security chosen = security != NULL ? *security : (struct exporter_security){0};
+    bool is_protected = exposure_needs_protection(address, chosen.insecure);
+    if (is_protected && chosen.tls.ca == NULL) {
+        return ERR_UNSUPPORTED;
+    }
     struct exporter *exporter = mem_calloc(1, sizeof(*exporter));
     exporter->tell = tell;
     exporter->context = context;
-    struct rpc_tls_files files = {0};
-    if (tls != NULL) {
-        files = (struct rpc_tls_files){.certificate = tls->certificate, .key = tls->key};
+    if (is_protected) {
+        exporter->admit = chosen.admit != NULL ? chosen.admit : admit_certified;
+        exporter->admit_context = chosen.admit_context;
+    } else {
+        chosen.tls.ca = NULL; /* so that clients are not asked for a certificate */
     }
     const struct http_options options = {
         .address = address,
-        .tls = tls != NULL ? &files : NULL,
+        .tls = is_protected || chosen.wants_tls ? &chosen.tls : NULL,
         .pending_per_address_max = EXPORTER_CONNECTIONS_MAX,
         .unsent_bytes_max = UNSENT_BYTES_MAX,
         .idle_timeout_s = EXPORTER_PATIENCE_S,

@@ -58,6 +58,9 @@ struct http_response {
     uint64_t account;          /* account_of_user, if the request has authenticated one; or 0 */
 };
 
+/* Returns the refusal, or HTTP_OK without a body if the request may be answered. */
+typedef struct http_response (*http_admit_fn)(void *context, const struct http_request *request);
+
 struct http_options {
     const char *address; /* "host:port", checked by parse_listen_address; port 0 picks one */
     /* NULL: plaintext. With a `ca`, clients are asked for a certificate, but need not send one. The
