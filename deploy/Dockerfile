@@ -14,13 +14,15 @@ COPY --from=build /packages/shardkv_*.deb /packages/shardctl_*.deb /tmp/packages
 # Without systemd-standalone-sysusers apt would bring all of systemd. The links are for who names the programs by path.
 RUN groupadd --system --gid 999 shardkv \
     && useradd --system --uid 999 --gid 999 --home-dir /var/lib/shardkv --no-create-home shardkv \
-    && install -d -o shardkv -g shardkv -m 0700 /var/lib/shardkv \
+    && install -d -o shardkv -g shardkv -m 0700 /var/lib/shardkv /etc/shardkv/tls \
     && apt-get update \
-    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates openssl \
         systemd-standalone-sysusers /tmp/packages/*.deb \
     && rm -rf /tmp/packages /var/lib/apt/lists/* /var/cache/apt/* /var/cache/debconf/*-old /var/log/apt /var/log/dpkg.log \
     && ln -s /usr/bin/shardkv /usr/bin/shardctrler /usr/bin/shardctl /usr/bin/shardkv-worker /usr/bin/shardkv-redis \
         /usr/bin/shardkv-etcd /usr/local/bin/
+COPY deploy/certs.sh /usr/local/bin/shardkv-certs
+COPY deploy/certs-once.sh /usr/local/bin/shardkv-certs-once
 COPY deploy/join-once.sh /usr/local/bin/shardkv-join-once
 COPY deploy/health-check.sh /usr/local/bin/shardkv-health-check
 # Large buffers in large pages: with values of megabytes half of the time went into bringing in small ones.

@@ -3,11 +3,13 @@
 # 3 controllers and 3 groups of 3 replicas, each replica with its own volume.
 #
 #   docker-compose -f deploy/docker-compose.yml up -d
-#   shardctl --controllers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003 --cluster compose put name value
+#   docker-compose -f deploy/docker-compose.yml run --rm shardctl put name value
 #
 # `--profile watch` adds Prometheus and Grafana, with a dashboard at http://127.0.0.1:7080/d/shardkv.
 # For clients on other machines, set SHARDKV_HOST to an address that they can reach. Use the same value
 # whenever the cluster is started.
+#
+# The cluster uses TLS and authorization. The volume admin holds the CA's key and the administrator's certificate.
 #
 # The containers use the host's network, so that the addresses in the configs mean the same to peers and to clients.
 
@@ -17,26 +19,50 @@ x-replica: &replica
   network_mode: host
   restart: unless-stopped
   stop_grace_period: 20s
-  environment:  # for shardctl in the containers, too
+  depends_on:
+    certs: {condition: service_completed_successfully}
+  environment: &environment  # for shardctl in the containers, too
     SHARDKV_CLUSTER: compose
     SHARDKV_CONTROLLERS: ${SHARDKV_HOST:-127.0.0.1}:7001,${SHARDKV_HOST:-127.0.0.1}:7002,${SHARDKV_HOST:-127.0.0.1}:7003
+    SHARDKV_TLS_CA: /etc/shardkv/tls/ca.pem
+    SHARDKV_TLS_CERT: /etc/shardkv/tls/server.pem
+    SHARDKV_TLS_KEY: /etc/shardkv/tls/server.key
   logging:
     driver: json-file
     options: {max-size: 50m, max-file: "4"}
 
 services:
-  controller-1:
+  # Creates the certificates on the first start, and extends them on later ones, then exits.
+  certs:
     <<: *replica
     build:
       context: ..
       dockerfile: deploy/Dockerfile
       network: host  # as the containers, so that the engine needs no bridge
+    restart: "no"
+    depends_on: []
+    command: shardkv-certs-once ${SHARDKV_HOST:-127.0.0.1} /etc/shardkv/tls /var/lib/shardkv/certs
+    volumes: ["tls:/etc/shardkv/tls", "admin:/var/lib/shardkv"]
+  # Only for `run`: shardctl as the administrator.
+  shardctl:
+    <<: *replica
+    profiles: [tools]
+    restart: "no"
+    init: true
+    entrypoint: shardctl
+    environment: &admin
+      <<: *environment
+      SHARDKV_TLS_CERT: /var/lib/shardkv/certs/root.pem
+      SHARDKV_TLS_KEY: /var/lib/shardkv/certs/root.key
+    volumes: &admin-volumes ["tls:/etc/shardkv/tls:ro", "admin:/var/lib/shardkv"]
+  controller-1:
+    <<: *replica
     command: >-
       shardctrler --shards 64 --id 1
       --listen ${SHARDKV_HOST:-127.0.0.1}:7001
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7001,2=${SHARDKV_HOST:-127.0.0.1}:7002,3=${SHARDKV_HOST:-127.0.0.1}:7003
       --data /var/lib/shardkv --metrics 127.0.0.1:7051
-    volumes: ["controller-1:/var/lib/shardkv"]
+    volumes: ["controller-1:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7001"]
       interval: 30s
@@ -49,7 +75,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7002
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7001,2=${SHARDKV_HOST:-127.0.0.1}:7002,3=${SHARDKV_HOST:-127.0.0.1}:7003
       --data /var/lib/shardkv --metrics 127.0.0.1:7052
-    volumes: ["controller-2:/var/lib/shardkv"]
+    volumes: ["controller-2:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7002"]
       interval: 30s
@@ -62,7 +88,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7003
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7001,2=${SHARDKV_HOST:-127.0.0.1}:7002,3=${SHARDKV_HOST:-127.0.0.1}:7003
       --data /var/lib/shardkv --metrics 127.0.0.1:7053
-    volumes: ["controller-3:/var/lib/shardkv"]
+    volumes: ["controller-3:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7003"]
       interval: 30s
@@ -75,7 +101,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7101
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7101,2=${SHARDKV_HOST:-127.0.0.1}:7102,3=${SHARDKV_HOST:-127.0.0.1}:7103
       --data /var/lib/shardkv --metrics 127.0.0.1:7151
-    volumes: ["group1-1:/var/lib/shardkv"]
+    volumes: ["group1-1:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7101"]
       interval: 30s
@@ -88,7 +114,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7102
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7101,2=${SHARDKV_HOST:-127.0.0.1}:7102,3=${SHARDKV_HOST:-127.0.0.1}:7103
       --data /var/lib/shardkv --metrics 127.0.0.1:7152
-    volumes: ["group1-2:/var/lib/shardkv"]
+    volumes: ["group1-2:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7102"]
       interval: 30s
@@ -101,7 +127,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7103
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7101,2=${SHARDKV_HOST:-127.0.0.1}:7102,3=${SHARDKV_HOST:-127.0.0.1}:7103
       --data /var/lib/shardkv --metrics 127.0.0.1:7153
-    volumes: ["group1-3:/var/lib/shardkv"]
+    volumes: ["group1-3:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7103"]
       interval: 30s
@@ -114,7 +140,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7201
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7201,2=${SHARDKV_HOST:-127.0.0.1}:7202,3=${SHARDKV_HOST:-127.0.0.1}:7203
       --data /var/lib/shardkv --metrics 127.0.0.1:7251
-    volumes: ["group2-1:/var/lib/shardkv"]
+    volumes: ["group2-1:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7201"]
       interval: 30s
@@ -127,7 +153,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7202
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7201,2=${SHARDKV_HOST:-127.0.0.1}:7202,3=${SHARDKV_HOST:-127.0.0.1}:7203
       --data /var/lib/shardkv --metrics 127.0.0.1:7252
-    volumes: ["group2-2:/var/lib/shardkv"]
+    volumes: ["group2-2:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7202"]
       interval: 30s
@@ -140,7 +166,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7203
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7201,2=${SHARDKV_HOST:-127.0.0.1}:7202,3=${SHARDKV_HOST:-127.0.0.1}:7203
       --data /var/lib/shardkv --metrics 127.0.0.1:7253
-    volumes: ["group2-3:/var/lib/shardkv"]
+    volumes: ["group2-3:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7203"]
       interval: 30s
@@ -153,7 +179,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7301
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7301,2=${SHARDKV_HOST:-127.0.0.1}:7302,3=${SHARDKV_HOST:-127.0.0.1}:7303
       --data /var/lib/shardkv --metrics 127.0.0.1:7351
-    volumes: ["group3-1:/var/lib/shardkv"]
+    volumes: ["group3-1:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7301"]
       interval: 30s
@@ -166,7 +192,7 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7302
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7301,2=${SHARDKV_HOST:-127.0.0.1}:7302,3=${SHARDKV_HOST:-127.0.0.1}:7303
       --data /var/lib/shardkv --metrics 127.0.0.1:7352
-    volumes: ["group3-2:/var/lib/shardkv"]
+    volumes: ["group3-2:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7302"]
       interval: 30s
@@ -179,24 +205,25 @@ services:
       --listen ${SHARDKV_HOST:-127.0.0.1}:7303
       --peers 1=${SHARDKV_HOST:-127.0.0.1}:7301,2=${SHARDKV_HOST:-127.0.0.1}:7302,3=${SHARDKV_HOST:-127.0.0.1}:7303
       --data /var/lib/shardkv --metrics 127.0.0.1:7353
-    volumes: ["group3-3:/var/lib/shardkv"]
+    volumes: ["group3-3:/var/lib/shardkv", "tls:/etc/shardkv/tls:ro"]
     healthcheck:
       test: ["CMD", "shardctl", "health", "${SHARDKV_HOST:-127.0.0.1}:7303"]
       interval: 30s
       timeout: 10s
       retries: 2
-  # Joins the groups on the first start, then exits.
+  # Joins the groups on the first start, and enables authorization, then exits.
   join:
     <<: *replica
     restart: on-failure
     init: true  # lets the shell receive the stop signal
-    tmpfs: /var/lib/shardkv  # or each of these containers leaves an empty volume behind
     command: >-
-      shardkv-join-once
+      shardkv-join-once --enable-auth
       1=${SHARDKV_HOST:-127.0.0.1}:7101,${SHARDKV_HOST:-127.0.0.1}:7102,${SHARDKV_HOST:-127.0.0.1}:7103
       2=${SHARDKV_HOST:-127.0.0.1}:7201,${SHARDKV_HOST:-127.0.0.1}:7202,${SHARDKV_HOST:-127.0.0.1}:7203
       3=${SHARDKV_HOST:-127.0.0.1}:7301,${SHARDKV_HOST:-127.0.0.1}:7302,${SHARDKV_HOST:-127.0.0.1}:7303
     depends_on: [controller-1]
+    environment: *admin
+    volumes: *admin-volumes
   # Only with --profile redis: a gateway for Redis clients.
   redis:
     <<: *replica
@@ -204,6 +231,8 @@ services:
     tmpfs: /var/lib/shardkv
     command: >-
       shardkv-redis --listen ${SHARDKV_REDIS_LISTEN:-127.0.0.1:6379}
+      --listen-tls-cert /etc/shardkv/tls/server.pem --listen-tls-key /etc/shardkv/tls/server.key
+    volumes: ["tls:/etc/shardkv/tls:ro"]
   # Only with --profile etcd: a gateway for etcd clients.
   etcd:
     <<: *replica
@@ -211,6 +240,9 @@ services:
     tmpfs: /var/lib/shardkv
     command: >-
       shardkv-etcd --listen ${SHARDKV_ETCD_LISTEN:-127.0.0.1:2379}
+      --listen-tls-ca /etc/shardkv/tls/ca.pem
+      --listen-tls-cert /etc/shardkv/tls/server.pem --listen-tls-key /etc/shardkv/tls/server.key
+    volumes: ["tls:/etc/shardkv/tls:ro"]
   # Only with --profile watch.
   prometheus:
     image: prom/prometheus:v2.42.0
@@ -235,6 +267,8 @@ services:
       - ./watch/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/shardkv.yml:ro
 
 volumes:
+  tls:
+  admin:
   controller-1:
   controller-2:
   controller-3:

@@ -11,15 +11,12 @@ HEAD = """\
 # 3 controllers and {groups} group{s} of 3 replicas, each with a volume of {storage}, in the namespace {namespace}.
 #
 #   docker build -f deploy/Dockerfile -t shardkv .          then push the image, or load it onto your nodes
-#   kubectl apply -f THIS_FILE
-#   kubectl -n {namespace} exec shardctrler-1 -- shardctl put greeting hello
+#   kubectl create namespace {namespace}
+{secrets}#   kubectl apply -f THIS_FILE
 #
 # Clients in this Kubernetes cluster take SHARDKV_CLUSTER and SHARDKV_CONTROLLERS from the ConfigMap.
 # Plain gRPC clients connect to shardkv.{namespace}.svc:7100.
-apiVersion: v1
-kind: Namespace
-metadata: {{name: {namespace}}}
----
+# The manifest holds neither the namespace nor a volume claim, so `kubectl delete -f` keeps the data.
 apiVersion: v1
 kind: ConfigMap
 metadata: {{name: shardkv, namespace: {namespace}}}
@@ -27,13 +24,36 @@ data:
   SHARDKV_CLUSTER: {namespace}
   SHARDKV_CONTROLLERS: {controllers}
   SHARDKV_MEMORY: 1536MiB  # of each data server; keep it at about three quarters of the pod's memory request
----
+{security_settings}---
 apiVersion: v1
 kind: Service  # one address for shardkv.api.v1.KeyValue, backed by every ready data server
 metadata: {{name: shardkv, namespace: {namespace}}}
 spec:
   selector: {{part-of: shardkv, component: data}}
   ports: [{{name: grpc, port: 7100, appProtocol: grpc}}]
+"""
+
+SECRETS = """\
+#   deploy/certs.sh authority
+#   deploy/certs.sh client root
+#   deploy/certs.sh server server {hosts}
+#   kubectl -n {namespace} create secret generic shardkv-server --from-file=certs/ca.pem \\
+#       --from-file=tls.pem=certs/server.pem --from-file=tls.key=certs/server.key
+#   kubectl -n {namespace} create secret generic shardkv-root --from-file=certs/ca.pem \\
+#       --from-file=tls.pem=certs/root.pem --from-file=tls.key=certs/root.key
+"""
+# A pod that takes the ConfigMap mounts its own Secret here.
+TLS_SETTINGS = """\
+  SHARDKV_TLS_CA: /etc/shardkv/tls/ca.pem
+  SHARDKV_TLS_CERT: /etc/shardkv/tls/tls.pem
+  SHARDKV_TLS_KEY: /etc/shardkv/tls/tls.key
+"""
+INSECURE_SETTINGS = """\
+  SHARDKV_INSECURE: "true"  # every pod that can connect has full access
+"""
+TLS_MOUNT = "{name: tls, mountPath: /etc/shardkv/tls, readOnly: true}"
+TLS_VOLUME = """\
+      volumes: [{{name: tls, secret: {{secretName: shardkv-{name}, defaultMode: 288}}}}]  # 0440
 """
 
 # What differs between the controllers and a group is its name, its command and its peers.
@@ -67,7 +87,7 @@ spec:
   template:
     metadata:
       labels: {{app: {name}, part-of: shardkv, component: {component}}}
-      annotations: {{prometheus.io/scrape: "true", prometheus.io/port: "7150"}}
+      annotations: {{prometheus.io/scrape: "true", prometheus.io/port: "7150", prometheus.io/scheme: {scheme}}}
     spec:
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -95,15 +115,19 @@ spec:
               valueFrom: {{fieldRef: {{fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}}
           ports: [{{name: grpc, containerPort: 7100}}, {{name: metrics, containerPort: 7150}}]
           # A server listens only after it has recovered its data. The liveness probe waits for that, up to a day.
+          # The probes run commands, because Kubernetes' gRPC probes cannot present a certificate.
           startupProbe:
-            grpc: {{port: 7100, service: grpc.health.v1.Health}}
-            periodSeconds: 5
-            timeoutSeconds: 5
-            failureThreshold: 17280
-          readinessProbe: {{grpc: {{port: 7100}}, periodSeconds: 5}}
+            exec: {{command: [shardkv-health-check]}}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 8640
+          readinessProbe:
+            exec: {{command: [sh, -c, 'exec shardctl health "{name}-$ID.{name}.{namespace}.svc:7100" --timeout=5s']}}
+            periodSeconds: 10
+            timeoutSeconds: 10
           # Restarts only a replica that does not answer, not one that is waiting for a quorum.
           livenessProbe:
-            grpc: {{port: 7100, service: grpc.health.v1.Health}}
+            exec: {{command: [shardkv-health-check]}}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -113,7 +137,8 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {{drop: [ALL]}}
-          volumeMounts: [{{name: data, mountPath: /var/lib/shardkv}}]
+          volumeMounts: [{{name: data, mountPath: /var/lib/shardkv}}{tls_mount}]
+{tls_volume}\
   persistentVolumeClaimRetentionPolicy: {{whenDeleted: Retain, whenScaled: Retain}}
   volumeClaimTemplates:
     - metadata: {{name: data}}
@@ -132,7 +157,7 @@ requiredDuringSchedulingIgnoredDuringExecution:
 JOIN = """\
 ---
 apiVersion: batch/v1
-kind: Job  # joins the groups, once; does nothing in a cluster that had any
+kind: Job  # joins the groups, unless the cluster has had any, and enables authorization if there is TLS
 metadata: {{name: shardkv-join, namespace: {namespace}}}
 spec:
   backoffLimit: 20
@@ -141,7 +166,7 @@ spec:
     metadata: {{labels: {{part-of: shardkv}}}}
     spec:
       restartPolicy: OnFailure
-      securityContext: {{runAsNonRoot: true, seccompProfile: {{type: RuntimeDefault}}}}
+      securityContext: {{runAsNonRoot: true, fsGroup: 999, seccompProfile: {{type: RuntimeDefault}}}}
       containers:
         - name: join
           image: {image}
@@ -151,9 +176,10 @@ spec:
             {joins}
           envFrom: [{{configMapRef: {{name: shardkv}}}}]
           securityContext: {{allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {{drop: [ALL]}}}}
+{tls}\
 """
 
-# No object but the namespace shares a name or a selector with those above. So applying one kind of manifest never
+# No object shares a name or a selector with those above. So applying one kind of manifest never
 # changes a cluster of the other kind.
 NODES = """\
 # Generated by: deploy/gen-kubernetes.py{arguments}
@@ -161,17 +187,15 @@ NODES = """\
 # {nodes} nodes with TLS and authorization, each with a volume of {storage}, in the namespace {namespace}.
 #
 #   docker build -f deploy/Dockerfile -t shardkv .          then push the image, or load it onto your machines
+#   kubectl create namespace {namespace}
 #   kubectl apply -f deploy/kubernetes.yml
 #   openssl rand -hex 16 | kubectl -n {namespace} create secret generic shardkv-join-token --from-file=token=/dev/stdin
 #   kubectl -n {namespace} wait --for=condition=complete --timeout=10m job/shardkv-init
-#   kubectl -n {namespace} exec deploy/shardkv-admin -- shardctl put greeting hello
+#   kubectl -n {namespace} exec shardkv-admin-0 -- shardctl put greeting hello
 #
 # Clients take SHARDKV_CLUSTER and SHARDKV_CONTROLLERS from the ConfigMap, and need a certificate.
 # docs/operations/containers.md explains that, and how to scale. For explicit groups, use gen-kubernetes.py --groups 3.
-apiVersion: v1
-kind: Namespace
-metadata: {{name: {namespace}}}
----
+# The manifest holds neither the namespace nor a volume claim, so `kubectl delete -f` keeps the data.
 apiVersion: v1
 kind: ConfigMap
 metadata: {{name: shardkv-node, namespace: {namespace}}}
@@ -207,7 +231,7 @@ spec:
   template:
     metadata:
       labels: {{app: shardkv-node, part-of: shardkv, component: node}}
-      annotations: {{prometheus.io/scrape: "true", prometheus.io/port: "7500"}}
+      annotations: {{prometheus.io/scrape: "true", prometheus.io/port: "7500", prometheus.io/scheme: https}}
     spec:
       terminationGracePeriodSeconds: 90
       {pod}
@@ -252,18 +276,11 @@ spec:
         accessModes: [ReadWriteOncePod]{storage_class}
         resources: {{requests: {{storage: {storage}}}}}
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim  # the administrator's credentials
-metadata: {{name: shardkv-admin, namespace: {namespace}}}
-spec:
-  accessModes: [ReadWriteOnce]{admin_storage_class}
-  resources: {{requests: {{storage: 1Gi}}}}
----
 apiVersion: apps/v1
-kind: Deployment  # an idle pod in which `kubectl exec` runs shardctl as the administrator
+kind: StatefulSet  # an idle pod in which `kubectl exec` runs shardctl as the administrator
 metadata: {{name: shardkv-admin, namespace: {namespace}}}
 spec:
-  strategy: {{type: Recreate}}
+  serviceName: shardkv-admin
   selector: {{matchLabels: {{app: shardkv-admin}}}}
   template:
     metadata: {{labels: {{app: shardkv-admin, part-of: shardkv}}}}
@@ -277,7 +294,12 @@ spec:
           env:
             - {{name: SHARDKV_PROFILE, value: /var/lib/shardkv/profile}}
           volumeMounts: [{{name: admin, mountPath: /var/lib/shardkv}}]
-      volumes: [{{name: admin, persistentVolumeClaim: {{claimName: shardkv-admin}}}}]
+  persistentVolumeClaimRetentionPolicy: {{whenDeleted: Retain, whenScaled: Retain}}
+  volumeClaimTemplates:
+    - metadata: {{name: admin}}  # the administrator's credentials
+      spec:
+        accessModes: [ReadWriteOnce]{storage_class}
+        resources: {{requests: {{storage: 1Gi}}}}
 ---
 apiVersion: batch/v1
 kind: Job  # creates the cluster, and saves the administrator's credentials; running it again changes nothing
@@ -293,7 +315,8 @@ spec:
       affinity:
         podAffinity:  # only pods on one machine can share the volume
           requiredDuringSchedulingIgnoredDuringExecution:
-            - {{topologyKey: kubernetes.io/hostname, labelSelector: {{matchLabels: {{app: shardkv-admin}}}}}}
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: {{matchLabels: {{statefulset.kubernetes.io/pod-name: shardkv-admin-0}}}}
       containers:
         - name: init
           {container}
@@ -302,7 +325,7 @@ spec:
             - {{name: SHARDKV_PROFILE, value: /var/lib/shardkv/profile}}
             {token}
           volumeMounts: [{{name: admin, mountPath: /var/lib/shardkv}}]
-      volumes: [{{name: admin, persistentVolumeClaim: {{claimName: shardkv-admin}}}}]
+      volumes: [{{name: admin, persistentVolumeClaim: {{claimName: admin-shardkv-admin-0}}}}]
 """
 NODES_POD = """\
 automountServiceAccountToken: false
@@ -354,6 +377,9 @@ class Cluster:
             placing=(MAY_SHARE if self.options.may_share else APART).format(name=name),
             cpu="500m" if group else "100m",
             memory="2Gi" if group else "256Mi",
+            scheme="http" if self.options.insecure else "https",
+            tls_mount="" if self.options.insecure else f", {TLS_MOUNT}",
+            tls_volume="" if self.options.insecure else TLS_VOLUME.format(name="server"),
         )
 
     def nodes(self, arguments: str) -> str:
@@ -363,7 +389,6 @@ class Cluster:
             **values,
             arguments=arguments,
             addresses=",".join(f"shardkv-node-{i}.shardkv-node.{self.options.namespace}.svc:7400" for i in range(REPLICAS)),
-            admin_storage_class=values["storage_class"].replace(" " * 8, " " * 2),
             placing=(MAY_SHARE if self.options.may_share else APART).format(name="shardkv-node"),
             pod=NODES_POD,
             container=NODES_CONTAINER.format(**values),
@@ -375,11 +400,22 @@ class Cluster:
         if self.options.nodes is not None:
             return self.nodes(arguments)
         groups = range(1, self.options.groups + 1)
+        namespace, insecure = self.options.namespace, self.options.insecure
+        hosts = " ".join([f"shardkv.{namespace}.svc", *(f"'*.{self.name(group)}.{namespace}.svc'" for group in (0, *groups))])
         head = HEAD.format(
-            **self.values(), arguments=arguments, s="s" if len(groups) > 1 else "", controllers=",".join(self.addresses(0))
+            **self.values(),
+            arguments=arguments,
+            s="s" if len(groups) > 1 else "",
+            controllers=",".join(self.addresses(0)),
+            secrets="" if insecure else SECRETS.format(namespace=namespace, hosts=hosts),
+            security_settings=INSECURE_SETTINGS if insecure else TLS_SETTINGS,
         )
-        joins = "\n            ".join(f"- {group}={','.join(self.addresses(group))}" for group in groups)
-        join = JOIN.format(**self.values(), joins=joins)
+        joins = [f"{group}={','.join(self.addresses(group))}" for group in groups]
+        join = JOIN.format(
+            **self.values(),
+            joins="\n            ".join(f"- {word}" for word in (joins if insecure else ["--enable-auth", *joins])),
+            tls="" if insecure else f"          volumeMounts: [{TLS_MOUNT}]\n" + TLS_VOLUME.format(name="root"),
+        )
         return head + "".join(self.replica_set(group) for group in (0, *groups)) + join
 
 
@@ -404,7 +440,12 @@ def main():
         "--may-share", action="store_true", help="let nodes, or replicas of a group, share a machine"
     )
     parser.add_argument("--etcd", action="store_true", help="serve etcd clients on port 2379 of each node")
+    parser.add_argument(
+        "--insecure", action="store_true", help="run explicit groups without TLS, which gives full access to every pod that can connect"
+    )
     options = parser.parse_args()
+    if options.insecure and options.nodes is not None:
+        parser.error("--insecure applies only to explicit groups")
     if options.etcd and options.nodes is None:
         parser.error("--etcd requires --nodes")
     parser.set_defaults(groups=3)

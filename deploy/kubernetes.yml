@@ -3,17 +3,15 @@
 # 3 nodes with TLS and authorization, each with a volume of 20Gi, in the namespace shardkv.
 #
 #   docker build -f deploy/Dockerfile -t shardkv .          then push the image, or load it onto your machines
+#   kubectl create namespace shardkv
 #   kubectl apply -f deploy/kubernetes.yml
 #   openssl rand -hex 16 | kubectl -n shardkv create secret generic shardkv-join-token --from-file=token=/dev/stdin
 #   kubectl -n shardkv wait --for=condition=complete --timeout=10m job/shardkv-init
-#   kubectl -n shardkv exec deploy/shardkv-admin -- shardctl put greeting hello
+#   kubectl -n shardkv exec shardkv-admin-0 -- shardctl put greeting hello
 #
 # Clients take SHARDKV_CLUSTER and SHARDKV_CONTROLLERS from the ConfigMap, and need a certificate.
 # docs/operations/containers.md explains that, and how to scale. For explicit groups, use gen-kubernetes.py --groups 3.
-apiVersion: v1
-kind: Namespace
-metadata: {name: shardkv}
----
+# The manifest holds neither the namespace nor a volume claim, so `kubectl delete -f` keeps the data.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: shardkv-node, namespace: shardkv}
@@ -49,7 +47,7 @@ spec:
   template:
     metadata:
       labels: {app: shardkv-node, part-of: shardkv, component: node}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7500"}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7500", prometheus.io/scheme: https}
     spec:
       terminationGracePeriodSeconds: 90
       automountServiceAccountToken: false
@@ -105,18 +103,11 @@ spec:
         accessModes: [ReadWriteOncePod]
         resources: {requests: {storage: 20Gi}}
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim  # the administrator's credentials
-metadata: {name: shardkv-admin, namespace: shardkv}
-spec:
-  accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: 1Gi}}
----
 apiVersion: apps/v1
-kind: Deployment  # an idle pod in which `kubectl exec` runs shardctl as the administrator
+kind: StatefulSet  # an idle pod in which `kubectl exec` runs shardctl as the administrator
 metadata: {name: shardkv-admin, namespace: shardkv}
 spec:
-  strategy: {type: Recreate}
+  serviceName: shardkv-admin
   selector: {matchLabels: {app: shardkv-admin}}
   template:
     metadata: {labels: {app: shardkv-admin, part-of: shardkv}}
@@ -139,7 +130,12 @@ spec:
           env:
             - {name: SHARDKV_PROFILE, value: /var/lib/shardkv/profile}
           volumeMounts: [{name: admin, mountPath: /var/lib/shardkv}]
-      volumes: [{name: admin, persistentVolumeClaim: {claimName: shardkv-admin}}]
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+  volumeClaimTemplates:
+    - metadata: {name: admin}  # the administrator's credentials
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: 1Gi}}
 ---
 apiVersion: batch/v1
 kind: Job  # creates the cluster, and saves the administrator's credentials; running it again changes nothing
@@ -161,7 +157,8 @@ spec:
       affinity:
         podAffinity:  # only pods on one machine can share the volume
           requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: shardkv-admin}}}
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: {matchLabels: {statefulset.kubernetes.io/pod-name: shardkv-admin-0}}
       containers:
         - name: init
           image: shardkv:latest
@@ -174,4 +171,4 @@ spec:
             - name: SHARDKV_JOIN_TOKEN
               valueFrom: {secretKeyRef: {name: shardkv-join-token, key: token}}
           volumeMounts: [{name: admin, mountPath: /var/lib/shardkv}]
-      volumes: [{name: admin, persistentVolumeClaim: {claimName: shardkv-admin}}]
+      volumes: [{name: admin, persistentVolumeClaim: {claimName: admin-shardkv-admin-0}}]

@@ -131,7 +131,7 @@ static void become_child(pid_t parent, int log_fd, int ring_fd, char **arguments
 static pid_t spawn(const struct agent_settings *settings, struct words *arguments, int log_fd,
                    int ring_fd)
 {
-    static char insecure[] = EXPOSURE_VARIABLE "=1";
+    static char insecure[] = EXPOSURE_VARIABLE "=true";
     static char supervised[] = "SHARDKV_SUPERVISED=1";
     static char run_by_node[] = "SHARDKV_RUN_BY_NODE=1";
     ARRAY(char *) environment = {0};

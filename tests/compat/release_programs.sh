@@ -7,9 +7,11 @@ set -euo pipefail
 release=${RELEASE_COMMIT:-6cb13a0}
 source=$1 build=$2 launcher=${3:-}
 programs=(shardctl shardctrler shardkv)
-if git -C "$source" grep -q "NAME shardkv-redis" "$release" -- "*CMakeLists.txt" 2>/dev/null; then
-    programs+=(shardkv-redis)
-fi
+for gateway in shardkv-redis shardkv-etcd; do
+    if git -C "$source" grep -q "NAME $gateway" "$release" -- "*CMakeLists.txt" 2>/dev/null; then
+        programs+=("$gateway")
+    fi
+done
 [ -x "$build/bin/${programs[-1]}" ] && exit 0
 git -C "$source" cat-file -e "$release^{commit}" 2>/dev/null || {
     echo "SKIP: commit $release is not in the git history"

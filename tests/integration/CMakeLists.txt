@@ -251,6 +251,7 @@ skv_test(shardctl.Input integration COMMAND ${PYTHON3} ${here}/shardctl/test_inp
 skv_test(cluster.Counters integration COMMAND ${here}/shardctl/counters_test.sh ${bin})
 skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh ${bin})
 skv_test(cluster.Status integration COMMAND ${here}/shardctl/status_test.sh ${bin})
+skv_test(access.Exposure integration TIMEOUT 600 LABELS normal-priority COMMAND ${PYTHON3} -B ${here}/access/test_exposure.py ${build})
 skv_test(cluster.Listen integration COMMAND ${here}/cluster/listen_test.sh ${bin})
 skv_test(cluster.Habits integration COMMAND ${here}/shardctl/habits_test.sh ${bin})
 skv_test(cluster.Export full COMMAND ${here}/shardctl/export_test.sh ${bin} $<TARGET_FILE:lose_row> $<TARGET_FILE:stall-sync>)

@@ -16,12 +16,16 @@ printf '%s\n' '127.0.0.1 localhost' '127.0.1.1 a' '192.0.2.2 b' >"$work/hosts"
 mount --bind "$work/hosts" /etc/hosts || fail "cannot replace /etc/hosts"
 export SHARDKV_CLUSTER=listen
 
+# A name that is bound as all interfaces counts as beyond loopback.
+expect 2 "0.0.0.0:7001 & --insecure" "$bin/shardctrler" --id 1 --data "$work/unused" --peers 1=a:7001,2=b:7001 --check
+expect 0 "valid" "$bin/shardctrler" --id 1 --data "$work/unused" --peers 1=a:7007,2=192.0.2.1:7017 --check
+
 logs() { until_true 60 grep -q "$2" "$work/$1.log" || fail "$1 does not log '$2'"; }
 # binds NAME external|loopback PORT command...
 binds() {
     local name=$1 want=$2 port=$3 got=loopback
     shift 3
-    start "$name" "$@" --id 1
+    start "$name" "$@" --id 1 --insecure
     logs "$name" " ready "
     (exec 3<>"/dev/tcp/192.0.2.1/$port") 2>/dev/null && got=external
     [ $got = "$want" ] || fail "$name listens on $got, not on $want"

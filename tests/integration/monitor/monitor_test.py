@@ -29,7 +29,7 @@ def refused_addresses(cluster):
         for program, more in (("shardctrler", []), ("shardkv", ["--group", "9", "--controllers", cluster.controller])):
             done = subprocess.run(
                 [f"{BINARIES}/{program}", "--cluster", "monitor", "--id", "1", "--listen", "127.0.0.1:0", "--data",
-                 f"{cluster.work}/refused-{program}", "--metrics", address, *more],
+                 f"{cluster.work}/refused-{program}", "--metrics", address, "--insecure", *more],
                 capture_output=True, text=True, timeout=30, stdin=subprocess.DEVNULL)
             errors = [line for line in done.stderr.splitlines() if line.startswith("error: ")]
             assert done.returncode == code and len(errors) == 1 and f"--metrics={address}" in errors[0], (address, done)

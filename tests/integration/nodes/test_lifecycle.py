@@ -5,6 +5,7 @@ import json
 import os
 import re
 import signal
+import secrets
 import subprocess
 import tempfile
 import urllib.request
@@ -148,7 +149,7 @@ class Lifecycle(NodesTest):
             cluster[1].start()
             wait_for(lambda: cluster[1].logged("node.waits"), "the node waits")
             self.assert_fails(cluster.run(*init, f"--join={cluster.join}", "--timeout=2s"), 3, "majority", "Repeat")
-            self.assert_fails(cluster.run("init", "--token=" + "x" * 32, f"--join={cluster.join}"), 1, "token differs")
+            self.assert_fails(cluster.run("init", f"--token={secrets.token_hex(16)}", f"--join={cluster.join}"), 1, "token differs")
             self.assertEqual(cluster[1].stored(), [])
             cluster[2].start()  # this may complete the init that timed out
             # Two nodes may bootstrap, but no write is accepted with fewer copies than expected.
@@ -175,13 +176,13 @@ class Lifecycle(NodesTest):
             settings = cluster.work / "server.conf"
             for flags, words in [
                 ((f"--join={cluster.join}",), ("--token", "--insecure")),
-                (("--token=short",), ("16 characters",)),
+                (("--token=short",), ("too short",)),
                 (("--join=a,,b", "--insecure"), ("--join", "HOST")),
                 (("--listen=0.0.0.0:7400",), ("--listen", "name or IP")),
                 (("--listen=127.0.0.1:65500",), ("--listen", "65436")),
                 (("--memory=100MiB",), ("--memory", "192MiB")),
                 (("--zone=a\nb",), ("--zone",)),
-                (("--insecure", f"--token={cluster.token}"), ("only one of",)),
+                (("--tls-ca=a", "--tls-cert=b", "--tls-key=c", f"--token={cluster.token}"), ("only one of",)),
                 (("--web=0.0.0.0:1",), ("beyond loopback",)),
                 (("list",), ("shardctl node",)),
                 ((f"--server-config={settings}",), ("cannot read", "server.conf")),
@@ -195,7 +196,6 @@ class Lifecycle(NodesTest):
             self.assertNotIn(cluster.token, open(f"/proc/{machine.process.pid}/cmdline").read())  # noqa: SIM115
             self.assert_fails(machine.refuses(*machine.flags), 4, "in use")
             machine.stop()
-            self.assert_fails(machine.refuses("--insecure"), 2, "uses TLS")
             self.assert_fails(machine.refuses(f"--data={machine.stored()[0]}"), 5, "run by hand")
             stored = machine.stored()
             state = machine.data / "node.json"

@@ -1,7 +1,8 @@
-"""Upgrades of nodes from release 0.3.0 (10f6be6). SHARDKV_OLD_BIN_DIR has that release's programs."""
+"""Upgrades of nodes from the release whose programs are in SHARDKV_OLD_BIN_DIR: 0.3.0, or for UpgradeAndRollBack also 0.4.0."""
 import json
 import os
 import shutil
+import subprocess
 from pathlib import Path
 
 from fixture import NodesTest, main
@@ -10,7 +11,7 @@ from test_ca import create_key, issue
 from test_credentials import copy_files, query
 
 OLD = Path(os.environ["SHARDKV_OLD_BIN_DIR"])
-OLD_LEVEL = 10
+OLD_LEVEL = {"0.3.0": 10, "0.4.0": 11}[subprocess.check_output([OLD / "shardkv", "--version"], text=True).split()[1]]
 
 
 class Upgrade(NodesTest):

@@ -36,7 +36,7 @@ server() {
     expect 2 "--data= & empty" $(server --cluster=c --data=)
     expect 2 "--data=DIR is required" $(server --cluster=c)
     # TEST-NET-1 (RFC 5737) is nobody's address.
-    expect 3 "192.0.2.1:4000 & not & this machine" $(server --cluster=c --data="$dir/b" --listen=192.0.2.1:4000)
+    expect 3 "192.0.2.1:4000 & not & this machine" $(server --cluster=c --data="$dir/b" --listen=192.0.2.1:4000 --insecure)
     expect 6 "--data=/dev/null/x: " $(server --cluster=c --data=/dev/null/x)
 }
 [ ! -e "$dir/a" ] || { echo "FAIL: a refused server made its directory"; failed=1; }

@@ -151,11 +151,12 @@ int main(int argc, char **argv)
                                         .auth = host.auth,
                                         .report = report,
                                         .context = &host};
-    const struct exporter_tls pair = {.certificate = files.certificate, .key = files.key};
+    const struct exporter_security security = {.tls = files, .wants_tls = true};
     struct web *web = NULL;
     struct exporter *exporter = NULL;
     check(web_open(&options, &web), "web_open");
-    check(exporter_open(argv[3], has_tls ? &pair : NULL, merge, &host, &exporter), "exporter_open");
+    check(exporter_open(argv[3], has_tls ? &security : NULL, merge, &host, &exporter),
+          "exporter_open");
 
     setvbuf(stdout, NULL, _IOLBF, 0);
     puts("ready");

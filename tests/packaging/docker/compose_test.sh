@@ -193,16 +193,25 @@ export SHARDKV_CONTROLLERS=$groups_controllers
 
 echo "== explicit groups: up, and write"
 up "$file"
+[ "$(timeout 180 docker wait "$(docker-compose -f "$file" ps -a -q join)")" = 0 ] || fail "join has failed"
+! shardctl --timeout 2s query || fail "plaintext is served"
+mkdir "$work/admin"
+docker-compose -f "$file" run --rm -T --entrypoint tar shardctl -c -C /var/lib/shardkv/certs ca.pem root.pem root.key </dev/null |
+    tar -x -C "$work/admin"
+export SHARDKV_TLS_CA=$work/admin/ca.pem SHARDKV_TLS_CERT=$work/admin/root.pem SHARDKV_TLS_KEY=$work/admin/root.key
+ctl auth status --json | grep -q '"enabled": *true' || fail "authorization is off"
 wait_for 60 "the groups are joined" ctl wait >/dev/null 2>&1
 ctl load "$work/rows.jsonl"
-docker-compose -f "$file" exec -T group1-1 shardctl put inside yes </dev/null
+docker-compose -f "$file" run --rm -T shardctl put inside yes </dev/null
 [ "$(ctl get inside)" = yes ] || fail "what was put in a container is not there"
 
 echo "== the profile redis"
 docker-compose -f "$file" --profile redis up -d redis 2>&1 | tail -n 1
 containers=("$(docker-compose -f "$file" --profile redis ps -a -q redis)")
-wait_for 60 "the gateway runs a script" redis_says '["a"]' eval "return cjson.encode(ARGV)" 0 a
-redis_says OK set greeting hello || fail "the gateway does not write"
+redis_tls=(--tls --cacert "$SHARDKV_TLS_CA")
+token=$(ctl user token root)
+REDISCLI_AUTH=$token wait_for 60 "the gateway runs a script" redis_says '["a"]' "${redis_tls[@]}" eval "return cjson.encode(ARGV)" 0 a
+REDISCLI_AUTH=$token redis_says OK "${redis_tls[@]}" set greeting hello || fail "the gateway does not write"
 docker rm -f -v "${containers[@]}" >/dev/null
 containers=()
 
@@ -226,7 +235,7 @@ wait_for 60 "all servers are well" is_well
 check_rows
 
 mounts=$(docker inspect -f '{{range .Mounts}}{{.Type}} {{.Name}} {{end}}' "$(docker-compose -f "$file" ps -a -q join)")
-[[ "$mounts" != *volume* ]] || fail "the container 'join' leaves a volume behind: $mounts"
+[[ ! "$mounts" =~ volume\ [0-9a-f]{64} ]] || fail "the container 'join' leaves a volume behind: $mounts"
 
 # No image is pulled: Prometheus is Debian's. Debian has no Grafana, so in its place a shell reads what it would be given.
 echo "== the profile watch"
@@ -268,9 +277,10 @@ check_rows
 docker-compose -f "$file" down -v 2>&1 | tail -n 1
 
 echo "== three machines, one of which goes away"
+unset SHARDKV_TLS_CA SHARDKV_TLS_CERT SHARDKV_TLS_KEY
 export SHARDKV_CONTROLLERS=127.0.0.81:7001,127.0.0.82:7002,127.0.0.83:7003
 for n in 1 2 3; do
-    "$source_dir/deploy/gen-compose.py" --groups 1 --machines 127.0.0.81,127.0.0.82,127.0.0.83 --this $n >"$work/machine-$n.yml"
+    "$source_dir/deploy/gen-compose.py" --groups 1 --machines 127.0.0.81,127.0.0.82,127.0.0.83 --this $n --insecure >"$work/machine-$n.yml"
     COMPOSE_PROJECT_NAME=shardkv-test-$n up "$work/machine-$n.yml"
 done
 wait_for 60 "the group is joined" ctl wait >/dev/null 2>&1
@@ -281,17 +291,17 @@ wait_for 60 "all servers are well" is_well
 check_rows
 
 echo "== switch TLS on, machine by machine, then authorization"
-roll_machines() { # TLS_MODE
+roll_machines() { # TLS_MODE [--insecure]
     for n in 1 2 3; do
         "$source_dir/deploy/gen-compose.py" --groups 1 --machines 127.0.0.81,127.0.0.82,127.0.0.83 --this $n \
-            --tls tls --tls-mode "$1" >"$work/machine-$n.yml"
+            --tls tls --tls-mode "$@" >"$work/machine-$n.yml"
         COMPOSE_PROJECT_NAME=shardkv-test-$n "$source_dir/deploy/rolling.sh" --compose "$work/machine-$n.yml" --wait 60 2>&1 | tail -n 4
     done
 }
 for host in 127.0.0.8{1,2,3}; do "$source_dir/deploy/certs.sh" --dir "$work/tls" server "$host" "$host"; done
 "$source_dir/deploy/certs.sh" --dir "$work/tls" client root
 chmod -R a+rX "$work/tls"
-roll_machines optional
+roll_machines optional --insecure
 export SHARDKV_TLS_CA=$work/tls/ca.pem SHARDKV_TLS_CERT=$work/tls/root.pem SHARDKV_TLS_KEY=$work/tls/root.key
 roll_machines required
 ! env -u SHARDKV_TLS_CA -u SHARDKV_TLS_CERT -u SHARDKV_TLS_KEY shardctl --timeout 2s get k1 || fail "plaintext is still served"

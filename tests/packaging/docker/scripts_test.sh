@@ -88,6 +88,11 @@ expect 0 "group9-3:" "$deploy/gen-compose.py" --groups 9
 expect 0 "./certs:/etc/shardkv/tls:ro" cat "$work/machine-3.yml"
 expect 0 "SHARDKV_TLS_KEY: /etc/shardkv/tls/c.key" cat "$work/machine-3.yml"
 expect 0 "--listen-tls-cert /etc/shardkv/tls/b.pem" "$deploy/gen-compose.py" --machines a,b,c --this 2 --tls certs
+expect 0 "refuse to start without --tls" "$deploy/gen-compose.py" --machines a,b,c --this 2
+expect 1 "" grep -q INSECURE "$work/compose.yml" "$work/machine-3.yml" "$work/foreign.yml"
+expect 0 "shardkv-join-once --enable-auth" cat "$work/compose.yml"
+expect 0 'SHARDKV_INSECURE: "true"' "$deploy/gen-compose.py" --insecure
+expect 2 "plaintext & --insecure" "$deploy/gen-compose.py" --tls certs --tls-mode optional
 expect 2 "need --tls" "$deploy/gen-compose.py" --tls-mode optional
 expect 2 "cannot mount & 'a:b'" "$deploy/gen-compose.py" --tls a:b
 expect 2 "--tls-name" "$deploy/gen-compose.py" --machines "[::1],b,c" --this 1 --tls certs
@@ -104,6 +109,8 @@ expect 2 "--groups & not allowed & --nodes" "$deploy/gen-kubernetes.py" --nodes 
 "$deploy/gen-kubernetes.py" >"$work/kubernetes.yml"
 expect 0 "" cmp "$work/kubernetes.yml" <("$deploy/gen-kubernetes.py" --groups 3)
 expect 0 "shardkv-7-3.shardkv-7.kv.svc:7100" "$deploy/gen-kubernetes.py" --groups 7 --namespace kv
+expect 1 "" grep -qE "INSECURE|^kind: (Namespace|PersistentVolumeClaim)" "$work/nodes.yml" "$work/kubernetes.yml"
+expect 0 'SHARDKV_INSECURE: "true"' "$deploy/gen-kubernetes.py" --insecure
 count() { grep -c "$1" "$work/kubernetes.yml"; }
 expect 0 "" test "$(count ' image: ')" = "$(count 'imagePullPolicy: IfNotPresent')"
 expect 0 "" test "$(count livenessProbe:)" = "$(count startupProbe:)"

@@ -8,6 +8,7 @@ Runs in a network and with a hosts file of its own. Needs kube-apiserver, kube-c
 $SHARDKV_KUBERNETES_DIR or the PATH, or else from conda-forge, if micromamba is there. 77: none of that, or no such network.
 Ends the processes that it started by their ids, and removes its folder."""
 
+import base64
 import json
 import os
 import pathlib
@@ -109,6 +110,7 @@ class Kubernetes:
             + ["--authorization-mode=AlwaysAllow", "--disable-admission-plugins=ServiceAccount"],
         )
         until(120, "the API server is ready", lambda: self.ctl("get", "--raw=/readyz", check=False).returncode == 0)
+        self.ctl("create", "namespace", NAMESPACE)
         processes.start(
             "controllers",
             [programs["kube-controller-manager"], f"--kubeconfig={work}/config", "--leader-elect=false"]
@@ -142,6 +144,13 @@ class Pod:
         for name in maps:
             config = kubernetes.ctl("get", "configmap", name, "-n", NAMESPACE, "-o", "json").stdout
             self.environment.update(json.loads(config)["data"])
+        (secret,) = (volume["secret"]["secretName"] for volume in spec["spec"]["volumes"] if "secret" in volume)
+        (mount,) = (mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == "tls")
+        pathlib.Path(work, secret).mkdir(exist_ok=True)
+        for name, data in json.loads(kubernetes.ctl("get", "secret", secret, "-n", NAMESPACE, "-o", "json").stdout)["data"].items():
+            pathlib.Path(work, secret, name).write_bytes(base64.b64decode(data))
+        self.environment = {name: value.replace(mount, f"{work}/{secret}") for name, value in self.environment.items()}
+        self.readiness_probe = container.get("readinessProbe", {}).get("exec", {}).get("command")
         for variable in container.get("env", []):
             label = variable["valueFrom"]["fieldRef"]["fieldPath"].removeprefix("metadata.labels['").removesuffix("']")
             self.environment[variable["name"]] = spec["metadata"]["labels"][label]
@@ -166,7 +175,12 @@ def generate(work, *options):
 
 def run(bin_dir, work, programs, processes):
     kubernetes = Kubernetes(programs, processes, work)
-    print(kubernetes.apply(generate(work, "--groups=3")))
+    manifest = generate(work, "--groups=3")
+    # The manifest's comment has the commands that create the certificates and their Secrets.
+    comment = [line[4:] for line in manifest.read_text(encoding="utf-8").splitlines() if line.startswith("#   ")]
+    script = "\n".join(comment[2:-1]).replace("deploy/", f"{SOURCE}/deploy/").replace("kubectl", programs["kubectl"])
+    subprocess.run(["bash", "-ec", script], cwd=work, env=os.environ | {"KUBECONFIG": f"{work}/config", "HOME": work}, check=True)
+    print(kubernetes.apply(manifest))
     specs = until(60, "all pods are made", lambda: len(kubernetes.pods()) == PODS + 1 and kubernetes.pods())
 
     selector = json.loads(kubernetes.ctl("get", "service", "shardkv", "-n", NAMESPACE, "-o", "json").stdout)["spec"]["selector"]
@@ -196,6 +210,9 @@ def run(bin_dir, work, programs, processes):
 
     until(60, "the cluster is sound", lambda: ctl("health", check=False).returncode == 0)
     ctl("put", "greeting", "hello")
+    assert json.loads(ctl("auth", "status", "--json").stdout)["enabled"]
+    for pod in servers.values():
+        subprocess.run(pod.readiness_probe, env=pod.environment, check=True, timeout=60)
     again = subprocess.run(joiner.command, env=joiner.environment, capture_output=True, text=True, timeout=120)
     assert again.returncode == 0 and "joined before" in again.stdout, again.stdout + again.stderr
 

@@ -166,13 +166,20 @@ def run(bin_dir, work, programs, processes):
     processes.end("shardkv-node-3")
     settle(3)
 
-    print("== the manifest with explicit groups shares only the namespace", flush=True)
+    print("== the manifest with explicit groups shares no object", flush=True)
     shared = objects & set(kubernetes.apply(generate(work, "--groups=1")).splitlines())
-    assert [line.split()[0] for line in shared] == [f"namespace/{NAMESPACE}"], shared
+    assert not shared, shared
+    kubernetes.ctl("create", "namespace", "other")
     options = generate(work, "--nodes=5", "--namespace=other", "--may-share", "--storage-class=fast", "--image=a/b:1")
     kubernetes.apply(options)
     for number in range(3):
         assert processes.end(f"shardkv-node-{number}") == 0
+
+    print("== deleting the manifest keeps the volumes", flush=True)
+    kubernetes.ctl("delete", "--ignore-not-found", "-f", str(SOURCE / "deploy/kubernetes.yml"))
+    for kind, name in [("namespace", NAMESPACE), ("pvc", "admin-shardkv-admin-0"), ("pvc", "data-shardkv-node-0")]:
+        metadata = kubelet.get(kind, name)["metadata"]
+        assert "deletionTimestamp" not in metadata and "ownerReferences" not in metadata, metadata
 
 
 if __name__ == "__main__":

@@ -173,8 +173,9 @@ void process_data_dir(const struct cluster *cluster, const struct process *proce
 }
 
 /* Ours and the process's own, which come first: the first of a name is the one that counts. */
-static char **environment_of(const struct process *process)
+static char **environment_of(const struct cluster *cluster, const struct process *process)
 {
+    static char insecure[] = "SHARDKV_INSECURE=true"; /* a release ignores it, unlike the flag */
     size_t own = 0, ours = 0;
     while (process->environment[own] != NULL) {
         own++;
@@ -182,13 +183,14 @@ static char **environment_of(const struct process *process)
     while (environ[ours] != NULL) {
         ours++;
     }
-    char **all = mem_calloc(own + ours + 1, sizeof(all[0]));
+    char **all = mem_calloc(own + ours + 2, sizeof(all[0]));
     for (size_t i = 0; i < own; i++) {
         all[i] = (char *)process->environment[i];
     }
     for (size_t i = 0; i < ours; i++) {
         all[own + i] = environ[i];
     }
+    all[own + ours] = cluster->net != NULL ? insecure : NULL;
     return all;
 }
 
@@ -236,7 +238,7 @@ void process_start(struct cluster *cluster, struct process *process)
     if (fd < 0) {
         give_up("open %s: %s", log, strerror(errno));
     }
-    char **environment = environment_of(process);
+    char **environment = environment_of(cluster, process);
     process->pid = spawn_at((struct place){cluster->net, process->node}, argv, environment, fd, fd);
     free(environment);
     process->starts++;

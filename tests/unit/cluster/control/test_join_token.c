@@ -38,6 +38,25 @@ static void test_derive_short_token_is_refused(void **state)
     assert_int_equal(join_token_derive("  0123456789abcde  ", &key), ERR_INVALID);
 }
 
+static void test_guessable_tokens_are_recognized(void **state)
+{
+    (void)state;
+    const char *const guessable[] = {
+        "aaaaaaaaaaaaaaaa",
+        "abababababababababababababababababababababababababababababababab",
+        "0123456789abcdef0123456789abcdef",
+        "qwertyuiopasdfghjklzxcvbnm123456",
+        "my-shardkv-join-token",
+        "P@ssw0rdP@ssw0rd2027!",
+        "correct horse battery staple",
+    };
+    for (size_t i = 0; i < sizeof(guessable) / sizeof(guessable[0]); i++) {
+        assert_true(join_token_is_guessable(guessable[i]));
+    }
+    assert_false(join_token_is_guessable("7e367894af7a5f1971afae1a1b99c610\n"));
+    assert_false(join_token_is_guessable("u0Xq5Zr+9vKc1LwT8mYb3A=="));
+}
+
 static void test_mac_depends_on_key_request_and_text(void **state)
 {
     (void)state;
@@ -70,6 +89,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_derive_matches_pbkdf2_and_ignores_white_space),
         cmocka_unit_test(test_derive_short_token_is_refused),
+        cmocka_unit_test(test_guessable_tokens_are_recognized),
         cmocka_unit_test(test_mac_depends_on_key_request_and_text),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -126,8 +126,10 @@ static void test_exporter_addresses_that_cannot_be_had_are_told_apart(void **sta
     char address[32];
     snprintf(address, sizeof(address), "127.0.0.1:%u", (unsigned)exporter_port(exporter));
     assert_int_equal(exporter_open(address, NULL, tell, &told, &second), ERR_EXISTS);
-    assert_int_equal(exporter_open("192.0.2.1:0", NULL, tell, &told, &second), ERR_INVALID);
-    assert_int_equal(exporter_open("127.0.0.1", NULL, tell, &told, &second), ERR_INVALID);
+    const struct exporter_security insecure = {.insecure = true};
+    assert_int_equal(exporter_open("192.0.2.1:0", NULL, tell, &told, &second), ERR_UNSUPPORTED);
+    assert_int_equal(exporter_open("192.0.2.1:0", &insecure, tell, &told, &second), ERR_INVALID);
+    assert_int_equal(exporter_open("127.0.0.1", &insecure, tell, &told, &second), ERR_INVALID);
     assert_null(second);
     exporter_close(exporter);
     assert_int_equal(exporter_open(address, NULL, tell, &told, &second), 0); /* let go of */

@@ -98,7 +98,8 @@ static void scrape(const struct exporter *exporter, const char *authority, char 
 static void test_exporter_tls_shows_the_files_as_they_are_now(void **state)
 {
     const struct files *files = *state;
-    const struct exporter_tls tls = {.certificate = files->certificate, .key = files->key};
+    const struct exporter_security tls = {
+        .tls = {.certificate = files->certificate, .key = files->key}, .wants_tls = true};
     struct exporter *exporter = NULL;
     char answer[1024];
     assert_int_equal(exporter_open("127.0.0.1:0", &tls, tell, NULL, &exporter), 0);
@@ -124,12 +125,13 @@ static void test_exporter_tls_shows_the_files_as_they_are_now(void **state)
 static void test_exporter_tls_without_a_pair_does_not_open(void **state)
 {
     const struct files *files = *state;
-    struct exporter_tls tls = {.certificate = files->certificate, .key = files->certificate};
+    struct exporter_security tls = {
+        .tls = {.certificate = files->certificate, .key = files->certificate}, .wants_tls = true};
     struct exporter *exporter = NULL;
     assert_int_equal(exporter_open("127.0.0.1:0", &tls, tell, NULL, &exporter), ERR_UNSUPPORTED);
-    tls.key = "/nowhere";
+    tls.tls.key = "/nowhere";
     assert_int_equal(exporter_open("127.0.0.1:0", &tls, tell, NULL, &exporter), ERR_UNSUPPORTED);
-    tls.key = files->key;
+    tls.tls.key = files->key;
     write_file(files->key, stranger_key);
     assert_int_equal(exporter_open("127.0.0.1:0", &tls, tell, NULL, &exporter), ERR_UNSUPPORTED);
     assert_null(exporter);
