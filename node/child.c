@@ -26,11 +26,10 @@ enum { SETTINGS_BYTES_MAX = 128 * 1024, GATEWAY_BYTES_MIN = 96 << 20, EXIT_NOT_S
 
 /* The flags that the node sets. Neither a settings file nor the environment may. */
 static const char *const reserved[] = {
-    "cluster",   "id",          "listen",       "peers",      "data",
-    "group",     "controllers", "new-group",    "shards",     "snapshot-rate",
-    "metrics",   "metrics-tls", "tls-ca",       "tls-cert",   "tls-key",
-    "log-level", "log-format",  "cpu-priority", "join-token", "insecure",
-    NULL,
+    "cluster",     "id",        "listen",  "peers",         "data",       "group",
+    "controllers", "new-group", "shards",  "snapshot-rate", "metrics",    "metrics-tls",
+    "tls-ca",      "tls-cert",  "tls-key", "log-level",     "log-format", "cpu-priority",
+    "join-token",  "insecure",  NULL,
 };
 
 /* The settings file of a controller or gateway may replace its share. */

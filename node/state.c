@@ -218,7 +218,8 @@ static bool choose_address(struct agent *agent)
         (void)json_object_set_new(agent->state, "address", json_string(agent->address));
     }
     char why[512];
-    if (agent_check_exposure(settings, agent->address, agent->security != AGENT_PLAINTEXT, why, sizeof(why)) != 0) {
+    if (agent_check_exposure(settings, agent->address, agent->security != AGENT_PLAINTEXT, why,
+                             sizeof(why)) != 0) {
         agent__fail(agent, SERVER_EXIT_USAGE, "%s", why);
         return false;
     }

@@ -10,10 +10,13 @@ PATIENCE_S = 30
 
 def exchange(address, request, tls=None):
     """The start of the reply."""
-    with contextlib.suppress(ConnectionError, ssl.SSLError), socket.create_connection(address, PATIENCE_S) as plain:
-        with tls.wrap_socket(plain) if tls else plain as connection:
-            connection.sendall(request)
-            return connection.recv(4096)
+    with (
+        contextlib.suppress(ConnectionError, ssl.SSLError),
+        socket.create_connection(address, PATIENCE_S) as plain,
+        tls.wrap_socket(plain) if tls else plain as connection,
+    ):
+        connection.sendall(request)
+        return connection.recv(4096)
     return b""
 
 

@@ -14,10 +14,9 @@ from pathlib import Path
 import grpc
 from strangers import serves
 
-SOURCE = Path(__file__).resolve().parents[3]
-sys.path.append(str(SOURCE / "tests/support/python"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 from checks import run_tests
-from nodes import wait_for
+from nodes import SOURCE, wait_for
 
 BIN = Path(sys.argv[1]).resolve() / "bin"
 HOST = "192.0.2.1"  # the programs' machine; the test itself is at 192.0.2.2

@@ -4,8 +4,8 @@ from __future__ import annotations
 import json
 import os
 import re
-import signal
 import secrets
+import signal
 import subprocess
 import tempfile
 import urllib.request
