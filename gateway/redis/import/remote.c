@@ -2,8 +2,8 @@
  * moves the bytes. */
 #include "gateway/redis/import/remote.h"
 
-#include "base/exposure.h"
 #include "base/assert.h"
+#include "base/exposure.h"
 #include "base/flags/flags.h"
 
 #include <errno.h>
