@@ -66,12 +66,6 @@ static json_t *encode_pending(const struct snapshot_row *row, json_int_t tries)
                      tries);
 }
 
-static json_t *encode_per_shard(const struct snapshot_row *row)
-{
-    return json_pack("{s:s, s:I, s:b}", "prefix", row->prefix, "restarts", row->restarts,
-                     "per_shard", 1);
-}
-
 /* Bounds outside the input are other users' keys, so they are clipped. */
 static json_t *encode_ranges(const char *prefix, const struct shard_map *map)
 {
@@ -231,17 +225,13 @@ static int share_with_old_workers(const struct snapshot_row *row,
 }
 
 int job_snapshot_create(struct skv_client *client, const char *id, const char *prefix,
-                        char fallback_why[SKV_ERROR_TEXT_BYTES])
+                        char why[SKV_ERROR_TEXT_BYTES])
 {
     const struct snapshot_row row = {.client = client, .id = id, .prefix = prefix};
     struct cluster_snapshot snapshot;
-    int error = take(&row, &snapshot, fallback_why);
-    if (error == ERR_UNSUPPORTED) {
-        return write_row(&row, encode_per_shard(&row), NULL);
-    }
-    fallback_why[0] = '\0';
-    if (error == ERR_DENIED) {
-        return SKV_DENIED;
+    int error = take(&row, &snapshot, why);
+    if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
+        return client__code(error);
     }
     if (error != 0) {
         return write_row(&row, encode_pending(&row, 0), NULL);
@@ -356,21 +346,8 @@ static int claim_replacement(struct snapshot_row *row, const json_t *pending)
     return code;
 }
 
-static int fall_back(const struct snapshot_row *row, const char *worker, const char *why)
-{
-    char key[JOB_KEY_BYTES], text[SKV_ERROR_TEXT_BYTES + 128];
-    (void)snprintf(key, sizeof(key), JOB_TAG "log/%s/map/snapshot", row->id);
-    (void)snprintf(text, sizeof(text), JOB_SNAPSHOT_WARNING, why);
-    json_t *entry = json_pack("{s:s, s:i, s:s, s:i, s:s, s:s, s:s}", "job", row->id, "phase_number",
-                              (int)JOB_MAP, "phase", job_phase_name(JOB_MAP), "task", 0, "worker",
-                              worker, "error", text, "said", "");
-    int code = entry != NULL ? job_put(row->client, key, entry) : SKV_INVALID;
-    json_decref(entry);
-    return code == SKV_OK ? write_row(row, encode_per_shard(row), NULL) : code;
-}
-
 int job_snapshot_replace(struct skv_client *client, const char *id, const json_t *row,
-                         uint64_t version, const char *worker)
+                         uint64_t version)
 {
     char why[SKV_ERROR_TEXT_BYTES] = "", text[SKV_ERROR_TEXT_BYTES + 64];
     struct snapshot_row claimed = row_of(client, id, row, version);
@@ -385,10 +362,8 @@ int job_snapshot_replace(struct skv_client *client, const char *id, const json_t
     if (error == 0) {
         return write_pinned(&claimed, &snapshot);
     }
-    if (error == ERR_UNSUPPORTED) {
-        return fall_back(&claimed, worker, why);
-    }
-    if (error == ERR_DENIED || number_of(row, "tries") + 1 >= TRIES_MAX) {
+    if (error == ERR_UNSUPPORTED || error == ERR_DENIED ||
+        number_of(row, "tries") + 1 >= TRIES_MAX) {
         (void)snprintf(text, sizeof(text), "cannot take a snapshot of its input: %s", why);
         (void)job_end(client, id, "failed", text);
     }

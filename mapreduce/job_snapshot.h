@@ -3,15 +3,14 @@
  *
  *   pinned     {"id", "groups": [{"id", "index", "addresses"}], "shards": [group of each shard]}
  *   pending    {"tries"}            a worker has to take one; no task may start
- *   per-shard  {"per_shard": true}  the servers cannot take one: see moments.h
  *
  * With ordered prefixes, a pinned row also has the "map_version", and the "ranges" that overlap the input:
  * [{"shard", "start", "end"}], with bounds as in hex_key.h. "ordered": true means that no hash shard has input.
  *
  * In each state the row also has "prefix", of the input's keys, and the number of "restarts".
  *
- *   job_snapshot_create --> any of them
- *   pinned --job_snapshot_discard--> pending --job_snapshot_replace--> pinned or per-shard
+ *   job_snapshot_create --> pinned or pending
+ *   pinned --job_snapshot_discard--> pending --job_snapshot_replace--> pinned
  *
  * The output never mixes two snapshots, because:
  *
@@ -24,11 +23,6 @@
 #define MAPREDUCE_JOB_SNAPSHOT_H
 
 #include "mapreduce/job.h"
-
-/* For a job that falls back to per-shard snapshots; the argument is the reason. */
-#define JOB_SNAPSHOT_WARNING                                                                       \
-    "no cluster snapshot is available (%s); each group is read separately, so transactions "       \
-    "across shards may be split"
 
 struct cluster_snapshot;
 
@@ -44,18 +38,18 @@ bool job_snapshot_decode(const json_t *row, struct cluster_snapshot *out);
 void job_snapshot_ignore_addresses(void);
 
 /* For a job that is being submitted. If the cluster does not answer in time, the row is pending.
- * `fallback_why` is empty, or says why the row is per-shard. */
+ * SKV_UNSUPPORTED, SKV_DENIED: it refuses snapshots, for the reason in `why`. */
 int job_snapshot_create(struct skv_client *client, const char *id, const char *prefix,
-                        char fallback_why[SKV_ERROR_TEXT_BYTES]);
+                        char why[SKV_ERROR_TEXT_BYTES]);
 /* The map task `name` found the snapshot `row` lost, for the reason `why`. Fails the job if that has
  * happened too often. SKV_OK also if another worker was first, or the task is done. */
 int job_snapshot_discard(struct skv_client *client, const struct task_name *name, const json_t *row,
                          const char *why);
 /* Reopens the finished tasks and takes a new snapshot. `row` is pending, and has `version`. Only one
  * of several callers proceeds; the others get SKV_VERSION_MISMATCH. After any error the row is still
- * pending, or the job has failed: too many tries, or no permission. `worker` is for the job's log. */
+ * pending, or the job has failed: too many tries, or a refusal. */
 int job_snapshot_replace(struct skv_client *client, const char *id, const json_t *row,
-                         uint64_t version, const char *worker);
+                         uint64_t version);
 
 /* Best effort, and nothing happens if the job has no pinned snapshot. */
 void job_snapshot_renew(struct skv_client *client, const char *id);

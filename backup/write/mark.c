@@ -66,32 +66,19 @@ static bool take_positions(struct mark_source *source, struct mark *out, char *w
     return true;
 }
 
-/* Replaces the positions in *out, unless the cluster refuses snapshots. */
+/* Replaces the positions in *out. */
 static bool take_snapshot(struct mark_source *source, struct mark *out, char *why, size_t why_size)
 {
     const struct cluster_snapshot_options options = {.linearizable = true,
                                                      .timeout_ns = SNAPSHOT_TIMEOUT_NS};
     struct cluster_snapshot snapshot;
     int error = cluster_snapshot_take(source->client, &options, &snapshot, why, why_size);
-    if (error == ERR_UNSUPPORTED || error == ERR_DENIED) {
-        if (!source->reported_refusal) {
-            fprintf(stderr,
-                    "warning: cannot take a cluster snapshot: %s. Until that is fixed, restore "
-                    "--until may split transactions\n",
-                    why);
-        }
-        source->reported_refusal = true;
-        out->kind = MARK_POSITIONS;
-        out->exact = false;
-        return true;
-    }
     if (error != 0) {
         return false;
     }
     ARRAY_RESIZE(&out->versions, snapshot.shard_count);
     shard_map_unref(out->map);
     out->map = snapshot.map->prefix_count > 0 ? shard_map_ref(snapshot.map) : NULL;
-    source->reported_refusal = false;
     out->kind = MARK_POINT;
     out->exact = snapshot.linearizable;
     out->time_ms = snapshot.linearizable ? snapshot.instant_us / 1000 : snapshot.began_ms;

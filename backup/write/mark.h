@@ -7,9 +7,8 @@
 #include "proto/ranges/shard_map.h"
 
 enum mark_kind {
-    MARK_NONE,      /* a group did not answer: the mark has only clock samples */
-    MARK_POSITIONS, /* the cluster refuses snapshots, so the mark may split a transaction */
-    MARK_POINT,     /* a consistent point */
+    MARK_NONE,  /* there was no snapshot: the mark has only clock samples */
+    MARK_POINT, /* a consistent point */
 };
 
 struct mark {
@@ -26,7 +25,7 @@ struct mark_source {
     struct skv_client *client;
     const struct clock *clock;
     /* Each condition is reported once, when it begins. */
-    bool reported_failure, reported_refusal, reported_skew;
+    bool reported_failure, reported_skew;
 };
 
 /* Replaces the previous mark in *mark, which is zeroed at first. Takes a linearizable cluster snapshot

@@ -303,8 +303,7 @@ static bool find_snapshot(struct worker *worker, struct claim *claim)
     }
     if (json_integer_value(json_object_get(claim->snapshot, "tries")) == 0 ||
         is_unchanged(worker, key, (int64_t)*version)) {
-        int code = job_snapshot_replace(worker->client, claim->job, claim->snapshot, *version,
-                                        worker->name);
+        int code = job_snapshot_replace(worker->client, claim->job, claim->snapshot, *version);
         log_event(LOG_INFO, "job.snapshot_replaced", "job=%s result=\"%s\"", claim->job,
                   skv_code_text(code));
         slot_wake_others(worker);

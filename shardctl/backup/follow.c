@@ -361,10 +361,9 @@ static void write_point(struct follower *follower, const struct mark *mark)
                          !follower->has_point);
     follower->has_point = true;
     /* The previous file's last changes cannot be restored until this point is durable. */
-    follower->changes += mark->kind == MARK_POINT && !mark->idle;
+    follower->changes += !mark->idle;
     atomic_fetch_add(&follower->item_count, 1);
-    const struct journal_item item = {.kind =
-                                          mark->kind == MARK_POINT ? JOURNAL_POINT : JOURNAL_WHOLE,
+    const struct journal_item item = {.kind = JOURNAL_POINT,
                                       .time_ms = mark->time_ms,
                                       .ahead = ahead,
                                       .map = mark->map,

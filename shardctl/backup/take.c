@@ -1,8 +1,8 @@
 /* shardctl backup: the rows of all shards into a place (backup.h), or what changed since the backup before.
  *
  * All shards are read from one cluster snapshot (pin.h). If a view of it is lost, the backup starts over with a new
- * snapshot; it keeps the file of a shard that has the same version and checksum there. Servers that cannot take a
- * cluster snapshot get one view for each shard instead (turns.h). An interrupted backup is never resumed.
+ * snapshot; it keeps the file of a shard that has the same version and checksum there. Without a snapshot there is no
+ * backup. An interrupted backup is never resumed.
  *
  * Two shards are read at a time (moment.h): while one's piece is written, the servers read the other's. When its last
  * row is in its file, the group's replicas count what they have at that moment, each on its own disk, while the next
@@ -38,7 +38,7 @@ enum {
     LANES = 2,
     LANE_MERGE_BYTES_MIN = 32 * 1024 * 1024,
     WAITING_MAX = 8,    /* shards whose rows are counted; a group holds KV_HOLDS_MAX moments */
-    TRIES_MAX = 5,      /* of a shard whose moment got lost, or whose rows were others */
+    TRIES_MAX = 5,      /* of a shard whose rows were others */
     SNAPSHOT_LOST = -1, /* in place of an exit code; taker->lost_why has the reason */
 };
 
@@ -66,7 +66,7 @@ struct taker {
     const char *path;
     struct skv_client *client;
     struct config *config;
-    struct pin pin; /* not held: each shard has its own view */
+    struct pin pin; /* not held for the backup of an etcd keyspace */
     char lost_why[RPC_ERROR_TEXT_BYTES_MAX];
     struct file_state *states; /* for each shard */
     uint32_t lane_count;
@@ -111,9 +111,6 @@ static int fail_shard(struct taker *taker, uint32_t shard, int error, const char
 {
     struct ctl *ctl = taker->ctl;
     progress_end(&taker->progress);
-    if (error == ERR_UNSUPPORTED && strstr(why, "no such method") != NULL) {
-        why = "its servers are older than this shardctl and cannot pin a snapshot; upgrade them";
-    }
     return ctl_fail(ctl, is_silence(error) ? CTL_UNREACHABLE : CTL_NOT_DONE,
                     "shard %" PRIu32 ": %s. %" PRIu32 " of %" PRIu32 " shards had been saved; %s "
                     "has no %sbackup. Run the command again to start over",
@@ -125,7 +122,7 @@ static int fail_shard(struct taker *taker, uint32_t shard, int error, const char
 /* A view that cannot be read: the end of the snapshot, or of the backup. */
 static int fail_view(struct taker *taker, const struct moment *moment, int error)
 {
-    if (!moment->pinned || !moment_is_lost(moment, error)) {
+    if (!moment_is_lost(moment, error)) {
         return fail_shard(taker, moment->shard, error, moment->why);
     }
     (void)snprintf(taker->lost_why, sizeof(taker->lost_why), "shard %" PRIu32 ": %.200s",
@@ -184,23 +181,11 @@ static void drop_moment(struct moment *moment)
     free(moment);
 }
 
-/* Whether the shard alone can be read again from a new view. Never within a cluster snapshot. */
-static bool can_replace_view(const struct taker *taker, int error)
+static int open_moment(struct taker *taker, const struct turn *turn, struct moment *moment)
 {
-    return error == ERR_NOT_FOUND && !taker->pin.held;
-}
-
-/* `again`: without a cluster snapshot, a new one of this shard alone. */
-static int open_moment(struct taker *taker, const struct turn *turn, bool again,
-                       struct moment *moment)
-{
-    if (taker->pin.held) {
-        return moment_open_pinned(moment, taker->client, &taker->pin.snapshot, turn->shard,
-                                  taker->ctl->timeout_ns);
-    }
-    const struct turn alone = {.shard = turn->shard, .group = turn->group};
-    return turns_open_moment(&taker->turns, again ? &alone : turn, taker->client,
-                             taker->ctl->timeout_ns, moment);
+    ASSERT(taker->pin.held);
+    return moment_open_pinned(moment, taker->client, &taker->pin.snapshot, turn->shard,
+                              taker->ctl->timeout_ns);
 }
 
 /* ---- lanes; the answers are exit codes ---- */
@@ -243,16 +228,10 @@ static int close_file(struct taker *taker, struct lane *lane, bool complete)
 static int begin_lane(struct taker *taker, struct lane *lane, const struct turn *turn,
                       uint32_t tries)
 {
-    int error;
     *lane =
         (struct lane){.turn = turn, .tries = tries, .moment = mem_calloc(1, sizeof(struct moment))};
     taker->states[turn->shard] = (struct file_state){0};
-    while (
-        can_replace_view(taker, error = open_moment(taker, turn, lane->tries > 0, lane->moment)) &&
-        lane->tries + 1 < TRIES_MAX) {
-        lane->tries++;
-        moment_close(lane->moment);
-    }
+    int error = open_moment(taker, turn, lane->moment);
     return error == 0 ? open_file(taker, lane) : fail_view(taker, lane->moment, error);
 }
 
@@ -312,11 +291,6 @@ static int step_lane(struct taker *taker, struct lane *lane)
     if (error == 0) {
         return end_lane(taker, lane);
     }
-    if (can_replace_view(taker, error) && lane->tries + 1 < TRIES_MAX) {
-        const struct lane lost = *lane;
-        drop_lane(lane);
-        return begin_lane(taker, lane, lost.turn, lost.tries + 1);
-    }
     return fail_view(taker, moment, error);
 }
 
@@ -340,15 +314,14 @@ static int write_empty(struct taker *taker, uint32_t shard)
                       (struct shard_file_id){taker->manifest.id, shard, false});
     bool written = shard_writer_close(&writer, true);
     taker->manifest.shards[shard] = (struct manifest_shard){
-        .file_bytes = writer.offset,
-        .change = taker->pin.held ? taker->pin.snapshot.shards[shard].version : 0};
+        .file_bytes = writer.offset, .change = taker->pin.snapshot.shards[shard].version};
     taker->saved_count++;
     return written ? CTL_DONE : fail_write(taker, shard, writer.why);
 }
 
 static bool can_reuse_file(const struct taker *taker, uint32_t shard)
 {
-    return taker->pin.held && taker->states[shard].confirmed && !taker->states[shard].expires &&
+    return taker->states[shard].confirmed && !taker->states[shard].expires &&
            taker->manifest.shards[shard].change == taker->pin.snapshot.shards[shard].version;
 }
 
@@ -357,7 +330,7 @@ static int reuse_file(struct taker *taker, const struct turn *turn)
 {
     struct manifest_shard *shard = &taker->manifest.shards[turn->shard];
     struct moment *moment = mem_calloc(1, sizeof(*moment));
-    int error = open_moment(taker, turn, false, moment);
+    int error = open_moment(taker, turn, moment);
     moment->hurry = taker->rate.bytes_a_second == 0;
     error = error != 0 ? error : moment_ask_sums(moment, bytes_to_count(taker, turn->shard));
     if (error != 0) {
@@ -402,8 +375,8 @@ static int settle_oldest(struct taker *taker)
         taker->saved_count++;
         taker->manifest.total.rows += shard->sums.rows;
         taker->manifest.total.bytes += shard->sums.bytes;
-    } else if ((error == 0 || can_replace_view(taker, error)) && oldest.tries + 1 < TRIES_MAX) {
-        if (error == 0 && shard->changes && !oldest.reused) {
+    } else if (error == 0 && oldest.tries + 1 < TRIES_MAX) {
+        if (shard->changes && !oldest.reused) {
             give_up_changes(taker, oldest.turn->shard,
                             "the previous backup plus the changes did not match the group's "
                             "checksum");
@@ -517,7 +490,6 @@ static void adopt_map(struct taker *taker)
     turns_init(&taker->turns, taker->config);
 }
 
-/* Pins a snapshot, or falls back to a view for each shard. */
 static int pin_snapshot(struct taker *taker)
 {
     int error =
@@ -534,15 +506,12 @@ static int pin_snapshot(struct taker *taker)
     if (taker->manifest.linearizable) {
         sample_clock(taker);
     }
-    /* Separate views would miss the keys that pass between two ranges. */
-    if (error == ERR_UNSUPPORTED && taker->config->map->prefix_count == 0) {
-        fprintf(stderr,
-                "warning: no cluster snapshot is available (%s); each shard is saved separately, "
-                "so transactions across shards may be split\n",
-                why);
-    } else if (error != 0) {
+    if (error != 0) {
         return ctl_fail(taker->ctl, is_silence(error) ? CTL_UNREACHABLE : CTL_NOT_DONE,
-                        "cannot take a snapshot of the cluster: %s. %s has no %sbackup", why,
+                        "cannot take a snapshot of the cluster: %s%s. %s has no %sbackup", why,
+                        error == ERR_UNSUPPORTED
+                            ? "; upgrade all servers, and run 'shardctl upgrade finish'"
+                            : "",
                         taker->path, catalog_newest(&taker->catalog) != NULL ? "new " : "");
     }
     return CTL_DONE;

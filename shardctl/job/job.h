@@ -23,8 +23,6 @@ int job_set_owner(struct ctl *ctl, struct skv_client *client, char id[JOB_ID_BYT
  * `built_in`: the application is wc or indexer, which read only text. (job_input.c) */
 int job_find_input(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
                    bool built_in, json_t **out);
-/* The moments as of which these tasks read rows (mapreduce/moments.h). */
-void job_take_moments(struct skv_client *client, const char *id, const json_t *maps);
 
 struct job_shard {
     uint32_t number;

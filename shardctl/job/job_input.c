@@ -4,7 +4,6 @@
 #include "backup/formats/import/source.h"
 #include "base/min_max.h"
 #include "mapreduce/hex_key.h"
-#include "mapreduce/moments.h"
 #include "shardctl/view.h"
 
 #include <errno.h>
@@ -303,51 +302,6 @@ static int find_shards(struct ctl *ctl, struct skv_client *client, const struct 
     free(input.shared);
     view_deinit(&view);
     return code;
-}
-
-/* For the group that serves the shard, unless it is one of `groups`. */
-static void take_moment(struct skv_client *client, const struct moments_wanted *wanted,
-                        uint64_t *groups, size_t *count)
-{
-    struct asked_group *group;
-    if (client__group_use(client, wanted->shard, wanted->shard_count, &group) != 0) {
-        return;
-    }
-    uint64_t id = group->id;
-    client__group_release(client, group, wanted->shard, 0, NULL);
-    for (size_t i = 0; i < *count; i++) {
-        if (groups[i] == id) {
-            return;
-        }
-    }
-    struct moment moment;
-    if (moments_open(&moment, client, wanted) == 0) {
-        groups[(*count)++] = id;
-    }
-    moment_close(&moment);
-}
-
-/* One for each group. When that fails, tasks take them. */
-void job_take_moments(struct skv_client *client, const char *id, const json_t *maps)
-{
-    uint64_t *groups = NULL;
-    size_t i, k, count = 0;
-    json_t *map, *shard;
-    json_array_foreach(maps, i, map)
-    {
-        const json_t *input = json_object_get(map, "input"),
-                     *shards = json_object_get(input, "shards");
-        groups = mem_realloc(groups, (count + json_array_size(shards) + 1) * sizeof(*groups));
-        json_array_foreach(shards, k, shard)
-        {
-            const struct moments_wanted wanted = {
-                .job = id,
-                .shard = (uint32_t)json_integer_value(shard),
-                .shard_count = (uint32_t)json_integer_value(json_object_get(input, "shard_count"))};
-            take_moment(client, &wanted, groups, &count);
-        }
-    }
-    free(groups);
 }
 
 int job_find_input(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,

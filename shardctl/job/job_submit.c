@@ -342,17 +342,20 @@ static int give_program(struct ctl *ctl, struct skv_client *client, const char *
     return copy_program(ctl, path, work);
 }
 
-static int take_snapshot(struct skv_client *client, const char *id, const json_t *maps)
+static int take_snapshot(struct ctl *ctl, struct skv_client *client, const char *id,
+                         const json_t *maps)
 {
     const json_t *input = json_object_get(json_array_get(maps, 0), "input");
     const char *prefix = json_string_value(json_object_get(input, "prefix")); /* the same in all */
-    char fallback_why[SKV_ERROR_TEXT_BYTES] = "";
-    int code = job_snapshot_create(client, id, prefix != NULL ? prefix : "", fallback_why);
-    if (code == SKV_OK && fallback_why[0] != '\0') {
-        fprintf(stderr, "warning: " JOB_SNAPSHOT_WARNING "\n", fallback_why);
-        job_take_moments(client, id, maps);
+    char why[SKV_ERROR_TEXT_BYTES] = "";
+    int code = job_snapshot_create(client, id, prefix != NULL ? prefix : "", why);
+    if (code == SKV_UNSUPPORTED) {
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "cannot take a snapshot of the input: %s; upgrade all servers, and run "
+                        "'shardctl upgrade finish'",
+                        why);
     }
-    return code;
+    return code == SKV_OK ? CTL_DONE : job_fail_code(ctl, code, "submitting the job");
 }
 
 /* All tasks, then the word that lets workers begin. */
@@ -389,10 +392,11 @@ static int submit(struct ctl *ctl, struct skv_client *client, const char *path, 
     if (code == CTL_DONE) {
         code = give_program(ctl, client, path, id, job);
     }
+    if (code == CTL_DONE && json_is_true(json_object_get(job, "snapshot"))) {
+        code = take_snapshot(ctl, client, id, maps);
+    }
     if (code == CTL_DONE) {
-        bool reads_rows = json_is_true(json_object_get(job, "snapshot"));
-        int error = reads_rows ? take_snapshot(client, id, maps) : SKV_OK;
-        error = error == SKV_OK ? add_tasks(client, id, job, maps) : error;
+        int error = add_tasks(client, id, job, maps);
         code = error == SKV_OK ? CTL_DONE : job_fail_code(ctl, error, "submitting the job");
     }
     if (code != CTL_DONE &&

@@ -2,6 +2,7 @@
 #include "support/fake_cluster.h"
 
 #include "base/assert.h"
+#include "proto/messages/messages_snapshot.h"
 #include "proto/methods.h"
 #include "proto/row_sum.h"
 #include "proto/shard_hash.h"
@@ -473,6 +474,37 @@ static void handle_hold(void *context, struct rpc_call *call, struct bytes reque
     buf_deinit(&bytes);
 }
 
+/* No transaction is ever in progress. A shard's version is as in handle_hold. */
+static void handle_snapshot(void *context, struct rpc_call *call, struct bytes request,
+                            struct blob *owner)
+{
+    struct fake_server *server = context;
+    struct fake_cluster *cluster = server->cluster;
+    struct msg_snapshot_request asked = {0};
+    struct buf bytes = {0};
+    (void)owner;
+    ASSERT(msg_snapshot_request_decode(request, &asked) == 0);
+    struct msg_snapshot_response response = {.moment = asked.pin ? 7 : 0,
+                                             .linearizable = asked.linearizable};
+    pthread_mutex_lock(&cluster->mutex);
+    fill_header(server, cluster->takes_snapshots ? 0 : ERR_UNSUPPORTED, &response.header);
+    for (uint32_t i = 0; i < asked.shards.count; i++) {
+        uint64_t version = 0;
+        for (uint32_t j = 0; j < cluster->row_count; j++) {
+            const struct fake_row *row = &cluster->rows[j];
+            version += row->version != 0 &&
+                       shard_of_key(buf_view(&row->key), FAKE_SHARDS) == asked.shards.items[i];
+        }
+        msg_numbers_add(&response.versions, version);
+    }
+    pthread_mutex_unlock(&cluster->mutex);
+    msg_snapshot_response_encode(&response, &bytes);
+    rpc_call_reply(call, &bytes);
+    buf_deinit(&bytes);
+    msg_snapshot_response_deinit(&response);
+    msg_snapshot_request_deinit(&asked);
+}
+
 static const struct rpc_stream_events batch_events = {
     .opened = batch_opened, .message = batch_message, .closed = batch_closed};
 
@@ -498,6 +530,7 @@ static void listen_on(struct fake_server *server, const char *address)
            0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_SCAN, handle_scan, server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_HOLD, handle_hold, server) == 0);
+    ASSERT(rpc_server_add_unary(server->server, METHOD_KV_SNAPSHOT, handle_snapshot, server) == 0);
     ASSERT(rpc_server_add_stream(server->server, METHOD_CONTROLLER_WATCH, &watch_events, server) ==
            0);
     ASSERT(rpc_server_add_stream(server->server, METHOD_KV_BATCH, &batch_events, server) == 0);

@@ -36,6 +36,7 @@ static int set_up(void **state)
     assert_non_null(mkdtemp(scene->parent));
     (void)snprintf(scene->path, sizeof(scene->path), "%s/backup", scene->parent);
     scene->cluster = fake_cluster_create(cluster_id_of_name("test"));
+    scene->cluster->takes_snapshots = true;
     ctl_run_servers_mutex = &scene->cluster->mutex;
     struct fake_server *server = fake_server_start(scene->cluster, FAKE_LEADER);
     fake_config_push(scene->cluster, server, NULL);
@@ -158,18 +159,12 @@ static void test_backup_of_servers_that_do_not_answer_says_what_is_missing(void 
     expect_whole(scene);
 }
 
-/* These servers have no Kv.Snapshot, like those of version 0.2. */
-static void test_readers_without_cluster_snapshots_warn(void **state)
+static void test_backup_without_a_cluster_snapshot_is_refused(void **state)
 {
     struct scene *scene = *state;
-    struct run runs[] = {RUN("backup", scene->path), RUN("export")};
-    for (size_t i = 0; i < sizeof(runs) / sizeof(runs[0]); i++) {
-        assert_int_equal(runs[i].code, 0);
-        assert_keywords(error_of(&runs[i]), "transactions & split");
-        run_deinit(&runs[i]);
-    }
-    expect_out_keywords(RUN("backup", "ls", scene->path), "(per-shard snapshots)");
-    expect_out_keywords(RUN("backup", "verify", scene->path, "--json"), "\"consistent\":false");
+    scene->cluster->takes_snapshots = false;
+    expect_error(RUN("backup", scene->path), 1, "cannot take a snapshot & upgrade & no backup");
+    expect_error(RUN("backup", "verify", scene->path), 1, "no file & 'manifest'");
 }
 
 /* These servers are older, and send values that are known as well. */
@@ -305,7 +300,7 @@ int main(int argc, char **argv)
         SCENE_TEST(test_backup_reads_a_shard_again_when_its_moment_is_lost),
         SCENE_TEST(test_backup_waits_longer_for_the_count_of_a_large_shard),
         SCENE_TEST(test_backup_of_servers_that_do_not_answer_says_what_is_missing),
-        SCENE_TEST(test_readers_without_cluster_snapshots_warn),
+        SCENE_TEST(test_backup_without_a_cluster_snapshot_is_refused),
         SCENE_TEST(test_backup_of_changes_leaves_out_what_is_there),
         SCENE_TEST(test_backup_of_changes_that_do_not_add_up_is_taken_whole),
         SCENE_TEST(test_backup_that_cannot_write_leaves_only_the_previous_one),
