@@ -10,7 +10,7 @@ static struct place *open_storage(const struct place_address *address, bool make
                                   size_t why_size)
 {
     if (strncmp(address->path, "s3://", 5) == 0) {
-        return place_bucket_open(address->path, address->endpoint, why, why_size);
+        return place_bucket_open(address, why, why_size);
     }
     if (address->endpoint != NULL) {
         (void)snprintf(why, why_size,

@@ -108,7 +108,7 @@ void place_names_sort(struct place_names *names);
 bool place_fail(struct place *place, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 struct place *place_folder_open(const char *path, bool make, char *why, size_t why_size);
-struct place *place_bucket_open(const char *path, const char *endpoint, char *why, size_t why_size);
+struct place *place_bucket_open(const struct place_address *address, char *why, size_t why_size);
 /* takes `inner`, also on failure. */
 struct place *place_cipher_open(struct place *inner, const char *key_file, char *why,
                                 size_t why_size);

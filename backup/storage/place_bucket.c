@@ -521,7 +521,7 @@ static bool split(const char *path, char **bucket, char **prefix)
     return true;
 }
 
-struct place *place_bucket_open(const char *path, const char *endpoint, char *why, size_t why_size)
+struct place *place_bucket_open(const struct place_address *address, char *why, size_t why_size)
 {
     static const struct place_ops ops = {
         .claim = claim,
@@ -538,6 +538,7 @@ struct place *place_bucket_open(const char *path, const char *endpoint, char *wh
         .swap_token = swap_token,
         .close = close_place,
     };
+    const char *path = address->path;
     struct s3_access access = {0};
     char *name = NULL;
     char *prefix = NULL;
@@ -546,7 +547,8 @@ struct place *place_bucket_open(const char *path, const char *endpoint, char *wh
         return NULL;
     }
     struct bucket *bucket = NULL;
-    if (s3_access_find(endpoint, &access, why, why_size)) {
+    if (s3_access_find(address->endpoint, &access, why, why_size)) {
+        access.objects_are_encrypted = address->key_file != NULL;
         bucket = mem_calloc(1, sizeof(*bucket));
         bucket->base = (struct place){.ops = &ops, .path = mem_strdup(path)};
         bucket->client = s3_client_create(&access, name);

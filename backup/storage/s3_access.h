@@ -19,6 +19,7 @@ struct s3_access {
     enum s3_addressing addressing;
     struct s3_credentials credentials;
     char *ca_bundle; /* whom to trust; NULL: whom the system trusts */
+    bool objects_are_encrypted; /* set by the caller of s3_access_find */
 };
 
 /* The endpoint: `endpoint` if it is not NULL, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or `endpoint_url` of the config

@@ -101,6 +101,15 @@ void s3_client_destroy(struct s3_client *client)
     free(client);
 }
 
+/* A long-term access key is not sent: it only signs the request. */
+static const char *secret_of(const struct s3_access *access)
+{
+    if (access->credentials.token != NULL) {
+        return "the session token";
+    }
+    return access->objects_are_encrypted ? NULL : "an unencrypted backup";
+}
+
 static enum s3_result send_signed(struct s3_client *client, const struct s3_request *request,
                                   struct s3_reply *reply)
 {
@@ -137,7 +146,8 @@ static enum s3_result send_signed(struct s3_client *client, const struct s3_requ
                                                    .body = request->body,
                                                    .range_from = request->range_from,
                                                    .range_bytes = request->range_bytes,
-                                                   .ca_bundle = access->ca_bundle};
+                                                   .ca_bundle = access->ca_bundle,
+                                                   .secret = secret_of(access)};
     enum s3_result result = s3_http_send(client->http, &signed_request, reply);
     free(path);
     free(host);

@@ -199,7 +199,8 @@ bool s3_credentials_from_web_identity(const struct s3_web_identity *identity,
                                             .headers =
                                                 "Content-Type: application/x-www-form-urlencoded\n",
                                             .body = buf_view(&form),
-                                            .ca_bundle = identity->ca_bundle};
+                                            .ca_bundle = identity->ca_bundle,
+                                            .secret = "the web identity token"};
     struct s3_http *http = s3_http_create();
     struct s3_reply reply = {0};
     enum s3_result result = S3_RETRY;

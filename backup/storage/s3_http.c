@@ -5,6 +5,7 @@
 #include "base/assert.h"
 #include "base/backoff.h"
 #include "base/clock.h"
+#include "base/host.h"
 #include "base/threads/thread.h"
 #include <curl/curl.h>
 #include <inttypes.h>
@@ -175,6 +176,31 @@ static struct curl_slist *split_headers(const char *text)
     return headers;
 }
 
+static bool has_plaintext_secret(const struct s3_http_request *request)
+{
+    return request->secret != NULL &&
+           strncasecmp(request->url, "https://", strlen("https://")) != 0;
+}
+
+static bool is_on_loopback(const char *url)
+{
+    CURLU *parts = curl_url();
+    char *host = NULL;
+    bool loopback = false;
+    if (parts != NULL && curl_url_set(parts, CURLUPART_URL, url, CURLU_GUESS_SCHEME) == CURLUE_OK &&
+        curl_url_get(parts, CURLUPART_HOST, &host, 0) == CURLUE_OK) {
+        /* libcurl maps this domain to loopback without asking the system's resolver. */
+        const char *domain = strrchr(host, '.');
+        enum host_scope scope = domain != NULL && strcmp(domain, ".localhost") == 0
+                                    ? HOST_LOOPBACK
+                                    : host_scope_of(host);
+        loopback = scope == HOST_LOOPBACK || scope == HOST_LOOPBACK_NAME;
+    }
+    curl_free(host);
+    curl_url_cleanup(parts);
+    return loopback;
+}
+
 static CURLcode perform(struct s3_http *http, const struct s3_http_request *request)
 {
     struct curl_slist *headers = split_headers(request->headers);
@@ -194,6 +220,9 @@ static CURLcode perform(struct s3_http *http, const struct s3_http_request *requ
     SET(CURLOPT_WRITEDATA, http);
     SET(CURLOPT_HEADERFUNCTION, take_header);
     SET(CURLOPT_HEADERDATA, http);
+    if (has_plaintext_secret(request)) {
+        SET(CURLOPT_PROXY, ""); /* overrides http_proxy and all_proxy */
+    }
     if (request->ca_bundle != NULL) {
         SET(CURLOPT_CAINFO, request->ca_bundle);
     }
@@ -219,6 +248,12 @@ enum s3_result s3_http_send(struct s3_http *http, const struct s3_http_request *
 {
     buf_clear(&reply->body);
     *reply = (struct s3_reply){.body = reply->body};
+    if (has_plaintext_secret(request) && !is_on_loopback(request->url)) {
+        (void)snprintf(reply->why, sizeof(reply->why),
+                       "%s would cross the network in plaintext; use an https:// endpoint",
+                       request->secret);
+        return S3_FAILED;
+    }
     http->reply = reply;
     http->body_bytes_max = BODY_BYTES_MAX + (size_t)request->range_bytes;
     CURLcode code = perform(http, request);

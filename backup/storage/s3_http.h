@@ -15,6 +15,9 @@ struct s3_http_request {
     uint64_t range_from;
     uint64_t range_bytes;  /* 0: the whole object */
     const char *ca_bundle; /* NULL: the system's */
+    /* What the request or its response holds that must not cross a network in plaintext, for the
+     * error message. NULL: nothing. */
+    const char *secret;
 };
 
 /* Zero it before the first use. It can be reused. */
@@ -32,7 +35,8 @@ enum s3_result { S3_DONE, S3_FAILED, S3_RETRY };
 
 struct s3_http *s3_http_create(void);
 void s3_http_destroy(struct s3_http *http); /* takes */
-/* Makes one attempt. Redirects are not followed. */
+/* Makes one attempt. Redirects are not followed. A request with a secret uses http:// only on
+ * loopback, and then without a proxy. */
 enum s3_result s3_http_send(struct s3_http *http, const struct s3_http_request *request,
                             struct s3_reply *reply);
 /* Waits before the attempt with this index, for about 25 s in total. Returns false when no attempt

@@ -163,7 +163,8 @@ nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorWasDeclar
     OnlyAuthenticRecords BothSidesRecovered ChosenSurvivorDies UnreportedRecoveryIsRepeated OnlyFencedMachinesRemain
     SupersededCopyWithLiveControllers MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
     LostAddressInAnotherCluster)
-nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
+nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName
+    AccessKeyStaysOffThePlaintextNetwork)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitSizesTheShardCount InitKeepsTheName)
 nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog
     BundleWithoutNodes)
@@ -281,7 +282,7 @@ skv_test(cluster.RestoreUsers integration COMMAND ${here}/backup/restore_users_t
 skv_test(cluster.RestoreRows integration COMMAND ${PYTHON3} ${here}/backup/test_restore_rows.py ${build})
 skv_test(cluster.RestoreAsTables full TIMEOUT 420 COMMAND ${here}/backup/restore_test.sh ${bin})
 skv_test(cluster.BackupBucketMock full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} mock)
-foreach(name Requests Credentials Encryption Prune)
+foreach(name Requests Credentials Plaintext Encryption Prune)
     skv_test(cluster.BackupStorage${name} integration COMMAND ${PYTHON3} ${here}/backup/test_storage.py ${bin} ${name})
 endforeach()
 skv_test(cluster.BackupBucketMinio full TIMEOUT 420 COMMAND ${here}/backup/backup_bucket_test.sh ${bin} minio)

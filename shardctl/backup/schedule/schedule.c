@@ -4,6 +4,7 @@
 #include "backup/restore/past.h"
 #include "backup/storage/backup_key.h"
 #include "backup/storage/s3_access.h"
+#include "base/host.h"
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 
@@ -92,6 +93,28 @@ static int add_key(const struct ctl *ctl, const char *path, json_t *secrets)
     return CTL_DONE;
 }
 
+/* The controllers replicate a stored access key, and send it to the node that runs the backups. */
+static int check_transport(struct ctl *ctl)
+{
+    if (ctl->tls_ca != NULL) {
+        return CTL_DONE;
+    }
+    json_t *report = NULL;
+    int code = report_fetch(ctl, &report);
+    const json_t *nodes = json_object_get(report, "nodes");
+    for (size_t i = 0; code == CTL_DONE && i < json_array_size(nodes); i++) {
+        enum host_scope scope = host_scope_of(json_text(json_array_get(nodes, i), "address"));
+        if (scope != HOST_LOOPBACK && scope != HOST_LOOPBACK_NAME) {
+            code = ctl_fail(ctl, CTL_NOT_DONE,
+                            "the cluster has no TLS, so the S3 access key would cross the network "
+                            "in plaintext; configure credentials on every node and add "
+                            "--node-credentials");
+        }
+    }
+    json_decref(report);
+    return code;
+}
+
 static int add_credentials(const struct ctl *ctl, const char *endpoint, json_t *secrets)
 {
     static const char *const styles[] = {[S3_ADDRESSING_PATH] = "path",
@@ -172,6 +195,7 @@ int schedule_set(struct ctl *ctl, const struct schedule_options *options)
     }
     if (code == CTL_DONE && is_bucket && !options->node_credentials) {
         code = add_credentials(ctl, address->endpoint, secrets);
+        code = code == CTL_DONE ? check_transport(ctl) : code;
     }
     code = code == CTL_DONE ? send_schedule(ctl, schedule) : code;
     json_decref(schedule);

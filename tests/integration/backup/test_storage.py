@@ -164,6 +164,41 @@ class Credentials(StorageTest):
         self.assertGreaterEqual(self.count("STS"), 2)
 
 
+class Plaintext(StorageTest):
+    """The server stays on loopback. Linux delivers 0.0.0.0 there too, but it is no loopback address."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.network = f"http://0.0.0.0:{self.server.server_port}"
+        (self.work / "key").write_text(KEY.hex())
+
+    def assert_refused(self, secret: str, *flags: str) -> None:
+        self.heal()
+        for command in ("backup", "backup --follow", "backup verify", "restore"):
+            self.fails(f"{secret}.*plaintext.*https", *command.split(), BUCKET, *flags)
+        self.assertEqual(self.requests, [])
+
+    def test_only_ciphertext_and_signatures_leave_loopback(self) -> None:
+        self.env["AWS_ENDPOINT_URL_S3"] = self.network
+        self.assert_refused("unencrypted backup")
+        self.ctl("backup", BUCKET, "--key-file=key")
+        self.env.update(zip(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"], issue_key(), strict=True))
+        self.assert_refused("session token", "--key-file=key")
+
+    def test_web_identity_token_stays_on_loopback(self) -> None:
+        del self.env["AWS_ACCESS_KEY_ID"], self.env["AWS_SECRET_ACCESS_KEY"]
+        (self.work / "token").write_text("secret")
+        self.env.update(AWS_WEB_IDENTITY_TOKEN_FILE="token", AWS_ROLE_ARN=ROLE)
+        for endpoint in (self.network, self.network.upper(), self.network.removeprefix("http://")):
+            self.env["AWS_ENDPOINT_URL_STS"] = endpoint
+            self.assert_refused("web identity token")
+
+    def test_proxy_gets_no_secret(self) -> None:
+        self.env.update(no_proxy="", NO_PROXY="", http_proxy=self.network)
+        self.ctl("backup", BUCKET)
+        self.assertEqual(self.count("http://"), 0)  # a proxy would get absolute URLs
+
+
 class Encryption(StorageTest):
     def setUp(self):
         super().setUp()

@@ -83,6 +83,20 @@ class HostNames(NodesTest):
             cluster.ctl("node", "remove", "d")
             self.assertEqual(cluster.node(added), {})
 
+    def test_AccessKeyStaysOffThePlaintextNetwork(self) -> None:
+        subprocess.run(["ip", "address", "add", "192.0.2.4/32", "dev", "lo"], check=True)
+        with self.cluster() as cluster:
+            flags = ("--join=192.0.2.4", "--insecure")
+            cluster[1].host = "192.0.2.4"
+            cluster[1].start(*flags)
+            cluster.ctl("init", *flags, "--replicas=1", "--shards=4")
+            cluster.ctl_flags = ["--controllers=192.0.2.4:7400"]
+            cluster.environment |= {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "SHARDKV_PROFILE": ""}
+            refused = cluster.run("backup", "schedule", "s3://bucket/prod", "--endpoint=https://127.0.0.1:9000", "--every=1d",
+                                  "--keep-within=7d")
+            self.assert_fails(refused, 1, "plaintext", "--node-credentials")
+            self.assertIsNone(cluster.report()["backups"])
+
 
 if __name__ == "__main__":
     if "HOST_NAMES_TEST_INSIDE" not in os.environ:
