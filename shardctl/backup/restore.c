@@ -21,9 +21,8 @@
  *
  * A TTL is equal if the key expires no earlier than it originally would have, and no later than if
  * restored now. A row may be absent at the read-back only if its TTL can have run out, which takes
- * 8 bytes of memory per row that expires within 48 days. Both checks tolerate one second. Without
- * --overwrite, a key without a TTL in the backup keeps its TTL in the cluster. A Redis gateway
- * deletes pages that arrive before their key, so the read-back writes those again. */
+ * 8 bytes of memory per row that expires within 48 days. Both checks tolerate one second. A Redis
+ * gateway deletes pages that arrive before their key, so the read-back writes those again. */
 #include "shardctl/ctl.h"
 
 #include "backup/files/folder_check.h"
@@ -68,7 +67,6 @@ struct restorer {
     struct policy_plan policy;
     struct extra_keys extra; /* as last counted */
     uint64_t deleted;
-    uint64_t kept_ttls; /* keys that keep a different TTL, for lack of --overwrite */
     struct etcd_restore etcd;
     struct intents intents;
     struct expiries expiries;
@@ -177,10 +175,13 @@ static int tell_dry_run(const struct restorer *restorer, const struct pass_count
 static int refuse(struct restorer *restorer, const struct pass_counts *compared)
 {
     char why[512];
+    bool has_values = compared->other > 0;
     (void)snprintf(why, sizeof(why),
-                   "%" PRIu64 " of %" PRIu64 " keys have a different value in the cluster, such "
+                   "%" PRIu64 " of %" PRIu64 " keys have a different %s in the cluster, such "
                    "as %s. Nothing was written; add --overwrite to replace them",
-                   compared->other, compared->rows, compared->other_key);
+                   has_values ? compared->other : compared->other_ttl, compared->rows,
+                   has_values ? "value" : "TTL",
+                   has_values ? compared->other_key : compared->other_ttl_key);
     if (restorer->policy.action == POLICY_RESTORE) {
         restorer->policy.action = POLICY_KEEP;
     }
@@ -200,7 +201,7 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
                        compared->other > 0 ? compared->other_key : compared->absent_key);
         return fail_with_counts(restorer, added, compared, why);
     }
-    if (compared->other_ttl > compared->added_ttl || compared->added_ttl > restorer->kept_ttls) {
+    if (compared->other_ttl > 0) {
         char why[512];
         (void)snprintf(why, sizeof(why),
                        "%" PRIu64 " keys now have a different TTL, such as %s; stop the clients "
@@ -239,9 +240,6 @@ static int tell_restored(const struct restorer *restorer, const struct pass_coun
            "back and match the state at %s (%.1f s)\n",
            added->done, added->done == 1 ? "" : "s", compared->rows - added->done, compared->rows,
            restorer->point, seconds);
-    if (compared->other_ttl > 0) {
-        printf("%" PRIu64 " of these keys kept a different TTL\n", compared->other_ttl);
-    }
     return CTL_DONE;
 }
 
@@ -350,15 +348,8 @@ static int restore_rows(struct restorer *restorer)
     if (flags->dry_run) {
         return tell_dry_run(restorer, &compared);
     }
-    if (!flags->overwrite && compared.other > 0) {
+    if (!flags->overwrite && compared.other + compared.added_ttl > 0) {
         return refuse(restorer, &compared);
-    }
-    if (!flags->overwrite && compared.other_ttl > 0) {
-        restorer->kept_ttls = compared.added_ttl;
-        fprintf(stderr,
-                "warning: %" PRIu64 " keys have a different TTL in the cluster. Keys without a "
-                "TTL in the backup keep their current TTL unless you add --overwrite\n",
-                compared.other_ttl);
     }
     if (flags->rollback) {
         print_plan(restorer, &compared, stderr);

@@ -40,13 +40,14 @@ static uint64_t choose_floor(const struct pass *pass)
     return version_floor(known, clock_us);
 }
 
-static void warn(int refusal)
+static int refuse(const struct ctl *ctl, int refusal)
 {
-    fprintf(stderr,
-            "warning: restored keys may get lower versions than they had, and old watch tokens may "
-            "skip changes; to prevent that, %s and restore again into an empty cluster\n",
-            refusal == ERR_DENIED ? "log in as a user who may read and write all keys"
-                                  : "upgrade all servers, run 'shardctl upgrade finish'");
+    return ctl_fail(ctl, CTL_NOT_DONE,
+                    "cannot raise the cluster's versions above those of the backup, so fencing "
+                    "tokens could repeat; %s. No rows were written",
+                    refusal == ERR_DENIED
+                        ? "log in as a user who may read and write all keys"
+                        : "upgrade all servers, and run 'shardctl upgrade finish'");
 }
 
 /* Raises the shards of `config` from `first` on. */
@@ -91,8 +92,6 @@ int restore_raise_floor(const struct pass *pass)
         }
         config_free(config);
     }
-    if (code == CTL_DONE && refusal != 0 && !pass->same_cluster) {
-        warn(refusal);
-    }
-    return code;
+    return code == CTL_DONE && refusal != 0 && !pass->same_cluster ? refuse(pass->ctl, refusal)
+                                                                   : code;
 }

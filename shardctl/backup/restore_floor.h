@@ -8,8 +8,8 @@
 
 #include "shardctl/backup/pass.h"
 
-/* Returns an exit code; a failure has been reported. If the servers are too old, or the user may not
- * write all keys, prints a warning and returns CTL_DONE. */
+/* Returns an exit code; a failure has been reported. A restore into another cluster fails if the
+ * servers are too old, or if the user may not write all keys. */
 int restore_raise_floor(const struct pass *pass);
 
 #endif

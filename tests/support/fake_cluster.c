@@ -505,6 +505,21 @@ static void handle_snapshot(void *context, struct rpc_call *call, struct bytes r
     msg_snapshot_request_deinit(&asked);
 }
 
+/* Confirms a version floor, and refuses to ingest rows. */
+static void handle_fill(void *context, struct rpc_call *call, struct bytes request,
+                        struct blob *owner)
+{
+    struct msg_fill_request asked = {0};
+    struct msg_fill_response response = {0};
+    struct buf bytes = {0};
+    (void)owner;
+    ASSERT(msg_fill_request_decode(request, &asked) == 0);
+    fill_header(context, asked.version_floor != 0 ? 0 : ERR_UNSUPPORTED, &response.header);
+    msg_fill_response_encode(&response, &bytes);
+    rpc_call_reply(call, &bytes);
+    buf_deinit(&bytes);
+}
+
 static const struct rpc_stream_events batch_events = {
     .opened = batch_opened, .message = batch_message, .closed = batch_closed};
 
@@ -531,6 +546,7 @@ static void listen_on(struct fake_server *server, const char *address)
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_SCAN, handle_scan, server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_HOLD, handle_hold, server) == 0);
     ASSERT(rpc_server_add_unary(server->server, METHOD_KV_SNAPSHOT, handle_snapshot, server) == 0);
+    ASSERT(rpc_server_add_unary(server->server, METHOD_KV_FILL, handle_fill, server) == 0);
     ASSERT(rpc_server_add_stream(server->server, METHOD_CONTROLLER_WATCH, &watch_events, server) ==
            0);
     ASSERT(rpc_server_add_stream(server->server, METHOD_KV_BATCH, &batch_events, server) == 0);

@@ -109,6 +109,16 @@ expect 1 "expired" "$ctl" get secret --token-file="$work/expired"
 expect 0 "orders/" "$ctl" quota list
 json 'o["users"] == "equal"' "$ctl" restore "$backup" --prefix=secret
 
+echo "== a user who cannot raise the versions writes no row"
+ok role add orders
+ok role grant-permission orders readwrite orders/
+ok user grant-role shop orders
+ok quota remove --prefix=orders/
+ok delete orders/99
+as shop expect 1 "fencing tokens & all keys" "$ctl" restore "$backup" --prefix=orders/99 --users=skip
+expect 4 "" "$ctl" get orders/99
+ok restore "$backup" --prefix=orders/99 --users=skip
+
 echo "== earlier points"
 only_users=(restore "$backup" --prefix=secret --users=replace)
 ok "${only_users[@]}" --until="$between"

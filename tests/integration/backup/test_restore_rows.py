@@ -87,6 +87,16 @@ class ReadBack(RestoreTest):
         db.put("{a}repaired", "saved", ttl=5 * HOUR)
         self.assert_noticed(lambda: db.put("{a}key", "saved", ttl=HOUR), "different TTL", "{a}key", compared=OTHER_ROWS + 2)
 
+    def test_key_that_has_gained_a_ttl_is_not_reported_as_restored(self) -> None:
+        self.save("{a}key")
+        db.put("{a}key", "saved", ttl=HOUR)
+        refused = cluster.ctl("restore", self.destination)
+        self.assertEqual(refused.returncode, 1, refused.stderr)
+        self.assertRegex(refused.stderr, keywords("different TTL", "{a}key", "--overwrite"))
+        self.assertEqual(self.rows(), {b"{a}key": b"saved"})
+        self.ctl("restore", self.destination, "--overwrite")
+        self.assertEqual(db.ttl("{a}key"), float("inf"))
+
     def test_expired_row_passes(self):
         self.save("{a}key", 4)
         code, output = self.restore_around(self.await_expiry, written="{a}z0")
