@@ -83,26 +83,6 @@ int ctl_want(const struct ctl *ctl, const struct ctl_spec *spec)
                      spec->name);
 }
 
-/* The last of repeated flags applies, so that a caller can override a script's settings. But a user
- * who writes `--input a --input b` means both, and must learn that one is dropped. */
-static void note_repeated_flags(const struct ctl_spec *spec, int argc, char **argv)
-{
-    for (size_t i = 0; i < spec->flag_count; i++) {
-        const struct flag *flag = &spec->flags[i];
-        size_t size = strlen(flag->name);
-        int count = 0;
-        for (int k = 1; k < argc && strcmp(argv[k], "--") != 0; k++) {
-            const char *word = argv[k];
-            count += strncmp(word, "--", 2) == 0 && strncmp(word + 2, flag->name, size) == 0 &&
-                     (word[2 + size] == '\0' || word[2 + size] == '=');
-        }
-        if (count > 1 && flag->kind == FLAG_STRING) {
-            fprintf(stderr, "note: --%s is given %d times; only the last one is used\n", flag->name,
-                    count);
-        }
-    }
-}
-
 int ctl_count_flag(int argc, char **argv, const char *flag, bool bare)
 {
     int count = 0;
@@ -220,9 +200,6 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
     if (*count < spec->positional_min || *count > spec->positional_max) {
         *exit_code = ctl_want(ctl, spec);
         return false;
-    }
-    if (!ctl->json) {
-        note_repeated_flags(spec, argc, argv);
     }
     return true;
 }

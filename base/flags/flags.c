@@ -238,6 +238,25 @@ const struct flag *flags__find(const struct flag_set *set, const char *name, siz
     return NULL;
 }
 
+/* A user who repeats a list, or a flag that selects keys or identities, means all its values. Any
+ * other flag is a setting, which a caller may override by repeating it. */
+static bool selects_items(const struct flag *flag)
+{
+    static const char *const names[] = {"channel-prefix", "host",     "input",
+                                        "key-prefix",     "keyspace", "prefix",
+                                        "role",           "serial",   "user"};
+    if (flag->kind != FLAG_STRING || flag->environment != NULL) {
+        return false;
+    }
+    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
+        if (strcmp(flag->name, names[i]) == 0) {
+            return true;
+        }
+    }
+    return flag->placeholder != NULL &&
+           (strstr(flag->placeholder, ",...") != NULL || strcmp(flag->placeholder, "LIST") == 0);
+}
+
 /* One "--..." argument; `next` is the argument behind it or NULL. *used_next tells whether it was
  * the value. */
 static int flag_parse_one(const struct flag_set *set, const char *argument, const char *next,
@@ -274,6 +293,10 @@ static int flag_parse_one(const struct flag_set *set, const char *argument, cons
     }
     char source[FLAG_NAME_BYTES_MAX + 3];
     snprintf(source, sizeof(source), "--%s", flag->name);
+    if (given[flag - set->flags] && selects_items(flag)) {
+        return flags__complain(complaint, "%s is given more than once; give it once, as %s=%s",
+                               source, source, flag->placeholder);
+    }
     given[flag - set->flags] = true;
     return flags__set_value(flag, source, text, complaint);
 }

@@ -2,7 +2,8 @@
  * answered with the flag, the value and what would be right, an unknown one with the nearest name. A flag
  * `--some-name` may also come from the environment variable its row names, or from a line `some-name = value` of a
  * config file (struct flag_file). The command line is stronger than the environment, and that is stronger than the
- * file. Given twice on the command line, the last one holds. */
+ * file. If a setting is given twice on the command line, the last one holds. It is an error to repeat a flag that
+ * selects keys, identities or a list of items. */
 #ifndef BASE_FLAGS_H
 #define BASE_FLAGS_H
 

@@ -95,14 +95,18 @@ class WithCluster(unittest.TestCase):
         self.assertIn("Usage: shardctl [FLAGS]", self.ctl("-h"))
         self.assertIn("Usage: shardctl put", self.ctl("-h", "put"))
 
-    def test_a_repeated_flag_is_reported(self):
-        def notes(*arguments):
-            return subprocess.run([BINARIES / "shardctl", *arguments], env=self.cluster.environment,
-                                  capture_output=True, text=True, timeout=60, check=False).stderr
-
-        self.assertIn("--input is given 2 times", notes("job", "run", "wc", "--input", "a", "--input=b"))
-        self.assertIn("--prefix is given 2 times", notes("export", "--prefix=a", "--prefix", "b"))
-        self.assertNotIn("times", notes("export", "--prefix=a"))
+    def test_a_repeated_selection_is_refused(self) -> None:
+        for program, *arguments in (("shardctl", "job", "run", "wc", "--input", "a", "--input=b"),
+                                    ("shardctl", "export", "--json", "--prefix=a", "--prefix", "b"),
+                                    ("shardctl", "cert", "revoke", "--serial=1A", "--serial=2B"),
+                                    ("shardctl", "config", "rebuild", "--without=1", "--without=2"),
+                                    ("shardkv", "node", "recover", "--lost=a", "--lost=b"),
+                                    ("shardkv-redis", "import", "--from-rdb=a", "--from-rdb=b")):
+            result = subprocess.run([BINARIES / program, *arguments], env=self.cluster.environment,
+                                    capture_output=True, text=True, timeout=60, check=False)
+            self.assertEqual(result.returncode, 2, result)
+            self.assertIn("is given more than once", result.stderr)
+        self.ctl("export", "--confirm=always", "--confirm=never")
 
     def test_durations(self):
         for text, seconds in ("7d", 604800), ("1h30m", 5400), ("2.5h", 9000):
