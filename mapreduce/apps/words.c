@@ -2,6 +2,7 @@
 #include "mapreduce/apps/words.h"
 
 #include <stdbool.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unictype.h>
@@ -19,8 +20,15 @@ enum {
 struct word {
     const uint8_t *start, *end;
     bool needs_normalizing;
-    bool has_invalid_bytes;
 };
+
+/* Fails the task: the words of another encoding or of binary data would be wrong. */
+_Noreturn static void refuse_input(void)
+{
+    (void)fputs("the input is not UTF-8 text; convert it with iconv, and leave out binary files\n",
+                stderr);
+    _Exit(EXIT_FAILURE);
+}
 
 static bool is_ascii_letter(uint8_t byte)
 {
@@ -36,18 +44,12 @@ static bool is_break_hint(ucs4_t c)
 /* Extends the word from word->end. Returns the position after the separator that ends it. */
 static const uint8_t *extend_word(struct word *word, const uint8_t *end)
 {
-    static const char legacy_punctuation[] = "\x82\x84\x85\x91\x92\x93\x94\x95\x96\x97\xa0\xab\xbb";
     for (const uint8_t *at = word->end; at < end;) {
         ucs4_t c = 0;
         int size = u8_mbtoucr(&c, at, (size_t)(end - at));
         bool started = word->end > word->start;
         if (size < 0) {
-            word->has_invalid_bytes = true;
-            if (strchr(legacy_punctuation, *at++) != NULL) {
-                return at;
-            }
-            word->end = at;
-            continue;
+            refuse_input();
         }
         at += size;
         if (uc_is_general_category(c, UC_LETTER) ||
@@ -92,7 +94,7 @@ static const uint8_t *emit_unicode(struct word *word, const uint8_t *end, struct
     if (word->end <= word->start) {
         return next;
     }
-    if (word->needs_normalizing && !word->has_invalid_bytes) {
+    if (word->needs_normalizing) {
         emit_normalized(word, value, emit);
     } else {
         mr_emit_row(emit, word->start, (size_t)(word->end - word->start), value.data, value.size);
@@ -106,7 +108,9 @@ void words_emit(struct mr_bytes text, struct mr_bytes value, struct mr_emit *emi
         return;
     }
     const uint8_t *at = text.data, *end = at + text.size;
-    bool is_text = memchr(at, '\0', text.size) == NULL;
+    if (memchr(at, '\0', text.size) != NULL) {
+        refuse_input();
+    }
     while (at < end) {
         const uint8_t *start = at;
         while (at < end && is_ascii_letter(*at)) {
@@ -115,15 +119,11 @@ void words_emit(struct mr_bytes text, struct mr_bytes value, struct mr_emit *emi
         if (at < end && *at >= 0x80) {
             struct word word = {.start = start, .end = at};
             at = emit_unicode(&word, end, value, emit);
-            is_text = is_text && !word.has_invalid_bytes;
             continue;
         }
         if (at > start) {
             mr_emit_row(emit, start, (size_t)(at - start), value.data, value.size);
         }
         at += at < end;
-    }
-    if (!is_text) {
-        emit->count(emit, WORDS_NOT_TEXT_COUNTER, 1);
     }
 }

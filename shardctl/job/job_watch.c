@@ -1,8 +1,6 @@
 /* How jobs are: status, logs, and waiting for the end. */
 #include "shardctl/job/job.h"
 
-#include "mapreduce/apps/words.h"
-
 #include <poll.h>
 #include <stdlib.h>
 #include <string.h>
@@ -305,17 +303,6 @@ static void show_progress(const struct ctl *ctl, const struct job_state *state, 
     }
 }
 
-static void warn_about_encoding(const struct job_state *state)
-{
-    json_int_t rows = number_of(json_object_get(state->totals, "counters"), WORDS_NOT_TEXT_COUNTER);
-    if (rows > 0) {
-        fprintf(stderr,
-                "warning: %lld input %s not UTF-8 text, so words may be miscounted; convert the "
-                "encoding with iconv, and leave out binary files\n",
-                (long long)rows, rows == 1 ? "row is" : "rows are");
-    }
-}
-
 int job_wait(struct ctl *ctl, struct skv_client *client, const char *id)
 {
     char key[JOB_KEY_BYTES];
@@ -342,7 +329,6 @@ int job_wait(struct ctl *ctl, struct skv_client *client, const char *id)
             shown_ns = now_ns;
             if (state.ended) {
                 (void)fprintf(stderr, "%s", isatty(STDERR_FILENO) ? "\r\033[K" : "");
-                warn_about_encoding(&state);
                 code = tell_end(ctl, id, &state);
                 state_deinit(&state);
                 return code;

@@ -48,8 +48,10 @@ class Inputs(Jobs):
         self.assertIn("truncated", self.run_on("wc", self.write("cut", files[4][:-4]), code=1))
         for kind, cause in (("zip", "zip archive"), ("gztar", "tar archive")):
             self.assertIn(cause, self.run_on("wc", shutil.make_archive(self.path("archive"), kind, self.cluster.work, "book0"), code=2))
-        self.assertIn("1 input row is not UTF-8", self.run_on("wc", self.write("legacy", b"\x93caf\xe9\x94 caf\xe9")))
-        self.assertEqual(Path(self.path("out/part-00000")).read_bytes(), b"caf\xe9\t2\n")
+        for data in (b"\x93caf\xe9\x94 caf\xe9", b"some text " * 100 + b"\0"):
+            job = self.run_on("wc", self.write("legacy", data), code=1).split()[1]
+            self.assertIn("not UTF-8 text", self.job("logs", job))
+            self.assertFalse(Path(self.path("out")).exists())
 
         cat = self.write("cat", b"#!/bin/sh\nexec cat\n")  # needs no execute permission
         self.write("rows.gz", gzip.compress(b"a\t1\n"))
