@@ -19,6 +19,7 @@ static struct endpoint from;
 static const char *format = "auto";
 static const char *prefix;
 static bool own_functions;
+static bool share_functions;
 static uint64_t timeout_ns = 120 * NS_PER_S;
 
 static const struct flag flags[] = {
@@ -28,6 +29,8 @@ static const struct flag flags[] = {
      "export only the Redis keys that start with this text"},
     {"own-functions", FLAG_BOOL, &own_functions, 0, 0, false, NULL, NULL,
      "export only the function libraries that this user can call"},
+    {"share-functions", FLAG_BOOL, &share_functions, 0, 0, false, NULL, NULL,
+     "also export other users' private libraries, which become shared when the file is loaded"},
     {"timeout", FLAG_DURATION, &timeout_ns, NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
      "how long to wait for the connection or for more data"},
     {"from-user", FLAG_STRING, &from.user_option, 0, 0, false, "SHARDKV_EXPORT_FROM_USER", "NAME",
@@ -76,6 +79,11 @@ static int receive(struct remote *gateway, const char *path)
     }
     for (; reply->type != REDIS_REPLY_INTEGER; reply = remote_read_more(gateway)) {
         if (reply->type == REDIS_REPLY_STATUS) {
+            if (!share_functions && strstr(reply->str, EXPORT_SHARES_LIBRARIES) == reply->str) {
+                return fail_to_write(path, "other users' private libraries would become shared; "
+                                           "pass --own-functions to leave them out, or "
+                                           "--share-functions to include them");
+            }
             fprintf(stderr, PROGRAM ": warning: %s\n", reply->str);
             lacks_libraries |= strstr(reply->str, EXPORT_LACKS_LIBRARIES) == reply->str;
             continue;

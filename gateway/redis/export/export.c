@@ -320,8 +320,7 @@ static void write_warnings(struct exporter *exporter)
     }
     if (progress->foreign_count > 0) {
         warn(exporter,
-             "the file has private libraries of other users (%" PRIu64
-             "), which become shared when it is loaded; see --own-functions",
+             EXPORT_SHARES_LIBRARIES " (%" PRIu64 "), which become shared when it is loaded",
              progress->foreign_count);
     }
     if (progress->conflict_count > 0) {

@@ -18,6 +18,8 @@ bool export_format_parse(struct bytes name, enum export_format *out);
 /* Starts the warning about conflicting libraries. It is no error, or any user could prevent an
  * administrator's export. */
 #define EXPORT_LACKS_LIBRARIES "the file lacks private libraries"
+/* Starts the warning about other users' libraries. */
+#define EXPORT_SHARES_LIBRARIES "the file has private libraries of other users"
 
 struct export_request {
     struct session *session;

@@ -142,7 +142,8 @@ static void run_sync(struct call *call)
         return;
     }
     uint8_t options = connection->sync_options;
-    struct export_request request = {.only_functions = (options & SYNC_ONLY_FUNCTIONS) != 0};
+    struct export_request request = {.only_functions = (options & SYNC_ONLY_FUNCTIONS) != 0,
+                                     .own_functions = true};
     request.announce = (options & SYNC_CAPA_EOF) == 0 ? send_size : NULL;
     if ((options & SYNC_IS_REPLICA) != 0) {
         reply_error(call->reply, ERROR_NO_REPLICAS);

@@ -171,7 +171,8 @@ class Functions(unittest.TestCase):
     def test_an_export_has_what_its_user_may_read_and_names_the_rest(self):
         self.root.pipeline([load("", "of_all"), ("MSET", "ann:1", "of_ann", "b", "of_bob"), ("SELECT", 1), ("SET", "a", "of_one")])
         self.ann(*load("", "of_own", "g"))
-        for arguments, message, contents in ((["root"], r"other users \(1\)", b"all ann bob one own"),
+        for arguments, message, contents in ((["root", "--share-functions"], r"other users \(1\)", b"all ann bob one own"),
+                                             (["root"], "--own-functions.*--share-functions", b""),
                                              (["root", "--own-functions"], "^$", b"all ann bob one"), (["bob"], "in full: 0\n", b"all ann bob"),
                                              (["ann"], "NOPERM.*--prefix", b""), (["ann", "--prefix=ann:"], "in full: 0\n", b"all ann own")):
             errors, found = export(*arguments)
@@ -182,10 +183,11 @@ class Functions(unittest.TestCase):
         for client, names in ((self.ann, "abc"), (self.bob, "bcd"), (self.root, "c")):
             for name in names:
                 client(*load(f"return '{name}'", name, name, " " * 600_000))
-        self.assertIn("other users (3)", export("root", code=0)[0])
+        self.assertIn("other users (3)", export("root", "--share-functions", code=0)[0])
         with Redis("--dir", str(directory)) as redis, redis.client() as client:
             await_value(lambda: client("PING"), "PONG", 0.02)
             self.assertEqual([client("FCALL", name, 0) for name in "abcd"], [b"a", b"b", b"c", b"d"])
+        export("root", "--own-functions", code=0)
         expected = (directory / "dump.rdb").read_bytes()
         self.root.send("SYNC")
         self.assertEqual(self.root.file.read().lstrip(), b"$%d\r\n%s" % (len(expected), expected))
@@ -196,13 +198,11 @@ class Functions(unittest.TestCase):
         self.bob(*load("return 3", "third", "g"))
         self.root(*load("return 4"))
         export("root", "--own-functions", code=0)
-        self.assertCountEqual(re.findall(r"left out: user:\w+, library '(.*)'", export("root", code=1)[0]), ["lib", "other"])
+        self.assertCountEqual(re.findall(r"left out: user:\w+, library '(.*)'", export("root", "--share-functions", code=1)[0]),
+                              ["lib", "other"])
         with Redis("--dir", str(directory)) as redis, redis.client() as client:
             await_value(lambda: client("PING"), "PONG", 0.02)
             self.assertEqual([client("FCALL", name, 0) for name in "fg"], [4, 3])
-        expected = (directory / "dump.rdb").read_bytes()
-        self.root.send("SYNC")
-        self.assertEqual(self.root.file.read().lstrip(), b"$%d\r\n%s" % (len(expected), expected))
 
     def test_private_libraries_are_bounded(self):
         first, second = (load("return 1", name, name, " " * 4_200_000) for name in "ab")
