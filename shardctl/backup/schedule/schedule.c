@@ -96,14 +96,11 @@ static int add_key(const struct ctl *ctl, const char *path, json_t *secrets)
 /* The controllers replicate a stored access key, and send it to the node that runs the backups. */
 static int check_transport(struct ctl *ctl)
 {
-    if (ctl->tls_ca != NULL) {
-        return CTL_DONE;
-    }
     json_t *report = NULL;
-    int code = report_fetch(ctl, &report);
-    const json_t *nodes = json_object_get(report, "nodes");
+    int code = report_fetch(ctl, &report); /* also loads the profile's TLS files */
+    const json_t *nodes = ctl->tls_ca == NULL ? json_object_get(report, "nodes") : NULL;
     for (size_t i = 0; code == CTL_DONE && i < json_array_size(nodes); i++) {
-        enum host_scope scope = host_scope_of(json_text(json_array_get(nodes, i), "address"));
+        enum host_scope scope = host_scope_of(json_text(json_array_get(nodes, i), "name"));
         if (scope != HOST_LOOPBACK && scope != HOST_LOOPBACK_NAME) {
             code = ctl_fail(ctl, CTL_NOT_DONE,
                             "the cluster has no TLS, so the S3 access key would cross the network "
