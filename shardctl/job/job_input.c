@@ -25,9 +25,8 @@ static int inspect_file(struct ctl *ctl, const char *name, bool built_in, bool *
     enum { HEAD_BYTES = 512 };
     struct source source;
     int code = CTL_DONE, fd = open(name, O_RDONLY | O_CLOEXEC);
-    if (fd < 0) { /* the workers may have more permissions */
-        fprintf(stderr, "warning: cannot read %s: %s; assuming uncompressed UTF-8\n", name,
-                strerror(errno));
+    if (fd < 0) { /* a worker may have more permissions, and then detects the encoding itself */
+        *encoded = true;
         return CTL_DONE;
     }
     source_init(&source, fd, NULL);

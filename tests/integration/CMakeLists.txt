@@ -375,7 +375,7 @@ mapreduce_tests(integration test_jobs.py More Programs RowsOfAnyBytes WorkerWher
     TwoJobsOnePlace Refusals)
 mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPrograms SlowAndPausedRunners RowsWhileShardsMove
     FewLargeRows WorkerDiesWithItsRuns LargerThanMemory)
-mapreduce_tests(integration test_inputs.py Inputs EncodedFiles InternalKeys)
+mapreduce_tests(integration test_inputs.py Inputs EncodedFiles FileThatOnlyWorkersCanRead InternalKeys)
 mapreduce_tests(full test_inputs.py Inputs ProgramsThatCannotStart)
 mapreduce_tests(integration test_security.py Security SandboxedInputs)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)

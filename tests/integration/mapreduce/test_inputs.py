@@ -5,7 +5,9 @@ import bz2
 import gzip
 import json
 import lzma
+import os
 import shutil
+import subprocess
 from pathlib import Path
 
 from jobs import BIN, Jobs, main, wait_until
@@ -61,6 +63,17 @@ class Inputs(Jobs):
         self.assertEqual(self.output(), {"a": "1", "b": "2", "c\0": "3"})
         self.run_on(cat, "rows.gz", "--whole-files", "--format=json")
         self.assertIn('"value_base64":"H4sI', Path(self.path("out/part-00000")).read_text())
+
+    def test_FileThatOnlyWorkersCanRead(self) -> None:
+        source = Path(self.write("book", gzip.compress(b"word word")))
+        source.chmod(0)
+        unprivileged = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+        subprocess.run([*unprivileged, f"{self.cluster.bin_dir}/shardctl", "job", "run", "wc", f"--input={source}",
+                        f"--output={self.path('out')}", "--no-wait"], env=self.cluster.environment, check=True, timeout=100)
+        source.chmod(0o600)
+        self.worker()
+        wait_until(Path(self.path("out")).exists, "the job has finished")
+        self.assertEqual(self.output(), {"word": "2"})
 
     def test_ProgramsThatCannotStart(self) -> None:
         self.worker()
