@@ -67,8 +67,8 @@ class ImportCase(unittest.TestCase):
         self.source = self.enterContext(Etcd(self.server.address))
         wait_for(lambda: not self.source.Range.future(key=b"a").exception(), "the source answers")
 
-    def start_import(self, *flags):
-        return self.enterContext(Import(self.cluster, f"--from={self.server.url}", f"--keyspace={self.name}", *flags))
+    def start_import(self, *flags, keyspace=None):
+        return self.enterContext(Import(self.cluster, f"--from={self.server.url}", f"--keyspace={keyspace or self.name}", *flags))
 
     def assert_closed(self):
         for call in self.target.Range, self.target.Put:
@@ -200,10 +200,11 @@ class ImportTest(ImportCase):
     def test_password_and_bad_arguments(self):
         self.start_source("--bcrypt-cost=4")
         for flag, text in (("--from=http://u:secret@127.0.0.1", "--from-user"), ("--from=etcd", "expected http"),
-                           ("--from-user=root", "password"), ("--from-tls-ca=x", "https"), ("--keyspace={", "letters"),
+                           ("--from-user=root", "password"), ("--from-tls-ca=x", "https"),
                            ("--lease-ttl=5s", "--source-lost")):
             self.start_import(flag).finish(2, text)
-        self.start_import("--keyspace=absent").finish(1, "no such keyspace")
+        self.start_import(keyspace="{").finish(2, "letters")
+        self.start_import(keyspace="absent").finish(1, "no such keyspace")
         self.source.Put(key=b"a")
         self.server.etcdctl("user", "add", "root:secret")
         self.server.etcdctl("auth", "enable")

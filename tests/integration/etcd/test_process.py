@@ -21,8 +21,8 @@ class Process(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(SmallCluster())
 
-    def start(self, *flags):
-        return self.enterContext(Gateway(self.cluster, f"--keyspace={self._testMethodName[:63]}", "--timeout=1m", *flags))
+    def start(self, *flags, keyspace=None):
+        return self.enterContext(Gateway(self.cluster, f"--keyspace={keyspace or self._testMethodName[:63]}", "--timeout=1m", *flags))
 
     def test_progress_interval(self):
         gateways = [self.start(f"--watch-progress-notify-interval={interval}") for interval in ("1h", "100ms")]
@@ -50,7 +50,7 @@ class Process(unittest.TestCase):
             self.assertIn(text, done.stderr)
 
     def test_members_are_the_gateways_of_the_same_keyspace(self):
-        other, first, second = self.start("--keyspace=other"), self.start(), self.start()
+        other, first, second = self.start(keyspace="other"), self.start(), self.start()
         both = {first.url, second.url}
         wait_for(lambda: urls(first) == both == urls(second), "the gateways list each other")
         self.assertEqual(urls(other), {other.url})
