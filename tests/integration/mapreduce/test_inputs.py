@@ -5,7 +5,9 @@ import bz2
 import gzip
 import json
 import lzma
+import os
 import shutil
+import subprocess
 from pathlib import Path
 
 from jobs import BIN, Jobs, main, wait_until
@@ -48,8 +50,10 @@ class Inputs(Jobs):
         self.assertIn("truncated", self.run_on("wc", self.write("cut", files[4][:-4]), code=1))
         for kind, cause in (("zip", "zip archive"), ("gztar", "tar archive")):
             self.assertIn(cause, self.run_on("wc", shutil.make_archive(self.path("archive"), kind, self.cluster.work, "book0"), code=2))
-        self.assertIn("1 input row is not UTF-8", self.run_on("wc", self.write("legacy", b"\x93caf\xe9\x94 caf\xe9")))
-        self.assertEqual(Path(self.path("out/part-00000")).read_bytes(), b"caf\xe9\t2\n")
+        for data in (b"\x93caf\xe9\x94 caf\xe9", b"some text " * 100 + b"\0"):
+            job = self.run_on("wc", self.write("legacy", data), code=1).split()[1]
+            self.assertIn("not UTF-8 text", self.job("logs", job))
+            self.assertFalse(Path(self.path("out")).exists())
 
         cat = self.write("cat", b"#!/bin/sh\nexec cat\n")  # needs no execute permission
         self.write("rows.gz", gzip.compress(b"a\t1\n"))
@@ -59,6 +63,17 @@ class Inputs(Jobs):
         self.assertEqual(self.output(), {"a": "1", "b": "2", "c\0": "3"})
         self.run_on(cat, "rows.gz", "--whole-files", "--format=json")
         self.assertIn('"value_base64":"H4sI', Path(self.path("out/part-00000")).read_text())
+
+    def test_FileThatOnlyWorkersCanRead(self) -> None:
+        source = Path(self.write("book", gzip.compress(b"word word")))
+        source.chmod(0)
+        unprivileged = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+        subprocess.run([*unprivileged, f"{self.cluster.bin_dir}/shardctl", "job", "run", "wc", f"--input={source}",
+                        f"--output={self.path('out')}", "--no-wait"], env=self.cluster.environment, check=True, timeout=100)
+        source.chmod(0o600)
+        self.worker()
+        wait_until(Path(self.path("out")).exists, "the job has finished")
+        self.assertEqual(self.output(), {"word": "2"})
 
     def test_ProgramsThatCannotStart(self) -> None:
         self.worker()
