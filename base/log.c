@@ -10,6 +10,7 @@
 #include "base/log.h"
 
 #include "base/clock.h"
+#include "base/escape.h"
 #include "base/log/log_format.h"
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
@@ -140,17 +141,12 @@ static void line_add(struct log_line *line, const char *text, size_t size)
 
 static void line_add_escaped(struct log_line *line, const char *text)
 {
-    for (const char *at = text; *at != '\0'; at++) {
-        unsigned char c = (unsigned char)*at;
-        char escaped[8];
-        if (c >= 0x20 && c != 0x7f) {
-            line_add(line, at, 1);
-        } else if (c == '\n') {
-            line_add(line, "\\n", 2);
-        } else {
-            int length = snprintf(escaped, sizeof(escaped), "\\x%02x", c);
-            line_add(line, escaped, (size_t)length);
-        }
+    size_t size = strlen(text);
+    for (size_t at = 0; at < size;) {
+        struct escaped next = escape_character(bytes_of(text + at, size - at));
+        const char *shown = text[at] == '\n' ? "\\n" : next.text;
+        line_add(line, shown, strlen(shown));
+        at += next.input_size;
     }
 }
 

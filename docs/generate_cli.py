@@ -23,6 +23,7 @@ SERVERS = {
 }
 SYNTAX = """\
 - Write a flag as `--name=value` or `--name value`, before or after the arguments. `--` ends the flags.
+- An empty value, as from an unset shell variable, is an error in `shardctl`, except for stored values and the bounds of reads.
 - Turn a boolean flag on with `--name` and off with `--no-name`.
 - Durations need a unit: `250ms`, `10s`, `5m`, `1h`. Sizes are in bytes unless they have a unit: `64KiB`, `1GiB`.
 - `shardkv`, `shardctrler` and the gateways also read `name = value` lines from the file named by `--config`.

@@ -4,6 +4,7 @@
 #include "base/crc32c.h"
 #include "base/host.h"
 #include "base/rng.h"
+#include "base/vfs/private_directory.h"
 #include "cluster/control/issuer.h"
 
 #include <errno.h>
@@ -77,6 +78,7 @@ static bool lock_directory(struct agent *agent)
     const char *data = agent->settings.data;
     char path[VFS_PATH_BYTES_MAX];
     int error = vfs_make_dirs(vfs, data);
+    private_directory_claim(data);
     if (error != 0 || realpath(data, agent->dir) == NULL || strlen(agent->dir) > DIR_BYTES_MAX ||
         access(agent->dir, R_OK | W_OK | X_OK) != 0) {
         agent__fail(

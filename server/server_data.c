@@ -6,6 +6,7 @@
 #include "server/server_data.h"
 
 #include "base/log.h"
+#include "base/vfs/private_directory.h"
 #include "raft/replica/storage/damage.h"
 #include "server/server_notify.h"
 
@@ -103,6 +104,7 @@ enum server_exit server_data_open(struct server *server)
     if (!is_usable(dir)) {
         return SERVER_EXIT_DISK;
     }
+    private_directory_claim(dir);
     enum server_exit code = lock(dir);
     code = code != SERVER_EXIT_OK ? code : settle_damage(server);
     server->data_aside = code == SERVER_EXIT_OK && damage_is_aside(vfs_system(), dir);

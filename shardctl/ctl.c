@@ -2,6 +2,7 @@
 #include "shardctl/ctl.h"
 
 #include "base/assert.h"
+#include "base/flags/empty_flags.h"
 #include "base/flags/suggestion.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
@@ -155,6 +156,30 @@ static void match_subcommand(struct ctl *ctl, const char *const *names, char *wo
     }
 }
 
+/* An unset shell variable must not select all keys, the newest backup or the default cluster. The
+ * exceptions are commands that only read, or whose arguments are data. They check their own
+ * arguments and flags: an empty key is an error, and `delete` asks for --unbounded. */
+static bool takes_empty_text(const char *command)
+{
+    const char *const *name = CTL_NAMES("get", "ls", "count", "watch", "put", "put_ttl", "append",
+                                        "cas", "delete", "lock");
+    while (*name != NULL && strcmp(*name, command) != 0) {
+        name++;
+    }
+    return *name != NULL;
+}
+
+/* `set` ends with the global flags, which are never empty. */
+static int refuse_empty_flags(const char *command, struct flag_set set, int argc, char **argv,
+                              char *message, size_t message_size)
+{
+    if (takes_empty_text(command)) {
+        set.flags += set.count - CTL_COMMON_FLAG_COUNT;
+        set.count = CTL_COMMON_FLAG_COUNT;
+    }
+    return flags_refuse_empty(&set, argc, argv, message, message_size);
+}
+
 bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **argv,
                char **positional, int *count, int *exit_code)
 {
@@ -193,6 +218,9 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
             fprintf(stderr, "note: %s\n", message);
         }
         error = flags_parse(&set, word_count, words, positional, count, message, sizeof(message));
+        if (error == 0) {
+            error = refuse_empty_flags(spec->name, set, word_count, words, message, sizeof(message));
+        }
         free(words); /* the words themselves live on */
     }
     if (error == ERR_EXISTS) {
@@ -213,6 +241,13 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
     if (repeated != NULL) {
         *exit_code = ctl_usage(ctl, "%s", repeated);
         return false;
+    }
+    for (int i = 0; i < *count && !takes_empty_text(spec->name); i++) {
+        if (positional[i][0] == '\0') {
+            *exit_code = ctl_usage(ctl, "argument %d is empty; usage: shardctl %s %s", i + 1,
+                                   spec->name, spec->usage);
+            return false;
+        }
     }
     if (spec->subcommands != NULL && *count > (int)spec->subcommand_needs_argument) {
         match_subcommand(ctl, spec->subcommands, positional[0]);

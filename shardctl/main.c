@@ -12,6 +12,7 @@
 #include "base/assert.h"
 #include "base/flags/suggestion.h"
 #include "base/log.h"
+#include "base/terminal.h"
 #include "proto/operations.h"
 #include <errno.h>
 #include <signal.h>
@@ -272,6 +273,7 @@ static int run_leading_flags(struct ctl *ctl, int argc, char **argv, int at)
 
 int main(int argc, char **argv)
 {
+    terminal_filter_output();
     rpc_keep_openssl_at_exit();
     (void)signal(SIGPIPE, SIG_IGN); /* a closed pipe is a failed write, and that is looked at */
     log_set_level(LOG_ERROR);

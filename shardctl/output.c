@@ -68,23 +68,12 @@ static char *follow_links(const char *path)
     return NULL;
 }
 
-static mode_t mode_of_new_files(void)
+/* The shell has created the file of a redirection with its own umask. */
+static void make_stdout_private(const struct stat *status)
 {
-    mode_t mask = umask(0);
-    (void)umask(mask);
-    return 0666 & ~mask;
-}
-
-/* As the file before was: for the same people, or for fewer. */
-static void take_rights(int fd, const struct stat *before)
-{
-    mode_t mode = before->st_mode & 0777;
-    /* Only root gives files away. The owner first: changing it may take rights away. */
-    if (fchown(fd, before->st_uid, before->st_gid) != 0 &&
-        fchown(fd, (uid_t)-1, before->st_gid) != 0) {
-        mode &= ~(mode_t)070; /* its group is another one */
+    if (S_ISREG(status->st_mode)) {
+        (void)fchmod(STDOUT_FILENO, status->st_mode & S_IRWXU);
     }
-    (void)fchmod(fd, mode);
 }
 
 static bool say(char *why, size_t why_size, const char *what, const char *path)
@@ -102,8 +91,7 @@ static void forget(struct output *output)
     output->temporary = NULL;
 }
 
-static bool open_beside(struct output *output, const struct stat *before, char *why,
-                        size_t why_size)
+static bool open_beside(struct output *output, bool exists, char *why, size_t why_size)
 {
     static const char name[] = ".shardctl-XXXXXX";
     struct buf temporary = {0};
@@ -113,19 +101,16 @@ static bool open_beside(struct output *output, const struct stat *before, char *
     int fd = mkostemp(output->temporary, O_CLOEXEC);
     if (fd < 0) {
         (void)say(why, why_size,
-                  before != NULL
-                      ? " (cannot create a temporary file in its directory; redirect with > "
-                        "instead)"
-                      : "",
+                  exists ? " (cannot create a temporary file in its directory; redirect with > "
+                           "instead)"
+                         : "",
                   output->path);
         forget(output);
         return false;
     }
     unfinished = output->temporary;
-    if (before != NULL && !MUTANT(export_widens_file_mode)) {
-        take_rights(fd, before);
-    } else {
-        (void)fchmod(fd, mode_of_new_files());
+    if (MUTANT(export_widens_file_mode)) {
+        (void)fchmod(fd, 0644);
     }
     output->file = fdopen(fd, "w");
     return true;
@@ -134,12 +119,13 @@ static bool open_beside(struct output *output, const struct stat *before, char *
 bool output_open(struct output *output, const char *path, char *why, size_t why_size)
 {
     struct stat before;
-    struct stat standard;
+    struct stat standard = {0};
     *output = (struct output){.file = stdout};
     bool exists = stat(path, &before) == 0;
-    bool is_standard = exists && fstat(STDOUT_FILENO, &standard) == 0 &&
+    bool is_standard = fstat(STDOUT_FILENO, &standard) == 0 && exists &&
                        before.st_dev == standard.st_dev && before.st_ino == standard.st_ino;
     if (strcmp(path, "-") == 0 || is_standard) { /* by whatever name: /dev/stdout */
+        make_stdout_private(&standard);
         return true;
     }
     if (exists && !S_ISREG(before.st_mode)) {
@@ -152,7 +138,7 @@ bool output_open(struct output *output, const char *path, char *why, size_t why_
         return say(why, why_size, "", path);
     }
     watch_signals();
-    return open_beside(output, exists ? &before : NULL, why, why_size);
+    return open_beside(output, exists, why, why_size);
 }
 
 /* A name is on the disk when its folder is. */

@@ -12,7 +12,7 @@ struct output {
     char *temporary; /* beside it, under a name that nobody else has */
 };
 
-/* "-" is standard output. A file that is there keeps its mode and, as far as may be, its owner.
+/* "-" is standard output. Only the owner can read the file, even if it existed before.
  * False: `why` says what is wrong. A signal that ends the process takes the temporary file away. */
 bool output_open(struct output *output, const char *path, char *why, size_t why_size);
 /* `complete`: the file takes its name; otherwise what was there before stays. False: it could

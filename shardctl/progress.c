@@ -2,6 +2,7 @@
 #include "shardctl/progress.h"
 
 #include "base/clock.h"
+#include "base/terminal.h"
 #include <stdio.h>
 #include <unistd.h>
 
@@ -35,7 +36,7 @@ void progress_show(struct progress *progress, uint64_t count, uint64_t at, uint6
             bar[i] = i < filled ? '#' : '.';
         }
         bar[BAR_COLUMNS] = '\0';
-        fprintf(stderr, "\r\033[K");
+        terminal_erase_line();
         if (total > 0) {
             fprintf(stderr, "[%s] %3.0f%%  ", bar, share * 100);
         }
@@ -54,8 +55,7 @@ void progress_show(struct progress *progress, uint64_t count, uint64_t at, uint6
 void progress_end(struct progress *progress)
 {
     if (progress->drawn) {
-        fprintf(stderr, "\r\033[K");
-        (void)fflush(stderr);
+        terminal_erase_line();
         progress->drawn = false;
     }
 }

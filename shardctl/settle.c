@@ -2,6 +2,7 @@
  * it. Thread: main. */
 #include "shardctl/settle.h"
 
+#include "base/terminal.h"
 #include "shardctl/view.h"
 #include <stdlib.h>
 #include <time.h>
@@ -14,9 +15,9 @@
 static void show(const struct settling *settling, bool terminal)
 {
     char size[32];
-    fprintf(stderr, "%s%u shard%s moving, %s fetched%s", terminal ? "\r\033[K" : "",
-            settling->shards_moving, settling->shards_moving == 1 ? "" : "s",
-            ctl_size_text(settling->moved_bytes, size),
+    terminal_erase_line();
+    fprintf(stderr, "%u shard%s moving, %s fetched%s", settling->shards_moving,
+            settling->shards_moving == 1 ? "" : "s", ctl_size_text(settling->moved_bytes, size),
             settling->groups_behind > 0 ? ", waiting for groups to apply the config" : "");
     /* For a large shard that takes minutes, in which nothing is fetched. */
     if (settling->deleting > 0) {
@@ -85,7 +86,7 @@ int settle_wait(struct ctl *ctl, uint64_t timeout_ns, bool reached)
             shown_ns = now_ns;
         }
         if (terminal && (over || now_ns >= deadline_ns)) {
-            fprintf(stderr, "\r\033[K");
+            terminal_erase_line();
         }
         if (over) {
             return CTL_DONE;

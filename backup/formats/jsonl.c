@@ -201,9 +201,15 @@ static bool is_expected(enum jsonl_dialect dialect, const json_t *row, const cha
             return find_member(row, *each) == member;
         }
     }
-    double flags = 0;
-    return dialect == JSONL_CONSUL && strcasecmp(name, "flags") == 0 && number_of(member, &flags) &&
-           flags == 0;
+    return false;
+}
+
+/* Such as "lease": 0 or "expires_at": null. */
+static bool holds_nothing(const json_t *member)
+{
+    double number = 0;
+    return json_is_null(member) || (json_is_string(member) && json_string_length(member) == 0) ||
+           (number_of(member, &number) && number == 0);
 }
 
 /* Takes the TTL, and lists the members that are not stored. */
@@ -233,7 +239,7 @@ static int take_other_members(enum jsonl_dialect dialect, json_t *row, struct js
             return ERR_INVALID;
         }
         out->ttl_ms = ttl_ms != 0 ? ttl_ms : out->ttl_ms;
-        if (field == TTL_FIELD_NONE || result == TTL_NO_UNIT) {
+        if ((field == TTL_FIELD_NONE && !holds_nothing(member)) || result == TTL_NO_UNIT) {
             buf_append(&out->ignored, name, strlen(name) + 1);
         }
     }

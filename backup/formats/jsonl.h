@@ -23,7 +23,7 @@ struct jsonl_row {
     struct buf value;
     uint64_t ttl_ms;                    /* 0: it does not expire */
     /* The names of the members that are not stored, each followed by NUL. The dialect's own
-     * bookkeeping is omitted. */
+     * bookkeeping is omitted, and so are members that are null, empty or 0. */
     struct buf ignored;
     bool has_revision;                  /* which only etcd writes */
 };

@@ -1,6 +1,8 @@
 /* See log_format.h. Pure. */
 #include "base/log/log_format.h"
 
+#include "base/escape.h"
+
 #include <errno.h>
 #include <stdint.h>
 #include <string.h>
@@ -110,43 +112,23 @@ static void add_text(struct out *out, const char *text)
     add(out, text, strlen(text));
 }
 
-/* Bytes of the UTF-8 character that begins here; 0: none does. Overlong ones and surrogates are none. */
-static size_t utf8_size(const uint8_t *at, size_t left)
-{
-    uint8_t first = at[0];
-    size_t size = first < 0x80 ? 1 : first >= 0xc2 && first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4;
-    if ((first >= 0x80 && first < 0xc2) || first > 0xf4 || size > left) {
-        return 0;
-    }
-    for (size_t i = 1; i < size; i++) {
-        if ((at[i] & 0xc0) != 0x80) {
-            return 0;
-        }
-    }
-    bool bad = (first == 0xe0 && at[1] < 0xa0) || (first == 0xed && at[1] > 0x9f) ||
-               (first == 0xf0 && at[1] < 0x90) || (first == 0xf4 && at[1] > 0x8f);
-    return bad ? 0 : size;
-}
-
 static void add_json_string(struct out *out, const char *text, size_t size)
 {
     static const char digits[] = "0123456789abcdef";
     add(out, "\"", 1);
     for (size_t i = 0; i < size;) {
         uint8_t c = (uint8_t)text[i];
-        size_t bytes = utf8_size((const uint8_t *)text + i, size - i);
+        struct escaped next = escape_character(bytes_of(text + i, size - i));
         if (c == '"' || c == '\\') {
             const char escaped[] = {'\\', (char)c};
             add(out, escaped, sizeof(escaped));
-        } else if (bytes == 0 || c < 0x20 ||
-                   c == 0x7f) { /* a byte of no character stands for itself */
+        } else if (next.is_changed && next.input_size == 1) { /* JSON has no \xHH */
             const char escaped[] = {'\\', 'u', '0', '0', digits[c >> 4], digits[c & 15]};
             add(out, escaped, sizeof(escaped));
-            bytes = 1;
         } else {
-            add(out, text + i, bytes);
+            add_text(out, next.text);
         }
-        i += bytes;
+        i += next.input_size;
     }
     add(out, "\"", 1);
 }
@@ -209,9 +191,10 @@ size_t log_format_json(const struct log_record *record, char *text, size_t size)
 /* No newline gets into a value: one would begin another field. */
 static void add_journal_value(struct out *out, const char *text, size_t size)
 {
-    for (size_t i = 0; i < size; i++) {
-        bool plain = (uint8_t)text[i] >= 0x20 && text[i] != 0x7f;
-        add(out, plain ? &text[i] : " ", 1);
+    for (size_t i = 0; i < size;) {
+        struct escaped next = escape_character(bytes_of(text + i, size - i));
+        add_text(out, (uint8_t)text[i] < 0x20 ? " " : next.text);
+        i += next.input_size;
     }
 }
 

@@ -26,8 +26,8 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define FILE_MODE              0640
-#define DIRECTORY_MODE         0750
+#define FILE_MODE              0600
+#define DIRECTORY_MODE         0700
 #define REMOVE_DESCRIPTORS_MAX 16
 
 METRIC_TIMES(disk_sync_seconds, "file sync latency, mostly of the Raft log")

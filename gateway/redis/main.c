@@ -1,6 +1,7 @@
 /* shardkv-redis: serves Redis clients from a shardkv cluster. */
 #include "base/interpose/server_abseil.h"
 #include "base/interpose/server_verify.h"
+#include "base/terminal.h"
 #include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/export/client.h"
 #include "gateway/redis/import/import.h"
@@ -14,9 +15,11 @@ int main(int argc, char **argv)
 {
     const char *first = argc > 1 ? argv[1] : "";
     if (strcmp(first, "import") == 0) {
+        terminal_filter_output();
         return import_main(argc - 1, argv + 1);
     }
     if (strcmp(first, "export") == 0) {
+        terminal_filter_output();
         return export_main(argc - 1, argv + 1);
     }
     if (strcmp(first, "commands") == 0 && argc == 2) {

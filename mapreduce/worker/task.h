@@ -128,6 +128,9 @@ struct skv_client *task_cluster(struct task *task);
 /* "KIND-NUMBER-ATTEMPT" in `out`, which is returned. */
 const char *task_file_name(const struct task *task, const char *kind, char out[TASK_NAME_BYTES]);
 FILE *task_create_file(struct task *task, const char *name);
+/* Gives a new file or directory the owner of the work directory, and those of its permissions that
+ * are in `modes`. Changes no permission if that would lock the submitter out. */
+void task_share_like_work(const struct task *task, int fd, unsigned modes);
 /* All workers see it when this returns, and will after a crash of any of them. takes `file`. */
 void task_keep_file(struct task *task, const char *name, FILE *file);
 /* Also true for a job with a work folder if it has an owner, because others could change a file. */

@@ -94,6 +94,12 @@ static void commit_files(struct task *task, const char *output)
         if (mkdir(folder, 0777) != 0) {
             task_fail(task, "cannot create %s%s: %s", parent, folder, strerror(errno));
         }
+        int fd = open(folder, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+        if (fd < 0) {
+            task_fail(task, "cannot open %s%s: %s", parent, folder, strerror(errno));
+        }
+        task_share_like_work(task, fd, 0775);
+        (void)close(fd);
         link_parts(task, folder);
         if (rename(folder, name) != 0 && !is_in_place(task, name)) {
             task_fail(task, "cannot rename the output to %s: %s", output, strerror(errno));

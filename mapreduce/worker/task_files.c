@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { BUFFER_BYTES = 256 * 1024 };
@@ -35,6 +36,19 @@ int task_unnamed_file(struct task *task)
     return fd;
 }
 
+void task_share_like_work(const struct task *task, int fd, unsigned modes)
+{
+    struct stat work;
+    if (stat(task->work, &work) != 0) {
+        return;
+    }
+    bool is_owned = fchown(fd, work.st_uid, (gid_t)-1) == 0;
+    bool has_group = fchown(fd, (uid_t)-1, work.st_gid) == 0;
+    if (is_owned || (has_group && (work.st_mode & S_IRWXG) != 0)) {
+        (void)fchmod(fd, work.st_mode & modes & (has_group ? ~0u : ~(unsigned)S_IRWXG));
+    }
+}
+
 FILE *task_create_file(struct task *task, const char *name)
 {
     char path[TASK_PATH_BYTES];
@@ -42,6 +56,9 @@ FILE *task_create_file(struct task *task, const char *name)
     if (task->work != NULL) {
         (void)snprintf(path, sizeof(path), "%s/%s", task->work, name);
         file = fopen(path, "wxe");
+        if (file != NULL) {
+            task_share_like_work(task, fileno(file), 0664);
+        }
     } else {
         file =
             fdopen(task->broker >= 0 ? broker_receive_file(task) : task_unnamed_file(task), "w+e");

@@ -10,6 +10,7 @@ struct quota_flags {
     const char *prefix;
     const char *operations;
     const char *bytes;
+    bool all_keys;
 };
 
 /* "5000/s", "5000" or "none". */
@@ -44,15 +45,15 @@ static int read_change(const struct ctl *ctl, const char *verb, const struct quo
 {
     bool sets = strcmp(verb, "set") == 0;
     change->kind = sets ? ROLES_QUOTA_SET : ROLES_QUOTA_REMOVE;
-    if ((flags->user == NULL) == (flags->prefix == NULL)) {
-        return ctl_usage(ctl, "'quota %s' requires either --user=NAME or --prefix=PREFIX", verb);
+    if ((flags->user != NULL) + (flags->prefix != NULL) + flags->all_keys != 1) {
+        return ctl_usage(
+            ctl, "'quota %s' requires either --user=NAME or --prefix=PREFIX, or --all-keys", verb);
     }
     if (sets != (flags->operations != NULL || flags->bytes != NULL)) {
         return ctl_usage(ctl, sets ? "'quota set' requires --ops=RATE, --bytes=SIZE or both"
                                    : "--ops and --bytes apply only to 'quota set'");
     }
-    if (flags->user != NULL &&
-        (flags->user[0] == '\0' || strlen(flags->user) >= sizeof(change->user))) {
+    if (flags->user != NULL && strlen(flags->user) >= sizeof(change->user)) {
         return ctl_usage(ctl, "a user name must have 1 to %zu characters",
                          sizeof(change->user) - 1);
     }
@@ -184,7 +185,9 @@ int ctl_quota(struct ctl *ctl, int argc, char **argv)
         {"user", FLAG_STRING, &given.user, 0, 0, false, NULL, "NAME",
          "The user to whom the quota applies."},
         {"prefix", FLAG_STRING, &given.prefix, 0, 0, false, NULL, "PREFIX",
-         "The key prefix to which the quota applies; '' means all keys."},
+         "The key prefix to which the quota applies."},
+        {"all-keys", FLAG_BOOL, &given.all_keys, 0, 0, false, NULL, NULL,
+         "The quota applies to all keys together."},
         {"ops", FLAG_STRING, &given.operations, 0, 0, false, NULL, "RATE",
          "With set: the rate limit, such as 5000/s; 'none' removes it."},
         {"bytes", FLAG_STRING, &given.bytes, 0, 0, false, NULL, "SIZE",

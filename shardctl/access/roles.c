@@ -1,5 +1,6 @@
 /* auth, user and role: who may do what. Thread: main. The words are those of etcdctl. */
 #include "shardctl/access/roles.h"
+#include "base/terminal.h"
 #include "server/auth/token.h"
 #include "shardctl/access/roles_lost.h"
 #include "shardctl/view.h"
@@ -518,9 +519,9 @@ static int list_roles(struct ctl *ctl)
                                        "write", (at->rights & RIGHT_WRITE) != 0, "prefix",
                                        text != NULL ? text : json_null()));
             if (!ctl->json) {
-                printf("    %-15s %s%.*s%s\n", roles_rights_text(at->rights),
-                       prefix.size > 0 ? "'" : "all keys", (int)prefix.size,
-                       (const char *)at->prefix, prefix.size > 0 ? "'..." : "");
+                printf("    %-15s %s", roles_rights_text(at->rights), prefix.size > 0 ? "'" : "");
+                terminal_print_field(prefix);
+                printf("%s\n", prefix.size > 0 ? "'..." : "all keys");
             }
         }
         (void)json_array_append_new(

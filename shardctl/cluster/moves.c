@@ -2,6 +2,7 @@
  * Thread: main. */
 #include "shardctl/cluster/moves.h"
 
+#include "base/terminal.h"
 #include "proto/methods.h"
 #include "shardctl/cluster/moves_history.h"
 #include "shardctl/cluster/moves_time.h"
@@ -321,7 +322,7 @@ static void show(const struct ctl *ctl, const struct view *view, const struct mo
         return;
     }
     if (anew && isatty(STDOUT_FILENO)) {
-        printf("\033[H\033[2J");
+        terminal_control(STDOUT_FILENO, "\033[H\033[2J");
     }
     print_text(view, paces);
 }

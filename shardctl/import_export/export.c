@@ -1,13 +1,17 @@
 /* export: all rows as JSON lines, shard by shard in key order. Thread: main.
  *
- * The rows are those of one cluster snapshot (export_snapshot.h). Where the cluster cannot provide
- * one, each shard is read separately (export_shard.h), and a warning says so. */
+ * The rows are those of one cluster snapshot (export_snapshot.h). With --per-shard, each shard is
+ * read separately (export_shard.h). */
+#include "proto/keys/gateway_keys.h"
 #include "shardctl/import_export/export_snapshot.h"
 #include "shardctl/output.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+
+#define GATEWAY_ADVICE                                                                             \
+    "copy them with 'shardctl backup', 'shardkv-redis export' or an etcd client"
 
 static int export_all(struct exporter *exporter)
 {
@@ -27,12 +31,8 @@ static int export_all(struct exporter *exporter)
         exporter->shards = mem_calloc(export_part_count(exporter), sizeof(*exporter->shards));
     }
     exporter->progress = progress_start("rows", clock_now_ns(ctl->clock));
-    if (code == CTL_DONE && !exporter->per_shard) {
-        code = export_snapshot(exporter);
-    }
-    bool separately = exporter->per_shard || exporter->no_snapshot_why[0] != '\0';
-    if (code == CTL_DONE && separately) {
-        code = export_shards(exporter);
+    if (code == CTL_DONE) {
+        code = exporter->per_shard ? export_shards(exporter) : export_snapshot(exporter);
     }
     progress_end(&exporter->progress);
     free(exporter->without_moment);
@@ -115,7 +115,8 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
          "Export only keys with this prefix."},
         {"keys-only", FLAG_BOOL, &keys_only, 0, 0, false, NULL, NULL, "Omit the values."},
         {"internal", FLAG_BOOL, &internal, 0, 0, false, NULL, NULL,
-         "Include the keys in which MapReduce stores its jobs."},
+         "Include the rows in which MapReduce and the gateways store their data. 'load' refuses "
+         "a gateway's rows."},
         {"format", FLAG_STRING, &format, 0, 0, false, NULL, "jsonl",
          "Output format. Only jsonl is supported."},
         {"confirm", FLAG_STRING, &confirm, 0, 0, false, NULL, "auto|always|never",
@@ -123,8 +124,7 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
          "except with --prefix or --keys-only. always: fail if verification is impossible. "
          "never: do not verify."},
         {"consistent", FLAG_BOOL, &consistent, 0, 0, false, NULL, NULL,
-         "Fail if the cluster cannot provide a snapshot. By default, export then prints a "
-         "warning and reads each shard separately."},
+         "Has no effect: without --per-shard, an export always reads one cluster snapshot."},
         {"per-shard", FLAG_BOOL, &per_shard, 0, 0, false, NULL, NULL,
          "Read each shard separately, not from one cluster snapshot. Transactions may be split."},
     };
@@ -137,7 +137,8 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
         .details = "The output can be imported with 'shardctl load'. All rows come from one "
                    "consistent snapshot\n"
                    "of the cluster, even while shards move. Each transaction is included "
-                   "completely or not at all.",
+                   "completely or not at all.\n"
+                   "The rows of the Redis and etcd gateways are omitted. Only you can read the file.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
     };
@@ -150,22 +151,22 @@ int ctl_export(struct ctl *ctl, int argc, char **argv)
                                     .prefix = bytes_of_string(prefix),
                                     .keys_only = keys_only,
                                     .internal = internal,
-                                    .per_shard = per_shard,
-                                    .consistent = consistent};
+                                    .per_shard = per_shard};
         if (strcmp(format, "jsonl") != 0) {
             code = ctl_usage(ctl, "--format=%s: only jsonl is supported", format);
         } else if (consistent && per_shard) {
             code = ctl_usage(ctl, "--consistent and --per-shard are mutually exclusive");
+        } else if (!internal && gateway_keys_find(exporter.prefix) != NULL) {
+            code = ctl_usage(ctl, "--prefix selects only a gateway's rows; " GATEWAY_ADVICE
+                                  ", or add --internal to inspect them");
         } else if (!choose_confirm(&exporter, confirm)) {
             code = ctl_usage(ctl, "--confirm=%s: must be auto, always or never", confirm);
         } else {
             code = export_to(&exporter, output != NULL ? output : "-");
         }
-        if (code == CTL_DONE && exporter.no_snapshot_why[0] != '\0') {
-            fprintf(stderr,
-                    "warning: no cluster snapshot was available (%s); each shard was read "
-                    "separately, so transactions across shards may be split\n",
-                    exporter.no_snapshot_why);
+        if (code == CTL_DONE && exporter.omits_gateway_rows) {
+            fprintf(stderr, "note: the rows of the Redis and etcd gateways are not part of an "
+                            "export; " GATEWAY_ADVICE "\n");
         }
         if (code == CTL_DONE && strcmp(confirm, "auto") == 0) {
             tell_unconfirmed(&exporter);

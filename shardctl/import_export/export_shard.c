@@ -4,6 +4,7 @@
 
 #include "backup/formats/jsonl.h"
 #include "base/assert.h"
+#include "proto/keys/gateway_keys.h"
 #include "proto/row_sum.h"
 #include "shardctl/keys/internal_keys.h"
 
@@ -72,11 +73,19 @@ uint64_t export_pinned_version(const struct exporter *exporter, uint32_t shard)
 
 /* ---- printing ---- */
 
-static bool export_includes(const struct exporter *exporter, struct bytes key)
+static bool export_includes(struct exporter *exporter, struct bytes key)
 {
-    return bytes_has_prefix(key, exporter->prefix) &&
-           (exporter->internal || internal_keys_are_named(exporter->prefix) ||
-            !internal_keys_contain(key));
+    if (!bytes_has_prefix(key, exporter->prefix)) {
+        return false;
+    }
+    if (exporter->internal) {
+        return true;
+    }
+    if (gateway_keys_find(key) != NULL) {
+        exporter->omits_gateway_rows = true;
+        return false;
+    }
+    return internal_keys_are_named(exporter->prefix) || !internal_keys_contain(key);
 }
 
 /* Only one shard at a time is partly printed, so `last_key` belongs to it. */

@@ -13,7 +13,7 @@
  *                              view of the snapshot           view of its own
  *   the view is lost           EXPORT_SNAPSHOT_LOST           another pass
  *   printed rows have changed  fails before the next row      the shard is unconfirmed
- *   no view is available       (see export_snapshot.h)        a scan prints the rest, unconfirmed
+ *   no view is available       fails                          a scan prints the rest, unconfirmed
  *   --confirm=never            a pass without the checksum    a scan */
 #ifndef CLIENT_CTL_EXPORT_SHARD_H
 #define CLIENT_CTL_EXPORT_SHARD_H
@@ -50,11 +50,10 @@ struct exporter {
     FILE *out;
     bool can_take_back; /* `out` is a file that nobody else sees yet */
     struct bytes prefix;
-    bool internal; /* include MapReduce's keys */
+    bool internal; /* include the keys of MapReduce and of the gateways */
     bool keys_only;
-    bool per_shard;                             /* no cluster snapshot is wanted */
-    bool consistent;                            /* fail if there is none */
-    char no_snapshot_why[SKV_ERROR_TEXT_BYTES]; /* not empty: the cluster could not provide one */
+    bool per_shard; /* no cluster snapshot is wanted */
+    bool omits_gateway_rows; /* at least one was found */
     enum export_confirm confirm;
     struct pin pin;
     /* In every snapshot so far, the shards that were not complete had their `first_version`. The

@@ -1,49 +1,15 @@
 /* See export_snapshot.h. Functions return an exit code, or EXPORT_SNAPSHOT_LOST. */
 #include "shardctl/import_export/export_snapshot.h"
 
-#include "shardctl/import_export/export_probe.h"
-
-#include <stdlib.h>
-#include <string.h>
-
-/* These errors do not pass with time, and the shards may still be readable one by one. */
+/* These errors do not pass with time. */
 static bool is_refusal(int error)
 {
     return error == ERR_UNSUPPORTED || error == ERR_NO_SPACE;
 }
 
-/* Whether the snapshot has timed out because of groups that serve reads but cannot commit. */
-static bool has_stalled_groups(struct exporter *exporter)
-{
-    size_t size = exporter->config->shard_count * sizeof(bool);
-    bool *stalled = mem_calloc(1, size);
-    bool found = export_find_stalled_groups(exporter, stalled);
-    if (found && exporter->confirm == EXPORT_CONFIRM_AUTO) {
-        /* Confirmation needs a commit too, and would wait for another timeout. */
-        memcpy(exporter->without_moment, stalled, size);
-        (void)snprintf(exporter->unconfirmed_why, sizeof(exporter->unconfirmed_why),
-                       "their group cannot write to its log");
-    }
-    free(stalled);
-    return found;
-}
-
-static bool may_read_separately(struct exporter *exporter, int error)
-{
-    if (exporter->consistent || exporter->rows > 0) {
-        return false;
-    }
-    return is_refusal(error) ||
-           (error != ERR_DENIED && error != ERR_CANCELED && has_stalled_groups(exporter));
-}
-
 static int handle_take_error(struct exporter *exporter, int error)
 {
     const char *why = exporter->pin.why[0] != '\0' ? exporter->pin.why : err_text(error);
-    if (may_read_separately(exporter, error)) {
-        (void)snprintf(exporter->no_snapshot_why, sizeof(exporter->no_snapshot_why), "%s", why);
-        return CTL_DONE;
-    }
     progress_end(&exporter->progress);
     if (error == ERR_DENIED) {
         return ctl_fail(exporter->ctl, CTL_NOT_DONE, "%s", why);

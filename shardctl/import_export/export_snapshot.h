@@ -9,10 +9,7 @@
 
 #include "shardctl/import_export/export_shard.h"
 
-/* Returns an exit code; a failure has been reported. If the servers refuse a snapshot, or a group
- * serves reads but cannot commit, it returns CTL_DONE with nothing printed and the reason in
- * exporter->no_snapshot_why. The caller then reads each shard separately (export_shard.h). With
- * exporter->consistent it fails instead. */
+/* Returns an exit code; a failure has been reported. */
 int export_snapshot(struct exporter *exporter);
 
 #endif

@@ -11,6 +11,7 @@
 #include "shardctl/import_export/load_sorter.h"
 #include "shardctl/progress.h"
 #include "backup/formats/import/rows.h"
+#include "shardctl/import_export/load_check.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -263,7 +264,7 @@ static uint64_t load_rows(struct loader *loader, struct progress *progress)
         if (loader->rows_in.source.error != 0) {
             break; /* no row's fault */
         }
-        if (step != ROWS_ROW) {
+        if (step != ROWS_ROW || !load_check_key(buf_view(&row.key), why, sizeof(why))) {
             bad_row(loader, progress, line, why);
         } else if (loader->dry_run) {
             print_row(loader, &row, line);
@@ -286,21 +287,6 @@ static uint64_t load_rows(struct loader *loader, struct progress *progress)
     tell_notes(loader, progress);
     jsonl_row_deinit(&row);
     return line;
-}
-
-/* Nothing was wrong and nothing was put: people should hear why. */
-static void tell_nothing(const struct loader *loader, uint64_t next_line)
-{
-    const struct rows *rows = &loader->rows_in;
-    if (rows->source.read_bytes == 0) {
-        fprintf(stderr, "note: the input is empty; no rows were loaded\n");
-    } else if (rows->from_line > 1 && next_line <= rows->from_line) {
-        fprintf(stderr, "note: --from-line=%llu is past the end: the input has %llu line%s\n",
-                (unsigned long long)rows->from_line, (unsigned long long)next_line - 1,
-                next_line == 2 ? "" : "s");
-    } else {
-        fprintf(stderr, "note: the input contains no rows\n");
-    }
 }
 
 /* Leaves `why` unchanged if nothing failed. */
@@ -368,7 +354,9 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
     }
     if (complete) {
         if (loader->started == 0) {
-            tell_nothing(loader, next_line);
+            fprintf(stderr, "note: the input %s\n",
+                    loader->rows_in.source.read_bytes == 0 ? "is empty; no rows were loaded"
+                                                           : "contains no rows");
         }
         return CTL_DONE;
     }
@@ -377,7 +365,7 @@ static int report(struct loader *loader, uint64_t next_line, int read_errno, dou
     if (read_errno == EBADMSG && loader->done > 0 && !loader->dry_run) {
         fprintf(stderr,
                 "the rows loaded so far may be corrupt too; load an intact copy from its start\n");
-    } else if (resume > 1 && !loader->dry_run) {
+    } else if (resume > 1 && !loader->dry_run && !loader->rows_in.is_partial) {
         fprintf(stderr, "every line before %llu is loaded; resume with --from-line=%llu\n",
                 (unsigned long long)resume, (unsigned long long)resume);
     } else if (sorted->first_skipped_line != UINT64_MAX) {
@@ -409,6 +397,12 @@ static int load_all(struct loader *loader)
     };
     load_sorter_start(&loader->sorter);
     uint64_t next_line = load_rows(loader, &loader->progress);
+    /* The line after the last one is valid: an interrupted load may have printed it. */
+    bool is_past_end = loader->started == 0 && next_line < loader->rows_in.from_line &&
+                       loader->rows_in.source.error == 0 && !interrupted;
+    if (is_past_end) {
+        bad_row(loader, &loader->progress, 1, "--from-line is past the end of the input");
+    }
     if (!loader->dry_run) {
         load_sorter_flush(&loader->sorter);
         wait_for_all(loader);
@@ -428,6 +422,8 @@ struct load_flags {
     uint64_t outstanding;
     bool keep_going;
     bool dry_run;
+    bool literal;
+    const char *ignored;
     enum rows_format format;
     enum ingest_mode ingest;
     uint64_t sort_bytes;
@@ -468,10 +464,14 @@ static int load_file(struct ctl *ctl, const char *path, const struct load_flags 
     loader.timeout_ms = ms > UINT32_MAX ? UINT32_MAX : (uint32_t)ms;
     rows_open(&loader.rows_in, fd, flags->format, flags->from_line, &interrupted);
     rows_set_path(&loader.rows_in, standard_input ? "" : path);
-    source_verify(&loader.rows_in.source);
+    loader.rows_in.literal = flags->literal;
+    loader.rows_in.ignored = flags->ignored;
+    char why[LOAD_CHECK_WHY_BYTES];
     int code = CTL_DONE;
-    if (path == NULL && source_peek(&loader.rows_in.source) < 0 &&
-        loader.rows_in.source.error == 0) {
+    if (!load_check_file(&loader.rows_in, flags->keep_going, why)) {
+        code = ctl_fail(ctl, CTL_NOT_DONE, "%s. Nothing was written", why);
+    } else if (path == NULL && source_peek(&loader.rows_in.source) < 0 &&
+               loader.rows_in.source.error == 0) {
         /* load $FILE, where FILE is not set, must not pass for done. */
         code = ctl_usage(ctl, "no FILE was given, and standard input is empty");
     } else if (!flags->dry_run) {
@@ -502,6 +502,11 @@ int ctl_load(struct ctl *ctl, int argc, char **argv)
          "Resume a load: skip rows that start before this line."},
         {"keep-going", FLAG_BOOL, &flags.keep_going, 0, 0, false, NULL, NULL,
          "Continue after a row fails."},
+        {"ignore", FLAG_STRING, &flags.ignored, 0, 0, false, NULL, "NAME,...",
+         "Drop these columns or fields, such as lease or expires_at, instead of refusing rows "
+         "that would lose their expiry."},
+        {"literal", FLAG_BOOL, &flags.literal, 0, 0, false, NULL, NULL,
+         "Store suspicious keys and values as written, such as 1.2E+17, ${NAME} or NULL."},
         {"outstanding", FLAG_UINT, &flags.outstanding, 1, SESSION_OUTSTANDING_MAX, false, NULL, "N",
          "Maximum number of writes in flight."},
         {"ingest", FLAG_STRING, &ingest, 0, 0, false, NULL, "WHEN",

@@ -325,6 +325,15 @@ static int upload_program(struct ctl *ctl, struct skv_client *client, const char
                : job_fail_code(ctl, code, "storing the program");
 }
 
+/* Workers under another account need to write there, which the submitter allows with its umask.
+ * Accounts that could only read get no access. The output gets the same permissions. */
+static mode_t work_directory_mode(void)
+{
+    mode_t mask = umask(077);
+    (void)umask(mask);
+    return S_IRWXU | ((mask & S_IWGRP) == 0 ? S_IRWXG : 0) | ((mask & S_IWOTH) == 0 ? S_IRWXO : 0);
+}
+
 /* Puts the program where workers find it. For a job with an owner, only workers of version 0.2 use
  * the copy in the work folder. */
 static int give_program(struct ctl *ctl, struct skv_client *client, const char *path,
@@ -336,7 +345,7 @@ static int give_program(struct ctl *ctl, struct skv_client *client, const char *
     if (work == NULL || code != CTL_DONE) {
         return code;
     }
-    if (mkdir(work, 0777) != 0) {
+    if (mkdir(work, work_directory_mode()) != 0) {
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot create %s: %s", work, strerror(errno));
     }
     return copy_program(ctl, path, work);

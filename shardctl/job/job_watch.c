@@ -1,4 +1,5 @@
 /* How jobs are: status, logs, and waiting for the end. */
+#include "base/terminal.h"
 #include "shardctl/job/job.h"
 
 #include "mapreduce/apps/words.h"
@@ -301,7 +302,8 @@ static void show_progress(const struct ctl *ctl, const struct job_state *state, 
     }
     if (isatty(STDERR_FILENO)) {
         describe_progress(ctl, state, progress, sizeof(progress));
-        fprintf(stderr, "\r\033[K%s", progress);
+        terminal_erase_line();
+        fprintf(stderr, "%s", progress);
     }
 }
 
@@ -341,7 +343,7 @@ int job_wait(struct ctl *ctl, struct skv_client *client, const char *id)
         if (look && get_state(client, id, &state) == SKV_OK) {
             shown_ns = now_ns;
             if (state.ended) {
-                (void)fprintf(stderr, "%s", isatty(STDERR_FILENO) ? "\r\033[K" : "");
+                terminal_erase_line();
                 warn_about_encoding(&state);
                 code = tell_end(ctl, id, &state);
                 state_deinit(&state);

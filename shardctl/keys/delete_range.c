@@ -3,6 +3,7 @@
 #include "backup/formats/encoding.h"
 #include "client/range/deletion.h"
 #include "shardctl/keys/internal_keys.h"
+#include "shardctl/keys/list.h"
 #include "shardctl/progress.h"
 
 #include <signal.h>
@@ -52,7 +53,6 @@ static json_t *counts_json(const struct range_delete *run, const char *outcome)
 static void report_success(const struct range_delete *run)
 {
     unsigned long long count = run->progress.deleted;
-    const struct buf *prefix = &run->bounds[BOUND_PREFIX];
     if (run->ctl->json) {
         ctl_print_json(counts_json(run, "done"));
     } else {
@@ -63,9 +63,6 @@ static void report_success(const struct range_delete *run)
     if (run->skipped > 0) {
         fprintf(stderr, "note: skipped %llu of MapReduce's own keys; --internal includes them\n",
                 (unsigned long long)run->skipped);
-    }
-    if (count == 0 && prefix->size > 0 && prefix->data[prefix->size - 1] == '*') {
-        fprintf(stderr, "note: the prefix is not a pattern; * is matched literally\n");
     }
 }
 
@@ -159,10 +156,13 @@ static int execute(struct range_delete *run)
         deletion_set_filter(deletion, internal_keys_prefix(), skip_internal, run);
     }
     int failure = run_steps(run, deletion);
-    if (failure == SKV_OK) {
-        report_success(run);
-    } else {
+    if (failure != SKV_OK) {
         code = report_failure(run, client, failure);
+    } else if (run->progress.deleted == 0 && !run->skip_count && !run->hex && !run->base64) {
+        code = list_refuse_pattern(run->ctl, buf_view(&bounds[BOUND_PREFIX]));
+    }
+    if (code == CTL_DONE) {
+        report_success(run);
     }
     skv_deletion_close(deletion);
     skv_close(client);

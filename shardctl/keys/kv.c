@@ -63,8 +63,8 @@ static int read_stdin(struct ctl *ctl, bool dash, size_t size_max, struct buf *r
         return ctl_fail(ctl, CTL_NOT_DONE, "cannot read standard input: %s", strerror(errno));
     }
     if (dash && raw->size == 0) {
-        fprintf(stderr, "note: standard input is empty, so the value is empty; to store a "
-                        "literal -, put -- before it\n");
+        return ctl_usage(ctl, "standard input is empty; to store a literal -, put -- before it, "
+                              "and to allow an empty value, use --stdin");
     }
     return CTL_DONE;
 }

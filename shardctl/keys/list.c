@@ -1,6 +1,7 @@
 /* ls, count, and a get of many rows: scans of the library. Thread: main. */
 #include "shardctl/keys/list.h"
 
+#include "base/terminal.h"
 #include "proto/keys/job_keys.h"
 #include "shardctl/keys/internal_keys.h"
 
@@ -46,6 +47,14 @@ json_t *list_row_json(enum encoding encoding, struct bytes key, const struct byt
     return row;
 }
 
+void list_print_line(enum encoding encoding, struct bytes field, struct buf *scratch)
+{
+    buf_clear(scratch);
+    encoding_encode(encoding, field, scratch);
+    terminal_print_field(buf_view(scratch));
+    (void)putchar('\n');
+}
+
 static void print_row(struct list *list, const struct skv_row *row)
 {
     struct bytes key = bytes_of(row->key, row->key_size);
@@ -55,14 +64,10 @@ static void print_row(struct list *list, const struct skv_row *row)
                                      row->version));
         return;
     }
-    buf_clear(&list->text);
-    encoding_encode(list->encoding, key, &list->text);
-    buf_append(&list->text, "\n", 1);
+    list_print_line(list->encoding, key, &list->text);
     if (list->form == LIST_ROWS) {
-        encoding_encode(list->encoding, value, &list->text);
-        buf_append(&list->text, "\n", 1);
+        list_print_line(list->encoding, value, &list->text);
     }
-    (void)fwrite(list->text.data, 1, list->text.size, stdout);
 }
 
 /* ---- all of them ---- */
@@ -183,12 +188,13 @@ static int run_range(struct list *list, const struct list_flags *flags,
     return code;
 }
 
-/* Whoever comes from redis-cli may mean a pattern. */
-static void note_pattern(const struct list *list, struct bytes prefix)
+int list_refuse_pattern(const struct ctl *ctl, struct bytes prefix)
 {
-    if (list->count == 0 && prefix.size > 0 && prefix.data[prefix.size - 1] == '*') {
-        fprintf(stderr, "note: PREFIX is not a pattern; * is matched literally\n");
+    if (prefix.size == 0 || prefix.data[prefix.size - 1] != '*') {
+        return CTL_DONE;
     }
+    return ctl_usage(ctl, "no key starts with the prefix, which is not a pattern; remove the *, or "
+                          "use --hex if it is literal");
 }
 
 /* Whoever lists a whole store, and not for another program, often wants to have it. */
@@ -292,7 +298,9 @@ int list_get(struct ctl *ctl, const struct list_flags *flags, enum encoding enco
     *(flags->prefix ? &options.prefix : &options.start) = key.data;
     *(flags->prefix ? &options.prefix_size : &options.start_size) = key.size;
     list.internal = flags->internal || (flags->prefix && internal_keys_are_named(key));
-    return run_range(&list, flags, options);
+    int code = run_range(&list, flags, options);
+    bool is_unmatched = code == CTL_DONE && flags->prefix && list.count == 0;
+    return is_unmatched && encoding == ENCODING_PLAIN ? list_refuse_pattern(ctl, key) : code;
 }
 
 int list_get_keys(struct ctl *ctl, enum encoding encoding, const struct skv_key *keys,
@@ -363,7 +371,9 @@ static int run_words(struct list *list, const struct ctl_spec *spec, int argc, c
                                                  .consistent = flags->consistent};
         list->internal = flags->internal || internal_keys_are_named(buf_view(&prefix));
         code = run_range(list, flags, options);
-        note_pattern(list, buf_view(&prefix));
+        if (code == CTL_DONE && list->count == 0 && list->encoding == ENCODING_PLAIN) {
+            code = list_refuse_pattern(ctl, buf_view(&prefix));
+        }
         if (code == CTL_DONE) {
             note_values(list, flags, buf_view(&prefix));
         }

@@ -35,4 +35,10 @@ int list_get_keys(struct ctl *ctl, enum encoding encoding, const struct skv_key 
 json_t *list_row_json(enum encoding encoding, struct bytes key, const struct bytes *value,
                       uint64_t version);
 
+/* Prints a key or a value of a listing, and a newline. */
+void list_print_line(enum encoding encoding, struct bytes field, struct buf *scratch);
+/* For a prefix that has matched no key. Users of redis-cli end it with *, and must not conclude that
+ * there are no such keys. Returns an exit code. */
+int list_refuse_pattern(const struct ctl *ctl, struct bytes prefix);
+
 #endif

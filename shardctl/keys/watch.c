@@ -69,19 +69,14 @@ static void print_text(struct watching *watching, struct skv_watch *watch,
                        const struct skv_change *change)
 {
     struct buf *text = &watching->text;
-    if (change != NULL) {
-        buf_clear(text);
-        buf_printf(text, "%s", kind_word(change->kind));
-        if (change->kind != SKV_CHANGE_LOST) {
-            buf_append(text, " ", 1);
-            encoding_encode(watching->encoding, bytes_of(change->key, change->key_size), text);
-        }
-        buf_append(text, "\n", 1);
+    if (change != NULL && change->kind == SKV_CHANGE_LOST) {
+        printf("%s\n", kind_word(change->kind));
+    } else if (change != NULL) {
+        printf("%s ", kind_word(change->kind));
+        list_print_line(watching->encoding, bytes_of(change->key, change->key_size), text);
         if (change->kind == SKV_CHANGE_PUT && !watching->keys_only) {
-            encoding_encode(watching->encoding, bytes_of(change->value, change->value_size), text);
-            buf_append(text, "\n", 1);
+            list_print_line(watching->encoding, bytes_of(change->value, change->value_size), text);
         }
-        (void)fwrite(text->data, 1, text->size, stdout);
     }
     if (watching->tokens) {
         printf("token %s\n", token_text(watching, watch));

@@ -314,10 +314,10 @@ static int run(struct init *init)
     }
     const char *actual = json_text(report, "cluster");
     if (code == CTL_DONE && name != NULL && strcmp(name, actual) != 0) {
-        fprintf(stderr,
-                "warning: --cluster=%s has no effect, because a cluster cannot be renamed; clients "
-                "must use SHARDKV_CLUSTER=%s, or leave it unset\n",
-                name, actual);
+        code = ctl_fail(init->ctl, CTL_NOT_DONE,
+                        "the cluster is already initialized with the name '%s', and cannot be "
+                        "renamed to '%s'",
+                        actual, name);
     }
     if (code == CTL_DONE) {
         print_result(init, report);

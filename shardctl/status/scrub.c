@@ -1,6 +1,7 @@
 /* scrub: has the replicas of groups compare their rows, and tells what came of it. Thread: main. */
 #include "shardctl/status/scrub.h"
 
+#include "base/terminal.h"
 #include "proto/methods.h"
 #include "shardctl/view.h"
 #include <stdlib.h>
@@ -173,8 +174,9 @@ static void show(const struct rounds *rounds, bool terminal)
         total += rounds->items[i].last.shards_total;
         left += rounds->items[i].over ? 0 : 1;
     }
-    fprintf(stderr, "%sscrubbing %u group%s: %u of %u shard%s done%s", terminal ? "\r\033[K" : "",
-            left, left == 1 ? "" : "s", done, total, total == 1 ? "" : "s", terminal ? "" : "\n");
+    terminal_erase_line();
+    fprintf(stderr, "scrubbing %u group%s: %u of %u shard%s done%s", left, left == 1 ? "" : "s",
+            done, total, total == 1 ? "" : "s", terminal ? "" : "\n");
     (void)fflush(stderr);
 }
 
@@ -203,7 +205,7 @@ static int wait_for_rounds(struct ctl *ctl, struct rounds *rounds, uint64_t time
         }
     }
     if (terminal) {
-        fprintf(stderr, "\r\033[K");
+        terminal_erase_line();
     }
     return over ? CTL_DONE
                 : ctl_fail(ctl, CTL_NOT_SETTLED,

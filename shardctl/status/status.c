@@ -1,4 +1,5 @@
 /* status: what the servers say of themselves. Thread: main. */
+#include "base/terminal.h"
 #include "base/threads/thread.h"
 #include "shardctl/backup/schedule/schedule.h"
 #include "shardctl/node/report.h"
@@ -359,7 +360,7 @@ int ctl_status(struct ctl *ctl, int argc, char **argv)
                 json_pack("{s:o*}", "ranges", status_ranges_create(ctl, &view, is_paused)));
             shown = true;
             if (watch && !ctl->json && isatty(STDOUT_FILENO)) {
-                printf("\033[H\033[2J");
+                terminal_control(STDOUT_FILENO, "\033[H\033[2J");
             }
             if (ctl->json) {
                 print_json(ctl, &view, verdict);

@@ -2,6 +2,7 @@
 #include "shardctl/status/top_screen.h"
 
 #include "base/assert.h"
+#include "base/terminal.h"
 #include "base/threads/thread.h"
 #include <stdlib.h>
 #include <string.h>
@@ -85,17 +86,20 @@ static void show(const struct top *top, bool in_place)
         const char *at = (const char *)text.data;
         const char *end = at + text.size;
         if (in_place) {
-            (void)fputs("\033[H", stdout);
+            terminal_control(STDOUT_FILENO, "\033[H");
         }
         while (at < end) { /* each line over the former one: a cleared screen would flicker */
             const char *next = memchr(at, '\n', (size_t)(end - at));
             ASSERT(next != NULL);
             (void)fwrite(at, 1, (size_t)(next - at), stdout);
-            (void)fputs(in_place ? "\033[K\n" : "\n", stdout);
+            if (in_place) {
+                terminal_control(STDOUT_FILENO, "\033[K");
+            }
+            (void)putchar('\n');
             at = next + 1;
         }
         if (in_place) {
-            (void)fputs("\033[J", stdout);
+            terminal_control(STDOUT_FILENO, "\033[J");
         }
         buf_deinit(&text);
     }
@@ -109,7 +113,7 @@ static int run(struct top *top, uint64_t interval_ns, bool once)
     bool in_place = !once && !top->ctl->json && isatty(STDOUT_FILENO);
     int code = look(top);
     if (code == CTL_DONE && in_place) {
-        (void)fputs("\033[2J", stdout);
+        terminal_control(STDOUT_FILENO, "\033[2J");
         show(top, in_place);
     }
     while (code == CTL_DONE) {

@@ -248,6 +248,7 @@ skv_suite(shardctl SOURCES shardctl/shardctl_suite.c USES backup-formats
 skv_suite(top SOURCES shardctl/top_suite.c INTEGRATION CountsWhatClientsDo GoesOnWithoutControllers RefreshesInPlace)
 skv_test(cluster.CommandLine integration COMMAND ${here}/shardctl/cli_test.sh ${bin})
 skv_test(shardctl.Input integration COMMAND ${PYTHON3} ${here}/shardctl/test_input.py ${bin})
+skv_test(shardctl.SafeDefaults integration COMMAND ${PYTHON3} ${here}/shardctl/test_safe_defaults.py ${bin})
 skv_test(cluster.Counters integration COMMAND ${here}/shardctl/counters_test.sh ${bin})
 skv_test(cluster.Mistakes integration COMMAND ${here}/shardctl/mistakes_test.sh ${bin})
 skv_test(cluster.Status integration COMMAND ${here}/shardctl/status_test.sh ${bin})

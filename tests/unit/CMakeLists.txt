@@ -144,9 +144,6 @@ if(forgotten)
 endif()
 
 # Programs that replace functions of the product at link time.
-target_link_options(test_export_fallback PRIVATE
-    -Wl,--wrap=pin_take,--wrap=pin_release,--wrap=moment_open_pinned,--wrap=moment_read,--wrap=moment_close
-    -Wl,--wrap=client__scan_shard,--wrap=skv_scan_next,--wrap=skv_scan_close)
 target_link_options(test_config_polling PRIVATE
     -Wl,--wrap=ctl_connect,--wrap=ctl_query,--wrap=ctl_print_json,--wrap=config_groups_ask,--wrap=roles_lost_find,--wrap=nanosleep)
 target_link_options(test_backup_files PRIVATE -Wl,--wrap=write,--wrap=renameat,--wrap=fsync,--wrap=fdatasync)

@@ -167,6 +167,16 @@ static void guess_json(struct rows *rows, struct bytes text)
 
 /* ---- tables ---- */
 
+/* A title has fewer fields than a row, or empty ones. */
+static bool may_be_row(const struct rows__record *record)
+{
+    bool may_be = record->count > 1;
+    for (size_t i = 0; may_be && i < record->count && i < ROWS_COLUMNS_MAX; i++) {
+        may_be = rows__trim(record->fields[i]).size > 0;
+    }
+    return may_be;
+}
+
 /* Goes through the first lines of `text` as records of a table; the source stands behind the header
  * then, and only then. */
 static bool find_header(struct rows *rows, struct bytes text, char separator)
@@ -175,6 +185,8 @@ static bool find_header(struct rows *rows, struct bytes text, char separator)
     struct rows__record record;
     char why[64];
     bool found = false;
+    uint64_t row_line = 0; /* of the last line that may be a row */
+    size_t row_column_count = 0;
     /* The sample as a source of its own that has ended. */
     trial.source = (struct source){.fd = -1, .coding = SOURCE_UTF8, .line = 1, .ended = true};
     buf_append_bytes(&trial.source.text, text);
@@ -185,6 +197,12 @@ static bool find_header(struct rows *rows, struct bytes text, char separator)
             break;
         }
         found = rows__read_header(&record, separator, &rows->columns);
+        if (found && record.count == row_column_count) {
+            rows->row_above_header = row_line;
+        } else if (may_be_row(&record)) {
+            row_line = line;
+            row_column_count = record.count;
+        }
         bool names_separator = line == 2 && bytes_has_prefix(text, bytes_of_string("sep="));
         if (found && line > 1 && !names_separator) {
             rows__note(rows, "the header is in line %llu; the lines above it are ignored",

@@ -14,6 +14,32 @@ static enum jsonl_dialect dialect_of(const struct rows *rows)
                                          : JSONL_PLAIN;
 }
 
+/* etcdctl omits an empty value, so only the other rows show whether it ran with --keys-only. No
+ * empty value may be stored before that is known. Base64 cannot contain the quotes. */
+static bool find_etcd_value_ahead(struct source *source)
+{
+    static const char name[] = "\"value\"";
+    for (size_t searched = 0;;) {
+        struct bytes ahead = source_ahead(source);
+        if (ahead.size > searched &&
+            memmem(ahead.data + searched, ahead.size - searched, name, sizeof(name) - 1) != NULL) {
+            return true;
+        }
+        searched = ahead.size > sizeof(name) ? ahead.size - sizeof(name) : 0;
+        if (ahead.size >= ROWS_TEXT_BYTES_MAX || !source_read_on(source)) {
+            return false;
+        }
+    }
+}
+
+static enum rows_step refuse_partial(struct rows *rows, const char *text, char *why,
+                                     size_t why_size)
+{
+    rows->is_partial = true;
+    (void)snprintf(why, why_size, "%s", text);
+    return ROWS_BROKEN;
+}
+
 enum rows_step rows__parse_json(struct rows *rows, struct jsonl_row *row, char *why,
                                 size_t why_size)
 {
@@ -32,15 +58,21 @@ enum rows_step rows__parse_json(struct rows *rows, struct jsonl_row *row, char *
                        rows_format_name(rows->format));
         return ROWS_BAD;
     }
+    if (rows->format == ROWS_ETCD && !rows->has_etcd_values && !rows->literal) {
+        rows->has_etcd_values = row->value.size > 0 || find_etcd_value_ahead(&rows->source);
+        if (!rows->has_etcd_values) {
+            return refuse_partial(rows,
+                                  "the etcd output has no values; run etcdctl without --keys-only, "
+                                  "or add --literal if all values are empty",
+                                  why, why_size);
+        }
+    }
     for (size_t at = 0; at < row->ignored.size;) {
         const char *name = (const char *)row->ignored.data + at;
-        rows__note_ignored(rows, "field", name);
+        if (!rows__drop_field(rows, "field", name, why, why_size)) {
+            return ROWS_BAD;
+        }
         at += strlen(name) + 1;
-    }
-    if (rows->format == ROWS_ETCD && row->value.size == 0) {
-        rows__note(
-            rows,
-            "keys without a value are loaded as empty; check that etcdctl ran without --keys-only");
     }
     return ROWS_ROW;
 }
@@ -85,7 +117,7 @@ static bool is_row_so_far(struct bytes text)
            memmem(text.data, text.size, "\"Key", strlen("\"Key")) != NULL;
 }
 
-enum taken { TAKEN, TAKEN_ARRAY, TAKEN_TOO_LONG, TAKEN_NO_END };
+enum taken { TAKEN, TAKEN_ARRAY, TAKEN_TOO_LONG, TAKEN_NO_END, TAKEN_PAGE };
 
 /* The rest of an object or array whose first bracket was taken, into `text`. TAKEN_ARRAY: it is
  * etcd's wrapper, whose rows begin here. */
@@ -134,6 +166,12 @@ static void take_word(struct source *source, struct buf *text)
 
 static enum rows_step tell_no_end(struct rows *rows, enum taken taken, char *why, size_t why_size)
 {
+    if (taken == TAKEN_PAGE) {
+        return refuse_partial(rows,
+                              "the etcd output is incomplete: etcd has more rows; run etcdctl "
+                              "without --limit, or select this page with jq .kvs",
+                              why, why_size);
+    }
     if (rows->source.error != 0 || taken == TAKEN_NO_END) {
         (void)snprintf(why, why_size,
                        "the JSON value that starts here is incomplete: the input "
@@ -146,7 +184,7 @@ static enum rows_step tell_no_end(struct rows *rows, enum taken taken, char *why
     return ROWS_BROKEN;
 }
 
-/* What follows etcd's "kvs": [ ... ] */
+/* What follows etcd's "kvs": [ ... ]. TAKEN_PAGE: etcd has more rows. */
 static enum taken take_tail(struct rows *rows)
 {
     buf_clear(&rows->text);
@@ -154,12 +192,9 @@ static enum taken take_tail(struct rows *rows)
     buf_append(&rows->text, "", 1);
     const char *more = strstr((const char *)rows->text.data, "\"more\"");
     more = more != NULL ? more + strlen("\"more\"") : "";
-    if (strncmp(more + strspn(more, " \t\r\n:"), "true", 4) == 0) {
-        rows__note(rows, "the etcd output is incomplete: etcd has more rows; run etcdctl without "
-                         "--limit");
-    }
     rows->in_wrapper = false;
-    return taken;
+    rows->has_etcd_values = false;
+    return strncmp(more + strspn(more, " \t\r\n:"), "true", 4) == 0 ? TAKEN_PAGE : taken;
 }
 
 enum rows_step rows__next_object(struct rows *rows, struct jsonl_row *row, uint64_t *line,

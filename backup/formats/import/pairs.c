@@ -101,21 +101,34 @@ static const char *take_unquoted(struct rows *rows, struct bytes value, struct b
     return NULL;
 }
 
+/* Returns why other readers would give the value another meaning, or NULL. */
+static const char *find_expansion(struct bytes value)
+{
+    uint8_t first = value.size > 0 ? value.data[0] : 0;
+    for (size_t i = 0; first != '\'' && i + 1 < value.size; i++) {
+        if (first != '"' && value.data[i + 1] == '#' && isblank(value.data[i])) {
+            break; /* a comment */
+        }
+        uint8_t next = value.data[i + 1];
+        bool is_escaped = first == '"' && i > 0 && value.data[i - 1] == '\\';
+        if (value.data[i] == '$' && !is_escaped && (next == '{' || next == '(' || isupper(next))) {
+            return "a reference such as ${NAME} is not expanded; use envsubst" ROWS__OR_LITERAL;
+        }
+    }
+    /* Quotes for Node's dotenv, a command for a shell, data for Compose. */
+    if (first == '`') {
+        return "backticks could be quotes or a command; quote the value with \" or "
+               "'" ROWS__OR_LITERAL;
+    }
+    return NULL;
+}
+
 /* `raw` is the rest of rows->text after the equals sign. Sets *broken if later rows are lost too. */
 static const char *take_value(struct rows *rows, struct bytes raw, struct buf *out, bool *broken)
 {
     struct bytes value = rows__trim(raw);
     uint8_t first = value.size > 0 ? value.data[0] : 0;
     buf_clear(out);
-    for (size_t i = 0; first != '\'' && i + 1 < value.size; i++) {
-        uint8_t next = value.data[i + 1];
-        if (value.data[i] == '$' && (next == '{' || next == '(' || isupper(next))) {
-            rows__note(rows, "references such as ${NAME} are stored as written, not expanded");
-        }
-    }
-    if (first == '`') { /* quotes for Node's dotenv, a command for a shell, data for Compose */
-        rows__note(rows, "backticks are stored as written; to quote a value, use \" or '");
-    }
     if (first != '"' && first != '\'') {
         return take_unquoted(rows, raw, out);
     }
@@ -157,8 +170,10 @@ enum rows_step rows__parse_pair(struct rows *rows, struct jsonl_row *row, char *
         size_t key_size = (size_t)(equals - line.data);
         buf_clear(&row->key);
         buf_append_bytes(&row->key, rows__trim(bytes_of(line.data, key_size)));
-        wrong =
-            take_value(rows, bytes_of(equals + 1, line.size - key_size - 1), &row->value, &broken);
+        struct bytes raw = bytes_of(equals + 1, line.size - key_size - 1);
+        const char *expansion = rows->literal ? NULL : find_expansion(rows__trim(raw));
+        wrong = take_value(rows, raw, &row->value, &broken);
+        wrong = wrong != NULL ? wrong : expansion;
         wrong = wrong != NULL ? wrong : check_key(rows, buf_view(&row->key));
     }
     wrong = encoding_is_utf8(buf_view(&rows->text)) ? wrong : ROWS__LEGACY_TEXT;

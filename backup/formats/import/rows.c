@@ -146,6 +146,14 @@ enum rows_step rows_next(struct rows *rows, struct jsonl_row *row, uint64_t *lin
                        rows->container);
         return ROWS_BROKEN;
     }
+    if (rows->row_above_header != 0 && rows->row_above_header >= rows->from_line) {
+        (void)snprintf(why, why_size,
+                       "line %llu looks like a row, but is above the header; move the header to "
+                       "the top, or skip a title with --from-line=%llu",
+                       (unsigned long long)rows->row_above_header, (unsigned long long)*line);
+        *line = 1;
+        return ROWS_BROKEN;
+    }
     row->ttl_ms = 0;
     enum rows_step step = next(rows, row, line, why, why_size);
     if (rows->stop != NULL && *rows->stop != 0) {

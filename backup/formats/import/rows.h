@@ -4,7 +4,8 @@
  *     while ((step = rows_next(&rows, &row, why, sizeof(why))) != ROWS_END) { ... }
  *
  * The format is guessed from the beginning, which is told (rows_take_note), or given. What could be read
- * in two ways is refused with the words that make it plain, never guessed at. A file is read as a
+ * in two ways is refused with the words that make it plain, never guessed at. So is a row
+ * that would lose its expiry, or that shows signs of corruption by the program that wrote it. A file is read as a
  * stream: what is held is one row and one piece of the file, whatever its size.
  *
  *     jsonl   {"key": "a", "value": "b"} in each line; "key_base64", "value_base64"
@@ -52,6 +53,7 @@ enum {
 struct rows_columns { /* of delimited text */
     char separator;
     bool skips_blanks; /* the header has one behind each separator, so they are no part of values */
+    bool has_quotes;   /* in the header */
     size_t count;      /* of the header */
     size_t key, value; /* which column */
     bool key_is_base64, value_is_base64;
@@ -73,7 +75,12 @@ struct rows {
     struct rows_columns columns;
     bool in_array, in_wrapper; /* json: within [ ... ], within etcd's { "kvs": [ ... ] } */
     bool revisions_are_plain;  /* etcd's objects, whose text somebody has decoded already */
-    bool told_shortened;
+    bool has_etcd_values;      /* the current etcd response is not from --keys-only */
+    bool is_partial;           /* ROWS_BROKEN: the input lacks rows or values of its source */
+    uint64_t row_above_header; /* the line of one; 0: there is none */
+    /* The user's choices; set them before reading. */
+    bool literal;        /* store suspicious keys and values as they are written */
+    const char *ignored; /* columns and fields that are not wanted, separated by commas; or NULL */
     const char *advice; /* for the first row that cannot be read; NULL: none */
     bool begun;
     const char *container; /* not NULL: the input is this kind of archive, and has no rows */

@@ -30,8 +30,11 @@ enum rows_step rows__next_property(struct rows *rows, struct jsonl_row *row, uin
 
 /* notes.c. A repeated note is dropped. All are kept in memory, so they must not vary by row. */
 void rows__note(struct rows *rows, const char *format, ...) __attribute__((format(printf, 2, 3)));
-/* Reports a "column" or "field" that is not loaded. */
-void rows__note_ignored(struct rows *rows, const char *kind, const char *name);
+/* Reports a "column" or "field" whose data cannot be stored. False: it holds the key's expiry, so the
+ * row is refused, and `why` says so. */
+bool rows__drop_field(struct rows *rows, const char *kind, const char *name, char *why,
+                      size_t why_size);
+#define ROWS__OR_LITERAL ", or add --literal to store it as written"
 
 /* escapes.c. Whether the text has backslashes, and each one ends it or precedes one of `escapes`. */
 bool rows__looks_escaped(struct bytes text, const char *escapes);

@@ -180,6 +180,7 @@ bool rows__read_header(const struct rows__record *record, char separator,
         return false;
     }
     found.count = record->count;
+    found.has_quotes = record->kinds[found.key] == FIELD_QUOTED;
     found.skips_blanks = true;
     for (size_t i = 1; i < record->count && i < ROWS_COLUMNS_MAX; i++) {
         found.skips_blanks =
@@ -239,6 +240,34 @@ static const char *take_column(struct bytes field, bool is_base64, struct buf *o
     return NULL;
 }
 
+/* Returns why the field is probably not what its source held, or NULL. */
+static const char *find_corruption(const struct rows *rows, struct bytes field)
+{
+    if (rows->format == ROWS_MYSQL && bytes_equal(field, bytes_of_string("NULL"))) {
+        return "mysql prints NULL like the text 'NULL'; filter the row out" ROWS__OR_LITERAL;
+    }
+    if (rows->format == ROWS_MYSQL && field.size > 0 && field.data[field.size - 1] == '\r') {
+        return "a field ends with a carriage return; convert Windows line endings with "
+               "dos2unix" ROWS__OR_LITERAL;
+    }
+    if (!rows__is_database(rows->format) && is_shortened(field)) {
+        return "a field looks like a long number that a spreadsheet has shortened, as in 1.2E+17; "
+               "format the column as text there and save it again" ROWS__OR_LITERAL;
+    }
+    return NULL;
+}
+
+/* Whether a spreadsheet would quote this text. */
+static bool needs_quotes(struct bytes field)
+{
+    for (size_t i = 0; i < field.size; i++) {
+        if (strchr("\t\r\n\",;", field.data[i]) != NULL) {
+            return true;
+        }
+    }
+    return field.size == 0;
+}
+
 /* Checks a key or value for signs that its producer had other rules. Returns an error, or NULL. */
 static const char *check_dialect(struct rows *rows, struct bytes field, enum rows__field kind)
 {
@@ -246,17 +275,15 @@ static const char *check_dialect(struct rows *rows, struct bytes field, enum row
         return "the key or value is NULL (\\N), which cannot be stored; filter the row out, or use "
                "COALESCE";
     }
-    if (rows->format == ROWS_MYSQL && bytes_equal(field, bytes_of_string("NULL"))) {
-        rows__note(rows, "NULL is stored as the text 'NULL', because mysql prints both alike");
-    }
-    if (rows->format == ROWS_MYSQL && field.size > 0 && field.data[field.size - 1] == '\r') {
-        rows__note(rows, "a carriage return at the end of a field is stored; if the file has "
-                         "Windows line endings, convert it with dos2unix");
+    const char *suspicion = rows->literal ? NULL : find_corruption(rows, field);
+    if (suspicion != NULL) {
+        return suspicion;
     }
     bool may_be_database = rows->format == ROWS_TSV && rows->guessed;
-    if (may_be_database && kind == FIELD_QUOTED) {
-        rows__note(rows, "quotes around fields are removed; for database output, where they are "
-                         "data, use --format=postgres or --format=mysql");
+    if (may_be_database && kind == FIELD_QUOTED && !rows->columns.has_quotes &&
+        !needs_quotes(field)) {
+        return "the quotes around a field could be data; use --format=tsv to remove them, or "
+               "--format=postgres or --format=mysql to keep them";
     }
     if (rows__is_database(rows->format) ||
         !(rows__looks_escaped(field, "0bfnrtvx\\") || bytes_equal(field, bytes_of_string("\\N")))) {
@@ -277,9 +304,15 @@ static bool take_other_columns(struct rows *rows, const struct rows__record *rec
 {
     struct rows_columns *columns = &rows->columns;
     row->ttl_ms = 0;
-    if (record->count < columns->count) {
-        rows__note(rows,
-                   "a row has fewer columns than the header; the missing ones count as empty");
+    for (size_t i = record->count; i < columns->count && i < ROWS_COLUMNS_MAX; i++) {
+        const struct rows_column *column = &columns->all[i];
+        if (column->ttl != TTL_FIELD_NONE && !rows->literal) {
+            (void)snprintf(why, why_size,
+                           "the row ends before the column \"%s\"; add an empty field for no "
+                           "TTL" ROWS__OR_LITERAL,
+                           column->name);
+            return false;
+        }
     }
     if (record->count > ROWS_COLUMNS_MAX) {
         rows__note(rows, "columns after the first %d are not loaded", ROWS_COLUMNS_MAX);
@@ -305,8 +338,10 @@ static bool take_other_columns(struct rows *rows, const struct rows__record *rec
         }
         row->ttl_ms = ttl_ms != 0 ? ttl_ms : row->ttl_ms;
         if ((column->ttl == TTL_FIELD_NONE || result == TTL_NO_UNIT) && !column->reported) {
+            if (!rows__drop_field(rows, "column", column->name, why, why_size)) {
+                return false;
+            }
             column->reported = true;
-            rows__note_ignored(rows, "column", column->name);
         }
     }
     return true;
@@ -339,6 +374,9 @@ static enum rows_step take_columns(struct rows *rows, const struct rows__record 
     const char *wrong = !encoding_is_utf8(buf_view(&rows->text)) ? ROWS__LEGACY_TEXT
                         : key.size == 0                          ? "the key is empty"
                                                                  : NULL;
+    if (!rows->literal && is_named(key, "key") && is_named(value, "value")) {
+        wrong = "the row repeats the header; remove it" ROWS__OR_LITERAL;
+    }
     wrong = wrong != NULL ? wrong : check_dialect(rows, key, record->kinds[columns->key]);
     wrong = wrong != NULL ? wrong : check_dialect(rows, value, record->kinds[columns->value]);
     wrong = wrong != NULL ? wrong : take_column(key, columns->key_is_base64, &row->key);
@@ -349,20 +387,6 @@ static enum rows_step take_columns(struct rows *rows, const struct rows__record 
     }
     if (!take_other_columns(rows, record, row, why, why_size)) {
         return ROWS_BAD;
-    }
-    if (is_named(key, "key") && is_named(value, "value")) {
-        rows__note(
-            rows,
-            "a row has the key 'key' and the value 'value'; if it is a repeated header, delete "
-            "that key");
-    }
-    if (!rows->told_shortened && (is_shortened(key) || is_shortened(value))) {
-        rows->told_shortened = true;
-        rows__note(rows,
-                   "'%.*s' looks like a long number that a spreadsheet has shortened; format "
-                   "the column as text there and save it again",
-                   (int)(is_shortened(key) ? key : value).size,
-                   (const char *)(is_shortened(key) ? key : value).data);
     }
     return rows__check_sizes(row, why, why_size);
 }

@@ -2,6 +2,7 @@
 #include "gateway/etcd/import/import.h"
 
 #include "base/clock.h"
+#include "base/flags/empty_flags.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/vfs/vfs.h"
 #include "gateway/common/process/options.h"
@@ -158,6 +159,9 @@ int etcd_import_main(int argc, char **argv)
     int count = 0;
     char **words = mem_calloc((size_t)argc + 1, sizeof(*words));
     int error = flags_parse(&flag_set, argc, argv, words, &count, message, sizeof(message));
+    if (error == 0) {
+        error = flags_refuse_empty(&flag_set, argc, argv, message, sizeof(message));
+    }
     free(words);
     if (error == ERR_EXISTS) {
         flags_help(&flag_set, stdout);

@@ -1,6 +1,7 @@
 #include "gateway/redis/export/client.h"
 
 #include "base/clock.h"
+#include "base/flags/empty_flags.h"
 #include "base/flags/secrets.h"
 #include "gateway/redis/export/export.h"
 #include "gateway/redis/export/output.h"
@@ -127,6 +128,9 @@ int export_main(int argc, char **argv)
     int count = 0;
     char **words = mem_calloc((size_t)argc + 1, sizeof(*words));
     int error = flags_parse(&flag_set, argc, argv, words, &count, message, sizeof(message));
+    if (error == 0) {
+        error = flags_refuse_empty(&flag_set, argc, argv, message, sizeof(message));
+    }
     const char *path = words[0];
     free(words);
     if (error == ERR_EXISTS) {

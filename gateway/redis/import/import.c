@@ -2,6 +2,7 @@
 #include "gateway/redis/import/import.h"
 
 #include "base/clock.h"
+#include "base/flags/empty_flags.h"
 #include "base/flags/secrets.h"
 #include "gateway/redis/import/internal.h"
 #include "gateway/redis/server/options.h"
@@ -118,6 +119,9 @@ static int parse_arguments(int argc, char **argv)
     int count = 0;
     char **words = mem_calloc((size_t)argc + 1, sizeof(*words));
     int error = flags_parse(&flag_set, argc, argv, words, &count, message, sizeof(message));
+    if (error == 0) {
+        error = flags_refuse_empty(&flag_set, argc, argv, message, sizeof(message));
+    }
     free(words);
     if (error == ERR_EXISTS) {
         return error;

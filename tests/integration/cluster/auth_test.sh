@@ -89,7 +89,7 @@ refuse 1 "read & all keys" bob backup "$work/backup"
 refuse 1 "read & all keys" bob export
 refuse 0 "orders/1" bob export --prefix=orders/
 allow root role add exports
-allow root role grant-permission exports read ''
+allow root role grant-permission exports read
 allow root user add exporter --role=exports
 certificate exporter
 until_true 3 can exporter "$ctl" export --confirm=always || fail "the right to read is not enough for a confirmed export"

@@ -84,7 +84,7 @@ class Delete(ClusterTest):
         ):
             with self.subTest(arguments):
                 self.finish(self.start("delete", *arguments), 2, word)
-        self.finish(self.start("delete", "--prefix", "a*"), 0, "not a pattern")
+        self.finish(self.start("delete", "--prefix", "a*"), 2, "not a pattern")
         self.assertEqual(self.missing(), [])
 
     def test_mapreduce_keys_stay_unless_asked_for(self) -> None:

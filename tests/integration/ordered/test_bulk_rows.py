@@ -14,7 +14,7 @@ class BulkRows(BackupCase):
         self.assertEqual(self.load(rows, "--ingest=always")["ingested"], len(rows))
         for prefix in "", "o", "o/1":
             for flag in "--confirm=always", "--confirm=never", "--per-shard":
-                self.assertEqual(self.export(flag, "--prefix", prefix), self.part(prefix), (prefix, flag))
+                self.assertEqual(self.export(flag, *(["--prefix", prefix] if prefix else [])), self.part(prefix), (prefix, flag))
         self.start("--slots=2", program="shardkv-worker")
         for prefix, output in ("", "o/all/"), ("o/1", "part/"):
             self.ctl("job", "run", "wc", f"--input=key:{prefix}", f"--output=key:{output}")

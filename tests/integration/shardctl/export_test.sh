@@ -102,19 +102,12 @@ confirmed_amid move_all
 
 echo "== a group serves reads, but cannot write to its log"
 touch "$work/stall"
-expect 0 "transactions & split" "$ctl" export --timeout=2s --output "$work/stalled"
-has_keywords "2 of & shards & unconfirmed" "$work/err" || fail "its rows pass for confirmed"
+expect 6 "cannot & snapshot & group 2 & --per-shard" "$ctl" export --timeout=2s --output "$work/stalled"
+[ ! -e "$work/stalled" ] || fail "an export without a snapshot leaves a file"
+expect 0 "2000 rows" "$ctl" export --timeout=2s --per-shard --confirm=never --output "$work/stalled"
 all_rows "$work/stalled" "from a group that cannot commit"
-expect 6 "cannot & snapshot & group 2" "$ctl" export --timeout=2s --consistent
 expect 2 "mutually exclusive" "$ctl" export --consistent --per-shard
 rm "$work/stall"
-
-echo "== an outage that ends just after the timeout does not lead to an export without a snapshot"
-kill -STOP "${process[single]}"
-{ sleep 2; kill -CONT "${process[single]}"; } &
-"$ctl" export --timeout=1s >"$work/out" 2>"$work/err"
-! grep -q "read separately" "$work/err" || fail "the export falls back"
-wait $!
 
 echo "== the moment is lost"
 restart() {

@@ -37,10 +37,50 @@ class Formats(unittest.TestCase):
             self.load(f"key\tvalue\tttl_ms\na\tx\t{invalid}\n", says='line 2: invalid "ttl_ms"', code=1)
         self.load("key,value,ttl_ms,ttl_s\na,x,5,5\n", says="two different TTLs", code=1)
         self.load('{"key":"a","value":"x","ttl_ms":{"\\u0001":1}}', says="invalid", code=1)
-        self.assertEqual(self.load("key,value,ttl\na,x,30\n", says="will not expire.*ttl_seconds"), [("a", "x")])
+
+    def test_a_lost_expiry_is_refused(self) -> None:
+        for name in ("ttl", "TTL", "expires_at", "Expiration", "cache_ttl", "exp", "valid until", "timeToLive", "lease"):
+            for text in (f"key,value,{name}\na,x,30\n", json.dumps({"key": "a", "value": "x", name: 30})):
+                self.assertEqual(self.load(text, says="never expire.*--ignore", code=1), [])
+                self.assertEqual(self.load(text, f"--ignore=other,{name}"), [("a", "x")])
+        self.load('[{"Key":"a","Flags":0,"Value":"eA==","LockIndex":1,"Session":"7"}]', says="never expire", code=1)
+        self.assertEqual(self.load('{"key":"a","value":"x","expires_at":null,"bottle":1,"release":2}'), [("a", "x")])
+
+    def test_suspicious_rows_need_literal(self) -> None:
+        for text, form, says, rows in (
+                ("key,value\na,1.23457E+17\n", "csv", "shortened", [("a", "1.23457E+17")]),
+                ("key,value\nkey,value\n", "csv", "repeats the header", [("key", "value")]),
+                ("key,value,ttl_ms\na,x\n", "csv", "ends before", [("a", "x")]),
+                ("a\tNULL\n", "mysql", "NULL", [("a", "NULL")]),
+                ("a\tx\r\n", "mysql", "carriage return", [("a", "x\r")]),
+                ('A="${B}\nC=d"\n', "env", "not expanded", [("A", "${B}\nC=d")]),
+                ("A=`x y`\n", "env", "backticks", [("A", "`x y`")]),
+                ('{"header":{},"kvs":[{"key":"YQ=="}]}', "etcd", "--keys-only", [("a", "")])):
+            self.assertEqual(self.load(text, f"--format={form}", "--keep-going", says=says + ".*--literal", code=1), [])
+            self.assertEqual(self.load(text, f"--format={form}", "--literal"), rows)
+        self.assertEqual(self.load('A=\'${B}\'\nC="\\$D"\nE=f # $G\n', "--format=env"), [("A", "${B}"), ("C", "$D"), ("E", "f")])
+
+    def test_skipped_rows_are_refused(self) -> None:
+        self.assertEqual(self.load("a,x\nkey,value\nz,y\n", says="above the header.*--from-line=3", code=1), [])
+        self.assertEqual(self.load("a,x\nkey,value\nz,y\n", "--from-line=3"), [("z", "y")])
+        self.load("key,value\na,x\n", "--from-line=4", says="past the end", code=1)
+        page = '{"header":{},"kvs":[{"key":"YQ==","value":"eA=="}],"more":true,"count":2}'
+        self.assertEqual(self.load(page, says="--limit", code=1), [])
+
+    def test_quotes_in_a_guessed_table(self) -> None:
+        self.load('key\tvalue\na\t"x"\n', says="quotes.*--format=tsv", code=1)
+        self.assertEqual(self.load('"key"\t"value"\n"a"\t"x"\n'), [("a", "x")])
+        self.assertEqual(self.load('key\tvalue\na\t"x""y"\n'), [("a", 'x"y')])
+
+    def test_a_file_with_gateway_rows_is_refused_as_a_whole(self) -> None:
+        for key in ("etcd:{kube}head", "redis:0:a"):
+            text = f"key,value\na,x\n{key},y\nb,z\n".encode()
+            for data in (text, gzip.compress(text)):
+                self.assertEqual(self.load(data, says="line 3.*gateway.*Nothing was written", code=1), [])
+            self.assertEqual(self.load(text, "--keep-going", says="gateway", code=1), [("a", "x"), ("b", "z")])
 
     def test_every_dropped_field_is_named(self) -> None:
-        self.load("Title\nid,key,value,,expires_at\n1,a,x,,\n2,b,y,z,2030\n", says='line 2.*"id".*"#4".*"expires_at"')
+        self.load("Title\nid,key,value,,created\n1,a,x,,\n2,b,y,z,2030\n", says='line 2.*"id".*"#4".*"created"')
         self.load('{"key":"a","value":"x","Value":"y","p":1}\n{"key":"b","value":"x","q":1}', says='"Value".*"p".*"q"')
         self.load('[{"key":"a","flags":7,"value":"eA=="}]', says='"flags"')
         self.assertEqual(self.load('[{"key":"a","value":"x","kvs":[]}]', says='"kvs"'), [("a", "x")])
@@ -71,15 +111,12 @@ class Formats(unittest.TestCase):
     def test_env(self) -> None:
         text = 'REDIS_URL="a \r\nX=\\"b\\"\\n" # note\r\nB=\'\\n\'\nC=x # note\nD= # note\nE=${C}#\n'
         expected = [("REDIS_URL", 'a \nX="b"\n'), ("B", "\\n"), ("C", "x"), ("D", ""), ("E", "${C}#")]
-        self.assertEqual(self.load(text, name=".env.local", says="not expanded"), expected)
-        self.assertEqual(self.load(text, "--format=env", "--from-line=2"), expected[1:])
+        self.assertEqual(self.load(text, "--literal", name=".env.local"), expected)
+        self.assertEqual(self.load(text, "--format=env", "--literal", "--from-line=2"), expected[1:])
         self.load('A="x\nB=y\n', name=".env", says="does not close", code=1)
 
     def test_env_export_before_a_tab(self) -> None:
         self.assertEqual(self.load("export\tA=x\nexported=y\n", "--format=env"), [("A", "x"), ("exported", "y")])
-
-    def test_env_backticks_are_reported(self) -> None:
-        self.assertEqual(self.load("A=`x y`\n", name=".env", says="backticks are stored"), [("A", "`x y`")])
 
     def test_compression(self) -> None:
         rows = [(f"k{i}", "x" * 300) for i in range(500)]

@@ -67,9 +67,9 @@ static void test_a_file_gets_all_or_stays_as_it_was(void **state)
     export_to("old", false);
     expect_file("old", "old", 0604);
     export_to("link", true);
-    expect_file("old", "new", 0604);
+    expect_file("old", "new", 0600);
     export_to("dangling", true);
-    expect_file("fresh", "new", 0640);
+    expect_file("fresh", "new", 0600);
     assert_int_equal(count_files(), 4); /* no temporary one is left */
 }
 

@@ -217,14 +217,15 @@ static void test_other_stores_base64_is_decoded(void **state)
            "],\"count\":2}\n",
            "# etcdctl\n" F1 F1);
     EXPECT("{\n\"header\": {},\n\"kvs\" : [\n" ETCD_ROW "\n],\n\"more\": true\n}\n",
-           "# etcdctl\n" F1 "# --limit\n");
+           "# etcdctl\n" F1 "! 5 --limit\n");
     EXPECT("{\"count\":1,\"header\":{},\"kvs\":[" ETCD_ROW "]}", "# etcdctl\n" F1);
     EXPECT("{\"kvs\":[" ETCD_ROW "],\"header\":{}}", "# etcdctl\n" F1);
     EXPECT("{\"header\":{\"revision\":9}}\n", "# etcdctl\n"); /* it has no rows */
-    EXPECT("{\"key\":\"Zw==\",\"mod_revision\":2}\n",         /* etcd leaves an empty value out */
-           "# etcdctl\n# --keys-only\n{\"key\":\"g\",\"value\":\"\"}\n");
-    EXPECT("{\"key\":\"Zw==\",\"mod_revision\":2,\"lease\":7587862094951293959}\n",
-           "# etcdctl\n# \"lease\"\n# --keys-only\n{\"key\":\"g\",\"value\":\"\"}\n");
+#define ETCD_EMPTY "{\"key\":\"Zw==\",\"mod_revision\":2,\"lease\":0}\n" /* it omits the value */
+    EXPECT(ETCD_EMPTY ETCD_EMPTY, "# etcdctl\n! 1 --keys-only\n");
+    EXPECT(ETCD_EMPTY ETCD_ROW, "# etcdctl\n{\"key\":\"g\",\"value\":\"\"}\n" F1);
+    EXPECT("{\"key\":\"Zw==\",\"mod_revision\":2,\"lease\":7587862094951293959}\n" ETCD_ROW,
+           "# etcdctl\n! 1 \"lease\"\n" F1);
     /* Somebody has decoded it before. */
     EXPECT("{\"key\":\"f\",\"mod_revision\":2,\"value\":\"\xc3\xa4"
            "1\"}\n",
@@ -256,11 +257,9 @@ static void test_tables_are_read_as_spreadsheets_save_them(void **state)
     EXPECT("key,value\ng,2\n\"a,1\nb,2\n", "# csv\n" G2 "! 3 does not close\n");
     EXPECT("key,value\n,1\ng,2\n", "# csv\n! 2 key is empty\n" G2);
     EXPECT("key;value\ng;2\na;\xe4\n", "# csv\n" G2 "! 3 WINDOWS-1252\n");
-    EXPECT("key,value\nn,1.23457E+17\n",
-           "# csv\n# shortened\n{\"key\":\"n\",\"value\":\"1.23457E+17\"}\n");
+    EXPECT("key,value\nn,1.23457E+17\n", "# csv\n! 2 shortened\n");
     EXPECT("key,value\n", "# csv\n");
-    EXPECT("key,value\ng,2\n\xef\xbb\xbfkey,value\ng,2\n",
-           "# csv\n" G2 "# repeated header\n{\"key\":\"key\",\"value\":\"value\"}\n" G2);
+    EXPECT("key,value\ng,2\n\xef\xbb\xbfkey,value\ng,2\n", "# csv\n" G2 "! 3 repeats the header\n" G2);
     EXPECT("a,1\n", "! 1 key,value\n");
     expect_as(ROWS_CSV, 1, bytes_of_string("a\n"), "! 1 key and value\n");
     expect_as(ROWS_CSV, 3, bytes_of_string("key,value\na,1\ng,2\n"), G2);

@@ -1,0 +1,61 @@
+/* See escape.h. */
+#include "base/escape.h"
+
+#include "base/assert.h"
+
+#include <stdio.h>
+#include <string.h>
+
+/* Returns 0 if no valid character starts here. mbrtowc() would depend on the locale. */
+static size_t decode_utf8(struct bytes text, uint32_t *code)
+{
+    static const uint32_t smallest[UTF8_BYTES_MAX + 1] = {0, 0, 0x80, 0x800, 0x10000};
+    uint8_t first = text.data[0];
+    size_t size = first < 0x80 ? 1 : first < 0xc0 ? 0 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4;
+    if (size == 0 || size > text.size || first > 0xf4) {
+        return 0;
+    }
+    *code = size == 1 ? first : first & (0x7fu >> size);
+    for (size_t i = 1; i < size; i++) {
+        if ((text.data[i] & 0xc0) != 0x80) {
+            return 0;
+        }
+        *code = *code << 6 | (text.data[i] & 0x3fu);
+    }
+    bool is_surrogate = *code >= 0xd800 && *code <= 0xdfff;
+    return *code < smallest[size] || *code > 0x10ffff || is_surrogate ? 0 : size;
+}
+
+/* The joiners U+200C and U+200D are absent, because Persian text and emoji need them. */
+static bool is_unicode_control(uint32_t code)
+{
+    return (code >= 0x80 && code <= 0x9f) || code == 0x61c || code == 0x200b || code == 0x200e ||
+           code == 0x200f || (code >= 0x2028 && code <= 0x202e) ||
+           (code >= 0x2060 && code <= 0x206f) || code == 0xfeff;
+}
+
+struct escaped escape_character(struct bytes text)
+{
+    ASSERT_CMP(text.size, >, 0);
+    uint32_t code = 0;
+    struct escaped out = {.input_size = decode_utf8(text, &code), .is_changed = true};
+    if (out.input_size == 0 || code < 0x20 || code == 0x7f) {
+        out.input_size = 1;
+        (void)snprintf(out.text, sizeof(out.text), "\\x%02x", text.data[0]);
+    } else if (is_unicode_control(code)) {
+        (void)snprintf(out.text, sizeof(out.text), "\\u%04x", (uint16_t)code);
+    } else {
+        out.is_changed = false;
+        memcpy(out.text, text.data, out.input_size);
+    }
+    return out;
+}
+
+void escape_append(struct buf *out, struct bytes text)
+{
+    for (size_t at = 0; at < text.size;) {
+        struct escaped next = escape_character(bytes_of(text.data + at, text.size - at));
+        buf_append_bytes(out, bytes_of_string(next.text));
+        at += next.input_size;
+    }
+}
