@@ -401,7 +401,10 @@ static int load_all(struct loader *loader)
     bool is_past_end = loader->started == 0 && next_line < loader->rows_in.from_line &&
                        loader->rows_in.source.error == 0 && !interrupted;
     if (is_past_end) {
-        bad_row(loader, &loader->progress, 1, "--from-line is past the end of the input");
+        char why[96];
+        (void)snprintf(why, sizeof(why), "--from-line is past the end: the input has %llu line%s",
+                       (unsigned long long)next_line - 1, next_line == 2 ? "" : "s");
+        bad_row(loader, &loader->progress, 1, why);
     }
     if (!loader->dry_run) {
         load_sorter_flush(&loader->sorter);

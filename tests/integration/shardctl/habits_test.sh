@@ -68,11 +68,11 @@ echo "from a pipe" | "$ctl" put d - >/dev/null
 is d "from a pipe"
 echo "by its name" | "$ctl" put --stdin d >/dev/null
 is d "by its name"
-expect 0 OK "put -- before it" "$ctl" put d -
+expect 2 - "put -- before it" "$ctl" put d -
 expect 0 OK - "$ctl" put d --stdin
 is d ""
 expect 2 - "usage: shardctl put" "$ctl" put d x --stdin
-expect 0 "value & terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
+expect 2 "value & terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
 
 # ---- what a delete found
 
@@ -195,7 +195,7 @@ expect 4 - "the newest is" "$ctl" query --config 99
 
 expect 0 "0 rows put" "the input is empty" "$ctl" load /dev/null
 expect 2 "" "no FILE was given" "$ctl" load
-expect 0 "0 rows put" "has 3000 lines" "$ctl" load many --from-line 9999
+expect 1 "0 rows put" "has 3000 lines" "$ctl" load many --from-line 9999
 printf '{"key":"Zg==","create_revision":2,"mod_revision":2,"version":1,"value":"w6Qx"}\n' | "$ctl" load >out 2>err
 is f ä1
 grep -q -- "--format=etcd" err || fail "the guess is not told"

@@ -115,7 +115,7 @@ class SafeDefaults(unittest.TestCase):
         for arguments in (("role", "grant-permission", "shop", "readwrite", ""), ("role", "revoke-permission", "--", "shop", "read", ""),
                           (*restore, "--prefix="), (*restore, "--prefix", ""), (*restore, "--backup="), ("export", "--prefix="),
                           ("quota", "set", "--prefix=", "--ops=1/s"), ("user", "add", "ann", "--role="), ("cert", "revoke", ""),
-                          ("redis", "add-app", "shop", "--key-prefix="), ("job", "cancel", ""),
+                          ("redis", "add", "shop", "--db=0", "--key-prefix="), ("job", "cancel", ""),
                           ("--controllers=", "delete", "key"), ("put", "key", "value", "--cluster", ""), ("put", "key", "-")):
             self.assertIn(b"is empty", self.ctl(*arguments, code=2))
         self.assertIn(b"is empty", self.ctl("export", "--from=127.0.0.1:1", "--prefix=", "file", program="shardkv-redis", code=2))
@@ -128,7 +128,7 @@ class SafeDefaults(unittest.TestCase):
         self.ctl("quota", "remove", "--all-keys")
 
     def test_an_export_omits_gateway_rows(self) -> None:
-        self.ctl("etcd", "add", "kube")
+        self.ctl("etcd", "create", "kube")
         self.assertIn(b"etcd:{kube}", self.ctl("export", "--internal"))
         for flags in ((), ("--per-shard", "--confirm=never"), ("--prefix=etcd",)):
             self.assertNotIn(b"etcd:{", self.ctl("export", *flags))

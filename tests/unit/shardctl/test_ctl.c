@@ -30,7 +30,7 @@ static void test_wrong_words_are_answered_with_what_is_right(void **state)
         {{"put", "--time", "a", "b"}, "--time"},
         {{"put", "--timeout", "soon", "a", "b"}, "250ms"},
         {{"--timeout", "0s", "put", "a", "b"}, "--timeout"},
-        {{"put", "a", "b", "--controllers="}, "SHARDKV_CONTROLLERS"},
+        {{"put", "a", "b", "--controllers="}, "--controllers is empty"},
         {{"--controllers", "x", "put", "a", "b"}, "'x' & host:port"},
         {{"--controllers", "127.0.0.1:1,", "query"}, "host:port"},
         {{"put", "", "b", "--controllers=127.0.0.1:1"}, "key is empty"},

@@ -70,7 +70,7 @@ class Exports(Workload):
     def step(self, rng: random.Random, thread: int) -> bool:
         prefix, began = rng.choice(["", bank.PREFIX]), now()
         consistent = began > self.round.new_binaries_since
-        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []), *(["--consistent"] if consistent else []))
+        result = self.ctl("export", *([f"--prefix={prefix}"] if prefix else []), "--consistent" if consistent else "--per-shard")
         if result.code != 0:
             self.round.tolerate("export", result, began)
             return False
