@@ -10,7 +10,7 @@
 #include "base/log.h"
 
 #include "base/clock.h"
-#include "base/escape.h"
+#include "base/terminal/escape.h"
 #include "base/log/log_format.h"
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"

@@ -12,7 +12,7 @@
 #include "base/assert.h"
 #include "base/flags/suggestion.h"
 #include "base/log.h"
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "proto/operations.h"
 #include <errno.h>
 #include <signal.h>

@@ -2,7 +2,7 @@
 #include "shardctl/progress.h"
 
 #include "base/clock.h"
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include <stdio.h>
 #include <unistd.h>
 

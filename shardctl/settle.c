@@ -2,7 +2,7 @@
  * it. Thread: main. */
 #include "shardctl/settle.h"
 
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "shardctl/view.h"
 #include <stdlib.h>
 #include <time.h>

@@ -1,7 +1,7 @@
 /* See log_format.h. Pure. */
 #include "base/log/log_format.h"
 
-#include "base/escape.h"
+#include "base/terminal/escape.h"
 
 #include <errno.h>
 #include <stdint.h>

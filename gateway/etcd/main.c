@@ -1,7 +1,7 @@
 /* shardkv-etcd: serves etcd clients from a shardkv cluster. */
 #include "base/interpose/server_abseil.h"
 #include "base/interpose/server_verify.h"
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "gateway/etcd/import/import.h"
 #include "gateway/etcd/server/gateway.h"
 #include "gateway/etcd/server/options.h"

@@ -1,7 +1,7 @@
 /* shardkv-redis: serves Redis clients from a shardkv cluster. */
 #include "base/interpose/server_abseil.h"
 #include "base/interpose/server_verify.h"
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "gateway/redis/commands/server/reference.h"
 #include "gateway/redis/export/client.h"
 #include "gateway/redis/import/import.h"

@@ -1,6 +1,6 @@
 /* auth, user and role: who may do what. Thread: main. The words are those of etcdctl. */
 #include "shardctl/access/roles.h"
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "server/auth/token.h"
 #include "shardctl/access/roles_lost.h"
 #include "shardctl/view.h"

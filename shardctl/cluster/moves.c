@@ -2,7 +2,7 @@
  * Thread: main. */
 #include "shardctl/cluster/moves.h"
 
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "proto/methods.h"
 #include "shardctl/cluster/moves_history.h"
 #include "shardctl/cluster/moves_time.h"

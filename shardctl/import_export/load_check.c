@@ -33,7 +33,8 @@ static bool check_rows(struct rows *trial, bool keep_going, char why[LOAD_CHECK_
                      : !trial->is_partial;
     }
     if (!passes) {
-        (void)snprintf(why, LOAD_CHECK_WHY_BYTES, "line %llu: %s", (unsigned long long)line, reason);
+        (void)snprintf(why, LOAD_CHECK_WHY_BYTES, "line %llu: %s", (unsigned long long)line,
+                       reason);
     }
     jsonl_row_deinit(&row);
     return passes;

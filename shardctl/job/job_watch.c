@@ -1,5 +1,5 @@
 /* How jobs are: status, logs, and waiting for the end. */
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "shardctl/job/job.h"
 
 #include "mapreduce/apps/words.h"

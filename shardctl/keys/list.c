@@ -1,7 +1,7 @@
 /* ls, count, and a get of many rows: scans of the library. Thread: main. */
 #include "shardctl/keys/list.h"
 
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "proto/keys/job_keys.h"
 #include "shardctl/keys/internal_keys.h"
 

@@ -1,7 +1,7 @@
 /* scrub: has the replicas of groups compare their rows, and tells what came of it. Thread: main. */
 #include "shardctl/status/scrub.h"
 
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "proto/methods.h"
 #include "shardctl/view.h"
 #include <stdlib.h>

@@ -1,5 +1,5 @@
 /* status: what the servers say of themselves. Thread: main. */
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "base/threads/thread.h"
 #include "shardctl/backup/schedule/schedule.h"
 #include "shardctl/node/report.h"

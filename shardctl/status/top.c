@@ -2,7 +2,7 @@
 #include "shardctl/status/top_screen.h"
 
 #include "base/assert.h"
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 #include "base/threads/thread.h"
 #include <stdlib.h>
 #include <string.h>

@@ -5,9 +5,9 @@
 
 #include <cmocka.h>
 
-#include "base/escape.h"
 #include "base/log.h"
 #include "base/log/log_format.h"
+#include "base/terminal/escape.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -36,10 +36,10 @@ static void test_escape_controls_and_invalid_utf8_are_replaced(void **state)
     expect_escaped("\n\r\t\x7f", "\\x0a\\x0d\\x09\\x7f");
     expect_escaped(HOSTILE, "\\x1b[2J\\u009b\\x9b\\u202e");
     expect_escaped("\xe2\x81\xa6\xe2\x80\xa8\xd8\x9c", "\\u2066\\u2028\\u061c");
-    expect_escaped("\xc0\x9b", "\\xc0\\x9b");                     /* overlong */
-    expect_escaped("\xed\xa0\x80", "\\xed\\xa0\\x80");            /* a surrogate */
+    expect_escaped("\xc0\x9b", "\\xc0\\x9b");                   /* overlong */
+    expect_escaped("\xed\xa0\x80", "\\xed\\xa0\\x80");          /* a surrogate */
     expect_escaped("\xf4\x90\x80\x80", "\\xf4\\x90\\x80\\x80"); /* above U+10FFFF */
-    expect_escaped("\xe2\x80", "\\xe2\\x80");                     /* truncated */
+    expect_escaped("\xe2\x80", "\\xe2\\x80");                   /* truncated */
 }
 
 static void keep_line(void *context, const char *line)

@@ -1,5 +1,5 @@
 /* See escape.h. */
-#include "base/escape.h"
+#include "base/terminal/escape.h"
 
 #include "base/assert.h"
 

@@ -2,8 +2,8 @@
  *
  * The filter is part of the stdio streams, so no printf() can forget it. It escapes everything that
  * escape.h does, except newlines and tabs. */
-#ifndef BASE_TERMINAL_H
-#define BASE_TERMINAL_H
+#ifndef BASE_TERMINAL_TERMINAL_H
+#define BASE_TERMINAL_TERMINAL_H
 
 #include "base/bytes.h"
 

@@ -1,8 +1,8 @@
 /* See terminal.h. The lock of each stream protects its filter. */
-#include "base/terminal.h"
+#include "base/terminal/terminal.h"
 
 #include "base/assert.h"
-#include "base/escape.h"
+#include "base/terminal/escape.h"
 
 #include <errno.h>
 #include <stdio.h>

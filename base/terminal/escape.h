@@ -3,8 +3,8 @@
  * Printable UTF-8 stays as it is. An ASCII control character, or a byte that is not valid UTF-8,
  * becomes \xHH. A C1 control, a line separator, or a character that reorders or hides text becomes
  * \uHHHH, which JSON reads back as the same character. */
-#ifndef BASE_ESCAPE_H
-#define BASE_ESCAPE_H
+#ifndef BASE_TERMINAL_ESCAPE_H
+#define BASE_TERMINAL_ESCAPE_H
 
 #include "base/bytes.h"
 
