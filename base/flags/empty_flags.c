@@ -14,9 +14,10 @@ int flags_refuse_empty(const struct flag_set *set, int argc, char **argv, char *
         }
         const char *name = argv[i] + 2;
         size_t size = strcspn(name, "=");
-        const char *value = name[size] == '=' ? name + size + 1 : i + 1 < argc ? argv[i + 1] : NULL;
+        bool is_empty =
+            name[size] == '=' ? name[size + 1] == '\0' : i + 1 < argc && argv[i + 1][0] == '\0';
         const struct flag *flag = flags__find(set, name, size);
-        if (flag != NULL && flag->kind == FLAG_STRING && value != NULL && value[0] == '\0') {
+        if (flag != NULL && flag->kind == FLAG_STRING && is_empty) {
             (void)snprintf(message, message_size,
                            "--%s is empty; give it a value, or leave the flag out", flag->name);
             return ERR_INVALID;

@@ -6,6 +6,7 @@
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 
+#include <fcntl.h>
 #include <openssl/pem.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -44,7 +45,7 @@ static bool has_own_certificate(const struct issue_options *options)
     return strcmp(owner, options->user) == 0;
 }
 
-/* Keeps the file's owner, who must still be able to read it after a renewal by root. */
+/* Keeps a certificate's owner and mode: its readers must still have access after a renewal by root. */
 static int replace_file(const char *dir, const char *name, struct bytes content)
 {
     char path[VFS_PATH_BYTES_MAX];
@@ -53,6 +54,9 @@ static int replace_file(const char *dir, const char *name, struct bytes content)
     int error = vfs_write_atomic(vfs_system(), dir, name, content);
     if (error == 0 && existed) {
         (void)!lchown(path, before.st_uid, before.st_gid);
+        if (S_ISREG(before.st_mode)) {
+            (void)fchmodat(AT_FDCWD, path, before.st_mode & ACCESSPERMS, AT_SYMLINK_NOFOLLOW);
+        }
     }
     return error;
 }

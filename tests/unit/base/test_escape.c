@@ -12,6 +12,8 @@
 #include <stdio.h>
 #include <string.h>
 
+/* NOLINTBEGIN(misc-misleading-bidirectional): such characters are the input of these tests */
+
 #define HOSTILE "\x1b[2J\xc2\x9b\x9b\xe2\x80\xae"
 
 static void expect_escaped(const char *text, const char *wanted)
@@ -65,6 +67,8 @@ static void test_escape_applies_to_every_log_format(void **state)
     assert_non_null(strstr(json, "\"\\u001b[2J\\u009b\\u009b\\u202e\""));
     assert_non_null(strstr(journal, "SHARDKV_NAME= [2J\\u009b\\x9b\\u202e\n"));
 }
+
+/* NOLINTEND(misc-misleading-bidirectional) */
 
 int main(void)
 {
