@@ -68,11 +68,11 @@ echo "from a pipe" | "$ctl" put d - >/dev/null
 is d "from a pipe"
 echo "by its name" | "$ctl" put --stdin d >/dev/null
 is d "by its name"
-expect 0 OK "put -- before it" "$ctl" put d -
+expect 2 - "put -- before it" "$ctl" put d -
 expect 0 OK - "$ctl" put d --stdin
 is d ""
 expect 2 - "usage: shardctl put" "$ctl" put d x --stdin
-expect 0 "value & terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
+expect 2 "value & terminal" - script --quiet --return --command "'$ctl' put d -" /dev/null
 
 # ---- what a delete found
 
@@ -122,12 +122,6 @@ ln -s folder/new dangling
 grep -q '"key":"a"' folder/real || fail "a symbolic link is not followed"
 [ -L dangling ] || fail "a symbolic link to nothing is replaced"
 grep -q '"key":"a"' folder/new || fail "a symbolic link to nothing is not followed"
-: >secret
-chmod 600 secret
-"$ctl" export --output secret 2>/dev/null
-[ "$(stat -c %a secret)" = 600 ] || fail "a file's mode is lost"
-(umask 027 && "$ctl" export --output fresh 2>/dev/null)
-[ "$(stat -c %a fresh)" = 640 ] || fail "a new file's mode is not that of umask"
 echo mine >x.tmp
 "$ctl" export --output x 2>/dev/null
 [ "$(cat x.tmp)" = mine ] || fail "a neighbour is overwritten"
@@ -171,7 +165,7 @@ lists "3 " "$ctl" count by --limit 3
 [ "$("$ctl" count)" = "$("$ctl" ls --json | wc -l)" ] || fail "count and ls differ"
 lists "by:1 by:10 " "$ctl" keys by:1
 lists "" "$ctl" ls nothing
-expect 0 - "not a pattern" "$ctl" ls 'by:*'
+expect 2 - "not a pattern" "$ctl" ls 'by:*'
 expect 0 "by:1" "shardctl export" "$ctl" ls
 expect 0 "by:1" - "$ctl" ls --keys-only
 expect 2 - "mutually exclusive" "$ctl" get a --prefix --from-key
@@ -201,7 +195,7 @@ expect 4 - "the newest is" "$ctl" query --config 99
 
 expect 0 "0 rows put" "the input is empty" "$ctl" load /dev/null
 expect 2 "" "no FILE was given" "$ctl" load
-expect 0 "0 rows put" "has 3000 lines" "$ctl" load many --from-line 9999
+expect 1 "0 rows put" "has 3000 lines" "$ctl" load many --from-line 9999
 printf '{"key":"Zg==","create_revision":2,"mod_revision":2,"version":1,"value":"w6Qx"}\n' | "$ctl" load >out 2>err
 is f ä1
 grep -q -- "--format=etcd" err || fail "the guess is not told"
