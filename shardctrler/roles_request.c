@@ -2,8 +2,12 @@
 #include "shardctrler/roles_request.h"
 
 #include "base/rng.h"
+#include "cluster/policy/user_names.h"
+#include "proto/user_name.h"
 #include "server/auth/certificate.h"
 #include "shardctrler/host_tracker.h"
+
+#include <string.h>
 
 /* Collects what the change enables or revokes. Malformed input is refused when it is applied. */
 static void read_effect(const struct roles_change *change, struct roles *out)
@@ -100,4 +104,38 @@ int roles_request_prepare(const struct roles_request *request, struct roles_chan
     change->secret = hosts->size > 0 ? rng_seed_from_system() : 0;
     roles_deinit(&effect);
     return error;
+}
+
+static int check_new_user(const struct roles *roles, const struct roles_change *change,
+                          const char **why)
+{
+    char stem[ROLES_NAME_BYTES_MAX] = "";
+    memcpy(stem, change->user, user_name_stem(bytes_of_string(change->user)).size);
+    if (user_names_find(roles, stem) != NULL) {
+        *why = "a user with this name already exists";
+        return ERR_EXISTS;
+    }
+    if (!user_names_is_free(roles, change->user, change->role)) {
+        *why = "a deleted user had this name, so its credentials would work again; choose another "
+               "name, or add the user with shardctl 0.5.0 or later";
+        return ERR_INVALID;
+    }
+    return 0;
+}
+
+int roles_request_resolve_user(const struct roles *roles, struct roles_change *change,
+                               const char **why)
+{
+    if (roles_find_user(roles, change->user) != NULL) {
+        return 0; /* also a repeated USER_ADD, which its session answers */
+    }
+    if (change->kind == ROLES_USER_ADD || change->kind == ROLES_USER_CREATE) {
+        return check_new_user(roles, change, why);
+    }
+    /* A token contains the name that the client has given, so that must be the full one. */
+    const struct roles_user *user = user_names_find(roles, change->user);
+    if (user != NULL && change->token.size == 0) {
+        memcpy(change->user, user->name, sizeof(change->user));
+    }
+    return 0;
 }

@@ -20,4 +20,9 @@ struct roles_request {
 int roles_request_prepare(const struct roles_request *request, struct roles_change *change,
                           struct buf *hosts, const char **why) MUST_USE;
 
+/* Replaces a stem in `change` with its user's full name, and refuses to give out a retired name
+ * (cluster/policy/user_names.h). `roles` must be current. *why is as above. */
+int roles_request_resolve_user(const struct roles *roles, struct roles_change *change,
+                               const char **why) MUST_USE;
+
 #endif

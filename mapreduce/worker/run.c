@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "mapreduce/job_permissions.h"
+#include "mapreduce/job_rivals.h"
 #include "mapreduce/worker/launch.h"
 
 #include <errno.h>
@@ -202,6 +203,25 @@ static bool is_permitted(struct worker *worker, struct claim *claim)
     return code == SKV_OK;
 }
 
+/* The same before a task starts. The first one also checks the output (mapreduce/job_rivals.h). */
+static bool may_start(struct worker *worker, struct claim *claim)
+{
+    if (!is_permitted(worker, claim)) {
+        return false;
+    }
+    if (claim->name.during != JOB_MAP || claim->name.number != 0 ||
+        json_object_get(claim->spec, "user") == NULL) {
+        return true;
+    }
+    char why[SKV_ERROR_TEXT_BYTES];
+    int code = job_check_output(worker->client, claim->spec, why);
+    if (code == SKV_DENIED) {
+        (void)job_end(worker->client, claim->job, "failed", why);
+        claim->lost = true;
+    }
+    return code == SKV_OK;
+}
+
 /* Waits through a failover, so that finished work is not discarded. */
 static bool is_still_permitted(struct worker *worker, struct claim *claim)
 {
@@ -334,7 +354,7 @@ void slot_run_process(struct worker *worker, struct claim *claim, struct ending 
 {
     struct launch launch;
     *ending = (struct ending){.page = mem_calloc(1, sizeof(struct task_page))};
-    json_t *order = is_permitted(worker, claim) ? make_order(worker, claim, ending) : NULL;
+    json_t *order = may_start(worker, claim) ? make_order(worker, claim, ending) : NULL;
     if (order == NULL) {
         /* Unless there is an error, the cluster is away: the task is given back, or taken. */
         ending->stopped = ending->error[0] == '\0';

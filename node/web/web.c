@@ -3,6 +3,7 @@
 #include "node/web/web.h"
 
 #include "base/limits/budget.h"
+#include "cluster/control/report_view.h"
 #include "node/web/static_files.h"
 #include "proto/methods.h"
 #include "server/monitor/http/http.h"
@@ -86,8 +87,14 @@ static void read_enabled(void *enabled, const struct roles *roles)
     *(bool *)enabled = roles->enabled;
 }
 
+struct viewer {
+    uint64_t account;
+    bool is_restricted; /* neither an administrator nor a server */
+    char user[ROLES_NAME_BYTES_MAX];
+};
+
 static enum http_status authorize(struct auth *auth, const struct http_request *request,
-                                  uint64_t *account)
+                                  struct viewer *viewer)
 {
     /* auth_still_admits would allow the status of a server that has neither rules nor members. */
     if (auth != NULL && !auth_is_confirmed(auth)) {
@@ -107,7 +114,7 @@ static enum http_status authorize(struct auth *auth, const struct http_request *
         .token = request->token != NULL ? request->token : "",
         .certificate = certificate->pem != NULL ? certificate->pem : "",
     };
-    char user[ROLES_NAME_BYTES_MAX];
+    char *user = viewer->user;
     auth_user_of(auth, &caller, user);
     if (certificate->state == HTTP_CERTIFICATE_NONE) {
         /* With authorization disabled, auth admits every caller, because it relies on the
@@ -121,7 +128,9 @@ static enum http_status authorize(struct auth *auth, const struct http_request *
         }
     }
     if (auth_still_admits(auth, METHOD_ADMIN_STATUS, &caller)) {
-        *account = account_of_user(bytes_of_string(user[0] != '\0' ? user : caller.common_name));
+        viewer->account =
+            account_of_user(bytes_of_string(user[0] != '\0' ? user : caller.common_name));
+        viewer->is_restricted = !auth_is_staff(auth, &caller);
         return HTTP_OK;
     }
     return user[0] != '\0' ? HTTP_FORBIDDEN : HTTP_UNAUTHORIZED;
@@ -172,11 +181,29 @@ static struct blob *current_report(struct web *web)
     return report;
 }
 
-static struct http_response find_content(struct web *web, const struct http_request *request)
+/* gives. The node has fetched the report as a server, so it names all users. */
+static struct blob *report_for(struct web *web, const struct viewer *viewer)
+{
+    struct blob *whole = current_report(web);
+    if (!viewer->is_restricted) {
+        return whole;
+    }
+    json_t *report = json_loadb((const char *)blob_view(whole).data, blob_view(whole).size, 0, NULL);
+    blob_unref(whole);
+    report_view_restrict(report, viewer->user);
+    char *text = json_dumps(report, JSON_COMPACT);
+    struct blob *restricted = blob_copy(bytes_of_string(text != NULL ? text : ""));
+    free(text);
+    json_decref(report);
+    return restricted;
+}
+
+static struct http_response find_content(struct web *web, const struct http_request *request,
+                                         const struct viewer *viewer)
 {
     if (strcmp(request->path, "/report.json") == 0) {
         return (struct http_response){
-            .status = HTTP_OK, .content_type = "application/json", .body = current_report(web)};
+            .status = HTTP_OK, .content_type = "application/json", .body = report_for(web, viewer)};
     }
     for (size_t i = 0; i < sizeof(FILES) / sizeof(FILES[0]); i++) {
         if (strcmp(request->path, FILES[i].path) == 0) {
@@ -191,17 +218,17 @@ static struct http_response find_content(struct web *web, const struct http_requ
 static struct http_response handle(void *context, const struct http_request *request)
 {
     struct web *web = context;
-    uint64_t account = 0;
+    struct viewer viewer = {0};
     if (web->options.tls != NULL) {
-        enum http_status status = authorize(web->options.auth, request, &account);
+        enum http_status status = authorize(web->options.auth, request, &viewer);
         if (status != HTTP_OK) {
             return refuse(status);
         }
     } else if (request->listens_on_loopback && !is_own_host(web, request->host)) {
         return http_text(HTTP_FORBIDDEN, "Unknown host name. Use localhost or an IP address.\n");
     }
-    struct http_response response = find_content(web, request);
-    response.account = account;
+    struct http_response response = find_content(web, request, &viewer);
+    response.account = viewer.account;
     return response;
 }
 

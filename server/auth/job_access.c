@@ -144,7 +144,8 @@ bool job_access_permits(const struct roles *roles, const struct roles_user *call
     uint8_t space[SHARED_BYTES_MAX];
     struct bytes key = shared_prefix(&claim->range, space);
     bool writes = (claim->right & RIGHT_READ) == 0;
-    bool is_public = starts_with(key, JOB_TAG "job/") || starts_with(key, JOB_TAG "live/");
+    bool is_public =
+        (claim->keys_only && starts_with(key, JOB_TAG "job/")) || starts_with(key, JOB_TAG "live/");
     bool is_worker = may_use_all_jobs(roles, caller, writes);
     const char *reason = NULL;
     if (!is_worker && !(is_public && !writes) && !owns(caller, key)) {

@@ -5,7 +5,7 @@
  *     the keys of all jobs. A user who may read all keys may also read these.
  *   - Other users may use only the keys of jobs whose ID has their owner tag. They may not write
  *     task results, which tell workers where to connect.
- *   - Any user may read job descriptions and phases, to detect conflicting outputs.
+ *   - Any user may list the IDs and phases of jobs, to find its own.
  *
  * So a worker that finds a job with an owner tag knows that this user, or a worker, wrote all of
  * it. The functions are pure. */

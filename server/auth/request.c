@@ -182,6 +182,7 @@ static int scan_claims(struct bytes request, claim_fn take, void *context)
         scan_bounds_key_before(message.start_key, &after);
         const struct claim claim = {
             .right = RIGHT_READ,
+            .keys_only = message.keys_only,
             .range = {.prefix = message.prefix,
                       .after = after.size > 0 ? buf_view(&after) : message.after_key,
                       .before = message.before_key}};

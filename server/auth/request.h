@@ -19,6 +19,7 @@ struct claim {
     enum right right; /* or several: any of them is enough */
     bool or_server;   /* servers of the cluster may do it, too */
     bool is_key;      /* range.prefix is one key, not a prefix */
+    bool keys_only;   /* a scan that returns no values */
     struct roles_range range;
 };
 /* False: no more are wanted. */

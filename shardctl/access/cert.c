@@ -1,6 +1,7 @@
 /* shardctl cert: the cluster's list of revoked certificates, and the flags of the other
  * actions. Thread: main. */
 #include "cluster/control/issuer.h"
+#include "cluster/policy/user_names.h"
 #include "server/auth/certificate.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/node/issue.h"
@@ -18,6 +19,9 @@ static int list(struct ctl *ctl)
     json_t *all = json_array();
     for (uint32_t i = 0; i < roles.revoked.count; i++) {
         const struct certificate_id *id = &roles.revoked.items[i];
+        if (user_names_is_entry(id)) {
+            continue;
+        }
         char serial[sizeof(id->serial) + 1]; /* whole bytes, as openssl prints it */
         (void)snprintf(serial, sizeof(serial), "%s%s", strlen(id->serial) % 2 != 0 ? "0" : "",
                        id->serial);

@@ -3,6 +3,8 @@
 #include "shardctl/access/redis_app.h"
 
 #include "base/limits/budget.h"
+#include "client/count/redis_keys.h"
+#include "cluster/policy/user_names.h"
 #include "server/auth/token.h"
 #include "shardctl/access/roles.h"
 
@@ -22,7 +24,7 @@ enum {
 };
 
 struct application {
-    const char *user;
+    const char *name; /* as given */
     uint64_t db;
     const char *key_prefix;
     const char *channel_prefix;
@@ -35,7 +37,8 @@ struct application {
     bool code_quotas;
     uint64_t ttl_ns;
 
-    struct roles_role role; /* as it should be */
+    char user[ROLES_NAME_BYTES_MAX]; /* the full name (cluster/policy/user_names.h) */
+    struct roles_role role;          /* as it should be */
     struct roles_permission permissions[PERMISSIONS_MAX];
     bool has_long_prefix;
     struct bytes key_rows;
@@ -78,7 +81,8 @@ static void plan_role(struct application *app)
 {
     uint32_t rights = app->read_only ? RIGHT_READ : READ_WRITE;
     uint64_t owner = account_of_user(bytes_of_string(app->user));
-    (void)snprintf(app->role.name, sizeof(app->role.name), "redis-%s", app->user);
+    (void)snprintf(app->role.name, sizeof(app->role.name), "redis-%s", app->name);
+    app->role.permission_count = 0;
     app->role.permissions = app->permissions;
     app->key_rows = permit(app, rights, "%" PRIu64 ":%s", app->db, app->key_prefix);
     permit(app, READ_WRITE, "cursor:%" PRIu64 ":user:%016" PRIx64 ":", app->db, owner);
@@ -255,6 +259,87 @@ static json_t *list_sharers(const struct roles *roles, const char *own, struct b
     return names;
 }
 
+/* ---- what earlier applications have left ---- */
+
+static uint32_t timeout_ms(struct ctl *ctl)
+{
+    return (uint32_t)((ctl_deadline_ns(ctl) - clock_now_ns(ctl->clock)) / NS_PER_MS) + 1;
+}
+
+/* SKV_OK: there is a row with this prefix. SKV_NOT_FOUND: there is none. */
+static int find_row(struct ctl *ctl, struct skv_client *client, struct bytes prefix)
+{
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = prefix.data,
+                                             .prefix_size = prefix.size,
+                                             .limit = 1,
+                                             .keys_only = 1};
+    struct skv_scan *scan = NULL;
+    char why[SKV_ERROR_TEXT_BYTES];
+    int code = skv_scan_open(client, &options, &scan, why, sizeof(why));
+    code = code == SKV_OK ? skv_scan_next(scan, timeout_ms(ctl))->code : code;
+    skv_scan_close(scan);
+    return code;
+}
+
+/* The same for the application's Redis keys. An empty database may still have hidden rows. */
+static int find_key(struct ctl *ctl, struct skv_client *client, const struct application *app)
+{
+    int code = find_row(ctl, client, app->key_rows);
+    if (code != SKV_OK) {
+        return code;
+    }
+    const struct key_count_query query = {.prefix = bytes_of_string(app->gateway_prefix),
+                                          .databases = 1U << app->db,
+                                          .unix_ms = clock_wall_ns(ctl->clock) / NS_PER_MS};
+    struct key_counts counts = {0};
+    code = client_count_redis_keys(client, &query, timeout_ms(ctl), &counts);
+    bool is_empty = (counts.known & query.databases) != 0 && counts.databases[app->db].keys == 0;
+    return code == SKV_OK && is_empty ? SKV_NOT_FOUND : code;
+}
+
+static int fail_to_read(const struct ctl *ctl, struct skv_client *client, int code)
+{
+    char reason[SKV_ERROR_TEXT_BYTES];
+    return ctl_fail(ctl, code == SKV_DENIED ? CTL_NOT_DONE : CTL_UNREACHABLE,
+                    "cannot check for the data of earlier applications: %s",
+                    ctl_reason(client, code, reason));
+}
+
+/* Releases before 0.5.0 did not retire names, so private code shows that a name was used too. */
+static int choose_user(struct ctl *ctl, struct skv_client *client, const struct roles *roles,
+                       struct application *app)
+{
+    int found = SKV_NOT_FOUND;
+    if (user_names_find(roles, app->name) == NULL) {
+        found = find_row(ctl, client, app->function_rows);
+        found = found == SKV_NOT_FOUND ? find_row(ctl, client, app->script_rows) : found;
+    }
+    if (found != SKV_OK && found != SKV_NOT_FOUND) {
+        return fail_to_read(ctl, client, found);
+    }
+    int code = ctl_choose_user_name(ctl, roles, app->name, "", found == SKV_OK, app->user);
+    plan_role(app);
+    return code;
+}
+
+static int check_keys_unused(struct ctl *ctl, struct skv_client *client, const struct roles *roles,
+                             const struct application *app)
+{
+    if (app->share_keys ||
+        roles_may_key(roles, roles_find_user(roles, app->user), RIGHT_READ, app->key_rows)) {
+        return CTL_DONE;
+    }
+    int found = find_key(ctl, client, app);
+    if (found == SKV_OK) {
+        return ctl_fail(ctl, CTL_NOT_DONE,
+                        "database %" PRIu64 " already has keys that this application could read; "
+                        "choose another --db or --key-prefix, delete them, or add --share-keys",
+                        app->db);
+    }
+    return found == SKV_NOT_FOUND ? CTL_DONE : fail_to_read(ctl, client, found);
+}
+
 /* ---- the command ---- */
 
 static void print_access(const char *label, const char *prefix, const json_t *sharers)
@@ -327,6 +412,9 @@ static int save_user(struct ctl *ctl, const struct roles *roles, const struct ap
     if (code == CTL_DONE && user != NULL && !user->has_token) {
         code = ctl_set_token(ctl, app->user, hash, app->ttl_ns);
     }
+    if (code == CTL_DONE && user == NULL) {
+        ctl_explain_user_name(app->name, app->user);
+    }
     if (code == CTL_DONE) {
         report(ctl, roles, app, user == NULL || !user->has_token ? token : NULL);
         (void)fflush(stdout);
@@ -360,14 +448,14 @@ static void await_servers(struct ctl *ctl, struct roles *roles)
 
 static int check_arguments(const struct ctl *ctl, const struct application *app)
 {
-    bool is_name = app->user[0] != '\0' && strlen(app->user) <= NAME_BYTES_MAX;
-    for (const char *at = app->user; *at != '\0'; at++) {
+    bool is_name = app->name[0] != '\0' && strlen(app->name) <= NAME_BYTES_MAX;
+    for (const char *at = app->name; *at != '\0'; at++) {
         is_name &= isalnum((unsigned char)*at) || strchr("-_.@", *at) != NULL;
     }
     size_t prefix_size = strlen(app->gateway_prefix);
     if (!is_name) {
         return ctl_usage(ctl, "invalid name '%.40s': use up to %d letters, digits and -_.@",
-                         app->user, NAME_BYTES_MAX);
+                         app->name, NAME_BYTES_MAX);
     }
     if (prefix_size == 0 || prefix_size > GATEWAY_PREFIX_BYTES_MAX ||
         strpbrk(app->gateway_prefix, "{}") != NULL) {
@@ -389,6 +477,7 @@ static int add_application(struct ctl *ctl, struct application *app)
     if (code != CTL_DONE) {
         return code;
     }
+    (void)snprintf(app->user, sizeof(app->user), "%s", app->name);
     plan_role(app);
     if (app->has_long_prefix) {
         return ctl_usage(ctl, "the prefix is too long: a permission has at most %d bytes",
@@ -398,7 +487,12 @@ static int add_application(struct ctl *ctl, struct application *app)
     roles_init(&roles);
     code = ctl_connect(ctl);
     code = code == CTL_DONE ? ctl_fetch_roles(ctl, &roles, NULL, NULL) : code;
+    struct skv_client *client = NULL;
+    code = code == CTL_DONE ? ctl_open(ctl, 0, &client) : code;
+    code = code == CTL_DONE ? choose_user(ctl, client, &roles, app) : code;
     code = code == CTL_DONE ? check_conflicts(ctl, &roles, app) : code;
+    code = code == CTL_DONE ? check_keys_unused(ctl, client, &roles, app) : code;
+    skv_close(client);
     code = code == CTL_DONE && app->code_quotas ? save_code_quotas(ctl, &roles, app) : code;
     code = code == CTL_DONE ? save_role(ctl, &roles, &app->role) : code;
     code = code == CTL_DONE ? save_user(ctl, &roles, app) : code;
@@ -426,7 +520,7 @@ int ctl_redis(struct ctl *ctl, int argc, char **argv)
         {"read-only", FLAG_BOOL, &app.read_only, 0, 0, false, NULL, NULL,
          "Allow only reading and subscribing."},
         {"share-keys", FLAG_BOOL, &app.share_keys, 0, 0, false, NULL, NULL,
-         "Continue even if another application has access to these keys."},
+         "Continue even if such keys exist, or another application has access to them."},
         {"update", FLAG_BOOL, &app.update, 0, 0, false, NULL, NULL,
          "If the user exists, replace the permissions of its role redis-NAME."},
         {"code-quotas", FLAG_BOOL, &app.code_quotas, 0, 0, false, NULL, NULL,
@@ -458,7 +552,7 @@ int ctl_redis(struct ctl *ctl, int argc, char **argv)
     int count = 0;
     int code = CTL_DONE;
     if (ctl_parse(ctl, &spec, argc, argv, words, &count, &code)) {
-        app.user = words[1];
+        app.name = words[1];
         code = strcmp(words[0], "add") == 0
                    ? add_application(ctl, &app)
                    : ctl_usage(ctl, "unknown action '%s': use add", words[0]);

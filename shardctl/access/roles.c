@@ -4,6 +4,8 @@
 #include "shardctl/access/roles_lost.h"
 #include "shardctl/view.h"
 
+#include "base/rng.h"
+#include "cluster/policy/user_names.h"
 #include "proto/methods.h"
 #include <stdlib.h>
 #include <string.h>
@@ -58,10 +60,11 @@ int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses,
     return error != 0 ? ctl_fail_error(ctl, error, true, text) : CTL_DONE;
 }
 
-static int say_done(const struct ctl *ctl, const char *token)
+/* `user` and `token` may be NULL. */
+static int say_done_for(const struct ctl *ctl, const char *user, const char *token)
 {
     if (ctl->json) {
-        json_t *json = json_pack("{s:s}", "outcome", "done");
+        json_t *json = json_pack("{s:s, s:s*}", "outcome", "done", "user", user);
         if (token != NULL) {
             (void)json_object_set_new(json, "token", json_string(token));
         }
@@ -74,7 +77,7 @@ static int say_done(const struct ctl *ctl, const char *token)
 
 int ctl_say_done(const struct ctl *ctl)
 {
-    return say_done(ctl, NULL);
+    return say_done_for(ctl, NULL, NULL);
 }
 
 /* ---- auth ---- */
@@ -234,7 +237,7 @@ static int run_auth(struct ctl *ctl, char **words, int count)
         code = status ? show_status(ctl, &roles) : ctl_await_roles(ctl, &roles);
     }
     roles_deinit(&roles);
-    return code == CTL_DONE && !status ? say_done(ctl, NULL) : code;
+    return code == CTL_DONE && !status ? ctl_say_done(ctl) : code;
 }
 
 /* ---- users ---- */
@@ -420,22 +423,73 @@ int ctl_add_user(struct ctl *ctl, const char *user, const char *role, struct byt
     return code == CTL_DONE && has_more ? complete_user(ctl, &change) : code;
 }
 
-static int change_user(struct ctl *ctl, const struct roles_change *change,
+int ctl_choose_user_name(const struct ctl *ctl, const struct roles *roles, const char *name,
+                         const char *role, bool is_used, char out[ROLES_NAME_BYTES_MAX])
+{
+    const struct roles_user *user = user_names_find(roles, name);
+    if (user != NULL || (!is_used && user_names_is_free(roles, name, role))) {
+        (void)snprintf(out, ROLES_NAME_BYTES_MAX, "%s", user != NULL ? user->name : name);
+        return CTL_DONE;
+    }
+    return user_names_add_suffix(name, (uint32_t)rng_seed_from_system(), out)
+               ? CTL_DONE
+               : ctl_fail(ctl, CTL_NOT_DONE,
+                          "a deleted user had this name, and it is too long for a suffix; choose "
+                          "another name");
+}
+
+void ctl_explain_user_name(const char *given, const char *full)
+{
+    if (strcmp(given, full) != 0) {
+        fprintf(stderr,
+                "note: a deleted user was named '%s', so this user's full name is '%s'. Commands "
+                "accept both, but a certificate from your own CA needs the full name\n",
+                given, full);
+    }
+}
+
+/* A new user and a token need the full name. For other changes, the controllers find it. */
+static int find_full_name(struct ctl *ctl, const char *given, const char *role,
+                          struct roles_change *change)
+{
+    struct roles roles;
+    roles_init(&roles);
+    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    if (code == CTL_DONE &&
+        (change->kind == ROLES_USER_ADD || user_names_find(&roles, given) != NULL)) {
+        code = ctl_choose_user_name(ctl, &roles, given, role, false, change->user);
+    }
+    roles_deinit(&roles);
+    return code;
+}
+
+static int change_user(struct ctl *ctl, const char *given, struct roles_change *change,
                        const struct user_flags *flags)
 {
     char token[TOKEN_TEXT_BYTES_MAX];
     uint8_t stored[ROLES_TOKEN_BYTES];
     struct bytes hash = BYTES_EMPTY;
+    bool adds = change->kind == ROLES_USER_ADD;
+    int code = adds || change->kind == ROLES_USER_TOKEN
+                   ? find_full_name(ctl, given, flags->role != NULL ? flags->role : "", change)
+                   : CTL_DONE;
+    if (code != CTL_DONE) {
+        return code;
+    }
     if (change->kind == ROLES_USER_TOKEN || flags->token) {
         token_make(change->user, token, stored);
         hash = bytes_of(stored, sizeof(stored));
     }
-    int code = change->kind == ROLES_USER_ADD
-                   ? ctl_add_user(ctl, change->user, flags->role, hash, flags->ttl_ns)
-               : flags->keep_old_ns != 0 ? begin_rotation(ctl, change->user, hash, flags)
-               : hash.size > 0           ? ctl_set_token(ctl, change->user, hash, flags->ttl_ns)
-                                         : ctl_change_roles(ctl, change);
-    code = code == CTL_DONE ? say_done(ctl, hash.size > 0 ? token : NULL) : code;
+    code = adds ? ctl_add_user(ctl, change->user, flags->role, hash, flags->ttl_ns)
+           : flags->keep_old_ns != 0 ? begin_rotation(ctl, change->user, hash, flags)
+           : hash.size > 0           ? ctl_set_token(ctl, change->user, hash, flags->ttl_ns)
+                                     : ctl_change_roles(ctl, change);
+    if (code == CTL_DONE && adds) {
+        ctl_explain_user_name(given, change->user);
+    }
+    if (code == CTL_DONE) {
+        code = say_done_for(ctl, adds ? change->user : NULL, hash.size > 0 ? token : NULL);
+    }
     explicit_bzero(token, sizeof(token));
     return code;
 }
@@ -492,7 +546,7 @@ static int run_user(struct ctl *ctl, char **words, int count, const struct user_
     if (code != CTL_DONE) {
         return code;
     }
-    return list ? list_users(ctl) : change_user(ctl, &change, flags);
+    return list ? list_users(ctl) : change_user(ctl, words[1], &change, flags);
 }
 
 /* ---- roles ---- */
@@ -582,7 +636,7 @@ static int run_role(struct ctl *ctl, char **words, int count)
         return code == CTL_DONE ? list_roles(ctl) : code;
     }
     code = ctl_change_roles(ctl, &change);
-    return code == CTL_DONE ? say_done(ctl, NULL) : code;
+    return code == CTL_DONE ? ctl_say_done(ctl) : code;
 }
 
 /* ---- commands ---- */

@@ -21,4 +21,11 @@ int ctl_await_roles(struct ctl *ctl, const struct roles *roles);
 /* "OK", or the same for programs. */
 int ctl_say_done(const struct ctl *ctl);
 
+/* Writes the full name (cluster/policy/user_names.h) of the user that `name` stands for. If there is
+ * none, it is the name for a new user with `role`. With `is_used`, that gets a suffix in any case. */
+int ctl_choose_user_name(const struct ctl *ctl, const struct roles *roles, const char *name,
+                         const char *role, bool is_used, char out[ROLES_NAME_BYTES_MAX]);
+/* Explains a new user's suffix, if it has one, on standard error. */
+void ctl_explain_user_name(const char *given, const char *full);
+
 #endif

@@ -3,6 +3,7 @@
 
 #include "cluster/control/issuer.h"
 #include "cluster/policy/backup_user.h"
+#include "cluster/policy/user_names.h"
 #include "shardctl/access/roles.h"
 #include "shardctl/backup/operator.h"
 #include "shardctl/backup/policy_fetch.h"
@@ -111,7 +112,7 @@ static bool keep_server_users(struct roles *wanted, const struct roles *present)
 /* The administrator that `shardctl init` creates in a cluster of nodes, or NULL. */
 static const struct roles_user *find_init_admin(const struct roles *roles)
 {
-    const struct roles_user *user = roles_find_user(roles, ISSUER_ADMIN);
+    const struct roles_user *user = user_names_find(roles, ISSUER_ADMIN);
     bool has_nodes = false;
     for (uint32_t i = 0; i < roles->hosts.count; i++) {
         has_nodes |= roles->hosts.items[i].group_id == HOSTS_GROUP_NODES &&
@@ -161,6 +162,18 @@ static bool adapt_to_target(struct roles *wanted, const struct roles *present)
         fits = revocations_add(&wanted->revoked, &present->revoked.items[i]) == 0;
     }
     return fits;
+}
+
+/* The users that a restore removes are deleted like any other. */
+static void retire_removed_users(struct roles *wanted, const struct roles *present)
+{
+    for (uint32_t i = 0; i < present->user_count; i++) {
+        const char *name = present->users[i].name;
+        if (roles_find_user(wanted, name) == NULL && user_names_needs_entry(wanted, name)) {
+            const struct certificate_id entry = user_names_entry(name);
+            (void)!revocations_add(&wanted->revoked, &entry); /* there is space */
+        }
+    }
 }
 
 /* Whether replacing the target's policy discards nothing. */
@@ -284,6 +297,7 @@ static struct decision decide(const struct ctl *ctl, const struct policy_request
                                  "the backup's users would lock you out. Use a valid certificate "
                                  "or token of one of its administrators, " OR_SKIP};
     }
+    retire_removed_users(wanted, present);
     return (struct decision){POLICY_RESTORE,
                              present->enabled && !wanted->enabled
                                  ? "this switches authorization off, as it is in the backup"

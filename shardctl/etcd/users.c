@@ -3,6 +3,7 @@
 #include "shardctl/etcd/users.h"
 
 #include "base/rng.h"
+#include "cluster/policy/user_names.h"
 #include "proto/etcd/user.h"
 #include "shardctl/node/issue.h"
 #include "shardctl/node/report.h"
@@ -40,7 +41,7 @@ static bool holds_role(const struct roles_user *user, const struct roles_role *r
 
 static const struct roles_user *find_user(const struct roles *roles, const char *stem)
 {
-    const struct roles_user *found = roles_find_user(roles, stem);
+    const struct roles_user *found = user_names_find(roles, stem);
     for (uint32_t i = 0; found == NULL && i < roles->user_count; i++) {
         const struct roles_user *user = &roles->users[i];
         /* One without roles has lost its access, and its certificates must not regain it. */

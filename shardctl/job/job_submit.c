@@ -5,6 +5,7 @@
 #include "mapreduce/executable.h"
 #include "mapreduce/files.h"
 #include "mapreduce/job_permissions.h"
+#include "mapreduce/job_rivals.h"
 #include "mapreduce/job_snapshot.h"
 
 #include <dirent.h>
@@ -162,60 +163,20 @@ static int find_folder(struct ctl *ctl, const char *output, char path[PATH_BYTES
 
 /* ---- others' output ---- */
 
-struct rivals {
-    struct skv_client *client;
-    const json_t *job;
-    char id[JOB_ID_BYTES]; /* of one that writes to the same place; "": none was found */
-    int code;
-};
-
-static bool is_same_place(const json_t *one, const json_t *other)
-{
-    const char *prefix = json_string_value(json_object_get(one, "output_prefix"));
-    const char *others = json_string_value(json_object_get(other, "output_prefix"));
-    if (prefix != NULL && others != NULL) {
-        size_t size = strlen(prefix) < strlen(others) ? strlen(prefix) : strlen(others);
-        return strncmp(prefix, others, size) == 0;
-    }
-    const json_t *folder = json_object_get(one, "output");
-    return folder != NULL && json_equal(folder, json_object_get(other, "output"));
-}
-
-static bool look_at_rival(void *context, const struct skv_row *row)
-{
-    struct rivals *rivals = context;
-    size_t prefix = strlen(JOB_TAG "live/");
-    char key[JOB_KEY_BYTES], id[JOB_ID_BYTES] = "";
-    json_t *job = NULL;
-    if (row->key_size <= prefix || row->key_size - prefix >= sizeof(id)) {
-        return true;
-    }
-    memcpy(id, (const char *)row->key + prefix, row->key_size - prefix);
-    int code = job_get(rivals->client, job_key(key, "job", id), &job, NULL);
-    rivals->code = code == SKV_NOT_FOUND ? SKV_OK : code;
-    if (code == SKV_OK && is_same_place(rivals->job, job) &&
-        strcmp(id, json_string_value(json_object_get(rivals->job, "id"))) != 0) {
-        (void)snprintf(rivals->id, sizeof(rivals->id), "%s", id);
-    }
-    json_decref(job);
-    return rivals->code == SKV_OK && rivals->id[0] == '\0';
-}
-
-/* Rows of two jobs below one prefix would be neither's output. The job is known to others by now, so of two that are
- * submitted at one moment at least one finds the other; and if that one has just ended, its output is there. */
+/* The job is known to others by now, so of two that are submitted at one moment at least one finds the other; and if
+ * that one has just ended, its output is there. */
 static int check_rivals(struct ctl *ctl, struct skv_client *client, const json_t *job)
 {
-    struct rivals rivals = {.client = client, .job = job};
+    char rival[JOB_ID_BYTES];
     const char *prefix = json_string_value(json_object_get(job, "output_prefix"));
-    int code = job_scan(client, JOB_TAG "live/", look_at_rival, &rivals);
-    code = code == SKV_OK ? rivals.code : code;
+    int code = job_find_rival(client, job, rival);
     if (code != SKV_OK) {
         return job_fail_code(ctl, code, "checking other jobs");
     }
-    if (rivals.id[0] != '\0') {
+    if (rival[0] != '\0') {
         return ctl_fail(ctl, CTL_NOT_DONE,
                         "job %s writes to the same output; wait for it to finish, or cancel it",
-                        rivals.id);
+                        rival);
     }
     return prefix != NULL ? check_prefix(ctl, client, prefix) : CTL_DONE;
 }

@@ -159,11 +159,32 @@ static bool note_id(void *context, const struct skv_row *row)
     return true;
 }
 
+/* Without the values, which only a job's owner may read. */
+static int scan_ids(struct skv_client *client, struct job_ids *ids)
+{
+    char why[SKV_ERROR_TEXT_BYTES];
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = JOB_TAG "job/",
+                                             .prefix_size = strlen(JOB_TAG "job/"),
+                                             .keys_only = 1};
+    struct skv_scan *scan = NULL;
+    int code = skv_scan_open(client, &options, &scan, why, sizeof(why));
+    while (code == SKV_OK) {
+        const struct skv_row *row = skv_scan_next(scan, JOB_ANSWER_MS);
+        code = row->code;
+        if (code == SKV_OK) {
+            (void)note_id(ids, row);
+        }
+    }
+    skv_scan_close(scan);
+    return code == SKV_NOT_FOUND ? SKV_OK : code;
+}
+
 static int list_jobs(struct ctl *ctl, struct skv_client *client)
 {
     struct job_ids ids = {0};
     json_t *list = json_array();
-    int code = job_scan(client, JOB_TAG "job/", note_id, &ids);
+    int code = scan_ids(client, &ids);
     for (size_t i = 0; i < ids.count && code == SKV_OK; i++) {
         struct job_state state;
         char progress[160];

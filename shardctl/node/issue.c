@@ -4,6 +4,7 @@
 #include "base/vfs/vfs.h"
 #include "cluster/control/ca_bundle.h"
 #include "proto/methods.h"
+#include "server/auth/certificate.h"
 #include "shardctl/node/report.h"
 
 #include <openssl/pem.h>
@@ -11,7 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { PEM_BYTES_MAX = 64 * 1024, USER_BYTES_MAX = 64 };
+enum { PEM_BYTES_MAX = 64 * 1024, USER_BYTES_MAX = 64, OWNER_BYTES_MAX = USER_BYTES_MAX + 2 };
 
 static int read_file(const char *dir, const char *name, struct buf *out)
 {
@@ -25,23 +26,28 @@ static const char *stem_of(const struct issue_options *options)
     return options->file_stem != NULL ? options->file_stem : options->user;
 }
 
-static bool has_own_certificate(const struct issue_options *options)
+/* "" if there is none. */
+static void read_owner(struct bytes pem, char out[OWNER_BYTES_MAX])
 {
-    char file[USER_BYTES_MAX + 8];
-    char owner[USER_BYTES_MAX + 2] = "";
-    struct buf pem = {0};
-    (void)snprintf(file, sizeof(file), "%s.pem", stem_of(options));
-    BIO *input =
-        read_file(options->dir, file, &pem) == 0 ? BIO_new_mem_buf(pem.data, (int)pem.size) : NULL;
+    BIO *input = pem.size > 0 ? BIO_new_mem_buf(pem.data, (int)pem.size) : NULL;
     X509 *x509 = input != NULL ? PEM_read_bio_X509(input, NULL, NULL, NULL) : NULL;
+    out[0] = '\0';
     if (x509 != NULL) {
-        (void)X509_NAME_get_text_by_NID(X509_get_subject_name(x509), NID_commonName, owner,
-                                        sizeof(owner));
+        (void)X509_NAME_get_text_by_NID(X509_get_subject_name(x509), NID_commonName, out,
+                                        OWNER_BYTES_MAX);
     }
     X509_free(x509);
     BIO_free(input);
+}
+
+/* The user of the certificate that is already in the directory. */
+static void read_former_owner(const struct issue_options *options, char out[OWNER_BYTES_MAX])
+{
+    char file[USER_BYTES_MAX + 8];
+    struct buf pem = {0};
+    (void)snprintf(file, sizeof(file), "%s.pem", stem_of(options));
+    read_owner(read_file(options->dir, file, &pem) == 0 ? buf_view(&pem) : BYTES_EMPTY, out);
     buf_deinit(&pem);
-    return strcmp(owner, options->user) == 0;
 }
 
 /* Keeps the file's owner, who must still be able to read it after a renewal by root. */
@@ -95,6 +101,31 @@ static int save(struct ctl *ctl, const struct issue_options *options, const stru
     return CTL_DONE;
 }
 
+/* A deleted user with the same name may still have the key in the directory. If `*reply` is for
+ * another user than `former`, this replaces both `key` and `*reply`, and sets *is_new. */
+static int replace_inherited_key(struct ctl *ctl, const char *former, json_t *body, struct buf *key,
+                                 json_t **reply, bool *is_new)
+{
+    struct bytes pem = bytes_of_string(json_text(*reply, "certificate"));
+    struct certificate unused;
+    struct buf public_key = {0};
+    char owner[OWNER_BYTES_MAX];
+    read_owner(pem, owner);
+    if (former[0] == '\0' || strcmp(former, owner) == 0 || !certificate_parse(pem, &unused)) {
+        return CTL_DONE;
+    }
+    *is_new = true;
+    buf_clear(key);
+    issuer_create_key(key);
+    (void)!issuer_public_key(buf_view(key), &public_key); /* the key is valid */
+    (void)json_object_set_new(body, "public_key", json_of_buf(&public_key));
+    (void)json_object_set_new(body, "replaces", json_string(unused.id.serial));
+    buf_deinit(&public_key);
+    json_decref(*reply);
+    *reply = NULL;
+    return report_call(ctl, METHOD_CONTROLLER_ISSUE_CERTIFICATE, json_incref(body), reply);
+}
+
 int issue_certificate(struct ctl *ctl, const struct issue_options *options)
 {
     const char *user = options->user;
@@ -111,7 +142,9 @@ int issue_certificate(struct ctl *ctl, const struct issue_options *options)
     struct buf public_key = {0};
     json_t *reply = NULL;
     (void)snprintf(key_name, sizeof(key_name), "%s.key", stem_of(options));
-    bool keeps_key = options->file_stem == NULL || has_own_certificate(options);
+    char former[OWNER_BYTES_MAX];
+    read_former_owner(options, former);
+    bool keeps_key = options->file_stem == NULL || strcmp(former, user) == 0;
     int error = keeps_key ? read_file(dir, key_name, &key) : ERR_NOT_FOUND;
     bool is_new = error == ERR_NOT_FOUND;
     if (is_new) {
@@ -130,6 +163,9 @@ int issue_certificate(struct ctl *ctl, const struct issue_options *options)
         code = ctl_usage(ctl, "--host must be a DNS name, an IPv4 address or [IPv6]");
     } else {
         code = report_call(ctl, METHOD_CONTROLLER_ISSUE_CERTIFICATE, json_incref(body), &reply);
+    }
+    if (code == CTL_DONE && !is_new) {
+        code = replace_inherited_key(ctl, former, body, &key, &reply, &is_new);
     }
     json_decref(body);
     code = code != CTL_DONE ? code : save(ctl, options, is_new ? &key : NULL, reply);

@@ -14,8 +14,8 @@ struct issue_options {
     bool is_silent; /* prints only errors */
 };
 
-/* Writes ca.pem, USER.pem and USER.key to `dir`. An existing key is kept, so that a running client
- * loads the new certificate by itself. Returns the exit code. */
+/* Writes ca.pem, USER.pem and USER.key to `dir`. The user's existing key is kept, so that a running
+ * client loads the new certificate by itself. Returns the exit code. */
 int issue_certificate(struct ctl *ctl, const struct issue_options *options);
 
 #endif

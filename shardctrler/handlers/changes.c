@@ -4,6 +4,7 @@
 #include "base/codec.h"
 #include "base/log.h"
 #include "base/node/link.h"
+#include "cluster/policy/user_names.h"
 #include "shardctrler/balance/group_poll.h"
 #include "shardctrler/change.h"
 #include "shardctrler/history/truncator.h"
@@ -310,6 +311,106 @@ void handlers__handle_restore(void *context, struct rpc_call *call, struct bytes
     msg_restore_request_deinit(&message);
 }
 
+/* ---- users ----------------------------------------------------------------------------------- */
+
+/* A change that names a user (cluster/policy/user_names.h). Its steps run on the apply thread, so no
+ * user is added between the check of its name and a deletion that would retire that name. */
+struct user_call {
+    struct service *service;
+    struct rpc_call *call;
+    struct buf stamped;
+    struct msg_change_roles_request message; /* borrows from `stamped` */
+};
+
+/* takes `user` */
+static void finish_user_call(struct user_call *user, int error, const char *why)
+{
+    struct buf request = {0};
+    if (error != 0) {
+        reply_change(user->service, user->call, error, why);
+    } else {
+        msg_change_roles_request_encode(&user->message, &request);
+        propose_change(user->service, user->call, CONFIG_COMMAND_CHANGE_ROLES,
+                       &user->message.header, buf_view(&request));
+    }
+    buf_deinit(&request);
+    buf_deinit(&user->stamped);
+    free(user);
+}
+
+static void retire_done(void *context, int error, struct raft_position position,
+                        struct bytes result)
+{
+    (void)position;
+    (void)result; /* a full list retires all names, and a denial applies to the deletion too */
+    finish_user_call(context, error, NULL);
+}
+
+/* takes `user`. If the deletion is then refused, the entry has no effect while the user exists. */
+static void retire_and_delete(struct user_call *user)
+{
+    const struct certificate_id id = user_names_entry(user->message.change.user);
+    struct buf entry = {0};
+    struct buf payload = {0};
+    certificate_id_encode(&id, &entry);
+    struct msg_change_roles_request retire = {.change = user->message.change};
+    retire.change.kind = ROLES_CERTIFICATE_REVOKE;
+    retire.change.certificate = buf_view(&entry);
+    struct buf request = {0};
+    msg_change_roles_request_encode(&retire, &request);
+    put_u8(&payload, CONFIG_COMMAND_CHANGE_ROLES);
+    buf_append_bytes(&payload, buf_view(&request));
+    struct blob *owner = blob_take_buf(&payload);
+    int error = node_propose(user->service->node, blob_view(owner), owner, retire_done, user);
+    blob_unref(owner);
+    buf_deinit(&request);
+    buf_deinit(&entry);
+    if (error != 0) {
+        finish_user_call(user, error, NULL);
+    }
+}
+
+static void user_serve(void *context, int error)
+{
+    struct user_call *user = context;
+    struct service *service = user->service;
+    struct roles_change *change = &user->message.change;
+    const char *why = NULL;
+    struct buf bytes = {0};
+    struct roles roles;
+    roles_init(&roles);
+    if (error == 0) {
+        config_machine_roles(service->machine, ROLES_FORMAT_NEWEST, &bytes);
+        error = roles_decode(buf_view(&bytes), &roles);
+    }
+    error = error != 0 ? error : roles_request_resolve_user(&roles, change, &why);
+    bool retires = error == 0 && change->kind == ROLES_USER_DELETE &&
+                   node_members_level(service->node) >= NODE_LEVEL_V0_3 &&
+                   roles_find_user(&roles, change->user) != NULL &&
+                   user_names_needs_entry(&roles, change->user);
+    roles_deinit(&roles);
+    buf_deinit(&bytes);
+    if (retires) {
+        retire_and_delete(user);
+    } else {
+        finish_user_call(user, error, why);
+    }
+}
+
+static void change_user(struct service *service, struct rpc_call *call, struct bytes stamped)
+{
+    struct user_call *user = mem_calloc(1, sizeof(*user));
+    user->service = service;
+    user->call = call;
+    buf_append_bytes(&user->stamped, stamped);
+    int error = msg_change_roles_request_decode(buf_view(&user->stamped), &user->message);
+    error = error != 0 ? error : handlers__check_cluster(service, user->message.header.cluster_id);
+    error = error != 0 ? error : node_read(service->node, user_serve, user);
+    if (error != 0) {
+        finish_user_call(user, error, NULL);
+    }
+}
+
 /* Who asks, and when, is for this server to say. */
 void handlers__handle_change_roles(void *context, struct rpc_call *call, struct bytes request,
                                    struct blob *owner)
@@ -340,8 +441,12 @@ void handlers__handle_change_roles(void *context, struct rpc_call *call, struct 
         message->change.foundation = handlers__foundation(service);
         auth_user_of(service->options.auth, caller, message->change.by);
         msg_change_roles_request_encode(message, &stamped);
-        propose_change(service, call, CONFIG_COMMAND_CHANGE_ROLES, &message->header,
-                       buf_view(&stamped));
+        if (message->change.user[0] != '\0') {
+            change_user(service, call, buf_view(&stamped));
+        } else {
+            propose_change(service, call, CONFIG_COMMAND_CHANGE_ROLES, &message->header,
+                           buf_view(&stamped));
+        }
         buf_deinit(&stamped);
     }
     buf_deinit(&hosts);

@@ -46,6 +46,7 @@ struct authority {
     json_t *seen; /* node ID -> {certificate, ca, pin, ca_crc, pushed_ns}, from its heartbeats */
     json_t *node_keys; /* for heartbeat replies; NULL after the topology or `seen` has changed */
     uint64_t tended_ns;
+    uint64_t retired_version; /* of the access rules that authority_retire_names has checked */
     uint64_t ready_ns; /* since when the phase could end; 0: it cannot */
 };
 
@@ -100,6 +101,9 @@ const json_t *authority_find_worker(const struct placement *placement, const jso
 /* Refuses a node's new address if there is such a record. */
 int authority_check_unreserved(const struct placement *placement, struct request *request,
                                const char *address) MUST_USE;
+/* Retires the names (cluster/policy/user_names.h) that have a certificate, but no user. A controller
+ * of 0.4.0 or a restore may have removed it. Regularly. */
+void authority_retire_names(struct placement *placement);
 /* gives the certificates that applications may depend on, as in the report, but all of them. */
 json_t *authority_issued_json(const struct placement *placement);
 

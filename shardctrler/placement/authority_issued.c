@@ -7,6 +7,7 @@
  * that expire in the same month. It raises alerts and blocks a rotation like any record. */
 #include "shardctrler/placement/authority.h"
 
+#include "cluster/policy/user_names.h"
 #include "server/auth/servers.h"
 
 #include <openssl/crypto.h>
@@ -270,6 +271,30 @@ int authority_record(struct placement *placement, struct request *request, const
     error = authority_commit(placement);
     /* Certificates are also needed during an upgrade. After a failover, the caller retries. */
     return error == 0 || error == ERR_UNSUPPORTED ? 0 : ERR_BUSY;
+}
+
+void authority_retire_names(struct placement *placement)
+{
+    uint64_t version = config_machine_roles_version(placement->options.machine);
+    if (authority_of(placement)->retired_version == version) {
+        return;
+    }
+    json_t *records = json_incref(json_object_get(placement->authority->section, "issued"));
+    struct roles roles;
+    int error = 0;
+    placement__read_roles(placement, &roles);
+    for (size_t i = 0; i < json_array_size(records) && error == 0; i++) {
+        const char *user = json_text(json_array_get(records, i), "user");
+        if (user[0] != '\0' && roles_find_user(&roles, user) == NULL &&
+            user_names_needs_entry(&roles, user)) {
+            const struct certificate_id entry = user_names_entry(user);
+            error = placement__revoke(placement, &entry);
+            error = error != 0 ? error : revocations_add(&roles.revoked, &entry);
+        }
+    }
+    placement->authority->retired_version = error == 0 || error == ERR_TABLE_FULL ? version : 0;
+    roles_deinit(&roles);
+    json_decref(records);
 }
 
 json_t *authority_issued_json(const struct placement *placement)

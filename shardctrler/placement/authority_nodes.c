@@ -354,6 +354,7 @@ void placement__tend_authority(struct placement *placement, struct request *requ
     }
     if (now_ns - authority->tended_ns >= TEND_NS && is_finalized(placement)) {
         authority->tended_ns = now_ns;
+        authority_retire_names(placement);
         if (update_pins(placement) == 0) {
             authority_advance(placement, now_ns);
         }

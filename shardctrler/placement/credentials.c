@@ -3,6 +3,7 @@
 
 #include "base/log.h"
 #include "base/rng.h"
+#include "cluster/policy/user_names.h"
 #include "server/auth/servers.h"
 #include "shardctrler/host_tracker.h"
 
@@ -411,15 +412,17 @@ int placement__issue(struct placement *placement, struct request *request)
     }
     struct roles roles;
     placement__read_roles(placement, &roles);
-    bool exists = roles_find_user(&roles, user) != NULL;
+    const struct roles_user *found = user_names_find(&roles, user);
+    char name[ROLES_NAME_BYTES_MAX];
+    (void)snprintf(name, sizeof(name), "%s", found != NULL ? found->name : "");
     roles_deinit(&roles);
-    if (!exists) {
+    if (name[0] == '\0') {
         return placement__refuse(request, ERR_NOT_FOUND,
                                  "there is no user '%.64s'; create it with 'shardctl user add'",
                                  user);
     }
     error = certify(placement, request,
                     (struct issuer_subject){
-                        .user = user, .host = host[0] != '\0' ? host : NULL, .ttl_ms = ttl_ms});
-    return error != 0 ? error : authority_record(placement, request, user);
+                        .user = name, .host = host[0] != '\0' ? host : NULL, .ttl_ms = ttl_ms});
+    return error != 0 ? error : authority_record(placement, request, name);
 }

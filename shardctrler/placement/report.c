@@ -1,6 +1,7 @@
 /* Controller.Report: docs/reference/cluster-report.md. */
 #include "shardctrler/placement/placement_internal.h"
 
+#include "cluster/control/report_view.h"
 #include "shardctrler/balancer.h"
 
 #include <inttypes.h>
@@ -613,6 +614,12 @@ int placement__report(struct placement *placement, struct request *request)
         (void)json_object_update_new(
             request->reply,
             json_pack("{s:o*}", "ranges", balancer_range_report(placement->options.balancer)));
+    }
+    const struct rpc_caller *caller = rpc_call_caller(request->call);
+    if (!auth_is_staff(placement->options.auth, caller)) {
+        char user[ROLES_NAME_BYTES_MAX];
+        auth_user_of(placement->options.auth, caller, user);
+        report_view_restrict(request->reply, user);
     }
     free(report.totals);
     return 0;

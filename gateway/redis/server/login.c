@@ -18,6 +18,7 @@
 #include "gateway/redis/storage/key_counts.h"
 #include "gateway/redis/storage/sweeper.h"
 #include "proto/node_level.h"
+#include "proto/user_name.h"
 
 #include <ctype.h>
 #include <openssl/sha.h>
@@ -378,7 +379,8 @@ const char *login_acquire(struct login_origin origin, struct bytes user, struct 
 {
     struct bytes owner;
     if (!parse_token(token, &owner) ||
-        !(bytes_equal(user, owner) || bytes_equal(user, bytes_of_string(LOGIN_DEFAULT_USER)))) {
+        !(bytes_equal(user, owner) || bytes_equal(user, user_name_stem(owner)) ||
+          bytes_equal(user, bytes_of_string(LOGIN_DEFAULT_USER)))) {
         return ERROR_WRONG_PASSWORD;
     }
     struct login *login = find_or_add(token, owner);
