@@ -709,6 +709,8 @@ int ctl_user(struct ctl *ctl, int argc, char **argv)
             "whose common name\n"
             "or subject alternative name is the user name. The roles admin and node are "
             "built in.\n\n"
+            "If a deleted user had the name, 'user add' appends a random suffix, so that the old\n"
+            "credentials stay invalid. Commands accept the name with or without it.\n\n"
             "'user token' creates a token, prints it once, and invalidates the user's "
             "previous tokens.\n"
             "With --keep-old, it starts a rotation, during which both tokens are valid. To end it "

@@ -146,6 +146,7 @@ nodes_tests(integration test_lifecycle.py Lifecycle SingleMachineGrows GrowsAndS
 nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks
     LostMajorityNeedsTheOperator OldControllersReturn FormerOnlyNodeStops AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
+nodes_tests(integration test_names.py Names ReusedUser ReusedRedisNames TenantSeesNoOtherName)
 nodes_tests(integration test_fitness.py Fitness FullDisksWithOwnReserve)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_budget.py Budget UnreadWatches UnreadScans IdleWatches ControllerFlood CancelledCalls RunnerMemory)
@@ -379,7 +380,7 @@ mapreduce_tests(full test_inputs.py Inputs ProgramsThatCannotStart)
 mapreduce_tests(integration test_security.py Security SandboxedInputs)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
-mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)
+mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle OtherUsersJobs)
 mapreduce_tests(full test_security.py Security LimitedWorkerWithToken PermissionsInOrderedPrefixes LinkedCredentials)
 mapreduce_tests(integration test_snapshots.py Bank InterruptedReadersUnpin)
 mapreduce_tests(full test_snapshots.py Bank LostSnapshotOfBackupAndExport LostSnapshotKeepsUnchangedShards LostSnapshotDuringReduce

@@ -159,6 +159,31 @@ class Security(Jobs):
             self.assertEqual(self.rows(f"{{mapreduce:{job}"), {})
         self.assertTrue((self.certs / "worker.key").exists())
 
+    def test_OtherUsersJobs(self) -> None:
+        """Also with the operator's CA, the next user of a name has neither the jobs nor the certificate of the first."""
+        self.admin("role grant-permission alice readwrite common/", "role grant-permission bob readwrite common/")
+        for user in ("alice", "bob"):
+            wait_until(lambda user=user: self.attempt(user, "ls", "common/").returncode == 0, "the permission applies")
+        first = self.submit("alice", "wc", output="key:common/")
+        second = self.submit("bob", "wc", output="key:common/sub/")
+        for command in (f"get {{mapreduce}}job/{first}", "export --prefix={mapreduce}job/", "watch --prefix {mapreduce}job/"):
+            self.assertRegex(self.ctl("bob", *command.split(), code=1), "permission|own jobs")
+        self.assertIn("same output", self.ctl("bob", "job", "run", "wc", "--input=key:shared/", "--output=key:common/sub/", code=1))
+        orphan = self.submit("bob", "wc")
+        self.start_worker()
+        self.assertEqual([self.outcome(first), self.outcome(orphan)], ["done", "done"])
+        self.assertIn("same output", self.outcome(second))
+        self.assertEqual(self.rows("common/"), {"word": "1"})
+
+        self.admin("user delete bob")
+        name = json.loads(self.ctl("root", "user", "add", "bob", "--role=bob", "--json"))["user"]
+        self.certificate(name, "-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE")
+        wait_until(lambda: self.attempt(name, "get", "shared/a").returncode == 0, "the new user has access")
+        self.assertIn("no user 'bob'", self.ctl("bob", "get", "shared/a", code=1))
+        self.assertEqual(self.ctl(name, "job", "status"), "")
+        self.assertRegex(self.ctl(name, "job", "logs", orphan, code=1), "permission|own jobs")
+        self.assertEqual(self.outcome(self.submit(name, "wc", output="key:bob/new/")), "done")
+
     def test_PermissionsInOrderedPrefixes(self) -> None:
         self.admin("ordered add {mapreduce --yes", "ordered add a --yes", "ordered split {mapreduce}m", "ordered split alice/in/b",
                    "put alice/in/a word", "put alice/in/c word", "put another word")

@@ -86,7 +86,11 @@ static void test_job_keys_of_another_user_are_denied(void **state)
         assert_false(may("bob", RIGHT_READ, keys[i]));
         assert_false(may("bob", RIGHT_WRITE, keys[i]));
     }
-    assert_true(may("bob", RIGHT_READ, JOB_TAG "job/" ID));
+    struct claim listing = {.right = RIGHT_READ, .range.prefix = bytes_of_string(JOB_TAG "job/")};
+    assert_false(permits("bob", listing));
+    listing.keys_only = true;
+    assert_true(permits("bob", listing));
+    assert_false(may("bob", RIGHT_READ, JOB_TAG "job/" ID));
     assert_false(may("bob", RIGHT_WRITE, JOB_TAG "job/" ID));
     assert_false(may("alice", RIGHT_WRITE, JOB_TAG "done/" ID "/map/00000000"));
 }
