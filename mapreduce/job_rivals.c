@@ -101,7 +101,9 @@ int job_check_output(struct skv_client *client, const json_t *job, char why[SKV_
     int code = job_get(client, job_key(key, "job", text_of(job, "id")), &stored, &version);
     json_decref(stored);
     code = code == SKV_OK ? find(client, job, version, rival) : code;
-    if (code == SKV_OK && rival[0] == '\0' && prefix != NULL) {
+    /* The task itself refuses the reserved prefix. */
+    if (code == SKV_OK && rival[0] == '\0' && prefix != NULL &&
+        !bytes_has_prefix(bytes_of_string(prefix), bytes_of_string(JOB_OWN_PREFIX))) {
         code = job_scan_some(client, prefix, 1, note_row, &has_rows);
         code = code == SKV_DENIED ? SKV_OK : code; /* a worker need not be able to read it */
     }

@@ -8,6 +8,6 @@ add_custom_command(OUTPUT ${embedded}
 
 skv_room(NAME node/web
     GENERATED ${embedded}
-    USES base proto cluster/control server/auth server/monitor
+    USES base proto server/auth server/monitor
     LIBRARIES PkgConfig::CURL)
 target_link_libraries(node-web PUBLIC PkgConfig::JANSSON)  # its headers use Jansson types

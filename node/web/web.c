@@ -3,9 +3,9 @@
 #include "node/web/web.h"
 
 #include "base/limits/budget.h"
-#include "cluster/control/report_view.h"
 #include "node/web/static_files.h"
 #include "proto/methods.h"
+#include "server/auth/report_view.h"
 #include "server/monitor/http/http.h"
 
 #include <arpa/inet.h>
@@ -188,7 +188,8 @@ static struct blob *report_for(struct web *web, const struct viewer *viewer)
     if (!viewer->is_restricted) {
         return whole;
     }
-    json_t *report = json_loadb((const char *)blob_view(whole).data, blob_view(whole).size, 0, NULL);
+    struct bytes json = blob_view(whole);
+    json_t *report = json_loadb((const char *)json.data, json.size, 0, NULL);
     blob_unref(whole);
     report_view_restrict(report, viewer->user);
     char *text = json_dumps(report, JSON_COMPACT);

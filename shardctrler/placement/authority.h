@@ -46,8 +46,9 @@ struct authority {
     json_t *seen; /* node ID -> {certificate, ca, pin, ca_crc, pushed_ns}, from its heartbeats */
     json_t *node_keys; /* for heartbeat replies; NULL after the topology or `seen` has changed */
     uint64_t tended_ns;
-    uint64_t retired_version; /* of the access rules that authority_retire_names has checked */
     uint64_t ready_ns; /* since when the phase could end; 0: it cannot */
+
+    uint64_t retired_version; /* of the access rules that authority_retire_names has checked */
 };
 
 /* authority.c */

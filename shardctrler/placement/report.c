@@ -1,7 +1,7 @@
 /* Controller.Report: docs/reference/cluster-report.md. */
 #include "shardctrler/placement/placement_internal.h"
 
-#include "cluster/control/report_view.h"
+#include "server/auth/report_view.h"
 #include "shardctrler/balancer.h"
 
 #include <inttypes.h>
