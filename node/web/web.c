@@ -3,6 +3,7 @@
 #include "node/web/web.h"
 
 #include "node/web/static_files.h"
+#include "server/auth/report_view.h"
 #include "server/monitor/http_access.h"
 
 #include <arpa/inet.h>
@@ -108,11 +109,30 @@ static struct blob *current_report(struct web *web)
     return report;
 }
 
-static struct http_response find_content(struct web *web, const struct http_request *request)
+/* gives. The node has fetched the report as a server, so it names all users. */
+static struct blob *report_for(struct web *web, const struct http_viewer *viewer)
+{
+    struct blob *whole = current_report(web);
+    if (!viewer->is_restricted) {
+        return whole;
+    }
+    struct bytes json = blob_view(whole);
+    json_t *report = json_loadb((const char *)json.data, json.size, 0, NULL);
+    blob_unref(whole);
+    report_view_restrict(report, viewer->user);
+    char *text = json_dumps(report, JSON_COMPACT);
+    struct blob *restricted = blob_copy(bytes_of_string(text != NULL ? text : ""));
+    free(text);
+    json_decref(report);
+    return restricted;
+}
+
+static struct http_response find_content(struct web *web, const struct http_request *request,
+                                         const struct http_viewer *viewer)
 {
     if (strcmp(request->path, "/report.json") == 0) {
         return (struct http_response){
-            .status = HTTP_OK, .content_type = "application/json", .body = current_report(web)};
+            .status = HTTP_OK, .content_type = "application/json", .body = report_for(web, viewer)};
     }
     for (size_t i = 0; i < sizeof(FILES) / sizeof(FILES[0]); i++) {
         if (strcmp(request->path, FILES[i].path) == 0) {
@@ -127,18 +147,17 @@ static struct http_response find_content(struct web *web, const struct http_requ
 static struct http_response handle(void *context, const struct http_request *request)
 {
     struct web *web = context;
-    uint64_t account = 0;
+    struct http_viewer viewer = {0};
     if (web->options.tls != NULL) {
-        struct http_response verdict = http_access_admit(web->options.auth, request);
+        struct http_response verdict = http_access_identify(web->options.auth, request, &viewer);
         if (verdict.status != HTTP_OK) {
             return verdict;
         }
-        account = verdict.account;
     } else if (request->listens_on_loopback && !is_own_host(web, request->host)) {
         return http_text(HTTP_FORBIDDEN, "Unknown host name. Use localhost or an IP address.\n");
     }
-    struct http_response response = find_content(web, request);
-    response.account = account;
+    struct http_response response = find_content(web, request, &viewer);
+    response.account = viewer.account;
     return response;
 }
 

@@ -11,7 +11,7 @@ static void read_enabled(void *enabled, const struct roles *roles)
 }
 
 static enum http_status authorize(struct auth *auth, const struct http_request *request,
-                                  uint64_t *account)
+                                  struct http_viewer *viewer)
 {
     /* auth_still_admits would allow the status of a server that has neither rules nor members. */
     if (auth != NULL && !auth_is_confirmed(auth)) {
@@ -31,7 +31,7 @@ static enum http_status authorize(struct auth *auth, const struct http_request *
         .token = request->token != NULL ? request->token : "",
         .certificate = certificate->pem != NULL ? certificate->pem : "",
     };
-    char user[ROLES_NAME_BYTES_MAX];
+    char *user = viewer->user;
     auth_user_of(auth, &caller, user);
     if (certificate->state == HTTP_CERTIFICATE_NONE) {
         /* With authorization disabled, auth admits every caller, because it relies on the
@@ -45,7 +45,9 @@ static enum http_status authorize(struct auth *auth, const struct http_request *
         }
     }
     if (auth_still_admits(auth, METHOD_ADMIN_STATUS, &caller)) {
-        *account = account_of_user(bytes_of_string(user[0] != '\0' ? user : caller.common_name));
+        viewer->account =
+            account_of_user(bytes_of_string(user[0] != '\0' ? user : caller.common_name));
+        viewer->is_restricted = !auth_is_staff(auth, &caller);
         return HTTP_OK;
     }
     return user[0] != '\0' ? HTTP_FORBIDDEN : HTTP_UNAUTHORIZED;
@@ -67,10 +69,15 @@ static struct http_response refuse(enum http_status status)
     return response;
 }
 
+struct http_response http_access_identify(struct auth *auth, const struct http_request *request,
+                                          struct http_viewer *viewer)
+{
+    enum http_status status = authorize(auth, request, viewer);
+    return status == HTTP_OK ? (struct http_response){.status = HTTP_OK} : refuse(status);
+}
+
 struct http_response http_access_admit(void *auth, const struct http_request *request)
 {
-    uint64_t account = 0;
-    enum http_status status = authorize(auth, request, &account);
-    return status == HTTP_OK ? (struct http_response){.status = HTTP_OK, .account = account}
-                             : refuse(status);
+    struct http_viewer viewer = {0};
+    return http_access_identify(auth, request, &viewer);
 }

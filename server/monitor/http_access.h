@@ -5,9 +5,21 @@
 #ifndef MONITOR_HTTP_ACCESS_H
 #define MONITOR_HTTP_ACCESS_H
 
+#include "cluster/policy/roles.h"
 #include "server/monitor/http/http.h"
 
-/* An http_admit_fn. `auth` is the struct auth, or NULL if there are no rules. */
+struct auth;
+
+struct http_viewer {
+    uint64_t account;
+    bool is_restricted; /* neither an administrator nor a server */
+    char user[ROLES_NAME_BYTES_MAX];
+};
+
+/* Returns the refusal, or HTTP_OK and fills *viewer. `auth` is NULL if there are no rules. */
+struct http_response http_access_identify(struct auth *auth, const struct http_request *request,
+                                          struct http_viewer *viewer);
+/* The same as an http_admit_fn, whose context is `auth`. */
 struct http_response http_access_admit(void *auth, const struct http_request *request);
 
 #endif
