@@ -5,6 +5,8 @@
 #include "base/mutant.h"
 
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 
 bool exposure_needs_protection(const char *address, bool insecure)
 {
@@ -13,6 +15,12 @@ bool exposure_needs_protection(const char *address, bool insecure)
     }
     enum host_scope scope = host_scope_of(address);
     return scope != HOST_LOOPBACK && scope != HOST_LOOPBACK_NAME;
+}
+
+bool exposure_is_waived(void)
+{
+    const char *value = getenv(EXPOSURE_VARIABLE);
+    return value != NULL && strcmp(value, "true") == 0;
 }
 
 int exposure_check(const struct listener *listeners, size_t count, bool insecure, char *why,

@@ -40,6 +40,9 @@
  * counts as beyond loopback. */
 bool exposure_needs_protection(const char *address, bool insecure);
 
+/* For code that has no flags: whether the process has EXPOSURE_VARIABLE set to true. */
+bool exposure_is_waived(void);
+
 struct listener {
     const char *flag;    /* that has set the address, with its dashes */
     const char *address; /* as it will be bound; NULL: the listener is disabled */

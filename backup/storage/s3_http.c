@@ -5,7 +5,7 @@
 #include "base/assert.h"
 #include "base/backoff.h"
 #include "base/clock.h"
-#include "base/host.h"
+#include "base/exposure.h"
 #include "base/threads/thread.h"
 #include <curl/curl.h>
 #include <inttypes.h>
@@ -178,7 +178,7 @@ static struct curl_slist *split_headers(const char *text)
 
 static bool has_plaintext_secret(const struct s3_http_request *request)
 {
-    return request->secret != NULL &&
+    return request->secret != NULL && !exposure_is_waived() &&
            strncasecmp(request->url, "https://", strlen("https://")) != 0;
 }
 
@@ -191,10 +191,8 @@ static bool is_on_loopback(const char *url)
         curl_url_get(parts, CURLUPART_HOST, &host, 0) == CURLUE_OK) {
         /* libcurl maps this domain to loopback without asking the system's resolver. */
         const char *domain = strrchr(host, '.');
-        enum host_scope scope = domain != NULL && strcmp(domain, ".localhost") == 0
-                                    ? HOST_LOOPBACK
-                                    : host_scope_of(host);
-        loopback = scope == HOST_LOOPBACK || scope == HOST_LOOPBACK_NAME;
+        loopback = (domain != NULL && strcmp(domain, ".localhost") == 0) ||
+                   !exposure_needs_protection(host, false);
     }
     curl_free(host);
     curl_url_cleanup(parts);
@@ -250,7 +248,8 @@ enum s3_result s3_http_send(struct s3_http *http, const struct s3_http_request *
     *reply = (struct s3_reply){.body = reply->body};
     if (has_plaintext_secret(request) && !is_on_loopback(request->url)) {
         (void)snprintf(reply->why, sizeof(reply->why),
-                       "%s would cross the network in plaintext; use an https:// endpoint",
+                       "%s would cross the network in plaintext; use an https:// endpoint, or "
+                       "set " EXPOSURE_VARIABLE "=true on a trusted network",
                        request->secret);
         return S3_FAILED;
     }

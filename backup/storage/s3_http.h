@@ -36,7 +36,7 @@ enum s3_result { S3_DONE, S3_FAILED, S3_RETRY };
 struct s3_http *s3_http_create(void);
 void s3_http_destroy(struct s3_http *http); /* takes */
 /* Makes one attempt. Redirects are not followed. A request with a secret uses http:// only on
- * loopback, and then without a proxy. */
+ * loopback, and then without a proxy, unless exposure_is_waived(). */
 enum s3_result s3_http_send(struct s3_http *http, const struct s3_http_request *request,
                             struct s3_reply *reply);
 /* Waits before the attempt with this index, for about 25 s in total. Returns false when no attempt

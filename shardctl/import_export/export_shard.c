@@ -111,6 +111,7 @@ static int print_row(struct exporter *exporter, uint32_t shard, const struct sha
                         row->ttl_ms) != 0) {
         return fail_write(exporter);
     }
+    exporter->shards[shard].version_sum += row_sum(row->key, row->version, BYTES_EMPTY);
     if (++exporter->rows % ROWS_A_LOOK == 0) {
         progress_show(&exporter->progress, exporter->rows, shard, export_part_count(exporter),
                       clock_now_ns(exporter->ctl->clock));
@@ -176,6 +177,7 @@ static int scan_rest(struct exporter *exporter, uint32_t shard, struct bytes pre
                    !is_printed(exporter, shard, bytes_of(row->key, row->key_size))) {
             code = print_row(exporter, shard,
                              &(struct shard_row){.key = bytes_of(row->key, row->key_size),
+                                                 .version = row->version,
                                                  .ttl_ms = row->ttl_ms,
                                                  .value = bytes_of(row->value, row->value_size)});
         }
@@ -183,6 +185,41 @@ static int scan_rest(struct exporter *exporter, uint32_t shard, struct bytes pre
     }
     skv_scan_close(scan);
     return code;
+}
+
+int export_check_unchanged(struct exporter *exporter)
+{
+    struct ctl *ctl = exporter->ctl;
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = exporter->prefix.data,
+                                             .prefix_size = exporter->prefix.size,
+                                             .keys_only = true};
+    struct skv_scan *scan = NULL;
+    char why[SKV_ERROR_TEXT_BYTES];
+    uint64_t difference = 0;
+    for (uint32_t i = 0; i < export_part_count(exporter); i++) {
+        difference += exporter->shards[i].version_sum;
+    }
+    uint64_t timeout_ms = ctl->timeout_ns / NS_PER_MS;
+    int code = skv_scan_open(exporter->client, &options, &scan, why, sizeof(why));
+    while (code == SKV_OK) {
+        const struct skv_row *row =
+            skv_scan_next(scan, timeout_ms > UINT32_MAX ? UINT32_MAX : (uint32_t)timeout_ms);
+        code = row->code;
+        if (code == SKV_OK && export_includes(exporter, bytes_of(row->key, row->key_size))) {
+            difference -= row_sum(bytes_of(row->key, row->key_size), row->version, BYTES_EMPTY);
+        }
+    }
+    skv_scan_close(scan);
+    if (code == SKV_NOT_FOUND && difference == 0) {
+        return CTL_DONE;
+    }
+    progress_end(&exporter->progress);
+    return ctl_fail(ctl, CTL_NOT_DONE,
+                    "the servers cannot take a snapshot, and %s. Discard the output. Run 'shardctl "
+                    "upgrade finish', or stop the writers, and export again",
+                    code == SKV_NOT_FOUND ? "keys changed during the export"
+                                          : "the keys could not be read a second time");
 }
 
 /* ---- from a moment ---- */

@@ -46,6 +46,10 @@ static int export_from_new_snapshot(struct exporter *exporter)
     }
     int error = pin_take(&exporter->pin, exporter->client, exporter->config,
                          export_prefix_to_read(exporter), exporter->ctl->timeout_ns);
+    if (error == ERR_UNSUPPORTED && exporter->rows == 0) { /* data of 0.1.0, or servers of 0.2.0 */
+        int code = export_shards(exporter);
+        return code == CTL_DONE ? export_check_unchanged(exporter) : code;
+    }
     if (error != 0) {
         return handle_take_error(exporter, error);
     }

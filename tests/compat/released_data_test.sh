@@ -26,7 +26,7 @@ start_cluster() {
 }
 
 check_rows() { # DESCRIPTION
-    expect 0 "" "$ctl" export --per-shard --timeout=30s --output "$work/rows"
+    expect 0 "" "$ctl" export --timeout=30s --output "$work/rows"
     python3 - "$work/rows" "$work/expected.jsonl" <<'P' || fail "the rows differ $1"
 import json, sys
 with open(sys.argv[1]) as exported, open(sys.argv[2]) as expected:

@@ -40,7 +40,7 @@ finish() {
     until_true 60 "$ctl" wait --timeout=5s || fail "the shard does not arrive"
     says g1 shard.absent || fail "the source does not drop it"
     json 'o["owners"] == [2]' "$ctl" query
-    "$ctl" export --per-shard 2>/dev/null | LC_ALL=C sort | cmp - "$work/before" || fail "other rows than before"
+    "$ctl" export 2>/dev/null | LC_ALL=C sort | cmp - "$work/before" || fail "other rows than before"
     expect 0 "" "$ctl" append first s
     expect 0 "rows" "$ctl" get first
     kill_all g1 g2 ctl

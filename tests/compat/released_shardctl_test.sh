@@ -19,9 +19,8 @@ all_rows() { # TEXT command...
     cmp <(sort "$work/out") <(sort "$work/rows") || fail "other rows: $*"
 }
 unconfirmed() {
-    all_rows "2 of & shards & unconfirmed" "$ctl" export --per-shard
-    expect 1 "cannot & snapshot & --per-shard" "$ctl" export
-    expect 1 "older version" "$ctl" export --per-shard --confirm=always
+    all_rows "2 of & shards & unconfirmed" "$ctl" export
+    expect 1 "older version" "$ctl" export --confirm=always
 }
 put_and_get() { # PREFIX: enough keys for both shards
     for key in "$1"{1..6}; do

@@ -26,7 +26,7 @@ stop_all() {
     for name in ctl g1 g2; do end $name TERM; done
 }
 same_rows() { # FILE
-    expect 0 "" "$ctl" export --per-shard --output "$work/rows"
+    expect 0 "" "$ctl" export --output "$work/rows"
     LC_ALL=C sort "$work/rows" | cmp - "$1" || fail "other rows than in $1"
 }
 
@@ -42,7 +42,7 @@ for archive in "$here"/released/*.tgz; do
     expect 0 "" "$ctl" move --wait 0 2
     expect 0 "" "$ctl" move --wait 0 1
     expect 1 "" "$ctl" put later value --ttl=1h # the release has no such entry
-    "$ctl" export --per-shard | LC_ALL=C sort >"$work/kept.jsonl"
+    "$ctl" export | LC_ALL=C sort >"$work/kept.jsonl"
     stop_all
 
     if [ -x "${SHARDKV_OLD_BIN_DIR:-}/shardkv" ]; then

@@ -4,7 +4,7 @@
 #include "backup/restore/past.h"
 #include "backup/storage/backup_key.h"
 #include "backup/storage/s3_access.h"
-#include "base/host.h"
+#include "base/exposure.h"
 #include "proto/methods.h"
 #include "shardctl/node/report.h"
 
@@ -100,8 +100,8 @@ static int check_transport(struct ctl *ctl)
     int code = report_fetch(ctl, &report); /* also loads the profile's TLS files */
     const json_t *nodes = ctl->tls_ca == NULL ? json_object_get(report, "nodes") : NULL;
     for (size_t i = 0; code == CTL_DONE && i < json_array_size(nodes); i++) {
-        enum host_scope scope = host_scope_of(json_text(json_array_get(nodes, i), "name"));
-        if (scope != HOST_LOOPBACK && scope != HOST_LOOPBACK_NAME) {
+        const char *address = json_text(json_array_get(nodes, i), "name");
+        if (exposure_needs_protection(address, exposure_is_waived())) {
             code = ctl_fail(ctl, CTL_NOT_DONE,
                             "the cluster has no TLS, so the S3 access key would cross the network "
                             "in plaintext; configure credentials on every node and add "

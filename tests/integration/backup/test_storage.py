@@ -184,6 +184,8 @@ class Plaintext(StorageTest):
         self.ctl("backup", BUCKET, "--key-file=key")
         self.env.update(zip(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"], issue_key(), strict=True))
         self.assert_refused("session token", "--key-file=key")
+        self.env["SHARDKV_INSECURE"] = "true"
+        self.ctl("backup", "verify", BUCKET, "--key-file=key")
 
     def test_web_identity_token_stays_on_loopback(self) -> None:
         del self.env["AWS_ACCESS_KEY_ID"], self.env["AWS_SECRET_ACCESS_KEY"]
