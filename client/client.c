@@ -679,6 +679,7 @@ static int make_router(const struct skv_options *options, struct skv_client *cli
         return ERR_INVALID;
     }
     client->router = router_create(&router_options);
+    router_set_writer(client->router, WRITER_APPLICATION);
     return 0;
 }
 

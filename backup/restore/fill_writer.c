@@ -10,6 +10,7 @@
 #include "base/assert.h"
 #include "base/containers/array.h"
 #include "base/crc32c.h"
+#include "client/access/writer.h"
 #include "client/batching.h"
 #include "client/client_internal.h"
 #include "proto/messages/messages.h"
@@ -226,6 +227,7 @@ static bool start_fill(struct fill_writer *writer, struct slot *slot)
         .shard = slot->to.shard,
         .prefix = options->mode == FILL_LOAD ? common : options->prefix,
         .version_below = writer->targets[slot->stream].version_below,
+        .writer = client_writer(client),
     };
     if (message.version_below == 0 && !ask_bound(slot, &message, deadline_ns)) {
         return true;

@@ -13,11 +13,15 @@
  * conditions. If it does not succeed, its keys continue singly. After the first run, one tombstone
  * usually deletes the rest of the shard (shard_deletion.h).
  *
+ * Leaders refuse to delete a gateway's rows. So that such a deletion fails before it has deleted
+ * anything, it first *probes* each reserved prefix in its range for a row.
+ *
  * Threads: the caller's, except for on_reply. */
 #include "client/range/deletion.h"
 
 #include "base/assert.h"
 #include "base/threads/condition.h"
+#include "client/access/writer.h"
 #include "client/batching.h"
 #include "client/client_internal.h"
 #include "client/range/shard_deletion.h"
@@ -64,9 +68,13 @@ struct skv_deletion {
     struct key_interval kept; /* `keep` may return true only for these keys */
     struct buf kept_end;
     struct buf prefix;
-    struct buf end; /* of all keys to delete; empty: none */
+    struct buf start; /* of all keys to delete */
+    struct buf end;   /* likewise; empty: none */
     bool uses_tombstones;
     struct shard_deletion shard; /* it starts once `count` is 0; its commands use entries[0] */
+
+    const struct gateway_keys *probed; /* NULL: no reserved prefix is left to probe */
+    struct skv_scan *probe;
 
     struct skv_scan *scan;
     bool scan_finished;
@@ -94,6 +102,7 @@ static void destroy(struct skv_deletion *deletion)
     free(deletion->entries);
     buf_deinit(&deletion->kept_end);
     buf_deinit(&deletion->prefix);
+    buf_deinit(&deletion->start);
     buf_deinit(&deletion->end);
     shard_deletion_deinit(&deletion->shard);
     pthread_cond_destroy(&deletion->batch_done);
@@ -138,14 +147,31 @@ static bool is_throttled(int code)
     return code == SKV_BUSY || code == SKV_SLOW_DOWN;
 }
 
+static bool is_transient(int code)
+{
+    return code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || is_throttled(code);
+}
+
+/* Returns how long this step may wait for a row. */
+static uint32_t begin_row_wait(struct skv_deletion *deletion, uint32_t wait_ms)
+{
+    if (deletion->row_deadline_ns == 0) {
+        deletion->row_deadline_ns =
+            clock_now_ns(deletion->client->clock) + deletion->timeout_ms * NS_PER_MS;
+    }
+    return wait_ms < deletion->timeout_ms ? wait_ms : deletion->timeout_ms;
+}
+
+/* After a scan has returned `code` instead of a row. */
+static bool may_wait_longer(const struct skv_deletion *deletion, int code)
+{
+    return is_transient(code) && clock_now_ns(deletion->client->clock) < deletion->row_deadline_ns;
+}
+
 /* Waits for one row, and adds those that have arrived with it. */
 static int fill_batch(struct skv_deletion *deletion, uint32_t wait_ms)
 {
-    const struct clock *clock = deletion->client->clock;
-    if (deletion->row_deadline_ns == 0) {
-        deletion->row_deadline_ns = clock_now_ns(clock) + deletion->timeout_ms * NS_PER_MS;
-    }
-    wait_ms = wait_ms < deletion->timeout_ms ? wait_ms : deletion->timeout_ms;
+    wait_ms = begin_row_wait(deletion, wait_ms);
     int code = SKV_OK;
     uint32_t rows = 0;
     const struct shard_map *map = NULL;
@@ -164,12 +190,11 @@ static int fill_batch(struct skv_deletion *deletion, uint32_t wait_ms)
     }
     shard_map_unref(map);
     deletion->scan_finished = code == SKV_NOT_FOUND;
-    bool transient = code == SKV_TIMEOUT || code == SKV_UNAVAILABLE || is_throttled(code);
-    if (rows == 0 && transient && clock_now_ns(clock) < deletion->row_deadline_ns) {
+    if (rows == 0 && may_wait_longer(deletion, code)) {
         return SKV_OK;
     }
     deletion->row_deadline_ns = 0;
-    return deletion->scan_finished || (rows > 0 && transient) ? SKV_OK : code;
+    return deletion->scan_finished || (rows > 0 && is_transient(code)) ? SKV_OK : code;
 }
 
 /* ---- deleting them ---- */
@@ -410,7 +435,7 @@ static void close_scan(struct skv_deletion *deletion)
     deletion->scan = NULL;
 }
 
-static int open_scan(struct skv_deletion *deletion, struct key_interval keys)
+static int open_scan(struct skv_deletion *deletion, struct key_interval keys, struct skv_scan **out)
 {
     const struct skv_scan_options options = {.size = sizeof(options),
                                              .prefix = deletion->prefix.data,
@@ -421,7 +446,7 @@ static int open_scan(struct skv_deletion *deletion, struct key_interval keys)
                                              .start_size = keys.start.size,
                                              .end = keys.end.size > 0 ? keys.end.data : NULL,
                                              .end_size = keys.end.size};
-    return skv_scan_open(deletion->client, &options, &deletion->scan, NULL, 0);
+    return skv_scan_open(deletion->client, &options, out, NULL, 0);
 }
 
 static int step_command(struct skv_deletion *deletion, uint64_t deadline_ns)
@@ -453,8 +478,8 @@ static int step_command(struct skv_deletion *deletion, uint64_t deadline_ns)
 
 static int step_count(struct skv_deletion *deletion, uint32_t wait_ms)
 {
-    int code = deletion->scan == NULL ? open_scan(deletion, shard_deletion_keys(&deletion->shard))
-                                      : SKV_OK;
+    const struct key_interval keys = shard_deletion_keys(&deletion->shard);
+    int code = deletion->scan == NULL ? open_scan(deletion, keys, &deletion->scan) : SKV_OK;
     code = code != SKV_OK ? code : fill_batch(deletion, wait_ms);
     if (deletion->scan_finished) {
         deletion->scan_finished = false;
@@ -471,15 +496,67 @@ static int resume_scan(struct skv_deletion *deletion)
                                       buf_view(&deletion->end)};
     close_scan(deletion);
     deletion->scan_finished = bytes_equal(rest.start, rest.end);
-    int code = deletion->scan_finished ? SKV_OK : open_scan(deletion, rest);
+    int code = deletion->scan_finished ? SKV_OK : open_scan(deletion, rest, &deletion->scan);
     if (code == SKV_OK) {
         deletion->shard.phase = SHARD_DELETION_IDLE;
     }
     return code;
 }
 
+/* ---- probing for a gateway's rows ---- */
+
+static struct key_interval keys_of(const struct skv_deletion *deletion)
+{
+    return (struct key_interval){buf_view(&deletion->start), buf_view(&deletion->end)};
+}
+
+void deletion_probe_gateway_rows(struct skv_deletion *deletion)
+{
+    if (client_writer(deletion->client) != WRITER_GATEWAY) {
+        deletion->probed = gateway_keys_next(keys_of(deletion), NULL);
+    }
+}
+
+static int refuse_gateway_rows(struct skv_deletion *deletion)
+{
+    char text[SKV_ERROR_TEXT_BYTES];
+    (void)snprintf(text, sizeof(text), "%s; or delete a range without them",
+                   deletion->probed->refusal);
+    pthread_mutex_lock(&deletion->client->mutex);
+    router_note_denied(deletion->client->router, text);
+    pthread_mutex_unlock(&deletion->client->mutex);
+    return SKV_DENIED;
+}
+
+static int step_probe(struct skv_deletion *deletion, uint32_t wait_ms)
+{
+    const struct key_interval keys =
+        key_interval_intersect(keys_of(deletion), deletion->probed->keys);
+    int code = deletion->probe == NULL ? open_scan(deletion, keys, &deletion->probe) : SKV_OK;
+    if (code != SKV_OK) {
+        return code;
+    }
+    code = skv_scan_next(deletion->probe, begin_row_wait(deletion, wait_ms))->code;
+    if (may_wait_longer(deletion, code)) {
+        return SKV_OK;
+    }
+    deletion->row_deadline_ns = 0;
+    skv_scan_close(deletion->probe);
+    deletion->probe = NULL;
+    if (code == SKV_NOT_FOUND) {
+        deletion->probed = gateway_keys_next(keys_of(deletion), deletion->probed);
+        return SKV_OK;
+    }
+    return code == SKV_OK ? refuse_gateway_rows(deletion) : code;
+}
+
+/* ---- steps ---- */
+
 static int step(struct skv_deletion *deletion, uint32_t wait_ms)
 {
+    if (deletion->probed != NULL) {
+        return step_probe(deletion, wait_ms);
+    }
     uint64_t now_ns = clock_now_ns(deletion->client->clock);
     uint64_t deadline_ns = now_ns + wait_ms * NS_PER_MS;
     if (deletion->sent == 0) {
@@ -546,6 +623,7 @@ static void take_options(struct skv_deletion *deletion, const struct skv_deletio
     if (prefix.size > 0) {
         buf_append_bytes(&deletion->prefix, prefix);
     }
+    buf_append_bytes(&deletion->start, keys.start);
     buf_append_bytes(&deletion->end, keys.end);
     const struct shard_map *map = client_shard_map(deletion->client);
     bool is_ordered = !key_interval_is_empty(keys) && shard_map_prefix(map, keys) != NULL;
@@ -559,6 +637,9 @@ static void take_options(struct skv_deletion *deletion, const struct skv_deletio
     deletion->uses_tombstones = !deletion->dry_run && options->batch_keys == 0;
     deletion->shard.skips_count = options->skip_count != 0;
     deletion->kept = KEY_INTERVAL_NONE;
+    if (!deletion->dry_run) { /* applications count keys with a dry run */
+        deletion_probe_gateway_rows(deletion);
+    }
 }
 
 int skv_deletion_open(struct skv_client *client, const struct skv_deletion_options *options,
@@ -619,6 +700,7 @@ void skv_deletion_close(struct skv_deletion *deletion)
     if (deletion == NULL || client__is_inherited(deletion->client)) {
         return;
     }
+    skv_scan_close(deletion->probe);
     skv_scan_close(deletion->scan);
     pthread_mutex_lock(&deletion->mutex);
     deletion->closed = true;

@@ -13,4 +13,7 @@ typedef bool (*deletion_keep_fn)(void *context, struct bytes key);
 void deletion_set_filter(struct skv_deletion *deletion, struct bytes prefix, deletion_keep_fn keep,
                          void *context);
 
+/* A dry run, too, fails if the range has rows of a gateway. Call it before the first step. */
+void deletion_probe_gateway_rows(struct skv_deletion *deletion);
+
 #endif

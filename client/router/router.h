@@ -30,6 +30,7 @@
 #include "client/router/read_span.h"
 #include "proto/command.h"
 #include "proto/config.h"
+#include "proto/keys/gateway_keys.h"
 
 struct router;
 
@@ -52,6 +53,10 @@ void router_destroy(
 /* Where linearizable reads go; see enum skv_read_policy. */
 enum router_read_policy { ROUTER_READ_AUTO = 0, ROUTER_READ_LEADER, ROUTER_READ_FOLLOWERS };
 void router_set_read_policy(struct router *router, enum router_read_policy policy);
+
+/* What its writes declare; WRITER_UNDECLARED at first. */
+void router_set_writer(struct router *router, enum writer writer);
+enum writer router_writer(const struct router *router);
 
 /* Before the first command: each group's first attempt goes to another host than that of `address`,
  * if possible. "" changes nothing. */

@@ -578,6 +578,16 @@ static struct batch *launch(struct router *router, struct group *group, uint32_t
     return batch;
 }
 
+void router_set_writer(struct router *router, enum writer writer)
+{
+    router->writer = writer;
+}
+
+enum writer router_writer(const struct router *router)
+{
+    return router->writer;
+}
+
 /* router->block holds its operations. */
 static void encode_batch(const struct router *router, const struct batch *batch,
                          struct router_batch *out)
@@ -594,6 +604,7 @@ static void encode_batch(const struct router *router, const struct batch *batch,
         .follower_read = batch->replica != NULL && batch->staleness_ms == 0,
         .max_staleness_ms = batch->staleness_ms,
         .alone = batch->endpoint->in_step == ROUTER_IN_STEP_MIN,
+        .writer = batch->kind == ROUTER_READS ? WRITER_UNDECLARED : router->writer,
         .operations = buf_view(&router->block),
     };
     out->id = batch->id;

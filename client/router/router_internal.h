@@ -225,6 +225,7 @@ struct reset {
 struct router {
     struct router_options options;
     enum router_read_policy read_policy;
+    enum writer writer;
     struct rng rng;
     struct timers timers;
     uint64_t slept_ns;

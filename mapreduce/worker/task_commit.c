@@ -7,6 +7,7 @@
 #include "mapreduce/worker/task.h"
 
 #include "base/codec.h"
+#include "proto/keys/gateway_keys.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -159,6 +160,10 @@ static void batch_add(struct batch *batch, struct bytes prefix, struct bytes key
     }
     if (bytes_has_prefix(buf_view(&name), bytes_of_string(JOB_OWN_PREFIX))) {
         task_fail(batch->task, "an output key has the reserved prefix " JOB_OWN_PREFIX);
+    }
+    const struct gateway_keys *reserved = gateway_keys_find(buf_view(&name));
+    if (reserved != NULL) {
+        task_fail(batch->task, "cannot put an output key: %s", reserved->refusal);
     }
     batch->commands[batch->count++] = (struct skv_command){.op = SKV_PUT,
                                                            .key = name.data,

@@ -23,6 +23,7 @@
 #include "base/error.h"
 #include "proto/access.h"
 #include "proto/config.h"
+#include "proto/keys/gateway_keys.h"
 #include "proto/keys/key_sample.h"
 #include "proto/limits.h"
 
@@ -138,6 +139,7 @@ struct msg_batch_request {
     bool wants_notices; /* see next_bytes */
     bool follower_read;
     uint32_t max_staleness_ms;
+    enum writer writer;
     struct bytes operations; /* a block: proto/command.h; its inside is not checked here */
 };
 struct msg_batch_response {
@@ -245,6 +247,7 @@ struct msg_fill_request {
     uint32_t rows_crc32c;
     uint64_t version_floor; /* not 0: raise the shard's version instead of putting rows */
     uint64_t version_below;
+    enum writer writer;
 };
 struct msg_fill_response {
     struct msg_response_header header;

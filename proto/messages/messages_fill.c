@@ -8,6 +8,7 @@ void msg_fill_request_encode(const struct msg_fill_request *message, struct buf 
     pb.shard = message->shard;
     pb.version_floor = message->version_floor;
     pb.version_below = message->version_below;
+    pb.writer = message->writer;
     pb.rows_crc32c = message->rows_crc32c;
     wire_put_bytes(&pb.prefix, &message->prefix);
     wire_put_bytes(&pb.rows, &message->rows);
@@ -28,6 +29,7 @@ int msg_fill_request_decode(struct bytes bytes, struct msg_fill_request *out)
         out->shard = pb.shard;
         out->version_floor = pb.version_floor;
         out->version_below = pb.version_below;
+        out->writer = writer_from_wire(pb.writer);
         out->prefix = prefix.view;
         out->rows = rows.view;
         out->rows_crc32c = pb.rows_crc32c;

@@ -219,6 +219,7 @@ void msg_batch_request_encode(const struct msg_batch_request *message, struct bu
     pb.wants_notices = message->wants_notices;
     pb.follower_read = message->follower_read;
     pb.max_staleness_ms = message->max_staleness_ms;
+    pb.writer = message->writer;
     wire_put_bytes(&pb.operations, &message->operations);
     wire_encode(shardkv_v1_BatchRequest_fields, &pb, out);
 }
@@ -244,6 +245,7 @@ int msg_batch_request_decode(struct bytes bytes, struct msg_batch_request *out)
     out->wants_notices = pb.wants_notices;
     out->follower_read = pb.follower_read;
     out->max_staleness_ms = pb.max_staleness_ms;
+    out->writer = writer_from_wire(pb.writer);
     out->operations = operations.view;
     return 0;
 }

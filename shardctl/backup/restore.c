@@ -29,6 +29,7 @@
 #include "backup/files/folder_check.h"
 #include "backup/restore/point.h"
 #include "backup/when.h"
+#include "client/access/writer.h"
 #include "shardctl/backup/commands.h"
 #include "shardctl/backup/pass.h"
 #include "shardctl/backup/restore_floor.h"
@@ -432,6 +433,7 @@ static int restore_backup(struct ctl *ctl, const struct catalog *catalog,
         code = ctl_open(ctl, SESSION_OUTSTANDING_MAX, &restorer.pass.client);
     }
     if (code == CTL_DONE) { /* without a group all would only wait */
+        client_declare_gateway(restorer.pass.client);
         code = ctl_tell_no_owner(ctl, NULL) ? CTL_UNREACHABLE : refresh_config(&restorer);
     }
     if (code == CTL_DONE) {

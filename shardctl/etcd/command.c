@@ -1,6 +1,7 @@
 /* See command.h. */
 #include "shardctl/etcd/command.h"
 
+#include "client/access/writer.h"
 #include "cluster/control/issuer.h"
 #include "shardctl/etcd/users.h"
 
@@ -164,6 +165,7 @@ static int run(struct ctl *ctl, struct request *request)
     if (code == CTL_DONE && is_verb(request, "list")) {
         code = etcd_list(ctl, client, request->config, request->name);
     } else if (code == CTL_DONE) {
+        client_declare_gateway(client);
         struct keyspace *keyspace = keyspace_create(ctl, client, bytes_of_string(request->name));
         code = ctl_fetch_roles(ctl, &request->roles, NULL, NULL);
         code = code == CTL_DONE ? keyspace_read_head(keyspace) : code;

@@ -6,6 +6,7 @@
 #include "mapreduce/files.h"
 #include "mapreduce/job_permissions.h"
 #include "mapreduce/job_snapshot.h"
+#include "proto/keys/gateway_keys.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -104,6 +105,10 @@ static int check_prefix(struct ctl *ctl, struct skv_client *client, const char *
                          "invalid --output=key:%s: give a prefix of your own, such as "
                          "key:by-customer/",
                          prefix);
+    }
+    const struct gateway_keys *reserved = gateway_keys_find(bytes_of_string(prefix));
+    if (reserved != NULL) {
+        return ctl_usage(ctl, "invalid --output=key:%s: %s", prefix, reserved->refusal);
     }
     if (skv_scan_open(client, &options, &scan, why, sizeof(why)) != SKV_OK) {
         return ctl_usage(ctl, "--output=key:%s: %s", prefix, why);

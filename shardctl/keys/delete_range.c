@@ -158,6 +158,7 @@ static int execute(struct range_delete *run)
     if (!run->internal && !internal_keys_are_named(buf_view(&bounds[BOUND_PREFIX]))) {
         deletion_set_filter(deletion, internal_keys_prefix(), skip_internal, run);
     }
+    deletion_probe_gateway_rows(deletion);
     int failure = run_steps(run, deletion);
     if (failure == SKV_OK) {
         report_success(run);

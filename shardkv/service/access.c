@@ -1,4 +1,4 @@
-/* Checks operations against permissions, disk space, pauses, migration brakes and quotas.
+/* Checks operations against permissions, reserved keys, disk space, pauses, migration brakes and quotas.
  *
  * Each operation of a batch is refused by itself, and the others are copied into a smaller block. Their
  * sequence numbers stay the same, so a retry finds what was executed. */
@@ -6,6 +6,7 @@
 #include "shardkv/machine/transaction/kv_renewals.h"
 #include "shardkv/machine/transaction/kv_txn_ranges.h"
 #include "shardkv/machine/watch/change_log.h"
+#include "shardkv/service/gateway_rows.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/service/watch/key_watch.h"
 
@@ -73,6 +74,21 @@ static uint32_t judge_rights(struct kv_service *service, const struct rpc_caller
     }
     free(denied);
     return refused;
+}
+
+static void refuse_gateway_rows(enum writer writer, struct block_reader reader,
+                                struct refusals *refusals)
+{
+    struct op op;
+    for (uint32_t i = 0; block_next(&reader, &op) == 0; i++) {
+        const struct gateway_keys *reserved = gateway_rows_of_op(&op);
+        if (reserved != NULL && refusals->refused[i].error == 0) {
+            refusals->refused[i].error = ERR_DENIED;
+            if (refusals->rest-- == refusals->count) {
+                gateway_rows_explain(reserved, writer, refusals->text);
+            }
+        }
+    }
 }
 
 static bool is_braked(struct kv_service *service, const struct shard_map *map, const struct op *op)
@@ -184,6 +200,23 @@ static void count_refused(struct kv_service *service, struct bytes block,
     }
 }
 
+bool service__may_be_gateway(const struct kv_service *service, enum writer writer)
+{
+    return writer == WRITER_GATEWAY ||
+           (writer == WRITER_UNDECLARED && service__check_level(service, NODE_LEVEL_V0_5) != 0);
+}
+
+unsigned service__write_checks(const struct kv_service *service, enum writer writer,
+                               struct bytes block)
+{
+    unsigned checks = CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS;
+    if (writer != WRITER_GATEWAY && gateway_rows_of_block(block) != NULL &&
+        !service__may_be_gateway(service, writer)) {
+        checks |= CHECK_GATEWAY_ROWS | (writer == WRITER_UNDECLARED ? CHECK_UNDECLARED : 0u);
+    }
+    return checks;
+}
+
 /* Those of `checks` that could refuse an operation now. */
 static unsigned active_checks(struct kv_service *service, unsigned checks)
 {
@@ -192,7 +225,8 @@ static unsigned active_checks(struct kv_service *service, unsigned checks)
                    pauses_writes(service) || auth_audits_writes(service->options.auth));
     return checks &
            ((auth_is_on(service->guard) ? CHECK_PERMISSIONS : 0u) | (writes ? CHECK_WRITES : 0u) |
-            (quota_gate_is_on(service->quotas) ? CHECK_QUOTAS : 0u));
+            (quota_gate_is_on(service->quotas) ? CHECK_QUOTAS : 0u) | CHECK_GATEWAY_ROWS |
+            CHECK_UNDECLARED);
 }
 
 /* gives. NULL: every operation is admitted. */
@@ -209,6 +243,11 @@ static struct refusals *run_checks(struct kv_service *service, const struct rpc_
     refusals->rest = count;
     if ((checks & CHECK_PERMISSIONS) != 0) {
         refusals->rest -= judge_rights(service, caller, block, refusals);
+    }
+    if ((checks & CHECK_GATEWAY_ROWS) != 0) {
+        bool is_undeclared = (checks & CHECK_UNDECLARED) != 0;
+        refuse_gateway_rows(is_undeclared ? WRITER_UNDECLARED : WRITER_APPLICATION, reader,
+                            refusals);
     }
     if ((checks & CHECK_WRITES) != 0) {
         refuse_writes(service, caller, reader, refusals);

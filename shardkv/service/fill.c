@@ -6,6 +6,7 @@
  * Whatever has to look at each write (quotas, the audit log) has the call refused: the caller then puts his rows one by
  * one. Nothing is kept between two calls; one that comes twice finds its rows. */
 #include "server/auth/auth.h"
+#include "shardkv/service/gateway_rows.h"
 #include "shardkv/service/service_internal.h"
 #include "shardkv/store/store_failure.h"
 
@@ -123,6 +124,22 @@ static int check_rows(struct fill *fill, const char **why)
     return error;
 }
 
+/* *why points to `text` after a refusal. */
+static int check_writer(const struct fill *fill, char text[RPC_ERROR_TEXT_BYTES_MAX],
+                        const char **why)
+{
+    enum writer writer = fill->request.writer;
+    const struct gateway_keys *reserved =
+        service__may_be_gateway(fill->service, writer) ? NULL
+                                                       : gateway_rows_of_fill(fill->request.rows);
+    if (reserved == NULL) {
+        return 0;
+    }
+    gateway_rows_explain(reserved, writer, text);
+    *why = text;
+    return ERR_DENIED;
+}
+
 static int check_group(struct kv_service *service, const char **why);
 
 /* admission_request.check */
@@ -150,6 +167,8 @@ static bool make_job(void *context, bool stopping)
                 ? error
                 : service__reauthorize(fill->service, fill->call, METHOD_KV_FILL, fill->owner);
     error = error != 0 ? error : check_rows(fill, &why);
+    char text[RPC_ERROR_TEXT_BYTES_MAX];
+    error = error != 0 ? error : check_writer(fill, text, &why);
     if (error == ERR_INVALID && fill->request.rows.size == 0) {
         fill->version_below = kv_machine_shard_version(options->machine, fill->request.shard) + 1;
     }

@@ -58,6 +58,7 @@ struct block_call {
     struct charge memory;     /* of the message */
     const char *refusal_text; /* NULL: the error's own */
     bool reads;
+    enum writer writer;
     bool wants_notices;
     bool time_passed; /* for its sake: see service__is_over */
     struct replica_read replica;
@@ -353,7 +354,7 @@ static bool check_write(struct admission_request *request)
     }
     call->write_epoch = service__write_epoch(call->stream->service);
     service__set_user(service, call->caller, &call->block, &call->owner);
-    if (!filter(call, CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS)) {
+    if (!filter(call, service__write_checks(service, call->writer, call->block))) {
         return false;
     }
     request->payload = call->block;
@@ -563,6 +564,7 @@ static bool stream_message(void *context, struct rpc_stream *handle, struct byte
         .instance_id = request.instance_id,
         .memory = charge_for_memory(rpc_stream_account(handle)),
         .reads = request.reads,
+        .writer = request.writer,
         .wants_notices = request.wants_notices,
         .caller = rpc_stream_caller(handle),
         .replica = service__replica_read(stream->service, &request),

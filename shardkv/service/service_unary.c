@@ -137,7 +137,8 @@ static bool check(struct admission_request *request)
     service__set_user(unary->service, rpc_call_caller(unary->call), &request->payload,
                       &unary->block);
     request->owner = unary->block;
-    return passes(unary, CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS);
+    return passes(unary,
+                  service__write_checks(unary->service, WRITER_UNDECLARED, request->payload));
 }
 
 static bool may_continue(void *context)

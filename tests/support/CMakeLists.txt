@@ -21,6 +21,8 @@ skv_test_library(test-node-harness SOURCES node/*.c ../sim/raft/engine/sim_clock
 skv_test_library(test-cluster SOURCES cluster/harness*.c cluster/append_load.c cluster/disk_probe.c
     USES client test-suite PkgConfig::JANSSON)
 skv_test_program(lose_row SOURCES cluster/lose_row.c USES RocksDB::rocksdb-shared)
+skv_test_program(shardctl-as-gateway TOOL SOURCES shardctl_as_gateway.c ${PROJECT_SOURCE_DIR}/shardctl/main.c
+    USES shardctl PkgConfig::CRYPTO -Wl,--wrap=ctl_open)
 skv_preload_library(shift-wall-clock cluster/shift_wall_clock.c)
 skv_preload_library(stall-sleep cluster/stall_sleep.c)
 skv_preload_library(stall-sync cluster/stall_sync.c)

@@ -149,6 +149,7 @@ static void fill_batch_request(void *message, struct rng *rng)
     request->config_number = number(rng);
     request->reads = flag(rng);
     request->alone = flag(rng);
+    request->writer = (enum writer)rng_below(rng, WRITER_GATEWAY + 1);
     request->operations = some_bytes(rng, 0);
 }
 
@@ -284,6 +285,7 @@ static void fill_fill_request(void *message, struct rng *rng)
     request->prefix = some_bytes(rng, 0);
     request->rows = some_bytes(rng, 0);
     request->rows_crc32c = number_u32(rng);
+    request->writer = (enum writer)rng_below(rng, WRITER_GATEWAY + 1);
 }
 
 static void fill_fill_response(void *message, struct rng *rng)

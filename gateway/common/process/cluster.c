@@ -2,6 +2,7 @@
 #include "gateway/common/process/cluster.h"
 
 #include "base/clock.h"
+#include "client/access/writer.h"
 #include "client/settings/open.h"
 #include "gateway/common/process/options.h"
 
@@ -31,5 +32,9 @@ int gateway_open_client(const char *token, struct skv_client **out, char why[SKV
         .token = token,
         .token_file = token == NULL ? gateway->token_file : NULL,
     };
-    return client_open_exact(&options, &login, out, why, SKV_ERROR_TEXT_BYTES);
+    int code = client_open_exact(&options, &login, out, why, SKV_ERROR_TEXT_BYTES);
+    if (code == SKV_OK) {
+        client_declare_gateway(*out);
+    }
+    return code;
 }

@@ -1,6 +1,7 @@
 /* The import's access to the keyspace. The head's `importing_from` is the import's mark: its upper half
  * identifies the source, and its lower half this process. Every write checks the mark. */
 #include "base/rng.h"
+#include "client/access/writer.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/import/internal.h"
 #include "gateway/etcd/log/write.h"
@@ -108,6 +109,7 @@ void import__target_claim(const struct import_options *options, uint64_t source_
         SKV_OK) {
         import__fail("cannot connect to the shardkv cluster: %s", why);
     }
+    client_declare_gateway(target.client);
     etcd_keyspaces_init(target.client, options->timeout_ms);
     etcd_keyspaces_allow_importing();
     uint64_t since_ms = 0;

@@ -19,7 +19,7 @@ static struct redis_options parsed = {
 static const struct flag flags[] = {
     {"key-prefix", FLAG_STRING, &parsed.key_prefix, 0, 0, false, NULL, "PREFIX",
      "prefix of the shardkv keys that hold Redis data; gateways with the same prefix serve the "
-     "same data"},
+     "same data. Start a new prefix with 'redis:@', so that servers refuse native writes to it"},
     {"sweep-interval", FLAG_DURATION, &parsed.sweep_interval_ns, 10 * NS_PER_MS, 720 * HOUR_NS,
      false, NULL, "TIME",
      "interval between scans that free the space of expired and overwritten large values"},

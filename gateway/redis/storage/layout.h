@@ -4,14 +4,17 @@
  *   auxiliary  HEAD 00 01 [ "{" HEAD "}" ] KIND COMMIT NUMBER
  *   other      PREFIX, followed by something other than a DB: channels, scripts, cursors
  *
+ * proto/keys/gateway_keys.c reserves each of these. Add a new kind of row there too.
+ *
  * All rows of a Redis key start with its head, so permissions and quotas on a prefix cover them,
  * and a scan returns them right after the head. The optional tag puts them in the head's shard. */
 #ifndef REDIS_STORAGE_LAYOUT_H
 #define REDIS_STORAGE_LAYOUT_H
 
 #include "gateway/redis/storage/tree.h"
+#include "proto/keys/gateway_keys.h"
 
-#define LAYOUT_PREFIX_DEFAULT "redis:"
+#define LAYOUT_PREFIX_DEFAULT GATEWAY_KEYS_REDIS_PREFIX
 #define LAYOUT_FUNCTIONS_TAG  "{function}"
 
 enum {

@@ -34,7 +34,7 @@ class RestoreTest(unittest.TestCase):
         self.clear()
 
     def clear(self):
-        self.ctl("delete", "--prefix=", "--unbounded")
+        cluster.ctl_as_gateway("delete", "--prefix=", "--unbounded").check_returncode()
 
     def ctl(self, *arguments):
         done = cluster.ctl(*arguments)
@@ -105,19 +105,24 @@ def decision_key(head):
     return head + b"\0\1{" + head + b"}d" + b"%016x%08x" % (7, 0)
 
 
+def put_row(key, value, ttl=None):
+    flags = [f"--ttl={ttl}s"] if ttl else []
+    cluster.ctl_as_gateway("put", "--hex", *flags, os.fsencode(key).hex(), os.fsencode(value).hex()).check_returncode()
+
+
 def put_intent(key, decision, before, after, after_ttl=0):
     """As a Redis gateway of version 0.3 does. An empty value means that the key is absent."""
     def sized(data):
         return bytes([len(data)]) + data
     value = b"\x0f" + sized(decision) + sized(before) + struct.pack("<Q", 0) + sized(after) + struct.pack("<Q", after_ttl * 1000)
-    db.put(key, value, ttl=INTENT_TTL)
+    put_row(key, value, ttl=INTENT_TTL)
 
 
 class Prefix(RestoreTest):
     def test_intents_get_the_value_that_their_decision_selects(self):
         committed, pending, aborted = (decision_key(b"redis:0:a%d" % number) for number in range(3))
-        db.put(committed, "committed")
-        db.put(pending, "pending", ttl=HOUR)
+        put_row(committed, "committed")
+        put_row(pending, "pending", ttl=HOUR)
         put_intent("redis:0:a0", committed, b"old", b"new")
         put_intent("redis:0:b:changed", committed, b"old", b"new", HOUR)
         put_intent("redis:0:b:created", committed, b"", b"new")
@@ -133,7 +138,8 @@ class Prefix(RestoreTest):
         self.assertAlmostEqual(db.get("redis:0:b:changed", with_ttl=True).ttl, HOUR, delta=120)
         self.assertEqual(db.get("redis:0:b:created", with_ttl=True).ttl, float("inf"))
 
-        db.put_many({"redis:0:b:deleted": "later", "redis:0:b:created": "later"})
+        for key in ("redis:0:b:deleted", "redis:0:b:created"):
+            put_row(key, "later")
         self.ctl("restore", self.destination, "--prefix=redis:0:b", "--rollback", "--yes")
         self.assertEqual(self.rows(), selected)
 
@@ -143,7 +149,7 @@ class Prefix(RestoreTest):
     def test_rollback_keeps_a_decision_that_other_keys_need(self):
         self.ctl("backup", self.destination)
         decision = decision_key(b"redis:0:a")
-        db.put(decision, "committed")
+        put_row(decision, "committed")
         for key in ("redis:0:a", "redis:0:b"):
             put_intent(key, decision, b"", b"new")
         self.ctl("restore", self.destination, "--prefix=redis:0:a", "--rollback", "--yes")

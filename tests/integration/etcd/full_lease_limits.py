@@ -55,7 +55,7 @@ class Leases(LogCase):
         keys = attach(writer, lease, 10, 5000)
         revision = writer.LeaseRevoke(ID=lease).header.revision
         for position in 1, 2, 3, 12:  # the grant, two puts and the revocation
-            self.ctl("delete", f"{ROWS}r{position:016x}")
+            self.damage("delete", f"{ROWS}r{position:016x}")
         self.assert_deleted(self.connect(), keys[2:], revision)
 
     def test_a_gateway_follows_a_revocation_with_gets(self):

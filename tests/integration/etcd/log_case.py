@@ -60,6 +60,10 @@ class LogCase(unittest.TestCase):
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 
+    def damage(self, *arguments):
+        done = self.cluster.ctl_as_gateway(*arguments)
+        self.assertEqual(done.returncode, 0, done.stderr)
+
     def rows(self, kind):
         return int(self.ctl("count", ROWS + kind).split()[0].replace(",", ""))
 

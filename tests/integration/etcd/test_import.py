@@ -138,7 +138,7 @@ class ImportTest(ImportCase):
         run.wait_for_line("verified")
         run.kill()
         [row] = self.cluster.ctl("ls", f"etcd:{{{self.name}}}v").stdout.split()
-        self.cluster.ctl("put", row, "wrong").check_returncode()
+        self.cluster.ctl_as_gateway("put", row, "wrong").check_returncode()
         self.start_import().finish(1, "the copy of 'a' differs")
         self.server.kill()
         shutil.rmtree(f"{self.server.work}/data")

@@ -87,6 +87,16 @@ class Keyspaces(KeyspaceTest):
         for arguments in (("get", "etcd:other"), ("put", "other", "1"), ("ls", "etcd:")):
             self.assertIn("no permission", self.run_as(files, *arguments).stderr)
 
+    def test_neither_the_owner_nor_an_administrator_writes_rows_directly(self):
+        files = self.create("guarded")
+        etcd = self.connect(files)
+        etcd.Put(key=b"k", value=b"v")
+        saved = contents(etcd)
+        for arguments in (("put", "etcd:{guarded}h", "x"), ("delete", "--prefix=etcd:{guarded}")):
+            for done in self.run_as(files, *arguments), self.nodes.run(TIMEOUT, *arguments):
+                self.assertEqual((done.returncode, "belong to the etcd gateway" in done.stderr), (1, True), done.stderr)
+        self.assertEqual(contents(etcd), saved)
+
     def test_a_quota_stops_writes_until_a_compaction(self):
         etcd = self.connect(self.create("small", "--quota=256KiB"))
         wait_for(lambda: "database space exceeded" in failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota is full", 30)
@@ -146,7 +156,8 @@ class Keyspaces(KeyspaceTest):
         self.assertNotEqual(Path(current[2]).read_text(), Path(files[2]).read_text())
         self.connect(current).Put(key=b"k")
         self.assertEqual(failure(self.connect(files).Range, key=b"k"), DENIED)
-        self.nodes.ctl("delete", "etcd:{again}h")  # as if a deletion had stopped before the users
+        # As if a deletion had stopped before the users.
+        self.nodes.run(TIMEOUT, "delete", "etcd:{again}h", program="shardctl-as-gateway").check_returncode()
         self.assertIn("earlier keyspace", self.nodes.run(TIMEOUT, "etcd", "create", "again").stderr)
         self.nodes.ctl("etcd", "delete", "again", "--yes")
 

@@ -70,16 +70,16 @@ class Log(LogCase):
         fill(writer, b"k", 1100, b"")
         writer.DeleteRange(**prefix(b"k"))  # the records of a large revision come from gets
         self.assertEqual([kv.key for kv in state(reader)], [b"a"])
-        self.ctl("put", f"{ROWS}v{1:016x}", "longer")
+        self.damage("put", f"{ROWS}v{1:016x}", "longer")
         self.assertIn("corrupt", error_of(self.connect().Range, key=b"a"))
 
     def test_a_new_keyspace_of_the_same_name_gets_no_old_value(self):
         client = self.connect()
         client.Put(key=b"a", value=b"old")
-        self.ctl("put", ROWS + "h", "not a head")
+        self.damage("put", ROWS + "h", "not a head")
         for serializable in False, True:
             self.assertIn("corrupt", error_of(client.Range, key=b"a", serializable=serializable))
-        self.ctl("delete", ROWS + "h")
+        self.damage("delete", ROWS + "h")
         self.assertIn("keyspace", error_of(client.Put, key=b"a"))
         with client.gateway.paused():  # so the next call arrives before the gateway has loaded the new keyspace
             self.connect().Put(key=b"a", value=b"new")
@@ -96,7 +96,7 @@ class Log(LogCase):
         leased.LeaseGrant(TTL=600)
         leased.close()
         deleted, unused = self.connect(idle, "--keyspace=deleted"), self.connect(idle)
-        self.ctl("delete", "etcd:{deleted}h")
+        self.damage("delete", "etcd:{deleted}h")
         with unused.Watch(create_request={"key": b"a"}) as watch:
             watch.receive()
             for value in b"1", b"2":

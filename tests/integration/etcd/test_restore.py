@@ -39,7 +39,7 @@ class Restores(KeyspaceTest):
             self.etcd.Txn(success=[{"request_put": {"key": b"%d/%d" % (batch, i), "value": b"v"}} for i in range(120)])
         unrelated = ("etcd:old", "etcd:{old}h", "etcd:{old}r0000000000000001", "etcd:{default}note")
         for key in unrelated:
-            self.ctl("put", key, "old")
+            self.cluster.ctl_as_gateway("put", key, "old").check_returncode()
         self.assertIn("other keys", self.ctl("etcd", "create", "old", code=1))
         saved = contents(self.etcd)
         self.ctl("backup", place)
@@ -109,7 +109,7 @@ class Restores(KeyspaceTest):
         key = b"etcd:{ahead}h".hex()
         head = bytearray.fromhex(self.ctl("get", "--hex", key))
         head[30:38] = future.to_bytes(8, "little")  # the revision
-        self.ctl("put", "--hex", key, head.hex())
+        self.cluster.ctl_as_gateway("put", "--hex", key, head.hex()).check_returncode()
         self.assertEqual(self.listed("ahead")["revision"], future)
         self.ctl("restore", place)
         self.assertGreater(self.listed("ahead")["revision"], future)

@@ -101,6 +101,9 @@ class More(Jobs):
         self.assertEqual(self.cluster.ctl("get", "words/customer").stdout, str(ORDERS))
         errors = self.job("run", "wc", "--input=key:orders/", "--output=key:by-customer/", code=1)
         self.assertRegex(errors, keywords("already", "key:by-customer/"))
+        self.cluster.ctl("put", "odd/1", "0:key,1").check_returncode()
+        errors = self.job("run", os.path.join(SOURCE, "mapreduce/apps/sums.py"), "--input=key:odd/", "--output=key:redis:", code=1)
+        self.assertIn("belong to the Redis gateway", errors)
 
     def test_RowsOfOneMoment(self) -> None:
         """The first and the last row of a shard change together, while a slow program reads; a shard is several tasks."""
@@ -381,6 +384,7 @@ class More(Jobs):
             (2, "No such file", ("run", "wc", "--input=in/*.txt", "--output=none/out")),
             (2, "tsv or json", ("run", "wc", "--format=xml", *given)),
             (2, keywords("prefix", "your own"), ("run", "wc", "--input=in/*.txt", "--output=key:")),
+            (2, "belong to the Redis gateway", ("run", "wc", "--input=in/*.txt", "--output=key:redis:0:")),
             (2, "--combine applies only to executables", ("run", "wc", "--combine", *given)),
             (2, "usage: shardctl job", ("start",)),
             (2, "usage: shardctl job", ("logs",)),

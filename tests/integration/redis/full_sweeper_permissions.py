@@ -30,7 +30,7 @@ class Permissions(unittest.TestCase):
         # No user sees all intents, so the decision stays too.
         kept = {auxiliary_row("redis:2:a", "p", 1, 1), auxiliary_row("redis:1:a", "d", 1)}
         for row in kept | {auxiliary_row("redis:1:a", "p", 1, 1)}:
-            cluster.ctl(f"put --hex {row.encode().hex()} 00")
+            cluster.ctl_as_gateway(f"put --hex {row.encode().hex()} 00")
 
         anonymous = SimpleNamespace(environment=cluster.environment("nobody"))
         gateway = self.enterContext(MeteredGateway(anonymous, "--sweep-interval=100ms"))
@@ -38,7 +38,7 @@ class Permissions(unittest.TestCase):
         for client, token in zip(clients, tokens, strict=True):
             self.assertEqual(client("AUTH", token), "OK")
         self.assertEqual(clients[-1]("RPUSH", "shop:list", *ELEMENTS), len(ELEMENTS))
-        cluster.ctl("delete redis:0:shop:list")
+        cluster.ctl_as_gateway("delete redis:0:shop:list")
         await_value(lambda: parse_rows(cluster.ctl("ls --hex")), kept)
         gateway.await_passes(2)
         self.assertEqual(parse_rows(cluster.ctl("ls --hex")), kept)

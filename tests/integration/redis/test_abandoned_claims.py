@@ -18,7 +18,7 @@ class AbandonedClaims(unittest.TestCase):
     def create_with_claim(self, command, key, value):
         with Gateway(self.cluster) as gateway, gateway.client() as client:
             self.assertEqual(client(command, key, value), 1)
-        self.cluster.ctl("append", "--hex", f"redis:0:{key}".encode().hex(), CLAIM.hex()).check_returncode()
+        self.cluster.ctl_as_gateway("append", "--hex", f"redis:0:{key}".encode().hex(), CLAIM.hex()).check_returncode()
 
     def test_claim_that_outlasts_the_timeout_does_not_fail_a_write(self):
         self.create_with_claim("INCRBY", "counter", 1)

@@ -91,7 +91,7 @@ class Keyspace(unittest.TestCase):
         string, decision = b"\x01\x01v", b"redis:0:no-decision"
         for key, values in ((b"created", (b"", string)), (b"deleted", (string, b""))):
             intent = bytes([0x0f, len(decision)]) + decision + b"".join(bytes([len(value)]) + value + bytes(8) for value in values)
-            cluster.ctl(f"put --hex --ttl=36500d {(b'redis:0:' + key).hex()} {intent.hex()}")
+            cluster.ctl_as_gateway(f"put --hex --ttl=36500d {(b'redis:0:' + key).hex()} {intent.hex()}")
         self.assertEqual(self.client("KEYS", "*"), [b"deleted"])
 
     def test_a_transaction_lists_its_own_changes(self):

@@ -225,7 +225,7 @@ class SeveralGateways(ScriptTest):
     def test_stored_script_must_match_its_sha1(self):
         sha = hashlib.sha1(b"return 41").hexdigest()
         for source, reply in (("return 666", NOSCRIPT), ("return 41", 41)):
-            self.assertEqual(cluster.ctl("put", f"redis:script:{sha}", source).returncode, 0)
+            self.assertEqual(cluster.ctl_as_gateway("put", f"redis:script:{sha}", source).returncode, 0)
             self.assertEqual(self.client("EVALSHA", sha, 0), reply)
 
     def test_scripts_are_atomic(self):

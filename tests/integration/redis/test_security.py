@@ -194,10 +194,10 @@ class Authentication(SecurityTest):
 class Permissions(SecurityTest):
     def test_a_reader_without_write_permission_sees_neither_missing_nor_overdue_keys(self):
         viewer, overdue = self.connect(tokens["viewer"]), b"\x11" + (1).to_bytes(8, "little") + b"\x011"
-        cluster.ctl(f"put --hex --ttl=1h {b'redis:0:overdue'.hex()} {overdue.hex()}")
+        cluster.ctl_as_gateway(f"put --hex --ttl=1h {b'redis:0:overdue'.hex()} {overdue.hex()}")
         self.assertEqual(viewer.pipeline([("GET", "overdue"), ("KEYS", "overdue*")]), [None, []])
         self.assertEqual(viewer("EXISTS", *(f"missing:{i}" for i in range(5000))), 0)
-        cluster.ctl("delete redis:0:overdue")
+        cluster.ctl_as_gateway("delete redis:0:overdue")
 
     def test_a_prefix_covers_large_collections(self):
         client, viewer = self.connect(tokens["ann"]), self.connect(tokens["viewer"])

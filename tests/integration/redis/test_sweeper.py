@@ -26,11 +26,11 @@ def setUpModule():
 
 
 def put_row(key, value, *flags):
-    cluster.ctl("put", "--hex", *flags, key.encode().hex(), value.hex()).check_returncode()
+    cluster.ctl_as_gateway("put", "--hex", *flags, key.encode().hex(), value.hex()).check_returncode()
 
 
 def delete_row(key):
-    cluster.ctl("delete", "--hex", key.encode().hex()).check_returncode()
+    cluster.ctl_as_gateway("delete", "--hex", key.encode().hex()).check_returncode()
 
 
 def put_intent(head, decision):

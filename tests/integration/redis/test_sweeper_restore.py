@@ -40,7 +40,7 @@ class Restore(unittest.TestCase):
 
     def test_pages_that_were_swept_before_their_head_are_written_again(self):
         for key in lists:
-            cluster.ctl("delete", "redis:0:" + key).check_returncode()
+            cluster.ctl_as_gateway("delete", "redis:0:" + key).check_returncode()
         command = [os.path.join(BIN_DIR, "shardctl"), "restore", backup, "--overwrite", "--rate=200KB/s"]
         restore = self.enterContext(subprocess.Popen(["setpriv", "--pdeathsig=KILL", *command], env=cluster.environment, text=True,
                                                      stdout=subprocess.PIPE, stderr=subprocess.STDOUT))

@@ -83,7 +83,7 @@ class Transactions(unittest.TestCase):
     def test_intent_ages_by_the_clock_of_the_cluster(self):
         hour_ms = 3_600_000
         intent = b"\x0f\4none" + b"\3\1\1x" + (3 * hour_ms).to_bytes(8, "little") + bytes(9)
-        self.cluster.ctl("put", "--hex", b"redis:0:aged".hex(), intent.hex(), "--ttl=875999h").check_returncode()
+        self.cluster.ctl_as_gateway("put", "--hex", b"redis:0:aged".hex(), intent.hex(), "--ttl=875999h").check_returncode()
         self.assertEqual(self.first("GET", "aged"), b"x")
         self.assertEqual(round(int(self.cluster.ctl("ttl", "redis:0:aged").stdout) / hour_ms), 2)
 
@@ -128,7 +128,7 @@ class Transactions(unittest.TestCase):
         for key, decision, expected in (("committed", ["committed"], b"new"), ("expires", ["pending", "--ttl=500ms"], b"old")):
             intent = b"\x0f" + sized(key.encode()) + b"".join(sized(b"\x01" + sized(v)) + bytes(8) for v in (b"old", b"new"))
             self.cluster.ctl("put", key, *decision).check_returncode()
-            self.cluster.ctl("put", "--hex", f"redis:0:{key}".encode().hex(), intent.hex()).check_returncode()
+            self.cluster.ctl_as_gateway("put", "--hex", f"redis:0:{key}".encode().hex(), intent.hex()).check_returncode()
             self.assertEqual(self.first("GET", key), expected)
             self.assertNotIn("pending", self.cluster.ctl("get", key).stdout)
 
@@ -181,7 +181,7 @@ class Transactions(unittest.TestCase):
             self.assertLess(gateway.metric("row_read_total"), 150 * len(keys))
 
     def test_refused_command_does_not_affect_its_neighbors(self):
-        self.cluster.ctl("put", "redis:0:foreign", "not a head").check_returncode()
+        self.cluster.ctl_as_gateway("put", "redis:0:foreign", "not a head").check_returncode()
         replies = self.first.pipeline([("INCR", "neighbor"), ("MSET", "neighbor", 50, "k" * 5000, 1), ("INCR", "neighbor"),
                                        ("GET", "foreign"), ("INCR", "neighbor")])
         self.assertEqual(replies[::2], [1, 2, 3])

@@ -15,7 +15,7 @@ from typing import Any
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 from ports import free_ports  # noqa: E402  (found a moment ago)
-from server_process import is_stopped, wait_until  # noqa: E402
+from server_process import BIN_DIR, is_stopped, wait_until  # noqa: E402
 
 CLUSTER = "python"
 
@@ -105,9 +105,16 @@ class Cluster:
             finally:
                 process.kill()
 
+    def ctl_as_gateway(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        """May write the gateways' rows. It is always of this version, whatever the servers are."""
+        return self.run_program(os.path.join(BIN_DIR, "shardctl-as-gateway"), arguments, stdin)
+
     def ctl(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        return self.run_program(os.path.join(self.bin_dir, "shardctl"), arguments, stdin)
+
+    def run_program(self, program: str, arguments: tuple[str, ...], stdin: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [os.path.join(self.bin_dir, "shardctl"), *arguments],
+            [program, *arguments],
             env=self.environment,
             input=stdin,
             capture_output=True,

@@ -165,10 +165,10 @@ class Nodes:
         self.ctl("init", f"--join={self.join}", f"--token={self.token}", *init_flags)
         self.settle(count)
 
-    def run(self, *arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
+    def run(self, *arguments: str, program: str = "shardctl", **options: Any) -> subprocess.CompletedProcess[str]:
         # Until there is a profile, naming it keeps shardctl away from the default address.
         named = {} if "init" in arguments or (self.profile / "controllers").exists() else {"SHARDKV_PROFILE": str(self.profile)}
-        return subprocess.run([f"{self.bin}/shardctl", *self.ctl_flags, *arguments], env=named | self.environment,
+        return subprocess.run([f"{self.bin}/{program}", *self.ctl_flags, *arguments], env=named | self.environment,
                               capture_output=True, text=True, timeout=600, check=False, **options)
 
     def ctl(self, *arguments: str) -> str:

@@ -1,4 +1,7 @@
 """Access to the rows behind Redis keys (gateway/redis/storage/layout.h), and a gateway that reports its work on them."""
+import base64
+import gzip
+import json
 import time
 from collections import Counter
 
@@ -26,6 +29,17 @@ def list_rows(cluster, prefix):
     result = cluster.ctl("ls", "--hex", prefix.encode().hex())
     assert result.returncode == 0, result.stderr
     return parse_rows(result.stdout)
+
+
+def put_exported_rows(cluster, path):
+    """Writes the rows of a compressed export, which `shardctl load` refuses."""
+    steps = []
+    for row in map(json.loads, gzip.decompress(path.read_bytes()).splitlines()):
+        key = row["key"].encode().hex()
+        value = (row["value"].encode() if "value" in row else base64.b64decode(row["value_base64"])).hex()
+        steps.append(f"put_ttl {key} {row['ttl_ms']} {value}" if "ttl_ms" in row else f"put {key} {value}")
+    done = cluster.ctl_as_gateway("txn", "--hex", "--timeout=25s", stdin="\n".join(steps))
+    assert done.returncode == 0, done.stderr
 
 
 def count_auxiliary(rows):

@@ -142,6 +142,11 @@ class Cluster:
         timeout = [] if "--timeout" in command else [f"--timeout={HANG_S}s"]
         return finish(self.spawn(name, "shardctl", *command.split(), *timeout), code)
 
+    def ctl_as_gateway(self, command: str, stdin: str = "") -> str:
+        """May write the gateways' rows."""
+        return subprocess.run([self.bin_dir / "shardctl-as-gateway", *command.split(), f"--timeout={HANG_S}s"], input=stdin,
+                              env=self.environment("root"), stdout=subprocess.PIPE, text=True, check=True).stdout
+
     def options(self, name: str) -> dict:
         return {"controllers": addresses(self.controllers), "cluster": "access", "timeout": HANG_S, "open_timeout": HANG_S,
                 "tls_ca_file": str(self.dir / "ca.pem"), "tls_certificate_file": str(self.dir / f"{name}.pem"),

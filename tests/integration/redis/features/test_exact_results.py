@@ -80,7 +80,7 @@ class Geo(Case):
         """The page of a distant member is missing."""
         ours("GEOADD", "far", *(word for i in range(5) for word in (i * 30 + 5, 10, str(i) * 5000)))
         last_page = max(list_rows(cluster, "redis:0:far\0"))
-        cluster.ctl("delete", "--hex", last_page.encode().hex()).check_returncode()
+        cluster.ctl_as_gateway("delete", "--hex", last_page.encode().hex()).check_returncode()
         with Gateway(cluster) as uncached, uncached.client() as client:
             self.assertEqual(client("GEORADIUS", "far", 35, 10, 100, "km"), [b"1" * 5000])
             self.assertIn("corrupt", client("GEORADIUS", "far", 35, 10, 20000, "km").text)

@@ -63,7 +63,7 @@ class FieldTtls(unittest.TestCase):
                          volatile(key, range(count), "PXAT", LATER_MS)])
         head = bytearray(head_of(key))
         struct.pack_into("<Q", head, 33 if kept_ttl else 25, LATER_MS)  # the cutoff (storage/transaction/head.h)
-        cluster.ctl(f"put --hex {row_of(key)} {head.hex()}")
+        cluster.ctl_as_gateway(f"put --hex {row_of(key)} {head.hex()}")
 
     def test_no_read_sees_an_expired_field(self):
         writer("RPUSH", "names", "h")

@@ -56,7 +56,7 @@ def info(client, section):
 
 
 def put_head(key, value):
-    cluster.ctl(f"put --hex --ttl=1h {(b'redis:0:' + key).hex()} {value.hex()}")
+    cluster.ctl_as_gateway(f"put --hex --ttl=1h {(b'redis:0:' + key).hex()} {value.hex()}")
 
 
 class KeyCounts(unittest.TestCase):
@@ -111,7 +111,7 @@ class KeyCounts(unittest.TestCase):
             before = position()
             self.client.pipeline([("COPY", "k", "k", "DB", 1, "REPLACE"), ("PUBLISH", "channel", 1),
                                   ("WATCH", f"absent at {before}"), ["UNWATCH"]])
-            cluster.ctl("delete --hex " + (b"redis:0:k\0\1p" + b"0" * 24).hex())
+            cluster.ctl_as_gateway("delete --hex " + (b"redis:0:k\0\1p" + b"0" * 24).hex())
             return position() == before
 
         seen = {position()}
@@ -135,7 +135,7 @@ class KeyCounts(unittest.TestCase):
                     time.sleep(0.01)
                 change.result()
         cluster.ctl("backup backup")
-        cluster.ctl("delete --prefix redis:0:")
+        cluster.ctl_as_gateway("delete --prefix redis:0:")
         self.assertEqual(self.client("DBSIZE"), 0)
         cluster.ctl("restore backup --overwrite")
         self.assertEqual(self.client("DBSIZE"), count)
@@ -143,7 +143,7 @@ class KeyCounts(unittest.TestCase):
     def test_info_marks_a_count_that_includes_an_intent(self):
         self.create("k", 100)
         put_head(b"intent", b"\x0f")
-        self.addCleanup(cluster.ctl, "delete redis:0:intent")
+        self.addCleanup(cluster.ctl_as_gateway, "delete redis:0:intent")
         eventually(lambda: self.client("INFO", "keyspace").endswith(b"db0:keys=101,expires=0,avg_ttl=0\r\n# Approximate db0\r\n"))
 
     def test_info_repeats_the_last_counts_during_an_outage(self):

@@ -32,7 +32,7 @@ def setUpModule():
 
 
 def put_row(key, value, flags=""):
-    cluster.ctl(f"put --hex {flags} {f'redis:0:{key}'.encode().hex()} {value.hex()}")
+    cluster.ctl_as_gateway(f"put --hex {flags} {f'redis:0:{key}'.encode().hex()} {value.hex()}")
 
 
 def put_setting(value):
@@ -82,7 +82,7 @@ class LateExpiry(unittest.TestCase):
 
     def test_a_broadcast_reports_a_key_that_an_import_still_needs(self):
         put_late_head("shop:held", is_held=True)
-        self.addCleanup(cluster.ctl, "delete redis:0:shop:held")
+        self.addCleanup(cluster.ctl_as_gateway, "delete redis:0:shop:held")
         cache = self.connect("shop")
         cache.pipeline([("HELLO", 3), ("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "shop:held")])
         self.assertEqual(cache.read(), (">", [b"invalidate", [b"shop:held"]]))

@@ -147,7 +147,7 @@ class Notifications(unittest.TestCase):
         subscriber = self.subscribe("zero", "__keyspace@0__:restored*")
         for name, deadline_ms in ("restored1", 1), ("restored2", int(time.time() * 1000) + 1000):
             head = b"\x11" + deadline_ms.to_bytes(8, "little") + b"\x011"
-            cluster.ctl(f"put --hex --ttl=1h {f'redis:0:{name}'.encode().hex()} {head.hex()}")
+            cluster.ctl_as_gateway(f"put --hex --ttl=1h {f'redis:0:{name}'.encode().hex()} {head.hex()}")
         with Gateway(settings, "--sweep-interval=100ms") as sweeping:
             self.connect("zero", sweeping)
             self.assertCountEqual(take(subscriber, 2), [("restored1", "expired"), ("restored2", "expired")])

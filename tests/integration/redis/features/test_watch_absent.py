@@ -52,14 +52,14 @@ class WatchAbsent(unittest.TestCase):
 
     def test_watch_replaces_a_placeholder_that_is_about_to_expire(self):
         head = b"\x19" + (1).to_bytes(8, "little") + b"\x08" + (2).to_bytes(8, "little")
-        self.cluster.ctl("put", "--hex", "--ttl=1m", b"redis:0:old".hex(), head.hex()).check_returncode()
+        self.cluster.ctl_as_gateway("put", "--hex", "--ttl=1m", b"redis:0:old".hex(), head.hex()).check_returncode()
         self.first("WATCH", "old")
         self.assertGreater(int(self.cluster.ctl("ttl", "redis:0:old").stdout), 5 * 60_000)
         self.assertTrue(commits(self.first))
 
     def test_an_expired_head_that_an_import_holds_serves_as_a_placeholder(self):
         head = b"\x19" + int(time.time() * 1000 - 1000).to_bytes(8, "little") + b"\x011"
-        self.cluster.ctl("put", "--hex", b"redis:0:held".hex(), head.hex()).check_returncode()
+        self.cluster.ctl_as_gateway("put", "--hex", b"redis:0:held".hex(), head.hex()).check_returncode()
         self.first("WATCH", "held")
         self.assertTrue(commits(self.first))
         self.first("WATCH", "held")
@@ -105,7 +105,7 @@ class WatchAbsent(unittest.TestCase):
         self.second("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "{quiet}", "REDIRECT", tracker("CLIENT", "ID"))
         tracker("SUBSCRIBE", "__redis__:invalidate")
         self.first("WATCH", "{quiet}k")
-        self.cluster.ctl("touch", "redis:0:{quiet}k", "1ms").check_returncode()
+        self.cluster.ctl_as_gateway("touch", "redis:0:{quiet}k", "1ms").check_returncode()
         wait_until(lambda: self.cluster.ctl("ttl", "redis:0:{quiet}k").returncode != 0, "the placeholder has expired")
         self.first("SET", "{quiet}k", 1, "XX")
         self.first("SET", "{quiet}last", 1, "PX", 500)

@@ -56,7 +56,7 @@ class Draining(unittest.TestCase):
         self.client("RPUSH", "jobs", *JOBS)
         self.client.pipeline([("XGROUP", "CREATE", "log", "g", 0, "MKSTREAM"), *(("XADD", "log", n, "f", n) for n in range(1, 5001))])
         overdue_head = b"\x11" + (1).to_bytes(8, "little") + b"\x011"
-        self.cluster.ctl("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue_head.hex()).check_returncode()
+        self.cluster.ctl_as_gateway("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue_head.hex()).check_returncode()
         for name, size in SIZES.items():
             pairs = [i // 2 for i in range(2 * size)]
             self.client.pipeline([("RPUSH", name + "l", *range(size)), ("SADD", name + "s", *range(size)),

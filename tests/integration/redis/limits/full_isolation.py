@@ -88,7 +88,7 @@ class Users(secured.SecurityTest):
         secured.cluster.ctl("role grant-permission scripts readwrite redis:script:")
         author, other = (secured.add_user(name, "scripts") for name in ("author", "other"))
         sha, unowned = self.connect(author)("SCRIPT", "LOAD", "return(1)").decode(), hashlib.sha1(b"return(2)").hexdigest()
-        secured.cluster.ctl(f"put redis:script:{unowned} return(2)")
+        secured.cluster.ctl_as_gateway(f"put redis:script:{unowned} return(2)")
         self.assertEqual(self.connect(other)("EVALSHA", unowned, 0), 2)  # as version 0.3 stores it
         for token in (other, secured.tokens["ann"]):
             self.assert_error(self.connect(token)("EVALSHA", sha, 0), "^NOSCRIPT No matching script")

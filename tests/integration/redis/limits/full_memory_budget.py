@@ -133,11 +133,8 @@ class MemoryBudget(unittest.TestCase):
         for subscriber in (other, self.heavy):
             subscriber("SUBSCRIBE", "news")
         other("PSUBSCRIBE", "n?ws")
-        with tempfile.NamedTemporaryFile("w", suffix=".jsonl") as rows:
-            rows.writelines(json.dumps({"key": f"redis:{{channels}}#x{i:04000}", "value": "x"}) + "\n" for i in range(2500))
-            rows.flush()
-            cluster.ctl(f"load {rows.name}")
-        self.addCleanup(cluster.ctl, "delete --prefix redis:{channels}#x")
+        cluster.ctl_as_gateway("txn", "".join(f"put redis:{{channels}}#x{i:04000} x\n" for i in range(2500)))
+        self.addCleanup(cluster.ctl_as_gateway, "delete --prefix redis:{channels}#x")
         self.assert_refused(self.light("PUBSUB", "NUMSUB", "news"))
         self.assertEqual([self.light("PUBLISH", channel, "") for channel in ("news", "nows", "none")], [3, 1, 0])
 

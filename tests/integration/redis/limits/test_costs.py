@@ -69,8 +69,8 @@ class Scripts(CostTest):
 
     def test_predicted_keys_respect_deadlines_and_the_scripts_own_writes(self):
         overdue = b"\x11" + (1).to_bytes(8, "little") + b"\x011"
-        cluster.ctl("put", "--hex", f"redis:0:{KEYS[50]}".encode().hex(), overdue.hex()).check_returncode()
-        cluster.ctl("put", f"redis:0:{KEYS[100]}", "corrupt, but unused").check_returncode()
+        cluster.ctl_as_gateway("put", "--hex", f"redis:0:{KEYS[50]}".encode().hex(), overdue.hex()).check_returncode()
+        cluster.ctl_as_gateway("put", f"redis:0:{KEYS[100]}", "corrupt, but unused").check_returncode()
         self.assertEqual(self.run_loop("for i, key in ipairs(ARGV) do use(key) if i == 100 then break end end"), 99)
         loop = "for i = 1, 40, 2 do use(ARGV[i]) redis.call('SET', ARGV[i + 1], 0) use(ARGV[i + 1]) end"
         self.assertEqual(self.run_loop(loop, "GET"), sum(map(int, IDS[:40:2])))

@@ -73,11 +73,9 @@ class Export(ExportTest):
         self.assertIn("No such file", self.export(code=1))
 
     def test_intents_and_claims_are_resolved(self):
-        rows = self.path.with_name("rows.jsonl")
-        rows.write_bytes(gzip.decompress(LEFTOVERS.read_bytes()))
         self.write(("SET", "claimed", "value"))
-        for command in (("load", str(rows)), ("append", "redis:0:claimed", "twelve bytes")):
-            self.assertEqual(self.cluster.ctl(*command).returncode, 0)
+        put_exported_rows(self.cluster, LEFTOVERS)
+        self.cluster.ctl_as_gateway("append", "redis:0:claimed", "twelve bytes").check_returncode()
         self.export()
         keys = [f"{name}:{i:04}" for name in ("aborted", "committed") for i in range(1500)]
         self.assertEqual(self.load().pipeline([("MGET", *keys), ("LRANGE", "committed:list", 0, -1), ("GET", "claimed"), ("DBSIZE",)]),

@@ -36,7 +36,7 @@ class Deadlines(unittest.TestCase):
     def put_overdue(self, key):
         """The string "1" as an outage leaves it: its deadline has passed, but its row has an hour left."""
         head = b"\x11" + (now_ms() - 1).to_bytes(8, "little") + b"\x011"
-        self.cluster.ctl("put", "--hex", "--ttl=1h", f"redis:0:{key}".encode().hex(), head.hex()).check_returncode()
+        self.cluster.ctl_as_gateway("put", "--hex", "--ttl=1h", f"redis:0:{key}".encode().hex(), head.hex()).check_returncode()
 
     def test_no_command_sees_an_overdue_key(self):
         for command, expected in [

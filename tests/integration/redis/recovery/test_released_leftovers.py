@@ -1,10 +1,9 @@
 """What killed gateways of 0.3.0 have left: a committed and an aborted MSET with intents, and pages without a head."""
-import gzip
 import unittest
 from pathlib import Path
 
 from cluster import Cluster
-from page_rows import ELEMENTS, MeteredGateway, await_value, count_auxiliary, list_rows
+from page_rows import ELEMENTS, MeteredGateway, await_value, count_auxiliary, list_rows, put_exported_rows
 from redis_gateway import BIN_DIR
 
 EXPORT = Path(__file__).resolve().parents[3] / "compat/released/0.3.0/redis_leftovers.jsonl.gz"
@@ -15,12 +14,10 @@ AGGRESSIVE = "--sweep-interval=100ms"
 class Leftovers(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(Cluster(BIN_DIR))
-        rows = Path(self.cluster.work, "rows.jsonl")
-        rows.write_bytes(gzip.decompress(EXPORT.read_bytes()))
-        self.ctl("load", str(rows))
+        put_exported_rows(self.cluster, EXPORT)
 
     def ctl(self, *arguments):
-        result = self.cluster.ctl(*arguments)
+        result = self.cluster.ctl_as_gateway(*arguments)
         self.assertEqual(result.returncode, 0, result.stderr)
         return result.stdout
 

@@ -25,6 +25,12 @@ def writes_deltas(cluster, client):
     return count > 0
 
 
+def old_gateway(cluster):
+    gateway = Gateway(cluster)
+    gateway.command[0] = f"{OLD_BIN_DIR}/shardkv-redis"
+    return gateway
+
+
 class Upgrade(unittest.TestCase):
     def check_unfinished(self, client):
         small, large, other = client.pipeline([("SET", "small", 1, "EX", 1000), mset(KEYS, "new"), ("INCR", "small")])
@@ -55,7 +61,7 @@ class Upgrade(unittest.TestCase):
             self.check_unfinished(client)
             self.check_import_scans(cluster)
             overdue = b"\x11" + (1).to_bytes(8, "little") + b"\x011"
-            cluster.ctl("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue.hex()).check_returncode()
+            cluster.ctl_as_gateway("put", "--hex", "--ttl=1h", b"redis:0:overdue".hex(), overdue.hex()).check_returncode()
             self.assertIsNone(client("GET", "overdue"))
             self.assertEqual(cluster.ctl("ttl", "redis:0:overdue").returncode, 0, "the gateway's own clock has deleted a key")
             cluster.bin_dir = BIN_DIR
@@ -68,6 +74,9 @@ class Upgrade(unittest.TestCase):
             await_value(lambda: client("EXISTS", "small"), 1)
             self.check_unfinished(client)
             self.check_import_scans(cluster)
+            self.assertEqual(cluster.ctl("put", "redis:0:small", "x").returncode, 1)
+            with old_gateway(cluster) as old, old.client() as other:
+                self.assertEqual(other("SET", "by-old", 1), "OK")
             with Gateway(cluster) as restarted, restarted.client() as other:
                 self.assertFalse(writes_deltas(cluster, other))
                 other("SUBSCRIBE", "__keyevent@0__:del")
@@ -80,9 +89,8 @@ class Upgrade(unittest.TestCase):
             self.assertEqual(client(*mset(KEYS, "new")), "OK")
             self.assertEqual(client("MGET", *KEYS), [b"new"] * len(KEYS))
             self.assertEqual(client("HSETEX", "hash", "EX", 1000, "FIELDS", 1, "a", 1), 1)
-            old = Gateway(cluster)
-            old.command[0] = f"{OLD_BIN_DIR}/shardkv-redis"
-            with old, old.client() as other:
+            with old_gateway(cluster) as old, old.client() as other:
+                self.assertIn("upgrade it", other("SET", "by-old", 2).text)
                 self.assertIn("not written by this version", other("HSET", "hash", "a", 2).text)
 
 
