@@ -100,7 +100,10 @@ access_tests(integration outdated_credentials hosts_that_left increment large_tr
     foreign_transaction)
 access_tests(full rules_follow_rows damaged_rules_file without_authorization lost_controllers recover revoked_server
     watch_without_group renewal restart_without_tls copied_transaction_id)
-skv_test(access.gateway_rows integration COMMAND ${PYTHON3} -B ${here}/access/test_gateway_rows.py)
+skv_test(access.gateway_rows integration
+    ENV PYTHONPATH=${tests}/support/python:${here}/limits:${here}/mixed:${PROJECT_SOURCE_DIR}/client/python
+        SHARDKV_LIBRARY=${build}/lib/libshardkv.so
+    COMMAND ${PYTHON3} -B ${here}/access/test_gateway_rows.py)
 function(forwarding_tests tier)
     foreach(name ${ARGN})
         skv_test(forwarding.${name} ${tier} COMMAND ${PYTHON3} ${here}/access/test_forwarding.py ${build} ${name})

@@ -1,14 +1,8 @@
 """Servers refuse every native write to the gateways' rows (proto/keys/gateway_keys.h), also without authorization."""
-import os
-import sys
 import unittest
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
-TESTS = Path(__file__).resolve().parents[2]
-sys.path += [str(TESTS / path) for path in ("support/python", "integration/limits", "integration/mixed", "../client/python")]
-os.environ["SHARDKV_LIBRARY"] = os.path.abspath(f"{os.environ['SHARDKV_BIN_DIR']}/../lib/libshardkv.so")
 import etcd_gateway
 import redis_gateway
 import rpc_inputs

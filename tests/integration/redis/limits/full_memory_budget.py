@@ -1,6 +1,5 @@
 """The gateway stays within --memory, and only its heaviest user is refused."""
 import contextlib
-import json
 import re
 import resource
 import select

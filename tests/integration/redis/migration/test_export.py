@@ -1,12 +1,11 @@
 """`shardkv-redis export` and SYNC, checked by loading the file into Redis."""
-import gzip
 import subprocess
 import unittest
 from pathlib import Path
 from unittest import mock
 
 from exports import ExportTest
-from page_rows import ELEMENTS, await_value
+from page_rows import ELEMENTS, await_value, put_exported_rows
 from redis_gateway import Redis
 
 LEFTOVERS = Path(__file__).resolve().parents[3] / "compat/released/0.3.0/redis_leftovers.jsonl.gz"

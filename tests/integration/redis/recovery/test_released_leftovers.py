@@ -3,7 +3,14 @@ import unittest
 from pathlib import Path
 
 from cluster import Cluster
-from page_rows import ELEMENTS, MeteredGateway, await_value, count_auxiliary, list_rows, put_exported_rows
+from page_rows import (
+    ELEMENTS,
+    MeteredGateway,
+    await_value,
+    count_auxiliary,
+    list_rows,
+    put_exported_rows,
+)
 from redis_gateway import BIN_DIR
 
 EXPORT = Path(__file__).resolve().parents[3] / "compat/released/0.3.0/redis_leftovers.jsonl.gz"
