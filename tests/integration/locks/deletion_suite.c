@@ -265,7 +265,7 @@ static void test_late_attempt_spares_newer_value(void)
     two_groups_stop();
 }
 
-struct writer {
+struct test_writer {
     atomic_bool stop;
     uint64_t puts;
     double slowest_s;
@@ -273,7 +273,7 @@ struct writer {
 
 static void *write_other_key(void *context)
 {
-    struct writer *writer = context;
+    struct test_writer *writer = context;
     struct skv_client *own = two_groups_connect(0);
     for (; !writer->stop; writer->puts++) {
         struct skv_result result;
@@ -293,7 +293,7 @@ static void test_million_keys(void)
     put_keys(KEYS);
     struct watcher watcher;
     start_watcher(&watcher, KEYS);
-    struct writer writer = {0};
+    struct test_writer writer = {0};
     pthread_t thread;
     CHECK_EQ(pthread_create(&thread, NULL, write_other_key, &writer), 0);
     double began = now_seconds();

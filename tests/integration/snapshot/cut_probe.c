@@ -23,7 +23,7 @@ struct write {
     uint64_t acknowledged_us;
 };
 
-struct writer {
+struct test_writer {
     pthread_t thread;
     struct skv_client *client;
     char **keys; /* two */
@@ -37,7 +37,7 @@ static uint64_t wall_us(void)
     return clock_wall_ns(clock_system()) / NS_PER_US;
 }
 
-static void write_next(struct writer *writer)
+static void write_next(struct test_writer *writer)
 {
     const char *key = writer->keys[writer->writes.count % 2];
     struct skv_result result;
@@ -56,7 +56,7 @@ static void *keep_writing(void *context)
 }
 
 /* NULL: the snapshot is right. */
-static const char *violation(const struct writer *writer, const struct cluster_snapshot *snapshot)
+static const char *violation(const struct test_writer *writer, const struct cluster_snapshot *snapshot)
 {
     bool missed_one = false;
     for (size_t i = 0; i < writer->writes.count; i++) {
@@ -110,11 +110,11 @@ int main(int argc, char **argv)
     size_t count = strtoul(argv[1], NULL, 10);
     uint64_t interval_ns = strtoul(argv[2], NULL, 10) * NS_PER_MS;
     size_t writer_count = (size_t)(argc - 3) / 2;
-    struct writer *writers = mem_calloc(writer_count + 1, sizeof(*writers));
+    struct test_writer *writers = mem_calloc(writer_count + 1, sizeof(*writers));
     struct cluster_snapshot *snapshots = mem_calloc(count, sizeof(*snapshots));
     struct skv_client *client = open_client();
     for (size_t i = 0; i < writer_count; i++) {
-        writers[i] = (struct writer){.client = open_client(), .keys = argv + 3 + 2 * i};
+        writers[i] = (struct test_writer){.client = open_client(), .keys = argv + 3 + 2 * i};
         write_next(&writers[i]);
         int error = thread_start(&writers[i].thread, "writer", keep_writing, &writers[i]);
         ASSERT(error == 0);

@@ -384,7 +384,7 @@ static void crowd(void)
 /* ---- among all other operations ---- */
 
 /* Writes all keys at once, again and again; the history has a put of each. */
-struct writer {
+struct test_writer {
     struct clerk clerk;
     struct linear_history *history;
     uint32_t number;
@@ -395,7 +395,7 @@ struct writer {
     bool ended;
 };
 
-static void write_all(struct writer *writer);
+static void write_all(struct test_writer *writer);
 
 static void writer_resume(void *context, void *unused)
 {
@@ -405,7 +405,7 @@ static void writer_resume(void *context, void *unused)
 
 static void written(void *context, const struct skv_result *result)
 {
-    struct writer *writer = context;
+    struct test_writer *writer = context;
     for (uint32_t i = 0; i < KEYS && result->outcome != SKV_NOT_DONE; i++) {
         char key[SIM_NAME_BYTES_MAX];
         clerk_key_of(i, key);
@@ -420,7 +420,7 @@ static void written(void *context, const struct skv_result *result)
     sim_after(writer->clerk.host, sim_between(1, 200) * SIM_MS, writer_resume, NULL, writer, NULL);
 }
 
-static void write_all(struct writer *writer)
+static void write_all(struct test_writer *writer)
 {
     char keys[KEYS][SIM_NAME_BYTES_MAX];
     struct skv_step steps[KEYS];
@@ -444,7 +444,7 @@ static void write_all(struct writer *writer)
 
 static bool writers_have_ended(void *context)
 {
-    const struct writer *writers = context;
+    const struct test_writer *writers = context;
     bool ended = true;
     for (uint32_t i = 0; i < WRITERS; i++) {
         ended = ended && writers[i].ended;
@@ -456,7 +456,7 @@ static void among_others(void)
 {
     struct shard_test *test = open_groups(sim_between(0, 1) == 0);
     struct linear_history *history = linear_create();
-    struct writer writers[WRITERS] = {0};
+    struct test_writer writers[WRITERS] = {0};
     struct clerk clerks[WRITERS];
     struct loop loops[WRITERS];
     for (uint32_t i = 0; i < WRITERS; i++) {

@@ -105,7 +105,7 @@ static void gone_by_a_faster_clock(void)
 
 /* ---- at random ---- */
 
-struct writer {
+struct test_writer {
     struct clerk clerk;
     uint32_t number;
     uint32_t issued;
@@ -113,7 +113,7 @@ struct writer {
     bool ended;
 };
 
-static void writer_next(struct writer *writer);
+static void writer_next(struct test_writer *writer);
 
 static void writer_resume(void *context, void *unused)
 {
@@ -124,11 +124,11 @@ static void writer_resume(void *context, void *unused)
 static void writer_done(void *context, const struct skv_result *result)
 {
     (void)result; /* noted in the history */
-    struct writer *writer = context;
+    struct test_writer *writer = context;
     sim_after(writer->clerk.host, sim_between(1, 60) * SIM_MS, writer_resume, NULL, writer, NULL);
 }
 
-static void writer_next(struct writer *writer)
+static void writer_next(struct test_writer *writer)
 {
     char key[SIM_NAME_BYTES_MAX];
     char value[32];
@@ -152,7 +152,7 @@ static void writer_next(struct writer *writer)
 
 static bool writers_have_ended(void *context)
 {
-    const struct writer *writers = context;
+    const struct test_writer *writers = context;
     for (uint32_t i = 0; i < WRITERS; i++) {
         if (!writers[i].ended) {
             return false;
@@ -182,7 +182,7 @@ static void keys_expire(void)
     struct shard_test *test = shard_test_open(&(struct shard_test_options){
         .snapshots = sim_between(0, 1) == 0, .unreliable = sim_between(0, 1) == 0});
     struct linear_history *history = linear_create();
-    struct writer writers[WRITERS] = {0};
+    struct test_writer writers[WRITERS] = {0};
     (void)cluster_join(test->cluster, (const uint64_t[]){100, 101}, 2);
     for (uint32_t i = 0; i < WRITERS; i++) {
         writers[i].number = i;

@@ -60,7 +60,7 @@ struct observer {
     bool stopped;
 };
 
-struct writer {
+struct test_writer {
     struct scene *scene;
     struct clerk clerk;
     uint32_t write; /* the one under way */
@@ -76,13 +76,13 @@ struct scene {
     char names[KEYS][SIM_NAME_BYTES_MAX];
     struct write *writes;
     uint32_t write_count;
-    struct writer writers[WRITERS];
+    struct test_writer writers[WRITERS];
     struct observer observers[WATCHERS];
 };
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-static void writer_next(struct writer *writer);
+static void writer_next(struct test_writer *writer);
 
 static void writer_resume(void *context, void *unused)
 {
@@ -92,7 +92,7 @@ static void writer_resume(void *context, void *unused)
 
 static void writer_done(void *context, const struct skv_result *result)
 {
-    struct writer *writer = context;
+    struct test_writer *writer = context;
     struct write *write = &writer->scene->writes[writer->write];
     write->ended = true;
     write->outcome = result->outcome;
@@ -107,7 +107,7 @@ static uint32_t new_write(struct scene *scene, uint32_t key, enum skv_op op)
     return scene->write_count++;
 }
 
-static void writer_next(struct writer *writer)
+static void writer_next(struct test_writer *writer)
 {
     struct scene *scene = writer->scene;
     if (writer->stopping) {
@@ -309,7 +309,7 @@ static struct scene *scene_open(struct shard_test *test, bool may_lose)
         observer_start(&scene->observers[i]);
     }
     for (uint32_t i = 0; i < WRITERS; i++) {
-        struct writer *writer = &scene->writers[i];
+        struct test_writer *writer = &scene->writers[i];
         writer->scene = scene;
         clerk_open(&writer->clerk, test->cluster, NULL);
         writer_next(writer);
