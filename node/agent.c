@@ -12,6 +12,7 @@
 #include "node/agent_internal.h"
 #include "node/discovery.h"
 #include "node/memory/shares.h"
+#include "node/ports.h"
 #include "node/recent_logs.h"
 #include "node/recovery/recovery.h"
 #include "server/api/memory.h"
@@ -173,6 +174,18 @@ static bool create_supervisor(struct agent *agent)
     return created;
 }
 
+/* `address` is NULL if it is not known. */
+static bool check_ports(struct agent *agent, const char *address)
+{
+    char why[512];
+    if (ports_collide(&agent->settings, address, why, sizeof(why))) {
+        agent__fail(agent, SERVER_EXIT_USAGE, "%s", why);
+        return false;
+    }
+    agent->hidden_listener = ports_find_hidden(&agent->settings);
+    return true;
+}
+
 static bool open_ports(struct agent *agent)
 {
     return open_rpc(agent) && agent__open_frontend(agent) && agent__open_observability(agent);
@@ -181,7 +194,8 @@ static bool open_ports(struct agent *agent)
 /* With the built-in CA, the main port needs the certificate that joining provides. */
 static bool start(struct agent *agent)
 {
-    if (!prepare_process(agent) || !agent__open_state(agent) || !create_supervisor(agent)) {
+    if (!prepare_process(agent) || !agent__open_state(agent) ||
+        !check_ports(agent, agent->address) || !create_supervisor(agent)) {
         return false;
     }
     if (agent->security == AGENT_BUILTIN_CA) {
@@ -244,7 +258,10 @@ static void check_settings(struct agent *agent)
     if (is_secure && agent->tls.ca == NULL) {
         agent->tls = (struct rpc_tls_files){"ca.pem", "node.pem", "node.key"};
     }
-    if (create_supervisor(agent)) {
+    char address[ADDRESS_BYTES_MAX];
+    bool needs_no_lookup = agent->settings.listen != NULL || agent->settings.join_count == 0;
+    bool has_address = needs_no_lookup && agent_choose_address(&agent->settings, address);
+    if (check_ports(agent, has_address ? address : NULL) && create_supervisor(agent)) {
         printf("%s: the settings are valid\n", path != NULL ? path : "shardkv node");
     }
 }

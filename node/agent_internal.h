@@ -76,6 +76,7 @@ struct agent {
     const char *warned_event;
     uint64_t warned_ns;
     struct rotation rotation;
+    const char *hidden_listener; /* see ports_find_hidden */
 
     pthread_mutex_t mutex;                 /* guards the rest, which RPC handlers use */
     struct controller_client *controllers; /* set once, and read without the mutex by main */
@@ -116,6 +117,8 @@ bool agent__has_cluster(const struct agent *agent);
 /* certificates.c */
 /* If the time is outside the dates of the operator's certificate, sets `problem` and returns true. */
 bool agent__report_dates(struct agent *agent);
+/* gives a sentence if the operator's certificate is near its expiry, or else NULL. */
+json_t *agent__expiry_fault(const struct agent *agent);
 /* The rest is only for AGENT_BUILTIN_CA. */
 /* All zero if there is none. Any thread. */
 struct issuer_summary agent__read_certificate(const struct agent *agent);
@@ -174,6 +177,10 @@ json_t *agent__vitals(struct agent *agent, uint64_t disk_reserve_bytes);
 void agent__tend_fitness(struct agent *agent);  /* after each heartbeat */
 void agent__stop_fitness(struct agent *agent);  /* before the frontend stops */
 void agent__close_fitness(struct agent *agent); /* after it is closed */
+
+/* faults.c */
+/* gives the `faults` of a heartbeat: objects with `kind` and `text`, the gateways' first. */
+json_t *agent__faults(struct agent *agent);
 
 /* observability.c: the status page and the metrics */
 bool agent__open_observability(struct agent *agent) MUST_USE; /* false: agent__fail was called */

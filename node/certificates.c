@@ -1,6 +1,7 @@
 /* This node's key and certificate. The key never leaves the node. */
 #include "node/agent_internal.h"
 
+#include "base/min_max.h"
 #include "cluster/control/issuer.h"
 
 #include <time.h>
@@ -55,6 +56,22 @@ bool agent__report_dates(struct agent *agent)
         date_text(now_ms, dates[0]), date_text(own.starts_ms, dates[1]),
         date_text(own.expires_ms, dates[2]));
     return true;
+}
+
+/* A tool that renews certificates does so well before the last tenth of their lifetime. */
+json_t *agent__expiry_fault(const struct agent *agent)
+{
+    if (agent->security != AGENT_OWN_CA) {
+        return NULL;
+    }
+    const struct issuer_summary own = summarize_file(agent->tls.certificate);
+    uint64_t margin_ms = min_of((own.expires_ms - own.starts_ms) / 10, 14 * ISSUER_DAY_MS);
+    char date[DATE_BYTES];
+    if (own.expires_ms == 0 || node_link_time_ms(clock_system()) + margin_ms < own.expires_ms) {
+        return NULL;
+    }
+    return json_sprintf("its certificate expires at %s; renew the file that --tls-cert names",
+                        date_text(own.expires_ms, date));
 }
 
 static int save(const struct agent *agent, const char *name, struct bytes pem)

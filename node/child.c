@@ -254,9 +254,7 @@ static void add_arguments(const struct child_common *common, const struct replic
     add(words, "--log-level=%s", settings->log_level);
     add(words, "--log-format=%s", settings->log_format);
     if (settings->metrics != NULL) {
-        char address[ADDRESS_BYTES_MAX];
-        topology_address(options->address, spec->port_offset + TOPOLOGY_PORT_METRICS, address);
-        add(words, "--metrics=127.0.0.1%s", strrchr(address, ':'));
+        add(words, "--metrics=127.0.0.1:0"); /* the child reports the port that it gets */
     }
     add_tls_arguments(options, words);
 }

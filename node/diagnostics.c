@@ -139,10 +139,9 @@ static bool run_job(void *context, bool stopping)
         metrics_text(&text);
     } else if (node_gateway_of_file(job->file, ".prom") < NODE_GATEWAY_COUNT) {
         enum node_gateway_id id = node_gateway_of_file(job->file, ".prom");
-        int port = rpc_server_port(job->diagnostics->server) + TOPOLOGY_PORT_METRICS + (int)id;
-        metrics_merge(
-            &(struct metrics_source){.gateway = node_gateways[id].name, .port = (uint16_t)port}, 1,
-            &text);
+        uint16_t port = supervisor_metrics_port(agent->supervisor, (struct replica_name){id, 0});
+        metrics_merge(&(struct metrics_source){.gateway = node_gateways[id].name, .port = port}, 1,
+                      &text);
     } else {
         error = read_config(agent, job->file, &text);
     }

@@ -5,6 +5,7 @@
 #include "base/backoff.h"
 #include "base/log.h"
 #include "base/rng.h"
+#include "base/self_report.h"
 #include "node/recovery/fence.h"
 #include "proto/methods.h"
 #include "server/server_room.h"
@@ -145,7 +146,7 @@ static void assign(struct agent *agent, const json_t *replicas)
             .peers = is_first ? peers : json_string_value(json_object_get(replica, "peers")),
             .shard_count = (uint32_t)json_uint(bootstrap, "shards"),
         };
-        if (port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_METRICS && spec.name.id != 0) {
+        if (port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_END && spec.name.id != 0) {
             supervisor_assign(agent->supervisor, &spec);
         }
     }
@@ -215,6 +216,7 @@ static void request_renewal(struct agent *agent, json_t *body)
                               json_integer((json_int_t)certificate.expires_ms));
     if (left_ms > agent->certificate_ttl_ms / 3 * 2 && !is_too_long(agent, left_ms, now_ms)) {
         agent->renewal_count = 0;
+        self_report_clear(SELF_FAULT_RENEWAL);
         agent->certificate_due_ns = 0;
     } else if (clock_now_ns(clock_system()) >= agent->certificate_due_ns) {
         (void)json_object_set_new(body, "public_key", agent__public_key(agent));
@@ -251,12 +253,17 @@ static void take_certificate(struct agent *agent, const json_t *reply)
     }
     if (problem[0] != '\0') {
         log_event(LOG_ERROR, "node.certificate_not_renewed", "text=\"%s\"", problem);
+        self_report_fault(SELF_FAULT_RENEWAL,
+                          "cannot renew its certificate (%.200s); correct that before it expires",
+                          problem);
+    } else if (json_object_get(reply, "certificate") != NULL) {
+        self_report_clear(SELF_FAULT_RENEWAL);
     }
 }
 
 /* ---- heartbeats ---- */
 
-static void report_condition(struct agent *agent, const json_t *reply)
+static void report_condition(struct agent *agent, const json_t *reply, const json_t *faults)
 {
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     size_t count = supervisor_list(agent->supervisor, replicas);
@@ -268,7 +275,12 @@ static void report_condition(struct agent *agent, const json_t *reply)
             return;
         }
     }
-    agent__set_problem(agent, NULL, "%s", json_text(reply, "attention"));
+    /* A rolling restart must stop at a gateway that does not come back. */
+    const json_t *first = json_array_get(faults, 0);
+    agent__set_problem(agent, NULL, "%s",
+                       strcmp(json_text(first, "kind"), "gateway") == 0
+                           ? json_text(first, "text")
+                           : json_text(reply, "attention"));
 }
 
 static uint64_t take_failure(struct agent *agent, int error, const char *text)
@@ -353,7 +365,7 @@ static json_t *next_nonce(struct agent *agent)
     return json_integer((json_int_t)nonce);
 }
 
-uint64_t agent__heartbeat(struct agent *agent)
+static uint64_t exchange(struct agent *agent, json_t *faults)
 {
     supervisor_measure(agent->supervisor);
     struct json_call call = {.method = METHOD_CONTROLLER_HEARTBEAT,
@@ -361,6 +373,7 @@ uint64_t agent__heartbeat(struct agent *agent)
                              .deadline_ns = clock_now_ns(clock_system()) + HEARTBEAT_NS};
     agent__describe_trust(agent, call.body);
     (void)json_object_set_new(call.body, "backups", node_backups_report(agent->backups));
+    (void)json_object_set(call.body, "faults", faults);
     (void)json_object_set(call.body, "bootstrap", json_object_get(agent->state, "bootstrap"));
     (void)json_object_set_new(call.body, "nonce", next_nonce(agent));
     (void)json_object_set_new(call.body, "nodes_crc",
@@ -387,7 +400,7 @@ uint64_t agent__heartbeat(struct agent *agent)
     take_time(agent, call.reply);
     follow(agent, call.reply);
     take_certificate(agent, call.reply);
-    report_condition(agent, call.reply);
+    report_condition(agent, call.reply, faults);
     node_backups_follow(agent->backups, call.reply);
     supervisor_set_runs_backups(agent->supervisor, node_backups_has_runner(agent->backups));
     (void)!agent__save_state(agent);
@@ -398,4 +411,12 @@ uint64_t agent__heartbeat(struct agent *agent)
     agent->is_refused = false;
     pthread_mutex_unlock(&agent->mutex);
     return interval_ms < INTERVAL_MAX_NS / NS_PER_MS ? interval_ms * NS_PER_MS : INTERVAL_MAX_NS;
+}
+
+uint64_t agent__heartbeat(struct agent *agent)
+{
+    json_t *faults = agent__faults(agent);
+    uint64_t wait_ns = exchange(agent, faults);
+    json_decref(faults);
+    return wait_ns;
 }

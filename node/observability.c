@@ -69,19 +69,18 @@ static void merge_metrics(void *context, struct buf *out)
     struct replica_status replicas[TOPOLOGY_NODE_REPLICAS_MAX];
     struct metrics_source sources[TOPOLOGY_NODE_REPLICAS_MAX + NODE_GATEWAY_COUNT];
     size_t count = supervisor_list(agent->supervisor, replicas);
-    unsigned long base = strtoul(strrchr(agent->address, ':') + 1, NULL, 10);
     bool has_controller = false;
     for (size_t i = 0; i < count; i++) {
         has_controller |= replicas[i].name.group_id == 0;
         sources[i] = (struct metrics_source){
             replicas[i].name.group_id, replicas[i].name.id,
-            (uint16_t)(base + replicas[i].port_offset + TOPOLOGY_PORT_METRICS), NULL};
+            supervisor_metrics_port(agent->supervisor, replicas[i].name), NULL};
     }
     for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
         if (agent->settings.gateways[id].listen != NULL) {
-            sources[count++] =
-                (struct metrics_source){.gateway = node_gateways[id].name,
-                                        .port = (uint16_t)(base + TOPOLOGY_PORT_METRICS + id)};
+            sources[count++] = (struct metrics_source){
+                .gateway = node_gateways[id].name,
+                .port = supervisor_metrics_port(agent->supervisor, (struct replica_name){id, 0})};
         }
     }
     metrics_merge(sources, count, out);

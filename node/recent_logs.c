@@ -64,7 +64,19 @@ void recent_logs_start(void)
 
 int recent_logs_open(struct replica_name name)
 {
-    return open_log(log_of(name));
+    int fd = open_log(log_of(name));
+    log_ring_clear_report(fd);
+    return fd;
+}
+
+struct self_report recent_logs_report(struct replica_name name)
+{
+    const struct recent_log wanted = log_of(name);
+    pthread_mutex_lock(&mutex);
+    const struct recent_log *log = find(wanted.file);
+    struct self_report report = log_ring_read_report(log != NULL ? log->fd : -1);
+    pthread_mutex_unlock(&mutex);
+    return report;
 }
 
 void recent_logs_retire(struct replica_name name)

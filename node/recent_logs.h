@@ -3,6 +3,7 @@
 #ifndef AGENT_RECENT_LOGS_H
 #define AGENT_RECENT_LOGS_H
 
+#include "base/self_report.h"
 #include "node/supervisor.h"
 
 #include <jansson.h>
@@ -11,10 +12,12 @@ enum { RECENT_LOGS_NAME_BYTES_MAX = 64 };
 
 /* Starts to keep this process's own log. Main thread. */
 void recent_logs_start(void);
-/* The ring for a child, or -1. It is valid until the next call. Main thread. */
+/* The ring for a child that is about to start, or -1. It is valid until the next call. Main thread. */
 int recent_logs_open(struct replica_name name);
 /* The replica is deleted, so its ring may be dropped. Main thread. */
 void recent_logs_retire(struct replica_name name);
+/* Of the child's last process; all zero if it has had none. */
+struct self_report recent_logs_report(struct replica_name name);
 
 /* gives an array of file names: "node.log", "GROUP-ID.log" and those of the gateways. */
 json_t *recent_logs_list(void);

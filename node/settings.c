@@ -21,7 +21,7 @@ static const char EXAMPLES[] =
 static const char DETAILS[] =
     "With only --data, the node is a single-machine cluster on 127.0.0.1:7400, without TLS.\n"
     "For several machines, run the second example on each, and then `shardctl init` once.\n"
-    "A node uses 100 ports, from that of its address.\n"
+    "A node uses 50 ports, from that of its address. Space nodes on one address 100 ports apart.\n"
     "If a majority of the machines is lost, see `shardkv node recover --help`.";
 
 struct texts {

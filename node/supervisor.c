@@ -7,6 +7,7 @@
 #include "base/threads/thread.h"
 #include "base/threads/worker.h"
 #include "node/child.h"
+#include "node/gateways/liveness.h"
 #include "node/recent_logs.h"
 #include "server/api/memory.h"
 
@@ -33,8 +34,9 @@ struct child {
     bool is_deleted;
     uint64_t started_ns;
     uint64_t restart_delay_ns;
-    uint64_t due_ns;     /* for the next start */
-    uint64_t stopped_ns; /* when it got SIGTERM; 0: it has not */
+    uint64_t due_ns;                  /* for the next start */
+    uint64_t stopped_ns;              /* when it got SIGTERM; 0: it has not */
+    struct gateway_liveness liveness; /* only of a gateway */
 };
 
 struct supervisor {
@@ -98,6 +100,12 @@ static void delay_restart(struct child *child, uint64_t now_ns)
     child->due_ns = now_ns + child->restart_delay_ns;
 }
 
+static void observe_gateway(struct child *gateway, uint64_t now_ns)
+{
+    const struct self_report report = recent_logs_report(gateway->status.name);
+    gateway_liveness_observe(&gateway->liveness, &report, now_ns);
+}
+
 static void reap(struct supervisor *supervisor, struct child *child, uint64_t now_ns)
 {
     int status = 0;
@@ -110,6 +118,10 @@ static void reap(struct supervisor *supervisor, struct child *child, uint64_t no
     child->status.exit_code =
         WIFEXITED(status) ? WEXITSTATUS(status) : SIGNAL_EXIT_BASE + WTERMSIG(status);
     pthread_mutex_unlock(&supervisor->mutex);
+    if (child->stopped_ns == 0 && is_gateway(child)) {
+        observe_gateway(child, now_ns);
+        gateway_liveness_exit(&child->liveness, child->status.exit_code, now_ns);
+    }
     if (child->stopped_ns == 0) {
         char more[64];
         delay_restart(child, now_ns);
@@ -135,6 +147,7 @@ static void start(struct supervisor *supervisor, struct child *child, uint64_t n
     }
     pid_t pid = child_start(&supervisor->common, &spec);
     child->started_ns = now_ns;
+    gateway_liveness_start(&child->liveness, now_ns);
     if (pid < 0) {
         (void)snprintf(more, sizeof(more), " error=\"%s\"", strerror(errno));
         log_child(LOG_ERROR,
@@ -288,7 +301,13 @@ void supervisor_reload(struct supervisor *supervisor)
     for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
         former[id] = blob_copy(buf_view(&settings[id]));
     }
-    if (!child_read_settings(&supervisor->common)) {
+    if (child_read_settings(&supervisor->common)) {
+        self_report_clear(SELF_FAULT_SETTINGS);
+    } else {
+        self_report_fault(
+            SELF_FAULT_SETTINGS,
+            "keeps its previous settings, because a settings file is invalid; see its "
+            "log, correct the file and send SIGHUP");
         log_event(LOG_ERROR, "reload.refused", "why=\"a settings file is invalid\"");
     }
     /* A gateway notices renewed certificates by itself, but reads its settings only once. */
@@ -442,6 +461,33 @@ void supervisor_measure(struct supervisor *supervisor)
                                                                          : rest_ns);
 }
 
+uint64_t supervisor_missing_memory(const struct supervisor *supervisor)
+{
+    return supervisor->missing_memory_bytes;
+}
+
+bool supervisor_gateway_fails(struct supervisor *supervisor, enum node_gateway_id id, char *out,
+                              size_t size)
+{
+    struct child *gateway = &supervisor->gateways[id];
+    uint64_t now_ns = clock_now_ns(clock_system());
+    if (gateway->pid != 0) {
+        observe_gateway(gateway, now_ns);
+    }
+    return gateway_liveness_fails(&gateway->liveness, now_ns, out, size);
+}
+
+/* The port of a process that has exited may belong to another one by now. */
+uint16_t supervisor_metrics_port(struct supervisor *supervisor, struct replica_name name)
+{
+    pthread_mutex_lock(&supervisor->mutex);
+    const struct child *child =
+        child_is_gateway(name) ? &supervisor->gateways[name.group_id] : find(supervisor, name);
+    bool is_running = child != NULL && child->status.is_running;
+    pthread_mutex_unlock(&supervisor->mutex);
+    return is_running ? recent_logs_report(name).metrics_port : 0;
+}
+
 size_t supervisor_list(struct supervisor *supervisor,
                        struct replica_status out[TOPOLOGY_NODE_REPLICAS_MAX])
 {
@@ -459,8 +505,7 @@ bool supervisor_create(const struct supervisor_options *options, struct supervis
     struct supervisor *supervisor = mem_calloc(1, sizeof(*supervisor));
     supervisor->common.options = *options;
     for (enum node_gateway_id id = 0; id < NODE_GATEWAY_COUNT; id++) {
-        supervisor->gateways[id].status =
-            (struct replica_status){.name.group_id = id, .port_offset = id};
+        supervisor->gateways[id].status.name.group_id = id;
     }
     pthread_mutex_init(&supervisor->mutex, NULL);
     bool usable =

@@ -1,6 +1,6 @@
 /* Runs a node's replicas and its gateways as child processes, and restarts those that exit.
- * The children stop when the node's process dies. All functions but supervisor_list are for the
- * main thread. */
+ * The children stop when the node's process dies. Main thread, unless stated
+ * otherwise. */
 #ifndef AGENT_SUPERVISOR_H
 #define AGENT_SUPERVISOR_H
 
@@ -63,6 +63,13 @@ void supervisor_set_runs_backups(struct supervisor *supervisor, bool runs_backup
 uint64_t supervisor_disk_reserve(const struct supervisor *supervisor); /* as it is configured */
 /* Updates disk_bytes, if that has not been done lately. */
 void supervisor_measure(struct supervisor *supervisor);
+/* By how much the processes' least budgets exceed --memory. */
+uint64_t supervisor_missing_memory(const struct supervisor *supervisor);
+/* As gateway_liveness_fails. */
+bool supervisor_gateway_fails(struct supervisor *supervisor, enum node_gateway_id id, char *out,
+                              size_t size);
+/* The loopback port of a replica's or gateway's metrics; 0: it has none now. Any thread. */
+uint16_t supervisor_metrics_port(struct supervisor *supervisor, struct replica_name name);
 /* Returns the number of replicas. Any thread. */
 size_t supervisor_list(struct supervisor *supervisor,
                        struct replica_status out[TOPOLOGY_NODE_REPLICAS_MAX]);

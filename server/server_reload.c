@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
+#include "base/self_report.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -74,6 +75,8 @@ static void take_live(const struct server_live_flag *live, const struct flag *ro
     }
     if (live->apply(live->context, value, why, sizeof(why)) != 0) {
         log_event(LOG_ERROR, "reload.refused", "why=\"%s\"", why);
+        self_report_fault(SELF_FAULT_SETTINGS, "refuses the new --%s (%.200s); correct it",
+                          row->name, why);
         return;
     }
     *current = value;
@@ -90,13 +93,15 @@ static void take(const struct server *server, const struct flag *row, union valu
             log_event(LOG_INFO, "reload.done", "log_level=%s", now.text);
         } else {
             log_event(LOG_ERROR, "reload.refused",
-                      "why=\"--log-level=%s: use one of debug, info, warn, error\"",
-                      now.text);
+                      "why=\"--log-level=%s: use one of debug, info, warn, error\"", now.text);
         }
     } else if (live != NULL) {
         take_live(live, row, now.number);
     } else if (!is_same(row, value_of(row), now)) {
         log_event(LOG_WARN, "reload.needs_a_restart", "flag=--%s", row->name);
+        self_report_fault(SELF_FAULT_SETTINGS,
+                          "still runs with the previous --%s; restart the node to apply the change",
+                          row->name);
     }
 }
 
@@ -129,8 +134,10 @@ void server_reload(const struct server *server, const struct flag *rows, size_t 
     char **positional = mem_calloc((size_t)server->argc + 1, sizeof(*positional));
     int error = flags_parse(&set, server->argc, server->argv, positional, &positional_count,
                             message, sizeof(message));
+    self_report_clear(SELF_FAULT_SETTINGS);
     if (error != 0) {
         log_event(LOG_ERROR, "reload.refused", "why=\"%s\"", message);
+        self_report_fault(SELF_FAULT_SETTINGS, "refuses its new settings; see the node's log");
     }
     for (size_t i = 0; i < count && error == 0; i++) {
         if (again[i].value == &values[i]) {

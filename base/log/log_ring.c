@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <pthread.h>
 #include <stdatomic.h>
+#include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -15,6 +16,7 @@
 enum { LINE_BYTES_MAX = 2048, SEALS = F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW };
 
 struct ring {
+    struct self_report report;
     _Atomic uint64_t written_bytes;
     _Atomic uint8_t text[LOG_RING_BYTES];
 };
@@ -52,8 +54,28 @@ bool log_ring_attach(int fd)
     struct ring *ring = map(fd);
     if (ring != NULL) {
         attached = ring;
+        self_report_move(&ring->report);
     }
     return ring != NULL;
+}
+
+/* A text that is being replaced may be a mixture of both, until the next call. */
+struct self_report log_ring_read_report(int fd)
+{
+    struct self_report report;
+    if (pread(fd, &report, sizeof(report), offsetof(struct ring, report)) != sizeof(report)) {
+        return (struct self_report){0};
+    }
+    for (size_t i = 0; i < SELF_FAULT_COUNT; i++) {
+        report.faults[i][SELF_FAULT_BYTES - 1] = '\0';
+    }
+    return report;
+}
+
+void log_ring_clear_report(int fd)
+{
+    static const struct self_report empty;
+    (void)!pwrite(fd, &empty, sizeof(empty), offsetof(struct ring, report));
 }
 
 bool log_ring_read(int fd, struct buf *out)

@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/log/log_format.h"
+#include "base/self_report.h"
 
 enum {
     LOG_RING_BYTES = 256 * 1024,
@@ -20,6 +21,10 @@ int log_ring_create(void);
 bool log_ring_attach(int fd);
 /* Appends the newest complete lines, as printable ASCII. False: `fd` is not a ring. */
 bool log_ring_read(int fd, struct buf *out);
+/* The ring also holds its writer's self_report. All zero if `fd` is not a ring. */
+struct self_report log_ring_read_report(int fd);
+/* Before the next writer starts. */
+void log_ring_clear_report(int fd);
 
 /* These do nothing without an attached ring. */
 void log_ring_add_event(const struct log_record *record);

@@ -17,7 +17,7 @@ struct question {
 static void read_search_answer(struct probe *probe, const json_t *body)
 {
     uint64_t port = json_uint(body, "port");
-    bool has_controller = port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_METRICS;
+    bool has_controller = port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_END;
     probe->id = json_uint(body, "id");
     probe->controller_id = has_controller ? json_uint(body, "controller") : 0;
     probe->controller_port_offset = has_controller ? (uint32_t)port : 0;

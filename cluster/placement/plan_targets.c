@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 
-static_assert(TOPOLOGY_PORT_METRICS <= 64, "node_view.stored_ports has a bit for each port");
+static_assert(TOPOLOGY_PORT_END <= 64, "node_view.stored_ports has a bit for each port");
 
 struct node_set plan__nodes_of(const struct round *round, const struct group_view *group,
                                uint64_t except_id)

@@ -31,8 +31,8 @@ enum {
     TOPOLOGY_PORTS = 100,
     TOPOLOGY_PORT_ENROLL = 1,
     TOPOLOGY_PORT_FIRST = 2,
-    TOPOLOGY_PORT_METRICS = 50, /* added to a replica's port */
-    TOPOLOGY_NODE_REPLICAS_MAX = TOPOLOGY_PORT_METRICS - TOPOLOGY_PORT_FIRST,
+    TOPOLOGY_PORT_END = 50, /* after the last replica's */
+    TOPOLOGY_NODE_REPLICAS_MAX = TOPOLOGY_PORT_END - TOPOLOGY_PORT_FIRST,
 };
 
 /* Placement leaves this much of a memory budget to an idle node and controller. */

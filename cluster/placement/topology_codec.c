@@ -183,7 +183,7 @@ static void get_nodes(struct reader *reader, struct topology *out)
         struct topology_replica replica = {.group_id = get_varint(reader)};
         replica.id = get_varint(reader);
         replica.node_id = get_varint(reader);
-        replica.port_offset = get_between(reader, TOPOLOGY_PORT_FIRST, TOPOLOGY_PORT_METRICS - 1);
+        replica.port_offset = get_between(reader, TOPOLOGY_PORT_FIRST, TOPOLOGY_PORT_END - 1);
         fail_unless(reader, topology_find_node(out, replica.node_id) != NULL &&
                                 topology_find_replica(out, replica.group_id, replica.id) == NULL);
         if (reader->failed) {

@@ -137,6 +137,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the cluster is not healthy: run shardctl status"
+      # Backups have alerts of their own.
+      - alert: ShardkvConfigurationFault
+        expr: max by (cluster, kind) (max_over_time(shardkv_cluster_fault{kind!="backup"}[1m])) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ if eq $labels.kind "gateway" }}a node's gateway does not start, keeps exiting or hangs
+            {{- else if eq $labels.kind "listener" }}a node's listener is not reachable from other machines
+            {{- else if eq $labels.kind "zone" }}losing one zone would stop the cluster
+            {{- else if eq $labels.kind "certificate" }}a certificate cannot be renewed or loaded, or expires soon
+            {{- else if eq $labels.kind "audit_log" }}an audit log cannot be written
+            {{- else }}changed settings are not in effect{{ end }}: shardctl status says why, and what to do
       # The range also catches a signal that comes and goes.
       - alert: ShardkvNodeUnfit
         expr: max by (cluster, node, signal) (max_over_time(shardkv_node_problem[1m])) == 1

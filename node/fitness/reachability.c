@@ -252,7 +252,7 @@ static void choose_port(struct reachability *reachability)
     }
     reachability->port_checks = 0;
     do {
-        reachability->port_offset = (reachability->port_offset + 1) % TOPOLOGY_PORT_METRICS;
+        reachability->port_offset = (reachability->port_offset + 1) % TOPOLOGY_PORT_END;
     } while ((ports >> reachability->port_offset & 1) == 0);
 }
 

@@ -1,16 +1,15 @@
 /* See gateways.h. */
 #include "node/gateways/gateways.h"
 
-#include "cluster/placement/topology.h"
-
 #include <string.h>
 
-_Static_assert((int)NODE_GATEWAY_COUNT <= TOPOLOGY_PORT_FIRST,
-               "replicas use the next metrics ports");
-
 const struct node_gateway node_gateways[NODE_GATEWAY_COUNT] = {
-    [NODE_GATEWAY_REDIS] = {.name = "redis", .program = "shardkv-redis", .file = "gateway"},
+    [NODE_GATEWAY_REDIS] = {.name = "redis",
+                            .title = "Redis",
+                            .program = "shardkv-redis",
+                            .file = "gateway"},
     [NODE_GATEWAY_ETCD] = {.name = "etcd",
+                           .title = "etcd",
                            .program = "shardkv-etcd",
                            .file = "etcd-gateway",
                            .identifies_by_certificate = true,

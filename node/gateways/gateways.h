@@ -4,11 +4,11 @@
 
 #include <stdbool.h>
 
-/* A gateway serves metrics at the node's port plus TOPOLOGY_PORT_METRICS plus this number. */
 enum node_gateway_id { NODE_GATEWAY_REDIS, NODE_GATEWAY_ETCD, NODE_GATEWAY_COUNT };
 
 struct node_gateway {
     const char *name; /* as in --NAME-listen, and in the labels of its metrics */
+    const char *title;
     const char *program;
     const char *file; /* its settings, log and metrics are FILE.conf, FILE.log and FILE.prom */
     bool identifies_by_certificate; /* so only the cluster's CA may issue those of its clients */

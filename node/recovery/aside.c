@@ -63,7 +63,7 @@ bool recovery__parse_aside(const char *entry, struct replica_spec *out)
     }
     *out = (struct replica_spec){.name = {numbers[0], numbers[1]},
                                  .port_offset = (uint32_t)numbers[2]};
-    return numbers[2] >= TOPOLOGY_PORT_FIRST && numbers[2] < TOPOLOGY_PORT_METRICS;
+    return numbers[2] >= TOPOLOGY_PORT_FIRST && numbers[2] < TOPOLOGY_PORT_END;
 }
 
 static void add_entry(void *entries, const char *entry)

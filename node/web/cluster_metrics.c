@@ -52,6 +52,8 @@ static const struct gauge NODE_GAUGES[] = {
 };
 
 static const char *const HEALTH_STATES[] = {"healthy", "degraded", "unavailable"};
+static const char *const FAULT_KINDS[] = {"gateway",     "listener",  "zone",    "backup",
+                                          "certificate", "audit_log", "settings"};
 static const char *const FITNESS_STATES[] = {"fit", "unfit", "recovering"};
 static const char *const SIGNALS[] = {"unreachable",     "disk_space",   "sync_latency",
                                       "replication_lag", "clock_offset", "memory_pressure",
@@ -61,6 +63,16 @@ static const char *text_of(const json_t *object, const char *field)
 {
     const char *text = json_string_value(json_object_get(object, field));
     return text != NULL ? text : "";
+}
+
+static bool has_item(const json_t *items, const char *field, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        if (strcmp(text_of(json_array_get(items, i), field), text) == 0) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static bool read_gauge(const json_t *object, const struct gauge *gauge, double *out)
@@ -86,6 +98,17 @@ static void write_health(const json_t *report, struct buf *out)
     }
 }
 
+static void write_faults(const json_t *faults, struct buf *out)
+{
+    const char *name = "shardkv_cluster_fault";
+    metrics_head(out, name, METRIC_GAUGE,
+                 "1 while something of this kind is configured, but fails");
+    for (size_t i = 0; faults != NULL && i < COUNT_OF(FAULT_KINDS); i++) {
+        buf_printf(out, "%s{kind=\"%s\"} %d\n", name, FAULT_KINDS[i],
+                   has_item(faults, "kind", FAULT_KINDS[i]));
+    }
+}
+
 static void write_client_expiry(const json_t *report, struct buf *out)
 {
     const json_t *issued = json_object_get(json_object_get(report, "certificates"), "issued");
@@ -104,6 +127,7 @@ static void write_client_expiry(const json_t *report, struct buf *out)
 static void write_cluster(const json_t *report, struct buf *out)
 {
     write_health(report, out);
+    write_faults(json_object_get(report, "faults"), out);
     for (size_t i = 0; i < COUNT_OF(CLUSTER_GAUGES); i++) {
         double value = 0;
         if (read_gauge(report, &CLUSTER_GAUGES[i], &value)) {
@@ -149,16 +173,6 @@ static void write_fitness(const json_t *nodes, struct buf *out)
     }
 }
 
-static bool has_signal(const json_t *problems, const char *signal)
-{
-    for (size_t i = 0; i < json_array_size(problems); i++) {
-        if (strcmp(text_of(json_array_get(problems, i), "signal"), signal) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static void write_problems(const json_t *nodes, struct buf *out)
 {
     const char *name = "shardkv_node_problem";
@@ -168,7 +182,8 @@ static void write_problems(const json_t *nodes, struct buf *out)
         const json_t *problems = json_object_get(node, "problems");
         for (size_t k = 0; problems != NULL && k < COUNT_OF(SIGNALS); k++) {
             begin_sample(name, node, out);
-            buf_printf(out, ",signal=\"%s\"} %d\n", SIGNALS[k], has_signal(problems, SIGNALS[k]));
+            buf_printf(out, ",signal=\"%s\"} %d\n", SIGNALS[k],
+                       has_item(problems, "signal", SIGNALS[k]));
         }
     }
 }

@@ -83,7 +83,9 @@ static void scrape_all(const struct metrics_source *sources, size_t count, struc
         return;
     }
     for (size_t i = 0; i < count; i++) {
-        start_scrape(multi, sources[i].port, &scrapes[i]);
+        if (sources[i].port != 0) {
+            start_scrape(multi, sources[i].port, &scrapes[i]);
+        }
     }
     finish_scrapes(multi);
     for (size_t i = 0; i < count; i++) {

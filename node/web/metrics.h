@@ -7,7 +7,7 @@
 struct metrics_source {
     uint64_t group_id; /* 0: a controller */
     uint64_t replica_id;
-    uint16_t port;       /* serves /metrics over HTTP on 127.0.0.1 */
+    uint16_t port;       /* serves /metrics over HTTP on 127.0.0.1; 0: it is down */
     const char *gateway; /* its name, or NULL for a replica */
 };
 

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/log/log_stderr.h"
 #include "base/rng.h"
+#include "base/self_report.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 
@@ -532,6 +533,18 @@ void node_set_status_hook(struct node *node, node_status_fn hook, void *context)
     node->status_hook_context = context;
 }
 
+/* A node reports these for its replicas, without making them count as behind. */
+static void fill_own_fault(struct msg_status_response *out)
+{
+    const struct self_report report = self_report_get();
+    const char *fault = report.faults[SELF_FAULT_AUDIT_LOG];
+    fault = fault[0] != '\0' ? fault : report.faults[SELF_FAULT_TLS_FILES];
+    if (out->attention[0] == '\0' && getenv("SHARDKV_RUN_BY_NODE") == NULL) {
+        snprintf(out->attention, sizeof(out->attention), "%.*s", (int)sizeof(out->attention) - 1,
+                 fault);
+    }
+}
+
 void node_fill_status(struct node *node, struct msg_status_response *out)
 {
     struct node_status status;
@@ -569,6 +582,7 @@ void node_fill_status(struct node *node, struct msg_status_response *out)
     out->duplicate_id = node->refused_claim.id;
     snprintf(out->duplicate_host, sizeof(out->duplicate_host), "%s", node->refused_claim.host);
     pthread_mutex_unlock(&node->lock);
+    fill_own_fault(out);
     out->members_committed = status.raft.membership.position.index <= status.raft.commit;
     out->member_count = status.raft.membership.count;
     for (uint32_t i = 0; i < status.raft.membership.count; i++) {

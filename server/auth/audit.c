@@ -4,6 +4,7 @@
 #include "base/log.h"
 #include "base/log/log_queue.h"
 #include "base/log/log_stderr.h"
+#include "base/self_report.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -64,8 +65,15 @@ static ssize_t write_records(void *context, struct bytes lines)
     bool failed = written < 0 && errno != EAGAIN;
     metric_add(&audit_write_errors_count, failed ? 1 : 0);
     if (failed && !audit->failed) {
+        self_report_fault(
+            SELF_FAULT_AUDIT_LOG,
+            "cannot write its audit log to %.150s (%s); repair that before a restart, "
+            "which loses the buffered records",
+            destination(audit), strerror(errno));
         log_event(LOG_ERROR, "audit.not_written", "file=%s error=\"%s\"", destination(audit),
                   strerror(errno));
+    } else if (!failed && audit->failed) {
+        self_report_clear(SELF_FAULT_AUDIT_LOG);
     }
     audit->failed = failed;
     return written;

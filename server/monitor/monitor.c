@@ -4,10 +4,11 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/self_report.h"
 #include "server/monitor/health.h"
+#include "server/monitor/http/process_metrics.h"
 #include "server/monitor/metrics_call.h"
 #include "server/monitor/node_metrics.h"
-#include "server/monitor/http/process_metrics.h"
 #include "server/monitor/reflection.h"
 
 #include <pthread.h>
@@ -95,6 +96,7 @@ static enum server_exit open_metrics(struct monitor *monitor)
                                                     : err_text(error));
         return SERVER_EXIT_ADDRESS;
     }
+    self_report_metrics_port(exporter_port(monitor->exporter));
     log_event(LOG_INFO, "metrics.ready", "listen=%s port=%u", address,
               (unsigned)exporter_port(monitor->exporter));
     return SERVER_EXIT_OK;

@@ -258,12 +258,20 @@ static int use_credentials(struct init *init, const json_t *reply)
                           init->profile);
 }
 
+/* They come last among the reasons, and no waiting ends them. */
+static bool has_only_faults(const json_t *report)
+{
+    const json_t *fault = json_array_get(json_object_get(report, "faults"), 0);
+    return json_equal(json_array_get(json_object_get(report, "reasons"), 0),
+                      json_object_get(fault, "text"));
+}
+
 static bool is_ready(const json_t *report, const void *context, char *missing, size_t size)
 {
     const struct init *init = context;
     const char *health = json_text(report, "health");
     report_activity(report, missing, size);
-    return strcmp(health, "healthy") == 0 ||
+    return strcmp(health, "healthy") == 0 || has_only_faults(report) ||
            (init->was_initialized && strcmp(health, "degraded") == 0);
 }
 
@@ -271,6 +279,7 @@ static void print_result(const struct init *init, const json_t *report)
 {
     const struct ctl *ctl = init->ctl;
     size_t nodes = json_array_size(json_object_get(report, "nodes"));
+    report_warn(report);
     if (ctl->json) {
         ctl_print_json(json_pack("{s:s, s:b, s:s, s:s, s:s}", "outcome", "done", "created",
                                  !init->was_initialized, "cluster", json_text(report, "cluster"),
@@ -353,7 +362,7 @@ int ctl_init(struct ctl *ctl, int argc, char **argv)
         {"repair-after", FLAG_DURATION, &init.repair_after_ns, 0, 0, false, NULL, "TIME",
          "How long a node may be silent before its replicas are re-created."},
         {"wait-timeout", FLAG_DURATION, &init.wait_timeout_ns, 0, 0, false, NULL, "TIME",
-         "How long to wait until the cluster is healthy."},
+         "How long to wait until all replicas are healthy."},
     };
     const struct ctl_spec spec = {
         .name = "init",

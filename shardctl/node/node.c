@@ -138,9 +138,17 @@ static int await_heartbeats(struct ctl *ctl)
 
 static int wait_until_settled(const struct command *command)
 {
+    json_t *report = NULL;
+    uint64_t timeout_ns = command->wait_timeout_ns != 0 ? command->wait_timeout_ns : UNSET;
     int code = await_heartbeats(command->ctl);
-    code = code != CTL_DONE ? code : await(command, is_settled, NULL, UNSET);
-    return say_done(command, code, "the cluster is healthy and balanced");
+    code =
+        code != CTL_DONE ? code : report_await(command->ctl, is_settled, NULL, timeout_ns, &report);
+    bool is_healthy = strcmp(json_text(report, "health"), "healthy") == 0;
+    report_warn(report);
+    json_decref(report);
+    return say_done(command, code,
+                    is_healthy ? "the cluster is healthy and balanced"
+                               : "the cluster is balanced, but degraded");
 }
 
 /* ---- machines ---- */
@@ -368,7 +376,7 @@ static const char DETAILS[] =
     "  pause [JOB]    Pause one job, or all present and future ones.\n"
     "  resume [JOB]   Resume one job, or all.\n"
     "  step JOB       Run one step of a job, and pause it again.\n"
-    "  wait           Wait until the cluster is healthy and has nothing to move.\n"
+    "  wait           Wait until all nodes and replicas are healthy, and nothing has to move.\n"
     "  set            Change the settings, or show them.\n"
     "  token          Create a join token for new nodes.\n"
     "  revoke-tokens  Invalidate all join tokens. Nodes that have joined are not affected.\n"

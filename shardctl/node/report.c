@@ -113,6 +113,15 @@ static int column_width(const json_t *rows, const char *name, int least)
     return least;
 }
 
+void report_warn(const json_t *report)
+{
+    const json_t *reasons = json_object_get(report, "reasons");
+    for (size_t i = 0; i < json_array_size(reasons); i++) {
+        fprintf(stderr, "warning: the cluster is %s: %s\n", json_text(report, "health"),
+                json_string_value(json_array_get(reasons, i)));
+    }
+}
+
 void report_print_health(const json_t *report)
 {
     const json_t *reasons = json_object_get(report, "reasons");

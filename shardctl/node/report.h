@@ -22,6 +22,8 @@ void report_activity(const json_t *report, char *out, size_t size);
 /* "90m" in `out`, which is returned. */
 const char *report_duration_text(uint64_t ms, char out[32]);
 /* The health, followed by its reasons, the notes and the jobs in progress. */
+/* Prints the reasons why the cluster is not healthy, if any, on standard error. */
+void report_warn(const json_t *report);
 void report_print_health(const json_t *report);
 void report_print_nodes(const json_t *report);
 void report_print_jobs(const json_t *jobs);

@@ -1,8 +1,10 @@
 /* health: judges the replicas, looks again while something may pass by itself, and says what is
  * left. Thread: main. */
+#include "shardctl/node/report.h"
 #include "shardctl/status/advice.h"
 #include "shardctl/status/judge.h"
 #include "shardctl/status/scrub.h"
+#include "shardctl/status/verdict.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -143,6 +145,21 @@ static int look_well(struct ctl *ctl, const char *address, uint64_t lag_ns, stru
     }
     free(goals.items);
     return code;
+}
+
+static void look_at_faults(struct ctl *ctl, struct findings *findings)
+{
+    json_t *report = NULL;
+    ctl->quiet = true;
+    if (report_fetch(ctl, &report) != CTL_DONE) {
+        findings_add_problem(findings, VERDICT_NO_REPORT);
+    }
+    ctl->quiet = false;
+    const json_t *faults = json_object_get(report, "faults");
+    for (size_t i = 0; i < json_array_size(faults); i++) {
+        findings_add_problem(findings, json_text(json_array_get(faults, i), "text"));
+    }
+    json_decref(report);
 }
 
 /* ---- telling ---- */
@@ -332,6 +349,9 @@ static int judge(struct ctl *ctl, const char *address, uint64_t lag_ns)
                view.replicas[0].status->attention[0] != '\0') {
         code = report_unhealthy_node(ctl, address, view.replicas[0].status->attention);
     } else if (code == CTL_DONE) {
+        if (address == NULL && view.config != NULL && findings.is_on_nodes) {
+            look_at_faults(ctl, &findings);
+        }
         judge_exposure(&view, address, &findings);
         code = tell(ctl, address, &view, &findings);
     }
@@ -360,14 +380,18 @@ int ctl_health(struct ctl *ctl, int argc, char **argv)
             "A replica is healthy if its leader lists it as a member, it keeps up with the log, it "
             "has its\n"
             "data, its rows match those of its peers, and 10% or 10 GiB of its disk is free.\n\n"
-            "The exit code is 0 if all replicas are healthy. Otherwise it is 1, and the command "
-            "prints one\n"
-            "line per problem that names the replica and what to do.\n\n"
+            "The exit code is 0 if all replicas are healthy, and a cluster of nodes has no fault, "
+            "such as a\n"
+            "gateway or a backup that fails. Otherwise it is 1, and the command prints one line "
+            "per "
+            "problem\n"
+            "that says what to do.\n\n"
             "With ADDR, the command checks one server. It also queries that server's leader and "
             "peers, but\n"
             "needs no controllers. The exit code is 6 if the server does not answer. A node is "
             "healthy if\n"
-            "it is in contact with the controllers and all its replicas have caught up.",
+            "it is in contact with the controllers, all its replicas have caught up, and no "
+            "gateway fails.",
         .flags = rows,
         .flag_count = 1,
         .positional_max = 1,

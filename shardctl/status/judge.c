@@ -41,6 +41,12 @@ __attribute__((format(printf, 4, 5))) static void add(struct judgement *judgemen
     va_end(arguments);
 }
 
+void findings_add_problem(struct findings *findings, const char *text)
+{
+    add(&(struct judgement){.group_id = FINDING_OF_ALL, .findings = findings}, NULL, PROBLEM, "%s",
+        text);
+}
+
 /* How commands name the group. */
 static const char *group_word(uint64_t group_id, char out[32])
 {

@@ -46,6 +46,8 @@ void judge_exposure(const struct view *view, const char *address, struct finding
 void judge_unfinished(const struct view *view, struct findings *findings);
 /* Those, a note when no group serves some shards, and a problem when there is no config. */
 void judge_config(const struct view *view, struct findings *findings);
+/* Adds a problem of the whole cluster. */
+void findings_add_problem(struct findings *findings, const char *text);
 void findings_deinit(struct findings *findings);
 /* Of `address`, or with NULL of all: how many problems, and whether one of them may pass. */
 size_t findings_problems(const struct findings *findings, const char *address, bool *may_pass);

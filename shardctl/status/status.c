@@ -148,13 +148,14 @@ static void print_json(const struct ctl *ctl, const struct view *view, const jso
     }
     struct settling settling = view_settling(view);
     ctl_print_json(json_pack(
-        "{s:s, s:O, s:s, s:I, s:I, s:b, s:I, s:o, s:o, s:O*, s:O*}", "health",
+        "{s:s, s:O, s:s, s:I, s:I, s:b, s:I, s:o, s:o, s:O*, s:O*, s:O*, s:O*}", "health",
         json_text(verdict, "health"), "reasons", json_object_get(verdict, "reasons"), "cluster",
         ctl->cluster != NULL ? ctl->cluster : json_text(verdict, "cluster"), "config",
         (json_int_t)config->number, "shard_count", (json_int_t)config->map->hash_count, "settled",
         settling_is_over(&settling), "shards_moving", (json_int_t)settling.shards_moving,
         "controllers", replicas_json(view, 0), "groups", groups, "backups",
-        json_object_get(verdict, "backups"), "ranges", json_object_get(verdict, "ranges")));
+        json_object_get(verdict, "backups"), "ranges", json_object_get(verdict, "ranges"), "faults",
+        json_object_get(verdict, "faults"), "notes", json_object_get(verdict, "notes")));
 }
 
 /* ---- for people ---- */

@@ -88,6 +88,9 @@ json_t *verdict_create(struct ctl *ctl, const struct view *view)
     }
     list_faults(view, reasons);
     list_corruption(view, reasons);
+    if (report == NULL && ctl->controller_members[0] != '\0') {
+        (void)json_array_append_new(reasons, json_string(VERDICT_NO_REPORT));
+    }
     const char *health = is_unavailable                 ? "unavailable"
                          : json_array_size(reasons) > 0 ? "degraded"
                                                         : "healthy";

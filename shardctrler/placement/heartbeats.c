@@ -59,6 +59,7 @@ static struct heartbeat *note_heartbeat(struct placement *placement, const json_
     last->disk_free_bytes = json_uint(body, "disk_free_bytes");
     last->disk_full = json_flag(body, "disk_full");
     placement__take_vitals(last, json_object_get(body, "vitals"));
+    placement__take_faults(last, json_object_get(body, "faults"));
     const char *version = json_text(body, "version");
     (void)snprintf(last->version, sizeof(last->version), "%s",
                    strlen(version) < sizeof(last->version) ? version : "");
@@ -67,7 +68,7 @@ static struct heartbeat *note_heartbeat(struct placement *placement, const json_
     for (size_t i = 0; i < json_array_size(stored); i++) {
         const json_t *item = json_array_get(stored, i);
         uint64_t port = json_uint(item, "port");
-        if (port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_METRICS) {
+        if (port >= TOPOLOGY_PORT_FIRST && port < TOPOLOGY_PORT_END) {
             ARRAY_PUSH(&last->stored,
                        (struct stored_replica){{json_uint(item, "group"), json_uint(item, "id"),
                                                 node_id, (uint32_t)port},

@@ -138,6 +138,7 @@ static void forget_term(struct placement *placement)
 {
     for (size_t i = 0; i < placement->heartbeats.count; i++) {
         ARRAY_DEINIT(&placement->heartbeats.items[i].stored);
+        json_decref(placement->heartbeats.items[i].faults);
     }
     ARRAY_DEINIT(&placement->heartbeats);
     placement__compare_clocks(placement);

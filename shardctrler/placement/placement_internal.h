@@ -42,6 +42,7 @@ struct heartbeat {
     int64_t clock_bases_ms[CLOCK_SAMPLES];
     uint64_t clock_sample_count;
     ARRAY(struct stored_replica) stored;
+    json_t *faults; /* NULL: it has none, or runs a version before 0.5.0 */
 };
 
 /* The process that sent a heartbeat, and its connection. */
@@ -139,6 +140,12 @@ void placement__compare_clocks(struct placement *placement);
 json_t *placement__fitness_json(const struct placement *placement, size_t node_index);
 /* Whether the node's replicas must give up leadership themselves, because no action reaches them. */
 bool placement__must_yield(const struct placement *placement, const struct topology_node *node);
+
+/* faults.c */
+void placement__take_faults(struct heartbeat *last, const json_t *faults);
+/* gives the report's `faults`, and appends to its `notes`. */
+json_t *placement__faults_json(const struct placement *placement, const json_t *backups,
+                               json_t *notes);
 
 /* rounds.c */
 void placement__run_round(struct placement *placement);

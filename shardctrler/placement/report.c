@@ -27,7 +27,7 @@ struct report {
     enum health health;
     json_t *reasons[UNAVAILABLE + 1];
     bool has_foreign_replicas;
-    bool has_faults;     /* other than too few nodes, which no waiting ends */
+    bool has_faults;     /* other than too few nodes and `faults`, which no waiting ends */
     bool tolerates_loss; /* every group has a quorum without any one machine */
 };
 
@@ -557,6 +557,26 @@ static bool has_polled_all(const struct placement *placement)
     return true;
 }
 
+/* A new leader knows a node's faults only from its next heartbeat. */
+static bool has_heard_all(const struct placement *placement)
+{
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct topology_node *node = &placement->topology.nodes.items[i];
+        if (!node->dead && placement__find_heartbeat(placement, node->id) == NULL) {
+            return placement->view_ns - placement->leading_since_ns >= FIRST_POLL_NS;
+        }
+    }
+    return true;
+}
+
+/* Last, so that REASONS_MAX never drops another reason for them. */
+static void judge_faults(struct report *report, const json_t *faults)
+{
+    for (size_t i = 0; i < json_array_size(faults); i++) {
+        add_reason(report, DEGRADED, "%s", json_text(json_array_get(faults, i), "text"));
+    }
+}
+
 int placement__report(struct placement *placement, struct request *request)
 {
     /* The report must show the plan for the state that it shows. */
@@ -588,6 +608,9 @@ int placement__report(struct placement *placement, struct request *request)
     judge_cluster(&report);
     (void)json_array_extend(of_machines, of_groups);
     json_decref(of_groups);
+    json_t *backups = placement__backups_json(placement);
+    json_t *faults = placement__faults_json(placement, backups, report.reasons[HEALTHY]);
+    judge_faults(&report, faults);
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
     json_decref(report.reasons[DEGRADED]);
     request->reply =
@@ -608,12 +631,18 @@ int placement__report(struct placement *placement, struct request *request)
                               json_integer((json_int_t)placement->view.now_ms));
     (void)json_object_set_new(request->reply, "certificates",
                               placement__certificates_json(placement));
-    (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
+    (void)json_object_set_new(request->reply, "backups", backups);
+    (void)json_object_set_new(request->reply, "faults", faults);
     if (placement->options.balancer != NULL) {
         (void)json_object_update_new(
             request->reply,
             json_pack("{s:o*}", "ranges", balancer_range_report(placement->options.balancer)));
     }
     free(report.totals);
+    if (report.health == HEALTHY && !has_heard_all(placement)) {
+        json_decref(request->reply);
+        request->reply = NULL;
+        return ERR_BUSY;
+    }
     return 0;
 }

@@ -24,6 +24,7 @@ static void observe_nodes(struct placement *placement, uint64_t now_ns)
     for (size_t i = placement->heartbeats.count; i-- > 0;) {
         if (topology_find_node(topology, placement->heartbeats.items[i].node_id) == NULL) {
             ARRAY_DEINIT(&placement->heartbeats.items[i].stored);
+            json_decref(placement->heartbeats.items[i].faults);
             ARRAY_REMOVE(&placement->heartbeats, i);
         }
     }

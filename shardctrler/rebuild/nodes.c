@@ -87,7 +87,7 @@ static bool find_stored(const struct rebuild *rebuild, struct topology_replica *
             uint64_t port = json_uint(item, "port");
             if (json_uint(item, "group") == replica->group_id &&
                 json_uint(item, "id") == replica->id && port >= TOPOLOGY_PORT_FIRST &&
-                port < TOPOLOGY_PORT_METRICS) {
+                port < TOPOLOGY_PORT_END) {
                 replica->node_id = json_uint(node, "id");
                 replica->port_offset = (uint32_t)port;
                 return true;
@@ -102,8 +102,7 @@ static bool find_lost(const struct topology *topology, const char *address,
 {
     for (size_t i = 0; i < topology->nodes.count; i++) {
         const struct topology_node *node = &topology->nodes.items[i];
-        for (uint32_t port = TOPOLOGY_PORT_FIRST; node->dead && port < TOPOLOGY_PORT_METRICS;
-             port++) {
+        for (uint32_t port = TOPOLOGY_PORT_FIRST; node->dead && port < TOPOLOGY_PORT_END; port++) {
             char candidate[ADDRESS_BYTES_MAX];
             topology_address(node->address, port, candidate);
             if (strcmp(candidate, address) == 0) {

@@ -147,6 +147,7 @@ nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks
     LostMajorityNeedsTheOperator OldControllersReturn FormerOnlyNodeStops AbandonedGroup)
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_fitness.py Fitness FullDisksWithOwnReserve)
+nodes_tests(integration test_faults.py Faults GatewaysAndZones SettingsAuditAndBackups PortsCollide)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_budget.py Budget UnreadWatches UnreadScans IdleWatches ControllerFlood CancelledCalls RunnerMemory)
 nodes_tests(full test_fencing.py Fencing FencesDespiteRateLimit)
@@ -188,9 +189,7 @@ nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControl
 nodes_tests(full test_floods.py Floods UnauthenticatedLimit)
 nodes_tests(full test_rpc_limits.py RpcLimits ConnectionsAreCharged UploadsWait HandshakesWait
     PlaintextServerAtFullAddress)
-# With --metrics, replicas listen on fixed ports of 127.0.0.1.
-set_tests_properties(nodes.CancelledCalls nodes.HandshakesWait nodes.UnauthenticatedLimit nodes.MetricsFollowFaults
-    PROPERTIES RESOURCE_LOCK replica-metrics)
+nodes_tests(full test_faults.py Faults GatewayHangsOrCrashes CertificateNotRenewed OwnCertificates)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 

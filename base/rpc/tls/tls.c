@@ -15,12 +15,13 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "base/node/link.h"
-#include "base/threads/ticker.h"
 #include "base/rpc/openssl_exit.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/rpc/tls/user_certificate.h"
+#include "base/self_report.h"
+#include "base/threads/ticker.h"
 #include <assert.h>
 #include <dlfcn.h>
 #include <stdio.h>
@@ -42,7 +43,7 @@ struct rpc__tls {
     char *ca_file;
     char *certificate_file;
     char *key_file;
-    bool complained; /* of the last files that were refused */
+    bool complained;  /* of the last files that were refused */
     bool was_expired; /* their certificate, by a clock that may be corrected */
 };
 
@@ -239,6 +240,7 @@ static void use_seen_files(struct rpc__tls *tls)
         rpc__routes_end_streams(tls->routes, false, "a CA is no longer trusted");
     }
     free(former_ca);
+    self_report_clear(SELF_FAULT_TLS_FILES);
     log_event(LOG_INFO, "tls.renewed", "certificate=%s", tls->certificate_file);
 }
 
@@ -251,6 +253,7 @@ static void look(void *context)
     const struct tls_texts *seen = &tls->watch.seen;
     bool changed = tls_watch_poll(&tls->watch, &files);
     if (tls_watch_is_current(&tls->watch)) {
+        self_report_clear(SELF_FAULT_TLS_FILES);
         return;
     }
     /* A node stores only what the controllers have just issued. */
@@ -274,6 +277,10 @@ static void look(void *context)
     }
     tls->complained = asked || !changed;
     if (tls->complained) {
+        self_report_fault(SELF_FAULT_TLS_FILES,
+                          "cannot load its TLS files (%s), and keeps the previous ones; correct "
+                          "them before a restart",
+                          why);
         log_event(LOG_WARN, "tls.not_renewed",
                   "certificate=%s error=\"%s\" goes_on_with=\"the previous certificate\"",
                   tls->certificate_file, why);

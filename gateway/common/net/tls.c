@@ -2,6 +2,7 @@
 #include "gateway/common/net/tls.h"
 
 #include "base/rpc/tls/file_watch.h"
+#include "base/self_report.h"
 #include "gateway/common/process/log.h"
 
 #include <openssl/err.h>
@@ -11,6 +12,7 @@
 static const struct rpc_tls_files *paths;
 static struct bytes offered;
 static SSL_CTX *current;
+static char refusal[512]; /* of the files on disk; "": they are in use */
 static uint32_t ca_removal_count;
 static struct tls_watch watch; /* polling it costs far less than a handshake */
 
@@ -115,12 +117,31 @@ bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_si
 void listen_tls_poll(void)
 {
     if (paths != NULL && tls_watch_poll(&watch, paths)) {
-        char why[512];
-        if (replace_context(why, sizeof(why))) {
+        refusal[0] = '\0';
+        if (replace_context(refusal, sizeof(refusal))) {
             log_event(LOG_INFO, gateway_event("tls_renewed"), "file=%s", paths->certificate);
         } else {
-            log_event(LOG_WARN, gateway_event("tls_not_renewed"), "why=\"%s\"", why);
+            log_event(LOG_WARN, gateway_event("tls_not_renewed"), "why=\"%s\"", refusal);
         }
+    }
+}
+
+void listen_tls_tick(void)
+{
+    if (current == NULL) {
+        return;
+    }
+    listen_tls_poll();
+    if (refusal[0] != '\0') {
+        self_report_fault(SELF_FAULT_LISTENER_TLS,
+                          "keeps its previous certificate for clients (%s); correct the files",
+                          refusal);
+    } else if (X509_cmp_current_time(X509_get0_notAfter(SSL_CTX_get0_certificate(current))) < 0) {
+        self_report_fault(SELF_FAULT_LISTENER_TLS,
+                          "offers its clients an expired certificate; renew %s",
+                          paths->certificate);
+    } else {
+        self_report_clear(SELF_FAULT_LISTENER_TLS);
     }
 }
 

@@ -13,6 +13,8 @@ void listen_tls_offer(const char *protocols);
 bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_size);
 /* Loads the files if they have changed, as each new connection does. */
 void listen_tls_poll(void);
+/* Every second. Polls, and reports unusable files or an expired certificate to the node. */
+void listen_tls_tick(void);
 /* How many reloads have removed a CA. A connection from before one may have an untrusted certificate. */
 uint32_t listen_tls_ca_removals(void);
 /* Gives the server's side of a new connection, or NULL if OpenSSL fails. */

@@ -2,6 +2,7 @@
 #include "gateway/common/process/metrics.h"
 
 #include "base/metrics.h"
+#include "base/self_report.h"
 #include "gateway/common/net/listener.h"
 #include "gateway/common/process/options.h"
 #include "gateway/common/runtime/loop.h"
@@ -40,6 +41,8 @@ bool gateway_metrics_open(void (*append)(struct buf *out), char *why, size_t why
                  error == ERR_EXISTS        ? "the address is in use"
                  : error == ERR_UNSUPPORTED ? "--tls-cert or --tls-key is unusable"
                                             : "it is not an address of this machine");
+    } else {
+        self_report_metrics_port(exporter_port(exporter));
     }
     return error == 0;
 }

@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/host.h"
 #include "base/log/log_stderr.h"
+#include "base/self_report.h"
 #include "gateway/common/memory/resident.h"
 #include "gateway/common/net/tls.h"
 #include "gateway/common/process/log.h"
@@ -31,12 +32,14 @@ enum {
 
 static const struct gateway_service *gateway;
 static uint64_t started_ms;
+static bool has_listened;
 static bool stopping;
 static int exit_code;
 
 static void log_start_failure(const char *why)
 {
     log_event(LOG_ERROR, gateway_event("start_failed"), "why=\"%s\"", why);
+    self_report_fault(SELF_FAULT_START, "%s", why);
 }
 
 /* Raises the limit on open files, and returns how many clients it permits. */
@@ -75,6 +78,7 @@ static int reach_cluster(char why[SKV_ERROR_TEXT_BYTES])
             return code;
         }
         log_event(LOG_WARN, gateway_event("cluster_unreachable"), "why=\"%s\"", why);
+        self_report_fault(SELF_FAULT_START, "it cannot reach the cluster: %s", why);
         fiber_sleep_ms(CONNECT_RETRY_MS);
     }
 }
@@ -95,6 +99,8 @@ static void start(void *context)
         loop_stop();
         return;
     }
+    has_listened = true;
+    self_report_serving();
     gateway->listening();
 }
 
@@ -103,7 +109,11 @@ static void tick(void *context)
     (void)context;
     for (;;) {
         fiber_sleep_ms(TICK_MS);
+        if (has_listened) {
+            self_report_serving();
+        }
         gateway_listener_tick();
+        listen_tls_tick();
         gateway->tick();
         resident_tick();
     }

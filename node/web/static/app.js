@@ -48,8 +48,8 @@ const RESTORABLE_WARNING_MS = 900000;
 const MISSING = '–';
 
 const HEALTH = new Map([
-  ['healthy', { title: 'Healthy', tone: 'good', meaning: 'All shards are served, and no replica is missing.' }],
-  ['degraded', { title: 'Degraded', tone: 'warn', meaning: 'A machine or replica is missing or unfit.' }],
+  ['healthy', { title: 'Healthy', tone: 'good', meaning: 'All shards are served, no replica is missing, and nothing that is configured fails.' }],
+  ['degraded', { title: 'Degraded', tone: 'warn', meaning: 'A machine or replica is missing or unfit, or something that is configured fails.' }],
   ['unavailable', { title: 'Unavailable', tone: 'bad', meaning: 'Some shards are not served, or the controllers have no leader.' }],
 ]);
 
@@ -522,7 +522,7 @@ function unfitSummary(nodes) {
 }
 
 /**
- * Problems that the cluster's health does not cover.
+ * Problems that the cluster's health does not cover, or covers only later.
  * @type {(report: ClusterReport, nowMs: number) => string[]}
  */
 function warningsOf(report, nowMs) {

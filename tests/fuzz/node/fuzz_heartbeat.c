@@ -168,7 +168,7 @@ static void check_restart(struct agent *agent)
         ASSERT_CMP(after[i].name.id, ==, before[i].name.id);
         ASSERT_CMP(after[i].port_offset, ==, before[i].port_offset);
         ASSERT_CMP(after[i].port_offset, >=, TOPOLOGY_PORT_FIRST);
-        ASSERT_CMP(after[i].port_offset, <, TOPOLOGY_PORT_METRICS);
+        ASSERT_CMP(after[i].port_offset, <, TOPOLOGY_PORT_END);
         ASSERT(!child_is_gateway(after[i].name));
     }
     stop_node(&restarted);

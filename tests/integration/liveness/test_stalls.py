@@ -80,6 +80,7 @@ class BlockedLog(ClusterTest):
         [server] = self.start_group(1, 1, f"--audit-log={path}", "--audit-writes")
         self.ctl("put", "delayed", "value")
         wait_for(lambda: "audit.not_written" in server.log(), "the report of the error")
+        self.assertRegex(self.ctl("status"), b"^degraded: .*cannot write its audit log")
         path.unlink()
         wait_for(lambda: path.exists() and '"key":"delayed"' in path.read_text(), "the retry")
 

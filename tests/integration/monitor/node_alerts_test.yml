@@ -14,6 +14,7 @@ tests:
       - {series: 'shardkv_node_certificate_expiry_timestamp_seconds{instance="a",node="n"}', values: "86400x90"}
       - {series: 'shardkv_cluster_client_certificate_expiry_timestamp_seconds{instance="a"}', values: "2000000x90"}
       - {series: 'shardkv_cluster_ca_expiry_timestamp_seconds{instance="a"}', values: "9000000x90"}
+      - {series: 'shardkv_cluster_fault{instance="a",kind="zone"}', values: "0x90"}
       - {series: 'shardkv_cluster_backup_failing{instance="a"}', values: "0x90"}
       - {series: 'shardkv_cluster_backup_interval_seconds{instance="a"}', values: "3600x90"}
       - {series: 'shardkv_cluster_backup_timestamp_seconds{instance="a"}', values: "1x90"}
@@ -46,6 +47,9 @@ tests:
       - {series: 'shardkv_cluster_client_certificate_expiry_timestamp_seconds{instance="b"}', values: "60x90"}
       - {series: 'shardkv_cluster_ca_expiry_timestamp_seconds{instance="a"}', values: "7000000x90"}
       - {series: 'shardkv_cluster_ca_expiry_timestamp_seconds{instance="b"}', values: "7000000x90"}
+      - {series: 'shardkv_cluster_fault{instance="a",kind="zone"}', values: "1x90"}
+      - {series: 'shardkv_cluster_fault{instance="b",kind="zone"}', values: "1x90"}
+      - {series: 'shardkv_cluster_fault{instance="a",kind="backup"}', values: "1x90"}
       - {series: 'shardkv_cluster_backup_failing{instance="a"}', values: "1x90"}
       - {series: 'shardkv_cluster_backup_failing{instance="b"}', values: "1x90"}
       - {series: 'shardkv_cluster_backup_interval_seconds{instance="a"}', values: "300x90"}
@@ -65,6 +69,7 @@ tests:
           - {labels: '{alertname="ShardkvOperationsFailing"}', value: 1}
           - {labels: '{alertname="ShardkvClusterUnavailable"}', value: 1}
           - {labels: '{alertname="ShardkvClusterDegraded"}', value: 1}
+          - {labels: '{alertname="ShardkvConfigurationFault"}', value: 1}
           - {labels: '{alertname="ShardkvNodeUnfit"}', value: 1}
           - {labels: '{alertname="ShardkvNodeCertificateExpiring"}', value: 1}
           - {labels: '{alertname="ShardkvClientCertificateExpiring"}', value: 1}
@@ -73,6 +78,11 @@ tests:
           - {labels: '{alertname="ShardkvBackupOverdue"}', value: 1}
           - {labels: '{alertname="ShardkvRestorablePointOld"}', value: 1}
     alert_rule_test:
+      - alertname: ShardkvConfigurationFault
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: zone}
+            exp_annotations: {summary: "losing one zone would stop the cluster: shardctl status says why, and what to do"}
       - alertname: ShardkvNodeUnfit
         eval_time: 80m
         exp_alerts:

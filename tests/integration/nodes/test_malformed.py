@@ -128,7 +128,7 @@ class Malformed(NodesTest):
              backups={"probed": "", "found": True, "point": {"epoch": 1, "at_ms": 1}, "status": {"epoch": 1, "exited": False}})
         send(self.node, "Heartbeat", self.other, zone="z", cores=4, memory_bytes=2**30, public_key=self.public_key,
              replicas=[{"group": 9, "id": 9, "port": 9, "bytes": 9}])
-        send(self.node, "Heartbeat", self.other, nonce=1)
+        send(self.node, "Heartbeat", self.other, nonce=1, faults=[{"kind": "gateway", "text": "t"}])
         move = self.other | {"address": f"{self.machine.host}:7700", "moved_from": [self.other["address"]], "running_ms": 1}
         wait_for(lambda: self.node("Controller/Heartbeat", move).code != BUSY, "the node is silent, so it may move")
         send(self.node, "Heartbeat", {}, **move, public_key=self.public_key)

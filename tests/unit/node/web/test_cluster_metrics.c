@@ -24,7 +24,7 @@ static void test_cluster_metrics_have_dates_but_no_names(void **state)
 {
     (void)state;
     char *text = metrics_of(
-        "{'cluster':'secret','reasons':['secret'],"
+        "{'cluster':'secret','reasons':['secret'],'faults':[{'kind':'zone','text':'secret'}],"
         "'certificates':{'ca_expires_at_ms':1800000000500,'issued':["
         "{'user':'secret','expires_at_ms':9000},{'user':'secret','expires_at_ms':7000}]},"
         "'backups':{'destination':'secret','error':'secret','every_ms':60000,"
@@ -36,6 +36,8 @@ static void test_cluster_metrics_have_dates_but_no_names(void **state)
     assert_non_null(strstr(text, "_backup_restorable_timestamp_seconds 3\n"));
     assert_non_null(strstr(text, "_backup_verified_timestamp_seconds 0\n"));
     assert_non_null(strstr(text, "_backup_failing 1\n"));
+    assert_non_null(strstr(text, "_fault{kind=\"zone\"} 1\n"));
+    assert_non_null(strstr(text, "_fault{kind=\"gateway\"} 0\n"));
     assert_null(strstr(text, "secret"));
     free(text);
 }
@@ -62,6 +64,7 @@ static void test_cluster_metrics_of_an_old_report_invent_nothing(void **state)
     assert_null(strstr(text, "node=\""));
     assert_null(strstr(text, "_backup_"));
     assert_null(strstr(text, "_tolerates_"));
+    assert_null(strstr(text, "_fault{"));
     free(text);
 }
 
