@@ -146,6 +146,7 @@ groups:
           summary: >-
             {{ if eq $labels.kind "gateway" }}a node's gateway does not start, keeps exiting or hangs
             {{- else if eq $labels.kind "listener" }}a node's listener is not reachable from other machines
+            {{- else if eq $labels.kind "replica_count" }}there are fewer nodes than replicas
             {{- else if eq $labels.kind "zone" }}losing one zone would stop the cluster
             {{- else if eq $labels.kind "certificate" }}a certificate cannot be renewed or loaded, or expires soon
             {{- else if eq $labels.kind "audit_log" }}an audit log cannot be written

@@ -52,8 +52,8 @@ static const struct gauge NODE_GAUGES[] = {
 };
 
 static const char *const HEALTH_STATES[] = {"healthy", "degraded", "unavailable"};
-static const char *const FAULT_KINDS[] = {"gateway",     "listener",  "zone",    "backup",
-                                          "certificate", "audit_log", "settings"};
+static const char *const FAULT_KINDS[] = {"gateway", "listener",    "replica_count", "zone",
+                                          "backup",  "certificate", "audit_log",     "settings"};
 static const char *const FITNESS_STATES[] = {"fit", "unfit", "recovering"};
 static const char *const SIGNALS[] = {"unreachable",     "disk_space",   "sync_latency",
                                       "replication_lag", "clock_offset", "memory_pressure",

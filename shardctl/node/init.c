@@ -258,11 +258,12 @@ static int use_credentials(struct init *init, const json_t *reply)
                           init->profile);
 }
 
-/* They come last among the reasons, and no waiting ends them. */
+/* Faults come last among the reasons. Waiting ends only a lack of nodes, which is the first. */
 static bool has_only_faults(const json_t *report)
 {
     const json_t *fault = json_array_get(json_object_get(report, "faults"), 0);
-    return json_equal(json_array_get(json_object_get(report, "reasons"), 0),
+    return strcmp(json_text(fault, "kind"), "replica_count") != 0 &&
+           json_equal(json_array_get(json_object_get(report, "reasons"), 0),
                       json_object_get(fault, "text"));
 }
 

@@ -1,5 +1,5 @@
 /* A *fault* is something that the operator has configured, and that fails or has no effect. Nodes
- * report theirs in heartbeats (node/faults.c), and the leader judges zones, backups and the CA. A
+ * report theirs in heartbeats (node/faults.c), and the leader judges placement, backups and the CA. A
  * fault makes the cluster degraded, but does not affect placement. */
 #include "shardctrler/placement/placement_internal.h"
 
@@ -86,7 +86,22 @@ static void judge_nodes(const struct placement *placement, struct faults *faults
     }
 }
 
-/* ---- zones ---- */
+/* ---- placement ---- */
+
+/* Only a cluster that was created on one machine promises no redundancy. */
+static void judge_replica_count(const struct topology *topology, struct faults *faults,
+                                json_t *notes)
+{
+    char text[96];
+    uint32_t copies = plan_voters_wanted(topology, 1);
+    (void)snprintf(text, sizeof(text), "the data has %u cop%s instead of %u until more nodes join",
+                   copies, copies == 1 ? "y" : "ies", topology->settings.replicas);
+    if (copies == 1 && topology->settings.initial_nodes <= 1) {
+        (void)json_array_append_new(notes, json_string(text));
+    } else {
+        add(faults, "replica_count", "", "%s", text);
+    }
+}
 
 /* The zone without which the group has no quorum, or NULL. While a replica is being replaced, the
  * group has a surplus voter, which may be the one in that zone. */
@@ -214,10 +229,13 @@ static void judge_ca(const struct placement *placement, struct faults *faults)
     }
 }
 
-json_t *placement__faults_json(const struct placement *placement, const json_t *backups,
-                               json_t *notes)
+json_t *placement__faults_json(const struct placement *placement, bool lacks_nodes,
+                               const json_t *backups, json_t *notes)
 {
     struct faults faults = {json_array(), json_object()};
+    if (lacks_nodes) {
+        judge_replica_count(&placement->topology, &faults, notes);
+    }
     judge_zones(placement, &faults, notes);
     judge_backups(placement, backups, &faults, notes);
     judge_ca(placement, &faults);

@@ -140,7 +140,7 @@ static int check_membership(const struct placement *placement, struct request *r
         return placement__refuse(
             request, ERR_NOT_FOUND,
             "the controllers do not know the node. If they were recovered, keep it running until "
-            "'shardctl health' passes; then move its --data away and join with a new token");
+            "'shardctl node wait' returns; then move its --data away and join with a new token");
     }
     if (known == NULL && topology->nodes.count == TOPOLOGY_NODES_MAX) {
         return placement__refuse(request, ERR_TABLE_FULL, "the cluster has its maximum of %d nodes",

@@ -144,8 +144,8 @@ bool placement__must_yield(const struct placement *placement, const struct topol
 /* faults.c */
 void placement__take_faults(struct heartbeat *last, const json_t *faults);
 /* gives the report's `faults`, and appends to its `notes`. */
-json_t *placement__faults_json(const struct placement *placement, const json_t *backups,
-                               json_t *notes);
+json_t *placement__faults_json(const struct placement *placement, bool lacks_nodes,
+                               const json_t *backups, json_t *notes);
 
 /* rounds.c */
 void placement__run_round(struct placement *placement);

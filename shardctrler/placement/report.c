@@ -27,7 +27,8 @@ struct report {
     enum health health;
     json_t *reasons[UNAVAILABLE + 1];
     bool has_foreign_replicas;
-    bool has_faults;     /* other than too few nodes and `faults`, which no waiting ends */
+    bool lacks_nodes;    /* for the replication factor */
+    bool has_faults;     /* other than those of faults.c, which no waiting ends */
     bool tolerates_loss; /* every group has a quorum without any one machine */
 };
 
@@ -510,11 +511,7 @@ static void judge_cluster(struct report *report)
                    "some replicas are run by hand, and are not repaired; 'shardctl node adopt' "
                    "moves them to the nodes");
     } else if (copies < settings->replicas && unowned == 0) {
-        /* Only a cluster that was created on one machine promises no redundancy. */
-        bool is_single = copies == 1 && settings->initial_nodes <= 1;
-        add_reason(report, is_single ? HEALTHY : DEGRADED,
-                   "the data has %u cop%s instead of %u until more nodes join", copies,
-                   copies == 1 ? "y" : "ies", settings->replicas);
+        report->lacks_nodes = true;
     } else if (settings->replicas == 1) {
         add_reason(report, HEALTHY,
                    "the data has 1 copy, so it would not survive the loss of a machine");
@@ -609,7 +606,8 @@ int placement__report(struct placement *placement, struct request *request)
     (void)json_array_extend(of_machines, of_groups);
     json_decref(of_groups);
     json_t *backups = placement__backups_json(placement);
-    json_t *faults = placement__faults_json(placement, backups, report.reasons[HEALTHY]);
+    json_t *faults =
+        placement__faults_json(placement, report.lacks_nodes, backups, report.reasons[HEALTHY]);
     judge_faults(&report, faults);
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
     json_decref(report.reasons[DEGRADED]);

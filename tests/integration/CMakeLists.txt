@@ -164,7 +164,7 @@ nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorWasDeclar
     OnlyAuthenticRecords BothSidesRecovered ChosenSurvivorDies UnreportedRecoveryIsRepeated OnlyFencedMachinesRemain
     SupersededCopyWithLiveControllers MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
     LostAddressInAnotherCluster)
-nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName)
+nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns ListenerOnLoopbackName AddedMachineByHostName)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitSizesTheShardCount InitKeepsTheName)
 nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog
     BundleWithoutNodes)

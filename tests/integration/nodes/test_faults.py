@@ -30,13 +30,12 @@ def texts(cluster: Nodes, kind: str) -> str:
     return "\n".join(fault["text"] for fault in cluster.report()["faults"] if fault["kind"] == kind)
 
 
-def gateway_of(machine: Machine, program: str) -> int | None:
+def kill_gateway(machine: Machine, program: str, number: signal.Signals) -> None:
     assert machine.process is not None
     for child in Path(f"/proc/{machine.process.pid}/task/{machine.process.pid}/children").read_text().split():
         with contextlib.suppress(OSError):
             if Path(f"/proc/{child}/comm").read_text().strip() == program:
-                return int(child)
-    return None
+                os.kill(int(child), number)
 
 
 def send_hangup(machine: Machine) -> None:
@@ -81,6 +80,8 @@ class Faults(NodesTest):
             self.assertEqual(machines[0].stop(), 0)
             start(machines[0], "north")
             self.await_healthy(cluster)
+            cluster.ctl("node", "set", "--replicas=5")
+            self.await_fault(cluster, "replica_count", "3 copies instead of 5")
             for machine in machines:
                 def all_answer(machine: Machine = machine) -> bool:
                     values = [line.split()[-1] for line in scrape(machine) if line.startswith("shardkv_replica_up{")]
@@ -92,10 +93,10 @@ class Faults(NodesTest):
             node = cluster[1].start(f"--redis-listen={cluster[1].host}:{REDIS}", f"--etcd-listen={cluster[1].host}:{ETCD}")
             cluster.ctl_flags = [f"--controllers={node.address}"]
             wait_for(lambda: node.logged("etcd.listening") and node.logged("redis.listening"), "the gateways listen")
-            os.kill(wait_for(lambda: gateway_of(node, "shardkv-etcd")) or 0, signal.SIGSTOP)
+            kill_gateway(node, "shardkv-etcd", signal.SIGSTOP)
             for count in (1, 2, 3):
                 wait_for(lambda count=count: node.log.read_text().count("redis.listening") == count, "the gateway listens")
-                os.kill(wait_for(lambda: gateway_of(node, "shardkv-redis")) or 0, signal.SIGKILL)
+                kill_gateway(node, "shardkv-redis", signal.SIGKILL)
             self.await_fault(cluster, "gateway", "Redis gateway", "keeps exiting", "137")
             self.await_fault(cluster, "gateway", "etcd gateway", "has not responded")
 

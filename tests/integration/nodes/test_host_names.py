@@ -60,6 +60,13 @@ class HostNames(NodesTest):
             self.assert_rows(cluster, "a:7400")
             self.assertEqual(cluster[1].stop(), 0)
 
+    def test_ListenerOnLoopbackName(self) -> None:
+        self.hosts.write_text("127.0.1.1 a\n")
+        with self.cluster() as cluster:
+            cluster[1].start("--listen=a", "--join=a", f"--token={cluster.token}", "--redis-listen=a:6379")
+            cluster.ctl("init", "--join=a", f"--token={cluster.token}", "--replicas=1", "--shards=4")
+            self.assert_fails(cluster.run("health"), 1, "--redis-listen", "loopback", "IP address")
+
     def test_AddedMachineByHostName(self):
         self.hosts.write_text("192.0.2.4 d\n192.0.2.5 e\n127.0.1.1 self\n")
         socket.sethostname("self")
