@@ -72,7 +72,7 @@ static ssize_t write_records(void *context, struct bytes lines)
             destination(audit), strerror(errno));
         log_event(LOG_ERROR, "audit.not_written", "file=%s error=\"%s\"", destination(audit),
                   strerror(errno));
-    } else if (!failed && audit->failed) {
+    } else if (written > 0) {
         self_report_clear(SELF_FAULT_AUDIT_LOG);
     }
     audit->failed = failed;
@@ -184,6 +184,9 @@ void audit_write(struct audit *audit, const struct audit_event *event)
 
     bool dropped = !log_queue_add(audit->queue, buf_view(&line));
     if (!atomic_exchange(&audit->is_dropping, dropped) && dropped) {
+        self_report_fault(SELF_FAULT_AUDIT_LOG,
+                          "drops audit records, because %.150s does not accept them; repair that",
+                          destination(audit));
         log_event(LOG_ERROR, "audit.dropping", "file=%s", destination(audit));
     }
     buf_deinit(&line);

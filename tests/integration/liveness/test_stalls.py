@@ -66,6 +66,7 @@ class BlockedLog(ClusterTest):
         rows.write_text("".join(json.dumps({"key": "\1" * 1000 + str(i), "value": ""}) + "\n" for i in range(count)))
         self.ctl("load", str(rows))
         wait_for(lambda: "audit.dropping" in server.log(), "the report of the overflow")
+        self.assertRegex(self.ctl("status"), b"^degraded: .*drops audit records")
         server.process.terminate()
         os.set_blocking(reader.fileno(), True)
         records = [json.loads(line) for line in reader.readall().splitlines()]
