@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/self_report.h"
 #include "server/monitor/health.h"
 #include "server/monitor/http_access.h"
 #include "server/monitor/metrics_call.h"
@@ -99,6 +100,7 @@ static enum server_exit open_metrics(struct monitor *monitor)
                                                     : err_text(error));
         return SERVER_EXIT_ADDRESS;
     }
+    self_report_metrics_port(exporter_port(monitor->exporter));
     log_event(LOG_INFO, "metrics.ready", "listen=%s port=%u", address,
               (unsigned)exporter_port(monitor->exporter));
     return SERVER_EXIT_OK;

@@ -28,7 +28,8 @@ struct report {
     enum health health;
     json_t *reasons[UNAVAILABLE + 1];
     bool has_foreign_replicas;
-    bool has_faults;     /* other than too few nodes, which no waiting ends */
+    bool lacks_nodes;    /* for the replication factor */
+    bool has_faults;     /* other than those of faults.c, which no waiting ends */
     bool tolerates_loss; /* every group has a quorum without any one machine */
 };
 
@@ -511,11 +512,7 @@ static void judge_cluster(struct report *report)
                    "some replicas are run by hand, and are not repaired; 'shardctl node adopt' "
                    "moves them to the nodes");
     } else if (copies < settings->replicas && unowned == 0) {
-        /* Only a cluster that was created on one machine promises no redundancy. */
-        bool is_single = copies == 1 && settings->initial_nodes <= 1;
-        add_reason(report, is_single ? HEALTHY : DEGRADED,
-                   "the data has %u cop%s instead of %u until more nodes join", copies,
-                   copies == 1 ? "y" : "ies", settings->replicas);
+        report->lacks_nodes = true;
     } else if (settings->replicas == 1) {
         add_reason(report, HEALTHY,
                    "the data has 1 copy, so it would not survive the loss of a machine");
@@ -558,6 +555,26 @@ static bool has_polled_all(const struct placement *placement)
     return true;
 }
 
+/* A new leader knows a node's faults only from its next heartbeat. */
+static bool has_heard_all(const struct placement *placement)
+{
+    for (size_t i = 0; i < placement->topology.nodes.count; i++) {
+        const struct topology_node *node = &placement->topology.nodes.items[i];
+        if (!node->dead && placement__find_heartbeat(placement, node->id) == NULL) {
+            return placement->view_ns - placement->leading_since_ns >= FIRST_POLL_NS;
+        }
+    }
+    return true;
+}
+
+/* Last, so that REASONS_MAX never drops another reason for them. */
+static void judge_faults(struct report *report, const json_t *faults)
+{
+    for (size_t i = 0; i < json_array_size(faults); i++) {
+        add_reason(report, DEGRADED, "%s", json_text(json_array_get(faults, i), "text"));
+    }
+}
+
 int placement__report(struct placement *placement, struct request *request)
 {
     /* The report must show the plan for the state that it shows. */
@@ -589,6 +606,10 @@ int placement__report(struct placement *placement, struct request *request)
     judge_cluster(&report);
     (void)json_array_extend(of_machines, of_groups);
     json_decref(of_groups);
+    json_t *backups = placement__backups_json(placement);
+    json_t *faults =
+        placement__faults_json(placement, report.lacks_nodes, backups, report.reasons[HEALTHY]);
+    judge_faults(&report, faults);
     (void)json_array_extend(report.reasons[UNAVAILABLE], report.reasons[DEGRADED]);
     json_decref(report.reasons[DEGRADED]);
     request->reply =
@@ -609,7 +630,8 @@ int placement__report(struct placement *placement, struct request *request)
                               json_integer((json_int_t)placement->view.now_ms));
     (void)json_object_set_new(request->reply, "certificates",
                               placement__certificates_json(placement));
-    (void)json_object_set_new(request->reply, "backups", placement__backups_json(placement));
+    (void)json_object_set_new(request->reply, "backups", backups);
+    (void)json_object_set_new(request->reply, "faults", faults);
     if (placement->options.balancer != NULL) {
         (void)json_object_update_new(
             request->reply,
@@ -622,5 +644,10 @@ int placement__report(struct placement *placement, struct request *request)
         report_view_restrict(request->reply, user);
     }
     free(report.totals);
+    if (report.health == HEALTHY && !has_heard_all(placement)) {
+        json_decref(request->reply);
+        request->reply = NULL;
+        return ERR_BUSY;
+    }
     return 0;
 }

@@ -25,6 +25,22 @@ servers() { # BIN_DIR
 stop_all() {
     for name in ctl g1 g2; do end $name TERM; done
 }
+# The release has no snapshots. The export blocks on the pipe until a key that it has printed has changed.
+export_fails_if_torn() {
+    head -c 200000 /dev/zero | tr '\0' x >"$work/value"
+    for n in 1 2 3; do
+        input=$work/value expect 0 "" "$ctl" put "large/$n" -
+    done
+    "$ctl" export --prefix=large/ 2>"$work/torn" | {
+        read -r line
+        "$ctl" put "$(grep -oE 'large/[0-9]' <<<"$line")" changed
+        cat
+    } >/dev/null && fail "a torn export succeeds"
+    has_keywords "keys changed & upgrade finish" "$work/torn" || fail "the export does not say why it failed"
+    for n in 1 2 3; do
+        expect 0 "" "$ctl" delete "large/$n"
+    done
+}
 same_rows() { # FILE
     expect 0 "" "$ctl" export --output "$work/rows"
     LC_ALL=C sort "$work/rows" | cmp - "$1" || fail "other rows than in $1"
@@ -57,6 +73,7 @@ for archive in "$here"/released/*.tgz; do
 
     servers "$bin"
     json '[g["state"] for g in o["groups"]] == ["kept"] * 3' "$ctl" upgrade status
+    export_fails_if_torn
     expect 0 "" "$ctl" upgrade finish
     json '[g["state"] for g in o["groups"]] == ["done"] * 3' "$ctl" upgrade status
     same_rows "$work/kept.jsonl"

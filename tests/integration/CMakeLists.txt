@@ -152,6 +152,7 @@ nodes_tests(integration test_repair.py Repair DeadMachineReturns ReplacedDisks
 nodes_tests(integration test_security.py Security Tokens Users Renewal OwnCa OwnCaAddedLater Workers StatusPage)
 nodes_tests(integration test_names.py Names ReusedUser ReusedRedisNames TenantSeesNoOtherName)
 nodes_tests(integration test_fitness.py Fitness FullDisksWithOwnReserve)
+nodes_tests(integration test_faults.py Faults GatewaysAndZones SettingsAuditAndBackups PortsCollide)
 nodes_tests(integration test_restore.py Restore RestoreUsers)
 nodes_tests(full test_budget.py Budget UnreadWatches UnreadScans IdleWatches ControllerFlood CancelledCalls RunnerMemory)
 nodes_tests(full test_fencing.py Fencing FencesDespiteRateLimit)
@@ -168,7 +169,7 @@ nodes_tests(full test_fencing.py Fencing SurvivorAndCaReplaced SurvivorWasDeclar
     OnlyAuthenticRecords BothSidesRecovered ChosenSurvivorDies UnreportedRecoveryIsRepeated OnlyFencedMachinesRemain
     SupersededCopyWithLiveControllers MovedSurvivorWithoutController AbandonedGroupReturns RecoveryAfterExpiry
     LostAddressInAnotherCluster)
-nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns AddedMachineByHostName
+nodes_tests(full test_host_names.py HostNames HostsFileWithoutDns ListenerOnLoopbackName AddedMachineByHostName
     AccessKeyStaysOffThePlaintextNetwork)
 nodes_tests(full test_setup.py Setup InsecureInitAndHealth InitSizesTheShardCount InitKeepsTheName)
 nodes_tests(full test_support_bundle.py SupportBundle BundleHasNoSecrets BundleOfBrokenCluster BundleWithBlockedLog
@@ -194,9 +195,7 @@ nodes_tests(full test_malformed.py Malformed JsonRpcPermissions MalformedControl
 nodes_tests(full test_floods.py Floods UnauthenticatedLimit)
 nodes_tests(full test_rpc_limits.py RpcLimits ConnectionsAreCharged UploadsWait HandshakesWait
     PlaintextServerAtFullAddress)
-# With --metrics, replicas listen on fixed ports of 127.0.0.1.
-set_tests_properties(nodes.CancelledCalls nodes.HandshakesWait nodes.UnauthenticatedLimit nodes.MetricsFollowFaults
-    PROPERTIES RESOURCE_LOCK replica-metrics)
+nodes_tests(full test_faults.py Faults GatewayHangsOrCrashes CertificateNotRenewed OwnCertificates)
 nodes_tests(full test_ca.py Ca Rotation RestoreCa RestoreCaDuringRotation IssuedCertificates WorkerIsNoServer)
 nodes_tests(full test_security.py Security ReplaceBuiltInCa OwnCaDetectsRevert)
 
