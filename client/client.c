@@ -16,7 +16,7 @@
 #include "client/request_id.h"
 #include "client/settings/login_check.h"
 #include "client/settings/open.h"
-#include "client/settings/transport.h"
+#include "client/settings/settings.h"
 #include "client/transaction/homes.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
@@ -808,7 +808,7 @@ static void destroy(struct skv_client *client)
     free(client);
 }
 
-static struct skv_client *make_client(const struct skv_options *options)
+static struct skv_client *make_client(void)
 {
     struct skv_client *client = mem_calloc(1, sizeof(*client));
     client->clock = clock_system();
@@ -816,7 +816,6 @@ static struct skv_client *make_client(const struct skv_options *options)
     client->asleep_ns = clock_asleep_ns();
     client->timer_ns = UINT64_MAX;
     client->idle_check_ns = clock_now_ns(client->clock) + CLIENT_IDLE_CHECK_NS;
-    client->cluster_id = options->cluster != NULL ? cluster_id_of_name(options->cluster) : 0;
     ASSERT(pthread_mutex_init(&client->mutex, NULL) == 0);
     condition_init(&client->changed);
     return client;
@@ -825,20 +824,21 @@ static struct skv_client *make_client(const struct skv_options *options)
 int client__open(const struct skv_options *options, const struct client_settings *settings,
                  struct skv_client **out, char *why, size_t why_size)
 {
-    struct skv_client *client = make_client(options);
-    struct client_transport transport = {0};
+    struct skv_client *client = make_client();
     uint64_t timeout_ms = options->open_timeout_ms != 0 ? options->open_timeout_ms : 5000;
     uint64_t deadline_ns = clock_now_ns(client->clock) + timeout_ms * NS_PER_MS;
     int error = make_router(options, client, why, why_size);
     if (error == 0) {
-        error = client__transport_open(settings, options->cluster, deadline_ns, &transport, why,
-                                       why_size);
+        error = client__rpc_create(&settings->files, &client->rpc, why, why_size);
     }
     if (error == 0) {
-        client->rpc = transport.rpc;
-        client->controllers = transport.controllers;
-        client->cluster_id = transport.cluster_id;
-        router_set_cluster(client->router, transport.cluster_id);
+        client->cluster_id = settings->cluster != NULL ? cluster_id_of_name(settings->cluster) : 0;
+        error = controller_client_create(client->rpc, client->clock, settings->controllers,
+                                         client->cluster_id, rng_seed_from_system(),
+                                         &client->controllers, why, why_size);
+    }
+    if (error == 0) {
+        router_set_cluster(client->router, client->cluster_id);
         client->timer = rpc_timer_create(client->rpc, timer_fired, client);
         error = identify(client, deadline_ns, why, why_size);
     }
@@ -850,11 +850,8 @@ int client__open(const struct skv_options *options, const struct client_settings
     }
     if (error != 0) {
         destroy(client);
-        client__explain_settings(settings, error, why, why_size);
+        client_settings_explain(settings, error, why, why_size);
         return client__code(error);
-    }
-    if (transport.cluster_id == 0) {
-        client__warn_of_other_cluster(settings, client->cluster_id);
     }
     *out = client;
     return 0;
@@ -884,7 +881,7 @@ int client_embedded_open(const struct client_embedding *embedding, struct skv_cl
 {
     const struct skv_options options = {.outstanding_max = SESSION_OUTSTANDING_MAX};
     char why[SKV_ERROR_TEXT_BYTES];
-    struct skv_client *client = make_client(&options);
+    struct skv_client *client = make_client();
     client->cluster_id = embedding->cluster_id;
     client->rpc = embedding->groups_rpc;
     client->timer = rpc_timer_create(client->rpc, timer_fired, client);

@@ -1,9 +1,10 @@
 /* Reads PEM files and makes the rpc. Thread: the caller's. Keys are wiped from memory after use. */
 #include "client/client_rpc.h"
 
-#include "base/codec.h"
+#include "base/flags/secrets.h"
 #include "base/rpc/tls/file_watch.h"
-#include "base/vfs/vfs.h"
+#include "base/text/text_file.h"
+#include "base/text/typed_value.h"
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,9 +18,9 @@ static int check_paths(const char *paths[TLS_FILE_COUNT], char *why, size_t why_
     uint32_t given = 0;
     for (uint32_t i = 0; i < TLS_FILE_COUNT; i++) {
         given += paths[i] != NULL;
-        /* An error about the file would print a private key. */
-        if (paths[i] != NULL && strstr(paths[i], "-----BEGIN ") != NULL) {
-            (void)snprintf(why, why_size, "give the path of each TLS file, not its contents");
+        const char *problem = paths[i] != NULL ? typed_value_check_path(paths[i]) : NULL;
+        if (problem != NULL) {
+            (void)snprintf(why, why_size, "invalid TLS file: %s", problem);
             return ERR_INVALID;
         }
     }
@@ -40,53 +41,67 @@ static int check_pem(const struct tls_texts *texts, const char *path, const char
                      size_t why_size)
 {
     if (path == texts->failed_path) {
-        (void)snprintf(why, why_size, "cannot read %.150s: %s", path,
+        (void)snprintf(why, why_size, "cannot read %.150s: %s", secret_hide_path(path),
                        read_error_text(path, texts->error));
         return texts->error == ERR_NOT_FOUND ? ERR_IO : texts->error;
     }
     if (strstr(pem, "-----BEGIN ") == NULL) {
-        (void)snprintf(why, why_size, "%.150s is not a PEM file: it has no -----BEGIN line", path);
+        (void)snprintf(why, why_size, "%.150s is not a PEM file: it has no -----BEGIN line in ASCII", path);
         return ERR_INVALID; /* gRPC would take it, and never connect */
     }
     return 0;
 }
 
-/* "" when there is none. A line's end and blanks around it are not its own. */
-static int read_token(const struct client_tls_files *files, struct buf *out, char *why,
+/* Removes the white space around the token. Returns NULL, or what is wrong with it. */
+static const char *trim_token(struct buf *token)
+{
+    char *text = (char *)token->data;
+    size_t begin = strspn(text, " \t\r\n");
+    while (token->size > begin && (uint8_t)text[token->size - 1] <= ' ') {
+        text[--token->size] = '\0';
+    }
+    token->size -= begin;
+    memmove(text, text + begin, token->size + 1);
+    bool is_word = token->size > 0 && token->size <= TOKEN_FILE_BYTES_MAX;
+    for (size_t i = 0; i < token->size; i++) {
+        is_word = is_word && token->data[i] > ' ' && token->data[i] <= '~';
+    }
+    if (!is_word) {
+        return "expected one word, as printed by `shardctl user token`";
+    }
+    const char *problem = typed_value_check_quotes(text);
+    return problem != NULL ? problem : typed_value_check_reference(text);
+}
+
+int client_token_read(const struct client_tls_files *files, struct buf *out, char *why,
                       size_t why_size)
 {
-    const char *from = files->token != NULL ? files->token : getenv("SHARDKV_TOKEN");
-    int error = 0;
-    bool is_from_file = files->token_file != NULL && files->token == NULL;
-    if (is_from_file) {
-        error = vfs_read_all(vfs_system(), files->token_file, TOKEN_FILE_BYTES_MAX, out);
+    const char *variable = files->ignores_token_variable ? NULL : getenv("SHARDKV_TOKEN");
+    const char *text = files->token != NULL ? files->token : variable != NULL ? variable : "";
+    const char *problem = NULL;
+    if (files->token_file != NULL) {
+        int error = text_file_read(files->token_file, TOKEN_FILE_BYTES_MAX, out, &problem);
         if (error != 0) {
-            (void)snprintf(why, why_size, "cannot read %.150s: %s", files->token_file,
-                           read_error_text(files->token_file, error));
-            return error == ERR_NOT_FOUND ? ERR_IO : error;
+            (void)snprintf(why, why_size, "cannot read %.150s: %s",
+                           secret_hide_path(files->token_file), problem);
+            return error == ERR_NOT_FOUND || error == ERR_DENIED ? ERR_IO : error;
         }
-    } else if (from != NULL) {
-        buf_append_bytes(out, bytes_of_string(from));
-    }
-    size_t begin = 0;
-    while (out->size > 0 && out->data[out->size - 1] <= ' ') {
+    } else {
+        buf_clear(out);
+        buf_append(out, text, strlen(text) + 1);
         out->size--;
     }
-    while (begin < out->size && out->data[begin] <= ' ') {
-        begin++;
+    bool is_option = files->token != NULL || files->token_file != NULL;
+    if (files->token != NULL && files->token_file != NULL) {
+        problem = "give either the token or its file";
+    } else if (is_option || out->size > 0) {
+        problem = trim_token(out);
     }
-    for (size_t i = begin; i < out->size && error == 0; i++) {
-        error = out->data[i] <= ' ' || out->data[i] > '~' ? ERR_INVALID : 0;
+    if (problem != NULL) {
+        (void)snprintf(why, why_size, "invalid token%s: %s", is_option ? "" : " in SHARDKV_TOKEN",
+                       problem);
     }
-    put_u8(out, 0);
-    memmove(out->data, out->data + begin, out->size - begin);
-    if (error != 0 || out->size - begin > TOKEN_FILE_BYTES_MAX ||
-        ((files->needs_token || is_from_file) && out->data[0] == '\0')) {
-        (void)snprintf(why, why_size,
-                       "invalid token: expected one word, as printed by `shardctl user token`");
-        return ERR_INVALID;
-    }
-    return 0;
+    return problem != NULL ? ERR_INVALID : 0;
 }
 
 int client__rpc_create(const struct client_tls_files *files, struct rpc **out, char *why,
@@ -109,12 +124,15 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
         error = check_pem(&texts, paths[i], pems[i], why, why_size);
     }
     if (error == 0) {
-        error = read_token(files, &token, why, why_size);
+        error = client_token_read(files, &token, why, why_size);
     }
-    if (error == 0 && given == 0 && (files->token != NULL || files->token_file != NULL)) {
+    if (error == 0 && given == 0 && token.size > 0) {
         (void)snprintf(why, why_size,
                        "a token is sent over TLS only; also give the CA, certificate and key "
-                       "files");
+                       "files%s",
+                       files->token == NULL && files->token_file == NULL
+                           ? ", or unset SHARDKV_TOKEN"
+                           : "");
         error = ERR_INVALID;
     }
     if (error == 0) {

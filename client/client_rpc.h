@@ -6,15 +6,18 @@
 #include <stdbool.h>
 #include <stddef.h>
 
+struct buf;
 struct rpc;
 
 struct client_tls_files {
     const char *ca, *certificate, *key; /* PEM; all NULL: plaintext */
-    /* Of the user; one or none. With neither that of SHARDKV_TOKEN, which without TLS is not
-     * sent. */
-    const char *token, *token_file;
-    bool needs_token; /* a blank token must not select the certificate's user */
+    const char *token, *token_file;     /* of the user; with neither, that of SHARDKV_TOKEN */
+    bool ignores_token_variable;        /* for calls that no user makes, such as enrollment */
 };
+/* Replaces *out with the token as a string, or with "" if none is configured. A blank or malformed
+ * token is an error, and `why` does not quote it. The caller wipes *out. */
+int client_token_read(const struct client_tls_files *files, struct buf *out, char *why,
+                      size_t why_size) MUST_USE;
 /* ERR_INVALID: only some of the files are named, or a token without them. `why` says what is
  * wrong. gives *out. */
 int client__rpc_create(const struct client_tls_files *files, struct rpc **out, char *why,

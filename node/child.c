@@ -8,6 +8,7 @@
 #include "base/log/log_ring.h"
 #include "base/log/log_stderr.h"
 #include "base/min_max.h"
+#include "base/text/text_file.h"
 #include "base/threads/cpu_count.h"
 #include "node/recent_logs.h"
 #include "server/server_limits.h"
@@ -68,7 +69,7 @@ static struct bytes find_setting(const struct buf *text, const char *const *flag
 {
     const char *line = text->size > 0 ? (const char *)text->data : "";
     for (; *line != '\0'; line += *line == '\n') {
-        line += strspn(line, " \t\r\xef\xbb\xbf");
+        line += strspn(line, " \t");
         size_t size = strcspn(line, " \t=\r\n");
         if (is_among(flags, line, size)) {
             return bytes_of(line, size);
@@ -357,12 +358,11 @@ static bool read_settings(const struct child_common *common, enum child_kind kin
     if (path == NULL) {
         return true;
     }
-    int error = vfs_read_all(vfs_system(), path, SETTINGS_BYTES_MAX, out);
-    if (error != 0) {
-        server_main_complain("cannot read %s: %s", path, err_text(error));
+    const char *reason = NULL;
+    if (text_file_read(path, SETTINGS_BYTES_MAX, out, &reason) != 0) {
+        server_main_complain("cannot read %s: %s", path, reason);
         return false;
     }
-    *buf_reserve(out, 1) = '\0';
     struct bytes name = find_setting(out, reserved);
     name = name.size == 0 && kind == CHILD_SERVER ? find_setting(out, memory_flags) : name;
     if (name.size == 0 && gateway != NULL && gateway->identifies_by_certificate &&

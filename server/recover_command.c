@@ -4,6 +4,7 @@
 #include "server/recover_command.h"
 
 #include "base/flags/flags.h"
+#include "base/flags/secrets.h"
 #include "base/rng.h"
 #include "proto/instance_id.h"
 #include "raft/replica/replica.h"
@@ -451,7 +452,7 @@ int recover_main(const char *program, recover_encode_fn encode, int argc, char *
         code = SERVER_EXIT_OK;
     } else if (error == 0 && positional_count > 0) {
         server_main_complain("\"%s\" is not a flag; %s takes only flags (see --help)",
-                             positional[0], name);
+                             secret_hide(positional[0]), name);
     } else if (error != 0) {
         server_main_complain("%s", message);
     } else {

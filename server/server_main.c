@@ -4,6 +4,7 @@
 #include "server/server_main.h"
 
 #include "base/assert.h"
+#include "base/flags/secrets.h"
 #include "base/interpose/server_accept.h"
 #include "base/log.h"
 #include "base/min_max.h"
@@ -77,6 +78,7 @@ void server_main_complain(const char *format, ...)
     va_start(arguments, format);
     (void)vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
+    secret_hide_in_urls(text);
     fprintf(stderr, "error: %s\n", text);
 }
 
@@ -440,7 +442,7 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
     }
     if (error == 0 && positional_count > 0) {
         snprintf(message, sizeof(message), "\"%s\" is not a flag; %s takes only flags (see --help)",
-                 positional[0], program->name);
+                 secret_hide(positional[0]), program->name);
         error = ERR_INVALID;
     }
     if (error == 0) {

@@ -2,6 +2,7 @@
 #include "shardctl/ctl.h"
 
 #include "base/assert.h"
+#include "base/flags/secrets.h"
 #include "base/flags/suggestion.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
@@ -300,6 +301,7 @@ int ctl_fail(const struct ctl *ctl, int code, const char *format, ...)
     va_start(arguments, format);
     (void)vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
+    secret_hide_in_urls(text);
     return say_failure(ctl, code, text);
 }
 
@@ -315,6 +317,7 @@ int ctl_usage(const struct ctl *ctl, const char *format, ...)
         (void)snprintf(text + size, sizeof(text) - size, "; did you mean '%s %s'?", ctl->command,
                        ctl->suggested_subcommand);
     }
+    secret_hide_in_urls(text);
     return say_failure(ctl, CTL_USAGE, text);
 }
 

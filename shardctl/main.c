@@ -1,6 +1,7 @@
 /* shardctl: the table of commands, and finding the command's name among the common flags. Thread:
  * main. */
 #include "base/rpc/openssl_exit.h"
+#include "base/flags/secrets.h"
 #include "shardctl/access/redis_app.h"
 #include "shardctl/completion.h"
 #include "shardctl/ctl.h"
@@ -193,7 +194,8 @@ static int find_name(int argc, char **argv)
     return 0;
 }
 
-static int complain_command(const char *name)
+/* `previous` is the argument before the name. */
+static int complain_command(const char *name, const char *previous)
 {
     if (name == NULL) {
         fprintf(stderr, "error: no command given; see shardctl --help\n");
@@ -206,9 +208,14 @@ static int complain_command(const char *name)
     }
     if (hint == NULL && name[0] != '-' && suggestion.name != NULL) {
         fprintf(stderr, "error: unknown command '%s'; did you mean '%s'?\n", name, suggestion.name);
+    } else if (hint == NULL && previous[0] == '-' && strchr(previous, '=') == NULL &&
+               (strstr(previous, "token") != NULL || strstr(previous, "pass") != NULL)) {
+        fprintf(stderr, "error: unknown command after %s; see shardctl --help\n",
+                secret_hide(previous));
     } else {
-        fprintf(stderr, "error: unknown %s '%s'; %s\n", name[0] == '-' ? "flag" : "command", name,
-                hint != NULL ? hint : "see shardctl --help");
+        const char *shown = secret_hide(name);
+        fprintf(stderr, "error: unknown %s '%.*s'; %s\n", name[0] == '-' ? "flag" : "command",
+                (int)strcspn(shown, "="), shown, hint != NULL ? hint : "see shardctl --help");
     }
     return CTL_USAGE;
 }
@@ -234,7 +241,7 @@ static int show_help(struct ctl *ctl, char *program, const char *name)
     }
     const struct ctl_command *command = find_command(name);
     if (command == NULL) {
-        return complain_command(name);
+        return complain_command(name, "");
     }
     char flag[] = "--help";
     ctl->command = command->name;
@@ -262,9 +269,9 @@ static int run_leading_flags(struct ctl *ctl, int argc, char **argv, int at)
         }
         if (words_names_a_server(argv[i])) {
             return ctl_usage(ctl,
-                             "%s does not select a server, and nothing was executed; use "
+                             "%.*s does not select a server, and nothing was executed; use "
                              "--controllers=HOST:PORT or set SHARDKV_CONTROLLERS",
-                             argv[i]);
+                             (int)strcspn(argv[i], "="), argv[i]);
         }
     }
     return -1;
@@ -293,7 +300,7 @@ int main(int argc, char **argv)
     }
     const struct ctl_command *command = name != NULL ? find_command(name) : NULL;
     if (command == NULL) {
-        return complain_command(name);
+        return complain_command(name, at > 0 ? argv[at - 1] : "");
     }
     ctl.command = command->name;
     /* The rest, without the name: flags may stand on both sides of it. */

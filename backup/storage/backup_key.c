@@ -4,7 +4,9 @@
  * order mark. */
 #include "backup/storage/backup_key.h"
 
-#include "backup/storage/text_file.h"
+#include "base/flags/secrets.h"
+#include "base/text/text_file.h"
+
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <stdio.h>
@@ -75,22 +77,23 @@ static bool parse_base64(const char *text, struct backup_key *out)
 
 bool backup_key_parse(struct bytes content, struct backup_key *out)
 {
-    char *text = text_file_decode(content);
-    size_t size = strlen(text);
+    struct buf decoded = {0};
+    (void)text_file_decode(content, &decoded); /* a raw key is not text */
+    char *text = (char *)decoded.data;
     strip(text);
     bool good = parse_hex(text, out) || parse_base64(text, out) || parse_raw(content, out);
-    OPENSSL_cleanse(text, size);
-    free(text);
+    OPENSSL_cleanse(text, decoded.size);
+    buf_deinit(&decoded);
     return good;
 }
 
 bool backup_key_read(const char *path, struct backup_key *out, char *why, size_t why_size)
 {
     struct buf content = {0};
-    int error = text_file_read(path, FILE_BYTES_MAX, &content);
+    int error = text_file_read_bytes(path, FILE_BYTES_MAX, &content);
     bool good = error == 0 && backup_key_parse(buf_view(&content), out);
     if (error != 0) {
-        (void)snprintf(why, why_size, "cannot read the key file '%s': %s", path, strerror(error));
+        (void)snprintf(why, why_size, "cannot read the key file '%s': %s", secret_hide_path(path), strerror(error));
     } else if (!good) {
         (void)snprintf(why, why_size,
                        "the key file '%s' is %s: expected one 256-bit key in hexadecimal, base64 "

@@ -10,6 +10,12 @@ static struct place *open_storage(const struct place_address *address, bool make
                                   size_t why_size)
 {
     if (strncmp(address->path, "s3://", 5) == 0) {
+        if (strcspn(address->path + 5, ":@") < strcspn(address->path + 5, "/")) {
+            (void)snprintf(why, why_size,
+                           "an s3:// URL cannot have credentials or a port; use "
+                           "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and --endpoint");
+            return NULL;
+        }
         return place_bucket_open(address->path, address->endpoint, why, why_size);
     }
     if (address->endpoint != NULL) {

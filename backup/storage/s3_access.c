@@ -7,21 +7,30 @@
 
 #include "backup/storage/aws_file.h"
 #include "backup/storage/s3_http.h"
-#include "backup/storage/text_file.h"
+#include "base/flags/secrets.h"
+#include "base/text/text_file.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 /* ---- files ---- */
 
+struct files {
+    char *credentials;
+    char *config;
+    const char *profile;
+    char problem[256]; /* "", or why a file that exists is unusable */
+};
+
 /* The whole file, or "" if it cannot be read; gives. */
-static char *read_file(const char *variable, const char *name)
+static char *read_file(struct files *files, const char *variable, const char *name)
 {
     enum { BYTES_MAX = 1024 * 1024 };
     const char *path = getenv(variable);
     const char *home = getenv("HOME");
     struct buf own = {0};
-    if (path == NULL || path[0] == '\0') {
+    bool is_default = path == NULL || path[0] == '\0';
+    if (is_default) {
         buf_printf(&own, "%s/.aws/%s", home != NULL ? home : "", name);
     } else if (home != NULL && strncmp(path, "~/", 2) == 0) {
         buf_printf(&own, "%s%s", home, path + 1);
@@ -30,26 +39,24 @@ static char *read_file(const char *variable, const char *name)
         buf_append(&own, "", 1);
         path = (const char *)own.data;
     }
-    struct buf content = {0};
-    (void)text_file_read(path, BYTES_MAX, &content);
-    char *text = text_file_decode(buf_view(&content));
-    buf_deinit(&content);
+    struct buf text = {0};
+    const char *reason = NULL;
+    int error = text_file_read(path, BYTES_MAX, &text, &reason);
+    /* A service may run with the home directory of another user. */
+    if (error != 0 && error != ERR_NOT_FOUND && !(error == ERR_DENIED && is_default)) {
+        (void)snprintf(files->problem, sizeof(files->problem), "cannot read %.150s: %s", path,
+                       reason);
+    }
     buf_deinit(&own);
-    return text;
+    return (char *)text.data;
 }
-
-struct files {
-    char *credentials;
-    char *config;
-    const char *profile;
-};
 
 static void files_read(struct files *files)
 {
     const char *profile = getenv("AWS_PROFILE");
-    *files = (struct files){.credentials = read_file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
-                            .config = read_file("AWS_CONFIG_FILE", "config"),
-                            .profile = profile != NULL && profile[0] != '\0' ? profile : "default"};
+    *files = (struct files){.profile = profile != NULL && profile[0] != '\0' ? profile : "default"};
+    files->credentials = read_file(files, "AWS_SHARED_CREDENTIALS_FILE", "credentials");
+    files->config = read_file(files, "AWS_CONFIG_FILE", "config");
 }
 
 static void files_deinit(struct files *files)
@@ -184,7 +191,10 @@ bool s3_access_credentials(const struct s3_access *access, struct s3_credentials
     struct files files;
     files_read(&files);
     bool good = find_key(&files, out) || find_temporary_key(&files, access, out, why, why_size);
-    if (good && (out->key_id == NULL || out->secret == NULL)) {
+    if (files.problem[0] != '\0') {
+        (void)snprintf(why, why_size, "%s", files.problem);
+        good = false;
+    } else if (good && (out->key_id == NULL || out->secret == NULL)) {
         explain_missing_key(&files, why, why_size);
         good = false;
     } else if (good && (has_line_break(out->key_id) || has_line_break(out->token) ||
@@ -343,7 +353,9 @@ bool s3_access_find(const char *endpoint, struct s3_access *out, char *why, size
     *out = (struct s3_access){0};
     files_read(&files);
     find_place(&files, endpoint, out);
-    if (out->endpoint == NULL) {
+    if (files.problem[0] != '\0') {
+        (void)snprintf(why, why_size, "%s", files.problem);
+    } else if (out->endpoint == NULL) {
         (void)snprintf(why, why_size,
                        "--endpoint=URL is missing: give the S3 server, such as "
                        "https://s3.eu-central-1.amazonaws.com");
@@ -351,7 +363,7 @@ bool s3_access_find(const char *endpoint, struct s3_access *out, char *why, size
         (void)snprintf(why, why_size,
                        "invalid --endpoint=%s: give a URL without a path, such as https://host "
                        "or http://host:port",
-                       out->endpoint);
+                       strpbrk(out->endpoint, "@?") != NULL ? SECRET_HIDDEN : out->endpoint);
     } else {
         drop_default_port(out->endpoint);
         out->sts_endpoint = find_sts_endpoint(&files, out);

@@ -3,10 +3,11 @@
 
 #include "backup/storage/s3_http.h"
 #include "backup/storage/s3_xml.h"
-#include "backup/storage/text_file.h"
 #include "backup/when.h"
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/flags/secrets.h"
+#include "base/text/text_file.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <jansson.h>
@@ -155,10 +156,10 @@ static bool build_form(const struct s3_web_identity *identity, struct buf *form,
                        size_t why_size)
 {
     struct buf file = {0};
-    int error = text_file_read(identity->token_file, INPUT_BYTES_MAX, &file);
-    char *text = text_file_decode(buf_view(&file));
+    const char *reason = "it is empty";
+    int error = text_file_read(identity->token_file, INPUT_BYTES_MAX, &file, &reason);
     char *rest = NULL;
-    const char *token = strtok_r(text, " \t\n", &rest);
+    const char *token = strtok_r((char *)file.data, " \t\n", &rest);
     bool good = error == 0 && token != NULL;
     if (good) {
         buf_printf(form, "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleArn=");
@@ -169,9 +170,8 @@ static bool build_form(const struct s3_web_identity *identity, struct buf *form,
         s3_encode(form, token, false);
     } else {
         (void)snprintf(why, why_size, "cannot read the web identity token file %s: %s",
-                       identity->token_file, error != 0 ? strerror(error) : "it is empty");
+                       secret_hide_path(identity->token_file), reason);
     }
-    free(text);
     buf_deinit(&file);
     return good;
 }

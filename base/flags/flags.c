@@ -8,6 +8,7 @@
 
 #include "base/assert.h"
 #include "base/bytes.h"
+#include "base/flags/secrets.h"
 #include "base/flags/suggestion.h"
 
 #include <arpa/inet.h>
@@ -168,8 +169,15 @@ static bool flag_in_bounds(const struct flag *flag, uint64_t value)
 }
 
 int flags__set_value(const struct flag *flag, const char *source, const char *text,
-                     struct complaint complaint)
+                     enum flag_origin origin, struct complaint complaint)
 {
+    const char *problem = flags__check_text(flag, text, origin);
+    if (problem != NULL) {
+        return flags__complain(complaint, "%s: %s", source, problem);
+    }
+    /* Behind a blank, another setting may follow. */
+    bool may_show = !flags__is_secret(flag) && strpbrk(text + strcspn(text, " \t"), "=:") == NULL;
+    const char *shown = may_show ? secret_hide(text) : SECRET_HIDDEN;
     if (flag->kind == FLAG_STRING) {
         if (flag->required && text[0] == '\0') {
             return flags__complain(complaint, "%s=: must not be empty: %s", source, flag->help);
@@ -180,7 +188,7 @@ int flags__set_value(const struct flag *flag, const char *source, const char *te
     if (flag->kind == FLAG_BOOL) {
         bool yes = strcmp(text, "true") == 0 || strcmp(text, "on") == 0;
         if (!yes && strcmp(text, "false") != 0 && strcmp(text, "off") != 0) {
-            return flags__complain(complaint, "%s=%s: must be %s", source, text,
+            return flags__complain(complaint, "%s=%s: must be %s", source, shown,
                                    kind_wants(flag->kind));
         }
         *(bool *)flag->value = yes;
@@ -188,13 +196,13 @@ int flags__set_value(const struct flag *flag, const char *source, const char *te
     }
     uint64_t value;
     if (parse_number(flag->kind, text, &value) != 0) {
-        return flags__complain(complaint, "%s=%s: must be %s", source, text,
+        return flags__complain(complaint, "%s=%s: must be %s", source, shown,
                                kind_wants(flag->kind));
     }
     if (!flag_in_bounds(flag, value)) {
         char bounds[FLAG_BOUNDS_TEXT_MAX];
         bounds_text(bounds, flag);
-        return flags__complain(complaint, "%s=%s: must be %s", source, text, bounds);
+        return flags__complain(complaint, "%s=%s: must be %s", source, shown, bounds);
     }
     *(uint64_t *)flag->value = value;
     return 0;
@@ -212,12 +220,17 @@ const char *flags__nearest(const struct flag_set *set, const char *name, size_t 
 static int complain_unknown(const struct flag_set *set, const char *name, size_t name_size,
                             struct complaint complaint)
 {
-    const char *nearest = flags__nearest(set, name, name_size);
-    if (nearest != NULL) {
-        return flags__complain(complaint, "unknown flag --%.*s; did you mean --%s?", (int)name_size,
-                               name, nearest);
+    char word[FLAG_NAME_BYTES_MAX];
+    size_t size = strcspn(name, "=: \t"); /* a value may follow */
+    snprintf(word, sizeof(word), "%.*s", (int)size, name);
+    if (size < name_size && flags__find(set, name, size) != NULL) {
+        return flags__complain(complaint, "--%s: write --%s=VALUE", word, word);
     }
-    return flags__complain(complaint, "unknown flag --%.*s; see %s --help", (int)name_size, name,
+    const char *nearest = flags__nearest(set, name, size);
+    if (nearest != NULL) {
+        return flags__complain(complaint, "unknown flag --%s; did you mean --%s?", word, nearest);
+    }
+    return flags__complain(complaint, "unknown flag --%s; see %s --help", secret_hide(word),
                            set->program);
 }
 
@@ -254,8 +267,8 @@ static int flag_parse_one(const struct flag_set *set, const char *argument, cons
         flag = flags__find(set, name + 3, name_size - 3);
         if (flag != NULL && (flag->kind != FLAG_BOOL || text != NULL)) {
             return flags__complain(
-                complaint, "%s: --no-%s is valid only for a boolean flag and takes no value",
-                argument, flag->name);
+                complaint, "--no-%s is valid only for a boolean flag and takes no value",
+                flag->name);
         }
         text = "false";
     }
@@ -275,7 +288,7 @@ static int flag_parse_one(const struct flag_set *set, const char *argument, cons
     char source[FLAG_NAME_BYTES_MAX + 3];
     snprintf(source, sizeof(source), "--%s", flag->name);
     given[flag - set->flags] = true;
-    return flags__set_value(flag, source, text, complaint);
+    return flags__set_value(flag, source, text, FLAG_FROM_ARGUMENT, complaint);
 }
 
 /* Returns NULL if `variable` is NULL, unset or empty. */
@@ -300,7 +313,7 @@ static int flags_fill_from_environment(const struct flag_set *set, bool *given,
         const char *text = given[i] ? NULL : environment_value(variable);
         if (text != NULL) {
             given[i] = true;
-            error = flags__set_value(flag, variable, text, complaint);
+            error = flags__set_value(flag, variable, text, FLAG_FROM_ENVIRONMENT, complaint);
         }
     }
     return error;
@@ -358,10 +371,11 @@ int flags_parse(const struct flag_set *set, int argc, char **argv, char **positi
         } else if (strcmp(argument, "--") == 0) {
             flags_ended = true;
         } else if (argument[1] != '-') {
+            const char *shown = secret_hide(argument);
             error = flags__complain(
                 complaint,
-                "%s: flags start with two dashes; put -- before arguments that start with a dash",
-                argument);
+                "%.*s: flags start with two dashes; put -- before arguments that start with a dash",
+                (int)strcspn(shown, "=: "), shown);
         } else {
             bool used_next;
             const char *next = i + 1 < argc ? argv[i + 1] : NULL;

@@ -3,19 +3,23 @@
  *   # a comment
  *   peers = 1=a:7100,2=b:7100     # another one, after a blank
  *
- * There are no quotes, no continued lines and no sections: a line means what it shows, and whatever
- * looks like more is refused rather than taken for a part of the value. A line that a stronger source
- * overrules is checked all the same, as it would be in force the day that source is gone. */
+ * A value may be in single or double quotes, which have no escapes. There are no variables, continued
+ * lines or sections, and whatever looks like them is refused rather than taken for a part of the
+ * value. No error quotes a line, because it may have a token. A line that a stronger source overrules
+ * is checked all the same, as it would be in force the day that source is gone. */
 #include "base/flags/flags_internal.h"
 
 #include "base/assert.h"
-#include "base/vfs/vfs.h"
+#include "base/flags/secrets.h"
+#include "base/text/text_file.h"
+#include "base/text/typed_value.h"
 
 #include <ctype.h>
 #include <inttypes.h>
 #include <string.h>
 
-enum { FILE_BYTES_MAX = 256 * 1024 };
+enum { FILE_BYTES_MAX = 256 * 1024, NAME_BYTES_MAX = 32 };
+#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 
 struct reader {
     const struct flag_set *set;
@@ -32,7 +36,7 @@ static size_t min_size(size_t a, size_t b)
 
 static bool is_blank(char c)
 {
-    return c == ' ' || c == '\t' || c == '\r';
+    return c == ' ' || c == '\t';
 }
 
 /* Without blanks around it; in place. */
@@ -60,6 +64,66 @@ static void cut_comment(char *line)
     }
 }
 
+/* A '$' within a secret is probably a part of it. */
+static bool may_have_variable(const struct flag *flag, const char *text)
+{
+    for (const char *at = text; (at = strchr(at, '$')) != NULL; at++) {
+        if ((at == text || !flags__is_secret(flag)) && (isalpha((uint8_t)at[1]) || at[1] == '_')) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static const char *check_unquoted(const char *text)
+{
+    size_t size = strlen(text);
+    if (strstr(text, " ;") != NULL || strstr(text, " //") != NULL || strstr(text, " /*") != NULL) {
+        return "a comment starts with #; if this is no comment, put the value in quotes";
+    }
+    if (text[0] == '=' || strstr(text, " = ") != NULL) {
+        return "the line has a second '='; write one setting per line, or put the value in quotes";
+    }
+    if (size > 0 && strchr(";,\\\"", text[size - 1]) != NULL) {
+        return "the value ends with ';', ',', '\\' or a quote; write the whole value on one line "
+               "without that character, or put it in quotes";
+    }
+    return NULL;
+}
+
+/* Removes the blanks, quotes and comment around the value at *text. Returns NULL, or what is wrong. */
+static const char *extract_value(const struct flag *flag, char **text)
+{
+    char *value = *text + strspn(*text, " \t");
+    char quote = value[0];
+    const char *problem = NULL;
+    if (quote == '"' || quote == '\'') {
+        char *end = strchr(++value, quote);
+        if (end == NULL) {
+            return "the closing quote is missing";
+        }
+        *end++ = '\0';
+        end += strspn(end, " \t");
+        if (*end != '\0' && *end != '#') {
+            problem = "only a # comment may follow the closing quote";
+        } else if (quote == '"' && strchr(value, '\\') != NULL) {
+            problem = "there are no escapes; for a literal backslash, use single quotes";
+        }
+    } else if (quote == '#' && value == *text) {
+        return "the value starts with #; put it in quotes";
+    } else {
+        cut_comment(value);
+        value = trim(value);
+        problem = check_unquoted(value);
+    }
+    *text = value;
+    problem = problem != NULL ? problem : typed_value_check_reference(value);
+    if (problem == NULL && quote != '\'' && may_have_variable(flag, value)) {
+        return "variables are not expanded here; for a literal '$', use single quotes";
+    }
+    return problem;
+}
+
 static int complain_unknown(const struct reader *reader, const char *name)
 {
     const char *nearest = flags__nearest(reader->set, name, strlen(name));
@@ -68,11 +132,11 @@ static int complain_unknown(const struct reader *reader, const char *name)
                                nearest);
     }
     return flags__complain(reader->complaint,
-                           "unknown name %s; valid names are the flags listed by %s --help", name,
+                           "unknown name %s; valid names are the flags listed by %s --help", secret_hide(name),
                            reader->set->program);
 }
 
-static int take_value(struct reader *reader, const struct flag *flag, const char *text)
+static int take_value(struct reader *reader, const struct flag *flag, char *text)
 {
     struct flag_file *file = reader->set->file;
     size_t row = (size_t)(flag - reader->set->flags);
@@ -85,12 +149,13 @@ static int take_value(struct reader *reader, const struct flag *flag, const char
                                reader->seen[row]);
     }
     reader->seen[row] = reader->line;
+    const char *problem = extract_value(flag, &text);
+    if (problem != NULL) {
+        return flags__complain(reader->complaint, "%s: %s", flag->name, problem);
+    }
     if (text[0] == '\0' && !flag->required) {
         return flags__complain(reader->complaint,
                                "%s has no value; remove the line to use the default", flag->name);
-    }
-    if (text[0] == '"' || text[0] == '\'') {
-        return flags__complain(reader->complaint, "%s: write the value without quotes", flag->name);
     }
     union {
         bool yes;
@@ -101,7 +166,7 @@ static int take_value(struct reader *reader, const struct flag *flag, const char
     if (reader->given[row]) {
         checked.value = &overruled;
     }
-    int error = flags__set_value(&checked, flag->name, text, reader->complaint);
+    int error = flags__set_value(&checked, flag->name, text, FLAG_FROM_FILE, reader->complaint);
     if (error == 0 && !reader->given[row]) {
         reader->given[row] = true;
         file->lines[row] = reader->line;
@@ -109,36 +174,51 @@ static int take_value(struct reader *reader, const struct flag *flag, const char
     return error;
 }
 
+static int complain_of_syntax(const struct reader *reader, const char *line, size_t name_size)
+{
+    const struct flag *flag = flags__find(reader->set, line, name_size);
+    const char *hint = typed_value_check_characters(line + strspn(line, NAME_CHARACTERS " \t"));
+    if (line[0] == '[') {
+        hint = "there are no sections";
+    } else if (line[0] == ';' || strncmp(line, "//", 2) == 0) {
+        hint = "a comment starts with #";
+    } else if (hint == NULL && flag != NULL) {
+        return flags__complain(reader->complaint, "the line is not NAME = VALUE; put '=' after %s",
+                               flag->name);
+    }
+    return flags__complain(reader->complaint, "the line is not NAME = VALUE; %s",
+                           hint != NULL ? hint : "write each setting on one line");
+}
+
 static int take_line(struct reader *reader, char *line)
 {
-    cut_comment(line);
     line = trim(line);
-    if (line[0] == '\0') {
+    if (line[0] == '\0' || line[0] == '#') {
         return 0;
     }
-    char *equals = strchr(line, '=');
-    if (equals == NULL || equals == line) {
-        return flags__complain(reader->complaint, "\"%s\" is not NAME = VALUE", line);
+    size_t size = strspn(line, NAME_CHARACTERS);
+    char *equals = line + size + strspn(line + size, " \t");
+    if (size == 0 || *equals != '=') {
+        return complain_of_syntax(reader, line, size);
     }
-    *equals = '\0';
-    const char *name = trim(line);
-    const struct flag *flag = flags__find(reader->set, name, strlen(name));
-    return flag == NULL ? complain_unknown(reader, name)
-                        : take_value(reader, flag, trim(equals + 1));
+    const struct flag *flag = flags__find(reader->set, line, size);
+    /* A token on a line of its own may end with the padding of base64. */
+    if (flag == NULL && (size > NAME_BYTES_MAX || equals[strspn(equals, "=")] == '\0')) {
+        return complain_of_syntax(reader, line, size);
+    }
+    line[size] = '\0';
+    return flag == NULL ? complain_unknown(reader, line) : take_value(reader, flag, equals + 1);
 }
 
 int flags__read_file(const struct flag_set *set, bool *given, struct complaint complaint)
 {
     struct flag_file *file = set->file;
     ASSERT_CMP(set->count, <=, FLAG_FILE_FLAGS_MAX);
-    int error = vfs_read_all(vfs_system(), file->path, FILE_BYTES_MAX, &file->text);
+    const char *reason = NULL;
+    int error = text_file_read(file->path, FILE_BYTES_MAX, &file->text, &reason);
     if (error != 0) {
-        return flags__complain(complaint, "config file %s: %s", file->path, err_text(error));
+        return flags__complain(complaint, "config file %s: %s", file->path, reason);
     }
-    if (file->text.size > 0 && memchr(file->text.data, '\0', file->text.size) != NULL) {
-        return flags__complain(complaint, "config file %s: not a text file", file->path);
-    }
-    buf_append(&file->text, "", 1);
     struct reader reader = {.set = set, .given = given};
     size_t told = 0; /* of the message: the mistakes found so far */
     char *next = (char *)file->text.data;

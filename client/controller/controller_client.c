@@ -17,6 +17,7 @@
 #include "base/assert.h"
 #include "base/backoff.h"
 #include "base/flags/flags.h"
+#include "base/flags/secrets.h"
 #include "base/mutant.h"
 #include "client/client_rpc.h"
 #include "proto/instance_id.h"
@@ -128,6 +129,11 @@ static int parse_addresses(struct controller_client *client, const char *address
                            size_t why_size)
 {
     const char *at = addresses;
+    if (strchr(addresses, '@') != NULL) {
+        (void)snprintf(why, why_size,
+                       "a controller address cannot have a user name or password; use host:port");
+        return ERR_INVALID;
+    }
     for (;;) {
         size_t size = strcspn(at, ",");
         if (client->endpoint_count == CONTROLLER_ADDRESSES_MAX) {
@@ -139,8 +145,8 @@ static int parse_addresses(struct controller_client *client, const char *address
             char one[101];
             (void)snprintf(one, sizeof(one), "%.*s", (int)(size > 100 ? 100 : size), at);
             (void)snprintf(why, why_size,
-                           "controller address '%s' is not host:port%s (in '%.120s')", one,
-                           address_hint(one), addresses);
+                           "controller address '%s' is not host:port%s (in '%.120s')", secret_hide(one),
+                           address_hint(one), secret_hide(addresses));
             return ERR_INVALID;
         }
         if (at[size] == '\0') {

@@ -54,10 +54,6 @@ struct cluster_identity {
  * that quarter. ERR_WRONG_CLUSTER with `why`: two clusters are tied. */
 int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
                                struct cluster_identity *out, char *why, size_t why_size) MUST_USE;
-/* Asks all given addresses once, and blocks until one answers, even with a refusal. Otherwise returns
- * ERR_TIMEOUT if any address timed out, or ERR_UNAVAILABLE. A timeout keeps an earlier text in `why`. */
-int controller_client_probe(struct controller_client *client, uint64_t deadline_ns, char *why,
-                            size_t why_size) MUST_USE;
 /* Calls and the watch wait until a cluster is confirmed: at least half of the given addresses report
  * it or are in its controllers' member lists, or it has been the only one to answer for 15 s. Calls
  * keep asking until their deadline, and then fail with ERR_UNAVAILABLE. No effect once an instance ID is known. Before the first call. */

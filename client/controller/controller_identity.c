@@ -18,7 +18,6 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "client/client_rpc.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include <stdio.h>
@@ -289,10 +288,6 @@ struct survey {
     const struct controller_client *client;
     pthread_mutex_t mutex; /* guards the fields below */
     pthread_cond_t changed;
-    bool needs_one_answer; /* instead of a majority */
-    bool has_answer;
-    bool has_timeout;
-    char failure[RPC_ERROR_TEXT_BYTES_MAX]; /* of a connection */
     uint32_t pending;
     uint32_t count;
     struct vote votes[CONTROLLER_ADDRESSES_MAX];
@@ -308,14 +303,6 @@ static void vote_done(void *context, const struct rpc_result *result)
     if (decoded && status->header.error == 0 && status->group_id == 0) {
         vote->identity = (struct cluster_identity){status->cluster_id, status->foundation};
         vote->report = report_of(survey->client, status);
-    }
-    if (result->error == ERR_TIMEOUT) {
-        survey->has_timeout = true;
-    } else if (result->error == ERR_UNAVAILABLE || result->error == ERR_CANCELED) {
-        (void)snprintf(survey->failure, sizeof(survey->failure), "%s",
-                       client__plain_text(result->text));
-    } else {
-        survey->has_answer = true;
     }
     survey->pending--;
     pthread_cond_signal(&survey->changed);
@@ -389,8 +376,7 @@ static void run_survey(struct controller_client *client, struct survey *survey,
     ASSERT(pthread_cond_init(&survey->changed, NULL) == 0);
     pthread_mutex_lock(&survey->mutex);
     start_votes(client, survey, deadline_ns);
-    while (survey->pending > 0 && !(survey->needs_one_answer && survey->has_answer) &&
-           count_votes(survey).votes <= survey->count / 2) {
+    while (survey->pending > 0 && count_votes(survey).votes <= survey->count / 2) {
         pthread_cond_wait(&survey->changed, &survey->mutex);
     }
     for (uint32_t i = 0; i < survey->count; i++) {
@@ -405,22 +391,6 @@ static void run_survey(struct controller_client *client, struct survey *survey,
     pthread_mutex_unlock(&survey->mutex);
     pthread_cond_destroy(&survey->changed);
     pthread_mutex_destroy(&survey->mutex);
-}
-
-int controller_client_probe(struct controller_client *client, uint64_t deadline_ns, char *why,
-                            size_t why_size)
-{
-    struct survey survey = {.client = client, .needs_one_answer = true};
-    run_survey(client, &survey, deadline_ns);
-    if (survey.has_answer) {
-        return 0;
-    }
-    if (survey.failure[0] != '\0' || why[0] == '\0') {
-        (void)snprintf(why, why_size, "cannot reach a controller at %.100s: %.120s",
-                       client->addresses,
-                       survey.failure[0] != '\0' ? survey.failure : err_text(ERR_TIMEOUT));
-    }
-    return survey.has_timeout ? ERR_TIMEOUT : ERR_UNAVAILABLE;
 }
 
 /* Mutex held. True: a cluster is confirmed, now or from before. */

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"sync/atomic"
 
 	"google.golang.org/grpc/credentials"
@@ -19,15 +18,23 @@ func (f tlsFiles) load() (*tls.Config, error) {
 	if f.ca == "" || f.certificate == "" || f.key == "" {
 		return nil, errors.New("TLS needs all three files: the CA, the certificate and the key")
 	}
-	pem, err := os.ReadFile(f.ca)
+	pem, err := readText(f.ca)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the CA: %w", err)
 	}
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
+	if !roots.AppendCertsFromPEM([]byte(pem)) {
 		return nil, fmt.Errorf("%s contains no PEM certificate", f.ca)
 	}
-	pair, err := tls.LoadX509KeyPair(f.certificate, f.key)
+	chain, err := readText(f.certificate)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the certificate: %w", err)
+	}
+	key, err := readText(f.key)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the key: %w", err)
+	}
+	pair, err := tls.X509KeyPair([]byte(chain), []byte(key))
 	if err != nil {
 		return nil, fmt.Errorf("cannot load %s with the key %s: %w", f.certificate, f.key, err)
 	}

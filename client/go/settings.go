@@ -27,6 +27,9 @@ const (
 var (
 	hostPattern  = regexp.MustCompile(`^[\w.:%-]+$`)
 	tokenPattern = regexp.MustCompile(`^[!-~]+$`)
+	// Quotes around a value, or a reference to a variable.
+	unexpandedPattern = regexp.MustCompile(`^".*"$|^'.*'$|^<.*>$|\$[{(][a-zA-Z_].*[})]|\{\{.*\}\}|(^|/)(\$[A-Z_][A-Z\d_]+\b|%[A-Z_][A-Z\d_]+%)`)
+	commentPattern    = regexp.MustCompile(`#.*`)
 )
 
 type settings struct {
@@ -44,19 +47,22 @@ type Option func(*settings) error
 // addresses separated by commas.
 func WithAddresses(addresses ...string) Option {
 	return func(s *settings) error {
+		if strings.Contains(strings.Join(addresses, ","), "@") {
+			return errors.New("an address cannot have a user name or password; use host:port")
+		}
 		s.addresses = strings.Split(strings.Join(addresses, ","), ",")
 		for i, address := range s.addresses {
 			s.addresses[i] = strings.TrimSpace(address)
 			if _, port := splitAddress(s.addresses[i]); port == 0 {
-				return fmt.Errorf("invalid address %q: expected host:port, as in db1:7400 or [::1]:7400", address)
+				return fmt.Errorf("invalid address %q: expected host:port, as in db1:7400 or [::1]:7400", hideSecret(address))
 			}
 		}
 		return nil
 	}
 }
 
-// WithCluster makes servers of any other cluster refuse the client's calls. Without WithAddresses,
-// the default is SHARDKV_CLUSTER.
+// WithCluster makes servers of any other cluster refuse the client's calls. The default is
+// SHARDKV_CLUSTER.
 func WithCluster(name string) Option {
 	return func(s *settings) error {
 		if s.cluster = name; name == "" {
@@ -93,6 +99,9 @@ func WithToken(token string) Option {
 		if s.token = strings.TrimSpace(token); !tokenPattern.MatchString(s.token) {
 			return errors.New("the token must be one word of printable ASCII")
 		}
+		if unexpandedPattern.MatchString(s.token) {
+			return errors.New("the token has quotes or a variable that is not expanded; give the token itself")
+		}
 		return nil
 	}
 }
@@ -100,11 +109,11 @@ func WithToken(token string) Option {
 // WithTokenFile is WithToken with the contents of a file, which New reads once.
 func WithTokenFile(path string) Option {
 	return func(s *settings) error {
-		token, err := os.ReadFile(path)
+		token, err := readText(path)
 		if err != nil {
 			return fmt.Errorf("cannot read the token: %w", err)
 		}
-		return WithToken(string(token))(s)
+		return WithToken(token)(s)
 	}
 }
 
@@ -140,9 +149,8 @@ func (s *settings) applyFrom(source string, apply Option) error {
 	return nil
 }
 
-// defaultCluster precedes defaultAddresses: addresses in code may be those of a second cluster.
 func defaultCluster(s *settings) error {
-	if s.cluster == "" && s.addresses == nil {
+	if s.cluster == "" {
 		s.cluster = os.Getenv("SHARDKV_CLUSTER")
 	}
 	return nil
@@ -158,8 +166,9 @@ func defaultAddresses(s *settings) error {
 	switch p, err := readProfile(); {
 	case err != nil:
 		return fmt.Errorf("cannot read the profile: %w", err)
-	case p.addresses != "":
-		return s.applyFrom(p.file("controllers"), WithAddresses(p.addresses))
+	case p.addresses != nil:
+		s.addresses = p.addresses
+		return nil
 	case p.isExplicit:
 		return fmt.Errorf("SHARDKV_PROFILE is set, but %s is missing or empty", p.file("controllers"))
 	}
@@ -170,37 +179,42 @@ func defaultTLS(s *settings) error {
 	if s.tls != nil {
 		return nil
 	}
-	mode := os.Getenv("SHARDKV_TLS_CLIENT_MODE")
-	if mode != "" && mode != "required" && mode != "optional" {
-		return fmt.Errorf("invalid SHARDKV_TLS_CLIENT_MODE %q: use required or optional", mode)
-	}
 	const variables = "SHARDKV_TLS_CA, SHARDKV_TLS_CERT and SHARDKV_TLS_KEY"
 	ca, certificate, key := os.Getenv("SHARDKV_TLS_CA"), os.Getenv("SHARDKV_TLS_CERT"), os.Getenv("SHARDKV_TLS_KEY")
 	if ca+certificate+key != "" {
 		return s.applyFrom(variables, WithTLSFiles(ca, certificate, key))
 	}
-	if p, _ := readProfile(); p.addresses != "" && (p.isExplicit || p.coversAny(s.addresses)) {
+	p, err := readProfile()
+	// A profile without read permission is probably another user's.
+	if err != nil && (p.isExplicit || !errors.Is(err, fs.ErrPermission)) {
+		return fmt.Errorf("cannot read the profile: %w", err)
+	}
+	if p.appliesTo(s.addresses) {
 		return s.applyFrom("the profile", WithTLSFiles(p.file("ca.pem"), p.file("root.pem"), p.file("root.key")))
 	}
-	if mode == "required" {
-		return errors.New("SHARDKV_TLS_CLIENT_MODE is required, but there are no TLS files; set " + variables)
+	// In 0.4, this variable could forbid plaintext. An application may still rely on that.
+	if os.Getenv("SHARDKV_TLS_CLIENT_MODE") != "" {
+		return errors.New("SHARDKV_TLS_CLIENT_MODE is set, but there are no TLS files; set " + variables + ", or unset it to use plaintext")
 	}
 	return nil
 }
 
 func defaultToken(s *settings) error {
+	if token := os.Getenv("SHARDKV_TOKEN"); token != "" && s.token == "" {
+		if s.tls == nil {
+			return errors.New("a token is never sent in plaintext; configure TLS, or unset SHARDKV_TOKEN")
+		}
+		return s.applyFrom("SHARDKV_TOKEN", WithToken(token))
+	}
 	if s.token != "" && s.tls == nil {
 		return errors.New("a token is never sent in plaintext; configure TLS")
-	}
-	if token := os.Getenv("SHARDKV_TOKEN"); token != "" && s.token == "" && s.tls != nil {
-		return s.applyFrom("SHARDKV_TOKEN", WithToken(token))
 	}
 	return nil
 }
 
 type profile struct {
 	directory  string
-	addresses  string // empty: there is no profile
+	addresses  []string // nil: there is no profile
 	isExplicit bool
 }
 
@@ -216,11 +230,20 @@ func readProfile() (profile, error) {
 	default:
 		return p, nil
 	}
-	text, err := os.ReadFile(p.file("controllers"))
+	if strings.HasPrefix(p.directory, "~") || unexpandedPattern.MatchString(p.directory) {
+		return p, fmt.Errorf("%s has a '~', quotes or a variable that is not expanded; write the full path", p.directory)
+	}
+	text, err := readText(p.file("controllers"))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return p, nil
 	}
-	p.addresses = append(strings.Fields(string(text)), "")[0]
+	words := strings.Fields(strings.ReplaceAll(commentPattern.ReplaceAllString(text, ""), ",", " "))
+	if err != nil || len(words) == 0 {
+		return p, err
+	}
+	var listed settings
+	err = listed.applyFrom(p.file("controllers"), WithAddresses(words...))
+	p.addresses = listed.addresses
 	return p, err
 }
 
@@ -228,8 +251,12 @@ func (p profile) file(name string) string {
 	return filepath.Join(p.directory, name)
 }
 
-func (p profile) coversAny(addresses []string) bool {
-	for _, node := range strings.Split(p.addresses, ",") {
+func (p profile) appliesTo(addresses []string) bool {
+	if p.isExplicit {
+		_, err := os.Stat(p.file("root.key"))
+		return p.addresses != nil || err == nil
+	}
+	for _, node := range p.addresses {
 		nodeHost, firstPort := splitAddress(node)
 		for _, address := range addresses {
 			host, port := splitAddress(address)

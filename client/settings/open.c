@@ -22,6 +22,7 @@ static int open_exact(const struct skv_options *options, const struct skv_login 
 {
     const struct client_settings settings = {
         .controllers = options->controllers != NULL ? options->controllers : "",
+        .cluster = options->cluster,
         .files = files_of(options, login)};
     return client__open(options, &settings, out, why, why_size);
 }
@@ -30,6 +31,7 @@ static int open_resolved(const struct skv_options *options, const struct skv_log
                          struct skv_client **out, char *why, size_t why_size)
 {
     struct client_settings settings = {.controllers = options->controllers,
+                                       .cluster = options->cluster,
                                        .files = files_of(options, login)};
     int error = client_settings_resolve(&settings, why, why_size);
     return error != 0 ? client__code(error) : client__open(options, &settings, out, why, why_size);

@@ -1,15 +1,18 @@
 /* See settings.h. */
 #include "client/settings/settings.h"
 
-#include <arpa/inet.h>
-#include <errno.h>
+#include "base/flags/flags.h"
+#include "base/flags/secrets.h"
+#include "base/text/text_file.h"
+#include "base/text/typed_value.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 enum { ADDRESS_FILE_BYTES_MAX = 64 * 1024 };
-#define BLANKS " \t\r\n"
+#define SEPARATORS ", \t"
 
 const char *const client_profile_names[PROFILE_FILES] = {"ca.pem", "root.pem", "root.key",
                                                          "controllers"};
@@ -46,30 +49,81 @@ bool client_profile_dir(char out[VFS_PATH_BYTES_MAX])
     return home != NULL && vfs_path(out, home, ".config/shardkv") == 0;
 }
 
-/* A missing profile is not an error. */
-static int read_profile(struct client_profile *profile)
+int client_profile_check_dir(char *why, size_t why_size)
 {
-    int error = client_profile_dir(profile->dir) ? 0 : ERR_NOT_FOUND;
+    char dir[VFS_PATH_BYTES_MAX];
+    if (!client_profile_dir(dir)) {
+        return 0;
+    }
+    const char *problem = typed_value_check_path(dir);
+    problem = problem != NULL ? problem : typed_value_check_reference(dir);
+    problem = problem != NULL ? problem : typed_value_check_quotes(dir);
+    if (problem != NULL) {
+        (void)snprintf(why, why_size, "%s: %s",
+                       path_variable("SHARDKV_PROFILE") != NULL ? "SHARDKV_PROFILE"
+                                                                : "XDG_CONFIG_HOME or HOME",
+                       problem);
+    }
+    return problem != NULL ? ERR_INVALID : 0;
+}
+
+static int parse_profile(struct client_profile *profile, char *text, char *why, size_t why_size)
+{
+    const char *path = profile->paths[PROFILE_ADDRESSES];
+    size_t size = 0;
+    for (unsigned number = 1; text != NULL; number++) {
+        char *line = strsep(&text, "\n");
+        char *rest = NULL;
+        line[strcspn(line, "#")] = '\0';
+        for (const char *address = strtok_r(line, SEPARATORS, &rest); address != NULL;
+             address = strtok_r(NULL, SEPARATORS, &rest)) {
+            if (parse_address(address) != 0) {
+                (void)snprintf(why, why_size, "%.130s: line %u: '%.60s' is not host:port%s", path,
+                               number, secret_hide(address), address_hint(address));
+                return ERR_INVALID;
+            }
+            size += (size_t)snprintf(profile->addresses + size, sizeof(profile->addresses) - size,
+                                     "%s%s", size > 0 ? "," : "", address);
+            if (size >= sizeof(profile->addresses)) {
+                (void)snprintf(why, why_size, "%.130s has too many addresses", path);
+                return ERR_INVALID;
+            }
+        }
+    }
+    return 0;
+}
+
+/* A missing profile is not an error. Neither is one without read permission, unless `is_needed`:
+ * it is probably another user's. */
+static int read_profile(struct client_profile *profile, bool is_needed, char *why, size_t why_size)
+{
+    if (client_profile_check_dir(why, why_size) != 0) {
+        return ERR_INVALID;
+    }
+    if (!client_profile_dir(profile->dir)) {
+        return 0;
+    }
+    int error = 0;
     for (size_t i = 0; i < PROFILE_FILES && error == 0; i++) {
         error = vfs_path(profile->paths[i], profile->dir, client_profile_names[i]);
     }
-    /* The vfs would log these failures on the application's standard error. */
-    if (error == 0 && eaccess(profile->paths[PROFILE_ADDRESSES], R_OK) != 0) {
-        return errno == ENOENT || errno == ENOTDIR ? 0 : ERR_DENIED;
-    }
     struct buf text = {0};
+    const char *reason = "its path is too long";
     if (error == 0) {
-        error = vfs_read_all(vfs_system(), profile->paths[PROFILE_ADDRESSES],
-                             ADDRESS_FILE_BYTES_MAX, &text);
+        error = text_file_read(profile->paths[PROFILE_ADDRESSES], ADDRESS_FILE_BYTES_MAX, &text,
+                               &reason);
     }
     if (error == 0) {
-        buf_append(&text, "", 1);
-        const char *word = (const char *)text.data + strspn((const char *)text.data, BLANKS);
-        (void)snprintf(profile->addresses, sizeof(profile->addresses), "%.*s",
-                       (int)strcspn(word, BLANKS), word);
+        error = parse_profile(profile, (char *)text.data, why, why_size);
+    } else if (error == ERR_NOT_FOUND || (error == ERR_DENIED && !is_needed)) {
+        error = 0;
+    } else {
+        (void)snprintf(why, why_size, "cannot read the profile's addresses in %.120s: %s",
+                       profile->dir, reason);
+        error = ERR_IO;
     }
     buf_deinit(&text);
-    return error == ERR_NOT_FOUND ? 0 : error;
+    return error;
 }
 
 /* Whether `list` has an address of the node, or of one of its replicas. */
@@ -109,12 +163,11 @@ static int find_addresses(struct client_settings *s, char *why, size_t why_size)
     if (unless_empty(s->controllers) != NULL) {
         return 0;
     }
-    int error = s->controllers == NULL || s->is_from_flags ? read_profile(&s->profile) : 0;
-    if (error != 0) {
-        (void)snprintf(why, why_size,
-                       "cannot read the profile in %.130s (%s), and SHARDKV_CONTROLLERS is not set",
-                       s->profile.dir, err_text(error));
-        return ERR_IO;
+    if (s->controllers == NULL || s->is_from_flags) {
+        int error = read_profile(&s->profile, true, why, why_size);
+        if (error != 0) {
+            return error;
+        }
     }
     if (s->profile.addresses[0] != '\0') {
         s->controllers = s->profile.addresses;
@@ -144,105 +197,72 @@ static bool has_tls(const struct client_tls_files *files)
     return files->ca != NULL || files->certificate != NULL || files->key != NULL;
 }
 
-static bool has_own_addresses(const struct client_settings *s)
-{
-    return s->address_source == SETTING_OPTION || s->address_source == SETTING_VARIABLE;
-}
-
-static enum setting_source find_tls(struct client_settings *s)
+static int find_profile_tls(struct client_settings *s, char *why, size_t why_size)
 {
     struct client_profile *profile = &s->profile;
+    bool is_named = path_variable("SHARDKV_PROFILE") != NULL;
+    if (s->address_source == SETTING_OPTION || s->address_source == SETTING_VARIABLE) {
+        int error = read_profile(profile, is_named, why, why_size);
+        if (error != 0) {
+            return error;
+        }
+    }
+    bool has_addresses = profile->addresses[0] != '\0';
+    if (is_named ? has_addresses || access(profile->paths[PROFILE_KEY], F_OK) == 0
+                 : has_addresses && shares_node(s->controllers, profile->addresses)) {
+        s->files.ca = profile->paths[PROFILE_CA];
+        s->files.certificate = profile->paths[PROFILE_CERTIFICATE];
+        s->files.key = profile->paths[PROFILE_KEY];
+        s->tls_source = SETTING_PROFILE;
+    }
+    return 0;
+}
+
+static int find_tls(struct client_settings *s, char *why, size_t why_size)
+{
     if (has_tls(&s->files)) {
-        return SETTING_OPTION;
+        return 0;
     }
     if (!s->is_from_flags) {
         s->files.ca = path_variable("SHARDKV_TLS_CA");
         s->files.certificate = path_variable("SHARDKV_TLS_CERT");
         s->files.key = path_variable("SHARDKV_TLS_KEY");
     }
-    if (has_tls(&s->files)) {
-        return SETTING_VARIABLE;
-    }
-    if (has_own_addresses(s)) {
-        (void)read_profile(profile); /* an unreadable one is probably another user's */
-    }
-    if (profile->addresses[0] == '\0' || (path_variable("SHARDKV_PROFILE") == NULL &&
-                                          !shares_node(s->controllers, profile->addresses))) {
-        return SETTING_DEFAULT;
-    }
-    s->files.ca = profile->paths[PROFILE_CA];
-    s->files.certificate = profile->paths[PROFILE_CERTIFICATE];
-    s->files.key = profile->paths[PROFILE_KEY];
-    return SETTING_PROFILE;
-}
-
-/* Resolves no name, because an attacker could answer the query. */
-static bool is_loopback(const char *list)
-{
-    for (const char *at = list; *at != '\0'; at += *at == ',') {
-        char host[INET6_ADDRSTRLEN];
-        struct in_addr ip;
-        at += strspn(at, BLANKS);
-        (void)snprintf(host, sizeof(host), "%.*s", (int)strcspn(at, *at == '[' ? "]" : ":"), at);
-        if (strcasecmp(host, "localhost") != 0 && strcmp(host, "[::1") != 0 &&
-            (inet_pton(AF_INET, host, &ip) != 1 ||
-             ntohl(ip.s_addr) >> IN_CLASSA_NSHIFT != IN_LOOPBACKNET)) {
-            return false;
-        }
-        at += strcspn(at, ",");
-    }
-    return true;
-}
-
-static bool environment_lists_addresses(struct client_settings *s)
-{
-    const char *listed = variable("SHARDKV_CONTROLLERS");
-    return s->address_source != SETTING_OPTION ||
-           (listed != NULL && shares_node(s->controllers, listed)) ||
-           (read_profile(&s->profile) == 0 && shares_node(s->controllers, s->profile.addresses));
-}
-
-static int apply_tls_mode(struct client_settings *s, char *why, size_t why_size)
-{
-    const char *mode = variable("SHARDKV_TLS_CLIENT_MODE");
-    bool is_required = mode != NULL && strcmp(mode, "required") == 0;
-    if (mode != NULL && !is_required && strcmp(mode, "optional") != 0) {
-        (void)snprintf(why, why_size, "SHARDKV_TLS_CLIENT_MODE=%.50s: use optional or required",
-                       mode);
-        return ERR_INVALID;
-    }
-    if (is_required && !has_tls(&s->files)) {
-        (void)snprintf(
-            why, why_size,
-            "SHARDKV_TLS_CLIENT_MODE=required needs SHARDKV_TLS_CA, SHARDKV_TLS_CERT and "
-            "SHARDKV_TLS_KEY");
-        return ERR_INVALID;
-    }
-    s->files.needs_token = s->files.token != NULL || s->files.token_file != NULL;
-    if (s->is_from_flags || is_required || s->files.needs_token || !has_tls(&s->files) ||
-        !has_own_addresses(s)) {
-        return 0;
-    }
-    /* The application may be older than these settings. Across a network, a probe would let an
-     * attacker choose plaintext, so the settings alone decide. */
-    s->falls_back_quietly = mode != NULL;
-    s->may_fall_back = mode != NULL || is_loopback(s->controllers);
-    s->ignores_tls = !s->may_fall_back && !environment_lists_addresses(s);
-    if (s->ignores_tls) {
-        s->files = (struct client_tls_files){0};
-    }
-    return 0;
+    s->tls_source = has_tls(&s->files) ? SETTING_VARIABLE : SETTING_DEFAULT;
+    return has_tls(&s->files) ? 0 : find_profile_tls(s, why, why_size);
 }
 
 int client_settings_resolve(struct client_settings *settings, char *why, size_t why_size)
 {
+    if (settings->cluster == NULL) {
+        settings->cluster = variable("SHARDKV_CLUSTER");
+        settings->cluster_source = settings->cluster != NULL ? SETTING_VARIABLE : SETTING_DEFAULT;
+    }
     int error = find_addresses(settings, why, why_size);
-    if (error != 0) {
-        return error;
+    error = error != 0 ? error : find_tls(settings, why, why_size);
+    /* In 0.4, this variable could forbid plaintext. An application may still rely on that. */
+    if (error == 0 && !has_tls(&settings->files) && variable("SHARDKV_TLS_CLIENT_MODE") != NULL) {
+        (void)snprintf(why, why_size,
+                       "SHARDKV_TLS_CLIENT_MODE is set, but there are no TLS files; set "
+                       "SHARDKV_TLS_CA, SHARDKV_TLS_CERT and SHARDKV_TLS_KEY, or unset it to use "
+                       "plaintext");
+        return ERR_INVALID;
     }
-    if (settings->address_source != SETTING_OPTION) {
-        settings->cluster_variable = variable("SHARDKV_CLUSTER");
+    return error;
+}
+
+void client_settings_explain(const struct client_settings *settings, int error, char *why,
+                             size_t why_size)
+{
+    char *end = why + strlen(why);
+    size_t size = why_size - strlen(why);
+    if (error == ERR_WRONG_CLUSTER && settings->cluster_source == SETTING_VARIABLE) {
+        (void)snprintf(end, size, "; SHARDKV_CLUSTER is '%s'", settings->cluster);
+    } else if (error == ERR_UNAVAILABLE && settings->address_source == SETTING_DEFAULT) {
+        (void)snprintf(end, size, "; " CLIENT_ADDRESS_DEFAULT_HINT);
+    } else if (settings->tls_source == SETTING_VARIABLE) {
+        (void)snprintf(end, size, "; the TLS files are from SHARDKV_TLS_*");
+    } else if (settings->tls_source == SETTING_PROFILE) {
+        (void)snprintf(end, size, "; the TLS files are from %.150s", settings->profile.dir);
     }
-    settings->tls_source = find_tls(settings);
-    return settings->tls_source == SETTING_OPTION ? 0 : apply_tls_mode(settings, why, why_size);
 }

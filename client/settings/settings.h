@@ -23,11 +23,13 @@ enum profile_file {
 extern const char *const client_profile_names[PROFILE_FILES];
 /* False: the environment names no home directory. */
 bool client_profile_dir(char out[VFS_PATH_BYTES_MAX]);
+/* ERR_INVALID with `why`: the directory's name has a '~' or a variable that was not expanded. */
+int client_profile_check_dir(char *why, size_t why_size) MUST_USE;
 
 struct client_profile {
     char dir[VFS_PATH_BYTES_MAX];
     char paths[PROFILE_FILES][VFS_PATH_BYTES_MAX];
-    char addresses[4096]; /* "": there is no profile */
+    char addresses[4096]; /* separated by commas; "": there is no profile */
 };
 
 enum setting_source { SETTING_OPTION, SETTING_VARIABLE, SETTING_PROFILE, SETTING_DEFAULT };
@@ -35,19 +37,20 @@ enum setting_source { SETTING_OPTION, SETTING_VARIABLE, SETTING_PROFILE, SETTING
 struct client_settings {
     /* The caller's options, or NULL. Once resolved, they may point into `profile` or the environment. */
     const char *controllers;
+    const char *cluster;
     struct client_tls_files files;
     /* The options already include the variables, and empty `controllers` select the profile. */
     bool is_from_flags;
 
     enum setting_source address_source;
     enum setting_source tls_source;
-    const char *cluster_variable; /* SHARDKV_CLUSTER, unless the addresses are an option */
-    bool may_fall_back;           /* to plaintext */
-    bool falls_back_quietly;
-    bool ignores_tls; /* the environment has TLS files, but not for these addresses */
+    enum setting_source cluster_source;
     struct client_profile profile;
 };
 /* ERR_INVALID or ERR_IO, with the reason in `why`. Does not check the TLS files. */
 int client_settings_resolve(struct client_settings *settings, char *why, size_t why_size) MUST_USE;
+/* Appends to a failure's text the settings that the application did not choose itself. */
+void client_settings_explain(const struct client_settings *settings, int error, char *why,
+                             size_t why_size);
 
 #endif

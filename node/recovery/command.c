@@ -1,6 +1,7 @@
 /* The command line of `shardkv node recover`. It reads the node's directory, and writes no file. */
 #include "node/recovery/procedure.h"
 
+#include "base/flags/secrets.h"
 #include "base/interpose/server_verify.h"
 #include "base/log.h"
 #include "base/rpc/tls/file_watch.h"
@@ -279,7 +280,7 @@ int recovery_main(int argc, char **argv)
     } else if (error != 0) {
         server_main_complain("%s", why);
     } else if (count > 0) {
-        server_main_complain("'%s' is not a flag; name the lost nodes with --lost", words[0]);
+        server_main_complain("'%s' is not a flag; name the lost nodes with --lost", secret_hide(words[0]));
     } else if (parse_nodes(lost, &command.lost) && parse_nodes(nodes, &command.nodes)) {
         code = run(&command);
     }

@@ -1,15 +1,13 @@
 /* See operator.h. */
 #include "shardctl/backup/operator.h"
 
-#include "base/vfs/vfs.h"
+#include "client/client_rpc.h"
 #include "server/auth/certificate.h"
 #include "server/auth/token.h"
 #include <arpa/inet.h>
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 #include <string.h>
-
-enum { TOKEN_FILE_BYTES_MAX = 4096 };
 
 static const struct roles_user *find_by_alternative_name(const struct roles *roles,
                                                          const GENERAL_NAME *alternative)
@@ -47,20 +45,13 @@ static const struct roles_user *find_by_certificate(const struct roles *roles,
 static const struct roles_user *find_user(const struct ctl *ctl, const struct roles *roles,
                                           const X509 *certificate)
 {
-    const char *variable = getenv("SHARDKV_TOKEN");
+    const struct client_tls_files files = {.token_file = ctl->token_file};
+    char why[SKV_ERROR_TEXT_BYTES];
     const struct roles_user *user = NULL;
     struct buf text = {0};
-    int error = 0;
-    if (ctl->token_file != NULL) {
-        error = vfs_read_all(vfs_system(), ctl->token_file, TOKEN_FILE_BYTES_MAX, &text);
-    } else if (variable != NULL) {
-        buf_append_bytes(&text, bytes_of_string(variable));
-    }
-    buf_append(&text, "", 1);
-    if (error == 0) {
+    if (client_token_read(&files, &text, why, sizeof(why)) == 0) {
         char name[ROLES_NAME_BYTES_MAX];
-        char *rest = NULL;
-        const char *token = strtok_r((char *)text.data, " \t\r\n", &rest);
+        const char *token = text.size > 0 ? (const char *)text.data : NULL;
         uint64_t expires_ms = 0;
         user = token != NULL ? token_user(roles, token, name, &expires_ms)
                              : find_by_certificate(roles, certificate);

@@ -3,6 +3,7 @@
 #include "shardctl/job/job.h"
 
 #include "base/assert.h"
+#include "client/client_rpc.h"
 #include "mapreduce/job_permissions.h"
 #include "server/auth/job_access.h"
 
@@ -28,19 +29,17 @@ static void add_name(json_t *names, const char *name, size_t size)
 
 static void add_token_user(const struct ctl *ctl, json_t *names)
 {
-    char token[512] = "";
-    const char *variable = getenv("SHARDKV_TOKEN");
-    FILE *file = ctl->token_file != NULL ? fopen(ctl->token_file, "re") : NULL;
-    bool found = file != NULL ? fscanf(file, "%511s", token) == 1
-                              : variable != NULL && sscanf(variable, "%511s", token) == 1;
-    const char *dot = found ? strrchr(token, '.') : NULL;
+    char why[SKV_ERROR_TEXT_BYTES];
+    struct buf text = {0};
+    const struct client_tls_files files = {.token_file = ctl->token_file};
+    int error = client_token_read(&files, &text, why, sizeof(why));
+    const char *token = (const char *)text.data;
+    const char *dot = error == 0 ? strrchr(token, '.') : NULL;
     if (dot != NULL) {
         add_name(names, token, (size_t)(dot - token));
     }
-    if (file != NULL) {
-        (void)fclose(file);
-    }
-    explicit_bzero(token, sizeof(token));
+    explicit_bzero(text.data, text.size);
+    buf_deinit(&text);
 }
 
 static void add_alternative_name(json_t *names, const GENERAL_NAME *name)

@@ -111,6 +111,9 @@ static int prepare(struct init *init)
     if (problem != NULL) {
         return ctl_usage(ctl, "%s", problem);
     }
+    if (init->token != NULL && client_profile_check_dir(why, sizeof(why)) != 0) {
+        return ctl_usage(ctl, "%s", why);
+    }
     if (init->token != NULL &&
         (!client_profile_dir(init->profile) || vfs_make_dirs(vfs_system(), init->profile) != 0 ||
          access(init->profile, W_OK) != 0)) {
@@ -121,7 +124,7 @@ static int prepare(struct init *init)
     }
     const struct client_tls_files own = {
         .ca = ctl->tls_ca, .certificate = ctl->tls_certificate, .key = ctl->tls_key};
-    const struct client_tls_files none = {0};
+    const struct client_tls_files none = {.ignores_token_variable = true};
     if (client__rpc_create(init->token != NULL ? &none : &own, &init->rpc, why, sizeof(why)) != 0) {
         return ctl_usage(ctl, "%s", why);
     }

@@ -205,6 +205,7 @@ walk_test(Redis "^[A-Z]")
 # ---- Connection settings
 set(settings_test ${PYTHON3} ${here}/settings/test_settings.py)
 skv_test(settings.Library integration COMMAND ${settings_test} ${build} shardctl c)
+skv_test(settings.Secrets integration COMMAND ${PYTHON3} ${here}/settings/test_secrets.py ${build})
 skv_test(settings.Languages full TIMEOUT 900 COMMAND ${settings_test} ${build} cpp python node go)
 
 # ---- The status page

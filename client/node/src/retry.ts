@@ -66,13 +66,12 @@ export class Retry {
   async next(): Promise<Server | undefined> {
     while (!this.aborted()) {
       if (this.failures > 0 && !(await this.backOff())) break;
-      if (this.connection.fallback) await wait(this.leftMs, this.signals, this.connection.chooseTransport());
-      const { current: server, fallback } = this.connection;
+      const server = this.connection.current;
       this.attemptStart = performance.now();
-      if (!fallback && !server.connected) await wait(this.attemptMs, this.signals, server.probe());
+      if (!server.connected) await wait(this.attemptMs, this.signals, server.probe());
       if (this.aborted()) break;
-      if (!fallback && server.connected) return server;
-      const message = fallback?.problem ?? `cannot connect to ${server.address}: ${server.problem}`;
+      if (server.connected) return server;
+      const message = `cannot connect to ${server.address}: ${server.problem}`;
       this.fail(server, { status: 'UNAVAILABLE', message, notExecuted: true });
     }
     return undefined;

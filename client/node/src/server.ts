@@ -58,10 +58,6 @@ export class Server {
     return this.stub.getChannel().getConnectivityState(false) === grpc.connectivityState.READY;
   }
 
-  get isProbing(): boolean {
-    return this.probing !== undefined;
-  }
-
   /** Tries to connect. It sends a health check, because grpc-js reports the cause of a failure only to a call. */
   probe(): Promise<void> {
     if (this.closed) return Promise.resolve();

@@ -18,11 +18,11 @@ export interface ClientOptions {
   timeoutMs?: number;
   /** Default: the files from SHARDKV_TLS_CA, _CERT and _KEY, or from the profile. */
   tls?: TlsOptions;
-  /** Identifies the user instead of the certificate. Needs TLS. Without `tls`, the default is SHARDKV_TOKEN. */
+  /** Identifies the user instead of the certificate. Needs TLS. The default is SHARDKV_TOKEN. */
   token?: string;
   /** The path of a file that contains the token. */
   tokenFile?: string;
-  /** Servers of a cluster with another name refuse all calls. Without addresses, the default is SHARDKV_CLUSTER. */
+  /** Servers of a cluster with another name refuse all calls. The default is SHARDKV_CLUSTER. */
   cluster?: string;
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/clock.h"
+#include "base/flags/secrets.h"
 #include "client/controller/controller_client.h"
 #include "gateway/common/process/log.h"
 
@@ -179,7 +180,7 @@ static int parse(struct parse_result *result)
                             MESSAGE_BYTES);
     if (error == 0 && count > 0) {
         snprintf(result->message, MESSAGE_BYTES,
-                 "unexpected argument '%s'; %s must be the first argument", words[0],
+                 "unexpected argument '%s'; %s must be the first argument", secret_hide(words[0]),
                  gateway->subcommands);
         error = ERR_INVALID;
     }

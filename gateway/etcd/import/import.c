@@ -3,7 +3,7 @@
 
 #include "base/clock.h"
 #include "base/rpc/tls/file_watch.h"
-#include "base/vfs/vfs.h"
+#include "base/text/text_file.h"
 #include "gateway/common/process/options.h"
 #include "gateway/etcd/import/internal.h"
 
@@ -121,10 +121,12 @@ static const char *load_password(void)
 {
     struct buf *password = &options.password;
     const char *variable = getenv("SHARDKV_IMPORT_FROM_PASSWORD");
+    const char *reason = NULL;
     if (password_file == NULL) {
         buf_append_bytes(password, bytes_of_string(variable != NULL ? variable : ""));
-    } else if (vfs_read_all(vfs_system(), password_file, PASSWORD_BYTES_MAX, password) != 0) {
-        return "cannot read --from-password-file";
+    } else if (text_file_read_line(password_file, PASSWORD_BYTES_MAX, password, &reason) != 0) {
+        snprintf(message, sizeof(message), "cannot read --from-password-file: %s", reason);
+        return message;
     }
     while (password->size > 0 && strchr("\r\n", password->data[password->size - 1]) != NULL) {
         password->size--;

@@ -2,7 +2,7 @@
 #include "gateway/redis/import/endpoint.h"
 
 #include "base/flags/flags.h"
-#include "base/vfs/vfs.h"
+#include "base/text/text_file.h"
 
 #include <ctype.h>
 #include <stdlib.h>
@@ -66,11 +66,6 @@ static const char *parse_host(struct endpoint *endpoint, const char *text)
     return NULL;
 }
 
-static bool is_line_end(uint8_t byte)
-{
-    return byte == '\r' || byte == '\n';
-}
-
 static const char *add_credential_options(struct endpoint *endpoint)
 {
     struct buf *password = &endpoint->password;
@@ -86,13 +81,13 @@ static const char *add_credential_options(struct endpoint *endpoint)
     if (password->size > 0) {
         return "give the password either in the URL or in a file";
     }
-    if (vfs_read_all(vfs_system(), endpoint->password_file, PASSWORD_BYTES_MAX, password) != 0) {
-        return "cannot read the password file";
+    static char problem[160];
+    const char *reason = NULL;
+    if (text_file_read_line(endpoint->password_file, PASSWORD_BYTES_MAX, password, &reason) == 0) {
+        return NULL;
     }
-    while (password->size > 0 && is_line_end(password->data[password->size - 1])) {
-        password->size--;
-    }
-    return password->size > 0 ? NULL : "the password file is empty";
+    snprintf(problem, sizeof(problem), "cannot read the password file: %s", reason);
+    return problem;
 }
 
 const char *endpoint_parse(struct endpoint *endpoint)

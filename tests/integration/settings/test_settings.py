@@ -24,10 +24,10 @@ sys.path.append(str(ROOT / "tests/support/python"))
 import grpc  # noqa: E402
 import node_package  # noqa: E402
 from cases import (  # noqa: E402
+    ADDRESS_FILES,
     CASES,
     LOCAL,
     PROFILE,
-    RECORDER,
     REMOTE,
     SECURE,
     TLS,
@@ -89,6 +89,9 @@ class Settings(unittest.TestCase):
         shutil.copytree(nodes.profile, nodes.work / PROFILE)
         stale = shutil.copytree(nodes.profile, nodes.work / "stale/.config/shardkv")
         (stale / "controllers").write_text(f"{LOCAL}\n")
+        for home, content in ADDRESS_FILES.items():
+            (shutil.copytree(nodes.profile, nodes.work / home / ".config/shardkv") / "controllers").write_bytes(content)
+        (nodes.work / "token-utf-16").write_bytes(f"{cls.token}\r\n".encode("utf-16"))
 
     def environment(self, case: Case) -> dict[str, str]:
         variables = dict(f"SHARDKV_{word}".split("=", 1) for word in case.variables.format(token=self.token).split())
@@ -96,7 +99,7 @@ class Settings(unittest.TestCase):
         return inherited | variables | {"HOME": str(self.nodes.work / case.home)}
 
     def get(self, client: str, case: Case, key: str, timeout_ms: int = PATIENT_MS) -> subprocess.CompletedProcess[str]:
-        options = [case.addresses, case.token_file, *case.tls]
+        options = [case.addresses, case.token_file.format(token=self.token), *case.tls]
         arguments = [key, str(timeout_ms), *options]
         if client == "shardctl":
             arguments = ["get", key, f"--timeout={timeout_ms}ms"]
@@ -105,17 +108,17 @@ class Settings(unittest.TestCase):
                               capture_output=True, text=True, timeout=200, check=False)
 
     def check(self, client: str, case: Case) -> None:
-        expected = case.differences.get(client, case.expected)
+        expected = case.expected
         key = expected if expected in ("root", "report") else "shop"
         result = self.get(client, case, key, BRIEF_MS if expected == "error" else PATIENT_MS)
-        self.assertEqual("without TLS" in result.stderr, expected == "fallback", result.stderr)
         self.assertNotIn(self.token, result.stderr)
         if expected == "error":
             self.assertGreater(result.returncode, 0, result.stdout)
             self.assertNotIn("no permission to read", result.stderr)  # it must not have logged in
+            self.assertRegex(result.stderr, case.says or ".")
             return
-        self.assertEqual((result.returncode, result.stdout.strip()), (0, expected.replace("fallback", "local")), result.stderr)
-        if not case.variables and expected != "fallback":
+        self.assertEqual((result.returncode, result.stdout.strip()), (0, expected), result.stderr)
+        if not case.variables:
             self.assertEqual(result.stderr, "")
         if expected in ("shop", "report") and case.home == "admin":
             self.assertRegex(self.get(client, case, "root").stderr, "permission|denied")
@@ -135,35 +138,25 @@ class Settings(unittest.TestCase):
         self.addCleanup(lambda: server.stop(0).wait())
         return recorder
 
-    def test_a_remote_server_cannot_choose_plaintext(self) -> None:
+    def test_credentials_rule_out_plaintext(self) -> None:
         subprocess.run(["ip", "address", "add", REMOTE.partition(":")[0], "dev", "lo"], check=True)
         recorder = self.record(REMOTE)
         profile = shutil.copytree(self.nodes.profile, self.nodes.work / "remote/.config/shardkv")
         (profile / "controllers").write_text(REMOTE)
         listed = f"CONTROLLERS={REMOTE} {TLS}"
-        cases = [Case("the install guide", "tls", listed),
-                 Case("a listed address", "tls", listed, addresses=REMOTE),
-                 Case("a node of the profile", "tls", home="remote", addresses=REMOTE),
-                 Case("a node of the profile, with variables", "tls", TLS, home="remote", addresses=REMOTE),
-                 Case("an old application", "plain", f"CONTROLLERS={SECURE} {TLS}", addresses=REMOTE),
-                 Case("optional TLS", "plain", f"{listed} TLS_CLIENT_MODE=optional", addresses=REMOTE)]
+        cases = [Case("the install guide", "", listed),
+                 Case("a node of the profile", "", home="remote", addresses=REMOTE),
+                 Case("an unlisted address", "", f"CONTROLLERS={SECURE} {TLS}", addresses=REMOTE),
+                 Case("the former optional mode", "", f"{listed} TLS_CLIENT_MODE=optional", addresses=REMOTE),
+                 Case("a token", "", "TOKEN={token}", addresses=REMOTE)]
         for client in PROBES:
+            recorder.metadata.clear()
             for case in cases:
                 with self.subTest((client, case.name)):
-                    is_plain = case.expected == "plain" and client not in ("shardctl", "go")
-                    recorder.metadata.clear()
-                    self.get(client, case, "shop", PATIENT_MS if is_plain else BRIEF_MS)
-                    self.assertEqual(bool(recorder.metadata), is_plain)
-
-    def test_no_token_reaches_a_plaintext_server(self) -> None:
-        recorder = self.record(RECORDER)
-        for client in PROBES:
-            for variables in [""] if client in ("shardctl", "go") else ["", TLS]:
-                with self.subTest((client, variables)):
-                    recorder.metadata.clear()
-                    self.get(client, Case("", "", variables + " TOKEN={token}", addresses=RECORDER), "shop")
-                    self.assertTrue(recorder.metadata)
-                    self.assertNotIn(self.token, "".join(recorder.metadata))
+                    self.get(client, case, "shop", BRIEF_MS)
+                    self.assertEqual(recorder.metadata, [])
+            self.get(client, Case("no credentials", "", addresses=REMOTE), "shop")
+            self.assertTrue(recorder.metadata)
 
     def test_a_worker_ignores_the_profile(self) -> None:
         log = self.nodes.work / "worker.log"

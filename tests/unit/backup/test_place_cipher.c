@@ -7,9 +7,9 @@
 
 #include "backup/storage/file_cipher.h"
 #include "backup/storage/place.h"
-#include "backup/storage/text_file.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
+#include "base/text/text_file.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -99,7 +99,7 @@ static struct buf write_synced(void)
         assert_true(place->ops->sync(sink));
     }
     assert_true(place->ops->write_close(sink, true));
-    assert_int_equal(text_file_read("file", CONTENT_BYTES, &stored), 0);
+    assert_int_equal(text_file_read_bytes("file", CONTENT_BYTES, &stored), 0);
     return stored;
 }
 

@@ -14,6 +14,8 @@ static struct settings {
     const char *cluster;
     const char *listen;
     uint64_t timeout_ns;
+    const char *data;
+    const char *token;
 } settings;
 
 static const struct flag flag_rows[] = {
@@ -34,6 +36,8 @@ static const struct flag flag_rows[] = {
      .kind = FLAG_DURATION,
      .value = &settings.timeout_ns,
      .help = "How long."},
+    {"data", FLAG_STRING, &settings.data, 0, 0, false, "SKVT_DATA", "DIR", "Where."},
+    {"token", FLAG_STRING, &settings.token, 0, 0, false, NULL, "SECRET", "To join."},
 };
 static const struct flag_set flag_table = {
     .program = "shardkv",
@@ -72,6 +76,7 @@ static int begin(void **state)
 {
     (void)state;
     unsetenv("SKVT_GROUP");
+    unsetenv("SKVT_DATA");
     return 0;
 }
 
@@ -129,15 +134,34 @@ static void test_flags_file_mistakes_are_named_with_their_line(void **state)
         {"\n\ngruop = 1\n", ": line 3: & unknown & gruop & group"},
         {"verbosity = 1\n", ": line 1: & unknown & verbosity & flags"},
         {"group = 1\ngroup = 1\n", ": line 2: & group & already & line 1"},
-        {"# x\ngroup\n", ": line 2: & \"group\" & NAME = VALUE"},
-        {"= 1\n", ": line 1: & \"= 1\" & NAME = VALUE"},
+        {"# x\ngroup\n", ": line 2: & NAME = VALUE & after group"},
+        {"= 1\n", ": line 1: & NAME = VALUE"},
         {"listen =\n", ": line 1: & listen & no value"},
         {"group = # 1\n", ": line 1: & group=: & decimal"},
         {"group = x\n", ": line 1: & group=x & decimal"},
         {"group = 101\n", ": line 1: & group=101 & 1 to 100"},
         {"tls = yes\n", ": line 1: & tls=yes & true & false"},
         {"listen-timeout = 5\n", ": line 1: & listen-timeout=5 & unit"},
-        {"cluster = \"a\"\n", ": line 1: & cluster & quotes"},
+        {"cluster = \"a\n", ": line 1: & cluster & closing quote"},
+        {"cluster = 'a' b\n", ": line 1: & cluster & follow"},
+        {"cluster = \"a\\n\"\n", ": line 1: & cluster & escapes"},
+        {"cluster = \u201ca\u201d\n", ": line 1: & cluster & typographic"},
+        {"cluster\u00a0= a\n", ": line 1: & non-breaking"},
+        {"cluster = z\xfcrich\n", ": line 1: & cluster & UTF-8"},
+        {"cluster = a ; b\n", ": line 1: & cluster & comment"},
+        {"cluster = a // b\n", ": line 1: & cluster & comment"},
+        {"cluster = a group = 1\n", ": line 1: & cluster & second '='"},
+        {"listen = a:1,\n  b:1\n", ": line 1: & listen & one line"},
+        {"[server]\n", ": line 1: & sections"},
+        {"data = ~/data\n", ": line 1: & data & '~' & full path"},
+        {"data = \"~\"\n", ": line 1: & data & '~' & full path"},
+        {"data = /home/$user/data\n", ": line 1: & data & not expanded"},
+        {"data = %APPDATA%/data\n", ": line 1: & data & not expanded"},
+        {"token = ${VARIABLE}\n", ": line 1: & token & not expanded"},
+        {"token = '$JOIN_TOKEN'\n", ": line 1: & token & not expanded"},
+        {"token = $(cat file)\n", ": line 1: & token & not expanded"},
+        {"token = {{ token }}\n", ": line 1: & token & not expanded"},
+        {"token = <your token>\n", ": line 1: & token & placeholder"},
         {"config = a\n", ": line 1: & config & command line"},
         {"check = true\n", ": line 1: & check & command line"},
         {"tls = true\n", ""}, /* the required one is missing */
@@ -160,7 +184,7 @@ static void test_flags_file_check_tells_all_wrong_lines(void **state)
     const char *text = "tls = 1\ngroup = 3\nlisten\n";
     assert_int_equal(parse(text, "--check"), ERR_INVALID);
     snprintf(wanted, sizeof(wanted),
-             "%s: line 1: tls=1 & true & false & \n%s: line 3: \"listen\" & NAME = VALUE", path,
+             "%s: line 1: tls=1 & true & false & \n%s: line 3: & NAME = VALUE & listen", path,
              path);
     assert_keywords(message, wanted);
     assert_null(strstr(message, "line 2"));
@@ -201,14 +225,63 @@ static void test_flags_file_that_is_no_text_is_refused(void **state)
     assert_non_null(strstr(message, "/tmp/there/is/no/such/file: not found"));
 }
 
-static void test_flags_file_long_words_are_cut_in_the_message(void **state)
+static void test_flags_file_long_line_is_refused(void **state)
 {
     (void)state;
     char text[2048];
     memset(text, 'x', sizeof(text) - 1);
     text[sizeof(text) - 1] = '\0';
     assert_int_equal(parse(text, NULL), ERR_INVALID);
-    assert_int_equal(strlen(message), sizeof(message) - 1);
+    assert_null(strstr(message, "xxxxxxxx"));
+}
+
+static void test_flags_file_quotes_keep_a_value_literal(void **state)
+{
+    (void)state;
+    assert_int_equal(
+        parse("group = \"3\"\ncluster = ' a #$b;' # c\ndata = ./~\ntoken = a$b#c==\n", NULL), 0);
+    assert_int_equal(settings.group, 3);
+    assert_string_equal(settings.cluster, " a #$b;");
+    assert_string_equal(settings.data, "./~");
+    assert_string_equal(settings.token, "a$b#c==");
+}
+
+static void test_flags_file_is_read_as_editors_save_it(void **state)
+{
+    (void)state;
+    static const uint_least16_t wide[] = u"\ufeffgroup = 3\r\ncluster = z\u00fcrich\r\n";
+    char swapped[sizeof(wide)];
+    swab(wide, swapped, sizeof(wide));
+    const struct bytes files[] = {
+        bytes_of_string("\ufeffgroup = 3\r\ncluster = z\u00fcrich\r\n"),
+        bytes_of_string("# Latin-1: \xfc\rgroup = 3\rcluster = z\u00fcrich"),
+        bytes_of(wide, sizeof(wide) - sizeof(wide[0])),
+        bytes_of(swapped, sizeof(wide) - sizeof(wide[0])),
+    };
+    for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {
+        char *argv[] = {"shardkv", "--config", path};
+        char *words[3];
+        int word_count;
+        write_file((const char *)files[i].data, files[i].size);
+        settings.cluster = NULL;
+        assert_int_equal(
+            flags_parse(&flag_table, 3, argv, words, &word_count, message, sizeof(message)), 0);
+        assert_string_equal(settings.cluster, "z\u00fcrich");
+    }
+}
+
+static void test_flags_unexpanded_arguments_and_variables_are_refused(void **state)
+{
+    (void)state;
+    static const char *const values[] = {"~/data", "${HOME}/data", "\"/data\"", "/data\r"};
+    assert_int_equal(parse("group = 3\n", "--data=~/data"), ERR_INVALID);
+    assert_int_equal(parse("group = 3\n", "--token=$(JOIN_TOKEN)"), ERR_INVALID);
+    assert_int_equal(parse("group = 3\n", "--cluster=${literal}"), 0);
+    for (size_t i = 0; i < sizeof(values) / sizeof(values[0]); i++) {
+        setenv("SKVT_DATA", values[i], 1);
+        assert_int_equal(parse("group = 3\n", NULL), ERR_INVALID);
+        assert_non_null(strstr(message, "SKVT_DATA"));
+    }
 }
 
 static void locate(const char *text, const char *added)
@@ -247,8 +320,11 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_flags_file_check_tells_all_wrong_lines, begin, end),
         cmocka_unit_test_setup_teardown(test_flags_file_overruled_line_is_checked, begin, end),
         cmocka_unit_test_setup_teardown(test_flags_file_that_is_no_text_is_refused, begin, end),
-        cmocka_unit_test_setup_teardown(test_flags_file_long_words_are_cut_in_the_message, begin,
+        cmocka_unit_test_setup_teardown(test_flags_file_long_line_is_refused, begin,
                                         end),
+        cmocka_unit_test_setup_teardown(test_flags_file_quotes_keep_a_value_literal, begin, end),
+        cmocka_unit_test_setup_teardown(test_flags_file_is_read_as_editors_save_it, begin, end),
+        cmocka_unit_test_setup_teardown(test_flags_unexpanded_arguments_and_variables_are_refused, begin, end),
         cmocka_unit_test_setup_teardown(test_flags_file_lines_are_found_for_later_complaints, begin,
                                         end),
     };

@@ -51,7 +51,8 @@ func TestAnotherClusterRefusesCalls(t *testing.T) {
 	other := connect(t, kv.WithCluster("größer"), kv.WithTimeout(time.Second))
 	eventually(func() bool { return fails(t, errOf(other.Get(ctx, key)), kv.ErrUnavailable).Code == 24 })
 	t.Setenv("SHARDKV_CLUSTER", "other")
-	equal(t, text(connect(t), key), "")
+	byVariable := connect(t, kv.WithTimeout(time.Second))
+	eventually(func() bool { return fails(t, errOf(byVariable.Get(ctx, key)), kv.ErrUnavailable).Code == 24 })
 }
 
 // New sends nothing.
@@ -65,7 +66,7 @@ func TestInvalidSettings(t *testing.T) {
 		equal(t, strings.Contains(fails(t, errOf(kv.New(option)), kv.ErrInvalid).Error(), "secret"), false)
 	}
 	fails(t, errOf(kv.New(kv.WithTLS(tlsConfig()), kv.WithToken(""))), kv.ErrInvalid)
-	for _, setting := range []string{"CONTROLLERS=db", "TLS_CLIENT_MODE=required", "TLS_CLIENT_MODE=yes", "TLS_CA=" + caFile, "PROFILE=" + t.TempDir()} {
+	for _, setting := range []string{"CONTROLLERS=db", "TLS_CLIENT_MODE=required", "TOKEN=word", "TLS_CA=" + caFile, "PROFILE=" + t.TempDir()} {
 		name, value, _ := strings.Cut("SHARDKV_"+setting, "=")
 		t.Setenv(name, value)
 		equal(t, strings.Contains(fails(t, errOf(kv.New()), kv.ErrInvalid).Error(), name), true)

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { Client } from 'shardkv';
-import { HANG_MS, mock, servers, until } from './support.mjs';
+import { HANG_MS, mock, servers } from './support.mjs';
 
 const [secure] = servers;
 const ROOT = { SHARDKV_TLS_CA: 'ca.pem', SHARDKV_TLS_CERT: 'root.pem', SHARDKV_TLS_KEY: 'root.key' };
@@ -41,7 +41,8 @@ test('options precede variables, which precede the profile', async () => {
     ['OK', { SHARDKV_PROFILE, SHARDKV_CONTROLLERS: '', SHARDKV_TLS_CA: '' }],
     ['OK', { HOME: 'home' }, secure],
     ['OK', { XDG_CONFIG_HOME: 'near', SHARDKV_CONTROLLERS: secure }],
-    ['OK', { ...READER, SHARDKV_TOKEN, SHARDKV_TLS_CLIENT_MODE: 'invalid' }, secure, { tls: { ca, cert, key } }],
+    ['OK', READER, secure, { tls: { ca, cert, key } }],
+    ['PERMISSION_DENIED', { SHARDKV_TOKEN }, secure, { tls: { ca, cert, key } }],
     ['PERMISSION_DENIED', { ...READER, SHARDKV_PROFILE }],
     ['PERMISSION_DENIED', { ...ROOT, SHARDKV_TOKEN }, secure],
     ['PERMISSION_DENIED', { SHARDKV_PROFILE, SHARDKV_TOKEN: 'wrong' }, { tokenFile: 'reader.token' }],
@@ -50,21 +51,17 @@ test('options precede variables, which precede the profile', async () => {
   }
 });
 
-test('only a program that could work before 0.4 falls back to plaintext, and it sends no token', async (t) => {
-  const tokens = [];
-  const plain = await mock(t, { Put: (call, reply) => reply(null, { version: tokens.push(call.metadata.get('authorization')) }) });
-  const warnings = t.mock.method(process, 'emitWarning', () => undefined).mock;
-  for (const [count, variables] of [[0, {}], [0, { ...ROOT, SHARDKV_TLS_CLIENT_MODE: 'optional' }], [1, ROOT], [1, { SHARDKV_TLS_CA: 'missing' }]]) {
-    assert.equal(await put(create({ ...variables, SHARDKV_TOKEN }, plain)), 'OK');
-    assert.equal(warnings.callCount(), count);
-  }
-  assert.match(warnings.calls[0].arguments[0], /without TLS/);
-  const strict = [create({ ...ROOT, SHARDKV_TLS_CLIENT_MODE: 'required' }, plain), create({ ...ROOT, SHARDKV_CONTROLLERS: plain }), create(ROOT, plain, { token: 't' })];
-  assert.deepEqual(await Promise.all(strict.map((db) => put(db, 300))), Array(3).fill('UNAVAILABLE'));
-  assert.deepEqual(tokens, [[], [], [], []]);
+test('a client with TLS files or a token sends nothing to a plaintext server', async (t) => {
+  let count = 0;
+  const plain = await mock(t, { Put: (_, reply) => reply(null, { version: ++count }) });
+  assert.equal(await put(create({}, plain)), 'OK');
+  const secured = [create(ROOT, plain), create({ ...ROOT, SHARDKV_CONTROLLERS: plain }), create(ROOT, plain, { token: 't' })];
+  assert.deepEqual(await Promise.all(secured.map((db) => put(db, 300))), Array(3).fill('UNAVAILABLE'));
+  assert.throws(() => create({ SHARDKV_TOKEN }, plain), /unset SHARDKV_TOKEN/);
+  assert.equal(count, 1);
 });
 
-test('unusable settings are named', async (t) => {
+test('unusable settings are named', () => {
   profile('far/shardkv', shifted(-100));
   for (const [variables, expected] of [
     [{ SHARDKV_CONTROLLERS: 'no port' }, /'no port' in SHARDKV_CONTROLLERS/],
@@ -72,12 +69,8 @@ test('unusable settings are named', async (t) => {
     [{ SHARDKV_TLS_CA: 'ca.pem' }, /SHARDKV_TLS_CERT is not set/],
     [{ ...ROOT, SHARDKV_TLS_KEY: 'missing' }, /'missing' from SHARDKV_TLS_KEY/],
     [{ ...ROOT, SHARDKV_TLS_KEY: readFileSync('root.key', 'utf8') }, /not its contents$/],
-    [{ SHARDKV_TLS_CLIENT_MODE: 'on' }, /SHARDKV_TLS_CLIENT_MODE 'on'/],
-    [{ SHARDKV_TLS_CLIENT_MODE: 'required', XDG_CONFIG_HOME: 'far' }, /is required/],
+    [{ SHARDKV_TLS_CLIENT_MODE: 'required', XDG_CONFIG_HOME: 'far' }, /no TLS files/],
   ]) {
     assert.throws(() => create({ SHARDKV_CONTROLLERS: secure, ...variables }), expected);
   }
-  const db = create({ ...ROOT, SHARDKV_TLS_KEY: 'missing' }, secure);
-  t.after(() => db.close());
-  await until(() => db.get('k', { timeoutMs: 200 }).then(assert.fail, (error) => /SHARDKV_TLS_KEY/.test(error.message)));
 });
