@@ -66,10 +66,10 @@ class Secrets(unittest.TestCase):
         self.refuse("shardctl", "init", f"--join={url}", says="password")
         self.refuse("shardctl", "get", "key", f"--endpoints={url}", says="password")
         self.refuse("shardctl", f"-u{url}", "get", "key")
-        self.refuse("shardctl", "backup", "list", "s3://bucket/x", f"--endpoint={url}", says="endpoint")
-        self.refuse("shardctl", "backup", "list", "s3://bucket/x", AWS_ENDPOINT_URL=url, says="endpoint")
-        self.refuse("shardctl", "backup", "list", f"s3://user:{PASSWORD}@bucket/x")
-        self.refuse("shardctl", "backup", "list", f"s3://user:a/{PASSWORD}@bucket/x", "--json")
+        self.refuse("shardctl", "backup", "ls", "s3://bucket/x", f"--endpoint={url}", says="endpoint")
+        self.refuse("shardctl", "backup", "ls", "s3://bucket/x", AWS_ENDPOINT_URL=url, says="endpoint")
+        self.refuse("shardctl", "backup", "ls", f"s3://user:{PASSWORD}@bucket/x")
+        self.refuse("shardctl", "backup", "ls", f"s3://user:a/{PASSWORD}@bucket/x", "--json")
 
     def test_password_files(self) -> None:
         (self.work / "password").write_text(f"user\n{PASSWORD}\n")
