@@ -46,7 +46,8 @@ static int check_pem(const struct tls_texts *texts, const char *path, const char
         return texts->error == ERR_NOT_FOUND ? ERR_IO : texts->error;
     }
     if (strstr(pem, "-----BEGIN ") == NULL) {
-        (void)snprintf(why, why_size, "%.150s is not a PEM file: it has no -----BEGIN line in ASCII", path);
+        (void)snprintf(why, why_size,
+                       "%.150s is not a PEM file: it has no -----BEGIN line in ASCII", path);
         return ERR_INVALID; /* gRPC would take it, and never connect */
     }
     return 0;
@@ -127,12 +128,11 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
         error = client_token_read(files, &token, why, why_size);
     }
     if (error == 0 && given == 0 && token.size > 0) {
-        (void)snprintf(why, why_size,
-                       "a token is sent over TLS only; also give the CA, certificate and key "
-                       "files%s",
-                       files->token == NULL && files->token_file == NULL
-                           ? ", or unset SHARDKV_TOKEN"
-                           : "");
+        (void)snprintf(
+            why, why_size,
+            "a token is sent over TLS only; also give the CA, certificate and key "
+            "files%s",
+            files->token == NULL && files->token_file == NULL ? ", or unset SHARDKV_TOKEN" : "");
         error = ERR_INVALID;
     }
     if (error == 0) {
@@ -164,6 +164,9 @@ const char *client__plain_text(const char *text)
 {
     if (strncmp(text, "failed to connect", strlen("failed to connect")) != 0) {
         return text;
+    }
+    if (strstr(text, "wrong version number") != NULL) {
+        return "the server does not use TLS, but this client has TLS files";
     }
     const char *plain = text;
     for (const char *at = text; (at = strstr(at, ": ")) != NULL; at += 2) {

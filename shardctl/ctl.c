@@ -398,7 +398,7 @@ static int identify(struct ctl *ctl)
     }
     if (controller_client_identify(ctl->controller, ctl_deadline_ns(ctl), &ctl->identity, why,
                                    sizeof(why)) != 0) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "%s", why);
+        return ctl_fail_error(ctl, ERR_WRONG_CLUSTER, true, why);
     }
     ctl->cluster_id = ctl->identity.cluster_id != 0 ? ctl->identity.cluster_id : ctl->cluster_id;
     return CTL_DONE;

@@ -1,7 +1,7 @@
 /* shardctl: the table of commands, and finding the command's name among the common flags. Thread:
  * main. */
-#include "base/rpc/openssl_exit.h"
 #include "base/flags/secrets.h"
+#include "base/rpc/openssl_exit.h"
 #include "shardctl/access/redis_app.h"
 #include "shardctl/completion.h"
 #include "shardctl/ctl.h"

@@ -93,7 +93,8 @@ bool backup_key_read(const char *path, struct backup_key *out, char *why, size_t
     int error = text_file_read_bytes(path, FILE_BYTES_MAX, &content);
     bool good = error == 0 && backup_key_parse(buf_view(&content), out);
     if (error != 0) {
-        (void)snprintf(why, why_size, "cannot read the key file '%s': %s", secret_hide_path(path), strerror(error));
+        (void)snprintf(why, why_size, "cannot read the key file '%s': %s", secret_hide_path(path),
+                       strerror(error));
     } else if (!good) {
         (void)snprintf(why, why_size,
                        "the key file '%s' is %s: expected one 256-bit key in hexadecimal, base64 "

@@ -266,9 +266,9 @@ static int flag_parse_one(const struct flag_set *set, const char *argument, cons
     if (flag == NULL && name_size > 3 && strncmp(name, "no-", 3) == 0) {
         flag = flags__find(set, name + 3, name_size - 3);
         if (flag != NULL && (flag->kind != FLAG_BOOL || text != NULL)) {
-            return flags__complain(
-                complaint, "--no-%s is valid only for a boolean flag and takes no value",
-                flag->name);
+            return flags__complain(complaint,
+                                   "--no-%s is valid only for a boolean flag and takes no value",
+                                   flag->name);
         }
         text = "false";
     }

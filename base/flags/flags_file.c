@@ -132,8 +132,8 @@ static int complain_unknown(const struct reader *reader, const char *name)
                                nearest);
     }
     return flags__complain(reader->complaint,
-                           "unknown name %s; valid names are the flags listed by %s --help", secret_hide(name),
-                           reader->set->program);
+                           "unknown name %s; valid names are the flags listed by %s --help",
+                           secret_hide(name), reader->set->program);
 }
 
 static int take_value(struct reader *reader, const struct flag *flag, char *text)

@@ -58,8 +58,8 @@ static bool has_random_word(const char *text)
 
 const char *secret_hide(const char *text)
 {
-    bool may_be_secret = strchr(text, '@') != NULL || strstr(text, "-----BEGIN") != NULL ||
-                         has_random_word(text);
+    bool may_be_secret =
+        strchr(text, '@') != NULL || strstr(text, "-----BEGIN") != NULL || has_random_word(text);
     return may_be_secret ? SECRET_HIDDEN : text;
 }
 

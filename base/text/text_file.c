@@ -68,8 +68,8 @@ static int explain(int number, const char *path, const char **reason)
     switch (number) {
     case ENOENT:
     case ENOTDIR:
-        *reason = path[0] == '~' ? "not found; '~' is not expanded, so write the full path"
-                                 : "not found";
+        *reason =
+            path[0] == '~' ? "not found; '~' is not expanded, so write the full path" : "not found";
         return ERR_NOT_FOUND;
     case EACCES:
         *reason = "permission denied";

@@ -44,8 +44,7 @@ const char *typed_value_check_reference(const char *value)
 
 const char *typed_value_check_quotes(const char *value)
 {
-    bool is_quoted =
-        (value[0] == '"' || value[0] == '\'') && value[strlen(value) - 1] == value[0];
+    bool is_quoted = (value[0] == '"' || value[0] == '\'') && value[strlen(value) - 1] == value[0];
     return is_quoted ? "the quotes would be part of the value; remove them" : NULL;
 }
 

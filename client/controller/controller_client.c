@@ -145,8 +145,8 @@ static int parse_addresses(struct controller_client *client, const char *address
             char one[101];
             (void)snprintf(one, sizeof(one), "%.*s", (int)(size > 100 ? 100 : size), at);
             (void)snprintf(why, why_size,
-                           "controller address '%s' is not host:port%s (in '%.120s')", secret_hide(one),
-                           address_hint(one), secret_hide(addresses));
+                           "controller address '%s' is not host:port%s (in '%.120s')",
+                           secret_hide(one), address_hint(one), secret_hide(addresses));
             return ERR_INVALID;
         }
         if (at[size] == '\0') {

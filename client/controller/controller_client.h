@@ -51,7 +51,8 @@ struct cluster_identity {
  * given at creation excludes all others. Blocks until a majority agrees, all have answered, or a
  * quarter of the time to `deadline_ns` has passed (1.5 s at most). *out stays as it is if no
  * cluster is confirmed; controller_client_confirm_first then applies, but waits for no more than
- * that quarter. ERR_WRONG_CLUSTER with `why`: two clusters are tied. */
+ * that quarter. ERR_WRONG_CLUSTER with `why`: two clusters are tied, or most of the addresses
+ * belong to a cluster with another name. */
 int controller_client_identify(struct controller_client *client, uint64_t deadline_ns,
                                struct cluster_identity *out, char *why, size_t why_size) MUST_USE;
 /* Calls and the watch wait until a cluster is confirmed: at least half of the given addresses report

@@ -290,6 +290,7 @@ struct survey {
     pthread_cond_t changed;
     uint32_t pending;
     uint32_t count;
+    uint32_t refusal_count; /* of servers whose cluster has another name */
     struct vote votes[CONTROLLER_ADDRESSES_MAX];
 };
 
@@ -304,6 +305,7 @@ static void vote_done(void *context, const struct rpc_result *result)
         vote->identity = (struct cluster_identity){status->cluster_id, status->foundation};
         vote->report = report_of(survey->client, status);
     }
+    survey->refusal_count += decoded && status->header.error == ERR_WRONG_CLUSTER;
     survey->pending--;
     pthread_cond_signal(&survey->changed);
     pthread_mutex_unlock(&survey->mutex);
@@ -433,6 +435,11 @@ int controller_client_identify(struct controller_client *client, uint64_t deadli
                        "address from the list",
                        client->endpoints[tally.winner].address,
                        client->endpoints[tally.rival].address);
+    } else if (tally.votes == 0 && survey.refusal_count > survey.count / 2) {
+        /* A node redirects other calls without a check, which would hide the cause. */
+        (void)snprintf(why, why_size, "the servers at %.120s belong to another cluster",
+                       client->addresses);
+        error = ERR_WRONG_CLUSTER;
     } else if (survey.count <= 2 && tally.votes > 0) {
         *out = survey.votes[tally.winner].identity;
         client->cluster_id = out->cluster_id;

@@ -280,7 +280,8 @@ int recovery_main(int argc, char **argv)
     } else if (error != 0) {
         server_main_complain("%s", why);
     } else if (count > 0) {
-        server_main_complain("'%s' is not a flag; name the lost nodes with --lost", secret_hide(words[0]));
+        server_main_complain("'%s' is not a flag; name the lost nodes with --lost",
+                             secret_hide(words[0]));
     } else if (parse_nodes(lost, &command.lost) && parse_nodes(nodes, &command.nodes)) {
         code = run(&command);
     }

@@ -69,7 +69,7 @@ CASES = [
     Case("another name at the default address", "error", "CLUSTER=prod"),
     Case("another name in plaintext", "error", f"CLUSTER=prod CONTROLLERS={LOCAL}"),
     Case("another name with TLS options", "error", f"CLUSTER=other CONTROLLERS={SECURE}", tls=SHOP),
-    Case("another name with an address", "error", "CLUSTER=prod", addresses=LOCAL),
+    Case("another name with an address", "error", "CLUSTER=prod", addresses=LOCAL, says="another cluster|do not belong"),
 
     Case("TLS files and a plaintext address", "error", TLS, addresses=LOCAL),
     Case("TLS files and a plaintext variable", "error", f"CONTROLLERS={LOCAL} {TLS}"),
