@@ -26,7 +26,7 @@ static bool append_utf16(struct bytes content, struct buf *out)
     if ((intptr_t)converter == -1) {
         return false;
     }
-    char *from = (char *)(uintptr_t)content.data;
+    char *from = (char *)content.data;
     size_t capacity = 2 * content.size;
     size_t free_bytes = capacity;
     char *to = (char *)buf_reserve(out, capacity + 1);

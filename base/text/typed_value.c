@@ -51,7 +51,7 @@ const char *typed_value_check_quotes(const char *value)
 static bool is_utf8(const char *value)
 {
     iconv_t converter = iconv_open("UTF-8", "UTF-8");
-    char *from = (char *)(uintptr_t)value;
+    char *from = (char *)value;
     size_t size = strlen(value);
     size_t size_before = SIZE_MAX;
     if ((intptr_t)converter == -1) {

@@ -437,8 +437,8 @@ int controller_client_identify(struct controller_client *client, uint64_t deadli
                        client->endpoints[tally.rival].address);
     } else if (tally.votes == 0 && survey.refusal_count > survey.count / 2) {
         /* A node redirects other calls without a check, which would hide the cause. */
-        (void)snprintf(why, why_size, "the servers at %.120s belong to another cluster",
-                       client->addresses);
+        (void)snprintf(why, why_size, "the servers at %.120s belong to another cluster: %s",
+                       client->addresses, err_text(ERR_WRONG_CLUSTER));
         error = ERR_WRONG_CLUSTER;
     } else if (survey.count <= 2 && tally.votes > 0) {
         *out = survey.votes[tally.winner].identity;

@@ -51,9 +51,8 @@ static const struct roles_user *find_user(const struct ctl *ctl, const struct ro
     struct buf text = {0};
     if (client_token_read(&files, &text, why, sizeof(why)) == 0) {
         char name[ROLES_NAME_BYTES_MAX];
-        const char *token = text.size > 0 ? (const char *)text.data : NULL;
         uint64_t expires_ms = 0;
-        user = token != NULL ? token_user(roles, token, name, &expires_ms)
+        user = text.size > 0 ? token_user(roles, (const char *)text.data, name, &expires_ms)
                              : find_by_certificate(roles, certificate);
         if (expires_ms != 0 && expires_ms <= clock_wall_ns(ctl->clock) / NS_PER_MS) {
             user = NULL;
