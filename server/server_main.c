@@ -5,14 +5,15 @@
 
 #include "base/assert.h"
 #include "base/exposure.h"
+#include "base/flags/secrets.h"
+#include "base/interpose/server_abseil.h"
 #include "base/interpose/server_accept.h"
+#include "base/interpose/server_verify.h"
 #include "base/log.h"
-#include "base/min_max.h"
 #include "base/log/log_stderr.h"
+#include "base/min_max.h"
 #include "base/rng.h"
 #include "base/rpc/tls/file_watch.h"
-#include "base/interpose/server_abseil.h"
-#include "base/interpose/server_verify.h"
 #include "proto/instance_id.h"
 #include "proto/shard_hash.h"
 #include "server/server_data.h"
@@ -78,6 +79,7 @@ void server_main_complain(const char *format, ...)
     va_start(arguments, format);
     (void)vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
+    secret_hide_in_urls(text);
     fprintf(stderr, "error: %s\n", text);
 }
 
@@ -443,7 +445,7 @@ bool server_main_parse(const struct server_program *program, int argc, char **ar
     }
     if (error == 0 && positional_count > 0) {
         snprintf(message, sizeof(message), "\"%s\" is not a flag; %s takes only flags (see --help)",
-                 positional[0], program->name);
+                 secret_hide(positional[0]), program->name);
         error = ERR_INVALID;
     }
     if (error == 0) {

@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/flags/empty_flags.h"
+#include "base/flags/secrets.h"
 #include "base/flags/suggestion.h"
 #include "base/rng.h"
 #include "client/client_rpc.h"
@@ -312,6 +313,7 @@ int ctl_fail(const struct ctl *ctl, int code, const char *format, ...)
     va_start(arguments, format);
     (void)vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
+    secret_hide_in_urls(text);
     return say_failure(ctl, code, text);
 }
 
@@ -327,6 +329,7 @@ int ctl_usage(const struct ctl *ctl, const char *format, ...)
         (void)snprintf(text + size, sizeof(text) - size, "; did you mean '%s %s'?", ctl->command,
                        ctl->suggested_subcommand);
     }
+    secret_hide_in_urls(text);
     return say_failure(ctl, CTL_USAGE, text);
 }
 
@@ -407,7 +410,7 @@ static int identify(struct ctl *ctl)
     }
     if (controller_client_identify(ctl->controller, ctl_deadline_ns(ctl), &ctl->identity, why,
                                    sizeof(why)) != 0) {
-        return ctl_fail(ctl, CTL_NOT_DONE, "%s", why);
+        return ctl_fail_error(ctl, ERR_WRONG_CLUSTER, true, why);
     }
     ctl->cluster_id = ctl->identity.cluster_id != 0 ? ctl->identity.cluster_id : ctl->cluster_id;
     return CTL_DONE;
