@@ -3,6 +3,7 @@
 
 #include "base/log.h"
 #include "base/min_max.h"
+#include "gateway/common/memory/address_space.h"
 #include "gateway/common/memory/resident.h"
 
 #include <inttypes.h>
@@ -15,22 +16,29 @@ enum {
 };
 
 static uint64_t refusal_count;
+static uint64_t configured_bytes = BUDGET_UNLIMITED;
 static uint64_t limit_bytes = BUDGET_UNLIMITED;
 static accounting_evict_fn evict_largest;
 
 void accounting_init(uint64_t process_bytes, uint64_t fallback_bytes, accounting_evict_fn evict)
 {
-    limit_bytes = fallback_bytes;
+    configured_bytes = fallback_bytes;
     if (process_bytes != 0) {
         process_bytes = max_of(process_bytes, PROCESS_BYTES_MIN);
         /* The rest is for the budget's reserve, the caches, gRPC's buffers and fragmentation. */
-        limit_bytes = (process_bytes - IDLE_PROCESS_BYTES) / 8 * 5;
+        configured_bytes = (process_bytes - IDLE_PROCESS_BYTES) / 8 * 5;
     }
     resident_init(process_bytes);
     evict_largest = evict;
-    budget_set_limit(budget_client_memory(), limit_bytes);
+    accounting_tick();
     log_event(LOG_INFO, "memory.budget", "bytes=%" PRIu64 " clients=%" PRIu64, process_bytes,
               limit_bytes);
+}
+
+void accounting_tick(void)
+{
+    limit_bytes = min_of(configured_bytes, address_space_read().client_bytes);
+    budget_set_limit(budget_client_memory(), limit_bytes);
 }
 
 size_t accounting_cache_bytes(size_t usual_bytes)

@@ -12,6 +12,8 @@ typedef size_t (*accounting_evict_fn)(uint64_t account);
 
 /* Divides the process's budget. If that is 0, clients get `fallback_bytes`. */
 void accounting_init(uint64_t process_bytes, uint64_t fallback_bytes, accounting_evict_fn evict);
+/* Call it about once a second. It keeps the clients' memory within the address space. */
+void accounting_tick(void);
 /* The size of a cache that all users share: `usual_bytes`, or less in a small budget. */
 size_t accounting_cache_bytes(size_t usual_bytes);
 

@@ -8,6 +8,8 @@
 #include <openssl/ssl.h>
 #include <string.h>
 
+enum { PEER_CHAIN_BYTES_MAX = 16 * 1024 }; /* a connection keeps the chain, in parsed form */
+
 static const struct rpc_tls_files *paths;
 static struct bytes offered;
 static SSL_CTX *current;
@@ -50,6 +52,9 @@ static void configure(SSL_CTX *context)
     SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
                                   SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_read_ahead(context, 1);
+    SSL_CTX_set_max_cert_list(context, PEER_CHAIN_BYTES_MAX);
+    /* The cache would keep 20,480 closed sessions with their certificates. Tickets still resume. */
+    SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     if (offered.size > 0) {
         SSL_CTX_set_alpn_select_cb(context, select_protocol, NULL);
     }

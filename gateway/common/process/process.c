@@ -4,6 +4,8 @@
 #include "base/assert.h"
 #include "base/host.h"
 #include "base/log/log_stderr.h"
+#include "gateway/common/memory/accounting.h"
+#include "gateway/common/memory/address_space.h"
 #include "gateway/common/memory/resident.h"
 #include "gateway/common/net/tls.h"
 #include "gateway/common/process/log.h"
@@ -105,6 +107,8 @@ static void tick(void *context)
         fiber_sleep_ms(TICK_MS);
         gateway_listener_tick();
         gateway->tick();
+        accounting_tick();
+        fiber_tick();
         resident_tick();
     }
 }
@@ -173,6 +177,7 @@ static int serve(void)
 void gateway_run(const struct gateway_service *service)
 {
     gateway = service;
+    address_space_init();
     if (log_stderr_start() != 0) {
         log_start_failure("cannot start logging: out of descriptors or threads");
         _exit(EXIT_FAILURE);

@@ -15,12 +15,15 @@
 #include "base/clock.h"
 #include "base/containers/array.h"
 #include "base/limits/fair_queue.h"
+#include "base/min_max.h"
+#include "gateway/common/memory/address_space.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/common/runtime/permits.h"
 
 #include <event2/event.h>
 #include <setjmp.h>
 #include <sys/mman.h>
+#include <sys/queue.h>
 #include <time.h>
 #include <ucontext.h>
 
@@ -38,7 +41,11 @@
 #define FORGET_STACK(bottom)                 ((void)(bottom))
 #endif
 
-enum { GUARD_BYTES = 64 * 1024, IDLE_FIBERS_MAX = 1024 };
+enum {
+    GUARD_BYTES = 64 * 1024, /* a multiple of every page size */
+    IDLE_FIBERS_MAX = 1024,
+    STACKS_MAX = 24000, /* each takes two mappings, and Linux allows 65,530 by default */
+};
 
 enum {
     SLICE_NS = 500 * 1000,
@@ -69,11 +76,24 @@ struct fiber {
     size_t host_stack_bytes;
 };
 
+/* A fiber that waits for a stack. */
+struct start {
+    STAILQ_ENTRY(start) link;
+    uint64_t account;
+    fiber_fn run;
+    void *context;
+};
+
 /* Compilers keep its address across calls, so a function must not read it after changing threads. */
 static _Thread_local struct fiber *current __attribute__((tls_model("initial-exec")));
 static ARRAY(struct fiber *) idle;
+static STAILQ_HEAD(, start) starts = STAILQ_HEAD_INITIALIZER(starts);
+static size_t stack_count;
+static size_t request_count_max = STACKS_MAX;
+static struct permits requests = {.budget = BUDGET_INITIALIZER(STACKS_MAX)};
 
 static void run_round(void *context);
+static void start_waiting(void);
 
 static struct fair_queue runnable;
 static struct loop_task round_task = {.run = run_round};
@@ -98,6 +118,7 @@ static void destroy(struct fiber *fiber)
     FORGET_STACK(fiber->stack);
     munmap(fiber->stack, FIBER_STACK_BYTES);
     free(fiber);
+    stack_count--;
 }
 
 static void jump_to(struct fiber *fiber)
@@ -139,6 +160,7 @@ static int64_t run_slice(struct fiber *fiber, int64_t started_ns)
     fair_queue_bill(&runnable, lane, (uint64_t)used_ns);
     if (fiber->run == NULL && idle.count < IDLE_FIBERS_MAX) {
         ARRAY_PUSH(&idle, fiber);
+        start_waiting();
     } else if (fiber->run == NULL) {
         destroy(fiber);
     }
@@ -218,31 +240,89 @@ static void fiber_main(void)
     }
 }
 
-static void fiber_init(struct fiber *fiber)
+/* Returns how many stacks may exist. Requests leave some to the fibers that they wait for. */
+static size_t fit_stacks(void)
 {
+    size_t count = min_of(address_space_read().stack_bytes / FIBER_STACK_BYTES, STACKS_MAX);
+    budget_set_limit(&requests.budget, min_of(count / 3 * 2, request_count_max));
+    return count;
+}
+
+/* NULL: no stack is left. */
+static struct fiber *create(void)
+{
+    if (stack_count >= fit_stacks()) {
+        return NULL;
+    }
+    void *stack = mmap(NULL, FIBER_STACK_BYTES, PROT_READ | PROT_WRITE,
+                       MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    if (stack == MAP_FAILED) {
+        return NULL;
+    }
+    (void)madvise(stack, FIBER_STACK_BYTES, MADV_NOHUGEPAGE);
+    if (mprotect(stack, GUARD_BYTES, PROT_NONE) != 0) {
+        munmap(stack, FIBER_STACK_BYTES);
+        return NULL;
+    }
+    ANNOUNCE_STACK(stack);
+    stack_count++;
+    struct fiber *fiber = mem_calloc(1, sizeof(*fiber));
     fiber->item.context = fiber;
     fiber->wake = (struct loop_task){.run = make_runnable, .context = fiber};
-    fiber->stack = mem_reserve(FIBER_STACK_BYTES);
-    (void)madvise(fiber->stack, FIBER_STACK_BYTES, MADV_NOHUGEPAGE);
-    int error = mprotect(fiber->stack, GUARD_BYTES, PROT_NONE);
-    ASSERT(error == 0);
-    ANNOUNCE_STACK(fiber->stack);
+    fiber->stack = stack;
+    return fiber;
+}
+
+static void prepare_entry(struct fiber *fiber)
+{
     getcontext(&fiber->entry);
     fiber->entry.uc_stack = (stack_t){.ss_sp = fiber->stack, .ss_size = FIBER_STACK_BYTES};
     makecontext(&fiber->entry, fiber_main, 0);
 }
 
-void fiber_start_for(uint64_t account, fiber_fn run, void *context)
+static bool try_start(const struct start *start)
 {
-    struct fiber *fiber = idle.count > 0 ? idle.items[--idle.count] : mem_calloc(1, sizeof(*fiber));
-    if (fiber->stack == NULL) {
-        fiber_init(fiber);
+    struct fiber *fiber = idle.count > 0 ? idle.items[--idle.count] : create();
+    if (fiber == NULL) {
+        return false;
     }
-    fiber->run = run;
-    fiber->context = context;
-    fiber->account = account;
+    if (!fiber->entered) {
+        prepare_entry(fiber);
+    }
+    fiber->run = start->run;
+    fiber->context = start->context;
+    fiber->account = start->account;
     fiber->guard = (struct fiber_guard){0};
     make_runnable(fiber);
+    return true;
+}
+
+static void start_waiting(void)
+{
+    while (!STAILQ_EMPTY(&starts) && try_start(STAILQ_FIRST(&starts))) {
+        struct start *started = STAILQ_FIRST(&starts);
+        STAILQ_REMOVE_HEAD(&starts, link);
+        free(started);
+    }
+}
+
+void fiber_start_for(uint64_t account, fiber_fn run, void *context)
+{
+    const struct start start = {.account = account, .run = run, .context = context};
+    if (!STAILQ_EMPTY(&starts) || !try_start(&start)) {
+        struct start *waiting = mem_dup(&start, sizeof(start));
+        STAILQ_INSERT_TAIL(&starts, waiting, link);
+    }
+}
+
+void fiber_start_request(uint64_t account, fiber_fn run, void *context)
+{
+    permits_start(&requests, account, run, context);
+}
+
+void fiber_limit_requests(size_t count)
+{
+    request_count_max = count;
 }
 
 void fiber_start(fiber_fn run, void *context)
@@ -253,6 +333,27 @@ void fiber_start(fiber_fn run, void *context)
 uint64_t fiber_account(void)
 {
     return current->account;
+}
+
+/* Not inlined, for the same reason as fiber_work. */
+__attribute__((noinline)) size_t fiber_stack_depth(void)
+{
+    return (uintptr_t)current->stack + FIBER_STACK_BYTES - (uintptr_t)__builtin_frame_address(0);
+}
+
+void fiber_shrink_stack(void)
+{
+    size_t unused_bytes = (FIBER_STACK_BYTES - fiber_stack_depth()) / GUARD_BYTES * GUARD_BYTES;
+    /* The margin is for the frame of madvise itself. */
+    (void)madvise(current->stack, unused_bytes - GUARD_BYTES, MADV_DONTNEED);
+}
+
+void fiber_tick(void)
+{
+    if (stack_count > fit_stacks()) {
+        fiber_trim_stacks();
+    }
+    start_waiting();
 }
 
 void fiber_trim_stacks(void)

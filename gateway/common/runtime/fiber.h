@@ -10,19 +10,40 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { FIBER_STACK_BYTES = 8 * 1024 * 1024 }; /* address space; only used pages take memory */
+/* Address space; only used pages take memory. */
+#ifdef __SANITIZE_ADDRESS__
+enum { FIBER_STACK_BYTES = 4 * 1024 * 1024 };
+#else
+enum { FIBER_STACK_BYTES = 1024 * 1024 };
+#endif
 
 struct fiber;
 typedef void (*fiber_fn)(void *context);
 
-/* The fiber starts as a deferred task, never inside this call. */
+/* The fiber starts as a deferred task, never inside this call. It waits if no stack is left. */
 void fiber_start(fiber_fn run, void *context);
 /* The same for a client's work. */
 void fiber_start_for(uint64_t account, fiber_fn run, void *context);
+/* The same for work of which clients can cause any amount. Accounts share a part of the stacks for it,
+ * so it must not wait for a request that has not started. */
+void fiber_start_request(uint64_t account, fiber_fn run, void *context);
+/* Lowers the number of requests that run at once. */
+void fiber_limit_requests(size_t count);
 uint64_t fiber_account(void);
 struct fiber *fiber_current(void); /* NULL outside a fiber */
+
+/* ---- stacks ---- */
+
+/* How much of the current fiber's stack is in use. */
+size_t fiber_stack_depth(void);
+/* Returns the pages that deeper calls of the current fiber have used to the system. */
+void fiber_shrink_stack(void);
 /* Returns the stack memory of finished fibers to the system. */
 void fiber_trim_stacks(void);
+/* Call it about once a second. It adapts to the address space, and starts waiting fibers. */
+void fiber_tick(void);
+
+/* ---- waiting ---- */
 
 /* Suspends until fiber_wake. */
 void fiber_suspend(void);

@@ -4,6 +4,7 @@
 #define GATEWAY_RUNTIME_PERMITS_H
 
 #include "base/limits/budget.h"
+#include "gateway/common/runtime/fiber.h"
 
 /* Initialize `budget` with the number of permits, and zero the rest. */
 struct permits {
@@ -15,5 +16,7 @@ struct permits {
 void permits_acquire(struct permits *permits);
 /* Call it in the same fiber. The waiting account with the fewest permits is served next. */
 void permits_release(struct permits *permits);
+/* Starts a fiber once the account has a permit, which is released when `run` returns. */
+void permits_start(struct permits *permits, uint64_t account, fiber_fn run, void *context);
 
 #endif

@@ -36,7 +36,7 @@ struct request {
 
 static void continue_in_fiber(struct request *request, fiber_fn run)
 {
-    fiber_start_for(etcd_call_account(request->call), run, request);
+    fiber_start_request(etcd_call_account(request->call), run, request);
 }
 
 /* The log's callbacks may run in its fibers, which must not yield in them. */
@@ -79,12 +79,24 @@ static void reply(void *context)
     free(request);
 }
 
+static void reply_after_sweep(void *context)
+{
+    struct request *request = context;
+    if (etcd_keyspace_await_sweep(etcd_call_keyspace(request->call)) != ETCD_OK) {
+        request->error = ETCD_TIMEOUT; /* other errors would say that it had no effect */
+    }
+    reply(request);
+}
+
 /* Does not suspend. */
 static void finish(void *context, enum etcd_error error)
 {
     struct request *request = context;
     request->error = error;
-    if (request->evaluation.bytes > INLINE_REPLY_BYTES) {
+    if (error == ETCD_OK && request->response_type == &etcd_compaction_response_type &&
+        request->compaction.physical) {
+        continue_in_fiber(request, reply_after_sweep);
+    } else if (request->evaluation.bytes > INLINE_REPLY_BYTES) {
         continue_in_fiber(request, reply);
     } else {
         continue_outside_fibers(request, reply);

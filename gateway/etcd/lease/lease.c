@@ -239,7 +239,7 @@ static void on_synced(void *context, enum etcd_error error)
     if (error != ETCD_OK) {
         end_query(query, error);
     } else {
-        fiber_start_for(etcd_call_account(query->call), run_query, query);
+        fiber_start_request(etcd_call_account(query->call), run_query, query);
     }
 }
 

@@ -79,6 +79,7 @@ struct etcd_keyspace {
     struct wait_queue read_ahead_done;
 
     bool is_loaded, was_opened, is_syncing, is_watching, is_reading_ahead;
+    bool is_full;        /* see etcd_keyspace_is_full */
     bool has_noted_full; /* since the last tick */
     bool is_resting;     /* a commit without writes has failed since the last tick */
 };

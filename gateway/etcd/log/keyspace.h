@@ -29,6 +29,11 @@ struct skv_client *etcd_keyspace_client(const struct etcd_keyspace *keyspace);
 /* ETCD_OK, why it refuses calls, or why it has not been current for some seconds. */
 enum etcd_error etcd_keyspace_health(const struct etcd_keyspace *keyspace);
 
+/* Whether this gateway's latest write that needed space was refused for a full quota or disk. */
+bool etcd_keyspace_is_full(const struct etcd_keyspace *keyspace);
+/* Clears that until the next refusal. */
+void etcd_keyspace_forget_full(struct etcd_keyspace *keyspace);
+
 /* The newest committed state that is known. A reload replaces both, so ask again after suspending. */
 const struct etcd_head *etcd_keyspace_head(const struct etcd_keyspace *keyspace);
 const struct etcd_index *etcd_keyspace_index(const struct etcd_keyspace *keyspace);
@@ -42,6 +47,9 @@ typedef void (*etcd_done_fn)(void *context, enum etcd_error error);
  * not suspend. Concurrent callers share one get. */
 void etcd_keyspace_sync(struct etcd_keyspace *keyspace, etcd_done_fn done, void *context);
 enum etcd_error etcd_keyspace_await_sync(struct etcd_keyspace *keyspace); /* suspends */
+
+/* Suspends until the rows that earlier compactions have made garbage are deleted. */
+enum etcd_error etcd_keyspace_await_sweep(struct etcd_keyspace *keyspace);
 
 /* `changed` runs after the head has changed. It must not suspend, and may add and remove listeners. */
 struct etcd_listener *etcd_keyspace_listen(struct etcd_keyspace *keyspace,

@@ -17,6 +17,8 @@ enum {
     DEBT_MAX = DEBT_COMMITS * TXN_STEPS_MAX,
     ROW_BYTES = 16 * 1024,
     FORGET_RECORDS = 512,
+    POLL_MS = 50,
+    AWAIT_MS_MAX = 60 * 1000,
 };
 
 struct tally {
@@ -88,6 +90,18 @@ bool etcd_sweep_is_pending(const struct etcd_keyspace *keyspace)
 {
     const struct etcd_sweep_limit limit = {keyspace->head.compacted, keyspace->head.position};
     return count_rows(keyspace, limit, 0) > 0;
+}
+
+enum etcd_error etcd_keyspace_await_sweep(struct etcd_keyspace *keyspace)
+{
+    uint64_t deadline_ms = loop_monotonic_ms() + AWAIT_MS_MAX;
+    enum etcd_error error = etcd_keyspace_await_sync(keyspace);
+    const struct etcd_sweep_limit limit = {keyspace->head.compacted, keyspace->head.position};
+    while (error == ETCD_OK && count_rows(keyspace, limit, 0) > 0) {
+        fiber_sleep_ms(POLL_MS);
+        error = loop_monotonic_ms() < deadline_ms ? etcd_keyspace_health(keyspace) : ETCD_TIMEOUT;
+    }
+    return error;
 }
 
 bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace)

@@ -260,6 +260,7 @@ static void commit(struct attempt *attempt)
     }
     if (result.code == SKV_OK) {
         metric_add(&etcd_commit_count, 1);
+        keyspace->is_full &= batch->growth_count == 0;
         keyspace->batch_writes_max = min_of(keyspace->batch_writes_max * 2, TXN_STEPS_MAX);
         etcd_batch__publish(batch, max_of(result.version, keyspace->version + 1));
     } else if (result.code == SKV_VERSION_MISMATCH) {
@@ -314,6 +315,7 @@ static void run_attempt(struct etcd_keyspace *keyspace)
         struct pending *pending = attempt.writes.items[i];
         if (!pending->retries) {
             is_full |= pending->result == ETCD_NO_SPACE || pending->result == ETCD_NO_MEMORY;
+            keyspace->is_full |= pending->result == ETCD_NO_SPACE;
             finish(pending, pending->result);
         }
     }
@@ -321,6 +323,16 @@ static void run_attempt(struct etcd_keyspace *keyspace)
         etcd_sweep_note_full(keyspace);
     }
     ARRAY_DEINIT(&attempt.writes);
+}
+
+bool etcd_keyspace_is_full(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->is_full;
+}
+
+void etcd_keyspace_forget_full(struct etcd_keyspace *keyspace)
+{
+    keyspace->is_full = false;
 }
 
 /* ---- when to commit ---- */

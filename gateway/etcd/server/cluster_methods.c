@@ -36,7 +36,15 @@ static void list_members(void *call)
 static void handle_member_list(struct etcd_call *call, const void *request)
 {
     (void)request;
-    fiber_start_for(etcd_call_account(call), list_members, call);
+    fiber_start_request(etcd_call_account(call), list_members, call);
+}
+
+static enum etcd_alarm_type alarm_of(const struct etcd_keyspace *keyspace)
+{
+    if (etcd_keyspace_health(keyspace) == ETCD_CORRUPT) {
+        return ETCD_ALARM_TYPE_CORRUPT;
+    }
+    return etcd_keyspace_is_full(keyspace) ? ETCD_ALARM_TYPE_NOSPACE : ETCD_ALARM_TYPE_NONE;
 }
 
 /* Every gateway accepts writes, so each one that reaches the cluster calls itself the leader. */
@@ -59,35 +67,58 @@ static void handle_status(struct etcd_call *call, const void *request)
     };
     enum etcd_error health = etcd_keyspace_health(keyspace);
     struct bytes problem;
-    if (health != ETCD_OK) {
-        problem = bytes_of_string(etcd_status_of(health).message);
-        response.leader = 0;
+    if (health != ETCD_OK || etcd_keyspace_is_full(keyspace)) {
+        problem =
+            bytes_of_string(etcd_status_of(health != ETCD_OK ? health : ETCD_NO_SPACE).message);
+        response.leader = health != ETCD_OK ? 0 : response.leader;
         response.errors = &problem;
         response.errors_count = 1;
     }
     reply(call, &response);
 }
 
-static void handle_alarm(struct etcd_call *call, const void *request)
+/* A write that succeeds also clears NOSPACE. CORRUPT lasts until the keyspace has been repaired. */
+static void handle_alarm(struct etcd_call *call, const void *message)
 {
-    enum etcd_alarm_action action = ((const struct etcd_alarm_request *)request)->action;
-    if (action != ETCD_ALARM_ACTION_GET && action != ETCD_ALARM_ACTION_DEACTIVATE) {
+    const struct etcd_alarm_request *request = message;
+    struct etcd_keyspace *keyspace = etcd_call_keyspace(call);
+    struct etcd_response_header header = header_of(call);
+    struct etcd_alarm_member alarm = {.member_id = header.member_id, .alarm = alarm_of(keyspace)};
+    bool is_listed = alarm.alarm != ETCD_ALARM_TYPE_NONE;
+    if (request->action == ETCD_ALARM_ACTION_DEACTIVATE) {
+        is_listed &= request->alarm == alarm.alarm && request->member_id == alarm.member_id;
+        if (is_listed && alarm.alarm == ETCD_ALARM_TYPE_CORRUPT) {
+            etcd_call_end(call, ETCD_CORRUPT);
+            return;
+        }
+        if (is_listed) {
+            etcd_keyspace_forget_full(keyspace);
+        }
+    } else if (request->action != ETCD_ALARM_ACTION_GET) {
         etcd_call_end_status(
             call, (struct etcd_status){
                       CODE_UNIMPLEMENTED,
                       "shardkv: alarms cannot be raised; limit a keyspace with a quota"});
         return;
     }
-    struct etcd_response_header header = header_of(call);
-    reply(call, &(struct etcd_alarm_response){.header = &header});
+    reply(call, &(struct etcd_alarm_response){
+                    .header = &header, .alarms = &alarm, .alarms_count = is_listed});
 }
 
-/* The servers reclaim space by themselves. */
+static void defragment(void *call)
+{
+    enum etcd_error error = etcd_keyspace_await_sweep(etcd_call_keyspace(call));
+    if (error == ETCD_OK) {
+        struct etcd_response_header header = header_of(call);
+        etcd_call_send(call, &(struct etcd_defragment_response){.header = &header});
+    }
+    etcd_call_end(call, error);
+}
+
 static void handle_defragment(struct etcd_call *call, const void *request)
 {
     (void)request;
-    struct etcd_response_header header = header_of(call);
-    reply(call, &(struct etcd_defragment_response){.header = &header});
+    fiber_start_request(etcd_call_account(call), defragment, call);
 }
 
 /* Clients recognize this error, and continue without a token. */

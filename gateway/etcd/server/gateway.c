@@ -16,7 +16,10 @@
 
 #include <unistd.h>
 
-enum { DRAIN_POLL_MS = 10 };
+enum {
+    DRAIN_POLL_MS = 10,
+    MEMORY_BYTES_PER_FIBER = 256 * 1024, /* so the stacks, which are not charged, use a sixteenth */
+};
 
 METRIC(etcd_charged_memory_bytes, GAUGE, "memory that is charged to the budget")
 METRIC(etcd_memory_limit_bytes, GAUGE, "the most memory that can be charged")
@@ -27,6 +30,7 @@ static const char *init(uint64_t clients_max)
 {
     uint64_t machine_bytes = (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE);
     accounting_init(gateway_options()->memory_bytes, machine_bytes / 2, etcd_server_evict);
+    fiber_limit_requests(budget_limit(budget_client_memory()) / MEMORY_BYTES_PER_FIBER);
     return etcd_server_init(clients_max) ? NULL
                                          : "cannot start a thread; check the limit on processes";
 }

@@ -61,7 +61,7 @@ void etcd_admission__log_in(struct etcd_connection *connection)
 {
     if (!connection->is_logging_in) {
         connection->is_logging_in = true;
-        fiber_start_for(connection->charge.account, log_in, connection);
+        fiber_start_request(connection->charge.account, log_in, connection);
     }
 }
 

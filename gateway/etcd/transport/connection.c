@@ -11,7 +11,7 @@
 
 enum {
     READ_BYTES = 128 * 1024,
-    SESSION_BYTES = 32 * 1024, /* mostly nghttp2's frame buffer and header tables */
+    STATE_BYTES = 8 * 1024,
     LINGER_S = 2,
     STALL_S = 60,
     TIGHT_STALL_S = 3, /* while the account lacks memory */
@@ -46,7 +46,7 @@ void etcd_connection__write(struct etcd_connection *connection, struct bytes byt
 
 static void update_charge(struct etcd_connection *connection)
 {
-    charge_overdraw(&connection->charge, SESSION_BYTES +
+    charge_overdraw(&connection->charge, STATE_BYTES + connection->session_bytes +
                                              client_socket_memory_bytes(&connection->socket) +
                                              byte_queue_resident_bytes(&connection->input) +
                                              byte_queue_resident_bytes(&connection->output));

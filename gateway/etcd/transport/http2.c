@@ -4,6 +4,7 @@
 #include "base/min_max.h"
 #include "gateway/etcd/transport/internal.h"
 
+#include <malloc.h>
 #include <nghttp2/nghttp2.h>
 #include <stdio.h>
 
@@ -305,6 +306,36 @@ static void open_window(struct etcd_call *call)
 
 /* ---- the session ---- */
 
+/* A client decides how much nghttp2 holds, with unfinished headers and unread control frames. */
+static void *session_realloc(void *block, size_t size, void *context)
+{
+    struct etcd_connection *connection = context;
+    connection->session_bytes -= malloc_usable_size(block);
+    block = mem_realloc(block, size);
+    connection->session_bytes += malloc_usable_size(block);
+    return block;
+}
+
+static void *session_malloc(size_t size, void *context)
+{
+    return session_realloc(NULL, size, context);
+}
+
+static void *session_calloc(size_t count, size_t size, void *context)
+{
+    struct etcd_connection *connection = context;
+    void *block = mem_calloc(count, size);
+    connection->session_bytes += malloc_usable_size(block);
+    return block;
+}
+
+static void session_free(void *block, void *context)
+{
+    struct etcd_connection *connection = context;
+    connection->session_bytes -= malloc_usable_size(block);
+    free(block);
+}
+
 static nghttp2_session *create_session(struct etcd_connection *connection)
 {
     nghttp2_session_callbacks *callbacks = NULL;
@@ -325,7 +356,9 @@ static nghttp2_session *create_session(struct etcd_connection *connection)
     nghttp2_option_set_no_closed_streams(options, 1);
     nghttp2_option_set_stream_reset_rate_limit(options, 2 * STREAMS_MAX, RESETS_PER_S);
     nghttp2_session *session = NULL;
-    error = nghttp2_session_server_new2(&session, callbacks, connection, options);
+    nghttp2_mem memory = {connection, session_malloc, session_free, session_calloc,
+                          session_realloc};
+    error = nghttp2_session_server_new3(&session, callbacks, connection, options, &memory);
     ASSERT(error == 0);
     nghttp2_option_del(options);
     nghttp2_session_callbacks_del(callbacks);

@@ -56,6 +56,7 @@ struct etcd_connection {
     struct loop_task task;
     const struct http_protocol *protocol; /* NULL until the first bytes have arrived */
     void *session;                        /* the protocol's */
+    size_t session_bytes;                 /* that nghttp2 has allocated */
     struct byte_queue input, output;
     struct charge charge;           /* to its address, and to its user once it is admitted */
     struct etcd_access *access;     /* NULL until the cluster has been asked */

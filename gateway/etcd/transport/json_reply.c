@@ -107,8 +107,8 @@ void etcd_json__convert(struct etcd_call *call)
     if (size > INLINE_JSON_BYTES_MAX) {
         reply->converting_bytes = EXPANSION * size;
         reply->was_full = conversion.method->streams_responses;
-        fiber_start_for(call->charge.account, convert_in_pool,
-                        mem_dup(&conversion, sizeof(conversion)));
+        fiber_start_request(call->charge.account, convert_in_pool,
+                            mem_dup(&conversion, sizeof(conversion)));
     } else {
         convert_messages(&conversion);
         queue_text(&conversion);

@@ -1,6 +1,7 @@
 /* Turns the headers and the body of a call into requests. */
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/permits.h"
 #include "gateway/etcd/transport/internal.h"
 
 #include <ctype.h>
@@ -160,7 +161,8 @@ static bool inflate_message(struct etcd_call *call)
     struct bytes *message = &call->request.message;
     z_stream stream = {.next_in = message->data, .avail_in = (uInt)message->size};
     int result = inflateInit2(&stream, GZIP_WINDOW_BITS);
-    while (result == Z_OK && is_receivable(call, out->size, message_bytes_max())) {
+    while (result == Z_OK && is_receivable(call, out->size, message_bytes_max()) &&
+           reserve(call, INFLATE_STEP_BYTES)) {
         stream.next_out = buf_reserve(out, INFLATE_STEP_BYTES);
         stream.avail_out = INFLATE_STEP_BYTES;
         result = inflate(&stream, Z_NO_FLUSH);
@@ -272,13 +274,25 @@ static const void *check_parsed(struct etcd_call *call)
 static void parse_in_pool(void *context)
 {
     struct etcd_call *call = context;
+    /* An account's parsers take turns anyway, so only the one that runs is charged. */
+    static struct permits parsers = {.budget = BUDGET_INITIALIZER(1)};
     struct parsed_request parsed = {0};
-    fiber_detach();
-    parse(call, &parsed);
-    (void)fiber_attach();
+    struct charge charge = {budget_client_memory(), fiber_account(), 0};
+    permits_acquire(&parsers);
+    if (accounting_set(&charge, message_json_cost(call->request.message.size))) {
+        fiber_detach();
+        parse(call, &parsed);
+        (void)fiber_attach();
+    } else {
+        etcd_call__finish(call, etcd_status_of(ETCD_TOO_MANY_REQUESTS));
+    }
+    charge_release(&charge);
+    permits_release(&parsers);
     call->request.parsed = parsed;
     call->request.is_parsing = false;
-    (void)check_parsed(call);
+    if (!call->is_finished) {
+        (void)check_parsed(call);
+    }
     loop_defer(&call->task);
 }
 
@@ -293,7 +307,7 @@ static const void *decode(struct etcd_call *call)
         buf_append_bytes(&request->copy, request->message); /* a stream's input can move */
         request->message = buf_view(&request->copy);
         request->is_parsing = true;
-        fiber_start_for(call->charge.account, parse_in_pool, call);
+        fiber_start_request(call->charge.account, parse_in_pool, call);
     }
     return NULL;
 }

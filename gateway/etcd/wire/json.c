@@ -10,8 +10,16 @@
 #include <jansson.h>
 #include <string.h>
 
-/* Jansson allocates up to 300 bytes for a value. The largest flat transaction has about 5,000. */
-enum { JSON_VALUES_MAX = 16 * 1024 };
+enum {
+    JSON_VALUES_MAX = 16 * 1024, /* the largest flat transaction has about 5,000 */
+    JSON_VALUE_BYTES = 300,      /* the most that Jansson allocates for one */
+    JSON_STRING_COPIES = 4,      /* Jansson's, the digits, their bytes, and the arena's */
+};
+
+size_t message_json_cost(size_t text_bytes)
+{
+    return JSON_STRING_COPIES * text_bytes + (size_t)JSON_VALUES_MAX * JSON_VALUE_BYTES;
+}
 
 /* NOLINTBEGIN(misc-no-recursion): MESSAGE_DEPTH_MAX bounds requests, and replies mirror them. */
 

@@ -60,6 +60,7 @@
     X(info_commands, "Server") \
     X(config_commands, "Server") \
     X(standalone_commands, "Server") \
+    X(wait_commands, "Server") \
     X(slowlog_commands, "Server") \
     X(monitor_commands, "Server") \
     X(latency_commands, "Server") \

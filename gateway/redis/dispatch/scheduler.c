@@ -338,8 +338,8 @@ static struct batch *open_batch(const struct session_state *state)
     class->batch_count++;
     batch_count++;
     /* All clients without a login share one account. */
-    fiber_start_for(store != NULL ? store_account(store) : account_of_address(BYTES_EMPTY),
-                    batch_run, batch);
+    fiber_start_request(store != NULL ? store_account(store) : account_of_address(BYTES_EMPTY),
+                        batch_run, batch);
     return batch;
 }
 

@@ -5,7 +5,10 @@
 
 #include <string.h>
 
-enum { PACK_DEPTH_MAX = 16 }; /* as in Redis, a deeper table becomes nil */
+enum {
+    PACK_DEPTH_MAX = 16, /* as in Redis, a deeper table becomes nil */
+    KEPT_BUFFER_BYTES_MAX = 64 * 1024,
+};
 
 /* The tags of the wider forms of a type follow that of its narrowest. */
 enum {
@@ -38,14 +41,14 @@ union wide {
     uint64_t bits;
 };
 
-/* NOLINTBEGIN(misc-no-recursion): each level takes a slot of Lua's stack, which has 8,000. */
+/* NOLINTBEGIN(misc-no-recursion): PACK_DEPTH_MAX and vm_reserve_stack bound the depth. */
 
 /* ---- packing ---- */
 
 static void emit(struct vm *vm, struct bytes bytes)
 {
     vm_expect_work(vm, bytes.size);
-    vm_require_memory(vm, vm->buffer.size + bytes.size);
+    vm_require_memory(vm, bytes.size);
     buf_append_bytes(&vm->buffer, bytes);
 }
 
@@ -138,15 +141,25 @@ static void pack_value(lua_State *lua, int index, int depth)
     }
 }
 
+/* Only the buffer's content is charged. */
+static void empty_buffer(struct buf *buffer)
+{
+    if (buffer->capacity > KEPT_BUFFER_BYTES_MAX) {
+        buf_deinit(buffer);
+    }
+    buf_clear(buffer);
+}
+
 static int pack(lua_State *lua)
 {
     struct buf *buffer = &vm_of(lua)->buffer;
     luaL_argcheck(lua, lua_gettop(lua) > 0, 0, "MessagePack pack needs input.");
-    buf_clear(buffer);
+    empty_buffer(buffer);
     for (int i = 1; i <= lua_gettop(lua); i++) {
         pack_value(lua, i, 0);
     }
     vm_push_bytes(lua, buf_view(buffer));
+    empty_buffer(buffer);
     return 1;
 }
 
@@ -186,6 +199,9 @@ static void unpack_value(lua_State *lua, struct reader *reader);
 
 static void unpack_table(lua_State *lua, struct reader *reader, uint64_t count, bool is_map)
 {
+    if (!vm_reserve_stack(vm_of(lua), 0)) {
+        luaL_error(lua, "stack overflow (the input is nested too deeply)");
+    }
     lua_newtable(lua);
     for (uint64_t i = 1; i <= count; i++) {
         if (is_map) {

@@ -200,7 +200,7 @@ static void write_array(lua_State *lua, struct reply *reply)
 
 static void write_table(lua_State *lua, struct reply *reply)
 {
-    if (!lua_checkstack(lua, SLOTS_PER_LEVEL)) {
+    if (!lua_checkstack(lua, SLOTS_PER_LEVEL) || !vm_reserve_stack(vm_of(lua), 0)) {
         reply_error(reply, "ERR reached lua stack limit");
     } else if (script__push_field(lua, "err", LUA_TSTRING)) {
         write_line(lua, reply, '-');

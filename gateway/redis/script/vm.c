@@ -4,6 +4,7 @@
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "base/rng.h"
+#include "gateway/common/memory/address_space.h"
 #include "gateway/common/runtime/permits.h"
 #include "gateway/redis/script/libraries.h"
 #include "gateway/redis/script/rate_limit.h"
@@ -20,6 +21,10 @@ enum {
     POOL_BYTES_MAX = 128 * 1024 * 1024,
     POOL_MEMORY_DIVISOR = 8,
     CHARGE_STEP_BYTES = 64 * 1024,
+    BLOCK_OVERHEAD_BYTES = 16, /* malloc's header and padding */
+    /* The rest is for the guard pages, and for a command or Lua's parser at that depth. */
+    STACK_BYTES_MAX = FIBER_STACK_BYTES / 8 * 5,
+    SHALLOW_STACK_BYTES = 48 * 1024, /* what ordinary commands can use too */
     ATTACHED_INPUT_BYTES_MAX = 128 * 1024,
     ATTACHED_BLOCK_BYTES_MAX = 1024 * 1024,
     ATTACHED_STATE_BYTES_MAX = 64 * 1024 * 1024, /* above it, each command changes threads twice */
@@ -189,16 +194,14 @@ static _Noreturn void fail_out_of_memory(struct vm *vm)
                           "user; try again, or raise --memory");
 }
 
-void vm_require_memory(struct vm *vm, size_t bytes)
+static size_t held_bytes(const struct vm *vm)
 {
-    if (bytes > limit_bytes || vm->bytes + bytes > vm->start_bytes + limit_bytes) {
-        vm_leave_lua(vm);
-        tx_abort(vm->call.tx,
-                 "ERR the script exceeded the memory limit of %" PRIu64
-                 " MiB (--script-memory), and had no effect",
-                 limit_bytes >> 20);
-    }
-    size_t total = vm->bytes + vm->buffer.size + bytes;
+    return vm->bytes + vm->buffer.size + vm->stack_bytes;
+}
+
+static void charge_growth(struct vm *vm, size_t bytes)
+{
+    size_t total = held_bytes(vm) + bytes;
     if (total <= vm->memory.amount) {
         return;
     }
@@ -209,6 +212,38 @@ void vm_require_memory(struct vm *vm, size_t bytes)
     if (was_detached) {
         fiber_detach();
     }
+}
+
+void vm_require_memory(struct vm *vm, size_t bytes)
+{
+    if (bytes > limit_bytes || held_bytes(vm) + bytes > vm->start_bytes + limit_bytes) {
+        vm_leave_lua(vm);
+        tx_abort(vm->call.tx,
+                 "ERR the script exceeded the memory limit of %" PRIu64
+                 " MiB (--script-memory), and had no effect",
+                 limit_bytes >> 20);
+    }
+    charge_growth(vm, bytes);
+}
+
+void vm_require_address_space(struct vm *vm, size_t bytes)
+{
+    if (bytes > ATTACHED_BLOCK_BYTES_MAX && address_space_read().is_limited) {
+        charge_growth(vm, bytes);
+    }
+}
+
+bool vm_reserve_stack(struct vm *vm, size_t bytes)
+{
+    size_t depth = fiber_stack_depth() + bytes;
+    if (depth > STACK_BYTES_MAX) {
+        return false;
+    }
+    if (depth > SHALLOW_STACK_BYTES + vm->stack_bytes) {
+        vm->stack_bytes = charge_for(depth);
+        vm_require_memory(vm, 0);
+    }
+    return true;
 }
 
 /* A command's reply is outside Lua's memory, and can be far larger than the data that it reads. */
@@ -248,7 +283,7 @@ static void *allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct vm *vm = context;
     if (size == 0) {
-        vm->bytes -= old_size;
+        vm->bytes -= block != NULL ? old_size + BLOCK_OVERHEAD_BYTES : 0;
         free(block);
         if (vm->call.tx == NULL) {
             fiber_work(FIBER_ITEM_WORK + old_size); /* closing a large state takes long */
@@ -273,7 +308,7 @@ static void *allocate(void *context, void *block, size_t old_size, size_t size)
     if (resized == NULL && size > old_size && vm->call.tx != NULL && !vm->defer_abort) {
         fail_out_of_memory(vm);
     }
-    vm->bytes = vm->bytes - old_size + size;
+    vm->bytes = vm->bytes - old_size + size + (old_size == 0 ? BLOCK_OVERHEAD_BYTES : 0);
     return resized != NULL ? resized : mem_realloc(block, size);
 }
 
@@ -301,6 +336,10 @@ static void on_hook(lua_State *lua, lua_Debug *event)
     }
     if (event->event == LUA_HOOKCALL && vm->on_call != NULL) {
         vm->on_call(lua, event);
+    }
+    if (event->event == LUA_HOOKCALL && !vm->defer_abort && !vm_reserve_stack(vm, 0)) {
+        vm_leave_lua(vm); /* after a Lua error in a hook, its handler would run without hooks */
+        tx_abort(vm->call.tx, "ERR the script had no effect: C stack overflow; nest fewer calls");
     }
     if (lua != vm->lua) {
         set_hook(lua, SIZE_MAX); /* `allocate` cannot reach a coroutine's hook */
@@ -345,6 +384,10 @@ static uint64_t pool_bytes_max(void)
 static void clean(struct vm *vm)
 {
     vm->call.tx = NULL;
+    if (vm->stack_bytes > 0) {
+        fiber_shrink_stack();
+        vm->stack_bytes = 0;
+    }
     if (!vm->tainted) {
         lua_settop(vm->lua, 0);
         if (vm->bytes > max_of(IDLE_BYTES_MAX, 2 * vm->live_bytes)) {
@@ -357,6 +400,7 @@ static void clean(struct vm *vm)
         }
     }
     vm->tainted |= vm->bytes > pool_bytes_max() / 2;
+    buf_clear(&vm->buffer);
     if (vm->tainted || vm->buffer.capacity + vm->reply.buf.capacity > IDLE_BUFFER_BYTES_MAX) {
         buf_deinit(&vm->buffer);
         buf_deinit(&vm->reply.buf);

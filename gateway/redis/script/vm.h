@@ -25,6 +25,7 @@ struct vm {
     size_t bytes;            /* that Lua has allocated */
     size_t live_bytes;       /* after the latest collection between scripts */
     size_t string_bytes_max; /* no string in the state is longer */
+    size_t stack_bytes;      /* the deepest C stack of the current script, rounded up */
     struct buf buffer;       /* for a library function that calls no Lua code */
     bool tainted;            /* a script has changed a setting, so the state must not be reused */
     bool has_libraries;      /* loaded ones, so only the account that pays for them may use it */
@@ -70,6 +71,10 @@ void vm_expect_work(struct vm *vm, size_t input_bytes);
 int vm_call_unabortable(lua_State *lua, size_t input_bytes);
 /* Aborts the script unless it may use this much more memory. */
 void vm_require_memory(struct vm *vm, size_t bytes);
+/* Charges address space that a library reserves but does not use, if address space is limited. */
+void vm_require_address_space(struct vm *vm, size_t bytes);
+/* Charges this much more C stack. False: the fiber's stack is too small for that. */
+bool vm_reserve_stack(struct vm *vm, size_t bytes);
 /* Aborts this user's slow functions, or its other slow scripts. False: there is none. */
 bool vm_kill(const struct store *store, bool functions);
 /* One of those functions, or NULL. Valid until the fiber suspends. */

@@ -37,6 +37,11 @@ class Json(unittest.TestCase):
         _, [cls.gateway] = cls.enterClassContext(gateways())
         cls.etcd = cls.enterClassContext(Etcd())
 
+    def test_the_deepest_json_fits_the_stack(self):
+        for depth, status in ((2046, 200), (5000, 400)):
+            body = '{"key": "YQ==", "padding": "%s", "nested": %s}' % ("x" * 100_000, "[" * depth + "]" * depth)
+            self.assertEqual(fetch(self.gateway, "/v3/kv/range", body)[0], status)
+
     def compare(self, path, body, status=200):
         expected, actual = (fetch(server, path, body) for server in (self.etcd, self.gateway))
         self.assertEqual((expected[0], actual[0]), (status, status), actual[1][:200])

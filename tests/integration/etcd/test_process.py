@@ -68,6 +68,15 @@ class Process(unittest.TestCase):
         gateway.etcdctl("defrag")
         self.assertEqual(gateway.etcdctl("--user=name:unused", "put", "a", "1"), "OK")
 
+    def test_maintenance_returns_after_the_space_is_free(self):
+        etcd = self.enterContext(Etcd(self.start().address))
+        for physical in (True, False):
+            etcd.Put(key=b"k", value=bytes(100_000))
+            etcd.Compact(revision=etcd.Put(key=b"k").header.revision, physical=physical)
+            if not physical:
+                etcd.Defragment()
+            self.assertLess(etcd.Status().dbSize, 100_000)
+
     def test_reload_changes_only_the_log_level(self):
         config = Path(self.cluster.work, "etcd.conf")
         config.write_text("keyspace = before\n")

@@ -154,10 +154,9 @@ static void write_memory(struct buf *out)
 
 static void write_persistence(struct buf *out)
 {
-    /* The Raft log has the role of these files, and it holds every acknowledged write. */
+    /* The Raft log has the role of the AOF, and it holds every acknowledged write. */
     add_number(out, "aof_enabled", 1);
-    add_number(out, "rdb_last_save_time", (uint64_t)cluster_time_ms() / 1000);
-    add_zeros(out, "loading async_loading rdb_changes_since_last_save rdb_bgsave_in_progress "
+    add_zeros(out, "loading async_loading rdb_bgsave_in_progress "
                    "rdb_last_cow_size aof_rewrite_in_progress aof_rewrite_scheduled "
                    "aof_last_cow_size module_fork_in_progress module_fork_last_cow_size");
 }
@@ -295,14 +294,16 @@ static void run_info(struct call *call)
     call_reply_text_buffer(call, text);
 }
 
-/* Version 0.3 replied OK to every user. */
 static void run_resetstat(struct call *call)
 {
-    if (visibility_permitted(call, true, SCOPE_ALL_DATA) != 0) {
-        reset_connections = connections_totals();
-        reset_sessions = session_totals();
-        statistics_reset();
+    if (visibility_permitted(call, true, SCOPE_ALL_DATA) == 0) {
+        reply_error(call->reply, "NOPERM all users share the statistics, so resetting them needs "
+                                 "permission to write the prefix 'redis:'");
+        return;
     }
+    reset_connections = connections_totals();
+    reset_sessions = session_totals();
+    statistics_reset();
     reply_ok(call->reply);
 }
 
@@ -316,7 +317,7 @@ static void run_time(struct call *call)
 
 const struct command info_commands[] = {
     {"config|resetstat", run_resetstat, 2, COMMAND_ALONE | COMMAND_NO_SCRIPT,
-     .difference = "Has no effect unless the user may write all of `redis:`."},
+     .difference = "The user needs permission to write all of `redis:`."},
     {"info", run_info, -1, COMMAND_ALONE,
      .difference =
          "Except for `keyspace`, it describes this gateway. `keyspace` omits uncommitted changes, "

@@ -13,23 +13,6 @@ static void run_role(struct call *call)
     reply_array(call->reply, 0);
 }
 
-/* Clients compare the reply with their argument to learn whether a write survives a failover. */
-static void run_wait(struct call *call)
-{
-    int64_t replicas = 0;
-    int64_t timeout_ms = 0;
-    if (!call_integer(call, 1, &replicas) ||
-        !call_integer_between(call, 2, INT64_MIN, INT64_MAX,
-                              "ERR timeout is not an integer or out of range", &timeout_ms)) {
-        return;
-    }
-    if (timeout_ms < 0) {
-        reply_error(call->reply, "ERR timeout is negative");
-    } else {
-        reply_integer(call->reply, replicas > 0 ? replicas : 0);
-    }
-}
-
 /* Clients that detect the topology recognize a standalone server by this text. */
 static void refuse_cluster_command(struct call *call)
 {
@@ -46,12 +29,7 @@ static void run_replicaof(struct call *call)
     }
 }
 
-static void run_lastsave(struct call *call)
-{
-    reply_integer(call->reply, tx_now_ms(call->tx) / 1000);
-}
-
-/* After an OK, a backup script would copy an outdated file. */
+/* After an OK or a recent time, a backup script would copy an outdated file. */
 static void refuse_save(struct call *call)
 {
     reply_error(call->reply, "ERR a gateway writes no files, and every write is already on disk; "
@@ -80,13 +58,11 @@ const struct command standalone_commands[] = {
     {"cluster", refuse_cluster_command, -2, .flags = COMMAND_NO_SCRIPT},
     {"readonly", refuse_cluster_command, .arity = 1},
     {"readwrite", refuse_cluster_command, .arity = 1},
-    {"role", run_role, 1, COMMAND_NO_SCRIPT, .difference = "Always a primary without replicas."},
-    {"wait", run_wait, 3, COMMAND_NO_SCRIPT,
-     .difference = "Returns the requested number at once, without counting replicas: a majority "
-                   "has already synced every acknowledged write."},
+    {"role", run_role, 1, COMMAND_NO_SCRIPT,
+     .difference = "Always a primary, because no Redis server replicates a gateway."},
     {"replicaof", run_replicaof, 3, COMMAND_NO_SCRIPT, .difference = "Accepts only `NO ONE`."},
     {"slaveof", run_replicaof, 3, COMMAND_NO_SCRIPT, .difference = "Accepts only `NO ONE`."},
-    {"lastsave", run_lastsave, 1, .difference = "Returns the current time."},
+    {"lastsave", refuse_save, .arity = 1},
     {"save", refuse_save, 1, .flags = COMMAND_NO_SCRIPT | COMMAND_NO_MULTI},
     {"bgsave", refuse_save, -1, .flags = COMMAND_NO_SCRIPT},
     {"bgrewriteaof", refuse_save, 1, .flags = COMMAND_NO_SCRIPT},
