@@ -1,13 +1,15 @@
 """The gateway's flags, signals and metrics, and the calls that describe it."""
 import http.client
 import json
+import re
 import signal
+import socket
 import subprocess
 import unittest
 from pathlib import Path
 
 import grpc
-from etcd_client import Etcd
+from etcd_client import Etcd, pb
 from etcd_gateway import PROGRAM, Gateway, SmallCluster, free_ports
 from nodes import wait_for
 
@@ -76,6 +78,41 @@ class Process(unittest.TestCase):
             if not physical:
                 etcd.Defragment()
             self.assertLess(etcd.Status().dbSize, 100_000)
+
+    def test_unfinished_headers_are_charged(self):
+        [port] = free_ports(1)
+        gateway = self.start(f"--metrics=127.0.0.1:{port}")
+
+        def frame(kind, stream, payload=b""):
+            return len(payload).to_bytes(3, "big") + bytes([kind, 0]) + stream.to_bytes(4, "big") + payload
+
+        def charged():
+            connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+            self.addCleanup(connection.close)
+            connection.request("GET", "/metrics")
+            return float(re.search(r"^shardkv_etcd_charged_memory_bytes (.*)", connection.getresponse().read().decode(), re.MULTILINE)[1])
+
+        # A Huffman-coded name of 49,279 bytes, for which nghttp2 allocates twice as much.
+        request = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0) + frame(1, 1, b"\x00\xff\x80\x80\x03")
+        for _ in range(20):
+            self.enterContext(socket.create_connection(("127.0.0.1", gateway.port), 60)).sendall(request)
+        wait_for(lambda: charged() > 20 * 98_000, "the headers are charged")
+
+    def test_reads_wait_for_stacks(self):
+        gateway = self.start()
+        if re.search("lib[at]san", Path(f"/proc/{gateway.process.pid}/maps").read_text()):
+            self.skipTest("a sanitizer needs unlimited address space")
+        gateway.kill()
+        gateway.command = ["prlimit", f"--as={1 << 30}", *gateway.command]
+        gateway.start()
+        etcd = self.enterContext(Etcd(gateway.address))
+        etcd.Put(key=b"k")
+        read = self.enterContext(grpc.insecure_channel(gateway.address)).unary_unary("/etcdserverpb.KV/Range")
+        request = pb.RangeRequest(key=b"a", range_end=b"z").SerializeToString()
+        read(request, timeout=60)
+        with gateway.paused():
+            calls = [read.future(request, timeout=60) for _ in range(2000)]
+        self.assertEqual({pb.RangeResponse.FromString(call.result()).count for call in calls}, {1})
 
     def test_reload_changes_only_the_log_level(self):
         config = Path(self.cluster.work, "etcd.conf")

@@ -4,10 +4,17 @@ import resource
 import unittest
 from pathlib import Path
 
+from cluster import wait_until
 from etcd_gateway import SmallCluster
 from redis_gateway import Error, Gateway
 
 MIB = 1 << 20
+
+
+def stacks(gateway: Gateway) -> list[str]:
+    """The guard pages of the fibers' stacks."""
+    found = re.findall(r"^(\w+)-(\w+) ---p", Path(f"/proc/{gateway.process.pid}/maps").read_text(), re.MULTILINE)
+    return [start for start, end in found if int(end, 16) - int(start, 16) == 64 * 1024]
 
 
 class Allocations(unittest.TestCase):
@@ -59,8 +66,8 @@ class Allocations(unittest.TestCase):
         client = self.enterContext(self.start("--script-memory=1MiB").client())
         script = """local s = {} for i = 1, 100 do s[i] = ('x'):rep(6000) .. i end
             local function f(n) if n > 0 then ('a'):gsub('a', function() f(n - 1) end) end end f(tonumber(ARGV[1]))"""
-        self.assertIsNone(client("EVAL", script, 0, 1))
         self.assertIn("memory limit", str(client("EVAL", script, 0, 27)))
+        self.assertIsNone(client("EVAL", script, 0, 1))
 
     def test_the_deepest_recursion_leaves_room_for_commands_and_libraries(self) -> None:
         client = self.enterContext(self.start().client())
@@ -82,8 +89,7 @@ class Allocations(unittest.TestCase):
         with self.cluster.stopped_group():
             for number, client in enumerate(clients):
                 client.send("GET", f"absent{number}")
-            with gateway.client() as last:
-                last.send("PING")
+            wait_until(lambda: len(stacks(gateway)) > 100, "the commands have started")
         self.assertEqual([client.read() for client in clients], [None] * len(clients))
 
     def test_the_budget_fits_the_address_space(self) -> None:
@@ -92,7 +98,7 @@ class Allocations(unittest.TestCase):
         reply = client("EVAL", "return #cjson.encode(ARGV[1])", 0, "x" * (30 * MIB))
         self.assertIsInstance(reply, Error)
         self.assertRegex(reply.text, "^OOM")
-        self.assertRegex(str(client("SETRANGE", "large", 500 * MIB, "x")), "OOM")
+        self.assertRegex(str(client("EVAL", "local t = {} for i = 1, 200 do t[i] = ARGV[1] .. i end", 0, "x" * MIB)), "OOM")
         self.assertEqual(client("PING"), "PONG")
 
 
