@@ -15,7 +15,7 @@ enum {
 
 void address_space_init(void)
 {
-#ifndef __SANITIZE_ADDRESS__ /* which makes frames several times as large */
+#if !defined(__SANITIZE_ADDRESS__) && !defined(__SANITIZE_THREAD__) /* they need more stack */
     pthread_attr_t attributes;
     int error = pthread_attr_init(&attributes);
     error |= pthread_attr_setstacksize(&attributes, THREAD_STACK_BYTES);

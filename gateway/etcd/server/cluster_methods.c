@@ -20,12 +20,12 @@ static void reply(struct etcd_call *call, const void *response)
     etcd_call_end(call, ETCD_OK);
 }
 
-static void list_members(void *call)
+static void list_members(struct etcd_call *call, bool is_linearizable)
 {
     struct message_arena arena = {0};
     struct etcd_response_header header = header_of(call);
     struct etcd_member_list_response response = {.header = &header};
-    enum etcd_error error = etcd_members_list(&arena, &response);
+    enum etcd_error error = etcd_members_list(is_linearizable, &arena, &response);
     if (error == ETCD_OK) {
         etcd_call_send(call, &response);
     }
@@ -33,10 +33,21 @@ static void list_members(void *call)
     message_arena_deinit(&arena);
 }
 
-static void handle_member_list(struct etcd_call *call, const void *request)
+static void list_known_members(void *call)
 {
-    (void)request;
-    fiber_start_request(etcd_call_account(call), list_members, call);
+    list_members(call, false);
+}
+
+static void list_current_members(void *call)
+{
+    list_members(call, true);
+}
+
+static void handle_member_list(struct etcd_call *call, const void *message)
+{
+    const struct etcd_member_list_request *request = message;
+    fiber_start_request(etcd_call_account(call),
+                        request->linearizable ? list_current_members : list_known_members, call);
 }
 
 static enum etcd_alarm_type alarm_of(const struct etcd_keyspace *keyspace)

@@ -40,6 +40,8 @@ struct listing {
 static struct listing known;
 static uint64_t fresh_until_ms;
 static bool is_scanning;
+static uint64_t scan_count; /* of those that have started */
+static uint64_t known_scan; /* the number of the scan behind `known` */
 static struct wait_queue scanned;
 
 static uint64_t id_of(struct bytes url)
@@ -156,10 +158,12 @@ static void refresh(void)
     } else if (loop_monotonic_ms() >= fresh_until_ms) {
         struct listing listing = {0};
         is_scanning = true;
+        scan_count++;
         fiber_offload(scan_rows, &listing);
         is_scanning = false;
         buf_deinit(listing.is_complete ? &known.urls : &listing.urls);
         known = listing.is_complete ? listing : known;
+        known_scan = listing.is_complete ? scan_count : known_scan;
         fresh_until_ms = loop_monotonic_ms() + FRESH_MS;
         wait_queue_wake_all(&scanned);
     }
@@ -179,11 +183,17 @@ static struct etcd_member member_of(struct message_arena *arena, const char *tex
                                 .client_urls_count = 1};
 }
 
-enum etcd_error etcd_members_list(struct message_arena *arena,
+enum etcd_error etcd_members_list(bool is_linearizable, struct message_arena *arena,
                                   struct etcd_member_list_response *response)
 {
+    uint64_t earlier_count = scan_count;
     refresh();
-    if (!known.is_complete) {
+    while (is_linearizable &&
+           (scan_count == earlier_count || (is_scanning && scan_count == earlier_count + 1))) {
+        fiber_sleep_ms(FRESH_MS);
+        refresh();
+    }
+    if (!known.is_complete || (is_linearizable && known_scan <= earlier_count)) {
         return ETCD_NO_LEADER; /* a shorter list would make the client drop endpoints */
     }
     response->members_count = known.count + 1;

@@ -12,8 +12,9 @@
 void etcd_members_join(struct skv_client *client);
 /* Of this gateway. It depends only on its URL. */
 uint64_t etcd_member_id(void);
-/* Suspends, and sets the members in `response`. During an outage, it gives the last known ones. */
-enum etcd_error etcd_members_list(struct message_arena *arena,
+/* Suspends, and sets the members in `response`. During an outage, it gives the last known ones, unless
+ * the list must be linearizable. */
+enum etcd_error etcd_members_list(bool is_linearizable, struct message_arena *arena,
                                   struct etcd_member_list_response *response);
 
 #endif

@@ -61,8 +61,11 @@ class Process(unittest.TestCase):
         members = json.loads(first.etcdctl("member", "list", "-wjson"))["members"]
         self.assertCountEqual([status["header"]["member_id"] for status in statuses], [member["ID"] for member in members])
         self.assertGreaterEqual([int(part) for part in statuses[0]["version"].split(".")], [3, 5, 13])
+        etcd = self.enterContext(Etcd(first.address))
+        self.assertEqual(len(etcd.MemberList(linearizable=True).members), 2)
         with self.cluster.stopped_group():
             self.assertEqual(urls(first), both)
+            self.assertRaisesRegex(grpc.RpcError, "no leader", etcd.MemberList, linearizable=True)
 
     def test_routine_maintenance_succeeds(self):
         gateway = self.start()
