@@ -39,7 +39,7 @@ class Json(unittest.TestCase):
 
     def test_the_deepest_json_fits_the_stack(self):
         for depth, status in ((2046, 200), (5000, 400)):
-            body = '{"key": "YQ==", "padding": "%s", "nested": %s}' % ("x" * 100_000, "[" * depth + "]" * depth)
+            body = f'{{"key": "YQ==", "padding": "{"x" * 100_000}", "nested": {"[" * depth}{"]" * depth}}}'
             self.assertEqual(fetch(self.gateway, "/v3/kv/range", body)[0], status)
 
     def compare(self, path, body, status=200):
