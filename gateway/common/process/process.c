@@ -5,6 +5,8 @@
 #include "base/exposure.h"
 #include "base/log/log_stderr.h"
 #include "base/self_report.h"
+#include "gateway/common/memory/accounting.h"
+#include "gateway/common/memory/address_space.h"
 #include "gateway/common/memory/resident.h"
 #include "gateway/common/net/tls.h"
 #include "gateway/common/process/log.h"
@@ -113,6 +115,8 @@ static void tick(void *context)
         gateway_listener_tick();
         listen_tls_tick();
         gateway->tick();
+        accounting_tick();
+        fiber_tick();
         resident_tick();
     }
 }
@@ -181,6 +185,7 @@ static int serve(void)
 void gateway_run(const struct gateway_service *service)
 {
     gateway = service;
+    address_space_init();
     if (log_stderr_start() != 0) {
         log_start_failure("cannot start logging: out of descriptors or threads");
         _exit(EXIT_FAILURE);

@@ -1,13 +1,15 @@
 """The gateway's flags, signals and metrics, and the calls that describe it."""
 import http.client
 import json
+import re
 import signal
+import socket
 import subprocess
 import unittest
 from pathlib import Path
 
 import grpc
-from etcd_client import Etcd
+from etcd_client import Etcd, pb
 from etcd_gateway import PROGRAM, Gateway, SmallCluster, free_ports
 from nodes import wait_for
 
@@ -59,14 +61,61 @@ class Process(unittest.TestCase):
         members = json.loads(first.etcdctl("member", "list", "-wjson"))["members"]
         self.assertCountEqual([status["header"]["member_id"] for status in statuses], [member["ID"] for member in members])
         self.assertGreaterEqual([int(part) for part in statuses[0]["version"].split(".")], [3, 5, 13])
+        etcd = self.enterContext(Etcd(first.address))
+        self.assertEqual(len(etcd.MemberList(linearizable=True).members), 2)
         with self.cluster.stopped_group():
             self.assertEqual(urls(first), both)
+            self.assertRaisesRegex(grpc.RpcError, "no leader", etcd.MemberList, linearizable=True)
 
     def test_routine_maintenance_succeeds(self):
         gateway = self.start()
         self.assertEqual(gateway.etcdctl("alarm", "list"), "")
         gateway.etcdctl("defrag")
         self.assertEqual(gateway.etcdctl("--user=name:unused", "put", "a", "1"), "OK")
+
+    def test_maintenance_returns_after_the_space_is_free(self):
+        etcd = self.enterContext(Etcd(self.start().address))
+        for physical in (True, False):
+            etcd.Put(key=b"k", value=bytes(100_000))
+            etcd.Compact(revision=etcd.Put(key=b"k").header.revision, physical=physical)
+            if not physical:
+                etcd.Defragment()
+            self.assertLess(etcd.Status().dbSize, 100_000)
+
+    def test_unfinished_headers_are_charged(self):
+        [port] = free_ports(1)
+        gateway = self.start(f"--metrics=127.0.0.1:{port}")
+
+        def frame(kind, stream, payload=b""):
+            return len(payload).to_bytes(3, "big") + bytes([kind, 0]) + stream.to_bytes(4, "big") + payload
+
+        def charged():
+            connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+            self.addCleanup(connection.close)
+            connection.request("GET", "/metrics")
+            return float(re.search(r"^shardkv_etcd_charged_memory_bytes (.*)", connection.getresponse().read().decode(), re.MULTILINE)[1])
+
+        # A Huffman-coded name of 49,279 bytes, for which nghttp2 allocates twice as much.
+        request = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0) + frame(1, 1, b"\x00\xff\x80\x80\x03")
+        for _ in range(20):
+            self.enterContext(socket.create_connection(("127.0.0.1", gateway.port), 60)).sendall(request)
+        wait_for(lambda: charged() > 20 * 98_000, "the headers are charged")
+
+    def test_reads_wait_for_stacks(self):
+        gateway = self.start()
+        if re.search("lib[at]san", Path(f"/proc/{gateway.process.pid}/maps").read_text()):
+            self.skipTest("a sanitizer needs unlimited address space")
+        gateway.kill()
+        gateway.command = ["prlimit", f"--as={1 << 30}", *gateway.command]
+        gateway.start()
+        etcd = self.enterContext(Etcd(gateway.address))
+        etcd.Put(key=b"k")
+        read = self.enterContext(grpc.insecure_channel(gateway.address)).unary_unary("/etcdserverpb.KV/Range")
+        request = pb.RangeRequest(key=b"a", range_end=b"z").SerializeToString()
+        read(request, timeout=60)
+        with gateway.paused():
+            calls = [read.future(request, timeout=60) for _ in range(2000)]
+        self.assertEqual({pb.RangeResponse.FromString(call.result()).count for call in calls}, {1})
 
     def test_reload_changes_only_the_log_level(self):
         config = Path(self.cluster.work, "etcd.conf")
