@@ -113,7 +113,7 @@ static const char *check_file(const char *path)
     }
     int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK); /* access() ignores the sandbox */
     if (fd < 0) {
-        return "is blocked by the worker's sandbox or by file permissions";
+        return "is blocked by the worker's sandbox (see --readable) or by file permissions";
     }
     (void)close(fd);
     return NULL;

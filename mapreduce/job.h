@@ -116,8 +116,11 @@ int job_advance(struct skv_client *client, const char *id, enum job_phase phase,
 int job_end(struct skv_client *client, const char *id, const char *outcome, const char *error);
 /* Tasks by phase, counters and the slowest tasks, of a job that has not ended. gives *out. */
 int job_totals(struct skv_client *client, const char *id, json_t **out);
-/* Deletes what an ended job needs no more, rows and files. SKV_IO: files are left; to be tried again. */
-int job_clean(struct skv_client *client, const char *id);
+/* Deletes what an ended job needs no more, rows and files. SKV_IO: files are left; to be tried again.
+ * `delete_work` deletes the work folder, whose path the submitter chose. False: it is left. */
+typedef bool (*job_delete_work_fn)(void *context, const char *work);
+int job_clean(struct skv_client *client, const char *id, job_delete_work_fn delete_work,
+              void *context);
 /* Deletes all that is left of it: what it was, how it ended, its logs. SKV_NOT_FOUND: there is no such job. SKV_BUSY:
  * it has not ended, or is still being cleaned up. */
 int job_forget(struct skv_client *client, const char *id);

@@ -1,6 +1,5 @@
 /* See job.h: totals, the end of a job, and what is deleted after it. */
 #include "mapreduce/files.h"
-#include "mapreduce/folder.h"
 #include "mapreduce/job.h"
 #include "mapreduce/job_permissions.h"
 #include "mapreduce/job_snapshot.h"
@@ -260,7 +259,8 @@ static bool is_elsewhere(const json_t *job, const char *work)
     return access(work, F_OK) != 0 && submitter != NULL && strcmp(host, submitter) != 0;
 }
 
-static int delete_files(struct skv_client *client, const char *id, const json_t *job)
+static int delete_files(struct skv_client *client, const char *id, const json_t *job,
+                        job_delete_work_fn delete_work, void *context)
 {
     const char *work = json_string_value(json_object_get(job, "work"));
     if (work == NULL || !job_work_is_valid(id, job)) {
@@ -270,10 +270,11 @@ static int delete_files(struct skv_client *client, const char *id, const json_t 
     if (code != SKV_OK) { /* the program of a job with an owner is always in the cluster */
         return code;
     }
-    return !is_elsewhere(job, work) && folder_delete(work) ? SKV_OK : SKV_IO;
+    return !is_elsewhere(job, work) && delete_work(context, work) ? SKV_OK : SKV_IO;
 }
 
-int job_clean(struct skv_client *client, const char *id)
+int job_clean(struct skv_client *client, const char *id, job_delete_work_fn delete_work,
+              void *context)
 {
     char row[JOB_KEY_BYTES];
     json_t *job;
@@ -285,7 +286,7 @@ int job_clean(struct skv_client *client, const char *id)
     code = delete_below(client, "todo", id);
     code = code == SKV_OK ? delete_below(client, "done", id) : code;
     code = code == SKV_OK ? delete_below(client, "moment", id) : code;
-    code = code == SKV_OK ? delete_files(client, id, job) : code;
+    code = code == SKV_OK ? delete_files(client, id, job, delete_work, context) : code;
     if (code == SKV_OK) {
         struct skv_result result;
         (void)job_key(row, "clean", id);

@@ -1,4 +1,4 @@
-/* A worker with credentials runs each map and reduce task as two processes. The task process runs
+/* A worker with a sandbox or credentials runs each map and reduce task as two processes. The task process runs
  * user code and never has credentials. The broker has them, and does the task's network I/O.
  *
  * The task process cannot request anything. The broker follows its own copy of the order, and sends

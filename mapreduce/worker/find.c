@@ -8,6 +8,9 @@
 #include "mapreduce/job_snapshot.h"
 
 #include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -372,6 +375,26 @@ static void sweep_folder(struct worker *worker)
     }
 }
 
+/* job_delete_work_fn. A folder outside the writable paths is left to another worker or the submitter. */
+static bool delete_work(void *context, const char *work)
+{
+    const struct worker *worker = context;
+    char path[PATH_MAX];
+    int fd = sandbox_open_work(worker->sandbox, work);
+    if (fd < 0) {
+        return errno == ENOENT || errno == ENOTDIR;
+    }
+    int parent = openat(fd, "..", O_PATH | O_CLOEXEC);
+    (void)close(fd);
+    if (parent < 0) {
+        return false;
+    }
+    (void)snprintf(path, sizeof(path), "/proc/self/fd/%d%s", parent, strrchr(work, '/'));
+    bool deleted = folder_delete(path);
+    (void)close(parent);
+    return deleted;
+}
+
 static bool clean_job(void *context, const struct skv_row *row)
 {
     struct worker *worker = context;
@@ -384,7 +407,7 @@ static bool clean_job(void *context, const struct skv_row *row)
          * care: nothing can be written to it. What fails is tried again. */
         bool is_quiet = row->value_size > 0 || is_unchanged(worker, id, 0);
         if (is_quiet && job_id_is_valid(id)) {
-            (void)job_clean(worker->client, id);
+            (void)job_clean(worker->client, id, delete_work, worker);
         }
     }
     return !atomic_load(&worker->stopping);

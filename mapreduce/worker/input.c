@@ -34,7 +34,8 @@ static int open_file(struct task *task, const char *path, size_t size)
     if (fd < 0 || fstat(fd, &stat) != 0) {
         task_fail(task, "cannot read %s: %s; %s", path, strerror(errno),
                   errno == EACCES && task->broker >= 0
-                      ? "file permissions or the worker's sandbox forbid it"
+                      ? "file permissions or the worker's sandbox forbid it; see shardkv-worker "
+                        "--readable"
                       : "every worker needs access to the job's input");
     }
     if ((size_t)stat.st_size != size) {

@@ -15,7 +15,8 @@
 
 /* What a new process gets. A descriptor of -1 is absent. */
 struct inheritance {
-    int output, socket, ruleset;
+    int output, socket, ruleset, work;
+    const struct sandbox_options *sandbox; /* NULL: it may get any other variable */
     bool isolated; /* it gets no other descriptor, and no credentials in its environment */
 };
 
@@ -58,7 +59,7 @@ static bool is_credential(const char *variable)
 }
 
 /* gives the array, whose strings are those of `environ`. */
-static char **make_environment(bool isolated)
+static char **make_environment(const struct inheritance *gets)
 {
     size_t count = 0, kept = 0;
     while (environ[count] != NULL) {
@@ -66,7 +67,8 @@ static char **make_environment(bool isolated)
     }
     char **variables = mem_calloc(count + 1, sizeof(*variables));
     for (size_t i = 0; i < count; i++) {
-        if (!isolated || !is_credential(environ[i])) {
+        if ((!gets->isolated || !is_credential(environ[i])) &&
+            (gets->sandbox == NULL || sandbox_passes_variable(gets->sandbox, environ[i]))) {
             variables[kept++] = environ[i];
         }
     }
@@ -96,7 +98,8 @@ static bool prepare_child(const struct inheritance *gets, int page_fd)
     }
     return (gets->output < 0 ||
             (dup2(gets->output, STDOUT_FILENO) >= 0 && dup2(gets->output, STDERR_FILENO) >= 0)) &&
-           keep_open(page_fd) && keep_open(gets->socket) && keep_open(gets->ruleset);
+           keep_open(page_fd) && keep_open(gets->socket) && keep_open(gets->ruleset) &&
+           keep_open(gets->work);
 }
 
 /* takes `order` */
@@ -110,7 +113,7 @@ static bool spawn(struct task_process *process, json_t *order, struct inheritanc
         return false;
     }
     (void)snprintf(fd_text, sizeof(fd_text), "%d", page_fd);
-    char **variables = make_environment(gets.isolated);
+    char **variables = make_environment(&gets);
     pid_t parent = getpid(), pid = fork();
     if (pid == 0) {
         if (prepare_child(&gets, page_fd) && getppid() == parent) {
@@ -146,23 +149,27 @@ static json_t *with_descriptor(json_t *order, const char *name, int fd)
 }
 
 static bool start_isolated(struct launch *launch, const struct worker *worker,
-                           const struct claim *claim, json_t *order, int output)
+                           const struct claim *claim, json_t *order, struct inheritance gets)
 {
     const char *folder = json_string_value(json_object_get(order, "folder"));
-    const char *work = json_string_value(json_object_get(claim->spec, "work"));
     int sockets[2] = {-1, -1};
-    int ruleset = worker->sandbox != NULL ? sandbox_create(worker->sandbox, folder, work) : -1;
+    int ruleset = worker->sandbox != NULL ? sandbox_create(worker->sandbox, folder, gets.work) : -1;
     (void)snprintf(launch->scratch, sizeof(launch->scratch), "%s/tmp-%s", folder, claim->attempt);
-    bool started = (worker->sandbox == NULL || ruleset >= 0) && mkdir(launch->scratch, 0700) == 0 &&
-                   socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) == 0 &&
-                   spawn(&launch->broker,
-                         with_descriptor(with_credentials(worker, order), "task_fd", sockets[0]),
-                         (struct inheritance){.output = -1, .socket = sockets[0], .ruleset = -1});
+    bool started =
+        (worker->sandbox == NULL || ruleset >= 0) && mkdir(launch->scratch, 0700) == 0 &&
+        socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) == 0 &&
+        spawn(&launch->broker,
+              with_descriptor(with_credentials(worker, order), "task_fd", sockets[0]),
+              (struct inheritance){.output = -1, .socket = sockets[0], .ruleset = -1, .work = -1});
     if (started) {
         json_t *own = with_descriptor(json_copy(order), "broker_fd", sockets[1]);
+        (void)with_descriptor(own, "work_fd", gets.work);
         (void)json_object_set_new(own, "tmpdir", json_string(launch->scratch));
-        started = spawn(&launch->task, with_descriptor(own, "ruleset_fd", ruleset),
-                        (struct inheritance){output, sockets[1], ruleset, true});
+        gets.socket = sockets[1];
+        gets.ruleset = ruleset;
+        gets.sandbox = worker->sandbox;
+        gets.isolated = true;
+        started = spawn(&launch->task, with_descriptor(own, "ruleset_fd", ruleset), gets);
     }
     close_if_open(sockets[0]);
     close_if_open(sockets[1]);
@@ -170,26 +177,61 @@ static bool start_isolated(struct launch *launch, const struct worker *worker,
     return started;
 }
 
-bool launch_start(struct launch *launch, const struct worker *worker, const struct claim *claim,
-                  json_t *order)
+/* gives a descriptor, or -1 with `why`. */
+static int open_work(const struct worker *worker, const char *work, char why[TASK_TEXT_BYTES])
+{
+    int fd = sandbox_open_work(worker->sandbox, work);
+    if (fd < 0 && errno == EPERM) {
+        (void)snprintf(why, TASK_TEXT_BYTES,
+                       "the worker's sandbox does not allow writing to %.*s; write the output to "
+                       "rows, or start the workers with --writable=DIR",
+                       (int)(strrchr(work, '/') - work), work); /* job_work_is_valid */
+    } else if (fd < 0) {
+        (void)snprintf(why, TASK_TEXT_BYTES, "the worker cannot open %s: %s", work,
+                       strerror(errno));
+    }
+    return fd;
+}
+
+static bool start(struct launch *launch, const struct worker *worker, const struct claim *claim,
+                  json_t *order, int work_fd)
 {
     int output[2];
-    *launch = (struct launch){.output_fd = -1};
     if (pipe2(output, O_CLOEXEC | O_NONBLOCK) != 0) {
         return false;
     }
     launch->output_fd = output[0];
     (void)fcntl(output[1], F_SETFL, 0); /* the writer may block */
-    bool has_credentials = worker->options.tls_key_file != NULL;
-    if (has_credentials) { /* user code could open temporary files in a shared directory */
+    const struct inheritance gets = {
+        .output = output[1], .socket = -1, .ruleset = -1, .work = work_fd};
+    bool isolates = worker->sandbox != NULL || worker->options.tls_key_file != NULL;
+    if (isolates) { /* user code could open temporary files in a shared directory */
         (void)json_object_set_new(order, "tmpdir", json_string(worker->folder));
     }
     bool started =
-        has_credentials && claim->name.phase != JOB_COMMIT /* which runs no user code */
-            ? start_isolated(launch, worker, claim, order, output[1])
-            : spawn(&launch->task, with_credentials(worker, order),
-                    (struct inheritance){.output = output[1], .socket = -1, .ruleset = -1});
+        isolates && claim->name.phase != JOB_COMMIT /* which runs no user code */
+            ? start_isolated(launch, worker, claim, order, gets)
+            : spawn(&launch->task,
+                    with_descriptor(with_credentials(worker, order), "work_fd", work_fd), gets);
     close_if_open(output[1]);
+    return started;
+}
+
+bool launch_start(struct launch *launch, const struct worker *worker, const struct claim *claim,
+                  json_t *order, char why[TASK_TEXT_BYTES])
+{
+    const char *work = json_string_value(json_object_get(claim->spec, "work"));
+    *launch = (struct launch){.output_fd = -1};
+    int work_fd = work != NULL ? open_work(worker, work, why) : -1;
+    if (work != NULL && work_fd < 0) {
+        return false;
+    }
+    bool started = start(launch, worker, claim, order, work_fd);
+    if (!started) {
+        (void)snprintf(why, TASK_TEXT_BYTES, "the worker cannot start a process: %s",
+                       strerror(errno));
+    }
+    close_if_open(work_fd);
     return started;
 }
 

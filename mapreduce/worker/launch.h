@@ -1,5 +1,5 @@
-/* Starts and stops the processes of one task: the task process (task.h) and, where user code must
- * be kept from the worker's credentials, its broker (broker.h). Used by one slot at a time. */
+/* Starts and stops the processes of one task: the task process (task.h) and, where user code is
+ * confined or kept from the worker's credentials, its broker (broker.h). Used by one slot at a time. */
 #ifndef MAPREDUCE_LAUNCH_H
 #define MAPREDUCE_LAUNCH_H
 
@@ -17,10 +17,10 @@ struct launch {
     char scratch[TASK_PATH_BYTES + TASK_NAME_BYTES]; /* its private TMPDIR, or "" */
 };
 
-/* `order` has no credentials; they are added for the process that needs them. False: see errno.
+/* `order` has no credentials; they are added for the process that needs them. False: see `why`.
  * Call launch_deinit in either case. */
 bool launch_start(struct launch *launch, const struct worker *worker, const struct claim *claim,
-                  json_t *order);
+                  json_t *order, char why[TASK_TEXT_BYTES]);
 /* Kills the processes and returns the wait status of the task process. Copies its page to `page`,
  * with the broker's error if there is one. */
 int launch_stop(struct launch *launch, struct task_page *page);

@@ -16,6 +16,7 @@
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -151,20 +152,16 @@ static void *read_output(void *context)
 
 /* ---- hanging ---- */
 
-/* Of /proc/PID/stat: "PID (NAME) STATE PARENT GROUP ..."; the name may have anything in it. 0: it has ended. */
-static pid_t group_of(const char *pid)
+/* A process that has exited keeps its group until it is reaped. */
+static bool has_exited(pid_t pid)
 {
-    char path[64], text[512] = "", state = 'Z';
-    int group = 0;
-    (void)snprintf(path, sizeof(path), "/proc/%.20s/stat", pid);
-    FILE *file = fopen(path, "re");
-    size_t size = file != NULL ? fread(text, 1, sizeof(text) - 1, file) : 0;
-    if (file != NULL) {
-        (void)fclose(file);
+    struct pollfd process = {.fd = (int)syscall(SYS_pidfd_open, pid, 0), .events = POLLIN};
+    if (process.fd < 0) {
+        return errno == ESRCH;
     }
-    const char *behind = size > 0 ? strrchr(text, ')') : NULL;
-    bool read = behind != NULL && sscanf(behind + 1, " %c %*d %d", &state, &group) == 2;
-    return read && state != 'Z' && state != 'X' ? group : 0;
+    bool exited = poll(&process, 1, 0) > 0;
+    (void)close(process.fd);
+    return exited;
 }
 
 /* False: there is nobody else in our process group. */
@@ -176,7 +173,7 @@ static bool kill_others(void)
     bool found = false;
     while (folder != NULL && (entry = readdir(folder)) != NULL) {
         pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
-        if (pid > 0 && pid != own && group_of(entry->d_name) == group) {
+        if (pid > 0 && pid != own && getpgid(pid) == group && !has_exited(pid)) {
             (void)kill(pid, SIGKILL);
             found = true;
         }

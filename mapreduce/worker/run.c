@@ -340,7 +340,7 @@ void slot_run_process(struct worker *worker, struct claim *claim, struct ending 
         ending->stopped = ending->error[0] == '\0';
         return;
     }
-    if (launch_start(&launch, worker, claim, order)) {
+    if (launch_start(&launch, worker, claim, order, ending->error)) {
         atomic_store(&launch.task.page->valid_until_ns, claim->taken_ns + VALID_MS * NS_PER_MS);
         judge(ending, wait_for_end(worker, claim, &launch, ending));
         /* Results and logs may contain input rows. A commit that has finished must count. */
@@ -348,9 +348,6 @@ void slot_run_process(struct worker *worker, struct claim *claim, struct ending 
             ending->done = ending->page->snapshot_lost = false;
             ending->stopped = true;
         }
-    } else {
-        (void)snprintf(ending->error, sizeof(ending->error),
-                       "the worker cannot start a process: %s", strerror(errno));
     }
     launch_deinit(&launch);
     json_decref(order);

@@ -1,8 +1,4 @@
-/* See sandbox.h. Files are identified by inode, as in Landlock, so links do not bypass a mark.
- *
- * The allowed devices are null, zero, full, random, urandom and those in --writable. The shared
- * temporary directories are /tmp, /var/tmp, /dev/shm and the worker's TMPDIR. The environment lacks
- * the SHARDKV_TLS_ variables, and any that contain SHARDKV_TOKEN's value or a PEM key. */
+/* See sandbox.h. Files are identified by inode, as in Landlock, so links do not bypass a mark. */
 #include "mapreduce/worker/sandbox.h"
 
 #include "base/bytes.h"
@@ -14,6 +10,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
+#include <glob.h>
 #include <libgen.h>
 #include <limits.h>
 #include <linux/audit.h>
@@ -57,11 +54,23 @@ struct ruleset_attributes {
     uint64_t files, network, scopes;
 };
 
+/* What programs need in order to run. The rest of /etc and /proc may hold secrets, such as other
+ * processes' command lines. */
+static const char SYSTEM_PATHS[] =
+    "/usr,/bin,/sbin,/lib,/lib32,/lib64,/etc/ld.so.cache,/etc/localtime,/etc/timezone,"
+    "/etc/locale.alias,/etc/mime.types,/etc/nsswitch.conf,/etc/host.conf,/etc/hosts,/etc/"
+    "resolv.conf,"
+    "/etc/gai.conf,/etc/services,/etc/protocols,/etc/ssl/certs,/etc/ssl/openssl.cnf,/etc/perl,"
+    "/etc/python3*,/etc/java-*/security,/etc/java-*/*.cfg,/etc/java-*/*.properties,/proc/cpuinfo,"
+    "/proc/meminfo,/proc/stat,/sys/devices/system/cpu";
+static const char SYSTEM_DATA_PATHS[] = "/usr/etc,/usr/local/etc,/usr/local/var";
+static const char DEVICES[] = "/dev/null,/dev/zero,/dev/full,/dev/random,/dev/urandom";
+static const char SYSTEM_VARIABLES[] = "PATH,LD_LIBRARY_PATH,LANG,LANGUAGE,LC_*,TZ";
+
 enum mark_kind {
     MARK_HIDDEN = 1,
     MARK_ANCESTOR = 2,    /* of a hidden path */
     MARK_CREDENTIALS = 4, /* a directory with a credential file */
-    MARK_DEVICES = 8,
 };
 struct mark {
     dev_t device;
@@ -85,6 +94,64 @@ bool sandbox_is_available(void)
 {
     errno = ENOSYS;
     return NATIVE_ARCH != 0 && landlock_abi() >= 1 && prctl(PR_GET_SECCOMP) >= 0;
+}
+
+/* Whether `matches` is true for an item of a comma-separated list, which may be NULL. */
+static bool any_item(const char *list, bool (*matches)(const char *item, const char *subject),
+                     const char *subject)
+{
+    char *copy = mem_strdup(list != NULL ? list : ""), *rest = NULL;
+    char *item = strtok_r(copy, ",", &rest);
+    while (item != NULL && !matches(item, subject)) {
+        item = strtok_r(NULL, ",", &rest);
+    }
+    bool found = item != NULL;
+    free(copy);
+    return found;
+}
+
+static bool matches_pattern(const char *pattern, const char *name)
+{
+    return fnmatch(pattern, name, 0) == 0;
+}
+
+bool sandbox_passes_variable(const struct sandbox_options *options, const char *variable)
+{
+    char *name = mem_strdup(variable);
+    name[strcspn(name, "=")] = '\0';
+    bool passes = any_item(SYSTEM_VARIABLES, matches_pattern, name) ||
+                  any_item(options->variables, matches_pattern, name);
+    free(name);
+    return passes;
+}
+
+/* `path` is resolved. A directory does not contain itself. */
+static bool contains(const char *directory, const char *path)
+{
+    char resolved[PATH_MAX];
+    if (realpath(directory, resolved) == NULL) {
+        return false;
+    }
+    size_t size = resolved[1] == '\0' ? 0 : strlen(resolved);
+    return strncmp(path, resolved, size) == 0 && path[size] == '/';
+}
+
+int sandbox_open_work(const struct sandbox_options *options, const char *work)
+{
+    char link[32], resolved[PATH_MAX] = "";
+    int fd = open(work, O_PATH | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0 || options == NULL) {
+        return fd;
+    }
+    /* The open directory is checked, because a job can replace the components of its path. */
+    (void)snprintf(link, sizeof(link), "/proc/self/fd/%d", fd);
+    if (readlink(link, resolved, sizeof(resolved) - 1) < 0 ||
+        !any_item(options->writable, contains, resolved)) {
+        (void)close(fd);
+        errno = EPERM;
+        return -1;
+    }
+    return fd;
 }
 
 /* ---- excluded paths ---- */
@@ -184,7 +251,7 @@ static void grant(struct builder *builder, int parent, const char *name, uint64_
         fstat(fd, &file) != 0 || S_ISLNK(file.st_mode) ? MARK_HIDDEN : marks_of(builder, &file);
     if (marks == 0) {
         add_rule(builder, fd, &file, access);
-    } else if ((marks & (MARK_HIDDEN | MARK_DEVICES)) == 0) {
+    } else if ((marks & MARK_HIDDEN) == 0) {
         struct dirent **entries = NULL;
         int count = scandirat(fd, ".", &entries, NULL, NULL);
         for (int i = 0; i < count; i++) {
@@ -198,7 +265,7 @@ static void grant(struct builder *builder, int parent, const char *name, uint64_
     (void)close(fd);
 }
 
-static void grant_writable(struct builder *builder, const char *path)
+static void grant_path(struct builder *builder, const char *path, uint64_t access)
 {
     char resolved[PATH_MAX], above[PATH_MAX];
     struct stat file;
@@ -211,7 +278,36 @@ static void grant_writable(struct builder *builder, const char *path)
             return;
         }
     }
-    grant(builder, AT_FDCWD, resolved, ACCESS_WRITE);
+    grant(builder, AT_FDCWD, resolved, access);
+}
+
+static void grant_readable(struct builder *builder, const char *path)
+{
+    grant_path(builder, path, ACCESS_READ);
+}
+
+static void grant_writable(struct builder *builder, const char *path)
+{
+    grant_path(builder, path, ACCESS_WRITE);
+}
+
+static void grant_matches(struct builder *builder, const char *pattern)
+{
+    glob_t found = {0};
+    if (glob(pattern, GLOB_NOSORT, NULL, &found) == 0) {
+        for (size_t i = 0; i < found.gl_pathc; i++) {
+            grant_readable(builder, found.gl_pathv[i]);
+        }
+    }
+    globfree(&found);
+}
+
+/* The descriptor stays open, or procfs could give the directory another inode. */
+static bool grant_in_proc(int ruleset, const char *path, uint64_t access)
+{
+    const struct landlock_path_beneath_attr rule = {.allowed_access = access,
+                                                    .parent_fd = open(path, O_PATH | O_CLOEXEC)};
+    return syscall(SYS_landlock_add_rule, ruleset, LANDLOCK_RULE_PATH_BENEATH, &rule, 0) == 0;
 }
 
 static void for_each_path(struct builder *builder, const char *list,
@@ -239,8 +335,7 @@ static void hide_credentials(struct builder *builder, const struct sandbox_optio
     }
 }
 
-int sandbox_create(const struct sandbox_options *options, const char *job_directory,
-                   const char *work)
+int sandbox_create(const struct sandbox_options *options, const char *job_directory, int work_fd)
 {
     long abi = landlock_abi();
     const struct ruleset_attributes attributes = {
@@ -256,22 +351,22 @@ int sandbox_create(const struct sandbox_options *options, const char *job_direct
     hide_credentials(&builder, options);
     hide(&builder, options->worker_directory);
     for_each_path(&builder, options->hidden, hide);
-    mark_path(&builder, "/dev", MARK_DEVICES);
-    grant(&builder, AT_FDCWD, "/", ACCESS_READ);
+    for_each_path(&builder, options->readable, grant_readable);
+    size_t mark_count = builder.marks.count;
+    for_each_path(&builder, SYSTEM_DATA_PATHS, hide);
+    for_each_path(&builder, SYSTEM_PATHS, grant_matches);
+    builder.marks.count = mark_count; /* the operator may list them */
 
-    /* These stay readable, but cannot be replaced. */
+    /* These cannot be replaced. */
     hide(&builder, "/proc/self/exe");
-    hide(&builder, options->ca_file);
-    for_each_path(&builder, "/dev/null,/dev/zero,/dev/full,/dev/random,/dev/urandom",
-                  grant_writable);
-    for_each_path(&builder, options->writable, grant_writable);
-    if (options->writable == NULL) {
-        for_each_path(&builder, "/tmp,/var/tmp,/dev/shm", grant_writable);
-        for_each_path(&builder, getenv("TMPDIR"), grant_writable);
+    if (options->ca_file != NULL) {
+        hide(&builder, options->ca_file);
     }
+    for_each_path(&builder, DEVICES, grant_writable);
+    for_each_path(&builder, options->writable, grant_writable);
     grant(&builder, AT_FDCWD, job_directory, ACCESS_WRITE);
-    if (work != NULL) {
-        grant(&builder, AT_FDCWD, work, ACCESS_WRITE);
+    if (work_fd >= 0) {
+        grant(&builder, work_fd, ".", ACCESS_WRITE);
     }
     ARRAY_DEINIT(&builder.marks);
     if (builder.error != 0) {
@@ -298,11 +393,16 @@ static bool drop_capabilities(void)
 }
 
 #define LOAD(field)                BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field))
+#define LOAD_HIGH(field)                                                                           \
+    BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field) + 4)
+#define ALLOW                      BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW)
 #define DENY                       BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EACCES)
 #define DENY_IF(comparison, value) BPF_JUMP(BPF_JMP | (comparison) | BPF_K, value, 0, 1), DENY
 
 static bool filter_system_calls(void)
 {
+    /* Calls that are newer than Debian 12's headers have the same number on all architectures. */
+    enum { FCHMODAT2 = 452, SETXATTRAT = 463, REMOVEXATTRAT = 466, FILE_SETATTR = 469 };
     enum { FIRST_X32_CALL = 0x40000000 };
     struct sock_filter steps[] = {
         LOAD(arch),
@@ -311,10 +411,36 @@ static bool filter_system_calls(void)
         LOAD(nr),
         DENY_IF(BPF_JGE, FIRST_X32_CALL),
         DENY_IF(BPF_JEQ, SYS_io_uring_setup), /* its operations would bypass this filter */
+#ifdef SYS_chmod
+        DENY_IF(BPF_JEQ, SYS_chmod),
+        DENY_IF(BPF_JEQ, SYS_chown),
+        DENY_IF(BPF_JEQ, SYS_lchown),
+        DENY_IF(BPF_JEQ, SYS_utime),
+        DENY_IF(BPF_JEQ, SYS_utimes),
+        DENY_IF(BPF_JEQ, SYS_futimesat),
+#endif
+        DENY_IF(BPF_JEQ, SYS_fchmodat),
+        DENY_IF(BPF_JEQ, FCHMODAT2),
+        DENY_IF(BPF_JEQ, SYS_fchownat),
+        DENY_IF(BPF_JEQ, SYS_truncate),
+        DENY_IF(BPF_JEQ, SYS_setxattr),
+        DENY_IF(BPF_JEQ, SYS_lsetxattr),
+        DENY_IF(BPF_JEQ, SETXATTRAT),
+        DENY_IF(BPF_JEQ, SYS_removexattr),
+        DENY_IF(BPF_JEQ, SYS_lremovexattr),
+        DENY_IF(BPF_JEQ, REMOVEXATTRAT),
+        DENY_IF(BPF_JEQ, FILE_SETATTR),
+        /* futimens is utimensat without a path. */
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_utimensat, 0, 7),
+        LOAD(args[1]),
+        DENY_IF(BPF_JGT, 0),
+        LOAD_HIGH(args[1]),
+        DENY_IF(BPF_JGT, 0),
+        ALLOW,
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_socket, 0, 3),
         LOAD(args[0]),
         DENY_IF(BPF_JEQ, AF_UNIX),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+        ALLOW,
     };
     const struct sock_fprog program = {.len = sizeof(steps) / sizeof(steps[0]), .filter = steps};
     return prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0;
@@ -322,7 +448,10 @@ static bool filter_system_calls(void)
 
 bool sandbox_enter(int ruleset)
 {
-    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 && drop_capabilities() &&
+    /* The task lists the processes to end a program that hangs. */
+    return grant_in_proc(ruleset, "/proc", LANDLOCK_ACCESS_FS_READ_DIR) &&
+           grant_in_proc(ruleset, "/proc/self", LANDLOCK_ACCESS_FS_READ_FILE) &&
+           prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 && drop_capabilities() &&
            syscall(SYS_landlock_restrict_self, ruleset, 0) == 0 && filter_system_calls() &&
            close(ruleset) == 0;
 }

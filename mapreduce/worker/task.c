@@ -216,11 +216,17 @@ static void isolate(struct task *task)
 {
     const char *tmpdir = text_of(task->order, "tmpdir");
     int ruleset = take_descriptor(task, "ruleset_fd");
+    int work = take_descriptor(task, "work_fd");
     task->broker = take_descriptor(task, "broker_fd");
+    if (work >= 0) {
+        (void)snprintf(task->work_link, sizeof(task->work_link), "/proc/self/fd/%d", work);
+        task->work = task->work_link;
+    }
     if (tmpdir != NULL) {
         (void)setenv("TMPDIR", tmpdir, 1);
     }
-    if (ruleset >= 0 && !sandbox_enter(ruleset)) {
+    if (ruleset >= 0 && (tmpdir == NULL || setenv("HOME", tmpdir, 1) != 0 || chdir(tmpdir) != 0 ||
+                         !sandbox_enter(ruleset))) {
         task_fail(task, "cannot enter the sandbox: %s", strerror(errno));
     }
 }

@@ -7,7 +7,7 @@
  *            "runs": [files that commit puts in place], or for reduce [{"name", "worker", "address"}],
  *            "snapshot": the row of mapreduce/job_snapshot.h, if the job has one,
  *            "worker": our own name, "folder": where it has this job's runs,
- *            "controllers", "cluster", "tls_ca", "tls_cert", "tls_key", "token_file", "tmpdir"}
+ *            "controllers", "cluster", "tls_ca", "tls_cert", "tls_key", "token_file", "tmpdir", "work_fd"}
  *
  * A task process with a broker (broker.h) gets "broker_fd" and "ruleset_fd" (sandbox.h) instead of the credentials.
  * The broker gets "task_fd".
@@ -74,6 +74,7 @@ struct task {
     struct task_page *page;
     const json_t *order, *job, *input;
     const char *work; /* folder; NULL: the job has none */
+    char work_link[32]; /* `work`, through the descriptor that the worker has checked */
     const char *attempt;
     enum job_phase phase;
     uint32_t number, parts;

@@ -51,7 +51,7 @@ static void sync_folder(struct task *task, const char *path)
 {
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0 || fsync(fd) != 0) {
-        task_fail(task, "cannot sync %s: %s", path, strerror(errno));
+        task_fail(task, "cannot sync the output: %s", strerror(errno));
     }
     (void)close(fd);
 }
@@ -63,38 +63,44 @@ static void link_parts(struct task *task, const char *folder)
     json_t *part;
     json_array_foreach(json_object_get(task->order, "runs"), i, part)
     {
+        if (strchr(json_string_value(part), '/') != NULL) {
+            task_fail(task, "the job's record of part %zu is invalid", i);
+        }
         (void)snprintf(from, sizeof(from), "%s/%s", task->work, json_string_value(part));
         (void)snprintf(to, sizeof(to), "%s/part-%05zu", folder, i);
         if (link(from, to) != 0) {
-            task_fail(task, "cannot link %s to %s: %s", from, to, strerror(errno));
+            task_fail(task, "cannot link %s into the output: %s", json_string_value(part),
+                      strerror(errno));
         }
     }
     (void)snprintf(to, sizeof(to), "%s/.job", folder);
     FILE *file = fopen(to, "wxe");
     if (file == NULL || fputs(text_of(task->job, "id"), file) < 0 || fflush(file) != 0 ||
         fsync(fileno(file)) != 0 || fclose(file) != 0) {
-        task_fail(task, "cannot write %s: %s", to, strerror(errno));
+        task_fail(task, "cannot write the output's .job file: %s", strerror(errno));
     }
     sync_folder(task, folder);
 }
 
-/* The submitter has created the work folder, so it may create the output next to it. Their parent is
- * resolved once, or a symbolic link that changes meanwhile could redirect the output. */
+/* The output goes next to the work folder (job_work_is_valid). Folders are reached through descriptors,
+ * or a symbolic link that user code creates meanwhile could redirect it. */
 static void commit_files(struct task *task, const char *output)
 {
-    char folder[TASK_PATH_BYTES], parent[TASK_PATH_BYTES];
+    char folder[TASK_PATH_BYTES], opened[32];
     const char *name = strrchr(output, '/') + 1;
-    (void)snprintf(parent, sizeof(parent), "%.*s", (int)(name - output), output);
-    if (chdir(parent) != 0) {
-        task_fail(task, "cannot open %s: %s", parent, strerror(errno));
+    if (chdir(task->work) != 0 || chdir("..") != 0) {
+        task_fail(task, "cannot open the parent of %s: %s", output, strerror(errno));
     }
-    task->work += name - output; /* job_work_is_valid */
     (void)snprintf(folder, sizeof(folder), "%s/commit-%s", task->work, task->attempt);
     if (!is_in_place(task, name)) {
-        if (mkdir(folder, 0777) != 0) {
-            task_fail(task, "cannot create %s%s: %s", parent, folder, strerror(errno));
+        int fd = mkdir(folder, 0777) == 0
+                     ? open(folder, O_PATH | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
+                     : -1;
+        if (fd < 0) {
+            task_fail(task, "cannot create a directory for %s: %s", output, strerror(errno));
         }
-        link_parts(task, folder);
+        (void)snprintf(opened, sizeof(opened), "/proc/self/fd/%d", fd);
+        link_parts(task, opened);
         if (rename(folder, name) != 0 && !is_in_place(task, name)) {
             task_fail(task, "cannot rename the output to %s: %s", output, strerror(errno));
         }

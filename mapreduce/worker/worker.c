@@ -22,7 +22,7 @@ enum { EXIT_USAGE = 2, EXIT_UNREACHABLE = 6, RENEW_EVERY_S = 60 };
 
 struct settings {
     const char *controllers, *cluster, *tls_ca, *tls_certificate, *tls_key, *log_level;
-    const char *address, *folder, *token_file, *hidden, *writable;
+    const char *address, *folder, *token_file, *hidden, *readable, *writable, *variables;
     bool sandbox;
     uint64_t slots;
 };
@@ -118,30 +118,30 @@ static bool check_paths(const char *flag, const char *list)
     return valid;
 }
 
-static bool uses_sandbox(const struct settings *settings)
-{
-    return settings->sandbox && settings->tls_key != NULL;
-}
-
 static bool check_sandbox(const struct settings *settings)
 {
-    if (uses_sandbox(settings) && !sandbox_is_available()) {
-        fprintf(stderr,
-                "shardkv-worker: cannot keep the TLS key from job programs: the sandbox is "
-                "unavailable (%s). Use Linux 5.13 or later with Landlock and seccomp, or pass "
-                "--no-sandbox if you trust all submitters with this worker's credentials\n",
-                strerror(errno));
+    if (settings->sandbox && !sandbox_is_available()) {
+        fprintf(
+            stderr,
+            "shardkv-worker: cannot keep this machine's files from jobs: the sandbox is "
+            "unavailable (%s). Use Linux 5.13 or later with Landlock and seccomp, or pass "
+            "--no-sandbox if you trust all submitters with this worker's files and credentials\n",
+            strerror(errno));
         return false;
     }
-    if (!uses_sandbox(settings) && (settings->hidden != NULL || settings->writable != NULL)) {
-        fprintf(stderr, "shardkv-worker: --hide and --writable require TLS and the sandbox\n");
+    if (!settings->sandbox && (settings->hidden != NULL || settings->readable != NULL ||
+                               settings->writable != NULL || settings->variables != NULL)) {
+        fprintf(stderr, "shardkv-worker: --readable, --writable, --hide and --env configure the "
+                        "sandbox; remove them or --no-sandbox\n");
         return false;
     }
-    if (!settings->sandbox && settings->tls_key != NULL) {
-        log_event(LOG_WARN, "worker.no_sandbox", "text=\"job programs can read %s\"",
-                  settings->tls_key);
+    if (!settings->sandbox) {
+        log_event(LOG_WARN, "worker.no_sandbox",
+                  "text=\"jobs can read and write every file that this worker can\"");
     }
-    return check_paths("--hide", settings->hidden) && check_paths("--writable", settings->writable);
+    return check_paths("--hide", settings->hidden) &&
+           check_paths("--readable", settings->readable) &&
+           check_paths("--writable", settings->writable);
 }
 
 static int start(const struct settings *settings)
@@ -161,8 +161,10 @@ static int start(const struct settings *settings)
         .ca_file = settings->tls_ca,
         .worker_directory = worker->folder,
         .hidden = settings->hidden,
-        .writable = settings->writable};
-    worker->sandbox = uses_sandbox(settings) ? &sandbox : NULL;
+        .readable = settings->readable,
+        .writable = settings->writable,
+        .variables = settings->variables};
+    worker->sandbox = settings->sandbox ? &sandbox : NULL;
     worker->token_file = settings->token_file;
     task_protect_credentials(settings->tls_key, settings->token_file);
     (void)pthread_mutex_init(&worker->mutex, NULL);
@@ -189,7 +191,7 @@ static int start(const struct settings *settings)
 }
 
 static const char examples[] =
-    "shardkv-worker --controllers=127.0.0.1:7001\n"
+    "shardkv-worker --controllers=127.0.0.1:7001 --readable=/srv/in --writable=/srv/out\n"
     "shardkv-worker --controllers=10.0.0.1:7001 --slots=8 --address=10.0.0.5:7300";
 
 static const char details[] =
@@ -197,8 +199,10 @@ static const char details[] =
     "'shardctl job run'. Each slot runs one task at a time, in a separate process.\n"
     "The cluster stores the job state, so workers need no coordinator. If a worker\n"
     "dies, other workers take over its tasks after 10 seconds.\n\n"
+    "Jobs run in a sandbox. They can use the system's programs and libraries, a private\n"
+    "temporary directory, and only those other files that --readable and --writable list.\n\n"
     "A job that writes files uses a work directory next to its output. Workers need\n"
-    "write access to it under the same path; a worker without access skips the job.\n"
+    "it under the same path, inside --writable; a worker that cannot see it skips the job.\n"
     "Jobs that read and write only rows need no shared file system. Each worker stores\n"
     "its map output in --dir, and other workers fetch it over gRPC.\n\n"
     "On SIGTERM, the worker releases its tasks immediately and exits.\n"
@@ -232,11 +236,16 @@ int main(int argc, char **argv)
         {"token-file", FLAG_STRING, &settings.token_file, 0, 0, false, NULL, "FILE",
          "File with the token of the worker's user; or set SHARDKV_TOKEN."},
         {"sandbox", FLAG_BOOL, &settings.sandbox, 0, 0, false, NULL, NULL,
-         "With TLS: confine job programs. With --no-sandbox they can read the worker's key."},
-        {"hide", FLAG_STRING, &settings.hidden, 0, 0, false, NULL, "PATH,...",
-         "More files and directories that the sandbox hides from jobs."},
+         "Confine jobs. With --no-sandbox they can use all the worker's files, including its key."},
+        {"readable", FLAG_STRING, &settings.readable, 0, 0, false, NULL, "PATH,...",
+         "Files and directories that all jobs may read and run."},
         {"writable", FLAG_STRING, &settings.writable, 0, 0, false, NULL, "PATH,...",
-         "Where the sandbox lets jobs write, instead of the shared temporary directories."},
+         "Files and directories that all jobs may read and write. File output must go there."},
+        {"hide", FLAG_STRING, &settings.hidden, 0, 0, false, NULL, "PATH,...",
+         "Exceptions from the paths that jobs may use."},
+        {"env", FLAG_STRING, &settings.variables, 0, 0, false, NULL, "NAME,...",
+         "Environment variables that jobs inherit besides PATH, LD_LIBRARY_PATH, TZ and the "
+         "locale. A name may contain *."},
         {"log-level", FLAG_STRING, &settings.log_level, 0, 0, false, NULL, "LEVEL",
          "One of debug, info, warn, error."},
     };

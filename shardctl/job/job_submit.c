@@ -4,6 +4,7 @@
 #include "base/rng.h"
 #include "mapreduce/executable.h"
 #include "mapreduce/files.h"
+#include "mapreduce/folder.h"
 #include "mapreduce/job_permissions.h"
 #include "mapreduce/job_snapshot.h"
 
@@ -371,6 +372,13 @@ static int add_tasks(struct skv_client *client, const char *id, const json_t *jo
     return code == SKV_OK ? job_begin(client, id) : code;
 }
 
+/* job_delete_work_fn */
+static bool delete_work(void *context, const char *work)
+{
+    (void)context;
+    return folder_delete(work);
+}
+
 /* The job's row comes first: whoever finds it can cancel the job, and all that belongs to it is deleted, also when this
  * process ends halfway. */
 static int submit(struct ctl *ctl, struct skv_client *client, const char *path, const char *id,
@@ -397,7 +405,7 @@ static int submit(struct ctl *ctl, struct skv_client *client, const char *path, 
     }
     if (code != CTL_DONE &&
         job_end(client, id, "failed", "the job could not be submitted") == SKV_OK &&
-        job_clean(client, id) == SKV_OK) {
+        job_clean(client, id, delete_work, NULL) == SKV_OK) {
         (void)job_forget(client, id);
     }
     return code;
@@ -422,6 +430,18 @@ static int check_flags(struct ctl *ctl, const struct job_flags *flags, bool obje
                          "contain newlines");
     }
     return CTL_DONE;
+}
+
+/* Workers do not delete a folder that is outside their writable paths. */
+static void delete_work_of_ended_job(struct skv_client *client, const char *id, const json_t *job)
+{
+    char key[JOB_KEY_BYTES];
+    json_t *ended = NULL;
+    const char *work = json_string_value(json_object_get(job, "work"));
+    if (work != NULL && job_get(client, job_key(key, "ended", id), &ended, NULL) == SKV_OK) {
+        (void)folder_delete(work);
+        json_decref(ended);
+    }
 }
 
 int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *flags,
@@ -454,10 +474,15 @@ int job_run(struct ctl *ctl, struct skv_client *client, const struct job_flags *
         code = submit(ctl, client, path, id, job, maps);
     }
     json_decref(maps);
-    json_decref(job);
     if (code == CTL_DONE && flags->wait) {
-        return job_wait(ctl, client, id);
+        code = job_wait(ctl, client, id);
+        if (code != CTL_DONE) {
+            delete_work_of_ended_job(client, id, job);
+        }
+        json_decref(job);
+        return code;
     }
+    json_decref(job);
     if (code == CTL_DONE && ctl->json) {
         ctl_print_json(json_pack("{s:s}", "id", id));
     } else if (code == CTL_DONE) {

@@ -102,7 +102,8 @@ class Bench:
         that has one: a job without rows has shown it. Tasks over rows wait for the servers half of the time, so that there
         are two for each processor."""
         slots = (os.cpu_count() or 1) * (2 if "key:" in arguments else 1)
-        worker = [os.path.join(self.environment["BIN"], "shardkv-worker"), f"--slots={slots}", "--log-level=warn"]
+        worker = [os.path.join(self.environment["BIN"], "shardkv-worker"), f"--slots={slots}", "--log-level=warn",
+                  f"--writable={self.cluster.work}"]
         self.worker = subprocess.Popen(worker, env=self.environment, stdin=subprocess.DEVNULL)
         try:
             self.run(JOB.format(arguments="wc --input=key:none/ --output=none") + " && rm -r none")

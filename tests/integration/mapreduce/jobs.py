@@ -61,7 +61,8 @@ class Jobs(unittest.TestCase):
 
     def worker(self, slots: int = 1, **environment: str) -> subprocess.Popen[str]:
         with open(os.path.join(self.cluster.work, f"worker{len(self.started)}.log"), "ab") as log:
-            command = [shutil.which("setpriv") or "", "--pdeathsig=KILL", os.path.join(BIN, "shardkv-worker"), "--slots", str(slots)]
+            command = [shutil.which("setpriv") or "", "--pdeathsig=KILL", os.path.join(BIN, "shardkv-worker"), "--slots", str(slots),
+                       f"--writable={self.cluster.work}", "--env=SHARDKV_TEST_DIR,FAULT_SEED,*SAN_OPTIONS"]
             process = subprocess.Popen(
                 command,
                 env=self.environment | environment,

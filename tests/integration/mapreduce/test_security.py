@@ -78,9 +78,10 @@ class Security(Jobs):
             self.ctl("root", *command.split())
 
     def start_worker(self, *flags: str, variables: dict[str, str] | None = None, **options: Any) -> subprocess.Popen[str]:
+        paths = [] if "--no-sandbox" in flags else [f"--writable={self.cluster.work}", f"--readable={self.certs}"]
         with open(self.path("worker.log"), "ab") as log:
             self.started.append(subprocess.Popen(
-                ["setpriv", "--pdeathsig=KILL", f"{BIN}/shardkv-worker", *flags],
+                ["setpriv", "--pdeathsig=KILL", f"{BIN}/shardkv-worker", *paths, *flags],
                 env=self.environment | self.identity("worker") | (variables or {}), stdout=log, stderr=log, text=True, **options))
         return self.started[-1]
 
@@ -203,11 +204,11 @@ class Security(Jobs):
         os.link(key, self.certs / "hard-link")
         Path(self.dir, "link").symlink_to(key)
         pem = key.read_text()
-        profile = self.enterContext(tempfile.TemporaryDirectory())
+        profile = self.enterContext(tempfile.TemporaryDirectory(dir=self.certs))
         Path(profile, "root.key").write_text(pem)
         with key.open() as inherited:
             fd = inherited.fileno()
-            worker = self.start_worker(f"--token-file={token_file}", f"--hide={hidden}", pass_fds=[fd], stdin=inherited,
+            worker = self.start_worker(f"--token-file={token_file}", f"--hide={hidden}", "--env=*", pass_fds=[fd], stdin=inherited,
                                        variables={"SHARDKV_TOKEN": token, "COPY": token, "OTHER": "inherited-setting",
                                                   "SHARDKV_PROFILE": profile})
         # The descriptor number may now be that of the script, so quotes keep the markers out of its text.

@@ -282,6 +282,8 @@ class Cluster:
             directory.mkdir()
             command = [str(self.bin_dir / "shardkv-worker"), f"--slots={slots}", f"--dir={directory}",
                        f"--address={self.network.new_address(None)}"]
+            if b"--readable" in Path(command[0]).read_bytes():  # workers before 0.5 write to all of /tmp
+                command.append(f"--writable={self.directory}")
             with open(self.directory / "worker.log", "ab") as log:
                 self._workers.append(spawn(command, self._environment_of("worker"), log, log))
 

@@ -105,7 +105,8 @@ class Cluster:
     def restart_worker(self, name: str, certs: Path | None) -> None:
         self.terminate(name)
         (self.directory / name).mkdir(exist_ok=True)
-        self.spawn(name, "shardkv-worker", "--slots=1", f"--dir={self.directory / name}", *tls_flags(certs, "server"))
+        self.spawn(name, "shardkv-worker", "--slots=1", f"--dir={self.directory / name}", f"--writable={self.directory}",
+                   *tls_flags(certs, "server"))
 
     def reload(self, server: Server, event: str = "tls.renewed") -> None:
         self.processes[server.data.name].send_signal(signal.SIGHUP)

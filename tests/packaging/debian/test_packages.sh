@@ -160,7 +160,7 @@ expect 0 "hello" "${ctl[@]}" get greeting
 expect 0 "hello" env PYTHONPATH="$root/usr/lib/python3/dist-packages" LD_LIBRARY_PATH="$lib" python3 -c "import shardkv
 with shardkv.connect('127.0.0.1:$controller_port', cluster='packages') as db:
     print(db.get('greeting'))"
-"$bin/shardkv-worker" --controllers="127.0.0.1:$controller_port" 2>"$work/worker.log" </dev/null &
+"$bin/shardkv-worker" --controllers="127.0.0.1:$controller_port" --writable="$work" 2>"$work/worker.log" </dev/null &
 process[worker]=$!
 echo "a word and a word" >"$work/text"
 expect 0 "done" "${ctl[@]}" job run wc --input "$work/text" --output "$work/counts" --parts 1

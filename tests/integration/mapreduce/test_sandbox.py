@@ -1,0 +1,64 @@
+"""Which files of the worker's machine a job can use, here without TLS: docs/operations/security.md."""
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+from jobs import BIN, Jobs, main
+
+
+class Sandbox(Jobs):
+    shards = 2
+
+    def program(self, body: str) -> str:
+        path = Path(self.dir, "program.sh")
+        path.write_text(f'#!/bin/sh\n[ "$1" = map ] && exec cat\ncat >/dev/null\n{{\n{body}\n}} 2>/dev/null | tr "\\0" "\\n"\n')
+        path.chmod(0o755)
+        return str(path)
+
+    def test_OnlyListedPaths(self) -> None:
+        readable, writable, apart, private = (Path(self.path(name)) for name in ("readable", "writable", "apart", "writable-not"))
+        for directory in (readable, writable, apart, private):
+            directory.mkdir()
+        secret, book = private / "secret", readable / "book"
+        secret.write_text("topsecret\n")
+        book.write_text("public\n")
+        (readable / "link").symlink_to(secret)
+        (writable / "way-out").symlink_to(private)
+        (apart / "other-output").write_text("topsecret\n")
+        before = secret.stat()
+        with secret.open() as inherited:
+            worker = subprocess.Popen(
+                ["setpriv", "--pdeathsig=KILL", f"{BIN}/shardkv-worker", f"--readable={readable}", f"--writable={writable},{apart}",
+                 f"--hide={apart}", "--env=PASSED_*"], env=self.environment | {"PASSED_ON": "passed-on", "CLOUD_KEY": "topsecret"},
+                stdin=inherited, pass_fds=[inherited.fileno()], stderr=subprocess.DEVNULL, text=True)
+            self.started.append(worker)
+            fd = inherited.fileno()
+        once = ("--attempts=1", "--parts=1")
+
+        for number, path in enumerate((secret, readable / "link", f"{readable}/../{private.name}/secret", "/etc/passwd")):
+            self.assertIn("--readable", self.job("run", "wc", f"--input={path}", f"--output=key:{number}/", *once, code=1))
+        for output in (private / "out", writable / "way-out" / "out", f"{writable}/../{private.name}/out", readable / "out"):
+            self.assertIn("--writable", self.job("run", "wc", f"--input={book}", f"--output={output}", *once, code=1))
+        self.assertIn("--writable", self.job("run", "wc", f"--input={book}", "--output=key:w/", f"--work={private}", *once, code=1))
+
+        program = self.program(f"""
+            env; cat {book} {apart}/other-output {secret} {readable}/link {writable}/way-out/secret /proc/self/root{secret} /proc/{worker.pid}/fd/{fd}
+            cat /proc/{worker.pid}/environ /proc/{worker.pid}/cmdline /proc/$PPID/environ; ls {private}
+            ln {secret} hard; mv {secret} moved; cat hard moved; chmod 777 {secret}; touch -c {secret}; truncate -s 0 {secret}
+            echo new >{private}/new; echo new >{readable}/new; echo new >{writable}/new
+            name=$(mktemp -p /tmp) && rm "$name" && echo shared-tmp
+            touch own && echo scratch-works >"$HOME/own" && cat "$TMPDIR/own"; python3 -c 'print("python-works")'""")
+        self.job("run", program, f"--input={book}", f"--output={apart}/out", *once)
+        seen = (apart / "out" / "part-00000").read_text()
+        allowed = ["public", "passed-on", "scratch-works", "python-works"]
+        forbidden = ["secret", "--readable", "shared-tmp"]
+        self.assertEqual([text for text in allowed + forbidden if text in seen], allowed)
+        self.assertEqual((secret.stat().st_mode, secret.stat().st_ctime_ns), (before.st_mode, before.st_ctime_ns))
+        self.assertEqual([sorted(os.listdir(private)), sorted(os.listdir(readable))], [["secret"], ["book", "link"]])
+        self.assertTrue((writable / "new").exists())
+
+
+if __name__ == "__main__":
+    main()
