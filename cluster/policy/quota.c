@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { USES_FORMAT = 1 };
+enum { USES_FORMAT = 1, USES_FORMAT_ALLOWANCES = 2 };
 
 #define FAIL(error, ...) (snprintf(why, why_size, __VA_ARGS__), (error))
 
@@ -187,8 +187,13 @@ void quota_uses_deinit(struct quota_uses *uses)
 static uint32_t use_slot(const struct quota_uses *uses, const char *user, struct bytes prefix)
 {
     uint32_t slot = 0;
-    while (slot < uses->count && order(&uses->all[slot].of, user, prefix) < 0) {
-        slot++;
+    for (uint32_t end = uses->count; slot < end;) {
+        uint32_t middle = slot + (end - slot) / 2;
+        if (order(&uses->all[middle].of, user, prefix) < 0) {
+            slot = middle + 1;
+        } else {
+            end = middle;
+        }
     }
     return slot;
 }
@@ -218,6 +223,13 @@ static void add_use(struct quota_uses *sum, const struct quota_use *use)
     known->bytes += use->bytes;
     known->counted_ms = use->counted_ms > known->counted_ms ? use->counted_ms : known->counted_ms;
     known->is_counted = known->is_counted && use->is_counted;
+    known->used_bytes += use->used_bytes;
+    known->left_bytes += use->left_bytes;
+    if (use->needed_bytes > 0 &&
+        (known->needed_bytes == 0 || use->needed_bytes < known->needed_bytes)) {
+        known->needed_bytes = use->needed_bytes;
+    }
+    known->is_moving = known->is_moving || use->is_moving;
 }
 
 void quota_uses_add(struct quota_uses *sum, const struct quota_uses *more)
@@ -229,7 +241,7 @@ void quota_uses_add(struct quota_uses *sum, const struct quota_uses *more)
 
 void quota_uses_encode(const struct quota_uses *uses, struct buf *out)
 {
-    put_u8(out, USES_FORMAT);
+    put_u8(out, uses->has_allowances ? USES_FORMAT_ALLOWANCES : USES_FORMAT);
     put_varint(out, uses->count);
     for (uint32_t i = 0; i < uses->count; i++) {
         const struct quota_use *use = &uses->all[i];
@@ -239,6 +251,14 @@ void quota_uses_encode(const struct quota_uses *uses, struct buf *out)
         put_varint(out, use->bytes);
         put_varint(out, use->counted_ms);
         put_u8(out, use->is_counted);
+        if (uses->has_allowances) {
+            put_varint(out, use->used_bytes);
+            put_varint(out, use->left_bytes);
+            put_varint(out, use->needed_bytes);
+            put_varint(out, use->grant_bytes);
+            put_u8(out, use->is_new_leader);
+            put_u8(out, use->is_moving);
+        }
     }
 }
 
@@ -249,7 +269,9 @@ int quota_uses_decode(struct bytes bytes, struct quota_uses *out)
         return 0;
     }
     struct reader reader = reader_of(bytes);
-    bool right = get_u8(&reader) == USES_FORMAT;
+    uint8_t format = get_u8(&reader);
+    out->has_allowances = format == USES_FORMAT_ALLOWANCES;
+    bool right = format == USES_FORMAT || out->has_allowances;
     uint64_t count = get_varint(&reader);
     right = right && !reader.failed && count <= QUOTAS_MAX;
     out->all = mem_calloc(right ? count + 1 : 1, sizeof(*out->all));
@@ -261,6 +283,14 @@ int quota_uses_decode(struct bytes bytes, struct quota_uses *out)
         use->bytes = get_varint(&reader);
         use->counted_ms = get_varint(&reader);
         use->is_counted = get_u8(&reader) == 1;
+        use->used_bytes = out->has_allowances ? get_varint(&reader) : use->bytes;
+        if (out->has_allowances) {
+            use->left_bytes = get_varint(&reader);
+            use->needed_bytes = get_varint(&reader);
+            use->grant_bytes = get_varint(&reader);
+            use->is_new_leader = get_u8(&reader) == 1;
+            use->is_moving = get_u8(&reader) == 1;
+        }
         out->count++;
     }
     if (!right || !reader_done(&reader)) {

@@ -63,10 +63,19 @@ struct quota_use {
     uint64_t bytes;      /* stored, as last counted */
     uint64_t counted_ms; /* how long ago; of several groups the longest */
     bool is_counted;     /* else `bytes` says nothing yet */
+
+    /* Only with has_allowances; see shardkv/service/quota/allowance.h. */
+    uint64_t used_bytes;   /* at least what is stored now */
+    uint64_t left_bytes;   /* of the allowance */
+    uint64_t needed_bytes; /* by the smallest write that waits; 0: none does */
+    uint64_t grant_bytes;  /* in a report: requested. In the answer: granted to its group */
+    bool is_new_leader;    /* no earlier report of this leader has been answered */
+    bool is_moving;        /* a shard has left, and not all groups have counted since */
 };
 struct quota_uses {
     uint32_t count;
     struct quota_use *all; /* by user, then prefix */
+    bool has_allowances;   /* servers send them from NODE_LEVEL_V0_5 */
 };
 void quota_uses_deinit(struct quota_uses *uses); /* leaves none */
 /* Adds what `more` says to what `sum` has; what is not there yet is put there. */
@@ -74,7 +83,8 @@ void quota_uses_add(struct quota_uses *sum, const struct quota_uses *more);
 const struct quota_use *quota_uses_find(const struct quota_uses *uses, const char *user,
                                         struct bytes prefix); /* NULL: there is none */
 /* Appends u8 format = 1, varint count x { as of quotas_encode, varint asked, done, bytes,
- * counted_ms, u8 is_counted }. */
+ * counted_ms, u8 is_counted }. With allowances the format is 2, and each use continues with varint
+ * used_bytes, left_bytes, needed_bytes, grant_bytes, u8 is_new_leader, is_moving. */
 void quota_uses_encode(const struct quota_uses *uses, struct buf *out);
 /* Into an empty one. ERR_CORRUPT leaves it so. No bytes at all are no uses. */
 int quota_uses_decode(struct bytes bytes, struct quota_uses *out) MUST_USE;

@@ -152,7 +152,8 @@ static int list(struct ctl *ctl)
         json_decref(all);
     }
     if (code == CTL_DONE && !ctl->json && roles.quotas.count > 0 && silent > 0) {
-        printf("usage excludes %u group%s (no report yet, no leader, or an earlier version)\n",
+        printf("usage may be outdated or missing for %u group%s (no report yet, no leader, or an "
+               "earlier version)\n",
                silent, silent == 1 ? "" : "s");
     }
     quota_uses_deinit(&uses);

@@ -269,15 +269,18 @@ void handlers__handle_share_quotas(void *context, struct rpc_call *call, struct 
     }
     error = error != 0 ? error : config_machine_latest(service->machine, &config);
     if (error == 0) {
-        error = quota_sums_take(service->quotas, config, message.group_id, message.quota_uses,
-                                clock_now_ns(clock_system()));
+        struct node_status status;
+        node_status(service->node, &status);
+        const struct quota_report report = {.term = status.raft.term,
+                                            .group_id = message.group_id,
+                                            .uses = message.quota_uses,
+                                            .now_ns = clock_now_ns(clock_system())};
+        error =
+            quota_sums_exchange(service->quotas, config, report, &uses, &response.silent_groups);
         config_free(config);
     }
     handlers__fill_header(service, &response.header, error, NULL);
-    if (error == 0) {
-        response.silent_groups = tell_quotas(service, &uses);
-        response.quota_uses = buf_view(&uses);
-    }
+    response.quota_uses = buf_view(&uses);
     msg_share_quotas_response_encode(&response, &bytes);
     rpc_call_outcome(call, error);
     rpc_call_reply(call, &bytes);

@@ -200,7 +200,7 @@ void kv_due_txns_clear(struct kv_due_txns *due);
  * waiting. */
 uint64_t kv_machine_promised_bytes(struct kv_machine *machine);
 uint64_t kv_machine_finished_bytes(struct kv_machine *machine);
-/* The key and value bytes that the shard's prepared chunks will store under `prefix`. Waits for an apply. */
+/* The key and value bytes that the shard's prepared transactions will store under `prefix`. Waits for an apply. */
 uint64_t kv_machine_prepared_bytes(struct kv_machine *machine, uint32_t shard, struct bytes prefix);
 /* Whether a transaction is prepared in the shard. Any thread. */
 bool kv_machine_has_prepared(struct kv_machine *machine, uint32_t shard);

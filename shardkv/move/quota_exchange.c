@@ -1,4 +1,4 @@
-/* See quota_exchange.h. One call at a time: the next second begins when it has ended. */
+/* See quota_exchange.h. One call at a time. */
 #include "shardkv/move/quota_exchange.h"
 
 #include "base/bytes.h"
@@ -6,28 +6,38 @@
 #include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
+#include "shardkv/service/quota/quota.h"
 
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 
-#define EXCHANGE_EVERY_NS   (1 * NS_PER_S)
+#define IDLE_POLL_NS        (250 * NS_PER_MS) /* without quotas */
+#define RETRY_NS            (250 * NS_PER_MS)
 #define EXCHANGE_TIMEOUT_NS (3 * NS_PER_S)
 
 struct quota_exchange {
     struct quota_exchange_options options;
     struct controller_client *controllers;
     struct rpc_timer *timer;
+    _Atomic uint64_t next_call_ns; /* UINT64_MAX during a call */
     pthread_mutex_t mutex; /* guards the rest, and the timer's being there */
     bool closing;
 };
 
-static void again(struct quota_exchange *exchange)
+static void again(struct quota_exchange *exchange, uint64_t delay_ns)
 {
     pthread_mutex_lock(&exchange->mutex);
     if (!exchange->closing) {
-        rpc_timer_set(exchange->timer, clock_now_ns(exchange->options.clock) + EXCHANGE_EVERY_NS);
+        rpc_timer_set(exchange->timer, clock_now_ns(exchange->options.clock) + delay_ns);
     }
     pthread_mutex_unlock(&exchange->mutex);
+}
+
+static void end_call(struct quota_exchange *exchange, int error)
+{
+    atomic_store(&exchange->next_call_ns,
+                 error == 0 ? 0 : clock_now_ns(exchange->options.clock) + RETRY_NS);
 }
 
 /* controller_done_fn */
@@ -45,17 +55,16 @@ static void answered(void *context, int error, const char *text, struct bytes re
         LOG_DBG("quotas.not_shared", "error=%s text=\"%.200s\"", err_name(error),
                 text != NULL ? text : "");
     }
-    again(exchange);
+    end_call(exchange, error);
 }
 
-static void second_is_over(void *context)
+static void report(struct quota_exchange *exchange)
 {
-    struct quota_exchange *exchange = context;
     struct buf uses = {0};
     if (!kv_service_report_quotas(exchange->options.service, &uses)) {
-        again(exchange);
         return;
     }
+    atomic_store(&exchange->next_call_ns, UINT64_MAX);
     struct msg_share_quotas_request request = {
         .header = {.cluster_id = exchange->options.cluster_id},
         .group_id = exchange->options.group_id,
@@ -69,8 +78,19 @@ static void second_is_over(void *context)
                                        &bytes, deadline_ns, answered, exchange);
     buf_deinit(&bytes);
     if (error != 0) {
-        again(exchange);
+        end_call(exchange, error);
     }
+}
+
+static void poll_quotas(void *context)
+{
+    struct quota_exchange *exchange = context;
+    bool has_quotas = kv_service_poll_quotas(exchange->options.service);
+    if (has_quotas &&
+        clock_now_ns(exchange->options.clock) >= atomic_load(&exchange->next_call_ns)) {
+        report(exchange);
+    }
+    again(exchange, has_quotas ? QUOTA_POLL_NS : IDLE_POLL_NS);
 }
 
 int quota_exchange_create(const struct quota_exchange_options *options, struct quota_exchange **out)
@@ -87,8 +107,8 @@ int quota_exchange_create(const struct quota_exchange_options *options, struct q
     }
     controller_client_expect(exchange->controllers, options->controllers_instance_id);
     pthread_mutex_init(&exchange->mutex, NULL);
-    exchange->timer = rpc_timer_create(options->rpc, second_is_over, exchange);
-    again(exchange);
+    exchange->timer = rpc_timer_create(options->rpc, poll_quotas, exchange);
+    again(exchange, QUOTA_POLL_NS);
     *out = exchange;
     return 0;
 }

@@ -1,6 +1,6 @@
-/* Tells the controllers once a second what this group's leader sees of each quota, and hears what
- * all groups see together (shardkv/service/quota/quota.h). Without quotas it looks at one number a
- * second. While no controller answers, everybody goes on with the share that he had. */
+/* Reports to the controllers what this group's leader sees of each quota, and hears what all groups
+ * see together (shardkv/service/quota/quota.h). While no controller answers, the group keeps its share
+ * of each rate, and the rest of each storage allowance. */
 #ifndef SHARDKV_MOVE_QUOTA_EXCHANGE_H
 #define SHARDKV_MOVE_QUOTA_EXCHANGE_H
 

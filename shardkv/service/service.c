@@ -174,6 +174,9 @@ void kv_service_keys_changed(struct kv_service *service)
 
 void kv_service_role_changed(struct kv_service *service)
 {
+    if (service != NULL && service->quotas != NULL) {
+        quota_gate_reset(service->quotas);
+    }
     if (service != NULL) {
         key_watch_wake(service->watch);
     }

@@ -77,9 +77,10 @@ uint64_t kv_service_write_rate(struct kv_service *service, uint64_t now_ns);
  * not there yet. */
 void kv_service_keys_changed(struct kv_service *service);
 void kv_service_role_changed(struct kv_service *service);
-/* Quotas: what this group sees of them, for the other groups' leaders (quota_uses_encode's), to be asked once a second;
- * false: there are none, or this is no leader. And what all see together, of whom so many are silent. Any thread. Only
- * with options.auth and options.clock. */
+/* Quotas. Polling follows the shards and starts counts; false: there are no quotas. A report is what this group sees of
+ * them (quota_uses_encode's); false: none is due, or this is no leader. Its answer is what all groups see together, of
+ * which so many are silent. Any thread. Only with options.auth and options.clock. */
+bool kv_service_poll_quotas(struct kv_service *service);
 bool kv_service_report_quotas(struct kv_service *service, struct buf *out);
 void kv_service_learn_quotas(struct kv_service *service, struct bytes uses, uint32_t silent);
 /* Appends what clients ask of this replica and what its shards hold, as metrics. One thread; needs options.clock. */

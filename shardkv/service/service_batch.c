@@ -59,6 +59,7 @@ struct block_call {
     const char *refusal_text; /* NULL: the error's own */
     bool reads;
     bool wants_notices;
+    uint8_t quota_ticket;
     bool time_passed; /* for its sake: see service__is_over */
     struct replica_read replica;
     uint64_t begun_ns;
@@ -191,6 +192,7 @@ static void call_answer(struct block_call *call, struct buf *bytes)
     if (call->wants_notices && bytes->size >= BATCH_LARGE_BYTES) {
         send_notice(call, bytes->size);
     }
+    quota_gate_end_write(stream->service->quotas, &call->quota_ticket);
     service__refusals_free(call->refusals);
     blob_unref(call->owner);
     charge_release(&call->memory);
@@ -352,6 +354,7 @@ static bool check_write(struct admission_request *request)
         return false;
     }
     call->write_epoch = service__write_epoch(call->stream->service);
+    quota_gate_begin_write(service->quotas, &call->quota_ticket);
     service__set_user(service, call->caller, &call->block, &call->owner);
     if (!filter(call, CHECK_PERMISSIONS | CHECK_WRITES | CHECK_QUOTAS)) {
         return false;

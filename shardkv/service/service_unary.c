@@ -24,6 +24,7 @@ struct unary {
     struct blob *block;   /* NULL: there is none yet */
     struct charge memory; /* of `block` */
     uint32_t rules;       /* service__rules when it arrived */
+    uint8_t quota_ticket;
     bool time_passed;     /* for its sake: see service__is_over */
 };
 
@@ -71,6 +72,7 @@ static void refuse(const struct unary *unary, int error, const char *text)
 
 static void unary_destroy(struct unary *unary)
 {
+    quota_gate_end_write(unary->service->quotas, &unary->quota_ticket);
     blob_unref(unary->block);
     charge_release(&unary->memory);
     free(unary);
@@ -134,6 +136,7 @@ static bool check(struct admission_request *request)
         return true;
     }
     unary->write_epoch = service__write_epoch(unary->service);
+    quota_gate_begin_write(unary->service->quotas, &unary->quota_ticket);
     service__set_user(unary->service, rpc_call_caller(unary->call), &request->payload,
                       &unary->block);
     request->owner = unary->block;

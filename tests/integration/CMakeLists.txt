@@ -303,6 +303,7 @@ skv_test(transactions.Interactive integration ENV ${python_environment} COMMAND 
 skv_test(transactions.InteractiveStress full TIMEOUT 600 ENV ${python_environment} COMMAND ${interactive_txns} Stress)
 skv_test(transactions.Languages integration TIMEOUT 900 LABELS normal-priority
     COMMAND ${PYTHON3} ${here}/transactions/test_languages.py ${build} ${CMAKE_C_COMPILER})
+skv_test(cluster.StorageQuota integration ENV ${python_environment} COMMAND ${PYTHON3} ${here}/cluster/test_storage_quota.py ${bin})
 set(large_txns ${PYTHON3} ${here}/transactions/test_large.py ${bin})
 skv_test(transactions.Large integration ENV ${python_environment} COMMAND ${large_txns} Semantics Quota Contention)
 skv_test(transactions.LargeJournal full TIMEOUT 600 ENV ${python_environment}
@@ -377,6 +378,7 @@ mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPr
 mapreduce_tests(integration test_inputs.py Inputs EncodedFiles InternalKeys)
 mapreduce_tests(full test_inputs.py Inputs ProgramsThatCannotStart)
 mapreduce_tests(integration test_security.py Security SandboxedInputs)
+mapreduce_tests(integration test_sandbox.py Sandbox OnlyListedPaths)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
 mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle)

@@ -197,6 +197,19 @@ uint64_t kv_machine_promised_bytes(struct kv_machine *machine)
     return atomic_load_explicit(&machine->promised_bytes, memory_order_relaxed);
 }
 
+static uint64_t step_put_bytes(const struct txn_entry *entry, struct bytes prefix)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < entry->step_count; i++) {
+        const struct txn_step *step = &entry->steps[i];
+        if (txn_step_writes(step) && step->kind != TXN_DELETE &&
+            bytes_has_prefix(step->key, prefix)) {
+            bytes += step->key.size + step->value.size;
+        }
+    }
+    return bytes;
+}
+
 uint64_t kv_machine_prepared_bytes(struct kv_machine *machine, uint32_t shard, struct bytes prefix)
 {
     uint64_t bytes = 0;
@@ -204,7 +217,8 @@ uint64_t kv_machine_prepared_bytes(struct kv_machine *machine, uint32_t shard, s
     const struct txn_entry *entry =
         txn_table_has(&machine->txns, shard) ? machine->txns.shards[shard].prepared : NULL;
     for (; entry != NULL; entry = entry->next) {
-        bytes += entry->chunks != NULL ? txn_chunks_put_bytes(entry->chunks, prefix) : 0;
+        bytes += entry->chunks != NULL ? txn_chunks_put_bytes(entry->chunks, prefix)
+                                       : step_put_bytes(entry, prefix);
     }
     kv__apply_unlock(machine);
     return bytes;

@@ -14,6 +14,7 @@
 #include "base/assert.h"
 #include "proto/keys/redis_event_keys.h"
 #include "proto/transaction.h"
+#include "shardkv/service/quota/allowance.h"
 #include "shardkv/service/quota/bucket.h"
 #include "shardkv/service/quota/excess.h"
 #include "shardkv/service/quota/served_part.h"
@@ -31,14 +32,10 @@ static const double SHARED_BY_USE = 0.9;
 /* Redis gateways poll a setting with their users' credentials. So many of those reads are free. */
 enum { FREE_POLLS_PER_S = 16 };
 
-enum { COUNT_WAIT_MS = 100 }; /* the retry delay of a chunk that waits for a count */
-#define TURN_NS (500 * NS_PER_MS) /* after its count, for the waiting transaction to come back */
-
-/* The large transaction whose turn it is to be judged by a new count. */
-struct waiting_txn {
-    struct txn_id id;
-    enum { WAITING_NONE, WAITING_FOR_COUNT, WAITING_COUNTING, WAITING_COUNTED } state;
-};
+enum { ALLOWANCE_WAIT_MS = 20 }; /* the retry delay of a write that waits for an allowance */
+enum { COUNTS_MAX = 4 };         /* at a time, so that a large quota does not hold up the others */
+#define REPORT_EVERY_NS (1 * NS_PER_S)
+#define COUNT_RETRY_NS  (100 * NS_PER_MS)
 
 struct entry {
     struct quota quota;
@@ -53,20 +50,10 @@ struct entry {
     uint64_t asked_per_s; /* as last reported */
     uint64_t done_per_s;
 
-    bool is_counted;
-    uint64_t bytes;          /* this group's, as last counted */
-    uint64_t told_bytes;     /* .. as last reported */
-    uint64_t others_bytes;   /* as last heard */
-    double growth;           /* so much of what is written is new */
-    uint64_t written;        /* since the last count began, as if all of it were */
-    uint64_t written_before; /* .. of that, before the count that is under way began */
-    uint64_t prepared;       /* in chunks of large transactions, as last counted */
-    uint64_t chunked;        /* as `written`, for chunks */
-    uint64_t chunked_before;
-    struct waiting_txn waiting;
+    struct allowance allowance;
     struct excess excess;
-    uint32_t shard_count; /* in the last count */
-    uint64_t counted_ns;
+    uint32_t shard_count;  /* in the last count */
+    uint64_t count_number; /* of the count that the allowance has begun; 0: it is not given yet */
     uint64_t next_count_ns;
 };
 
@@ -78,11 +65,17 @@ struct quota_gate {
     uint32_t known;        /* the number that `entries` are of */
     uint32_t count;
     struct entry *entries;
-    const struct shard_map *map; /* until the first report, one with the most shards */
+    const struct shard_map *map; /* until the first table, one with the most shards */
     bool has_users;
     bool has_learned; /* what all groups see; until then a rate is shared by shards */
-    bool counting;
-    uint64_t reported_ns;
+    struct kv_table *table; /* as last observed, or NULL */
+    bool has_leaving_shard;
+    uint32_t counts_running;
+    uint64_t count_number;
+    /* Writes in flight, by their ticket less 1. New ones get `ticket`, which changes when counts begin. */
+    uint64_t write_counts[2];
+    uint8_t ticket;
+    uint64_t rated_ns; /* when the rates were last computed */
     uint64_t whole_ns; /* when no group was silent */
 };
 
@@ -174,6 +167,15 @@ static bool has_keys(const struct entry *entry, const struct quota_keys *keys, u
     return equal;
 }
 
+static void share_by_shards(const struct quota_gate *gate, struct entry *entry)
+{
+    entry->allowance.part =
+        gate->table != NULL ? served_part(gate->table, quota_prefix(&entry->quota)) : 1;
+    if (!gate->has_learned || entry->bucket.cost_ns == 0) {
+        set_rate(entry, entry->allowance.part);
+    }
+}
+
 /* With the mutex held, by auth_read_roles. */
 static void take_quotas(void *context, const struct roles *roles)
 {
@@ -197,10 +199,12 @@ static void take_quotas(void *context, const struct roles *roles)
             entry->keys = fresh.keys;
             entry->key_count = fresh.key_count;
             if (!has_keys(former, entry->keys, entry->key_count)) {
-                entry->is_counted = false;
+                allowance_reset(&entry->allowance);
                 entry->next_count_ns = 0;
             }
         }
+        allowance_set_limit(&entry->allowance, entry->quota.bytes);
+        share_by_shards(gate, entry);
         set_rate(entry, entry->part);
     }
     entries_free(gate->entries, gate->count);
@@ -222,6 +226,7 @@ struct quota_gate *quota_gate_create(struct auth *auth)
 {
     struct quota_gate *gate = mem_calloc(1, sizeof(*gate));
     gate->auth = auth;
+    gate->ticket = 1;
     gate->map = shard_map_create(SHARD_COUNT_MAX);
     gate->number = auth_quotas_number(auth);
     pthread_mutex_init(&gate->mutex, NULL);
@@ -238,6 +243,7 @@ void quota_gate_destroy(struct quota_gate *gate)
     if (gate != NULL) {
         entries_free(gate->entries, gate->count);
         shard_map_unref(gate->map);
+        kv_table_unref(gate->table);
         pthread_mutex_destroy(&gate->mutex);
         free(gate);
     }
@@ -293,41 +299,7 @@ static void size_text(uint64_t bytes, char out[24])
                    size, units[unit]);
 }
 
-static uint64_t own_bytes(const struct entry *entry)
-{
-    return entry->bytes + (uint64_t)((double)entry->written * entry->growth);
-}
-
-static uint64_t used_bytes(const struct entry *entry)
-{
-    return own_bytes(entry) + entry->others_bytes;
-}
-
-static bool is_full(const struct entry *entry)
-{
-    return entry->quota.bytes > 0 && entry->is_counted && used_bytes(entry) >= entry->quota.bytes;
-}
-
 enum room { ROOM_ENOUGH, ROOM_UNKNOWN, ROOM_NONE };
-
-static enum room room_for_chunk(struct entry *entry, struct txn_id id, uint64_t grows,
-                                uint64_t now_ns)
-{
-    struct waiting_txn *waiting = &entry->waiting;
-    bool has_turn = waiting->state != WAITING_NONE && txn_id_equal(waiting->id, id);
-    uint64_t needed = used_bytes(entry) + entry->prepared + entry->chunked + grows;
-    if (entry->quota.bytes == 0 || (entry->is_counted && needed <= entry->quota.bytes)) {
-        return ROOM_ENOUGH;
-    }
-    if (has_turn) {
-        return entry->is_counted && waiting->state == WAITING_COUNTED ? ROOM_NONE : ROOM_UNKNOWN;
-    }
-    if (waiting->state == WAITING_NONE ||
-        (waiting->state == WAITING_COUNTED && now_ns >= entry->counted_ns + TURN_NS)) {
-        *waiting = (struct waiting_txn){.id = id, .state = WAITING_FOR_COUNT};
-    }
-    return ROOM_UNKNOWN;
-}
 
 static struct growth growth_in(const struct entry *entry, const struct touched *touched)
 {
@@ -335,50 +307,66 @@ static struct growth growth_in(const struct entry *entry, const struct touched *
                      entry->quota.user[0] != '\0' ? BYTES_EMPTY : quota_prefix(&entry->quota));
 }
 
-static bool would_overflow(const struct entry *entry, size_t bytes)
+static bool is_tight(const struct entry *entry, size_t bytes)
 {
-    return entry->quota.bytes > 0 && entry->is_counted &&
-           used_bytes(entry) + entry->prepared + entry->chunked + bytes > entry->quota.bytes;
+    return allowance_is_tight(&entry->allowance, bytes);
 }
 
-/* Whether the operation does not fit if all that it writes is new. */
-static bool is_tight(const struct entry *entry, const struct touched *touched, uint64_t grows)
+static uint64_t charge_of(const struct entry *entry, const struct touched *touched, uint64_t grows)
 {
-    return is_full(entry) || (touched->is_chunk && would_overflow(entry, grows));
+    uint64_t added = touched->is_measured ? growth_in(entry, touched).added_bytes : grows;
+    return touched->is_chunk && added > 0 ? grows : added;
 }
 
 static enum room room_for(struct entry *entry, const struct touched *touched, uint64_t grows,
                           uint64_t now_ns)
 {
-    if (grows == 0) {
+    uint64_t charge = entry->quota.bytes > 0 ? charge_of(entry, touched, grows) : 0;
+    if (charge <= entry->allowance.left_bytes) {
         return ROOM_ENOUGH;
     }
-    if (touched->is_measured && is_tight(entry, touched, grows)) {
-        struct growth growth = growth_in(entry, touched);
-        if (excess_allows(&entry->excess, entry->quota.bytes, growth)) {
-            return excess_awaits_count(&entry->excess, entry->quota.bytes, growth) ? ROOM_UNKNOWN
-                                                                                   : ROOM_ENOUGH;
+    struct growth growth = growth_in(entry, touched);
+    if (touched->is_measured && excess_allows(&entry->excess, entry->quota.bytes, growth)) {
+        if (!excess_awaits_count(&entry->excess, entry->quota.bytes, growth)) {
+            return ROOM_ENOUGH;
         }
+        (void)allowance_wait(&entry->allowance, charge, NULL, now_ns);
+        return ROOM_UNKNOWN;
     }
-    if (is_full(entry)) {
-        return ROOM_NONE;
-    }
-    return touched->is_chunk ? room_for_chunk(entry, touched->id, grows, now_ns) : ROOM_ENOUGH;
+    return allowance_wait(&entry->allowance, charge, touched->is_part ? &touched->id : NULL, now_ns)
+               ? ROOM_UNKNOWN
+               : ROOM_NONE;
 }
 
-static void say_full(const struct entry *entry, char text[RPC_ERROR_TEXT_BYTES_MAX])
+/* After room_for has found enough. */
+static void take_room(struct entry *entry, const struct touched *touched, uint64_t grows)
+{
+    uint64_t charge = charge_of(entry, touched, grows);
+    if (charge > 0 && charge <= entry->allowance.left_bytes) {
+        allowance_charge(&entry->allowance, charge);
+    } else if (touched->is_measured) {
+        excess_admit(&entry->excess, growth_in(entry, touched));
+    }
+}
+
+static void say_full(const struct entry *entry, const struct touched *touched,
+                     char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
     char name[QUOTA_NAME_TEXT_BYTES];
     char bound[24];
     char used[24];
+    uint64_t bytes = allowance_row_bytes(&entry->allowance);
     quota_name(&entry->quota, name);
     size_text(entry->quota.bytes, bound);
-    size_text(used_bytes(entry), used);
+    size_text(bytes, used);
     (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
-                   "the quota of %s %s: %s of %s are used; delete keys, or raise it with "
+                   "the quota of %s is %s: %s of %s are used; delete keys, or raise it with "
                    "'shardctl quota set'",
-                   name, is_full(entry) ? "is full" : "is too full for this transaction", used,
-                   bound);
+                   name,
+                   bytes >= entry->quota.bytes ? "full"
+                   : touched->is_part          ? "too full for this transaction"
+                                               : "too full for this write",
+                   used, bound);
 }
 
 static void say_counting(const struct entry *entry, char text[RPC_ERROR_TEXT_BYTES_MAX])
@@ -386,8 +374,8 @@ static void say_counting(const struct entry *entry, char text[RPC_ERROR_TEXT_BYT
     char name[QUOTA_NAME_TEXT_BYTES];
     quota_name(&entry->quota, name);
     (void)snprintf(text, RPC_ERROR_TEXT_BYTES_MAX,
-                   "the quota of %s may be too full for this transaction, and is being counted: "
-                   "try again with a longer timeout",
+                   "the free space in the quota of %s is being counted, which needs the "
+                   "controllers: try again with a longer timeout",
                    name);
 }
 
@@ -478,9 +466,8 @@ static bool measure(struct quota_gate *gate, struct touched *touched, struct jud
     for (uint32_t i = 0; gate->machine != NULL && i < gate->count; i++) {
         const struct entry *entry = &gate->entries[i];
         uint64_t grows;
-        if ((touched->is_chunk || is_full(entry)) &&
-            concerns(entry, judged->user, touched, &grows) && (grows > 0 || touched->overdraft) &&
-            is_tight(entry, touched, grows)) {
+        if (entry->quota.bytes > 0 && concerns(entry, judged->user, touched, &grows) &&
+            (grows > 0 || touched->overdraft) && is_tight(entry, grows)) {
             pthread_mutex_unlock(&gate->mutex);
             if (judged->account == 0) {
                 judged->account = auth_account(gate->auth, judged->caller);
@@ -516,7 +503,7 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
     if (full != NULL) {
         *refusal = (struct quota_refusal){.error = ERR_NO_SPACE, .version = RESULT_QUOTA_FULL};
         if (!judged->found_full) {
-            say_full(full, judged->text);
+            say_full(full, touched, judged->text);
         }
         judged->found_full = true;
     } else if (indebted != NULL) {
@@ -533,8 +520,8 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
             say_slow(slow, wait_ms, judged->text);
         }
     } else if (unknown != NULL) {
-        *refusal =
-            (struct quota_refusal){.error = ERR_BUSY, .version = result_slow_down(COUNT_WAIT_MS)};
+        *refusal = (struct quota_refusal){.error = ERR_BUSY,
+                                          .version = result_slow_down(ALLOWANCE_WAIT_MS)};
         if (judged->count == 0) {
             say_counting(unknown, judged->text);
         }
@@ -547,10 +534,8 @@ static void judge(struct quota_gate *gate, const struct touched *touched, struct
         struct entry *entry = &gate->entries[i];
         if (concerns(entry, judged->user, touched, &grows)) {
             entry->done++;
-            if (touched->is_measured && is_tight(entry, touched, grows)) {
-                excess_admit(&entry->excess, growth_in(entry, touched));
-            } else {
-                *(touched->is_chunk ? &entry->chunked : &entry->written) += grows;
+            if (entry->quota.bytes > 0) {
+                take_room(entry, touched, grows);
             }
             bucket_take(&entry->bucket, judged->now_ns);
             if (touched->is_group_txn) {
@@ -578,6 +563,26 @@ static bool admit_poll(struct quota_gate *gate, const struct op *op, const struc
         }
     }
     return true;
+}
+
+void quota_gate_begin_write(struct quota_gate *gate, uint8_t *ticket)
+{
+    if (*ticket == 0 && quota_gate_is_on(gate)) {
+        pthread_mutex_lock(&gate->mutex);
+        *ticket = gate->ticket;
+        gate->write_counts[*ticket - 1]++;
+        pthread_mutex_unlock(&gate->mutex);
+    }
+}
+
+void quota_gate_end_write(struct quota_gate *gate, uint8_t *ticket)
+{
+    if (*ticket != 0) {
+        pthread_mutex_lock(&gate->mutex);
+        gate->write_counts[*ticket - 1]--;
+        pthread_mutex_unlock(&gate->mutex);
+        *ticket = 0;
+    }
 }
 
 uint32_t quota_gate_judge(struct quota_gate *gate, const struct rpc_caller *caller,
@@ -662,7 +667,7 @@ bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *ca
 bool quota_gate_may_measure(struct quota_gate *gate, const struct rpc_caller *caller,
                             struct bytes block)
 {
-    return any_applies(gate, caller, block, would_overflow);
+    return any_applies(gate, caller, block, is_tight);
 }
 
 bool quota_gate_count_snapshot(struct quota_gate *gate, const struct rpc_caller *caller,
@@ -690,38 +695,111 @@ bool quota_gate_count_snapshot(struct quota_gate *gate, const struct rpc_caller 
 
 /* ---- the other groups ---- */
 
-void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, uint64_t now_ns,
-                       struct quota_uses *out)
+void quota_gate_reset(struct quota_gate *gate)
 {
-    *out = (struct quota_uses){0};
     pthread_mutex_lock(&gate->mutex);
-    if (table->map != NULL) {
+    gate->has_learned = false;
+    gate->rated_ns = 0;
+    for (uint32_t i = 0; i < gate->count; i++) {
+        struct entry *entry = &gate->entries[i];
+        allowance_reset(&entry->allowance);
+        entry->next_count_ns = 0;
+        share_by_shards(gate, entry);
+    }
+    pthread_mutex_unlock(&gate->mutex);
+}
+
+static bool serves_more(const struct kv_table *table, const struct kv_table *other)
+{
+    for (uint32_t i = 0; i < table->shard_count; i++) {
+        if (kv_table_serves(table, i) == 0 &&
+            (i >= other->shard_count || kv_table_serves(other, i) != 0)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Its new group may not serve it yet. */
+static bool has_leaving_shard(const struct kv_table *table)
+{
+    bool found = table->pending_count > 0;
+    for (uint32_t i = 0; i < table->shard_count && !found; i++) {
+        found = table->shards[i].state == SHARD_FROZEN;
+    }
+    return found;
+}
+
+void quota_gate_observe(struct quota_gate *gate, struct kv_table *table, uint64_t now_ns)
+{
+    pthread_mutex_lock(&gate->mutex);
+    refresh(gate);
+    struct kv_table *former = gate->table;
+    bool is_new = table != former && table->map != NULL;
+    bool lost = is_new && former != NULL && serves_more(former, table);
+    bool gained = is_new && (former == NULL || serves_more(table, former));
+    bool leaves = lost || gate->has_leaving_shard;
+    if (is_new) {
+        gate->table = kv_table_ref(table);
+        gate->has_leaving_shard = has_leaving_shard(table);
         shard_map_unref(gate->map);
         gate->map = shard_map_ref(table->map);
+        kv_table_unref(former);
     }
-    refresh(gate);
-    double seconds = (double)(now_ns - gate->reported_ns) / (double)NS_PER_S;
-    bool is_first = gate->reported_ns == 0 || seconds <= 0;
-    gate->reported_ns = now_ns;
-    out->all = mem_calloc(gate->count + 1, sizeof(*out->all));
+    for (uint32_t i = 0; i < gate->count; i++) {
+        struct entry *entry = &gate->entries[i];
+        if (lost || gained) {
+            share_by_shards(gate, entry);
+            allowance_shards_changed(&entry->allowance, now_ns);
+        }
+        if (leaves && entry->quota.bytes > 0) {
+            allowance_shard_leaves(&entry->allowance, now_ns);
+        }
+    }
+    pthread_mutex_unlock(&gate->mutex);
+}
+
+bool quota_gate_wants_report(struct quota_gate *gate, uint64_t now_ns)
+{
+    pthread_mutex_lock(&gate->mutex);
+    bool wants = now_ns >= gate->rated_ns + REPORT_EVERY_NS;
+    for (uint32_t i = 0; i < gate->count && !wants; i++) {
+        wants = gate->entries[i].allowance.wants_exchange;
+    }
+    pthread_mutex_unlock(&gate->mutex);
+    return wants;
+}
+
+/* Once a second, however often storage quotas cause a report. */
+static void compute_rates(struct quota_gate *gate, uint64_t now_ns)
+{
+    bool is_first = gate->rated_ns == 0;
+    if (!is_first && now_ns < gate->rated_ns + REPORT_EVERY_NS) {
+        return;
+    }
+    double seconds = (double)(now_ns - gate->rated_ns) / (double)NS_PER_S;
+    gate->rated_ns = now_ns;
     for (uint32_t i = 0; i < gate->count; i++) {
         struct entry *entry = &gate->entries[i];
         entry->asked_per_s = is_first ? 0 : (uint64_t)((double)entry->asked / seconds + 0.5);
         entry->done_per_s = is_first ? 0 : (uint64_t)((double)entry->done / seconds + 0.5);
         entry->asked = 0;
         entry->done = 0;
-        entry->told_bytes = own_bytes(entry) + entry->prepared;
-        if (!gate->has_learned) {
-            set_rate(entry, served_part(table, quota_prefix(&entry->quota)));
-        }
-        out->all[out->count++] = (struct quota_use){
-            .of = entry->quota,
-            .asked = entry->asked_per_s,
-            .done = entry->done_per_s,
-            .bytes = entry->told_bytes,
-            .counted_ms = entry->is_counted ? (now_ns - entry->counted_ns) / NS_PER_MS : 0,
-            .is_counted = entry->is_counted,
-        };
+    }
+}
+
+void quota_gate_report(struct quota_gate *gate, uint64_t now_ns, struct quota_uses *out)
+{
+    pthread_mutex_lock(&gate->mutex);
+    refresh(gate);
+    compute_rates(gate, now_ns);
+    *out = (struct quota_uses){.count = gate->count,
+                               .all = mem_calloc(gate->count + 1, sizeof(*out->all))};
+    for (uint32_t i = 0; i < gate->count; i++) {
+        struct entry *entry = &gate->entries[i];
+        out->all[i] = (struct quota_use){
+            .of = entry->quota, .asked = entry->asked_per_s, .done = entry->done_per_s};
+        allowance_report(&entry->allowance, now_ns, &out->all[i]);
     }
     pthread_mutex_unlock(&gate->mutex);
 }
@@ -736,8 +814,8 @@ static double share(const struct entry *entry, double all_asked, double by_shard
     return (mine + (rate - all_asked * bounded) * by_shards) / rate;
 }
 
-void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
-                      const struct quota_uses *all, uint32_t silent, uint64_t now_ns)
+void quota_gate_learn(struct quota_gate *gate, const struct quota_uses *all, uint32_t silent,
+                      uint64_t now_ns)
 {
     pthread_mutex_lock(&gate->mutex);
     refresh(gate);
@@ -750,12 +828,12 @@ void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
         if (use == NULL) {
             continue; /* it is new */
         }
-        uint64_t others = use->bytes > entry->told_bytes ? use->bytes - entry->told_bytes : 0;
-        entry->others_bytes =
-            silent == 0 || others > entry->others_bytes ? others : entry->others_bytes;
+        allowance_learn(&entry->allowance,
+                        (struct allowance_answer){.all = use,
+                                                  .is_complete = silent == 0,
+                                                  .has_grant = all->has_allowances});
         if (believed && entry->quota.operations > 0) {
-            set_rate(entry, share(entry, (double)use->asked,
-                                  served_part(table, quota_prefix(&entry->quota))));
+            set_rate(entry, share(entry, (double)use->asked, entry->allowance.part));
         }
     }
     gate->has_learned = gate->has_learned || believed;
@@ -764,43 +842,60 @@ void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
 
 /* ---- counting ---- */
 
-static bool is_due(const struct entry *entry, uint64_t now_ns)
+/* Begins the counts that are due. Their rows are read once the writes in flight have ended. */
+static void begin_counts(struct quota_gate *gate, uint64_t now_ns)
 {
-    return entry->quota.bytes > 0 && now_ns >= entry->next_count_ns &&
-           (!entry->is_counted || entry->prepared + entry->chunked > 0 || entry->excess.uncounted_bytes > 0 ||
-            entry->waiting.state == WAITING_FOR_COUNT || entry->waiting.state == WAITING_COUNTING ||
-            entry->bytes + entry->written + entry->others_bytes >= entry->quota.bytes ||
-            now_ns - entry->counted_ns >= QUOTA_COUNT_MAX_NS);
+    bool any = false;
+    for (uint32_t i = 0; i < gate->count; i++) {
+        struct entry *entry = &gate->entries[i];
+        bool checks_excess = entry->quota.bytes > 0 && entry->excess.uncounted_bytes > 0 &&
+                             now_ns >= entry->allowance.counted_ns + NS_PER_S;
+        if (entry->allowance.counting_ns == 0 && now_ns >= entry->next_count_ns &&
+            (checks_excess || allowance_wants_count(&entry->allowance, now_ns))) {
+            allowance_begin_count(&entry->allowance, now_ns);
+            entry->count_number = 0;
+            any = true;
+        }
+    }
+    gate->ticket = any ? gate->ticket ^ 3 : gate->ticket;
 }
 
-/* The oldest count is repeated first. Among first counts, one that a transaction waits for leads. */
-static bool is_more_urgent(const struct entry *entry, const struct entry *other)
+static bool has_earlier_writes(const struct quota_gate *gate)
 {
-    return entry->counted_ns != other->counted_ns ? entry->counted_ns < other->counted_ns
-                                                  : entry->waiting.state == WAITING_FOR_COUNT &&
-                                                        other->waiting.state != WAITING_FOR_COUNT;
+    return gate->write_counts[(gate->ticket ^ 3) - 1] > 0;
+}
+
+/* Of the counts that have begun and are not given yet, one that a write waits for leads. */
+static struct entry *most_urgent(const struct quota_gate *gate)
+{
+    struct entry *next = NULL;
+    for (uint32_t i = 0; i < gate->count; i++) {
+        struct entry *entry = &gate->entries[i];
+        if (entry->allowance.counting_ns != 0 && entry->count_number == 0 &&
+            (next == NULL ||
+             (entry->allowance.needed_bytes > 0 && next->allowance.needed_bytes == 0))) {
+            next = entry;
+        }
+    }
+    return next;
 }
 
 bool quota_gate_next_count(struct quota_gate *gate, uint64_t now_ns, struct quota_count *out)
 {
-    struct entry *next = NULL;
     pthread_mutex_lock(&gate->mutex);
     refresh(gate);
-    for (uint32_t i = 0; i < gate->count && !gate->counting; i++) {
-        struct entry *entry = &gate->entries[i];
-        if (is_due(entry, now_ns) && (next == NULL || is_more_urgent(entry, next))) {
-            next = entry;
-        }
+    if (!has_earlier_writes(gate) && most_urgent(gate) == NULL) {
+        begin_counts(gate, now_ns);
     }
+    struct entry *next =
+        has_earlier_writes(gate) || gate->counts_running == COUNTS_MAX ? NULL : most_urgent(gate);
     if (next != NULL) {
-        gate->counting = true;
-        next->written_before = next->written;
-        next->chunked_before = next->chunked;
-        if (next->waiting.state == WAITING_FOR_COUNT) {
-            next->waiting.state = WAITING_COUNTING;
-        }
-        *out = (struct quota_count){.of = next->quota, .key_count = next->key_count};
-        out->begun_ns = now_ns;
+        gate->counts_running++;
+        next->count_number = ++gate->count_number;
+        *out = (struct quota_count){.of = next->quota,
+                                    .key_count = next->key_count,
+                                    .number = next->count_number,
+                                    .begun_ns = now_ns};
         if (next->key_count > 0) {
             out->keys = mem_dup(next->keys, next->key_count * sizeof(*next->keys));
         }
@@ -812,15 +907,16 @@ bool quota_gate_next_count(struct quota_gate *gate, uint64_t now_ns, struct quot
 /* Ordinary writes and migrations do not add to the excess. */
 static void count_excess(struct entry *entry, const struct quota_count *count, uint64_t bytes)
 {
-    uint64_t explained = entry->bytes + entry->written + entry->chunked;
+    const struct allowance *before = &entry->allowance;
+    uint64_t explained = before->row_bytes + before->charged_bytes;
     struct growth change = {0};
-    if (entry->is_counted && entry->shard_count == count->shard_count) {
+    if (before->is_counted && entry->shard_count == count->shard_count) {
         change.added_bytes = bytes > explained ? bytes - explained : 0;
-        change.freed_bytes = entry->bytes > bytes ? entry->bytes - bytes : 0;
+        change.freed_bytes = before->row_bytes > bytes ? before->row_bytes - bytes : 0;
     }
     entry->shard_count = count->shard_count;
     excess_counted(&entry->excess, change, count->prepared_bytes);
-    if (count->prepared_bytes == 0 && bytes + entry->others_bytes < entry->quota.bytes) {
+    if (count->prepared_bytes == 0 && bytes + before->heard.row_bytes < entry->quota.bytes) {
         entry->excess = (struct excess){0};
     }
 }
@@ -829,34 +925,19 @@ void quota_gate_counted(struct quota_gate *gate, const struct quota_count *count
                         uint64_t bytes, uint64_t now_ns)
 {
     pthread_mutex_lock(&gate->mutex);
-    gate->counting = false;
+    gate->counts_running--;
     struct entry *entry = find(gate, &count->of);
-    if (entry != NULL) {
-        uint64_t rest_ns = (now_ns - count->begun_ns) * QUOTA_COUNT_REST;
-        entry->next_count_ns =
-            now_ns + (rest_ns > QUOTA_COUNT_MIN_NS ? rest_ns : QUOTA_COUNT_MIN_NS);
-    }
-    if (entry != NULL && !has_keys(entry, count->keys, count->key_count)) {
-        entry->next_count_ns = 0; /* of a user whose rights are others now */
-    } else if (entry != NULL && error == 0) {
-        count_excess(entry, count, bytes);
-        if (entry->is_counted && entry->written_before > 0) {
-            double grown = bytes > entry->bytes ? (double)(bytes - entry->bytes) : 0;
-            double part = grown / (double)entry->written_before;
-            entry->growth = part < 1 ? part : 1;
-        }
-        entry->is_counted = true;
-        entry->bytes = bytes;
-        entry->counted_ns = now_ns;
-        entry->written -= entry->written_before;
-        entry->written_before = 0;
-        entry->prepared = count->prepared_bytes;
-        entry->chunked -= entry->chunked_before;
-        entry->chunked_before = 0;
-        if (entry->waiting.state == WAITING_COUNTING) {
-            entry->waiting.state = WAITING_COUNTED;
-        } else if (entry->waiting.state == WAITING_COUNTED) {
-            entry->waiting.state = WAITING_NONE;
+    /* A reset of the allowance abandons its count. */
+    if (entry != NULL && entry->allowance.counting_ns != 0 &&
+        entry->count_number == count->number) {
+        entry->next_count_ns = now_ns + (now_ns - count->begun_ns) * QUOTA_COUNT_REST;
+        if (error == 0) {
+            count_excess(entry, count, bytes);
+            allowance_end_count(&entry->allowance,
+                                (struct counted_bytes){bytes, count->prepared_bytes});
+        } else {
+            entry->allowance.counting_ns = 0;
+            entry->next_count_ns += COUNT_RETRY_NS;
         }
     }
     pthread_mutex_unlock(&gate->mutex);

@@ -4,15 +4,12 @@
  *   operations  each quota has a bucket (bucket.h), which gets this group's share of the rate. The
  *               share follows what clients ask of each group, as the leaders tell each other
  *               through the controllers once a second (quota_gate_report, quota_gate_learn).
- *   bytes       are counted from the rows in the background (quota_count.c), and again when what
- *               was written since could have filled the quota. Between two counts, of what is
- *               written such a part counts as was new between the last two: the rest took the
- *               place of former values. So a put costs neither a scan nor a look at the old value.
- *   when full   the leader does look at the old values, and admits what space/growth.h allows.
- *   chunks      of large transactions must fit beside the rows and the other prepared chunks. One
- *               that seems not to fit waits for a new count, which omits what has since been
- *               canceled or overwritten. Only then is it refused. Every chunk waits for a
- *               leader's first count.
+ *   bytes       come out of the group's allowance (allowance.h). A write is charged in full, without
+ *               a look at the old value. The rows are counted in the background (quota_count.c).
+ *   when tight  the leader does look at the old values, and charges only the growth. Beyond the
+ *               allowance, it admits what space/growth.h allows.
+ *   chunks      of large transactions are stored beside the rows, so one that grows any row is
+ *               charged in full.
  *
  * A user's bytes are those of all keys that he has the right to write, whoever wrote them.
  *
@@ -41,13 +38,17 @@ bool quota_op_grows(const struct op *op);
 bool quota_gate_is_on(const struct quota_gate *gate);
 
 /* What an operation is refused with, as it is answered; error 0: it may go on, and has been
- * counted. ERR_BUSY with result_slow_down: over a rate, or a chunk waits for a count;
+ * counted. ERR_BUSY with result_slow_down: over a rate, or a write waits for an allowance;
  * ERR_BUSY with 0: a group transaction waits for the debt of an earlier one;
  * ERR_NO_SPACE with RESULT_QUOTA_FULL. */
 struct quota_refusal {
     int error;
     uint64_t version;
 };
+/* A write is *in flight* from before quota_gate_judge until it has been applied or has failed. A count
+ * waits for the earlier ones. `*ticket` starts as 0. Both do nothing without quotas. */
+void quota_gate_begin_write(struct quota_gate *gate, uint8_t *ticket);
+void quota_gate_end_write(struct quota_gate *gate, uint8_t *ticket);
 /* Judges each operation of a block (checked before by block_check) for which `refusals` has no
  * error yet, and fills the others'. Returns how many it refused; `text` then says why of one of them,
  * and of one that found a quota full if there is any. */
@@ -72,22 +73,26 @@ bool quota_gate_limits_rate(struct quota_gate *gate, const struct rpc_caller *ca
 bool quota_gate_may_measure(struct quota_gate *gate, const struct rpc_caller *caller,
                             struct bytes block);
 
-/* To be called once a second at a leader: what this group sees of each quota since the last time. */
-void quota_gate_report(struct quota_gate *gate, const struct kv_table *table, uint64_t now_ns,
-                       struct quota_uses *out);
+/* The replica has gained or lost the leadership. */
+void quota_gate_reset(struct quota_gate *gate);
+/* To be called every QUOTA_POLL_NS in every role, and before quota_gate_counted. */
+#define QUOTA_POLL_NS (25 * NS_PER_MS)
+void quota_gate_observe(struct quota_gate *gate, struct kv_table *table, uint64_t now_ns);
+/* True once a second, and sooner if a storage quota needs it. */
+bool quota_gate_wants_report(struct quota_gate *gate, uint64_t now_ns);
+/* At a leader: what this group sees of each quota. At most one report awaits its answer. */
+void quota_gate_report(struct quota_gate *gate, uint64_t now_ns, struct quota_uses *out);
 /* What all groups see together, this one's last report included. `silent`: so many of them are
  * missing in it; then shares stay as they are for QUOTA_SILENT_NS. */
 #define QUOTA_SILENT_NS (10 * NS_PER_S)
-void quota_gate_learn(struct quota_gate *gate, const struct kv_table *table,
-                      const struct quota_uses *all, uint32_t silent, uint64_t now_ns);
+void quota_gate_learn(struct quota_gate *gate, const struct quota_uses *all, uint32_t silent,
+                      uint64_t now_ns);
 
 /* ---- counting ---- */
 
 /* After a count the next one of the same quota rests QUOTA_COUNT_REST times as long as it took: a
  * fifth of one thread at most. */
 enum { QUOTA_COUNT_REST = 4 };
-#define QUOTA_COUNT_MIN_NS (1 * NS_PER_S)  /* between two counts */
-#define QUOTA_COUNT_MAX_NS (60 * NS_PER_S) /* .. though nothing was written here */
 
 struct quota_keys { /* those with the prefix */
     uint16_t size;
@@ -97,11 +102,12 @@ struct quota_count {
     struct quota of;
     uint32_t key_count;
     struct quota_keys *keys; /* no prefix of them begins with another */
+    uint64_t number;
     uint64_t begun_ns;
     uint32_t shard_count;    /* that were read, for all prefixes; the counter sets it */
-    uint64_t prepared_bytes; /* in chunks of large transactions; the counter adds them */
+    uint64_t prepared_bytes; /* in prepared transactions; the counter adds them */
 };
-/* The quota whose bytes are to be counted next; false: none is. No other is given until
+/* The quota whose bytes are to be counted next; false: none is. Only a few are given before
  * quota_gate_counted. gives what quota_count_deinit frees. */
 bool quota_gate_next_count(struct quota_gate *gate, uint64_t now_ns, struct quota_count *out);
 /* `error`: it could not be counted to the end, and is tried again. */

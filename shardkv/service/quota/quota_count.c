@@ -1,8 +1,7 @@
 /* Counts the bytes of a quota's keys from the rows, a slice at a time on the service's worker; and
  * what the leader tells the others of quotas, and hears. See quota.h.
  *
- * It reads keys and values as a scan does, but does not wait for locks. A shard that moves meanwhile may be missing,
- * or be counted here and at its new group, until both have counted again. */
+ * It reads keys and values as a scan does, but does not wait for locks. */
 #include "shardkv/service/service_internal.h"
 
 #include "base/assert.h"
@@ -18,7 +17,7 @@ struct counting {
     struct quota_count count;
     uint32_t keys;       /* the current prefix, in count.keys */
     uint32_t hash_shard; /* the current one; the ranges follow the last */
-    bool has_prepared; /* the chunks under the current prefix are counted */
+    bool has_prepared;   /* the prepared transactions under the current prefix are counted */
     struct buf after_key;
     uint64_t rows;
     uint64_t bytes;
@@ -43,11 +42,19 @@ static bool add_row(void *context, struct bytes key, uint64_t version, struct by
     return true;
 }
 
+static void observe(struct kv_service *service, uint64_t now_ns)
+{
+    struct kv_table *table = kv_machine_table(service->options.machine);
+    quota_gate_observe(service->quotas, table, now_ns);
+    kv_table_unref(table);
+}
+
 /* takes `counting` */
 static void finish(struct counting *counting, int error)
 {
     struct kv_service *service = counting->service;
     uint64_t now_ns = clock_now_ns(service->options.clock);
+    observe(service, now_ns);
     quota_gate_counted(service->quotas, &counting->count, error, counting->bytes, now_ns);
     /* After an error it is done again. */
     LOG_DBG("quota.counted", "rows=%llu bytes=%llu took_ms=%llu error=%s",
@@ -157,19 +164,34 @@ static bool count_slice(void *context, bool stopping)
     return done;
 }
 
-static void start_count(struct kv_service *service)
+/* node_read_fn: the rows now include the writes of earlier leaders. */
+static void read_rows(void *context, int error)
 {
-    struct quota_count count;
-    if (!quota_gate_next_count(service->quotas, clock_now_ns(service->options.clock), &count)) {
-        return;
+    struct counting *counting = context;
+    if (error == 0) {
+        error = worker_add(counting->service->options.worker, count_slice, counting);
     }
-    struct counting *counting = mem_calloc(1, sizeof(*counting));
-    counting->service = service;
-    counting->count = count;
-    int error = worker_add(service->options.worker, count_slice, counting);
     if (error != 0) {
         finish(counting, error);
     }
+}
+
+bool kv_service_poll_quotas(struct kv_service *service)
+{
+    struct quota_count count;
+    uint64_t now_ns = clock_now_ns(service->options.clock);
+    observe(service, now_ns); /* also forgets the last quota when it is removed */
+    while (node_is_leader(service->options.node) &&
+           quota_gate_next_count(service->quotas, now_ns, &count)) {
+        struct counting *counting = mem_calloc(1, sizeof(*counting));
+        counting->service = service;
+        counting->count = count;
+        int error = node_read(service->options.node, read_rows, counting);
+        if (error != 0) {
+            finish(counting, error);
+        }
+    }
+    return quota_gate_is_on(service->quotas);
 }
 
 bool kv_service_report_quotas(struct kv_service *service, struct buf *out)
@@ -177,11 +199,13 @@ bool kv_service_report_quotas(struct kv_service *service, struct buf *out)
     if (!quota_gate_is_on(service->quotas) || !node_is_leader(service->options.node)) {
         return false;
     }
-    start_count(service);
+    uint64_t now_ns = clock_now_ns(service->options.clock);
+    if (!quota_gate_wants_report(service->quotas, now_ns)) {
+        return false;
+    }
     struct quota_uses uses;
-    struct kv_table *table = kv_machine_table(service->options.machine);
-    quota_gate_report(service->quotas, table, clock_now_ns(service->options.clock), &uses);
-    kv_table_unref(table);
+    quota_gate_report(service->quotas, now_ns, &uses);
+    uses.has_allowances = service__check_level(service, NODE_LEVEL_V0_5) == 0;
     quota_uses_encode(&uses, out);
     quota_uses_deinit(&uses);
     return true;
@@ -193,8 +217,6 @@ void kv_service_learn_quotas(struct kv_service *service, struct bytes uses, uint
     if (quota_uses_decode(uses, &all) != 0) {
         return; /* of a newer version: shares stay as they are */
     }
-    struct kv_table *table = kv_machine_table(service->options.machine);
-    quota_gate_learn(service->quotas, table, &all, silent, clock_now_ns(service->options.clock));
-    kv_table_unref(table);
+    quota_gate_learn(service->quotas, &all, silent, clock_now_ns(service->options.clock));
     quota_uses_deinit(&all);
 }

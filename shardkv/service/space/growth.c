@@ -70,6 +70,7 @@ void touched_init(struct touched *touched, const struct op *op)
         if (part.verb == TXN_PREPARE || part.verb == TXN_DECIDE) {
             touch_steps(touched, part.steps);
             touched->is_chunk = part.large;
+            touched->is_part = true;
             touched->id = part.id;
         }
     }

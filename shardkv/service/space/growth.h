@@ -31,7 +31,8 @@ struct touched {
     bool is_group_txn;
     bool as_parts;
     bool is_chunk;
-    struct txn_id id; /* of the chunk */
+    bool is_part;     /* of a two-phase commit, as each chunk is */
+    struct txn_id id; /* of the part */
     bool overdraft;
     uint64_t account; /* the caller sets it */
     bool is_measured;

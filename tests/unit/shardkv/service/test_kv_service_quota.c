@@ -69,6 +69,7 @@ static void leave_one_operation(struct service_fixture *fixture)
     struct quota_uses all;
     service_clock_freeze();
     set_quota(1, 0);
+    assert_true(kv_service_poll_quotas(fixture->service));
     assert_true(kv_service_report_quotas(fixture->service, &bytes));
     assert_int_equal(quota_uses_decode(buf_view(&bytes), &all), 0);
     assert_int_equal(all.count, 1);
@@ -204,7 +205,9 @@ static void wait_counted(struct service_fixture *fixture, uint64_t bytes)
     while (found != bytes && now_ns() < end_ns) {
         struct buf report = {0};
         struct quota_uses uses;
+        assert_true(kv_service_poll_quotas(fixture->service));
         assert_true(kv_service_report_quotas(fixture->service, &report));
+        kv_service_learn_quotas(fixture->service, buf_view(&report), 0); /* grants the request */
         assert_int_equal(quota_uses_decode(buf_view(&report), &uses), 0);
         found = uses.all[0].is_counted ? uses.all[0].bytes : UINT64_MAX;
         quota_uses_deinit(&uses);
@@ -240,6 +243,9 @@ static void test_kv_service_quota_counts_bytes_and_refuses_what_grows(void **sta
                               &request);
     assert_int_equal(service_write(fixture, METHOD_KV_DELETE, &request).header.error, 0);
     wait_counted(fixture, bytes - strlen(key_in(2)) - 10);
+    if (service_put(fixture, &no_header, key_in(2), "more").header.error == ERR_BUSY) {
+        wait_counted(fixture, bytes - strlen(key_in(2)) - 10); /* brings the allowance */
+    }
     assert_int_equal(service_put(fixture, &no_header, key_in(2), "more").header.error, 0);
 }
 

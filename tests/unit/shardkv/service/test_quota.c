@@ -6,6 +6,7 @@
 
 #include "proto/shard_hash.h"
 #include "proto/transaction.h"
+#include "shardctrler/quota_sums.h"
 #include "shardkv/service/quota/quota.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,6 +20,12 @@ struct fixture {
     struct roles roles;
     struct quota_gate *gates[GROUPS];
     struct kv_table *tables[GROUPS]; /* even shards, odd shards */
+    struct quota_sums *sums;
+    struct config *config;
+    uint64_t term; /* of the controllers */
+    bool is_cut_off[GROUPS];
+    bool counts_stall[GROUPS];
+    uint64_t rows[GROUPS], prepared[GROUPS]; /* the bytes that a count finds */
     uint64_t now_ns;
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     struct quota_refusal refusals[OPS_MAX];
@@ -48,12 +55,13 @@ static void set_quota(struct fixture *fixture, const char *user, const char *pre
     change(fixture, asked);
 }
 
-static struct kv_table *table_of(uint32_t group)
+static struct kv_table *table_of(uint32_t group, uint32_t owner_of_first)
 {
     struct config_share *config = config_share_create(config_create(1, SHARDS));
     struct shard_record shards[SHARDS] = {0};
     for (uint32_t i = 0; i < SHARDS; i++) {
-        shards[i].state = i % GROUPS == group ? SHARD_SERVING : SHARD_ABSENT;
+        shards[i].state =
+            (i == 0 ? owner_of_first : i % GROUPS) == group ? SHARD_SERVING : SHARD_ABSENT;
     }
     struct kv_table *table = kv_table_create(group + 1, config, shards, NULL, 0);
     config_share_unref(config);
@@ -72,8 +80,17 @@ static int setup(void **state)
     fixture->now_ns = 1000 * NS_PER_S;
     for (uint32_t i = 0; i < GROUPS; i++) {
         fixture->gates[i] = quota_gate_create(fixture->auth);
-        fixture->tables[i] = table_of(i);
+        fixture->tables[i] = table_of(i, 0);
         assert_false(quota_gate_is_on(fixture->gates[i]));
+    }
+    fixture->sums = quota_sums_create();
+    fixture->config = config_create(1, SHARDS);
+    fixture->config->group_count = GROUPS;
+    fixture->config->groups =
+        mem_realloc(fixture->config->groups, GROUPS * sizeof(struct config_group));
+    for (uint32_t i = 0; i < SHARDS; i++) {
+        fixture->config->owners[i] = 1 + i % GROUPS;
+        fixture->config->groups[i % GROUPS] = (struct config_group){.id = 1 + i % GROUPS};
     }
     *state = fixture;
     return 0;
@@ -86,6 +103,8 @@ static int teardown(void **state)
         quota_gate_destroy(fixture->gates[i]);
         kv_table_unref(fixture->tables[i]);
     }
+    quota_sums_destroy(fixture->sums);
+    config_free(fixture->config);
     auth_destroy(fixture->auth);
     roles_deinit(&fixture->roles);
     assert_int_equal(vfs_system()->remove_tree(vfs_system()->context, fixture->dir), 0);
@@ -283,31 +302,102 @@ static void test_a_transaction_is_bounded_by_each_of_its_keys_until_it_is_decide
     assert_int_equal(run_verb(fixture, TXN_FORGET, steps, 2), 0);
 }
 
-static void count(struct fixture *fixture, uint32_t group, uint64_t bytes)
+static void exchange(struct fixture *fixture, uint32_t group)
 {
-    struct quota_count due;
-    assert_true(quota_gate_next_count(fixture->gates[group], fixture->now_ns, &due));
-    quota_gate_counted(fixture->gates[group], &due, 0, bytes, fixture->now_ns);
-    quota_count_deinit(&due);
+    struct quota_uses uses;
+    struct buf request = {0};
+    struct buf answer = {0};
+    uint32_t silent = 0;
+    quota_gate_report(fixture->gates[group], fixture->now_ns, &uses);
+    uses.has_allowances = true;
+    quota_uses_encode(&uses, &request);
+    quota_uses_deinit(&uses);
+    const struct quota_report report = {fixture->term, group + 1, buf_view(&request),
+                                        fixture->now_ns};
+    assert_int_equal(quota_sums_exchange(fixture->sums, fixture->config, report, &answer, &silent),
+                     0);
+    assert_int_equal(quota_uses_decode(buf_view(&answer), &uses), 0);
+    quota_gate_learn(fixture->gates[group], &uses, silent, fixture->now_ns);
+    quota_uses_deinit(&uses);
+    buf_deinit(&request);
+    buf_deinit(&answer);
+}
+
+/* Lets time pass, in which the leaders count and report as the service does. */
+static void pass(struct fixture *fixture, uint64_t ns)
+{
+    for (uint64_t end_ns = fixture->now_ns + ns; fixture->now_ns < end_ns;) {
+        fixture->now_ns += QUOTA_POLL_NS;
+        for (uint32_t i = 0; i < GROUPS; i++) {
+            struct quota_gate *gate = fixture->gates[i];
+            struct quota_count due;
+            quota_gate_observe(gate, fixture->tables[i], fixture->now_ns);
+            while (!fixture->counts_stall[i] &&
+                   quota_gate_next_count(gate, fixture->now_ns, &due)) {
+                due.prepared_bytes = fixture->prepared[i];
+                quota_gate_counted(gate, &due, 0, fixture->rows[i], fixture->now_ns);
+                quota_count_deinit(&due);
+            }
+            if (!fixture->is_cut_off[i] && quota_gate_wants_report(gate, fixture->now_ns)) {
+                exchange(fixture, i);
+            }
+        }
+    }
+}
+
+/* Retries as a client does, for five seconds. Returns the last refusal. */
+static int insist(struct fixture *fixture, uint32_t group, struct op op)
+{
+    for (uint64_t end_ns = fixture->now_ns + 5 * NS_PER_S; ask(fixture, group, NULL, op, 1) > 0 &&
+                                                           fixture->refusals[0].error == ERR_BUSY &&
+                                                           fixture->now_ns < end_ns;) {
+        pass(fixture, QUOTA_POLL_NS);
+    }
+    return fixture->refusals[0].error;
+}
+
+static struct op put_of(size_t bytes)
+{
+    static const uint8_t value[10000];
+    return (struct op){
+        .kind = OP_PUT, .key = bytes_of_string("a/1"), .value = bytes_of(value, bytes - 3)};
+}
+
+static int add_row(struct fixture *fixture, uint32_t group, size_t bytes)
+{
+    int error = insist(fixture, group, put_of(bytes));
+    fixture->rows[group] += error == 0 ? bytes : 0;
+    return error;
+}
+
+/* Adds rows of 100 bytes to a group until one fails, and returns the refusal. */
+static int fill(struct fixture *fixture, uint32_t group)
+{
+    int error = 0;
+    for (int i = 0; i < 1000 && error == 0; i++) {
+        error = add_row(fixture, group, 100);
+    }
+    return error;
+}
+
+static void start_quota(struct fixture *fixture, uint64_t first_bytes, uint64_t other_bytes)
+{
+    fixture->rows[0] = first_bytes;
+    fixture->rows[1] = other_bytes;
+    set_quota(fixture, "", "a/", 0, 10000);
+    pass(fixture, 2 * NS_PER_S);
 }
 
 static void test_over_its_bytes_nothing_grows_and_the_rest_goes_on(void **state)
 {
     struct fixture *fixture = *state;
-    struct quota_count due;
     const struct txn_step steps[] = {
         {.kind = TXN_PUT, .key = bytes_of_string("a/1"), .value = bytes_of_string("v")},
         {.kind = TXN_DELETE, .key = bytes_of_string("a/1")},
     };
     set_quota(fixture, "", "a/", 0, 2048);
-    assert_int_equal(put(fixture, "a/1", 10), 0); /* not counted yet */
-    count(fixture, 0, 1024);
-    assert_int_equal(put(fixture, "a/1", 10), 0);
-    fixture->now_ns += 2 * NS_PER_S;
-    assert_false(
-        quota_gate_next_count(fixture->gates[0], fixture->now_ns, &due)); /* it cannot be full */
-    assert_int_equal(put(fixture, "a/1", 100), 0);
-    count(fixture, 0, 3072); /* now it could */
+    fixture->rows[0] = 3072;
+    pass(fixture, NS_PER_S);
     assert_int_equal(put(fixture, "a/1", 3), 3);
     assert_int_equal(fixture->refusals[2].error, ERR_NO_SPACE);
     assert_keywords(fixture->text,
@@ -320,33 +410,148 @@ static void test_over_its_bytes_nothing_grows_and_the_rest_goes_on(void **state)
     assert_int_equal(ask(fixture, 0, NULL, (struct op){.kind = OP_DELETE, .key = key}, 1), 0);
     assert_int_equal(ask(fixture, 0, NULL, (struct op){.kind = OP_GET, .key = key}, 1), 0);
     assert_int_equal(ask(fixture, 0, NULL, (struct op){.kind = OP_APPEND, .key = key}, 1), 1);
-    /* Deletes are noticed by the next count, which does not come at once. */
-    assert_false(quota_gate_next_count(fixture->gates[0], fixture->now_ns, &due));
-    fixture->now_ns += QUOTA_COUNT_MIN_NS;
-    count(fixture, 0, 100);
+    fixture->rows[0] = 100; /* the next count notices deletes */
+    pass(fixture, NS_PER_S + QUOTA_POLL_NS);
     assert_int_equal(put(fixture, "a/1", 1), 0);
 }
 
-/* New keys fill a quota without waiting for a count; values that take the place of others do not. */
-static void test_between_two_counts_only_what_is_new_fills_a_quota(void **state)
+static void test_one_group_can_fill_a_quota_exactly(void **state)
 {
     struct fixture *fixture = *state;
-    set_quota(fixture, "", "a/", 0, 10000);
-    count(fixture, 0, 9000);
-    assert_int_equal(put(fixture, "a/1", 101), 0); /* 1313 bytes; what they did nobody knows yet */
-    fixture->now_ns += NS_PER_S;
-    count(fixture, 0, 9000); /* nothing was new */
-    assert_int_equal(put(fixture, "a/1", 1000), 0);
-    fixture->now_ns += NS_PER_S;
-    count(fixture, 0, 2500);                       /* much was deleted */
-    assert_int_equal(put(fixture, "a/1", 600), 0); /* 7800 */
-    fixture->now_ns += NS_PER_S;
-    count(fixture, 0, 6400);                                 /* half of these were new */
-    assert_int_equal(put(fixture, "a/1", 1000), 1000 - 554); /* so 3600 of 7202 bytes are */
-    assert_int_equal(put(fixture, "a/1", 1), 1);
-    fixture->now_ns += NS_PER_S;
-    count(fixture, 0, 6400); /* but none was */
-    assert_int_equal(put(fixture, "a/1", 1000), 0);
+    start_quota(fixture, 0, 1000);
+    assert_int_equal(put(fixture, "a/1", 100), 0); /* without waiting */
+    assert_int_equal(fill(fixture, 0), ERR_NO_SPACE);
+    assert_int_equal(fixture->rows[0], 9000);
+    assert_int_equal(add_row(fixture, 1, 4), ERR_NO_SPACE);
+}
+
+static void test_groups_that_need_the_same_space_get_it_once(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 0, 0);
+    for (int i = 0; i < 200; i++) {
+        for (uint32_t group = 0; group < GROUPS; group++) {
+            fixture->rows[group] += ask(fixture, group, NULL, put_of(9000), 1) == 0 ? 9000 : 0;
+        }
+        pass(fixture, QUOTA_POLL_NS);
+    }
+    assert_int_equal(fixture->rows[0] + fixture->rows[1], 9000);
+    assert_int_equal(add_row(fixture, 0, 1001), ERR_NO_SPACE);
+    assert_keywords(fixture->text, "too full for this write");
+    assert_int_equal(add_row(fixture, 1, 1000), 0);
+}
+
+static void test_write_that_does_not_fit_is_refused_while_smaller_ones_go_on(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 2000, 0);
+    for (int i = 0; i < 100; i++) {
+        assert_int_equal(add_row(fixture, 0, 50), 0);
+        assert_int_equal(ask(fixture, 0, NULL, put_of(9000), 1), 1);
+        pass(fixture, QUOTA_POLL_NS);
+    }
+    assert_int_equal(fixture->refusals[0].error, ERR_NO_SPACE);
+}
+
+static void test_overwrites_and_deletes_elsewhere_cause_no_refusal(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 1000, 8000);
+    for (int i = 0; i < 100; i++) {
+        assert_int_equal(insist(fixture, 0, put_of(500)), 0);
+    }
+    pass(fixture, 20 * NS_PER_S);
+    fixture->rows[1] = 0;
+    assert_int_equal(add_row(fixture, 0, 9000), 0);
+}
+
+static void test_count_waits_for_writes_in_flight(void **state)
+{
+    struct fixture *fixture = *state;
+    uint8_t ticket = 0;
+    start_quota(fixture, 0, 0);
+    quota_gate_begin_write(fixture->gates[0], &ticket);
+    assert_int_equal(insist(fixture, 0, put_of(6000)), 0);
+    assert_int_equal(add_row(fixture, 1, 6000), ERR_BUSY);
+    fixture->rows[0] = 6000;
+    quota_gate_end_write(fixture->gates[0], &ticket);
+    assert_int_equal(add_row(fixture, 1, 6000), ERR_NO_SPACE);
+}
+
+static void test_new_leader_writes_before_its_count_and_keeps_the_quota(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 5000, 0);
+    assert_int_equal(add_row(fixture, 0, 1000), 0); /* never reported */
+    fixture->counts_stall[0] = true;
+    for (int i = 0; i < 2; i++) {
+        quota_gate_reset(fixture->gates[0]);
+        assert_int_equal(add_row(fixture, 0, 100), 0);
+    }
+    assert_int_equal(fill(fixture, 1), ERR_BUSY);
+    assert_true(fixture->rows[0] + fixture->rows[1] <= 10000);
+    fixture->counts_stall[0] = false;
+    assert_int_equal(fill(fixture, 1), ERR_NO_SPACE);
+    assert_int_equal(fixture->rows[0] + fixture->rows[1], 10000);
+}
+
+static void test_group_without_controllers_keeps_its_allowance_and_no_more(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 0, 0);
+    fixture->is_cut_off[0] = true;
+    assert_int_equal(fill(fixture, 1), ERR_BUSY);
+    assert_int_equal(fill(fixture, 0), ERR_BUSY);
+    assert_keywords(fixture->text, "prefix 'a/' & being counted & controllers");
+    assert_int_equal(fixture->rows[0], 2500);
+    assert_int_equal(fixture->rows[1], 7500);
+}
+
+static void test_new_controller_leader_grants_no_space_twice(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 0, 6000);
+    fixture->term++;
+    assert_int_equal(fill(fixture, 0), ERR_NO_SPACE);
+    assert_int_equal(fill(fixture, 1), ERR_NO_SPACE);
+    assert_int_equal(fixture->rows[0] + fixture->rows[1], 10000);
+}
+
+static void test_migrating_rows_count_until_their_new_group_has_counted_them(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 8000, 0);
+    for (uint32_t i = 0; i < GROUPS; i++) {
+        kv_table_unref(fixture->tables[i]);
+        fixture->tables[i] = table_of(i, 1);
+    }
+    fixture->rows[0] = 0;
+    fixture->rows[1] = 8000;
+    fixture->counts_stall[1] = true;
+    assert_int_equal(fill(fixture, 0), ERR_BUSY);
+    assert_true(fixture->rows[0] <= 2000);
+    fixture->counts_stall[1] = false;
+    assert_int_equal(fill(fixture, 0), ERR_NO_SPACE);
+    assert_int_equal(fixture->rows[0], 2000);
+}
+
+static void test_lower_quota_takes_the_allowance_back(void **state)
+{
+    struct fixture *fixture = *state;
+    start_quota(fixture, 0, 0);
+    set_quota(fixture, "", "a/", 0, 500);
+    assert_int_equal(fill(fixture, 0), ERR_NO_SPACE);
+    assert_int_equal(fixture->rows[0], 500);
+}
+
+static void test_new_leader_starts_with_its_share_of_a_rate(void **state)
+{
+    struct fixture *fixture = *state;
+    fixture->is_cut_off[0] = true;
+    pass(fixture, QUOTA_POLL_NS);
+    set_quota(fixture, "", "a/", 100, 0);
+    quota_gate_reset(fixture->gates[0]);
+    assert_int_equal(put(fixture, "a/1", 100), 50);
 }
 
 /* A PREPARE stores 1000 bytes. Returns the refusal. */
@@ -365,63 +570,29 @@ static int run_large(struct fixture *fixture, enum txn_verb verb, uint64_t id)
                                            .id = {{id, id}},
                                            .home = step.key,
                                            .steps = buf_view(&steps)});
-    (void)ask(fixture, 0, NULL,
-              (struct op){.kind = OP_TXN_PART, .key = step.key, .value = buf_view(&part)}, 1);
+    const struct op op = {.kind = OP_TXN_PART, .key = step.key, .value = buf_view(&part)};
+    if (verb == TXN_PREPARE) {
+        fixture->prepared[0] += insist(fixture, 0, op) == 0 ? 1000 : 0;
+    } else {
+        (void)ask(fixture, 0, NULL, op, 1);
+    }
     buf_deinit(&steps);
     buf_deinit(&part);
     return fixture->refusals[0].error;
 }
 
-static void count_later(struct fixture *fixture, uint64_t bytes, uint64_t prepared_bytes)
-{
-    struct quota_count due;
-    fixture->now_ns += QUOTA_COUNT_MIN_NS;
-    assert_true(quota_gate_next_count(fixture->gates[0], fixture->now_ns, &due));
-    due.prepared_bytes = prepared_bytes;
-    quota_gate_counted(fixture->gates[0], &due, 0, bytes, fixture->now_ns);
-    quota_count_deinit(&due);
-}
-
 static void test_chunk_is_refused_only_if_a_new_count_leaves_no_room(void **state)
 {
     struct fixture *fixture = *state;
-    set_quota(fixture, "", "a/", 0, 3500);
-    count(fixture, 0, 1000);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), 0);
-    count_later(fixture, 1000, 1000);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), 0);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), ERR_BUSY);
-    count_later(fixture, 1000, 2000);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), ERR_NO_SPACE);
-    assert_keywords(fixture->text, "prefix 'a/' & too full for this transaction");
-    assert_int_equal(put(fixture, "a/1", 1), 0);
-
-    /* The first is canceled, and the others overwrite the same row. */
-    fixture->now_ns += NS_PER_S;
-    for (uint64_t id = 2; id < 8; id += 2) {
-        assert_int_equal(run_large(fixture, TXN_PREPARE, id), ERR_BUSY);
-        count_later(fixture, 1000, 0);
+    start_quota(fixture, 1000, 6500);
+    for (uint64_t id = 1; id < 4; id++) {
         assert_int_equal(run_large(fixture, TXN_PREPARE, id), 0);
-        assert_int_equal(run_large(fixture, TXN_PREPARE, id + 1), 0);
-        fixture->now_ns += NS_PER_S;
+        assert_int_equal(run_large(fixture, TXN_PREPARE, id), 0);
+        assert_int_equal(run_large(fixture, TXN_PREPARE, id), ERR_NO_SPACE);
+        assert_keywords(fixture->text, "prefix 'a/' & too full for this transaction");
+        assert_int_equal(insist(fixture, 0, put_of(100)), 0);
+        fixture->prepared[0] = 0; /* it is canceled */
     }
-}
-
-/* As at a new leader. No report of the other groups arrives, as when the controllers are down. */
-static void test_chunk_waits_for_the_first_count_which_precedes_the_others(void **state)
-{
-    struct fixture *fixture = *state;
-    set_quota(fixture, "", "0/", 0, 3500);
-    set_quota(fixture, "", "a/", 100, 0);
-    set_quota(fixture, "", "b/", 0, 3500);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 1), 0); /* no storage limit */
-    set_quota(fixture, "", "a/", 0, 3500);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 2), ERR_BUSY);
-    assert_keywords(fixture->text, "prefix 'a/' & being counted");
-    assert_int_equal(put(fixture, "a/1", 1), 0);
-    count(fixture, 0, 2000);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 2), 0);
-    assert_int_equal(run_large(fixture, TXN_PREPARE, 2), ERR_NO_SPACE);
 }
 
 static void test_begin_counts_toward_a_rate_and_renew_does_not(void **state)
@@ -465,8 +636,9 @@ static void test_a_user_is_bounded_wherever_he_writes(void **state)
     change(fixture,
            (struct roles_change){.kind = ROLES_USER_GRANT, .user = "root", .role = "admin"});
     change(fixture, (struct roles_change){.kind = ROLES_USER_ADD, .user = "bob"});
-    set_quota(fixture, "bob", "", 10, 5000);
+    set_quota(fixture, "bob", "", 10, 0);
     assert_int_equal(ask(fixture, 0, &bob, op, 15), 5);
+    set_quota(fixture, "bob", "", 0, 5000);
     assert_int_equal(ask(fixture, 0, &eve, op, 15), 0);
     assert_int_equal(ask(fixture, 0, NULL, op, 15), 0);
     /* What counts are the keys that he may write: while rights are off, all. */
@@ -485,10 +657,11 @@ static void test_a_user_is_bounded_wherever_he_writes(void **state)
     change(fixture, (struct roles_change){.kind = ROLES_USER_GRANT, .user = "bob", .role = "r"});
     change(fixture, (struct roles_change){.kind = ROLES_ENABLE});
     fixture->now_ns += NS_PER_S;
-    assert_int_equal(ask(fixture, 0, &bob, op, 1), 0);
+    assert_int_equal(ask(fixture, 0, &bob, op, 1), 1);
     quota_gate_counted(fixture->gates[0], &due, 0, 1u << 30, fixture->now_ns);
     quota_count_deinit(&due);
-    assert_int_equal(ask(fixture, 0, &bob, op, 1), 0);
+    assert_int_equal(ask(fixture, 0, &bob, op, 1), 1);
+    assert_int_equal(fixture->refusals[0].error, ERR_BUSY);
     assert_true(quota_gate_next_count(fixture->gates[0], fixture->now_ns, &due));
     assert_int_equal(due.key_count, 2); /* "a/b" begins with "a/" */
     quota_gate_counted(fixture->gates[0], &due, 0, 5000, fixture->now_ns);
@@ -500,38 +673,17 @@ static void test_a_user_is_bounded_wherever_he_writes(void **state)
     assert_false(quota_gate_is_on(fixture->gates[0]));
 }
 
-/* As the controllers do it; `silent` groups are left out. */
-static void exchange(struct fixture *fixture, uint32_t silent)
-{
-    struct quota_uses all = {0};
-    struct buf bytes = {0};
-    for (uint32_t i = 0; i < GROUPS - silent; i++) {
-        struct quota_uses own;
-        quota_gate_report(fixture->gates[i], fixture->tables[i], fixture->now_ns, &own);
-        quota_uses_add(&all, &own);
-        quota_uses_deinit(&own);
-    }
-    quota_uses_encode(&all, &bytes); /* and as it travels */
-    quota_uses_deinit(&all);
-    assert_int_equal(quota_uses_decode(buf_view(&bytes), &all), 0);
-    for (uint32_t i = 0; i < GROUPS - silent; i++) {
-        quota_gate_learn(fixture->gates[i], fixture->tables[i], &all, silent, fixture->now_ns);
-    }
-    quota_uses_deinit(&all);
-    buf_deinit(&bytes);
-}
-
 /* A second in which each group is asked so often, evenly; what all of them let through. */
 static uint32_t second(struct fixture *fixture, uint32_t first, uint32_t other, uint32_t silent)
 {
     const struct op op = {.kind = OP_GET, .key = bytes_of_string("x")};
     uint32_t done = 0;
+    fixture->is_cut_off[1] = silent > 0;
     for (uint32_t i = 0; i < 20; i++) {
-        fixture->now_ns += NS_PER_S / 20;
+        pass(fixture, NS_PER_S / 20);
         done += first / 20 - (first > 0 ? ask(fixture, 0, NULL, op, first / 20) : 0);
         done += other / 20 - (other > 0 ? ask(fixture, 1, NULL, op, other / 20) : 0);
     }
-    exchange(fixture, silent);
     return done;
 }
 
@@ -539,7 +691,6 @@ static void test_groups_share_a_rate_by_what_is_asked_of_them(void **state)
 {
     struct fixture *fixture = *state;
     set_quota(fixture, "", "", 1000, 0);
-    exchange(fixture, 0);
     const struct {
         uint32_t first, other, least, most;
     } cases[] = {
@@ -569,13 +720,14 @@ static void test_shares_stay_while_a_group_is_silent_for_a_moment(void **state)
 {
     struct fixture *fixture = *state;
     set_quota(fixture, "", "", 1000, 4000);
-    count(fixture, 0, 1000);
-    count(fixture, 1, 3500);
+    fixture->rows[0] = 1000;
+    fixture->rows[1] = 3500;
     for (int i = 0; i < 5; i++) {
         (void)second(fixture, 4000, 4000, 0);
     }
     assert_int_equal(put(fixture, "k", 1), 1);
     assert_int_equal(fixture->refusals[0].error, ERR_NO_SPACE); /* what all groups store counts */
+    fixture->term++;
     for (uint32_t s = 1; s < QUOTA_SILENT_NS / NS_PER_S; s++) {
         assert_in_range(second(fixture, 4000, 0, 1), 450, 550);
     }
@@ -590,7 +742,7 @@ static void test_shares_stay_while_a_group_is_silent_for_a_moment(void **state)
 static void test_uses_that_are_none_are_refused(void **state)
 {
     (void)state;
-    struct quota_uses uses = {0};
+    struct quota_uses uses = {.has_allowances = true};
     struct quota_use one = {.of = {.operations = 5}, .asked = 7, .is_counted = true};
     struct buf bytes = {0};
     quota_uses_add(&uses, &(struct quota_uses){.count = 1, .all = &one});
@@ -631,9 +783,18 @@ int main(void)
         TEST(test_group_transaction_as_parts_counts_once_for_each_shard),
         TEST(test_a_transaction_is_bounded_by_each_of_its_keys_until_it_is_decided),
         TEST(test_over_its_bytes_nothing_grows_and_the_rest_goes_on),
-        TEST(test_between_two_counts_only_what_is_new_fills_a_quota),
+        TEST(test_one_group_can_fill_a_quota_exactly),
+        TEST(test_groups_that_need_the_same_space_get_it_once),
+        TEST(test_write_that_does_not_fit_is_refused_while_smaller_ones_go_on),
+        TEST(test_overwrites_and_deletes_elsewhere_cause_no_refusal),
+        TEST(test_count_waits_for_writes_in_flight),
+        TEST(test_new_leader_writes_before_its_count_and_keeps_the_quota),
+        TEST(test_group_without_controllers_keeps_its_allowance_and_no_more),
+        TEST(test_new_controller_leader_grants_no_space_twice),
+        TEST(test_migrating_rows_count_until_their_new_group_has_counted_them),
+        TEST(test_lower_quota_takes_the_allowance_back),
+        TEST(test_new_leader_starts_with_its_share_of_a_rate),
         TEST(test_chunk_is_refused_only_if_a_new_count_leaves_no_room),
-        TEST(test_chunk_waits_for_the_first_count_which_precedes_the_others),
         TEST(test_begin_counts_toward_a_rate_and_renew_does_not),
         TEST(test_snapshot_and_its_pause_count_toward_a_user_rate),
         TEST(test_a_user_is_bounded_wherever_he_writes),
