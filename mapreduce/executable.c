@@ -124,7 +124,8 @@ static const char *check_command(const char *command)
     if (strchr(command, '/') != NULL) {
         return check_file(command);
     }
-    const char *search = getenv("PATH"), *fault = "is not in the worker's PATH";
+    const char *search = getenv("PATH"),
+               *fault = "is not in the worker's PATH, or outside its sandbox (see --readable)";
     char *copy = mem_strdup(search != NULL ? search : "/bin:/usr/bin"), *rest = copy;
     while (fault != NULL && rest != NULL) {
         char path[PATH_MAX];

@@ -58,20 +58,21 @@ static bool is_credential(const char *variable)
            (token != NULL && token[0] != '\0' && strstr(variable, token) != NULL);
 }
 
-/* gives the array, whose strings are those of `environ`. */
-static char **make_environment(const struct inheritance *gets)
+/* gives the array, whose strings are those of `environ`, and `search_path` unless it is NULL. */
+static char **make_environment(const struct inheritance *gets, char *search_path)
 {
     size_t count = 0, kept = 0;
     while (environ[count] != NULL) {
         count++;
     }
-    char **variables = mem_calloc(count + 1, sizeof(*variables));
+    char **variables = mem_calloc(count + 2, sizeof(*variables));
     for (size_t i = 0; i < count; i++) {
         if ((!gets->isolated || !is_credential(environ[i])) &&
             (gets->sandbox == NULL || sandbox_passes_variable(gets->sandbox, environ[i]))) {
             variables[kept++] = environ[i];
         }
     }
+    variables[kept] = search_path;
     return variables;
 }
 
@@ -113,7 +114,8 @@ static bool spawn(struct task_process *process, json_t *order, struct inheritanc
         return false;
     }
     (void)snprintf(fd_text, sizeof(fd_text), "%d", page_fd);
-    char **variables = make_environment(&gets);
+    char *search_path = gets.sandbox != NULL ? sandbox_search_path(gets.sandbox) : NULL;
+    char **variables = make_environment(&gets, search_path);
     pid_t parent = getpid(), pid = fork();
     if (pid == 0) {
         if (prepare_child(&gets, page_fd) && getppid() == parent) {
@@ -126,6 +128,7 @@ static bool spawn(struct task_process *process, json_t *order, struct inheritanc
         (void)setpgid(pid, pid); /* the child may not have got that far */
     }
     free(variables);
+    free(search_path);
     close_if_open(page_fd);
     return pid > 0;
 }

@@ -62,10 +62,10 @@ static const char SYSTEM_PATHS[] =
     "resolv.conf,"
     "/etc/gai.conf,/etc/services,/etc/protocols,/etc/ssl/certs,/etc/ssl/openssl.cnf,/etc/perl,"
     "/etc/python3*,/etc/java-*/security,/etc/java-*/*.cfg,/etc/java-*/*.properties,/proc/cpuinfo,"
-    "/proc/meminfo,/proc/stat,/sys/devices/system/cpu";
+    "/proc/meminfo,/proc/self/exe,/proc/stat,/sys/devices/system/cpu";
 static const char SYSTEM_DATA_PATHS[] = "/usr/etc,/usr/local/etc,/usr/local/var";
 static const char DEVICES[] = "/dev/null,/dev/zero,/dev/full,/dev/random,/dev/urandom";
-static const char SYSTEM_VARIABLES[] = "PATH,LD_LIBRARY_PATH,LANG,LANGUAGE,LC_*,TZ";
+static const char SYSTEM_VARIABLES[] = "LD_LIBRARY_PATH,LANG,LANGUAGE,LC_*,TZ";
 
 enum mark_kind {
     MARK_HIDDEN = 1,
@@ -119,8 +119,9 @@ bool sandbox_passes_variable(const struct sandbox_options *options, const char *
 {
     char *name = mem_strdup(variable);
     name[strcspn(name, "=")] = '\0';
-    bool passes = any_item(SYSTEM_VARIABLES, matches_pattern, name) ||
-                  any_item(options->variables, matches_pattern, name);
+    bool passes =
+        strcmp(name, "PATH") != 0 && (any_item(SYSTEM_VARIABLES, matches_pattern, name) ||
+                                      any_item(options->variables, matches_pattern, name));
     free(name);
     return passes;
 }
@@ -134,6 +135,33 @@ static bool contains(const char *directory, const char *path)
     }
     size_t size = resolved[1] == '\0' ? 0 : strlen(resolved);
     return strncmp(path, resolved, size) == 0 && path[size] == '/';
+}
+
+char *sandbox_search_path(const struct sandbox_options *options)
+{
+    const char *inherited = getenv("PATH");
+    char *copy = mem_strdup(inherited != NULL ? inherited : "/usr/bin:/bin"), *rest = NULL;
+    struct buf kept = {0};
+    const char *separator = "";
+    buf_printf(&kept, "PATH=");
+    for (char *item = strtok_r(copy, ":", &rest); item != NULL; item = strtok_r(NULL, ":", &rest)) {
+        char resolved[PATH_MAX], inside[PATH_MAX + 1];
+        if (item[0] != '/' || realpath(item, resolved) == NULL) {
+            continue;
+        }
+        (void)snprintf(inside, sizeof(inside), "%s/", resolved);
+        if (any_item(SYSTEM_PATHS, contains, inside) ||
+            any_item(options->readable, contains, inside) ||
+            any_item(options->writable, contains, inside)) {
+            buf_printf(&kept, "%s%s", separator, item);
+            separator = ":";
+        }
+    }
+    free(copy);
+    buf_append(&kept, "", 1);
+    char *path = mem_strdup((const char *)kept.data);
+    buf_deinit(&kept);
+    return path;
 }
 
 int sandbox_open_work(const struct sandbox_options *options, const char *work)

@@ -33,6 +33,10 @@ bool sandbox_is_available(void);
 /* Whether user code inherits this NAME=VALUE. */
 bool sandbox_passes_variable(const struct sandbox_options *options, const char *variable);
 
+/* gives the worker's "PATH=..." without the directories that jobs cannot read. Python would look for its
+ * libraries in an installation that it can see there, but not run. */
+char *sandbox_search_path(const struct sandbox_options *options);
+
 /* Opens a job's work directory, whose path the submitter chose. gives an O_PATH descriptor, or -1 with
  * errno. EPERM: it is not inside a writable path. `options` NULL: any directory is allowed. */
 int sandbox_open_work(const struct sandbox_options *options, const char *work);

@@ -6,7 +6,6 @@
 #include "client/controller/controller_client.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
-#include "shardkv/service/quota/quota.h"
 
 #include <pthread.h>
 #include <stdatomic.h>

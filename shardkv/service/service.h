@@ -80,6 +80,7 @@ void kv_service_role_changed(struct kv_service *service);
 /* Quotas. Polling follows the shards and starts counts; false: there are no quotas. A report is what this group sees of
  * them (quota_uses_encode's); false: none is due, or this is no leader. Its answer is what all groups see together, of
  * which so many are silent. Any thread. Only with options.auth and options.clock. */
+#define QUOTA_POLL_NS (25 * NS_PER_MS)
 bool kv_service_poll_quotas(struct kv_service *service);
 bool kv_service_report_quotas(struct kv_service *service, struct buf *out);
 void kv_service_learn_quotas(struct kv_service *service, struct bytes uses, uint32_t silent);

@@ -75,8 +75,7 @@ bool quota_gate_may_measure(struct quota_gate *gate, const struct rpc_caller *ca
 
 /* The replica has gained or lost the leadership. */
 void quota_gate_reset(struct quota_gate *gate);
-/* To be called every QUOTA_POLL_NS in every role, and before quota_gate_counted. */
-#define QUOTA_POLL_NS (25 * NS_PER_MS)
+/* To be called at each poll in every role, and before quota_gate_counted. */
 void quota_gate_observe(struct quota_gate *gate, struct kv_table *table, uint64_t now_ns);
 /* True once a second, and sooner if a storage quota needs it. */
 bool quota_gate_wants_report(struct quota_gate *gate, uint64_t now_ns);

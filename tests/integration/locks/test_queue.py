@@ -210,11 +210,12 @@ class Languages(Base):
     async def test_waiters_outlast_a_full_quota(self) -> None:
         def is_full() -> bool:
             try:
-                self.db.append("full.lock{full.lock}filler", "x" * 1024)
+                self.db.append("full.lock{full.lock}filler", "x")
             except shardkv.NotDone as error:
                 return error.code == shardkv.Code.DENIED
             return False
 
+        self.db.put("full.lock{full.lock}filler", "x" * 1024)
         self.ctl("quota", "set", "--prefix=full.lock{", "--bytes=1KiB")
         await until(is_full)
         with self.db.lock("full", ttl=HOUR):

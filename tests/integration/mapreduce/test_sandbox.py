@@ -27,11 +27,12 @@ class Sandbox(Jobs):
         (readable / "link").symlink_to(secret)
         (writable / "way-out").symlink_to(private)
         (apart / "other-output").write_text("topsecret\n")
+        search_path = f"{private}:{os.environ['PATH']}"
         before = secret.stat()
         with secret.open() as inherited:
             worker = subprocess.Popen(
                 ["setpriv", "--pdeathsig=KILL", f"{BIN}/shardkv-worker", f"--readable={readable}", f"--writable={writable},{apart}",
-                 f"--hide={apart}", "--env=PASSED_*"], env=self.environment | {"PASSED_ON": "passed-on", "CLOUD_KEY": "topsecret"},
+                 f"--hide={apart}", "--env=PASSED_*"], env=self.environment | {"PASSED_ON": "passed-on", "CLOUD_KEY": "topsecret", "PATH": search_path},
                 stdin=inherited, pass_fds=[inherited.fileno()], stderr=subprocess.DEVNULL, text=True)
             self.started.append(worker)
             fd = inherited.fileno()
@@ -53,7 +54,7 @@ class Sandbox(Jobs):
         self.job("run", program, f"--input={book}", f"--output={apart}/out", *once)
         seen = (apart / "out" / "part-00000").read_text()
         allowed = ["public", "passed-on", "scratch-works", "python-works"]
-        forbidden = ["secret", "--readable", "shared-tmp"]
+        forbidden = ["secret", private.name, "--readable", "shared-tmp"]
         self.assertEqual([text for text in allowed + forbidden if text in seen], allowed)
         self.assertEqual((secret.stat().st_mode, secret.stat().st_ctime_ns), (before.st_mode, before.st_ctime_ns))
         self.assertEqual([sorted(os.listdir(private)), sorted(os.listdir(readable))], [["secret"], ["book", "link"]])

@@ -85,8 +85,9 @@ prints OK cas k "$(version)" ''
 has k '' 0
 
 echo "== a full storage quota refuses increments"
-expect 0 "" "$ctl" quota set --prefix=q/ --bytes=1KiB
 long_key=q/$(printf '%02000d' 0)
+expect 0 "" "$ctl" put "$long_key" 1
+expect 0 "" "$ctl" quota set --prefix=q/ --bytes=1KiB
 until_true 30 refuses "$ctl" append "$long_key" 1 || fail "the quota does not apply"
 expect 1 quota "$ctl" incr q/new
 exit $((failures > 0))

@@ -8,6 +8,7 @@
 #include "proto/transaction.h"
 #include "shardctrler/quota_sums.h"
 #include "shardkv/service/quota/quota.h"
+#include "shardkv/service/service.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
