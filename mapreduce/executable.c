@@ -113,7 +113,7 @@ static const char *check_file(const char *path)
     }
     int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK); /* access() ignores the sandbox */
     if (fd < 0) {
-        return "is blocked by the worker's sandbox or by file permissions";
+        return "is blocked by the worker's sandbox (see --readable) or by file permissions";
     }
     (void)close(fd);
     return NULL;
@@ -124,7 +124,8 @@ static const char *check_command(const char *command)
     if (strchr(command, '/') != NULL) {
         return check_file(command);
     }
-    const char *search = getenv("PATH"), *fault = "is not in the worker's PATH";
+    const char *search = getenv("PATH"),
+               *fault = "is not in the worker's PATH, or outside its sandbox (see --readable)";
     char *copy = mem_strdup(search != NULL ? search : "/bin:/usr/bin"), *rest = copy;
     while (fault != NULL && rest != NULL) {
         char path[PATH_MAX];

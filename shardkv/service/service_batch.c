@@ -60,6 +60,7 @@ struct block_call {
     bool reads;
     enum writer writer;
     bool wants_notices;
+    uint8_t quota_ticket;
     bool time_passed; /* for its sake: see service__is_over */
     struct replica_read replica;
     uint64_t begun_ns;
@@ -192,6 +193,7 @@ static void call_answer(struct block_call *call, struct buf *bytes)
     if (call->wants_notices && bytes->size >= BATCH_LARGE_BYTES) {
         send_notice(call, bytes->size);
     }
+    quota_gate_end_write(stream->service->quotas, &call->quota_ticket);
     service__refusals_free(call->refusals);
     blob_unref(call->owner);
     charge_release(&call->memory);
@@ -353,6 +355,7 @@ static bool check_write(struct admission_request *request)
         return false;
     }
     call->write_epoch = service__write_epoch(call->stream->service);
+    quota_gate_begin_write(service->quotas, &call->quota_ticket);
     service__set_user(service, call->caller, &call->block, &call->owner);
     if (!filter(call, service__write_checks(service, call->writer, call->block))) {
         return false;
