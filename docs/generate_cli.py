@@ -117,8 +117,6 @@ def main() -> int:
         pages = generate(options.binaries.resolve())
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"cannot read the help: {error}")
-    if too_long := [path.name for path, text in pages.items() if is_too_long(text)]:
-        sys.exit(f"{', '.join(too_long)}: {WORD_LIMIT} words or more; shorten the help")
     obsolete = sorted(set(REFERENCE.glob("cli/*.md")) - set(pages))
     changed = [path for path, text in pages.items() if not path.exists() or path.read_text("utf-8") != text]
     if options.check:

@@ -23,7 +23,7 @@ enum node_level {
     NODE_LEVEL_V0_3 = 10,
     /* Large transactions, and log entries with precise times. */
     NODE_LEVEL_V0_4 = 11,
-    /* Only gateways and restores write the gateways' rows. */
+    /* Only gateways and restores write the gateways' rows. Storage quotas use allowances. */
     NODE_LEVEL_V0_5 = 12,
     NODE_LEVEL_NEWEST = NODE_LEVEL_V0_5,
 };

@@ -5,8 +5,7 @@
 set -euo pipefail
 export LC_ALL=C
 bin=$1 source=$2
-# The gateway refuses LASTSAVE, because it saves no file.
-released=$(sort -u "$source"/tests/compat/released/*/api.txt | grep -vx 'redis LASTSAVE')
+released=$(sort -u "$source"/tests/compat/released/*/api.txt)
 
 list_symbols() {
     nm -D --defined-only "$bin/../lib/libshardkv.so.0" | awk '$3 ~ /^skv_/ { sub(/@.*/, "", $3); print "symbol " $3 }'

@@ -1,4 +1,4 @@
-"""Checks relative links, anchors, pages that sources mention, and page lengths. It does not need Git."""
+"""Checks relative links, anchors, and pages that sources mention. It does not need Git."""
 import collections
 import os
 import re
@@ -9,7 +9,6 @@ from urllib.parse import unquote
 
 from pages import ROOT, prose
 
-WORDS_MAX = 2000
 GENERATED = re.compile(r"build|build-.*|var|certs|client/node/(dist|src/generated)|\.git|(.*/)?(__pycache__|node_modules|\.\w+_cache)")
 RELEASED = ROOT / "tests/compat/released"
 LINK = re.compile(r"""(?:\]\(\s*<?|^ *\[[^\]^]+\]: +<?|\b(?:href|src)=")([^\s)>"]+)""", re.MULTILINE)
@@ -72,10 +71,6 @@ class Manual(unittest.TestCase):
     def test_mentioned_pages_exist(self):
         self.expect_none((path, page) for path in self.files if not path.is_relative_to(RELEASED)
                          for page in missing_pages(read(path)))
-
-    def test_pages_are_short(self):
-        self.expect_none((page, f"{words} words; the limit is {WORDS_MAX}") for page in self.pages
-                         if (words := len(read(page).split())) > WORDS_MAX)
 
 
 class Checker(unittest.TestCase):

@@ -18,27 +18,6 @@ proc ::await_reply {call operation} {
 trace add execution ::redis::redis_safe_read enter ::await_reply
 trace add execution ::redis::redis_safe_gets enter ::await_reply
 
-# Many tests first set the thresholds of Redis's encodings, which the gateway lacks. The client then keeps them.
-rename ::redis::__dispatch__raw__ ::redis::original_dispatch
-proc ::redis::__dispatch__raw__ {id method argv} {
-    lassign $argv action name value
-    if {![string equal -nocase $method config] || ![regexp {listpack|ziplist|intset|compress-depth|node-max-bytes} $name]} {
-        return [uplevel 1 [list ::redis::original_dispatch $id $method $argv]]
-    }
-    if {[catch {::redis::original_dispatch $id $method $argv} reply]} {
-        if {![string match "ERR Unknown option*" $reply]} {
-            error $reply
-        }
-    } elseif {$reply ne {}} {
-        return $reply
-    }
-    if {[string equal -nocase $action set]} {
-        set ::thresholds($name) $value
-        return OK
-    }
-    return [list $name [expr {[info exists ::thresholds($name)] ? $::thresholds($name) : 128}]]
-}
-
 rename ::test ::original_test
 proc ::test {name args} {
     # The scripting unit runs most tests twice under one name: with FCALL, and with EVAL.

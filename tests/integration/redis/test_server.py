@@ -60,8 +60,8 @@ class Commands(unittest.TestCase):
             CLIENT KILL ID 1 ID; CLIENT KILL SKIPME a; CLIENT UNBLOCK a; CLIENT UNBLOCK 99999; CLIENT UNBLOCK 1 a
             CLIENT UNBLOCK 1 a b; WAIT a 0; WAIT 0 a; WAIT 0 -1; INFO nothing; INFO cluster modules
             CONFIG GET databases DATA*; CONFIG GET nothing; CONFIG GET maxmemory-policy; CONFIG SET nothing 1
-            CONFIG SET maxmemory 0; CONFIG SET a b c; CONFIG SET slowlog-max-len a; CONFIG SET slowlog-max-len 7
-            CONFIG GET slowlog-max-len; COMMAND INFO nothing; COMMAND DOCS nothing; COMMAND LIST FILTERBY PATTERN ECH?
+            CONFIG SET maxmemory 0; CONFIG SET a b c; CONFIG SET zset-max-ziplist-entries a; CONFIG SET zset-max-ziplist-entries 7
+            CONFIG GET zset-max-listpack-entries; COMMAND INFO nothing; COMMAND DOCS nothing; COMMAND LIST FILTERBY PATTERN ECH?
             COMMAND LIST a; COMMAND GETKEYS MSET a 1 b 2; COMMAND GETKEYS EVAL s 1 a b; COMMAND GETKEYS EVAL s 0; COMMAND GETKEYS SORT a STORE b
             COMMAND GETKEYS ZUNIONSTORE a 2 b c; COMMAND GETKEYS ZUNION 9 a; COMMAND GETKEYS PING a; COMMAND GETKEYS GET a b
             COMMAND GETKEYS nothing a; COMMAND GETKEYS GET; SET selected 1; MULTI; PING; RESET; EXEC; GET selected; CLIENT GETNAME
@@ -88,7 +88,7 @@ class Commands(unittest.TestCase):
         self.compare(("CONFIG", "GET", *names) for names in (["Databases"], ["DATABASES", "databases"], ["DATA*", "DATABASES"]))
 
     def test_config_set_checks_ranges_and_duplicates(self):
-        for name, default in (("stream-node-max-entries", 100), ("tracking-table-max-keys", 1_000_000)):
+        for name, default in (("set-max-intset-entries", 512), ("list-compress-depth", 0), ("list-max-listpack-size", -2)):
             for values in ([-1], [2**31], [-2**31 - 1], [1, name, 2], [default]):
                 self.compare([("CONFIG", "SET", name, *values), ("CONFIG", "GET", name)])
 
@@ -110,14 +110,8 @@ class Commands(unittest.TestCase):
 
     def test_config_set_refuses_a_change_of_behavior(self):
         for name, value in (("maxmemory", 1), ("maxmemory-policy", "allkeys-lru")):
-            self.assertIn("cannot change", self.client("CONFIG", "SET", "hll-sparse-max-bytes", 3, name, value).text)
-        self.assertEqual(self.client("CONFIG", "GET", "hll-sparse-max-bytes")[1], b"3000")
-
-    def test_nothing_reports_an_effect_that_it_lacks(self):
-        for command in ("CONFIG SET list-compress-depth 1", "CONFIG SET hash-max-listpack-entries 1", "SAVE", "BGSAVE", "LASTSAVE"):
-            self.assertIsInstance(self.client(*command.split()), Error, command)
-        self.assertEqual(self.client("CONFIG", "GET", "*listpack*"), [])
-        self.assertNotIn("rdb_last_save_time", info(self.client))
+            self.assertIn("cannot change", self.client("CONFIG", "SET", "list-compress-depth", 3, name, value).text)
+        self.assertEqual(self.client("CONFIG", "GET", "list-compress-depth")[1], b"0")
 
     def test_info_and_time(self):
         expected = {"redis_version": "7.0.15", "redis_mode": "standalone", "role": "master", "loading": "0",

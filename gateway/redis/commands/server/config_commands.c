@@ -2,6 +2,7 @@
 #include "gateway/redis/commands/server/config_commands.h"
 
 #include "base/clock.h"
+#include "base/containers/hash_table.h"
 #include "gateway/common/net/listener.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/redis/activity/slowlog.h"
@@ -98,8 +99,19 @@ static struct parameter parameters[] = {
      .get = tracking_get_key_limit,
      .set = tracking_set_key_limit},
 
+    {{"hash-max-listpack-entries", "hash-max-ziplist-entries"}, .number = 512, .max = INT64_MAX},
+    {{"hash-max-listpack-value", "hash-max-ziplist-value"}, .number = 64, .max = INT64_MAX},
     {{"hll-sparse-max-bytes"}, .number = 3000, .max = INT64_MAX},
+    {{"list-compress-depth"}, .number = 0, .max = INT32_MAX},
+    {{"list-max-listpack-size", "list-max-ziplist-size"},
+     .number = -2,
+     .min = INT32_MIN,
+     .max = INT32_MAX},
+    {{"set-max-intset-entries"}, .number = 512, .max = INT64_MAX},
+    {{"stream-node-max-bytes"}, .number = 4096, .max = INT64_MAX},
     {{"stream-node-max-entries"}, .number = 100, .max = INT64_MAX},
+    {{"zset-max-listpack-entries", "zset-max-ziplist-entries"}, .number = 128, .max = INT64_MAX},
+    {{"zset-max-listpack-value", "zset-max-ziplist-value"}, .number = 64, .max = INT64_MAX},
 };
 
 /* Name number N is parameters[N / 2].names[N % 2]. */
@@ -130,6 +142,34 @@ int64_t config_hll_sparse_max_bytes(void)
     return find_parameter(bytes_of_string("hll-sparse-max-bytes"))->number;
 }
 
+struct user_numbers {
+    uint64_t user;
+    int64_t numbers[NAME_COUNT / 2];
+};
+
+static bool has_user(const void *numbers, const void *user)
+{
+    return ((const struct user_numbers *)numbers)->user == *(const uint64_t *)user;
+}
+
+/* In a cluster with users, each user changes its own copy. */
+static int64_t *number_of(const struct call *call, const struct parameter *parameter, bool changes)
+{
+    static struct hash_table copies;
+    uint64_t user = call->session->user;
+    struct user_numbers *own = hash_table_find(&copies, user, has_user, &user);
+    if (own == NULL && changes && logins_are_supported()) {
+        own = mem_alloc(sizeof(*own));
+        own->user = user;
+        for (size_t i = 0; i < NAME_COUNT / 2; i++) {
+            own->numbers[i] = parameters[i].number;
+        }
+        hash_table_add(&copies, user, own);
+    }
+    ptrdiff_t index = parameter - parameters;
+    return own != NULL ? &own->numbers[index] : &parameters[index].number;
+}
+
 static struct bytes value_of(struct call *call, const struct parameter *parameter)
 {
     if (parameter->get != NULL) {
@@ -139,7 +179,7 @@ static struct bytes value_of(struct call *call, const struct parameter *paramete
         return bytes_of_string(parameter->text);
     }
     return text_of_integer(call->tx, parameter->read != NULL ? (int64_t)parameter->read()
-                                                             : parameter->number);
+                                                             : *number_of(call, parameter, false));
 }
 
 static void run_get(struct call *call)
@@ -211,7 +251,8 @@ static bool check_assignment(struct call *call, size_t index)
         return problem == NULL;
     }
     /* These affect what is stored, and one user must not change that for the others. */
-    bool is_shared = logins_are_supported() && parameter->set == NULL;
+    bool is_shared = logins_are_supported() && (argument_is(name, "stream-node-max-entries") ||
+                                                argument_is(name, "hll-sparse-max-bytes"));
     if (parameter->max != 0 && !is_shared) {
         return check_number(call, index, parameter);
     }
@@ -241,7 +282,7 @@ static void run_set(struct call *call)
         if (parameter->set != NULL) {
             parameter->set(call, call->argv[i + 1]);
         } else if (parameter->max != 0) {
-            text_to_integer(call->argv[i + 1], &parameter->number);
+            text_to_integer(call->argv[i + 1], number_of(call, parameter, true));
         }
     }
     reply_ok(call->reply);
@@ -250,11 +291,13 @@ static void run_set(struct call *call)
 const struct command config_commands[] = {
     {"config", NULL, .arity = -2},
     {"config|get", run_get, -3, COMMAND_NO_SCRIPT,
-     .difference = "Has only the parameters that describe the gateway."},
+     .difference =
+         "Has only the parameters that describe the gateway, and the encoding thresholds."},
     {"config|help", call_list_subcommands, .arity = 2},
     {"config|set", run_set, -4, COMMAND_ALONE | COMMAND_NO_SCRIPT,
      .difference =
-         "Changes notifications, the slow log and `tracking-table-max-keys`. In a cluster without "
-         "TLS, it also changes `stream-node-max-entries` and `hll-sparse-max-bytes`."},
+         "Changes notifications, the slow log, `tracking-table-max-keys` and encoding thresholds. "
+         "Of the thresholds, only `stream-node-max-entries` and `hll-sparse-max-bytes` have an "
+         "effect, and they are fixed in a cluster with TLS."},
     {0},
 };

@@ -154,9 +154,10 @@ static void write_memory(struct buf *out)
 
 static void write_persistence(struct buf *out)
 {
-    /* The Raft log has the role of the AOF, and it holds every acknowledged write. */
+    /* The Raft log has the role of these files, and it holds every acknowledged write. */
     add_number(out, "aof_enabled", 1);
-    add_zeros(out, "loading async_loading rdb_bgsave_in_progress "
+    add_number(out, "rdb_last_save_time", (uint64_t)cluster_time_ms() / 1000);
+    add_zeros(out, "loading async_loading rdb_changes_since_last_save rdb_bgsave_in_progress "
                    "rdb_last_cow_size aof_rewrite_in_progress aof_rewrite_scheduled "
                    "aof_last_cow_size module_fork_in_progress module_fork_last_cow_size");
 }

@@ -58,7 +58,7 @@ static const struct reference_row unsupported[] = {
     {"Modules", "`MODULE LOAD`"},
     {"HyperLogLog", "`PFSELFTEST`"},
     {"Moving data", "`MIGRATE`, `SWAPDB`"},
-    {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `LASTSAVE`, `SAVE`"},
+    {"Persistence", "`BGREWRITEAOF`, `BGSAVE`, `SAVE`"},
     {"Replication", "`FAILOVER`, `PSYNC`"},
     {"Redis Cluster", "`ASKING`, `CLUSTER`, `READONLY`, `READWRITE`"},
     {"Administration", "`DEBUG`, `SHUTDOWN`, `ACL SETUSER`"},

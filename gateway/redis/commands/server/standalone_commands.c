@@ -29,7 +29,12 @@ static void run_replicaof(struct call *call)
     }
 }
 
-/* After an OK or a recent time, a backup script would copy an outdated file. */
+static void run_lastsave(struct call *call)
+{
+    reply_integer(call->reply, tx_now_ms(call->tx) / 1000);
+}
+
+/* After an OK, a backup script would copy an outdated file. */
 static void refuse_save(struct call *call)
 {
     reply_error(call->reply, "ERR a gateway writes no files, and every write is already on disk; "
@@ -62,7 +67,8 @@ const struct command standalone_commands[] = {
      .difference = "Always a primary, because no Redis server replicates a gateway."},
     {"replicaof", run_replicaof, 3, COMMAND_NO_SCRIPT, .difference = "Accepts only `NO ONE`."},
     {"slaveof", run_replicaof, 3, COMMAND_NO_SCRIPT, .difference = "Accepts only `NO ONE`."},
-    {"lastsave", refuse_save, .arity = 1},
+    {"lastsave", run_lastsave, 1,
+     .difference = "Returns the current time, because acknowledged writes are on disk."},
     {"save", refuse_save, 1, .flags = COMMAND_NO_SCRIPT | COMMAND_NO_MULTI},
     {"bgsave", refuse_save, -1, .flags = COMMAND_NO_SCRIPT},
     {"bgrewriteaof", refuse_save, 1, .flags = COMMAND_NO_SCRIPT},

@@ -144,15 +144,14 @@ class ActivityTest(unittest.TestCase):
         self.assertEqual(logged(operator)[:2], [[b"ECHO", b"after"], [b"ECHO", b"before"]])
 
     def test_a_user_changes_no_shared_statistics_or_thresholds(self):
-        operator, name = self.connect(), "stream-node-max-entries"
+        operator, name = self.connect(), "set-max-intset-entries"
         operator("LOLWUT")
         for user in ("blog", "auditor"):
             replies = self.connect(user).pipeline([("CONFIG", "RESETSTAT"), ("LATENCY", "RESET"), ("CONFIG", "SET", name, 1), ("CONFIG", "GET", name)])
             self.assertRegex(replies[0].text, "^NOPERM")
-            self.assertIn("cannot change", replies[2].text)
-            self.assertEqual(replies[1::2], [0, [name.encode(), b"100"]])
+            self.assertEqual(replies[1:], [0, "OK", [name.encode(), b"1"]])
         self.assertIn(b"cmdstat_lolwut", operator("INFO", "commandstats"))
-        self.assertEqual(operator("CONFIG", "GET", name)[1], b"100")
+        self.assertEqual(operator("CONFIG", "GET", name)[1], b"512")
 
     def test_an_outage_reveals_no_setting(self):
         operator, blog = self.connect(), self.connect("blog")
