@@ -22,7 +22,7 @@ struct sandbox_options {
     const char *credentials[SANDBOX_CREDENTIALS_MAX]; /* files; unused entries are NULL */
     const char *ca_file;                              /* is never writable */
     const char *worker_directory;
-    const char *hidden;   /* comma-separated paths, or NULL */
+    const char *hidden;              /* comma-separated paths, or NULL */
     const char *readable, *writable; /* likewise */
     const char *variables;           /* patterns of the names of further environment variables */
 };
