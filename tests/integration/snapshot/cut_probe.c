@@ -56,7 +56,8 @@ static void *keep_writing(void *context)
 }
 
 /* NULL: the snapshot is right. */
-static const char *violation(const struct test_writer *writer, const struct cluster_snapshot *snapshot)
+static const char *violation(const struct test_writer *writer,
+                             const struct cluster_snapshot *snapshot)
 {
     bool missed_one = false;
     for (size_t i = 0; i < writer->writes.count; i++) {
