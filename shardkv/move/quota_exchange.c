@@ -13,12 +13,15 @@
 
 #define IDLE_POLL_NS        (250 * NS_PER_MS) /* without quotas */
 #define RETRY_NS            (250 * NS_PER_MS)
+#define OLD_CONTROLLER_NS   (10 * NS_PER_S)
 #define EXCHANGE_TIMEOUT_NS (3 * NS_PER_S)
 
 struct quota_exchange {
     struct quota_exchange_options options;
     struct controller_client *controllers;
     struct rpc_timer *timer;
+    /* A group can be finalized before the controllers are upgraded. Those of 0.4 reject allowances. */
+    _Atomic uint64_t old_controller_until_ns;
     _Atomic uint64_t next_call_ns; /* UINT64_MAX during a call */
     pthread_mutex_t mutex; /* guards the rest, and the timer's being there */
     bool closing;
@@ -35,8 +38,11 @@ static void again(struct quota_exchange *exchange, uint64_t delay_ns)
 
 static void end_call(struct quota_exchange *exchange, int error)
 {
-    atomic_store(&exchange->next_call_ns,
-                 error == 0 ? 0 : clock_now_ns(exchange->options.clock) + RETRY_NS);
+    uint64_t now_ns = clock_now_ns(exchange->options.clock);
+    if (error == ERR_CORRUPT) {
+        atomic_store(&exchange->old_controller_until_ns, now_ns + OLD_CONTROLLER_NS);
+    }
+    atomic_store(&exchange->next_call_ns, error == 0 ? 0 : now_ns + RETRY_NS);
 }
 
 /* controller_done_fn */
@@ -60,7 +66,9 @@ static void answered(void *context, int error, const char *text, struct bytes re
 static void report(struct quota_exchange *exchange)
 {
     struct buf uses = {0};
-    if (!kv_service_report_quotas(exchange->options.service, &uses)) {
+    bool may_grant =
+        clock_now_ns(exchange->options.clock) >= atomic_load(&exchange->old_controller_until_ns);
+    if (!kv_service_report_quotas(exchange->options.service, may_grant, &uses)) {
         return;
     }
     atomic_store(&exchange->next_call_ns, UINT64_MAX);

@@ -82,7 +82,7 @@ void kv_service_role_changed(struct kv_service *service);
  * which so many are silent. Any thread. Only with options.auth and options.clock. */
 #define QUOTA_POLL_NS (25 * NS_PER_MS)
 bool kv_service_poll_quotas(struct kv_service *service);
-bool kv_service_report_quotas(struct kv_service *service, struct buf *out);
+bool kv_service_report_quotas(struct kv_service *service, bool controllers_grant, struct buf *out);
 void kv_service_learn_quotas(struct kv_service *service, struct bytes uses, uint32_t silent);
 /* Appends what clients ask of this replica and what its shards hold, as metrics. One thread; needs options.clock. */
 void kv_service_tell_metrics(struct kv_service *service, struct buf *out);

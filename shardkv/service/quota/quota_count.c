@@ -194,7 +194,7 @@ bool kv_service_poll_quotas(struct kv_service *service)
     return quota_gate_is_on(service->quotas);
 }
 
-bool kv_service_report_quotas(struct kv_service *service, struct buf *out)
+bool kv_service_report_quotas(struct kv_service *service, bool controllers_grant, struct buf *out)
 {
     if (!quota_gate_is_on(service->quotas) || !node_is_leader(service->options.node)) {
         return false;
@@ -205,7 +205,7 @@ bool kv_service_report_quotas(struct kv_service *service, struct buf *out)
     }
     struct quota_uses uses;
     quota_gate_report(service->quotas, now_ns, &uses);
-    uses.has_allowances = service__check_level(service, NODE_LEVEL_V0_5) == 0;
+    uses.has_allowances = controllers_grant && service__check_level(service, NODE_LEVEL_V0_5) == 0;
     quota_uses_encode(&uses, out);
     quota_uses_deinit(&uses);
     return true;

@@ -70,7 +70,7 @@ static void leave_one_operation(struct service_fixture *fixture)
     service_clock_freeze();
     set_quota(1, 0);
     assert_true(kv_service_poll_quotas(fixture->service));
-    assert_true(kv_service_report_quotas(fixture->service, &bytes));
+    assert_true(kv_service_report_quotas(fixture->service, true, &bytes));
     assert_int_equal(quota_uses_decode(buf_view(&bytes), &all), 0);
     assert_int_equal(all.count, 1);
     all.all[0].asked += 1000000;
@@ -206,7 +206,7 @@ static void wait_counted(struct service_fixture *fixture, uint64_t bytes)
         struct buf report = {0};
         struct quota_uses uses;
         assert_true(kv_service_poll_quotas(fixture->service));
-        assert_true(kv_service_report_quotas(fixture->service, &report));
+        assert_true(kv_service_report_quotas(fixture->service, true, &report));
         kv_service_learn_quotas(fixture->service, buf_view(&report), 0); /* grants the request */
         assert_int_equal(quota_uses_decode(buf_view(&report), &uses), 0);
         found = uses.all[0].is_counted ? uses.all[0].bytes : UINT64_MAX;
