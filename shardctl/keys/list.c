@@ -211,7 +211,14 @@ static void note_values(const struct list *list, const struct list_flags *flags,
 
 static struct flag consistent_flag(struct list_flags *flags)
 {
-    return (struct flag){"consistent", FLAG_BOOL, &flags->consistent, 0, 0, false, NULL, NULL,
+    return (struct flag){"consistent",
+                         FLAG_BOOL,
+                         &flags->consistent,
+                         0,
+                         0,
+                         false,
+                         NULL,
+                         NULL,
                          "Read one snapshot of the cluster, in which no transaction is split."};
 }
 
@@ -377,6 +384,11 @@ static int run_words(struct list *list, const struct ctl_spec *spec, int argc, c
         if (code == CTL_DONE) {
             note_values(list, flags, buf_view(&prefix));
         }
+        if (code == CTL_DONE && list->form == LIST_COUNT && ctl->json) {
+            ctl_print_json(json_pack("{s:I}", "count", (json_int_t)list->count));
+        } else if (code == CTL_DONE && list->form == LIST_COUNT) {
+            printf("%llu\n", (unsigned long long)list->count);
+        }
     }
     buf_deinit(&prefix);
     free(words);
@@ -445,11 +457,5 @@ int ctl_count(struct ctl *ctl, int argc, char **argv)
         .positional_max = 1,
     };
     struct list list = {.ctl = ctl, .form = LIST_COUNT};
-    int code = run_words(&list, &spec, argc, argv, &flags);
-    if (code == CTL_DONE && ctl->json) {
-        ctl_print_json(json_pack("{s:I}", "count", (json_int_t)list.count));
-    } else if (code == CTL_DONE) {
-        printf("%llu\n", (unsigned long long)list.count);
-    }
-    return code;
+    return run_words(&list, &spec, argc, argv, &flags);
 }

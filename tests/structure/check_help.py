@@ -64,6 +64,11 @@ class Layout(unittest.TestCase):
                 self.assertIn(command, examples)
                 self.assertRegex(rest[-1 if command in SERVERS else -2], r"\A\n?Flags:\n")
 
+    def test_no_result_follows_the_help(self):
+        for command in commands():
+            with self.subTest(command):
+                self.assertRegex(help_of(command), r"--token-file\n(For this command, .*\n)?\Z")
+
     def test_examples_use_existing_flags(self):
         flags = {command: described_flags(help_of(command)) | GLOBAL_FLAGS for command in commands()}
         flags.update({command: described_flags(help_of(command)) for command in SERVERS})
