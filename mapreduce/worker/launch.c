@@ -168,6 +168,8 @@ static bool start_isolated(struct launch *launch, const struct worker *worker,
         json_t *own = with_descriptor(json_copy(order), "broker_fd", sockets[1]);
         (void)with_descriptor(own, "work_fd", gets.work);
         (void)json_object_set_new(own, "tmpdir", json_string(launch->scratch));
+        (void)json_object_set_new(own, "network",
+                                  json_boolean(ruleset >= 0 && worker->sandbox->network));
         gets.socket = sockets[1];
         gets.ruleset = ruleset;
         gets.sandbox = worker->sandbox;

@@ -427,7 +427,7 @@ static bool drop_capabilities(void)
 #define DENY                       BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EACCES)
 #define DENY_IF(comparison, value) BPF_JUMP(BPF_JMP | (comparison) | BPF_K, value, 0, 1), DENY
 
-static bool filter_system_calls(void)
+static bool filter_system_calls(bool network)
 {
     /* Calls that are newer than Debian 12's headers have the same number on all architectures. */
     enum { FCHMODAT2 = 452, SETXATTRAT = 463, REMOVEXATTRAT = 466, FILE_SETATTR = 469 };
@@ -467,19 +467,19 @@ static bool filter_system_calls(void)
         ALLOW,
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_socket, 0, 3),
         LOAD(args[0]),
-        DENY_IF(BPF_JEQ, AF_UNIX),
+        DENY_IF(network ? BPF_JEQ : BPF_JGE, network ? AF_UNIX : 0),
         ALLOW,
     };
     const struct sock_fprog program = {.len = sizeof(steps) / sizeof(steps[0]), .filter = steps};
     return prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0;
 }
 
-bool sandbox_enter(int ruleset)
+bool sandbox_enter(int ruleset, bool network)
 {
     /* The task lists the processes to end a program that hangs. */
     return grant_in_proc(ruleset, "/proc", LANDLOCK_ACCESS_FS_READ_DIR) &&
            grant_in_proc(ruleset, "/proc/self", LANDLOCK_ACCESS_FS_READ_FILE) &&
            prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 && drop_capabilities() &&
-           syscall(SYS_landlock_restrict_self, ruleset, 0) == 0 && filter_system_calls() &&
+           syscall(SYS_landlock_restrict_self, ruleset, 0) == 0 && filter_system_calls(network) &&
            close(ruleset) == 0;
 }

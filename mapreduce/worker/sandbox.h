@@ -6,7 +6,9 @@
  *   - can open no other file, and never credential files, hidden paths or workers' directories;
  *   - cannot change a file's mode, owner, times or attributes by its path, which Landlock allows;
  *   - cannot trace other processes, or read their memory, environment or descriptors in /proc;
- *   - cannot create Unix sockets, through which a service manager could start unconfined code.
+ *   - cannot create Unix sockets, through which a service manager could start unconfined code;
+ *   - can create other sockets only with `network`, because local services and a cloud's credential
+ *     service trust every process of the machine.
  *
  * Landlock can only grant access to whole subtrees. To exclude a path from one, the ruleset grants
  * each other entry of each directory between them. These directories cannot be listed or changed,
@@ -25,6 +27,7 @@ struct sandbox_options {
     const char *hidden;              /* comma-separated paths, or NULL */
     const char *readable, *writable; /* likewise */
     const char *variables;           /* patterns of the names of further environment variables */
+    bool network;
 };
 
 /* Whether the kernel supports the sandbox. If not, errno says why. */
@@ -45,6 +48,6 @@ int sandbox_open_work(const struct sandbox_options *options, const char *work);
 int sandbox_create(const struct sandbox_options *options, const char *job_directory, int work_fd);
 
 /* Confines the calling thread and all that it starts. takes `ruleset`. False: see errno. */
-bool sandbox_enter(int ruleset);
+bool sandbox_enter(int ruleset, bool network);
 
 #endif

@@ -217,6 +217,7 @@ static void isolate(struct task *task)
     const char *tmpdir = text_of(task->order, "tmpdir");
     int ruleset = take_descriptor(task, "ruleset_fd");
     int work = take_descriptor(task, "work_fd");
+    bool network = json_is_true(json_object_get(task->order, "network"));
     task->broker = take_descriptor(task, "broker_fd");
     if (work >= 0) {
         (void)snprintf(task->work_link, sizeof(task->work_link), "/proc/self/fd/%d", work);
@@ -226,7 +227,7 @@ static void isolate(struct task *task)
         (void)setenv("TMPDIR", tmpdir, 1);
     }
     if (ruleset >= 0 && (tmpdir == NULL || setenv("HOME", tmpdir, 1) != 0 || chdir(tmpdir) != 0 ||
-                         !sandbox_enter(ruleset))) {
+                         !sandbox_enter(ruleset, network))) {
         task_fail(task, "cannot enter the sandbox: %s", strerror(errno));
     }
 }

@@ -9,7 +9,7 @@
  *            "worker": our own name, "folder": where it has this job's runs,
  *            "controllers", "cluster", "tls_ca", "tls_cert", "tls_key", "token_file", "tmpdir", "work_fd"}
  *
- * A task process with a broker (broker.h) gets "broker_fd" and "ruleset_fd" (sandbox.h) instead of the credentials.
+ * A task process with a broker (broker.h) gets "broker_fd", "ruleset_fd" and "network" (sandbox.h) instead of the credentials.
  * The broker gets "task_fd".
  *
  * Files of a job. Sorted runs (mapreduce/runs.h) stay with the worker that made them, and others fetch from there
@@ -73,7 +73,7 @@ struct task_page {
 struct task {
     struct task_page *page;
     const json_t *order, *job, *input;
-    const char *work; /* folder; NULL: the job has none */
+    const char *work;   /* folder; NULL: the job has none */
     char work_link[32]; /* `work`, through the descriptor that the worker has checked */
     const char *attempt;
     enum job_phase phase;

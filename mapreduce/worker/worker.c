@@ -24,7 +24,7 @@ enum { EXIT_USAGE = 2, EXIT_UNREACHABLE = 6, RENEW_EVERY_S = 60 };
 struct settings {
     const char *controllers, *cluster, *tls_ca, *tls_certificate, *tls_key, *log_level;
     const char *address, *folder, *token_file, *hidden, *readable, *writable, *variables;
-    bool sandbox;
+    bool sandbox, network;
     uint64_t slots;
     bool insecure;
 };
@@ -132,10 +132,11 @@ static bool check_sandbox(const struct settings *settings)
             strerror(errno));
         return false;
     }
-    if (!settings->sandbox && (settings->hidden != NULL || settings->readable != NULL ||
-                               settings->writable != NULL || settings->variables != NULL)) {
-        fprintf(stderr, "shardkv-worker: --readable, --writable, --hide and --env configure the "
-                        "sandbox; remove them or --no-sandbox\n");
+    if (!settings->sandbox &&
+        (settings->hidden != NULL || settings->readable != NULL || settings->writable != NULL ||
+         settings->variables != NULL || settings->network)) {
+        fprintf(stderr, "shardkv-worker: --readable, --writable, --hide, --env and --network "
+                        "configure the sandbox; remove them or --no-sandbox\n");
         return false;
     }
     if (!settings->sandbox) {
@@ -166,7 +167,8 @@ static int start(const struct settings *settings)
         .hidden = settings->hidden,
         .readable = settings->readable,
         .writable = settings->writable,
-        .variables = settings->variables};
+        .variables = settings->variables,
+        .network = settings->network};
     worker->sandbox = settings->sandbox ? &sandbox : NULL;
     worker->token_file = settings->token_file;
     task_protect_credentials(settings->tls_key, settings->token_file);
@@ -195,7 +197,8 @@ static int start(const struct settings *settings)
 
 static const char examples[] =
     "shardkv-worker --controllers=127.0.0.1:7001 --readable=/srv/in --writable=/srv/out\n"
-    "shardkv-worker --controllers=10.0.0.1:7001 --slots=8 --address=10.0.0.5:7300";
+    "shardkv-worker --controllers=10.0.0.1:7001 --slots=8 --address=10.0.0.5:7300 \\\n"
+    "    --tls-ca=ca.pem --tls-cert=worker.pem --tls-key=worker.key";
 
 static const char details[] =
     "Start a worker on each machine that has spare CPUs, and submit jobs with\n"
@@ -203,7 +206,8 @@ static const char details[] =
     "The cluster stores the job state, so workers need no coordinator. If a worker\n"
     "dies, other workers take over its tasks after 10 seconds.\n\n"
     "Jobs run in a sandbox. They can use the system's programs and libraries, a private\n"
-    "temporary directory, and only those other files that --readable and --writable list.\n\n"
+    "temporary directory, and only those other files that --readable and --writable list.\n"
+    "They have no network access unless you pass --network.\n\n"
     "A job that writes files uses a work directory next to its output. Workers need\n"
     "it under the same path, inside --writable; a worker that cannot see it skips the job.\n"
     "Jobs that read and write only rows need no shared file system. Each worker stores\n"
@@ -250,6 +254,8 @@ int main(int argc, char **argv)
         {"env", FLAG_STRING, &settings.variables, 0, 0, false, NULL, "NAME,...",
          "Environment variables that jobs inherit besides PATH, LD_LIBRARY_PATH, TZ and the "
          "locale. A name may contain *."},
+        {"network", FLAG_BOOL, &settings.network, 0, 0, false, NULL, NULL,
+         "Let jobs use the network, including the services that trust this machine."},
         {"log-level", FLAG_STRING, &settings.log_level, 0, 0, false, NULL, "LEVEL",
          "One of debug, info, warn, error."},
     };

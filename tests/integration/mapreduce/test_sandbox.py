@@ -1,7 +1,8 @@
-"""Which files of the worker's machine a job can use, here without TLS: docs/operations/security.md."""
+"""Which files and services of the worker's machine a job can use, here without TLS: docs/operations/security.md."""
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 from pathlib import Path
 
@@ -59,6 +60,22 @@ class Sandbox(Jobs):
         self.assertEqual((secret.stat().st_mode, secret.stat().st_ctime_ns), (before.st_mode, before.st_ctime_ns))
         self.assertEqual([sorted(os.listdir(private)), sorted(os.listdir(readable))], [["secret"], ["book", "link"]])
         self.assertTrue((writable / "new").exists())
+
+    def test_NetworkOnlyIfAllowed(self) -> None:
+        port = self.enterContext(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
+        program = self.program("\n".join(
+            f"""python3 -c 'from socket import *; {code}; print("{name}")'""" for name, code in (
+                ("tcp", f'create_connection(("127.0.0.1", {port}))'), ("udp", "socket(type=SOCK_DGRAM)"),
+                ("unix", "socket(AF_UNIX)"), ("started", "pass"))))
+        Path(self.dir, "in").write_text("line\n")
+        for number, (flags, expected) in enumerate((([], ["started"]), (["--network"], ["tcp", "udp", "started"]))):
+            with subprocess.Popen(["setpriv", "--pdeathsig=KILL", f"{BIN}/shardkv-worker", f"--writable={self.dir}", *flags],
+                                  env=self.environment, stderr=subprocess.DEVNULL) as worker:
+                try:
+                    self.job("run", program, f"--input={self.dir}/in", f"--output={self.dir}/out{number}", "--parts=1")
+                finally:
+                    worker.terminate()
+            self.assertEqual(Path(self.dir, f"out{number}", "part-00000").read_text().split(), expected)
 
 
 if __name__ == "__main__":
