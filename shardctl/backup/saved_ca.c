@@ -20,10 +20,10 @@ static int call_ca(struct ctl *ctl, const char *action, json_t *arguments, struc
 }
 
 /* A cluster without nodes returns ERR_NOT_FOUND, and version 0.3.0 ERR_INVALID. */
-static bool is_refusal(int error)
+/* The cluster uses the operator's own CA, or has retired the CA in question. */
+static bool has_other_ca(int error)
 {
-    return error == ERR_UNSUPPORTED || error == ERR_NOT_FOUND || error == ERR_INVALID ||
-           error == ERR_DENIED;
+    return error == ERR_UNSUPPORTED || error == ERR_NOT_FOUND;
 }
 
 int saved_ca_fetch(struct ctl *ctl, const struct place *place, struct manifest *manifest)
@@ -37,7 +37,8 @@ int saved_ca_fetch(struct ctl *ctl, const struct place *place, struct manifest *
     manifest->ca = error == 0 ? json_dumps(call.reply, JSON_COMPACT) : NULL;
     json_decref(call.reply);
     /* A runner that has just lost its access must not complete a backup without the CA. */
-    bool may_omit = is_refusal(error) && (error != ERR_DENIED || place->fence == NULL);
+    bool may_omit = has_other_ca(error) || error == ERR_INVALID ||
+                    (error == ERR_DENIED && place->fence == NULL);
     return error == 0 || may_omit ? CTL_DONE : ctl_fail_error(ctl, error, true, call.text);
 }
 
@@ -89,7 +90,7 @@ static int rotate_to(struct ctl *ctl, json_t *ca, bool may_finish, const char **
     int error = import(ctl, ca, &call);
     bool is_rotating = json_flag(call.reply, "rotating");
     json_decref(call.reply);
-    if (is_refusal(error)) {
+    if (has_other_ca(error)) {
         (void)fprintf(stderr, "warning: the backup's CA is not restored: %s\n", call.text);
         return CTL_DONE;
     }
@@ -137,7 +138,7 @@ static int trust_lost(struct ctl *ctl, json_t *ca, const char **outcome)
     json_t *report = NULL;
     int error = call_ca(ctl, "import-lost", ca, &call);
     json_decref(call.reply);
-    if (is_refusal(error)) {
+    if (has_other_ca(error)) {
         (void)fprintf(stderr, "warning: the backup's old CA is not restored: %s\n", call.text);
         return CTL_DONE;
     }

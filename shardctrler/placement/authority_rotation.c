@@ -130,9 +130,9 @@ static int check_imported_workers(const struct placement *placement, struct requ
     for (size_t i = 0; i < placement->topology.nodes.count; i++) {
         const char *address = placement->topology.nodes.items[i].address;
         if (authority_find_worker(placement, json_object_get(request->body, "issued"), address)) {
-            return placement__refuse(request, ERR_UNSUPPORTED,
-                                     "it has certified a worker at the host of node %.100s; move "
-                                     "that node, and repeat the restore",
+            return placement__refuse(request, ERR_EXISTS,
+                                     "the backup's CA has certified a worker at the host of node "
+                                     "%.100s; move that node",
                                      address);
         }
     }
@@ -153,7 +153,7 @@ static int import_lost(struct placement *placement, struct request *request)
         return 0; /* the restore is repeated, or this cluster has retired it */
     }
     if (!authority_is_in(authority, "")) {
-        return placement__refuse(request, ERR_UNSUPPORTED,
+        return placement__refuse(request, ERR_EXISTS,
                                  "a CA rotation is in progress; run 'shardctl cert rotate finish'");
     }
     (void)json_object_set(authority->section, "other", json_object_get(request->body, "lost"));
@@ -181,7 +181,7 @@ static int import(struct placement *placement, struct request *request)
         return 0;
     }
     if (!authority_is_in(authority, "")) {
-        return placement__refuse(request, ERR_UNSUPPORTED,
+        return placement__refuse(request, ERR_EXISTS,
                                  "a CA rotation is in progress; run 'shardctl cert rotate finish'");
     }
     /* Applications may still have these in their ca.pem. */

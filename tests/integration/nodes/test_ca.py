@@ -120,6 +120,11 @@ class Ca(NodesTest):
             old[1].kill()
             create_alone(new)
 
+            # The applications' certificates would not work, so the restore must not report success.
+            new.ctl("cert", "rotate", "begin")
+            self.assert_fails(new.run("restore", *backup), 1, "a CA rotation is in progress")
+            new.ctl("cert", "rotate", "finish", "--force")
+
             # A restore does not lock out the target's own certificates.
             own = issue(new, "root")
             self.assertEqual(json.loads(new.ctl("restore", *backup, "--json"))["ca"], "rotating")

@@ -216,9 +216,7 @@ class Credentials(NodesTest):
             for machine in cluster.machines.values():
                 machine.kill()
             create_alone(new)
-            done = new.run("restore", *backup, "--json")
-            self.assertEqual(json.loads(done.stdout)["ca"], "kept")
-            self.assertIn("certified a worker", done.stderr)
+            self.assert_fails(new.run("restore", *backup), 1, "certified a worker")
 
     def test_ProfilesAreTracked(self):
         with self.cluster() as cluster:
