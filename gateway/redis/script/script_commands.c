@@ -1,4 +1,5 @@
 /* EVAL and SCRIPT. */
+#include "base/limits/budget.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/server/introspection.h"
@@ -188,7 +189,14 @@ static bool has_valid_flush_mode(const struct call *call)
 
 static void run_flush(struct call *call)
 {
-    if (has_valid_flush_mode(call)) {
+    if (call->argc == 4 && argument_is(call->argv[2], "user")) {
+        if (script_source_delete_stored(call->tx, account_of_user(call->argv[3]))) {
+            reply_ok(call->reply);
+        } else {
+            reply_error(call->reply, "NOPERM this user may not delete the scripts of '%.*s'",
+                        ARGUMENT_TEXT(call->argv[3]));
+        }
+    } else if (has_valid_flush_mode(call)) {
         script_source_flush(call);
         reply_ok(call->reply);
     } else {
@@ -231,7 +239,8 @@ const struct command script_commands[] = {
     {"script|flush", run_flush, -2, MANAGING,
      .difference =
          "Empties the user's cache on this gateway. It also deletes the user's stored "
-         "scripts and those of version 0.3, if the user may read and write `redis:script:`."},
+         "scripts and those of version 0.3, if the user may read and write `redis:script:`. "
+         "`SCRIPT FLUSH USER name` deletes another user's stored scripts."},
     {"script|help", call_list_subcommands, .arity = 2},
     {"script|kill", run_kill, 2, MANAGING,
      .difference = "Stops the scripts on this gateway that use the caller's credentials and have "

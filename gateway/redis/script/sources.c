@@ -191,11 +191,11 @@ static struct row_key unowned_key(const char *suffix)
     return key;
 }
 
-static struct row_key own_key(const struct call *call, const char *suffix)
+static struct row_key user_key(uint64_t user, const char *suffix)
 {
     struct row_key key;
     (void)snprintf(key.text, sizeof(key.text), "%sscript:user:%016" PRIx64 ":%s", layout_prefix(),
-                   call->session->user, suffix);
+                   user, suffix);
     return logins_are_supported() ? key : unowned_key(suffix);
 }
 
@@ -229,7 +229,8 @@ static struct skv_result run_on_row(struct tx *tx, enum skv_op op, struct row_ke
 
 void script_source_store(const struct call *call, const struct script_id *id, struct bytes source)
 {
-    if (run_on_row(call->tx, SKV_PUT, own_key(call, id->hex), source).code != SKV_OK &&
+    if (run_on_row(call->tx, SKV_PUT, user_key(call->session->user, id->hex), source).code !=
+            SKV_OK &&
         touch(call, id) == NULL) {
         tx_abort(call->tx, "OOM the gateway has no memory left for this user's scripts; use SCRIPT "
                            "FLUSH, or raise --memory");
@@ -245,7 +246,8 @@ static void release_source(void *source, bool committed)
 /* Checks the SHA1, so that permission to write the row does not let a user run code as another. */
 static bool fetch(const struct call *call, const struct script_id *id, struct bytes *out)
 {
-    struct skv_result result = run_on_row(call->tx, SKV_GET, own_key(call, id->hex), BYTES_EMPTY);
+    struct skv_result result =
+        run_on_row(call->tx, SKV_GET, user_key(call->session->user, id->hex), BYTES_EMPTY);
     if (result.code != SKV_OK && logins_are_supported()) {
         result = run_on_row(call->tx, SKV_GET, unowned_key(id->hex), BYTES_EMPTY);
     }
@@ -293,7 +295,8 @@ static void run_deletion(void *context)
         skv_delete_range(deletion->client, &deletion->options, &progress, why, sizeof(why));
 }
 
-static void delete_rows(struct tx *tx, struct row_key prefix, struct row_key end)
+/* False: the caller has no permission. */
+static bool delete_rows(struct tx *tx, struct row_key prefix, struct row_key end)
 {
     struct deletion deletion = {.client = store_client(tx_store(tx)),
                                 .options = {.size = sizeof(deletion.options),
@@ -306,15 +309,21 @@ static void delete_rows(struct tx *tx, struct row_key prefix, struct row_key end
     if (deletion.code != SKV_OK && deletion.code != SKV_DENIED) {
         tx_fail(tx, SKV_NOT_DONE, deletion.code);
     }
+    return deletion.code == SKV_OK;
+}
+
+static const char after_ids[] = "g";
+
+bool script_source_delete_stored(struct tx *tx, uint64_t user)
+{
+    return !logins_are_supported() ||
+           delete_rows(tx, user_key(user, ""), user_key(user, after_ids));
 }
 
 void script_source_flush(const struct call *call)
 {
-    static const char after_ids[] = "g";
-    delete_rows(call->tx, unowned_key(""), unowned_key(after_ids));
-    if (logins_are_supported()) {
-        delete_rows(call->tx, own_key(call, ""), own_key(call, after_ids));
-    }
+    (void)delete_rows(call->tx, unowned_key(""), unowned_key(after_ids));
+    (void)script_source_delete_stored(call->tx, call->session->user);
     for (struct user_cache *cache = find_cache(call); cache != NULL; cache = find_cache(call)) {
         evict_oldest(cache);
     }

@@ -28,5 +28,7 @@ void script_source_store(const struct call *call, const struct script_id *id, st
 bool script_source_find(const struct call *call, const struct script_id *id, struct bytes *out);
 /* Empties the user's cache, and deletes its rows and those without an owner if it may. */
 void script_source_flush(const struct call *call);
+/* Deletes the rows of `user`, but not its cache. False: the caller has no permission. */
+bool script_source_delete_stored(struct tx *tx, uint64_t user);
 
 #endif

@@ -1,5 +1,6 @@
 /* FUNCTION. */
 #include "base/clock.h"
+#include "base/limits/budget.h"
 #include "base/min_max.h"
 #include "gateway/redis/commands/arguments.h"
 #include "gateway/redis/commands/groups.h"
@@ -10,6 +11,7 @@
 #include "gateway/redis/script/functions/call.h"
 #include "gateway/redis/script/functions/install.h"
 #include "gateway/redis/script/invoke.h"
+#include "gateway/redis/storage/layout.h"
 
 #define ENGINE "LUA"
 
@@ -118,8 +120,13 @@ static void run_delete(struct call *call)
 
 static void run_flush(struct call *call)
 {
-    if (call->argc == 3 && !argument_is(call->argv[2], "sync") &&
-        !argument_is(call->argv[2], "async")) {
+    if (call->argc == 4 && argument_is(call->argv[2], "user")) {
+        /* The cluster refuses this unless the caller may read and write that catalog. */
+        struct bytes key = scope_key(call->tx, account_of_user(call->argv[3]), SCOPE_PRIVATE);
+        object_reset(tx_get(call->tx, LAYOUT_FUNCTIONS, key), OBJECT_NONE);
+        reply_ok(call->reply);
+    } else if (call->argc == 3 && !argument_is(call->argv[2], "sync") &&
+               !argument_is(call->argv[2], "async")) {
         reply_error(call->reply, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
     } else if (check_argc(call, 3)) {
         struct scopes scopes = scopes_open(call);
@@ -298,7 +305,8 @@ const struct command function_commands[] = {
     {"function|delete", run_delete, 3, .flags = CHANGING},
     {"function|dump", run_dump, 2, .flags = MANAGING},
     {"function|flush", run_flush, -2, CHANGING,
-     .difference = "Keeps the libraries that the user may not change."},
+     .difference = "Keeps the libraries that the user may not change. `FUNCTION FLUSH USER name` "
+                   "deletes another user's private libraries."},
     {"function|help", call_list_subcommands, .arity = 2},
     {"function|kill", run_kill, 2, MANAGING, .difference = "See SCRIPT KILL."},
     {"function|list", run_list, -2, .flags = MANAGING},

@@ -179,6 +179,20 @@ class Functions(unittest.TestCase):
             self.assertRegex(errors, message)
             self.assertEqual(found, set(contents.split()) or False)
 
+    def test_only_an_administrator_deletes_another_users_code(self):
+        cluster.ctl("role grant-permission ann readwrite redis:script:")
+        cluster.await_rules()
+        self.ann(*load("return 1"))
+        self.bob(*load("return 2"))
+        sha = self.ann("SCRIPT", "LOAD", "return 'of ann'").decode()
+        for command in ("FUNCTION", "SCRIPT"):
+            self.assertRegex(self.bob(command, "FLUSH", "USER", "ann").text, "^NOPERM")
+        self.assertEqual((self.ann("FCALL", "f", 0), sha in cluster.ctl("ls redis:script:")), (1, True))
+        for command in ("FUNCTION", "SCRIPT"):
+            self.assertEqual(self.root(command, "FLUSH", "USER", "ann"), "OK")
+        self.assertEqual((self.ann("FCALL", "f", 0), sha in cluster.ctl("ls redis:script:")), (NOT_FOUND, False))
+        self.assertEqual(self.bob("FCALL", "f", 0), 2)
+
     def test_an_administrator_exports_each_private_library_once(self):
         for client, names in ((self.ann, "abc"), (self.bob, "bcd"), (self.root, "c")):
             for name in names:
