@@ -279,7 +279,10 @@ static void parse_in_pool(void *context)
     struct parsed_request parsed = {0};
     struct charge charge = {budget_client_memory(), fiber_account(), 0};
     permits_acquire(&parsers);
-    if (accounting_set(&charge, message_json_cost(call->request.message.size))) {
+    fiber_detach();
+    size_t cost = message_json_cost(call->request.message);
+    (void)fiber_attach();
+    if (accounting_set(&charge, cost)) {
         fiber_detach();
         parse(call, &parsed);
         (void)fiber_attach();

@@ -29,7 +29,7 @@ void *message_decode(const struct message_type *type, struct bytes bytes,
 void *message_decode_json(const struct message_type *type, struct bytes bytes,
                           struct message_arena *arena, const char **why);
 /* The most memory that message_decode_json needs while it runs. */
-size_t message_json_cost(size_t text_bytes);
+size_t message_json_cost(struct bytes text);
 /* These append. */
 void message_encode(const struct message_type *type, const void *message, struct buf *out);
 void message_encode_json(const struct message_type *type, const void *message, struct buf *out);

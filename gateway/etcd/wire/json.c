@@ -4,6 +4,7 @@
 #include "backup/formats/encoding.h"
 #include "base/codec.h"
 #include "base/flags/flags.h"
+#include "base/min_max.h"
 #include "gateway/etcd/wire/schema.h"
 
 #include <inttypes.h>
@@ -16,9 +17,30 @@ enum {
     JSON_STRING_COPIES = 4,      /* Jansson's, the digits, their bytes, and the arena's */
 };
 
-size_t message_json_cost(size_t text_bytes)
+struct text_size {
+    size_t values;      /* at most one too few */
+    size_t token_bytes; /* all but the white space between tokens */
+};
+
+static struct text_size measure(struct bytes text)
 {
-    return JSON_STRING_COPIES * text_bytes + (size_t)JSON_VALUES_MAX * JSON_VALUE_BYTES;
+    struct text_size size = {0};
+    bool is_quoted = false, is_escaped = false;
+    for (size_t i = 0; i < text.size; i++) {
+        uint8_t c = text.data[i];
+        size.values += c == ',' || c == '[' || c == '{';
+        size.token_bytes += is_quoted || (c != ' ' && c != '\t' && c != '\r' && c != '\n');
+        is_quoted ^= c == '"' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    return size;
+}
+
+size_t message_json_cost(struct bytes text)
+{
+    struct text_size size = measure(text);
+    return JSON_STRING_COPIES * size.token_bytes +
+           JSON_VALUE_BYTES * (min_of(size.values, JSON_VALUES_MAX) + 1);
 }
 
 /* NOLINTBEGIN(misc-no-recursion): MESSAGE_DEPTH_MAX bounds requests, and replies mirror them. */
@@ -163,15 +185,9 @@ static bool decode(struct message_decoder *decoder, const struct message_type *t
 static bool decode_text(struct message_decoder *decoder, const struct message_type *type,
                         struct bytes text, void *message)
 {
-    size_t values = 0;
-    bool is_blank = true;
-    for (size_t i = 0; i < text.size; i++) {
-        uint8_t c = text.data[i];
-        values += c == ',' || c == '[' || c == '{';
-        is_blank = is_blank && (c == ' ' || c == '\t' || c == '\r' || c == '\n');
-    }
-    if (is_blank || values > JSON_VALUES_MAX) {
-        return is_blank || message__fail(decoder, "the message has too many elements");
+    struct text_size size = measure(text);
+    if (size.token_bytes == 0 || size.values > JSON_VALUES_MAX) {
+        return size.token_bytes == 0 || message__fail(decoder, "the message has too many elements");
     }
     json_t *json = json_loadb((const char *)text.data, text.size,
                               JSON_DECODE_ANY | JSON_DISABLE_EOF_CHECK | JSON_ALLOW_NUL, NULL);
