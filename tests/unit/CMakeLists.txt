@@ -156,7 +156,7 @@ target_link_options(test_health PRIVATE -Wl,--wrap=node_status)
 target_link_options(test_kv_service_fill PRIVATE -Wl,--wrap=node_members_level)
 target_compile_definitions(test_redis_rdb PRIVATE RDB_FIXTURES="${PROJECT_SOURCE_DIR}/tests/fuzz/corpus/rdb")
 target_link_options(test_redis_credentials PRIVATE
-    -Wl,--wrap=gateway_options,--wrap=client_check_login,--wrap=client_open_exact,--wrap=skv_get,--wrap=skv_close)
+    -Wl,--wrap=gateway_options,--wrap=client_check_login,--wrap=gateway_open_client,--wrap=skv_get,--wrap=skv_close)
 target_link_options(test_redis_login PRIVATE
     -Wl,--wrap=gateway_options,--wrap=loop_monotonic_ms,--wrap=fiber_offload,--wrap=fiber_start,--wrap=cluster_time_is_synchronized
     -Wl,--wrap=store_create,--wrap=store_ref,--wrap=store_unref,--wrap=store_client,--wrap=sweeper_add_store,--wrap=sweeper_remove_store)

@@ -60,7 +60,8 @@ prints -10 decr n
 prints -5 decrby n -5 --timeout=30s
 prints -2 incr -- -1 -2
 json 'o == {"outcome": "done", "value": -4}' "$ctl" incr --hex 6e
-for amount in 1.5 -1.5 1k 0x10 '' +-1 9223372036854775808; do expect 2 amount "$ctl" incr n "$amount"; done
+for amount in 1.5 -1.5 1k 0x10 +-1 9223372036854775808; do expect 2 amount "$ctl" incr n "$amount"; done
+expect 2 "is empty" "$ctl" incr n ''
 expect 2 amount "$ctl" decr n -9223372036854775808
 expect 2 negative "$ctl" incr n --ttl -5s
 expect 1 overflow "$ctl" decr n 9223372036854775807

@@ -82,7 +82,8 @@ class SafeDefaults(unittest.TestCase):
 
     def test_job_output_is_private(self) -> None:
         (self.work / "input").write_text("some words\n")
-        with subprocess.Popen([BINARIES / "shardkv-worker"], env=self.cluster.environment, stderr=subprocess.DEVNULL) as worker:
+        with subprocess.Popen([BINARIES / "shardkv-worker", f"--writable={self.work}"], env=self.cluster.environment,
+                              stderr=subprocess.DEVNULL) as worker:
             try:
                 self.ctl("job", "run", "wc", "--input=input", "--output=output")
             finally:

@@ -10,8 +10,8 @@
 const struct gateway_options *__wrap_gateway_options(void);
 int __wrap_client_check_login(struct skv_client *client, uint32_t timeout_ms, char *why,
                               size_t why_size);
-int __wrap_client_open_exact(const struct skv_options *options, const struct skv_login *login,
-                             struct skv_client **out, char *why, size_t why_size);
+int __wrap_gateway_open_client(const char *token, struct skv_client **out,
+                               char why[SKV_ERROR_TEXT_BYTES]);
 int __wrap_skv_get(struct skv_client *client, const void *key, size_t key_size, uint32_t timeout_ms,
                    struct skv_result *result);
 void __wrap_skv_close(struct skv_client *client);
@@ -30,12 +30,12 @@ int __wrap_client_check_login(struct skv_client *client, uint32_t timeout_ms, ch
     return mock_type(int);
 }
 
-int __wrap_client_open_exact(const struct skv_options *options, const struct skv_login *login,
-                             struct skv_client **out, char *why, size_t why_size)
+int __wrap_gateway_open_client(const char *token, struct skv_client **out,
+                               char why[SKV_ERROR_TEXT_BYTES])
 {
-    (void)options, (void)login;
+    (void)token;
     *out = NULL;
-    snprintf(why, why_size, "from the controllers");
+    snprintf(why, SKV_ERROR_TEXT_BYTES, "from the controllers");
     return mock_type(int);
 }
 
@@ -60,7 +60,7 @@ static int verify_known_token(int probe)
     struct credentials_check check = {.client = (struct skv_client *)&client,
                                       .require_authorization = true};
     will_return(__wrap_client_check_login, SKV_OK);
-    will_return(__wrap_client_open_exact, probe);
+    will_return(__wrap_gateway_open_client, probe);
     credentials_verify(&check);
     return check.code;
 }
