@@ -238,7 +238,8 @@ int main(int argc, char **argv)
         .summary = "Run one replica of the shard controller, which assigns shards to groups.",
         .version = SHARDKV_VERSION,
         .examples = "shardctrler --cluster prod --id 1 --data /var/lib/shardctrler "
-                    "--peers 1=a:7000,2=b:7000,3=c:7000\n"
+                    "--peers 1=a:7000,2=b:7000,3=c:7000 "
+                    "--tls-ca ca.pem --tls-cert a.pem --tls-key a.key\n"
                     "shardctrler --config /etc/shardkv/shardctrler.conf\n"
                     "shardctrler --config /etc/shardkv/shardctrler.conf --check",
         .details = "Start three replicas with the same --cluster and --peers, each with its own "

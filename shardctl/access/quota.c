@@ -208,9 +208,9 @@ int ctl_quota(struct ctl *ctl, int argc, char **argv)
                    "its value.\n"
                    "  list    List the quotas and their current usage.\n"
                    "  remove  Remove the quota of a user or a prefix.\n\n"
-                   "Clients that exceed a rate limit are throttled. When a storage quota is "
-                   "exceeded, the servers\n"
-                   "refuse puts but still serve gets and deletes.",
+                   "Clients that exceed a rate limit are throttled. The servers refuse a write "
+                   "that would\n"
+                   "exceed a storage limit, but still serve gets and deletes.",
         .flags = rows,
         .flag_count = sizeof(rows) / sizeof(rows[0]),
         .positional_min = 1,

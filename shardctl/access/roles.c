@@ -308,7 +308,7 @@ static int list_users(struct ctl *ctl)
 struct user_flags {
     const char *role;
     bool token;
-    uint64_t ttl_ns; /* 0: the token does not expire */
+    uint64_t ttl_ns;      /* 0: the token does not expire */
     uint64_t keep_old_ns; /* 0: no rotation */
 };
 
@@ -653,8 +653,8 @@ int ctl_auth(struct ctl *ctl, int argc, char **argv)
                     "shardctl auth status\n"
                     "shardctl auth disable\n"
                     "shardctl auth restore",
-        .details = "Authorization is off in a new cluster, so every client that can connect has "
-                   "full access.\n\n"
+        .details = "'shardctl init' enables authorization in a cluster of nodes with TLS. While it "
+                   "is off, every\nclient that can connect has full access.\n\n"
                    "Actions:\n"
                    "  enable   Enforce permissions. You must connect as a user with the admin "
                    "role. Create one with\n"

@@ -53,7 +53,8 @@ static const struct flag_set flag_set = {
     .summary = "Write a consistent snapshot of a gateway's data as an RDB file.",
     .usage = "FILE",
     .details = "A URL is HOST:PORT, redis://[USER:PASSWORD@]HOST[:PORT], or rediss://... for TLS.\n"
-               "FILE is created or replaced only if it has all the keys. Redis 7.0 or later and\n"
+               "FILE has each database that the user may read in full, or the keys with --prefix.\n"
+               "It is created or replaced only when it is complete. Redis 7.0 or later and\n"
                "Valkey load it. If hash fields have TTLs, it needs Redis 7.4, or another --format.",
     .examples = "shardkv-redis export --from redis://127.0.0.1:6379 dump.rdb",
     .flags = flags,

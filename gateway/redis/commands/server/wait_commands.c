@@ -104,9 +104,9 @@ enum { FLAGS = COMMAND_ALONE | COMMAND_NO_SCRIPT };
 const struct command wait_commands[] = {
     {"wait", run_wait, 3, FLAGS,
      .difference =
-         "Counts the copies of all earlier writes, less one, in the replica group that has the "
-         "fewest: 2 if groups have three healthy replicas. It returns a lower number than "
-         "requested as soon as every replica has the writes, and after `--timeout` at the latest. "
+         "Counts the followers that have all earlier writes, in the group that has the fewest. "
+         "With three healthy replicas per group, that is 2. If you ask for more than exist, it "
+         "returns once every replica has the writes. It never waits longer than `--timeout`. "
          "While 64 clients wait, further ones wait at most 100 ms."},
     {"waitaof", run_waitaof, 4, FLAGS,
      .difference = "As in Redis 7.2. It counts as WAIT does, because every copy is synced."},
