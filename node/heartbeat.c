@@ -4,8 +4,8 @@
 
 #include "base/backoff.h"
 #include "base/log.h"
+#include "base/node/self_report.h"
 #include "base/rng.h"
-#include "base/self_report.h"
 #include "node/recovery/fence.h"
 #include "proto/methods.h"
 #include "server/server_room.h"

@@ -3,7 +3,7 @@
 #ifndef AGENT_RECENT_LOGS_H
 #define AGENT_RECENT_LOGS_H
 
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 #include "node/supervisor.h"
 
 #include <jansson.h>

@@ -6,7 +6,7 @@
 #include "base/rng.h"
 #include "base/vfs/private_directory.h"
 #include "cluster/control/issuer.h"
-#include "node/exposure.h"
+#include "node/listeners/exposure.h"
 
 #include <errno.h>
 #include <sys/stat.h>

@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 #include "base/log.h"
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -93,8 +93,7 @@ static void take(const struct server *server, const struct flag *row, union valu
             log_event(LOG_INFO, "reload.done", "log_level=%s", now.text);
         } else {
             log_event(LOG_ERROR, "reload.refused",
-                      "why=\"--log-level=%s: use one of debug, info, warn, error\"",
-                      now.text);
+                      "why=\"--log-level=%s: use one of debug, info, warn, error\"", now.text);
         }
     } else if (live != NULL) {
         take_live(live, row, now.number);

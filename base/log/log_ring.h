@@ -8,7 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/log/log_format.h"
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 
 enum {
     LOG_RING_BYTES = 256 * 1024,

@@ -2,7 +2,7 @@
 #ifndef NODE_GATEWAYS_LIVENESS_H
 #define NODE_GATEWAYS_LIVENESS_H
 
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -5,8 +5,8 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/log/log_stderr.h"
+#include "base/node/self_report.h"
 #include "base/rng.h"
-#include "base/self_report.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 

@@ -4,7 +4,7 @@
 #include "base/log.h"
 #include "base/log/log_queue.h"
 #include "base/log/log_stderr.h"
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>

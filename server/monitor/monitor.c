@@ -4,12 +4,12 @@
 #include "base/assert.h"
 #include "base/log.h"
 #include "base/metrics.h"
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 #include "server/monitor/health.h"
+#include "server/monitor/http/process_metrics.h"
 #include "server/monitor/http_access.h"
 #include "server/monitor/metrics_call.h"
 #include "server/monitor/node_metrics.h"
-#include "server/monitor/http/process_metrics.h"
 #include "server/monitor/reflection.h"
 
 #include <pthread.h>

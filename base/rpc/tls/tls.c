@@ -15,13 +15,13 @@
 #include "base/log.h"
 #include "base/mutant.h"
 #include "base/node/link.h"
-#include "base/threads/ticker.h"
+#include "base/node/self_report.h"
 #include "base/rpc/openssl_exit.h"
 #include "base/rpc/routes.h"
 #include "base/rpc/rpc_internal.h"
 #include "base/rpc/tls/file_watch.h"
 #include "base/rpc/tls/user_certificate.h"
-#include "base/self_report.h"
+#include "base/threads/ticker.h"
 #include <assert.h>
 #include <dlfcn.h>
 #include <stdio.h>
@@ -43,7 +43,7 @@ struct rpc__tls {
     char *ca_file;
     char *certificate_file;
     char *key_file;
-    bool complained; /* of the last files that were refused */
+    bool complained;  /* of the last files that were refused */
     bool was_expired; /* their certificate, by a clock that may be corrected */
 };
 

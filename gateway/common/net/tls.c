@@ -1,8 +1,8 @@
 /* See tls.h. */
 #include "gateway/common/net/tls.h"
 
+#include "base/node/self_report.h"
 #include "base/rpc/tls/file_watch.h"
-#include "base/self_report.h"
 #include "gateway/common/process/log.h"
 
 #include <openssl/err.h>

@@ -2,7 +2,7 @@
 #include "gateway/common/process/metrics.h"
 
 #include "base/metrics.h"
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 #include "gateway/common/net/listener.h"
 #include "gateway/common/process/options.h"
 #include "gateway/common/runtime/loop.h"

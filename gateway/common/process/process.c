@@ -4,7 +4,7 @@
 #include "base/assert.h"
 #include "base/exposure.h"
 #include "base/log/log_stderr.h"
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 #include "gateway/common/memory/accounting.h"
 #include "gateway/common/memory/address_space.h"
 #include "gateway/common/memory/resident.h"

@@ -1,6 +1,6 @@
 /* Applies base/exposure.h to a node's ports, and to those of the gateways that it runs. */
-#ifndef NODE_EXPOSURE_H
-#define NODE_EXPOSURE_H
+#ifndef NODE_LISTENERS_EXPOSURE_H
+#define NODE_LISTENERS_EXPOSURE_H
 
 #include "node/settings.h"
 

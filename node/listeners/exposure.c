@@ -1,5 +1,5 @@
 /* See exposure.h. */
-#include "node/exposure.h"
+#include "node/listeners/exposure.h"
 
 #include "base/assert.h"
 #include "base/exposure.h"

@@ -1,5 +1,5 @@
 /* See self_report.h. */
-#include "base/self_report.h"
+#include "base/node/self_report.h"
 
 #include <pthread.h>
 #include <stdarg.h>

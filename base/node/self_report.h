@@ -1,8 +1,8 @@
 /* What a process reports about itself: the configured things that do not work, and how its node can
  * observe it. The report of a node's child is in shared memory (base/log/log_ring.h), so the node
  * can read it after the child has exited or while it hangs. Any thread. */
-#ifndef BASE_SELF_REPORT_H
-#define BASE_SELF_REPORT_H
+#ifndef BASE_NODE_SELF_REPORT_H
+#define BASE_NODE_SELF_REPORT_H
 
 #include <stdint.h>
 

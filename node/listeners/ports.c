@@ -1,5 +1,5 @@
 /* See ports.h. */
-#include "node/ports.h"
+#include "node/listeners/ports.h"
 
 #include "base/assert.h"
 #include "base/host.h"

@@ -1,6 +1,6 @@
 /* Checks the addresses on which the operator wants a node to listen. Resolving a name may block. */
-#ifndef NODE_PORTS_H
-#define NODE_PORTS_H
+#ifndef NODE_LISTENERS_PORTS_H
+#define NODE_LISTENERS_PORTS_H
 
 #include "node/settings.h"
 
