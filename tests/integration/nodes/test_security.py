@@ -42,7 +42,7 @@ class Security(NodesTest):
                 self.assertEqual(fourth.stop(), 0)
                 fourth.log.unlink()
                 self.assertFalse((fourth.data / "tls" / "node.pem").exists())
-            assert_refused("0" * 32, "not valid")
+            assert_refused(os.urandom(16).hex(), "not valid")
             brief = json.loads(cluster.ctl("node", "token", "--ttl=1s", "--json"))
             wait_for(lambda: time.time() * 1000 > brief["expires_at_ms"], "the token expires")
             assert_refused(brief["token"], "expired")
