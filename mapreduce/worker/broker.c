@@ -143,9 +143,7 @@ void broker_serve(struct task *task, int socket)
     }
     if (task->phase == JOB_REDUCE) {
         send_runs(task, socket);
-        if (task->work == NULL) {
-            store_output(task, socket);
-        }
+        store_output(task, socket);
     } else if (input_path(task) == NULL) {
         send_rows(task, socket); /* input files are opened only inside the sandbox */
     }

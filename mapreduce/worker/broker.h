@@ -8,7 +8,7 @@
  *   2. map: batches of rows, each a u32 size and pairs of sized key and value; then an empty batch
  *   3. reduce: a descriptor for each sorted run of another worker
  *   4. reduce: a descriptor for the output. The task sends one byte when it has written the file,
- *      and the broker sends one when it has stored the file in the cluster.
+ *      and the broker sends one when it has synced the file, or stored it in the cluster.
  *
  * All functions exit the process on failure. The slot reports the broker's error, if there is one. */
 #ifndef MAPREDUCE_BROKER_H

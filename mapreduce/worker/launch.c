@@ -158,15 +158,15 @@ static bool start_isolated(struct launch *launch, const struct worker *worker,
     int sockets[2] = {-1, -1};
     int ruleset = worker->sandbox != NULL ? sandbox_create(worker->sandbox, folder, gets.work) : -1;
     (void)snprintf(launch->scratch, sizeof(launch->scratch), "%s/tmp-%s", folder, claim->attempt);
-    bool started =
-        (worker->sandbox == NULL || ruleset >= 0) && mkdir(launch->scratch, 0700) == 0 &&
-        socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) == 0 &&
-        spawn(&launch->broker,
-              with_descriptor(with_credentials(worker, order), "task_fd", sockets[0]),
-              (struct inheritance){.output = -1, .socket = sockets[0], .ruleset = -1, .work = -1});
+    (void)with_descriptor(order, "work_fd", gets.work);
+    bool started = (worker->sandbox == NULL || ruleset >= 0) && mkdir(launch->scratch, 0700) == 0 &&
+                   socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) == 0 &&
+                   spawn(&launch->broker,
+                         with_descriptor(with_credentials(worker, order), "task_fd", sockets[0]),
+                         (struct inheritance){
+                             .output = -1, .socket = sockets[0], .ruleset = -1, .work = gets.work});
     if (started) {
         json_t *own = with_descriptor(json_copy(order), "broker_fd", sockets[1]);
-        (void)with_descriptor(own, "work_fd", gets.work);
         (void)json_object_set_new(own, "tmpdir", json_string(launch->scratch));
         (void)json_object_set_new(own, "network",
                                   json_boolean(ruleset >= 0 && worker->sandbox->network));

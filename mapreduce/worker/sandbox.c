@@ -427,11 +427,21 @@ static bool drop_capabilities(void)
 #define DENY                       BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EACCES)
 #define DENY_IF(comparison, value) BPF_JUMP(BPF_JMP | (comparison) | BPF_K, value, 0, 1), DENY
 
+/* Starts the `count` steps that decide about one call. They must not fall through. */
+#define FOR_CALL(number, count) BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, number, 0, count)
+#define MASK(bits)              BPF_STMT(BPF_ALU | BPF_AND | BPF_K, bits)
+#define DENY_UNLESS_NULL(field)                                                                    \
+    LOAD(field), DENY_IF(BPF_JGT, 0), LOAD_HIGH(field), DENY_IF(BPF_JGT, 0)
+/* Landlock does not check the access mode 3, which opens a file for ioctl and locks alone. */
+#define CHECK_OPEN(number, flags)                                                                  \
+    FOR_CALL(number, 5), LOAD(flags), MASK(O_ACCMODE), DENY_IF(BPF_JEQ, O_ACCMODE), ALLOW
+
 static bool filter_system_calls(bool network)
 {
     /* Calls that are newer than Debian 12's headers have the same number on all architectures. */
     enum { FCHMODAT2 = 452, SETXATTRAT = 463, REMOVEXATTRAT = 466, FILE_SETATTR = 469 };
     enum { FIRST_X32_CALL = 0x40000000 };
+    enum { IOCTL_TYPE_SHIFT = 8, BTRFS_IOCTLS = 0x94 };
     struct sock_filter steps[] = {
         LOAD(arch),
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, NATIVE_ARCH, 1, 0),
@@ -439,7 +449,11 @@ static bool filter_system_calls(bool network)
         LOAD(nr),
         DENY_IF(BPF_JGE, FIRST_X32_CALL),
         DENY_IF(BPF_JEQ, SYS_io_uring_setup), /* its operations would bypass this filter */
+        FOR_CALL(SYS_openat2, 1), /* its flags are out of reach, and its callers fall back */
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | ENOSYS),
+        CHECK_OPEN(SYS_openat, args[2]),
 #ifdef SYS_chmod
+        CHECK_OPEN(SYS_open, args[1]),
         DENY_IF(BPF_JEQ, SYS_chmod),
         DENY_IF(BPF_JEQ, SYS_chown),
         DENY_IF(BPF_JEQ, SYS_lchown),
@@ -447,25 +461,34 @@ static bool filter_system_calls(bool network)
         DENY_IF(BPF_JEQ, SYS_utimes),
         DENY_IF(BPF_JEQ, SYS_futimesat),
 #endif
+        DENY_IF(BPF_JEQ, SYS_fchmod),
         DENY_IF(BPF_JEQ, SYS_fchmodat),
         DENY_IF(BPF_JEQ, FCHMODAT2),
+        DENY_IF(BPF_JEQ, SYS_fchown),
         DENY_IF(BPF_JEQ, SYS_fchownat),
         DENY_IF(BPF_JEQ, SYS_truncate),
         DENY_IF(BPF_JEQ, SYS_setxattr),
         DENY_IF(BPF_JEQ, SYS_lsetxattr),
+        DENY_IF(BPF_JEQ, SYS_fsetxattr),
         DENY_IF(BPF_JEQ, SETXATTRAT),
         DENY_IF(BPF_JEQ, SYS_removexattr),
         DENY_IF(BPF_JEQ, SYS_lremovexattr),
+        DENY_IF(BPF_JEQ, SYS_fremovexattr),
         DENY_IF(BPF_JEQ, REMOVEXATTRAT),
         DENY_IF(BPF_JEQ, FILE_SETATTR),
-        /* futimens is utimensat without a path. */
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_utimensat, 0, 7),
-        LOAD(args[1]),
-        DENY_IF(BPF_JGT, 0),
-        LOAD_HIGH(args[1]),
-        DENY_IF(BPF_JGT, 0),
+        FOR_CALL(SYS_utimensat, 13), /* allows futimens(fd, NULL) */
+        DENY_UNLESS_NULL(args[1]),
+        DENY_UNLESS_NULL(args[2]),
         ALLOW,
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_socket, 0, 3),
+        FOR_CALL(SYS_ioctl, 11), /* those of file systems set attributes through any descriptor */
+        LOAD(args[1]),
+        MASK(0xff << IOCTL_TYPE_SHIFT),
+        DENY_IF(BPF_JEQ, 'f' << IOCTL_TYPE_SHIFT),
+        DENY_IF(BPF_JEQ, 'v' << IOCTL_TYPE_SHIFT),
+        DENY_IF(BPF_JEQ, 'X' << IOCTL_TYPE_SHIFT),
+        DENY_IF(BPF_JEQ, BTRFS_IOCTLS << IOCTL_TYPE_SHIFT),
+        ALLOW,
+        FOR_CALL(SYS_socket, 3),
         LOAD(args[0]),
         DENY_IF(network ? BPF_JEQ : BPF_JGE, network ? AF_UNIX : 0),
         ALLOW,

@@ -4,7 +4,8 @@
  *   - can read and run the system's programs and libraries, and the readable paths;
  *   - can write to their job's directories and to the writable paths;
  *   - can open no other file, and never credential files, hidden paths or workers' directories;
- *   - cannot change a file's mode, owner, times or attributes by its path, which Landlock allows;
+ *   - cannot change any file's mode, owner, times or attributes, which Landlock allows for every file
+ *     that the worker's user owns. For `touch`, they can set an open file's times to the present;
  *   - cannot trace other processes, or read their memory, environment or descriptors in /proc;
  *   - cannot create Unix sockets, through which a service manager could start unconfined code;
  *   - can create other sockets only with `network`, because local services and a cloud's credential

@@ -53,15 +53,16 @@ FILE *task_create_file(struct task *task, const char *name)
 {
     char path[TASK_PATH_BYTES];
     FILE *file;
-    if (task->work != NULL) {
+    if (task->broker >= 0) { /* the sandbox would not let this process set the file's owner */
+        file = fdopen(broker_receive_file(task), "we");
+    } else if (task->work != NULL) {
         (void)snprintf(path, sizeof(path), "%s/%s", task->work, name);
         file = fopen(path, "wxe");
         if (file != NULL) {
             task_share_like_work(task, fileno(file), 0664);
         }
     } else {
-        file =
-            fdopen(task->broker >= 0 ? broker_receive_file(task) : task_unnamed_file(task), "w+e");
+        file = fdopen(task_unnamed_file(task), "w+e");
     }
     if (file == NULL) {
         task_fail(task, "cannot write %s: %s", name, strerror(errno));
@@ -75,10 +76,10 @@ void task_keep_file(struct task *task, const char *name, FILE *file)
     int code = SKV_OK;
     errno = EIO; /* of a write that failed before, nobody has kept the reason */
     bool failed = ferror(file) || fflush(file) != 0;
-    if (!failed && task->work != NULL) {
-        failed = fsync(fileno(file)) != 0;
-    } else if (!failed && task->broker >= 0) {
+    if (!failed && task->broker >= 0) {
         broker_store_output(task);
+    } else if (!failed && task->work != NULL) {
+        failed = fsync(fileno(file)) != 0;
     } else if (!failed) {
         code = files_put(task_cluster(task), json_string_value(json_object_get(task->job, "id")),
                          name, fileno(file));

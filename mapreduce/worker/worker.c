@@ -1,6 +1,7 @@
 /* shardkv-worker: runs tasks of jobs (mapreduce/worker/slot.h). The program's own copies that run one task each begin here,
  * too (mapreduce/worker/task.h). Thread: main renews snapshots and waits for a signal; each slot has one. */
 #include "base/exposure.h"
+#include "base/flags/empty_flags.h"
 #include "base/flags/flags.h"
 #include "base/host.h"
 #include "base/log.h"
@@ -280,6 +281,9 @@ int main(int argc, char **argv)
     if (error == ERR_EXISTS) {
         flags_help(&set, stdout);
         return 0;
+    }
+    if (error == 0) {
+        error = flags_refuse_empty(&set, argc, argv, message, sizeof(message));
     }
     if (error == 0 && count > 0) {
         error = ERR_INVALID;

@@ -386,7 +386,7 @@ mapreduce_tests(full test_jobs.py More RowsOfOneMoment SlowIsNotHung BadRowsOfPr
 mapreduce_tests(integration test_inputs.py Inputs EncodedFiles FileThatOnlyWorkersCanRead InternalKeys)
 mapreduce_tests(full test_inputs.py Inputs ProgramsThatCannotStart)
 mapreduce_tests(integration test_security.py Security SandboxedInputs)
-mapreduce_tests(integration test_sandbox.py Sandbox OnlyListedPaths NetworkOnlyIfAllowed)
+mapreduce_tests(integration test_sandbox.py Sandbox OnlyListedPaths NoChangesOfMetadata NetworkOnlyIfAllowed)
 mapreduce_tests(full test_jobs.py ManyShards ShardsShareTasks)
 mapreduce_tests(integration test_jobs.py Encrypted FetchWithCertificates)
 mapreduce_tests(integration test_security.py Security Permissions Revocation Credentials Shuffle OtherUsersJobs)

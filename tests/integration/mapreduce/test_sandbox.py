@@ -8,6 +8,8 @@ from pathlib import Path
 
 from jobs import BIN, Jobs, main
 
+FS_IOC_SETFLAGS = 0x40086602
+
 
 class Sandbox(Jobs):
     shards = 2
@@ -60,6 +62,31 @@ class Sandbox(Jobs):
         self.assertEqual((secret.stat().st_mode, secret.stat().st_ctime_ns), (before.st_mode, before.st_ctime_ns))
         self.assertEqual([sorted(os.listdir(private)), sorted(os.listdir(readable))], [["secret"], ["book", "link"]])
         self.assertTrue((writable / "new").exists())
+
+    def test_NoChangesOfMetadata(self) -> None:
+        readable, unlisted = Path(self.dir, "readable"), Path(self.dir, "unlisted")
+        for path in (readable, unlisted):
+            path.write_text("line\n")
+            path.chmod(0o600)
+        program = self.program(f"""python3 - <<'END'
+import contextlib, fcntl, os
+for path, flags in ("{readable}", os.O_RDONLY), ("{readable}", os.O_ACCMODE), ("{unlisted}", os.O_ACCMODE):
+    with contextlib.suppress(PermissionError):
+        fd = os.open(path, flags)
+        print("opened")
+        for change in (lambda: os.fchmod(fd, 0o644), lambda: os.fchown(fd, -1, os.getgid()), lambda: os.utime(fd, (0, 0)),
+                       lambda: os.setxattr(fd, "user.job", b""), lambda: fcntl.ioctl(fd, {FS_IOC_SETFLAGS}, bytes(8))):
+            with contextlib.suppress(PermissionError):
+                change()
+                print("changed")
+print("finished")
+END""")
+        before = [path.stat().st_ctime_ns for path in (readable, unlisted)]
+        self.started.append(subprocess.Popen(["setpriv", "--pdeathsig=KILL", f"{BIN}/shardkv-worker", f"--readable={readable}"],
+                                             env=self.environment, stderr=subprocess.DEVNULL, text=True))
+        self.job("run", program, f"--input={readable}", "--output=key:seen/", "--parts=1")
+        self.assertEqual(self.cluster.ctl("ls", "seen/").stdout.split(), ["seen/finished", "seen/opened"])
+        self.assertEqual([path.stat().st_ctime_ns for path in (readable, unlisted)], before)
 
     def test_NetworkOnlyIfAllowed(self) -> None:
         port = self.enterContext(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
