@@ -31,16 +31,18 @@ void removals_run(struct call *call)
         command->run(call);
         return;
     }
-    /* As in Redis, a script's first write decides for the whole script. */
-    if ((command->flags & COMMAND_WRITE) != 0 && !shortage->script_has_written) {
-        shortage->adds_data |= !is_removal(command);
-        shortage->script_has_written = shortage->in_script;
-    }
+    /* As in Redis, a script's first write decides for the whole script. Unlike there, a removal
+     * that finds nothing does not count, or every script that starts with one could add data. */
+    bool decides = (command->flags & COMMAND_WRITE) != 0 && !shortage->script_has_written;
+    size_t changed_count = tx_changed_count(call->tx);
+    shortage->adds_data |= decides && !is_removal(command);
     bool is_script =
         strncmp(command->name, "eval", 4) == 0 || strncmp(command->name, "fcall", 5) == 0;
     shortage->in_script |= is_script;
     command->run(call);
     if (is_script) {
         *shortage = (struct shortage){.adds_data = shortage->adds_data};
+    } else if (decides && shortage->in_script) {
+        shortage->script_has_written = tx_changed_count(call->tx) > changed_count;
     }
 }

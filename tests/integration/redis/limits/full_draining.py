@@ -109,6 +109,7 @@ class Draining(unittest.TestCase):
         self.assertEqual(client.pipeline([("MULTI",), ("LPOP", "jobs"), ("EXPIRE", "pagedz", 600), ("EXEC",)])[-1], [JOBS[1], 1])
         self.assertEqual(client("EVAL", "return redis.call('SET', 'taken', redis.call('LPOP', 'jobs'))", 0), "OK")
         self.assertRegex(client("EVAL", "return redis.call('SET', 'new', 1)", 0).text, "^OOM")
+        self.assertRegex(client("EVAL", "redis.call('DEL', 'none') return redis.call('SET', 'new', 1)", 0).text, "^OOM")
         with ThreadPoolExecutor() as pool:
             self.assertEqual(sorted(itertools.chain(*pool.map(self.work, self.gateways))), JOBS[3:])
         self.drain_stream()
@@ -117,7 +118,7 @@ class Draining(unittest.TestCase):
         self.start(Cluster(BIN_DIR))
         self.cluster.ctl("quota", "set", "--prefix=redis:", "--bytes=100KiB").check_returncode()
         self.drain()
-        hoard = "redis.call('DEL', 'none') return redis.call('SET', ARGV[1], string.rep('x', 50000))"
+        hoard = "redis.call('EXPIRE', 'pagedl', 600 + ARGV[1]) return redis.call('SET', ARGV[1], string.rep('x', 50000))"
         self.assertTrue(any(isinstance(self.client("EVAL", hoard, 0, i), Error) for i in range(200)))
         self.assertEqual([self.client("EXPIRE", "pagedl", 600), self.client("FLUSHDB")], [1, "OK"])
         wait_until(lambda: not self.is_full())
