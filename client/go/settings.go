@@ -190,6 +190,9 @@ func defaultTLS(s *settings) error {
 		return fmt.Errorf("cannot read the profile: %w", err)
 	}
 	if p.appliesTo(s.addresses) {
+		if token, isSet := os.LookupEnv("SHARDKV_TOKEN"); isSet && token == "" && s.token == "" {
+			return errors.New("SHARDKV_TOKEN is empty; set it to a token, or unset it to act as the profile's administrator")
+		}
 		return s.applyFrom("the profile", WithTLSFiles(p.file("ca.pem"), p.file("root.pem"), p.file("root.key")))
 	}
 	// In 0.4, this variable could forbid plaintext. An application may still rely on that.

@@ -240,6 +240,14 @@ int client_settings_resolve(struct client_settings *settings, char *why, size_t 
     }
     int error = find_addresses(settings, why, why_size);
     error = error != 0 ? error : find_tls(settings, why, why_size);
+    const char *token = getenv("SHARDKV_TOKEN");
+    if (error == 0 && settings->tls_source == SETTING_PROFILE && token != NULL &&
+        token[0] == '\0' && settings->files.token == NULL && settings->files.token_file == NULL) {
+        (void)snprintf(why, why_size,
+                       "SHARDKV_TOKEN is empty; set it to a token, or unset it to act as the "
+                       "profile's administrator");
+        return ERR_INVALID;
+    }
     /* In 0.4, this variable could forbid plaintext. An application may still rely on that. */
     if (error == 0 && !has_tls(&settings->files) && variable("SHARDKV_TLS_CLIENT_MODE") != NULL) {
         (void)snprintf(why, why_size,

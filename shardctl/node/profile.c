@@ -22,10 +22,12 @@ int profile_apply(struct ctl *ctl)
 {
     static struct client_profile kept;
     char why[SKV_ERROR_TEXT_BYTES];
-    struct client_settings settings = {
-        .controllers = ctl->controllers,
-        .files = {.ca = ctl->tls_ca, .certificate = ctl->tls_certificate, .key = ctl->tls_key},
-        .is_from_flags = true};
+    struct client_settings settings = {.controllers = ctl->controllers,
+                                       .files = {.ca = ctl->tls_ca,
+                                                 .certificate = ctl->tls_certificate,
+                                                 .key = ctl->tls_key,
+                                                 .token_file = ctl->token_file},
+                                       .is_from_flags = true};
     if (client_settings_resolve(&settings, why, sizeof(why)) != 0) {
         return ctl_usage(ctl, "%s", why);
     }

@@ -77,12 +77,15 @@ function belongsTo(address: string, node: string): boolean {
 }
 
 /** Returns the CA, the certificate and the key, or undefined for plaintext. */
-function implicitTlsFiles(addresses: string[]): { source: string; path?: string }[] | undefined {
+function implicitTlsFiles(addresses: string[], hasToken: boolean): { source: string; path?: string }[] | undefined {
   if (TLS_VARIABLES.some(variable)) return TLS_VARIABLES.map((source) => ({ source, path: variable(source) }));
   const isNamed = variable('SHARDKV_PROFILE') !== undefined;
   const { directory, nodes } = readProfile(isNamed);
   const applies = isNamed ? nodes.length > 0 || existsSync(join(directory, 'root.key'))
     : nodes.some((node) => addresses.some((address) => belongsTo(address, node)));
+  if (applies && !hasToken && process.env.SHARDKV_TOKEN === '') {
+    throw new TypeError("SHARDKV_TOKEN is empty; set it to a token, or unset it to act as the profile's administrator");
+  }
   return applies ? PROFILE_TLS_FILES.map((name) => ({ source: 'the profile', path: join(directory, name) })) : undefined;
 }
 
@@ -109,8 +112,8 @@ function tokenOption({ token, tokenFile }: ClientOptions): string | undefined {
   return parseToken('the token in tokenFile', readText('tokenFile', check.string('tokenFile', tokenFile, 4096)));
 }
 
-function implicitTls(addresses: string[]): TlsOptions | undefined {
-  const [ca, cert, key] = implicitTlsFiles(addresses)?.map(readPem) ?? [];
+function implicitTls(addresses: string[], hasToken: boolean): TlsOptions | undefined {
+  const [ca, cert, key] = implicitTlsFiles(addresses, hasToken)?.map(readPem) ?? [];
   return ca === undefined ? undefined : { ca, cert, key };
 }
 
@@ -119,7 +122,7 @@ export function resolveSettings(given: unknown, options: ClientOptions): Setting
   const cluster = check.optional(check.string, 'cluster', options.cluster, 1024) ?? variable('SHARDKV_CLUSTER');
   const ownToken = tokenOption(options);
   const token = ownToken ?? check.optional(parseToken, 'SHARDKV_TOKEN', variable('SHARDKV_TOKEN'));
-  const { tls = implicitTls(addresses) } = options;
+  const { tls = implicitTls(addresses, token !== undefined) } = options;
   const remedy = `set the tls option, or ${TLS_VARIABLES.join(', ')}`;
   if (tls === undefined && token !== undefined) {
     throw new TypeError(`a token is never sent in plaintext; ${remedy}${ownToken ? '' : ', or unset SHARDKV_TOKEN'}`);

@@ -60,6 +60,8 @@ CASES = [
     Case("the token variable", "report", "TOKEN={token}", home="admin"),
     Case("the token variable with TLS options", "report", "TOKEN={token}", addresses=SECURE, tls=SHOP),
     Case("a wrong token", "error", "TOKEN=wrong", home="admin"),
+    Case("an empty token variable is not the administrator", "error", "TOKEN=", home="admin", says="SHARDKV_TOKEN is empty"),
+    Case("a token option beside an empty variable", "report", "TOKEN=", home="admin", token_file="token"),
     Case("a blank token", "error", home="admin", token_file="/dev/null"),
     Case("a blank token with TLS options", "error", addresses=SECURE, tls=SHOP, token_file="/dev/null"),
     Case("the token variable in plaintext", "error", "TOKEN={token}", says="unset SHARDKV_TOKEN"),

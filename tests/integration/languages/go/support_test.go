@@ -40,7 +40,8 @@ func start(t *testing.T) (*kv.Client, string) {
 
 func clearSettings(t *testing.T) {
 	for _, name := range []string{"CONTROLLERS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_CLIENT_MODE", "TOKEN", "PROFILE"} {
-		t.Setenv("SHARDKV_"+name, "")
+		t.Setenv("SHARDKV_"+name, "") // restores it afterwards
+		check(os.Unsetenv("SHARDKV_" + name))
 	}
 }
 
