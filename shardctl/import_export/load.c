@@ -87,6 +87,10 @@ static void row_done(void *context, const struct skv_result *result)
 {
     struct load_row *row = context;
     struct loader *loader = row->loader;
+    char denial[SKV_ERROR_TEXT_BYTES] = "";
+    if (result->code == SKV_DENIED) { /* a missing permission, or a full quota */
+        skv_denied(loader->client, denial, sizeof(denial));
+    }
     pthread_mutex_lock(&loader->mutex);
     (void)tdelete(row, &loader->rows, compare_rows);
     if (result->outcome == SKV_DONE) {
@@ -95,7 +99,7 @@ static void row_done(void *context, const struct skv_result *result)
         int exit_code = ctl_exit_of_result(result->outcome, result->code);
         loader->cluster_failed |= result->code != SKV_DENIED;
         note_failure(loader, row->line, row->maybe_written ? CTL_UNKNOWN : exit_code,
-                     skv_code_text(result->code));
+                     denial[0] != '\0' ? denial : skv_code_text(result->code));
     }
     pthread_cond_signal(&loader->ended);
     pthread_mutex_unlock(&loader->mutex);

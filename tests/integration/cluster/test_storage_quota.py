@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import subprocess
 import sys
 import time
 import unittest
@@ -58,6 +59,13 @@ class StorageQuota(unittest.TestCase):
     def test_one_client(self) -> None:
         self.write_until_refused(self.put)
         self.assert_full()
+
+    def test_load_names_the_quota(self) -> None:
+        rows = "".join(f"{self.key()}\t{'x' * len(VALUE)}\n" for _ in range(WRITES_MAX))
+        result = subprocess.run([f"{BIN_DIR}/shardctl", f"--controllers={self.cluster.controllers}", "load", "--format=postgres", "-"],
+                                input=rows, capture_output=True, text=True, timeout=120, check=False)
+        self.assertEqual((result.returncode, "quota" in result.stderr.replace(self.prefix, "")), (1, True), result.stderr)
+        self.assert_full(0)
 
     def test_many_clients_with_all_kinds_of_writes(self) -> None:
         writes = [self.put, lambda: self.db.append(f"{self.prefix}log{next(self.numbers) % 16}", VALUE),
