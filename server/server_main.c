@@ -79,7 +79,7 @@ void server_main_complain(const char *format, ...)
     va_start(arguments, format);
     (void)vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
-    secret_hide_in_urls(text);
+    secret_hide_in_message(text);
     fprintf(stderr, "error: %s\n", text);
 }
 
@@ -99,8 +99,7 @@ static int peer_add(struct server_peers *out, const char *part, size_t size, cha
     memcpy(id_text, part, id_size);
     id_text[id_size] = '\0';
     if (parse_uint(id_text, &id) != 0 || id == 0) {
-        snprintf(why, why_size, "\"%s\" is not a replica id: use a positive integer",
-                 id_text);
+        snprintf(why, why_size, "\"%s\" is not a replica id: use a positive integer", id_text);
         return ERR_INVALID;
     }
     if (out->count == RAFT_MEMBERS_MAX) {
@@ -325,8 +324,7 @@ static int settings_check(struct server *server, char *why, size_t why_size)
     }
     enum log_format format;
     if (!log_format_parse(s->log_format, &format)) {
-        snprintf(why, why_size, "--log-format=%s: use one of text, json, journal",
-                 s->log_format);
+        snprintf(why, why_size, "--log-format=%s: use one of text, json, journal", s->log_format);
         return ERR_INVALID;
     }
     if (s->flush_log_bytes != 0 && s->flush_log_bytes < FLUSH_LOG_BYTES_MIN) {

@@ -200,7 +200,8 @@ bool ctl_parse(struct ctl *ctl, const struct ctl_spec *spec, int argc, char **ar
         }
         error = flags_parse(&set, word_count, words, positional, count, message, sizeof(message));
         if (error == 0) {
-            error = refuse_empty_flags(spec->name, set, word_count, words, message, sizeof(message));
+            error =
+                refuse_empty_flags(spec->name, set, word_count, words, message, sizeof(message));
         }
         free(words); /* the words themselves live on */
     }
@@ -313,7 +314,7 @@ int ctl_fail(const struct ctl *ctl, int code, const char *format, ...)
     va_start(arguments, format);
     (void)vsnprintf(text, sizeof(text), format, arguments);
     va_end(arguments);
-    secret_hide_in_urls(text);
+    secret_hide_in_message(text);
     return say_failure(ctl, code, text);
 }
 
@@ -329,7 +330,7 @@ int ctl_usage(const struct ctl *ctl, const char *format, ...)
         (void)snprintf(text + size, sizeof(text) - size, "; did you mean '%s %s'?", ctl->command,
                        ctl->suggested_subcommand);
     }
-    secret_hide_in_urls(text);
+    secret_hide_in_message(text);
     return say_failure(ctl, CTL_USAGE, text);
 }
 

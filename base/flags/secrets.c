@@ -5,7 +5,10 @@
 #include <stdbool.h>
 #include <string.h>
 
-enum { RANDOM_WORD_BYTES_MIN = 16 };
+enum {
+    RANDOM_WORD_BYTES_MIN = 16,
+    TOKEN_DIGITS_MIN = 32, /* of 64, because a message may have cut the token short */
+};
 
 static void erase_until(int argc, char **argv, const char *flag, char last)
 {
@@ -71,8 +74,12 @@ const char *secret_hide_path(const char *path)
     return secret_hide(name) == name ? path : SECRET_HIDDEN;
 }
 
-void secret_hide_in_urls(char *message)
+void secret_hide_in_message(char *message)
 {
+    for (char *at = message; (at = strchr(at, '.')) != NULL;) {
+        size_t digits = strspn(++at, "0123456789abcdef");
+        memset(at, '*', digits >= TOKEN_DIGITS_MIN ? digits : 0);
+    }
     for (char *at = message; (at = strstr(at, "://")) != NULL;) {
         at += strlen("://");
         /* A password that was not percent-encoded may contain '/' and '@'. */

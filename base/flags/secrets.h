@@ -15,7 +15,7 @@ void flags_erase_url_credentials(int argc, char **argv, const char *flag);
 const char *secret_hide(const char *text);
 /* The same for the path of a file that cannot be read: the user may have given its contents. */
 const char *secret_hide_path(const char *path);
-/* Overwrites the user name and password of each URL in `message`. */
-void secret_hide_in_urls(char *message);
+/* Overwrites the user name and password of each URL in `message`, and the secret of each user's token. */
+void secret_hide_in_message(char *message);
 
 #endif

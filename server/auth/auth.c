@@ -2,6 +2,7 @@
 #include "server/auth/auth_internal.h"
 
 #include "base/assert.h"
+#include "base/flags/secrets.h"
 #include "base/limits/budget.h"
 #include "base/limits/peer.h"
 #include "base/log.h"
@@ -553,6 +554,7 @@ static struct note *note_create(const struct auth *auth, const struct request_me
         (void)unreadable; /* the handler says so */
     } else {
         request_describe(method, request, note->what, sizeof(note->what));
+        secret_hide_in_message(note->what); /* a token may have been given as a name */
     }
     return note;
 }
@@ -621,8 +623,8 @@ static int guard_admit(void *context, const char *name, const struct rpc_caller 
     }
     if (defers && rules->roles.enabled && who.certificate_fault == NULL &&
         method->whom != METHOD_FOR_NODE && (error == ERR_DENIED || is_judged_later(method))) {
-        error = refuse_for_now("this server has restarted, and its access rules may be outdated",
-                               text);
+        error =
+            refuse_for_now("this server has restarted, and its access rules may be outdated", text);
     } else if (error == 0 && note != NULL && (rules->roles.enabled || auth->audit_always)) {
         *note = note_create(auth, method, &who, caller->peer, request);
     }

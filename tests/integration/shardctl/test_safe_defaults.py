@@ -120,6 +120,12 @@ class SafeDefaults(unittest.TestCase):
                           ("--controllers=", "delete", "key"), ("put", "key", "value", "--cluster", ""), ("put", "key", "-")):
             self.assertIn(b"is empty", self.ctl(*arguments, code=2))
         self.assertIn(b"is empty", self.ctl("export", "--from=127.0.0.1:1", "--prefix=", "file", program="shardkv-redis", code=2))
+        self.assertIn(b"is empty", self.ctl("--controllers=127.0.0.1:1", "--readable=.", "--hide", "", program="shardkv-worker", code=2))
+
+    def test_a_misplaced_token_is_not_repeated(self) -> None:
+        secret = "5c1e09af" * 8
+        for command, code in (("user token", 4), ("user delete", 4), ("role delete", 4), ("cert revoke", 2), ("load", 2)):
+            self.assertRegex(self.ctl(*command.split(), f"shop.{secret}", code=code), rb"shop\.\*{32}")
 
     def test_all_keys_can_be_named(self) -> None:
         self.ctl("put", "empty", "")
