@@ -61,7 +61,7 @@ static int replace_file(const char *dir, const char *name, struct bytes content)
     if (error == 0 && existed) {
         (void)!lchown(path, before.st_uid, before.st_gid);
         if (S_ISREG(before.st_mode)) {
-            (void)fchmodat(AT_FDCWD, path, before.st_mode & ACCESSPERMS, AT_SYMLINK_NOFOLLOW);
+            (void)!fchmodat(AT_FDCWD, path, before.st_mode & ACCESSPERMS, AT_SYMLINK_NOFOLLOW);
         }
     }
     return error;
