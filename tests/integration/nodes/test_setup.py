@@ -48,10 +48,12 @@ class Setup(NodesTest):
             for number in (1, 2, 3):
                 cluster[number].start(*flags)
             done = cluster.run("init", *flags, "--cluster=prod", "--json")
+            self.assertEqual(done.returncode, 1, done.stderr)
+            self.assertIn("'shardkv'", done.stderr)
+            done = cluster.run("init", *flags, "--cluster=shardkv", "--json")
             self.assertEqual(done.returncode, 0, done.stderr)
-            name = json.loads(done.stdout)["cluster"]
-            self.assertIn(f"SHARDKV_CLUSTER={name}", done.stderr)
-            cluster.ctl("get", "row/1", f"--cluster={name}")
+            self.assertEqual(json.loads(done.stdout)["cluster"], "shardkv")
+            cluster.ctl("get", "row/1", "--cluster=shardkv")
 
 
 if __name__ == "__main__":
