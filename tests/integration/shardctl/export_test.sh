@@ -50,7 +50,8 @@ amid() {
 confirmed_amid() {
     amid 0 "$@"
     all_rows "$work/piped" "amid $*"
-    [ ! -s "$work/said" ] || fail "amid '$*': $(cat "$work/said")"
+    # A slow export reports its progress.
+    ! grep -qvE '^[0-9]+ rows, [0-9]+/s, [0-9]+%$' "$work/said" || fail "amid '$*': $(cat "$work/said")"
 }
 
 start ctl "$bin/shardctrler" --id 1 --peers "1=$(at 0)" --shards 2

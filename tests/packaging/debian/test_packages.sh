@@ -116,11 +116,12 @@ mistake "a number of bytes" "row-cache-size = much"
 mistake "replica 1 & --id & not" "peers = 2=b:7100"
 mistake "is not HOST:PORT" "peers = 1=a"
 mistake "'b' is not host:port" "controllers = a:7000,b"
-mistake "must be used together" "tls-ca = /etc/shardkv/ca.pem"
 mistake "half & --election-timeout" "heartbeat = 10s"
 mistake "debug & info & warn & error" "log-level = loud"
 mistake "text & json & journal" "log-format = xml"
 expect 2 "not found" "$bin/shardkv" --config "$work/none.conf" --check
+grep -v '^tls-key ' "$examples/group.conf" >"$work/bad.conf"
+expect 2 "$work/bad.conf & line & must be used together" "$bin/shardkv" --config "$work/bad.conf" --check
 grep -v '^data ' "$examples/group.conf" >"$work/bad.conf"
 expect 2 "--data=DIR is required" "$bin/shardkv" --config "$work/bad.conf" --check
 [ ! -e /var/lib/shardkv/1/lock ] || fail "--check has opened the data"

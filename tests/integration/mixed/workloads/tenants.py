@@ -159,11 +159,21 @@ class Quotas(Workload):
         self.rate_checked |= done > 0
         return done > 0
 
+    def put_near_limit(self, key: str) -> None:
+        """The write waits until the groups have counted their rows, so a fault anywhere can make it time out."""
+        began = now()
+        try:
+            self.db.put(key, self.VALUE)
+        except shardkv.NotDone as error:
+            if error.code == shardkv.Code.SLOW_DOWN and self.round.stalled_s(began - RECOVERY_S) > 0:
+                error.code = shardkv.Code.TIMEOUT
+            raise
+
     def fill(self, rng: random.Random) -> bool:
         """Succeeds when the quota refuses a write after it had accepted some."""
         self.number += 1
         key = key_in(rng.randrange(SHARD_COUNT), "quota/bytes/", self.number)
-        denied = is_denied(lambda: self.db.put(key, self.VALUE))
+        denied = is_denied(lambda: self.put_near_limit(key))
         calm_s = now() - self.phase_began - self.round.stalled_s(self.phase_began)
         if not denied:
             if len(self.stored) * len(self.VALUE) <= self.LIMIT_BYTES:
