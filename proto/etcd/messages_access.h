@@ -12,8 +12,12 @@ enum etcd_verdict {
     ETCD_VERDICT_READ = 1,
     ETCD_VERDICT_READ_WRITE = 2,
     ETCD_VERDICT_AMBIGUOUS = 3,
-    ETCD_VERDICT_INVALID_CERTIFICATE = 4,
+    ETCD_VERDICT_INVALID_CERTIFICATE = 4, /* 0.4.0 also answers this for any token */
+    ETCD_VERDICT_INVALID_TOKEN = 5,
 };
+
+/* The first byte of a client that presents a token. The token and a NUL follow. */
+enum { ETCD_CLIENT_HAS_TOKEN = 2 };
 
 struct msg_etcd_access_request {
     struct msg_request_header header;

@@ -13,6 +13,7 @@ enum { PEER_CHAIN_BYTES_MAX = 16 * 1024 }; /* a connection keeps the chain, in p
 
 static const struct rpc_tls_files *paths;
 static struct bytes offered;
+static int verify_mode = SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT;
 static SSL_CTX *current;
 static char refusal[512]; /* of the files on disk; "": they are in use */
 static uint32_t ca_removal_count;
@@ -30,6 +31,11 @@ const char *listen_tls_take_error(void)
 void listen_tls_offer(const char *protocols)
 {
     offered = bytes_of_string(protocols);
+}
+
+void listen_tls_waive_certificates(void)
+{
+    verify_mode = SSL_VERIFY_PEER;
 }
 
 static int select_protocol(SSL *tls, const unsigned char **name, unsigned char *name_size,
@@ -55,13 +61,16 @@ static void configure(SSL_CTX *context)
                                   SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_read_ahead(context, 1);
     SSL_CTX_set_max_cert_list(context, PEER_CHAIN_BYTES_MAX);
-    /* The cache would keep 20,480 closed sessions with their certificates. Tickets still resume. */
+    /* The cache would keep 20,480 closed sessions with their certificates. */
     SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     if (offered.size > 0) {
         SSL_CTX_set_alpn_select_cb(context, select_protocol, NULL);
     }
     if (paths->ca != NULL) {
-        SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
+        SSL_CTX_set_verify(context, verify_mode, NULL);
+        /* A resumed session would keep its certificate, also after the client has renewed that. */
+        SSL_CTX_set_options(context, SSL_OP_NO_TICKET);
+        (void)SSL_CTX_set_num_tickets(context, 0);
     }
 }
 

@@ -9,7 +9,10 @@
 
 /* The ALPN protocols, best first, each after its length. Call it before listen_tls_load. */
 void listen_tls_offer(const char *protocols);
-/* `files` must stay valid. With a CA, clients need a certificate. */
+/* Also accepts clients without a certificate, because the protocol authenticates them. Call it before
+ * listen_tls_load. */
+void listen_tls_waive_certificates(void);
+/* `files` must stay valid. With a CA, clients need a certificate unless that was waived. */
 bool listen_tls_load(const struct rpc_tls_files *files, char *why, size_t why_size);
 /* Loads the files if they have changed, as each new connection does. */
 void listen_tls_poll(void);

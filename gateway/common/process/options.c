@@ -57,7 +57,7 @@ static const struct flag flags[] = {
     {"listen-tls-key", FLAG_STRING, &parsed.listen_tls.key, 0, 0, false, NULL, "FILE",
      "PEM private key for --listen-tls-cert"},
     {"listen-tls-ca", FLAG_STRING, &parsed.listen_tls.ca, 0, 0, false, NULL, "FILE",
-     "require clients to present a certificate from one of these PEM CAs"},
+     "PEM CAs of the clients' certificates; a client needs one, or else an etcd password"},
     EXPOSURE_FLAG(&parsed.insecure),
     {"max-clients", FLAG_UINT, &parsed.clients_max, 1, 1000000, false, NULL, "N",
      "maximum number of connections; lowered if the limit on open files requires it"},

@@ -1,4 +1,4 @@
-/* See access.h. One fiber asks about all known certificates, in batches. While no group answers,
+/* See access.h. One fiber asks about all known credentials, in batches. While no group answers,
  * their last verdicts remain.
  *
  * Before the gateway serves a head with a new ID, it asks about all clients again, and fails the
@@ -15,6 +15,7 @@
 #include "gateway/common/runtime/loop.h"
 #include "gateway/common/runtime/wait_queue.h"
 #include "gateway/etcd/access/identity.h"
+#include "gateway/etcd/access/password.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -61,14 +62,17 @@ static struct etcd_status refusal_of(enum etcd_verdict verdict)
     case ETCD_VERDICT_INVALID_CERTIFICATE:
         return (struct etcd_status){UNAUTHENTICATED,
                                     "shardkv: the client certificate is revoked or has expired"};
+    case ETCD_VERDICT_INVALID_TOKEN:
+        return (struct etcd_status){UNAUTHENTICATED, "shardkv: the token is wrong or has expired"};
     case ETCD_VERDICT_DENIED:
         break;
     }
     return etcd_status_of(ETCD_PERMISSION_DENIED);
 }
 
-static void apply_verdict(struct etcd_access *access, int error, struct reader *verdicts)
+static void apply_verdict(struct entry *entry, int error, struct reader *verdicts)
 {
+    struct etcd_access *access = &entry->access;
     enum etcd_verdict verdict = (enum etcd_verdict)get_u8(verdicts);
     struct bytes keyspace = get_sized(verdicts, ETCD_NAME_BYTES_MAX);
     access->refusal = refusal_of(verdicts->failed ? ETCD_VERDICT_DENIED : verdict);
@@ -79,6 +83,10 @@ static void apply_verdict(struct etcd_access *access, int error, struct reader *
         access->refusal = (struct etcd_status){
             FAILED_PRECONDITION,
             "shardkv: the etcd API needs cluster version 0.4; run 'shardctl upgrade finish'"};
+    } else if (verdict == ETCD_VERDICT_INVALID_CERTIFICATE &&
+               entry->identity.data[0] == ETCD_CLIENT_HAS_TOKEN) {
+        access->refusal = (struct etcd_status){
+            UNAVAILABLE, "shardkv: passwords work once all servers run version 0.5 or later"};
     }
     access->may_write = access->refusal.code == 0 && verdict == ETCD_VERDICT_READ_WRITE;
     if (keyspace.size > 0) {
@@ -126,7 +134,7 @@ static void update(struct batch *batch, uint64_t next_ms)
     if (batch->error == 0 || batch->error == ERR_DENIED || batch->error == ERR_UNSUPPORTED) {
         struct reader verdicts = reader_of(buf_view(&batch->verdicts));
         for (size_t i = 0; i < batch->count; i++) {
-            apply_verdict(&batch->entries[i]->access, batch->error, &verdicts);
+            apply_verdict(batch->entries[i], batch->error, &verdicts);
             batch->entries[i]->due_ms = next_ms;
             batch->entries[i]->inquiry = inquiry_count;
         }
@@ -141,15 +149,22 @@ static void update(struct batch *batch, uint64_t next_ms)
 static void refresh(void *context)
 {
     (void)context;
-    /* A round covers every entry before the next begins. New connections go first. */
+    /* A round covers every entry before the next begins. It takes turns with the new entries, so that
+     * a flood of wrong tokens cannot delay a revocation. */
     for (uint64_t round_ms = loop_monotonic_ms();;) {
         struct batch batch = {0};
-        collect(&batch, 0, 0);
+        bool is_round_first = inquiry_count % 2 == 1;
+        if (!is_round_first) {
+            collect(&batch, 0, 0);
+        }
         size_t new_count = batch.count;
         collect(&batch, 1, round_ms);
         if (batch.count == new_count && loop_monotonic_ms() >= round_ms + REFRESH_MS) {
             round_ms = loop_monotonic_ms();
             collect(&batch, 1, round_ms);
+        }
+        if (is_round_first) {
+            collect(&batch, 0, 0);
         }
         if (batch.count > 0) {
             update(&batch, round_ms + REFRESH_MS);
@@ -169,9 +184,15 @@ void etcd_access_init(const struct etcd_access_options *options)
     if (!options->allows_anonymous) {
         anonymous.access.refusal = (struct etcd_status){
             UNAUTHENTICATED,
-            "shardkv: a client certificate is required; get one with 'shardctl etcd create'"};
+            "shardkv: a client certificate is required, or a user's token as the password; "
+            "see 'shardctl etcd create'"};
     }
     fiber_start(refresh, NULL);
+}
+
+bool etcd_access_has_passwords(void)
+{
+    return settings.has_passwords;
 }
 
 static bool has_identity(const void *item, const void *identity)
@@ -180,14 +201,11 @@ static bool has_identity(const void *item, const void *identity)
     return bytes_equal(buf_view(&entry->identity), buf_view(identity));
 }
 
-struct etcd_access *etcd_access_acquire(X509 *certificate)
+/* Suspends. Takes `identity`. */
+static struct etcd_access *acquire(struct buf identity, uint64_t account)
 {
-    if (certificate == NULL) {
-        anonymous.references++;
-        return &anonymous.access;
-    }
-    struct entry added = {.access.refusal = etcd_status_of(ETCD_NO_LEADER)};
-    added.access.account = etcd_identity_encode(certificate, &added.identity);
+    struct entry added = {.access = {.refusal = etcd_status_of(ETCD_NO_LEADER), .account = account},
+                          .identity = identity};
     added.hash = crc32c_extend(0, added.identity.data, added.identity.size);
     struct entry *entry = hash_table_find(&entries, added.hash, has_identity, &added.identity);
     if (entry == NULL) {
@@ -205,6 +223,26 @@ struct etcd_access *etcd_access_acquire(X509 *certificate)
     while (entry->due_ms == 0 && wait_queue_wait(&has_verdicts, deadline_ms)) {
     }
     return &entry->access;
+}
+
+struct etcd_access *etcd_access_acquire(X509 *certificate)
+{
+    if (certificate == NULL) {
+        anonymous.references++;
+        return &anonymous.access;
+    }
+    struct buf identity = {0};
+    uint64_t account = etcd_identity_encode(certificate, &identity);
+    return acquire(identity, account);
+}
+
+struct etcd_access *etcd_access_acquire_token(struct bytes token)
+{
+    struct buf identity = {0};
+    put_u8(&identity, ETCD_CLIENT_HAS_TOKEN);
+    buf_append_bytes(&identity, token);
+    put_u8(&identity, '\0');
+    return acquire(identity, account_of_user(etcd_token_user(token)));
 }
 
 bool etcd_access_refresh(void)

@@ -1,4 +1,4 @@
-/* The Cluster, Maintenance and Auth calls that ordinary clients make. */
+/* The Cluster and Maintenance calls that ordinary clients make. */
 #include "base/min_max.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/log/keyspace.h"
@@ -6,7 +6,7 @@
 #include "gateway/etcd/server/options.h"
 #include "gateway/etcd/transport/call.h"
 
-enum { CODE_FAILED_PRECONDITION = 9, CODE_UNIMPLEMENTED = 12 };
+enum { CODE_UNIMPLEMENTED = 12 };
 
 static struct etcd_response_header header_of(const struct etcd_call *call)
 {
@@ -20,13 +20,18 @@ static void reply(struct etcd_call *call, const void *response)
     etcd_call_end(call, ETCD_OK);
 }
 
+/* Patroni asks before it authenticates. Such a client learns only of this gateway, which is first. */
 static void list_members(struct etcd_call *call, bool is_linearizable)
 {
+    bool is_stranger = etcd_call_keyspace(call) == NULL;
     struct message_arena arena = {0};
-    struct etcd_response_header header = header_of(call);
+    struct etcd_response_header header =
+        is_stranger ? (struct etcd_response_header){.member_id = etcd_member_id()}
+                    : header_of(call);
     struct etcd_member_list_response response = {.header = &header};
-    enum etcd_error error = etcd_members_list(is_linearizable, &arena, &response);
+    enum etcd_error error = etcd_members_list(is_linearizable && !is_stranger, &arena, &response);
     if (error == ETCD_OK) {
+        response.members_count = is_stranger ? 1 : response.members_count;
         etcd_call_send(call, &response);
     }
     etcd_call_end(call, error);
@@ -132,21 +137,6 @@ static void handle_defragment(struct etcd_call *call, const void *request)
     fiber_start_request(etcd_call_account(call), defragment, call);
 }
 
-/* Clients recognize this error, and continue without a token. */
-static void handle_authenticate(struct etcd_call *call, const void *request)
-{
-    (void)request;
-    etcd_call_end_status(call, (struct etcd_status){CODE_FAILED_PRECONDITION,
-                                                    "etcdserver: authentication is not enabled"});
-}
-
-static void handle_auth_status(struct etcd_call *call, const void *request)
-{
-    (void)request;
-    struct etcd_response_header header = header_of(call);
-    reply(call, &(struct etcd_auth_status_response){.header = &header, .auth_revision = 1});
-}
-
 const struct etcd_method etcd_cluster_methods[] = {
     {.path = "/etcdserverpb.Cluster/MemberList",
      .json_path = "cluster/member/list",
@@ -168,15 +158,5 @@ const struct etcd_method etcd_cluster_methods[] = {
      .request = &etcd_defragment_request_type,
      .response = &etcd_defragment_response_type,
      .handle = handle_defragment},
-    {.path = "/etcdserverpb.Auth/Authenticate",
-     .json_path = "auth/authenticate",
-     .request = &etcd_authenticate_request_type,
-     .response = &etcd_authenticate_response_type,
-     .handle = handle_authenticate},
-    {.path = "/etcdserverpb.Auth/AuthStatus",
-     .json_path = "auth/status",
-     .request = &etcd_auth_status_request_type,
-     .response = &etcd_auth_status_response_type,
-     .handle = handle_auth_status},
     {0},
 };

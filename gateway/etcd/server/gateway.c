@@ -66,6 +66,7 @@ static void listening(void)
         .client = client,
         .default_keyspace = etcd_options()->keyspace,
         .allows_anonymous = options->cluster_tls.ca == NULL || etcd_options()->allow_anonymous,
+        .has_passwords = options->cluster_tls.ca != NULL,
         .timeout_ms = timeout_ms,
     });
 }

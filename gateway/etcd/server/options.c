@@ -54,12 +54,12 @@ static const char *check(void)
     }
     if (options->cluster_tls.ca != NULL && options->listen_tls.ca == NULL &&
         !parsed.allow_anonymous) {
-        return "in a cluster with TLS, clients need certificates: set --listen-tls-ca, "
+        return "in a cluster with TLS, clients need credentials: set --listen-tls-ca, "
                "--listen-tls-cert and --listen-tls-key, or --allow-anonymous";
     }
     if (options->listen_tls.ca != NULL && parsed.allow_anonymous) {
         return "--allow-anonymous cannot be used with --listen-tls-ca, which requires a "
-               "certificate";
+               "certificate or a password";
     }
     return NULL;
 }
@@ -78,7 +78,7 @@ const struct gateway_program etcd_program = {
     .flags.details =
         "The gateway stores nothing, and any number of gateways can serve the same data.\n"
         "It opens its port once it has reached the cluster. If the cluster uses TLS,\n"
-        "a client's certificate selects its keyspace.\n\n"
+        "a client's certificate or password selects its keyspace.\n\n"
         "`shardkv-etcd import` copies a running etcd into a keyspace.",
     .flags.examples = "shardkv-etcd --controllers=127.0.0.1:7001",
     .flags.flags = flags,

@@ -173,6 +173,7 @@ struct etcd_call *etcd_call__create(struct etcd_connection *connection)
     struct etcd_call *call = mem_alloc(sizeof(*call));
     *call = (struct etcd_call){
         .connection = connection,
+        .login = connection->logins.items[0],
         .task = {.run = step, .context = call},
         .charge = {.budget = connection->charge.budget, .account = connection->charge.account},
         .request.is_incomplete = true,

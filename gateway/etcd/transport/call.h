@@ -20,7 +20,7 @@ struct etcd_method {
     void (*handle)(struct etcd_call *call, const void *request);
 };
 extern const struct etcd_method etcd_kv_methods[], etcd_watch_methods[], etcd_lease_methods[],
-    etcd_lock_methods[], etcd_cluster_methods[];
+    etcd_lock_methods[], etcd_cluster_methods[], etcd_auth_methods[];
 
 enum etcd_call_event {
     ETCD_CALL_WRITABLE,    /* etcd_call_is_full has become false */
@@ -33,6 +33,7 @@ typedef void (*etcd_call_event_fn)(void *context, enum etcd_call_event event);
 void etcd_call_listen(struct etcd_call *call, etcd_call_event_fn on_event, void *context);
 void *etcd_call_context(const struct etcd_call *call); /* NULL before etcd_call_listen */
 
+/* NULL only for MemberList, if the client has no credentials. */
 struct etcd_keyspace *etcd_call_keyspace(const struct etcd_call *call);
 bool etcd_call_may_write(const struct etcd_call *call);
 uint64_t etcd_call_account(const struct etcd_call *call);

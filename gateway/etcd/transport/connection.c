@@ -4,7 +4,6 @@
 #include "base/limits/peer.h"
 #include "base/min_max.h"
 #include "gateway/common/process/log.h"
-#include "gateway/etcd/log/keyspace.h"
 #include "gateway/etcd/transport/internal.h"
 
 #include <event2/event.h>
@@ -12,6 +11,7 @@
 enum {
     READ_BYTES = 128 * 1024,
     STATE_BYTES = 8 * 1024,
+    LOGIN_BYTES = 1024,
     LINGER_S = 2,
     STALL_S = 60,
     TIGHT_STALL_S = 3, /* while the account lacks memory */
@@ -39,6 +39,14 @@ void etcd_connection__reject(struct etcd_connection *connection, const char *why
     }
 }
 
+void etcd_connection__retire(struct etcd_connection *connection, const char *why)
+{
+    if (connection->retirement == NULL) {
+        connection->retirement = why;
+        loop_defer(&connection->task);
+    }
+}
+
 void etcd_connection__write(struct etcd_connection *connection, struct bytes bytes)
 {
     connection->socket.failed |= !byte_queue_append(&connection->output, bytes);
@@ -47,6 +55,7 @@ void etcd_connection__write(struct etcd_connection *connection, struct bytes byt
 static void update_charge(struct etcd_connection *connection)
 {
     charge_overdraw(&connection->charge, STATE_BYTES + connection->session_bytes +
+                                             connection->logins.count * LOGIN_BYTES +
                                              client_socket_memory_bytes(&connection->socket) +
                                              byte_queue_resident_bytes(&connection->input) +
                                              byte_queue_resident_bytes(&connection->output));
@@ -60,7 +69,7 @@ static void parse_stored_input(struct etcd_connection *connection)
     if (connection->protocol == NULL && input.size >= preface.size) {
         connection->protocol = bytes_has_prefix(input, preface) ? &etcd_http2 : &etcd_http1;
         connection->protocol->open(connection);
-        etcd_admission__log_in(connection);
+        etcd_login__advance(etcd_login__find(connection, BYTES_EMPTY));
     }
     if (connection->protocol != NULL && input.size > 0) {
         byte_queue_consume(&connection->input, connection->protocol->receive(connection, input));
@@ -156,15 +165,22 @@ static void destroy(struct etcd_connection *connection)
         client_socket_close(&connection->socket);
         byte_queue_deinit(&connection->output);
     }
-    if (connection->is_logging_in || connection->task.queued) {
+    if (!etcd_logins__clear(connection) || connection->task.queued) {
         return;
-    }
-    if (connection->access != NULL) {
-        etcd_keyspace_unref(connection->keyspace);
-        etcd_access_release(connection->access);
     }
     charge_release(&connection->charge);
     free(connection);
+}
+
+static void drain(struct etcd_connection *connection)
+{
+    connection->is_draining = true;
+    if (connection->protocol == NULL) {
+        etcd_connection__advance(connection, ETCD_CONNECTION_CLOSED);
+    } else {
+        etcd_connection__tick(connection); /* ends its streams */
+        connection->protocol->drain(connection);
+    }
 }
 
 static void serve(void *context)
@@ -172,6 +188,10 @@ static void serve(void *context)
     struct etcd_connection *connection = context;
     if (connection->state == ETCD_CONNECTION_OPEN) {
         parse_stored_input(connection);
+    }
+    if (connection->state == ETCD_CONNECTION_OPEN && connection->retirement != NULL &&
+        !connection->is_draining) {
+        drain(connection);
     }
     bool needs_turn = connection->state < ETCD_CONNECTION_LINGERING && write_output(connection);
     if (connection->state == ETCD_CONNECTION_FLUSHING &&
@@ -271,6 +291,7 @@ void etcd_connection__tick(struct etcd_connection *connection)
     if (!is_open || connection->protocol == NULL) {
         return;
     }
+    etcd_logins__tick(connection);
     struct etcd_call *next = NULL;
     for (struct etcd_call *call = TAILQ_FIRST(&connection->calls); call != NULL; call = next) {
         next = TAILQ_NEXT(call, link);

@@ -162,7 +162,7 @@ static void write_headers(struct etcd_call *call)
         return;
     }
     reply->has_sent_headers = true;
-    session->keeps_alive &= !etcd_server__is_draining();
+    session->keeps_alive &= call->connection->retirement == NULL;
     struct buf text = {0};
     buf_printf(&text, "HTTP/1.1 %d %s\r\nContent-Type: %s\r\n", reply->http_status,
                http_status_str((enum http_status)reply->http_status),
@@ -200,7 +200,7 @@ static bool produce(struct etcd_connection *connection)
     }
     etcd_call__detach(call);
     session->call = NULL;
-    if (!session->keeps_alive || etcd_server__is_draining()) {
+    if (!session->keeps_alive || connection->retirement != NULL) {
         etcd_connection__advance(connection, ETCD_CONNECTION_FLUSHING);
     }
     return byte_queue_size(&connection->input) > 0;

@@ -136,11 +136,8 @@ static bool ends_stream(const nghttp2_frame *frame)
 
 static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, void *connection)
 {
-    int32_t id = frame->hd.stream_id;
-    if (ends_stream(frame) && nghttp2_session_get_stream_remote_close(session, id) == 0) {
-        /* The rest of the request is not needed (RFC 9113, 8.1). */
-        check(connection, nghttp2_submit_rst_stream(session, 0, id, NGHTTP2_NO_ERROR));
-    } else if (frame->hd.type == NGHTTP2_GOAWAY && frame->goaway.error_code != NGHTTP2_NO_ERROR) {
+    (void)session;
+    if (frame->hd.type == NGHTTP2_GOAWAY && frame->goaway.error_code != NGHTTP2_NO_ERROR) {
         const nghttp2_goaway *goaway = &frame->goaway;
         char why[MESSAGE_BYTES_MAX];
         snprintf(why, sizeof(why), "%s %.*s", nghttp2_http2_strerror(goaway->error_code),
@@ -177,7 +174,7 @@ static void reset(struct etcd_call *call)
     etcd_call__detach(call);
 }
 
-/* ---- shutdown ---- */
+/* ---- closing ---- */
 
 /* The first GOAWAY stops new calls. After a round trip or a tick, the second one names the last call. */
 static void drain(struct etcd_connection *connection)
@@ -197,6 +194,24 @@ static void finish_drain(struct etcd_connection *connection)
               nghttp2_submit_goaway(connection->session, 0, last_id, NGHTTP2_NO_ERROR, NULL, 0));
         loop_defer(&connection->task);
     }
+}
+
+/* After an early reply, the rest of the request is not needed (RFC 9113, 8.1). But nghttp2 closes a
+ * connection that sends many frames for streams that were reset, so the client gets time to stop. */
+static void tick(struct etcd_connection *connection)
+{
+    nghttp2_session *session = connection->session;
+    for (struct etcd_call *at = TAILQ_FIRST(&connection->calls); at != NULL;
+         at = TAILQ_NEXT(at, link)) {
+        if (at->reply.is_overdue) {
+            check(connection,
+                  nghttp2_submit_rst_stream(session, 0, at->stream_id, NGHTTP2_NO_ERROR));
+            loop_defer(&connection->task);
+        }
+        at->reply.is_overdue = !at->reply.is_overdue && at->reply.is_complete &&
+                               nghttp2_session_get_stream_local_close(session, at->stream_id) == 1;
+    }
+    finish_drain(connection);
 }
 
 /* ---- requests ---- */
@@ -389,7 +404,7 @@ const struct http_protocol etcd_http2 = {
     .close = close_session,
     .receive = receive,
     .produce = produce,
-    .tick = finish_drain,
+    .tick = tick,
     .drain = drain,
     .reply = submit_reply,
     .open_window = open_window,

@@ -8,6 +8,7 @@
 #ifndef GATEWAY_ETCD_TRANSPORT_INTERNAL_H
 #define GATEWAY_ETCD_TRANSPORT_INTERNAL_H
 
+#include "base/containers/array.h"
 #include "gateway/common/memory/accounting.h"
 #include "gateway/common/memory/byte_queue.h"
 #include "gateway/common/net/socket.h"
@@ -19,6 +20,7 @@
 
 #include <string.h>
 #include <sys/queue.h>
+#include <time.h>
 
 enum {
     CALL_WINDOW_BYTES = 256 * 1024, /* of requests that wait for their handler */
@@ -48,6 +50,16 @@ enum etcd_connection_state {
     ETCD_CONNECTION_CLOSED,
 };
 
+/* One identity on a connection. */
+struct etcd_login {
+    struct etcd_connection *connection;
+    struct buf token;               /* empty: the connection's own identity */
+    struct etcd_access *access;     /* NULL until the cluster has been asked */
+    struct etcd_keyspace *keyspace; /* the last one that it opened, or NULL */
+    uint32_t idle_s;
+    bool has_certificate, is_busy;
+};
+
 struct etcd_connection {
     LIST_ENTRY(etcd_connection) link;
     TAILQ_HEAD(, etcd_call) calls;
@@ -58,16 +70,17 @@ struct etcd_connection {
     void *session;                        /* the protocol's */
     size_t session_bytes;                 /* that nghttp2 has allocated */
     struct byte_queue input, output;
-    struct charge charge;           /* to its address, and to its user once it is admitted */
-    struct etcd_access *access;     /* NULL until the cluster has been asked */
-    struct etcd_keyspace *keyspace; /* the last one that it opened, or NULL */
-    uint64_t turn;                  /* the iteration of the loop that `turn_ns` belongs to */
-    uint64_t turn_ns;               /* spent on its requests */
+    struct charge charge; /* to its address, and to its user once it is admitted */
+    ARRAY(struct etcd_login *) logins;
+    time_t renewal_s;       /* Unix time shortly before its certificate expires; 0: none */
+    const char *retirement; /* why it closes after its last call, or NULL */
+    uint64_t turn;          /* the iteration of the loop that `turn_ns` belongs to */
+    uint64_t turn_ns;       /* spent on its requests */
     uint64_t write_turn;
     uint32_t stalled_s;
     enum etcd_connection_state state;
-    bool is_reading, is_logging_in, is_admitted, has_postponed_calls;
-    bool awaits_last_call; /* HTTP/2: between the two GOAWAY frames of a shutdown */
+    bool is_reading, is_admitted, is_draining, has_postponed_calls;
+    bool awaits_last_call; /* HTTP/2: between the two GOAWAY frames of a drain */
 };
 
 struct http_protocol {
@@ -90,8 +103,8 @@ extern const struct http_protocol etcd_http1, etcd_http2;
 
 /* server.c */
 bool etcd_server__is_draining(void);
-/* Gives the connection a slot of its user. False: the user has too many connections. */
-bool etcd_server__admit(struct etcd_connection *connection);
+/* Gives the connection a slot of its first user. False: the user has too many connections. */
+bool etcd_server__admit(struct etcd_connection *connection, uint64_t account);
 void etcd_server__forget(struct etcd_connection *connection);
 
 /* connection.c */
@@ -100,13 +113,25 @@ void etcd_connection__write(struct etcd_connection *connection, struct bytes byt
 void etcd_connection__advance(struct etcd_connection *connection, enum etcd_connection_state state);
 /* Closes it after the output, because the client has broken a rule. */
 void etcd_connection__reject(struct etcd_connection *connection, const char *why);
+/* Ends its streams with UNAVAILABLE and the static text `why`, and closes it after its other calls. */
+void etcd_connection__retire(struct etcd_connection *connection, const char *why);
 void etcd_connection__tick(struct etcd_connection *connection);
 /* Whether a client that has read nothing for so long loses its replies. */
 bool etcd_connection__has_stalled(const struct etcd_connection *connection, uint32_t stalled_s,
                                   bool is_stream);
 
+/* login.c */
+/* Adds the login if it is new. NULL: the connection has too many. */
+struct etcd_login *etcd_login__find(struct etcd_connection *connection, struct bytes token);
+/* Starts to acquire the access, or else to open the keyspace. It then wakes the calls. */
+void etcd_login__advance(struct etcd_login *login);
+void etcd_logins__tick(struct etcd_connection *connection);
+/* False: one is busy, and wakes the connection later. */
+bool etcd_logins__clear(struct etcd_connection *connection);
+
 /* admission.c */
-void etcd_admission__log_in(struct etcd_connection *connection);
+/* Selects the call's login by a token. Text of another form does not change the login. */
+void etcd_admission__present(struct etcd_call *call, struct bytes text);
 /* Whether the call may go on now. If not, it has been finished, or is woken later. */
 bool etcd_admission__check(struct etcd_call *call);
 
@@ -132,7 +157,7 @@ struct call_request {
     int32_t json_depth;
     bool json_in_string, json_in_escape;
     bool is_post, is_get, is_head, is_gzip, is_serializable;
-    bool has_origin, has_bad_timeout, requires_leader;
+    bool has_origin, has_token, has_bad_timeout, requires_leader;
     bool is_incomplete, is_parsing, has_ended;
 };
 
@@ -147,12 +172,14 @@ struct call_reply {
     uint32_t stalled_s;
     bool is_chunked, was_full, has_sent_headers;
     bool is_complete; /* the output will not grow */
+    bool is_overdue; /* HTTP/2: at the last tick, it had been sent, but the request had not ended */
 };
 
 struct etcd_call {
     TAILQ_ENTRY(etcd_call) link;
     struct etcd_connection *connection; /* NULL once it is detached */
     struct etcd_route *route;           /* NULL before its headers, or if they were refused */
+    struct etcd_login *login;           /* valid until it is detached */
     struct etcd_keyspace *keyspace;
     struct loop_task task;
     struct event *deadline; /* or NULL */

@@ -59,6 +59,9 @@ void etcd_request__add_header(struct etcd_call *call, struct bytes name, struct 
         request->is_gzip = is_text(value, "gzip");
     } else if (is_text(name, "hasleader") || is_text(name, "grpc-metadata-hasleader")) {
         request->requires_leader = is_text(value, "true");
+    } else if (is_text(name, "token") || is_text(name, "authorization") ||
+               is_text(name, "grpc-metadata-token")) {
+        etcd_admission__present(call, value);
     } else if (is_text(name, "origin")) {
         request->has_origin = true;
     }

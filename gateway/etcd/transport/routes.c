@@ -28,6 +28,8 @@ static void add_routes(const struct etcd_method *table)
         route->is_open_ended = method->streams_responses || strcmp(name, "/Lock") == 0 ||
                                strcmp(name, "/Campaign") == 0;
         route->only_reads = strcmp(name, "/Range") == 0;
+        route->takes_password = strcmp(name, "/Authenticate") == 0;
+        route->serves_strangers = strcmp(name, "/MemberList") == 0;
         route_count++;
     }
 }
@@ -39,6 +41,7 @@ void etcd_routes_init(void)
     add_routes(etcd_lease_methods);
     add_routes(etcd_lock_methods);
     add_routes(etcd_cluster_methods);
+    add_routes(etcd_auth_methods);
     add_routes(etcd_public_methods);
     add_routes(etcd_readiness_methods);
 }

@@ -22,6 +22,8 @@ struct etcd_route {
     bool is_public;     /* it needs neither access nor a keyspace */
     bool is_open_ended; /* a stream, or a call that waits for other clients */
     bool only_reads;
+    bool takes_password;
+    bool serves_strangers; /* clients without credentials, which get no keyspace */
     _Atomic uint64_t open_count;
     _Atomic uint64_t ended_counts[STATUS_CODE_COUNT];
     struct metric_times seconds;

@@ -60,13 +60,12 @@ void etcd_server__forget(struct etcd_connection *connection)
     metric_set(&etcd_clients, --connection_count);
 }
 
-bool etcd_server__admit(struct etcd_connection *connection)
+bool etcd_server__admit(struct etcd_connection *connection, uint64_t account)
 {
     if (connection->is_admitted) {
         return true;
     }
-    struct charge charge = {.budget = connection->charge.budget,
-                            .account = connection->access->account};
+    struct charge charge = {.budget = connection->charge.budget, .account = account};
     if (!accounting_set(&charge, connection->charge.amount) ||
         !port_gate_admit(gate, connection->socket.fd, charge.account)) {
         charge_release(&charge);
@@ -83,6 +82,9 @@ bool etcd_server__admit(struct etcd_connection *connection)
 bool etcd_server_init(uint64_t clients_max)
 {
     listen_tls_offer("\002h2\010http/1.1");
+    if (gateway_options()->cluster_tls.ca != NULL) { /* the cluster can verify passwords */
+        listen_tls_waive_certificates();
+    }
     etcd_routes_init();
     uint64_t affordable = 1 + budget_limit(budget_client_memory()) / BUDGET_BYTES_PER_PENDING;
     const struct port_gate_options gate_options = {
@@ -110,13 +112,7 @@ void etcd_server_drain(void)
     is_draining = true;
     for (struct etcd_connection *at = LIST_FIRST(&connections); at != NULL;
          at = LIST_NEXT(at, link)) {
-        if (at->protocol == NULL) {
-            etcd_connection__advance(at, ETCD_CONNECTION_CLOSED);
-        } else if (at->state == ETCD_CONNECTION_OPEN) {
-            etcd_connection__tick(at); /* ends its streams */
-            at->protocol->drain(at);
-            loop_defer(&at->task);
-        }
+        etcd_connection__retire(at, etcd_status_of(ETCD_STOPPED).message);
     }
 }
 

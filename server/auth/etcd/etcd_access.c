@@ -46,27 +46,70 @@ static struct named find_named(const struct inquiry *inquiry, const struct roles
     return named;
 }
 
+struct identity {
+    const struct roles_user *user; /* or NULL */
+    bool is_tenant;                /* even of a deleted keyspace */
+    bool is_withdrawn;             /* its certificate is revoked or has expired */
+};
+
+/* Not auth__has_expired: the time is unverified, and must not schedule a review of all streams. */
+static bool has_passed(const struct inquiry *inquiry, uint64_t time_ms)
+{
+    return time_ms <= node_link_time_ms(inquiry->rules->auth->clock);
+}
+
+static bool identify_by_certificate(const struct inquiry *inquiry, struct bytes client,
+                                    struct identity *out)
+{
+    const struct roles *roles = &inquiry->rules->roles;
+    struct certificate certificate;
+    struct bytes names;
+    if (!forwarded_decode(client, &certificate, &names)) {
+        return false;
+    }
+    for (size_t at = 0; at < names.size && out->user == NULL;) {
+        const char *name = (const char *)names.data + at;
+        out->user = roles_find_user(roles, name);
+        out->is_tenant |= etcd_is_user_suffix(strrchr(name, '.'));
+        at += strlen(name) + 1;
+    }
+    out->is_withdrawn = revocations_contain(&roles->revoked, &certificate.id) ||
+                        has_passed(inquiry, certificate.expires_ms);
+    return true;
+}
+
+/* No handshake has authenticated this client, so its token must be valid also while authorization is off. */
+static bool identify_by_token(const struct inquiry *inquiry, struct bytes client,
+                              struct identity *out)
+{
+    char name[ROLES_NAME_BYTES_MAX];
+    uint64_t expires_ms = 0;
+    if (client.data[client.size - 1] != '\0') {
+        return false;
+    }
+    out->user =
+        token_user(&inquiry->rules->roles, (const char *)client.data + 1, name, &expires_ms);
+    out->is_tenant = etcd_is_user_suffix(strrchr(name, '.'));
+    return out->user != NULL && (expires_ms == 0 || !has_passed(inquiry, expires_ms));
+}
+
 /* Sets *keyspace if the client may use one. */
 static enum etcd_verdict decide(const struct inquiry *inquiry, struct bytes client,
                                 struct bytes *keyspace)
 {
     const struct roles *roles = &inquiry->rules->roles;
-    const struct roles_user *user = NULL;
-    struct certificate certificate;
-    struct bytes names;
-    if (!forwarded_decode(client, &certificate, &names)) {
+    struct identity identity = {0};
+    if (client.size > 0 && client.data[0] == ETCD_CLIENT_HAS_TOKEN) {
+        if (!identify_by_token(inquiry, client, &identity)) {
+            return ETCD_VERDICT_INVALID_TOKEN;
+        }
+    } else if (!identify_by_certificate(inquiry, client, &identity)) {
         return ETCD_VERDICT_INVALID_CERTIFICATE;
     }
-    bool is_tenant = false; /* even of a deleted keyspace */
-    for (size_t at = 0; at < names.size && user == NULL;) {
-        const char *name = (const char *)names.data + at;
-        user = roles_find_user(roles, name);
-        is_tenant |= etcd_is_user_suffix(strrchr(name, '.'));
-        at += strlen(name) + 1;
-    }
+    const struct roles_user *user = identity.user;
     struct named named = find_named(inquiry, user);
     struct bytes prefix = named.prefix.size > 0 ? named.prefix : inquiry->default_prefix;
-    bool is_open = !roles->enabled && !named.has_any && !is_tenant;
+    bool is_open = !roles->enabled && !named.has_any && !identity.is_tenant;
     if (named.is_ambiguous) {
         return ETCD_VERDICT_AMBIGUOUS;
     }
@@ -74,9 +117,7 @@ static enum etcd_verdict decide(const struct inquiry *inquiry, struct bytes clie
         !(is_open || roles_may_key(roles, user, RIGHT_READ, prefix))) {
         return ETCD_VERDICT_DENIED;
     }
-    /* Not auth__has_expired: the time is unverified, and must not schedule a review of all streams. */
-    if (revocations_contain(&roles->revoked, &certificate.id) ||
-        certificate.expires_ms <= node_link_time_ms(inquiry->rules->auth->clock)) {
+    if (identity.is_withdrawn) {
         return ETCD_VERDICT_INVALID_CERTIFICATE;
     }
     *keyspace = etcd_keyspace_of(prefix);

@@ -168,7 +168,7 @@ class Keyspaces(KeyspaceTest):
     def test_a_certificate_expires_on_an_open_connection(self):
         etcd = self.connect(self.create("brief", "--ttl=4s"))
         self.assertRaisesRegex(grpc.RpcError, "expired", self.watch(etcd).receive)
-        self.assertIn("expired", failure(etcd.Put, key=b"k"))
+        self.assertIn("failed to connect", failure(etcd.Put, key=b"k"))  # it repeats the handshake
         self.assertEqual(contents(self.connect(self.create("brief"))), [])
 
     def test_a_revocation_keeps_exactly_the_acknowledged_writes(self):

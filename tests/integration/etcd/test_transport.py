@@ -190,6 +190,20 @@ class Transport(unittest.TestCase):
         client.expect(h2.GOAWAY)
         etcd.Range(key=b"a")
 
+    def test_an_early_reply_lets_the_request_end_before_any_reset(self):
+        """From 1.67 on, nghttp2 closes a connection after 1,000 frames for streams that were reset."""
+        self.start()
+        client = self.connect()
+        for stream in range(1, 2400, 2):
+            client.send(h2.headers(stream, "/etcdserverpb.KV/Unknown"))
+            client.expect(h2.HEADERS, stream)
+            client.send(h2.frame(h2.DATA, h2.END_STREAM, stream, h2.grpc_message(b"")))
+        client.send(h2.headers(2401, "/etcdserverpb.KV/Unknown"))
+        client.expect(h2.HEADERS, 2401)
+        client.send(h2.frame(h2.PING, payload=bytes(8)))
+        kinds = (found.kind for found in client.frames() if found.kind in (h2.PING, h2.RST_STREAM))
+        self.assertEqual([next(kinds), next(kinds)], [h2.PING, h2.RST_STREAM])
+
     def test_the_goaway_of_grpc_go_is_no_protocol_error(self):
         self.start()
         client = self.connect()
