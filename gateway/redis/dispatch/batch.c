@@ -169,6 +169,7 @@ static void run_turn(struct tx *tx, struct batch *batch, struct session_state *s
         batch->current = request;
         batch->current_state = state;
         batch->abandoned_ns = 0;
+        state->turn.running_number = request->number;
         command_run(&call);
         state->multi.inline_first = NULL;
         state->turn.db = call.db;

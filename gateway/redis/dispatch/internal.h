@@ -76,6 +76,7 @@ struct turn {
     struct gathered_turn gathered;
     /* The results of the current run. */
     size_t done_count;
+    uint64_t running_number; /* of the request that has started last */
     uint32_t db;
 };
 
@@ -113,6 +114,14 @@ struct multi {
     const struct request *inline_first; /* while an inline transaction runs: its first command */
 };
 
+/* A session's subscribe commands that have not completed. */
+struct subscribing {
+    LIST_ENTRY(session_state) link;
+    size_t count;
+    bool is_awaited;
+    bool is_overdue; /* a publisher has stopped waiting for them, so no further one waits */
+};
+
 struct session_state {
     struct session session; /* first, so that a session's pointer is its state's */
     enum session_phase phase;
@@ -130,6 +139,7 @@ struct session_state {
     size_t reserved_bytes; /* for the request that is being parsed */
     struct multi multi;
     struct block block;
+    struct subscribing subscribing;
     struct trace trace;
 };
 
@@ -166,6 +176,13 @@ void session__complete(struct session_state *state, size_t count);
 void session__refuse(struct session_state *state, const char *error);
 /* For tx_cleanup. Frees the reply of a failed run, which is no longer charged. */
 void session__end_run(void *context, bool committed);
+
+/* ---- subscribe_order.c ---- */
+/* For each request that enters or leaves a session's queue. The first also numbers it. */
+void subscribe_order__add(struct session_state *state, struct request *request);
+void subscribe_order__remove(struct session_state *state, const struct request *request);
+/* The session may have blocked. */
+void subscribe_order__notify(struct session_state *state);
 
 /* ---- held_turns.c ---- */
 /* Passes the session's new turn to scheduler_enqueue, now or after a short wait. */

@@ -179,7 +179,8 @@ void scheduler_submit(struct session_state *state)
                !pubsub_is_subscribed(&state->session)) {
         extend_turn(state);
     }
-    state->turn.alone |= state->is_split;
+    /* A PUBLISH in the same batch would wait for a subscription that waits for the batch. */
+    state->turn.alone |= state->is_split || state->subscribing.count > 0;
     state->turn.key_count = min_of(state->keys.count, BATCH_REQUESTS_MAX);
     if (!state->turn.writes) {
         state->keys.count = 0;

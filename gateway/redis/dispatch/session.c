@@ -57,6 +57,7 @@ void session__set_phase(struct session_state *state, enum session_phase phase)
     session__totals.running -= state->phase == SESSION_WAITING || state->phase == SESSION_RUNNING;
     session__totals.running += phase == SESSION_WAITING || phase == SESSION_RUNNING;
     state->phase = phase;
+    subscribe_order__notify(state);
 }
 
 static size_t cost_of(const struct session_state *state, bool with_buffers)
@@ -91,6 +92,7 @@ void session__end_run(void *context, bool committed)
 static void retire_first(struct session_state *state)
 {
     struct request *request = request_queue_pop(&state->queue);
+    subscribe_order__remove(state, request);
     if (multi_is_exec(request) && state->multi.open) {
         multi_clear(state);
     }
@@ -315,6 +317,7 @@ void session_submit(struct session *session, struct request *request)
         request->command = NULL;
     }
     request_queue_push(&state->queue, request);
+    subscribe_order__add(state, request);
     state->reserved_bytes = 0;
     charge_force(&state->charge, cost_of(state, true));
     session->queued_bytes = state->queue.bytes;

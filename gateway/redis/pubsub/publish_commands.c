@@ -6,6 +6,7 @@
 #include "gateway/redis/commands/groups.h"
 #include "gateway/redis/commands/pattern.h"
 #include "gateway/redis/commands/server/introspection.h"
+#include "gateway/redis/dispatch/subscribe_order.h"
 #include "gateway/redis/pubsub/directory.h"
 #include "gateway/redis/pubsub/message.h"
 #include "gateway/redis/server/login.h"
@@ -152,6 +153,7 @@ static void publish(struct call *call, enum topic_kind kind)
         return;
     }
     channel_space_select(call);
+    subscribe_order_await(call->session, channel);
     int64_t count = subscriber_directory_count(call->tx, channel, receives);
     channel_publish(call->tx, channel, call->argv[2]);
     reply_integer(call->reply, count);
@@ -273,7 +275,8 @@ const struct command publish_commands[] = {
     {"publish", run_publish, 3, COMMAND_MAY_WRITE,
      .difference =
          "A message has at most 8 MB. It is a replicated write, which needs permission "
-         "for the key `redis:{channels}:CHANNEL`. It may reach subscribers after the "
+         "for the key `redis:{channels}:CHANNEL`. It waits at most a second for matching "
+         "subscriptions that the same gateway has read earlier. It may reach subscribers after the "
          "reply. If a gateway lacks the memory to sort a large transaction's messages, it "
          "disconnects the receivers that have a pattern or several channels. Other gateways' "
          "subscribers are counted as in PUBSUB NUMSUB."},

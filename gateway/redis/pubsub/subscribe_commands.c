@@ -84,7 +84,8 @@ static struct subscription *find(const struct subscription_change *change, struc
 
 /* Suspends. Reads the versions, and lets other gateways see the change before the client does.
  * A client that keeps changing its subscriptions does not wait for that write. If its requests pile
- * up, it does not wait for the read either, because a queued SUBSCRIBE misses messages. */
+ * up, it does not wait for the read either, because a queued SUBSCRIBE misses other gateways'
+ * messages. */
 static void synchronize(struct subscription_change *change)
 {
     struct subscriber *subscriber = change->subscriber;

@@ -240,6 +240,13 @@ static void open_libraries(lua_State *lua)
     lua_settop(lua, 0);
 }
 
+/* Valkey calls the API "server". The table of globals is at `index`. */
+static void alias_api(lua_State *lua, int index)
+{
+    lua_getfield(lua, index, "redis");
+    lua_setfield(lua, index, "server");
+}
+
 static void add_restricted_globals(lua_State *lua, int metatable)
 {
     script__push_registration_api(lua);
@@ -247,6 +254,7 @@ static void add_restricted_globals(lua_State *lua, int metatable)
     lua_setmetatable(lua, -2);
     make_proxy(lua);
     script__wrap(lua, "redis");
+    alias_api(lua, lua_gettop(lua));
     lua_pushvalue(lua, metatable);
     lua_setmetatable(lua, -2);
     lua_setfield(lua, LUA_REGISTRYINDEX, RESTRICTED_GLOBALS);
@@ -264,6 +272,8 @@ void sandbox_open(lua_State *lua)
             lua_setglobal(lua, lua_tostring(lua, 2));
         }
     }
+
+    alias_api(lua, LUA_GLOBALSINDEX);
 
     lua_pushliteral(lua, "");
     lua_getmetatable(lua, -1);

@@ -228,7 +228,8 @@ const struct command script_commands[] = {
          "cannot catch that. A `cjson` call finishes before the script is stopped. `cjson` "
          "settings and the random seed last for one script. A string pattern can match at most "
          "256 repeated items. `redis.set_repl` has no effect, `redis.log` is rate-limited, and "
-         "`redis.acl_check_cmd` is not supported."},
+         "`redis.acl_check_cmd` is not supported. As in Valkey, `server` is another name for "
+         "`redis`."},
     {"eval_ro", run_eval, -3, READING, .keys = {.count_at = 2}},
     {"evalsha", run_evalsha, -3, WRITING, .keys = {.count_at = 2},
      .difference = "A script that was only sent with EVAL is known only to that user and gateway. "

@@ -42,6 +42,14 @@ class Collections(unittest.TestCase):
         for name in ("SUNION", "SINTER", "SDIFF"):
             self.assertEqual(self.second(name, "b"), numbers[::-1])
 
+    def test_ranks_with_scores(self):
+        self.first("ZADD", "a", 1.5, "low", "inf", "high")
+        self.assertEqual(self.second("ZRANK", "a", "low", "withscore"), [0, b"1.5"])
+        self.assertEqual(self.second("ZREVRANK", "a", "high", "WITHSCORE"), [0, b"inf"])
+        self.assertEqual([self.second("ZRANK", key, "none", "WITHSCORE") for key in ("a", "absent")], [None, None])
+        self.assertIn("syntax", repr(self.second("ZRANK", "a", "low", "WITHSCORES")))
+        self.assertIn("wrong number", repr(self.second("ZREVRANK", "a", "low", "WITHSCORE", "more")))
+
     def test_members_of_megabytes_differ_in_their_last_byte(self):
         members = [b"x" * 2_000_000 + bytes([last]) for last in range(3)]
         for member in reversed(members):

@@ -43,6 +43,33 @@ class PubSub(TwoGatewaysTest):
         for subscriber in subscribers:
             self.assertEqual([subscriber.read()[2:] for _ in messages], messages)
 
+    def test_a_publish_does_not_overtake_a_queued_subscription(self):
+        publisher = self.connect(self.near)
+        ways = [("subscribe", "{}", lambda channel: publisher("PUBLISH", channel, "first")),
+                ("psubscribe", "{}*", lambda channel: publisher("EVAL", "return redis.call('publish', ARGV[1], 'first')", 0, channel)),
+                ("ssubscribe", "{}", lambda channel: publisher.pipeline([("MULTI",), ("SPUBLISH", channel, "first"), ("EXEC",)])[-1][0])]
+        for i, (command, form, publish) in enumerate(ways * 10):
+            subscriber, channel = self.connect(self.near), f"room:{i}:"
+            subscriber("HELLO", 3)
+            subscriber.socket.sendall(encode("PING") + encode("INCR", "rooms") + encode("SUBSCRIBE", f"user:{i}") +
+                                      encode(command, form.format(channel)))
+            subscriber.read()  # so the gateway has read the whole pipeline
+            began = time.monotonic()
+            if publish(channel) != 1 and time.monotonic() - began >= 1:
+                continue  # the machine has stalled for longer than a PUBLISH waits
+            subscriber.socket.settimeout(10)
+            self.assertEqual([subscriber.read() for _ in range(4)][-1][1][-1], b"first")
+
+    def test_a_blocked_client_does_not_delay_publishers(self):
+        subscriber, publisher = self.connect(self.near), self.connect(self.near)
+        subscriber.socket.sendall(encode("PING") + encode("BLPOP", "gate", 0) + encode("SUBSCRIBE", "later"))
+        subscriber.read()
+        self.assertEqual(publisher("PUBLISH", "later", "early"), 0)
+        publisher("RPUSH", "gate", "open")
+        subscriber.read()
+        self.assertEqual(publisher("PUBLISH", "later", "late"), 1)
+        self.assertEqual([subscriber.read()[-1], subscriber.read()[-1]], [1, b"late"])
+
     def test_only_committed_transactions_publish(self):
         subscriber, client = self.subscribe(self.far, "atomic"), self.connect(self.near)
         client("WATCH", "guard")

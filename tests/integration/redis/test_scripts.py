@@ -115,6 +115,13 @@ class Sandbox(ScriptTest):
         for script in (bytecode, "assert(loadstring(ARGV[1]))", "assert(load(ARGV[1]:gmatch('.')))"):
             self.assert_error(self.client("EVAL", script, 0, bytecode), "bytecode is not allowed")
 
+    def test_the_api_also_has_valkeys_name(self):
+        self.assertEqual(self.client("EVAL", "server.call('set', KEYS[1], 'v') return server == redis", 1, self.key), 1)
+        library = "#!lua name=valkey\nserver.register_function('fetch', function(keys) return server.call('get', keys[1]) end)"
+        self.assertEqual(self.client("FUNCTION", "LOAD", library), b"valkey")
+        self.assertEqual(self.client("FCALL", "fetch", 1, self.key), b"v")
+        self.assert_error(self.client("FUNCTION", "LOAD", "#!lua name=eager\nserver.call('ping')"), "nonexistent")
+
     def test_no_reachable_table_is_writable(self):
         script = """local seen, count = {[KEYS]=true, [ARGV]=true}, 0
             local function visit(t)

@@ -5,6 +5,7 @@ import shutil
 import socket
 import ssl
 import tempfile
+import time
 import unittest
 from pathlib import Path
 from types import SimpleNamespace
@@ -335,6 +336,20 @@ class Channels(SecurityTest):
         for subscriber, prefix in ((by_pattern, b"m:"), (by_name, b"m:3")):
             expected = [message for message in messages if message[0].startswith(prefix)]
             self.assertTrue([subscriber.read()[-2:] for _ in expected] == expected)
+
+    def test_a_publish_waits_for_another_users_queued_subscription(self):
+        cluster.ctl("role add rooms")
+        cluster.ctl("role grant-permission rooms readwrite redis:{channels}:")
+        publisher, token = self.connect(add_user("speaker", "rooms")), add_user("listener", "rooms")
+        for i in range(10):
+            subscriber = self.connect(token)
+            subscriber.socket.sendall(b"PING\r\nSUBSCRIBE user:%d\r\nSUBSCRIBE room:%d\r\n" % (i, i))
+            subscriber.read()  # so the gateway has read the whole pipeline
+            began = time.monotonic()
+            self.assertIsInstance(publisher("PUBLISH", f"room:{i}", "first"), int)
+            if time.monotonic() - began < 1:  # a PUBLISH waits no longer for a machine that has stalled
+                subscriber.socket.settimeout(10)
+                self.assertEqual([subscriber.read() for _ in range(3)][-1][-1], b"first")
 
     def test_permissions_apply_to_channels(self):
         cluster.ctl("role add news")

@@ -133,16 +133,32 @@ static void add_members(struct call *call, struct zadd_options options)
 
 static void find_rank(struct call *call, bool reverse)
 {
+    bool with_score = call->argc == 4;
+    if (call->argc > 4) {
+        reply_error(call->reply, "ERR wrong number of arguments for '%s' command",
+                    call->command->name);
+        return;
+    }
+    if (with_score && !argument_is(call->argv[3], "withscore")) {
+        reply_error(call->reply, ERROR_SYNTAX);
+        return;
+    }
     struct object *zset = call_object(call, 1, OBJECT_ZSET);
     if (zset == NULL) {
         return;
     }
     struct member member;
-    if (member_find(call->tx, zset, member_key(call->tx, call->argv[2]), &member)) {
-        uint64_t rank = zset_rank(call->tx, zset, &member);
-        reply_integer(call->reply, (int64_t)(reverse ? members_count(zset) - 1 - rank : rank));
-    } else {
-        reply_null(call->reply);
+    if (!member_find(call->tx, zset, member_key(call->tx, call->argv[2]), &member)) {
+        (with_score ? reply_null_array : reply_null)(call->reply);
+        return;
+    }
+    uint64_t rank = zset_rank(call->tx, zset, &member);
+    if (with_score) {
+        reply_array(call->reply, 2);
+    }
+    reply_integer(call->reply, (int64_t)(reverse ? members_count(zset) - 1 - rank : rank));
+    if (with_score) {
+        reply_double(call->reply, member.score);
     }
 }
 
@@ -202,9 +218,11 @@ const struct command zset_commands[] = {
     {"zmscore", run_zscore, -3, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
     {"zrandmember", run_zrandmember, -2, COMMAND_READONLY, .keys = {1, 1, 1, 0},
      .difference = SAMPLE_DIFFERENCE},
-    {"zrank", run_zrank, 3, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
+    {"zrank", run_zrank, -3, COMMAND_READONLY, .keys = {1, 1, 1, 0},
+     .difference = "It accepts `WITHSCORE`, as in Redis 7.2."},
     {"zrem", run_zrem, -3, COMMAND_WRITE, .keys = {1, 1, 1, 0}},
-    {"zrevrank", run_zrevrank, 3, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
+    {"zrevrank", run_zrevrank, -3, COMMAND_READONLY, .keys = {1, 1, 1, 0},
+     .difference = "As ZRANK."},
     {"zscan", run_zscan, -3, COMMAND_READONLY, .keys = {1, 1, 1, 0},
      .difference = "Scores always have the format of `ZSCORE`, such as `1e+18`."},
     {"zscore", run_zscore, 3, COMMAND_READONLY, .keys = {1, 1, 1, 0}},
