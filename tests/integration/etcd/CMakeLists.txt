@@ -12,4 +12,4 @@ foreach(script ${scripts})
 endforeach()
 
 # Their leases or writes have deadlines, and their nodes keep the normal CPU priority.
-set_tests_properties(etcd.check_perf etcd.kubernetes etcd.patroni PROPERTIES RUN_SERIAL ON)
+set_tests_properties(etcd.check_perf etcd.kubernetes etcd.kubernetes_routine etcd.patroni PROPERTIES RUN_SERIAL ON)

@@ -23,14 +23,16 @@ PATIENCE_S = 180
 
 
 class Member:
-    """Patroni and its PostgreSQL server."""
+    """Patroni and its PostgreSQL server. With a password, it has no certificate."""
 
-    def __init__(self, store, name, urls):
+    def __init__(self, store, name, urls, password=None):
         self.name, self.log = name, store.work / f"{name}.log"
         self.home = Path(tempfile.mkdtemp(prefix="shardkv-patroni-"))
         self.port, api_port = free_ports(2)
         database, api = (f"{store.client_host}:{port}" for port in (self.port, api_port))
         tls = {field: shutil.copy(path, self.home) for field, path in zip(("cacert", "cert", "key"), store.client_tls)}
+        if password:
+            tls = {"cacert": tls["cacert"], "username": store.user, "password": password}
         (self.home / "patroni.yml").write_text(json.dumps({
             "scope": "test", "name": name, "watchdog": {"mode": "off"}, "restapi": {"listen": api, "connect_address": api},
             "etcd3": {"hosts": [url.partition("//")[2] for url in urls], "protocol": urls[0].partition(":")[0], **tls},
@@ -87,7 +89,7 @@ class Patroni(unittest.TestCase):
 
     def test_elects_a_primary_and_fails_over(self):
         with (NodeKeyspace() as store, contextlib.closing(Member(store, "first", store.urls)) as first,
-              contextlib.closing(Member(store, "second", store.urls[::-1])) as second):
+              contextlib.closing(Member(store, "second", store.urls[::-1], store.ctl("user", "token", store.user).strip())) as second):
             wait_for(lambda: {first.in_recovery(), second.in_recovery()} == {"f", "t"}, "a primary and a standby", PATIENCE_S)
             primary, standby = sorted((first, second), key=Member.in_recovery)
             self.replicate(primary, standby, "elected")

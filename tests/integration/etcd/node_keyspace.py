@@ -19,7 +19,7 @@ class NodeKeyspace(EtcdNodes):
         with contextlib.ExitStack() as on_failure:
             on_failure.push(self)
             self.create(3, f"--shards={SHARDS}")
-            self.ctl("etcd", "create", NAME, f"--dir={self.work}/client")
+            self.user = json.loads(self.ctl("etcd", "create", NAME, f"--dir={self.work}/client", "--json"))["user"]
             on_failure.pop_all()
         [key] = (self.work / "client").glob("*.key")
         self.client_tls = (key.with_name("ca.pem"), key.with_suffix(".pem"), key)

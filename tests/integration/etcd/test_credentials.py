@@ -57,7 +57,7 @@ class Credentials(unittest.TestCase):
         for login in (f"{user}:{other_secret(token)}", f"{user}:secret", f"root:{token}", f"etcd:{token}"):
             self.assertIn(WRONG_PASSWORD, run(f"--user={login}", "get", "k").stderr)
         self.assertIn("certificate is required", run("get", "k").stderr)
-        self.assertEqual(etcdctl(self.nodes.url(1), "--user=any:ignored", "put", "k", "v", tls=files), "OK\n")
+        self.assertEqual(etcdctl(self.nodes.url(1), "--user=any:ignored", "put", "k", "v", tls=files), "OK")
 
     def test_each_call_has_the_permissions_of_its_token(self):
         tokens = {name: self.password(self.create(name)[0]) for name in ("left", "right")}

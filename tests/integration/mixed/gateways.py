@@ -187,11 +187,19 @@ class Gateways(GatewayPair):
 
 
 class EtcdGateways(GatewayPair):
-    """Their keyspace is in shard 0, which the quick run migrates. Nodes have twice as many shards."""
+    """Their keyspace is in shard 0, which the quick run migrates. Nodes have twice as many shards.
+
+    Clients present a certificate to the first gateway, and a token to the second.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
+        for command in ("role add etcd", "role grant-permission etcd readwrite etcd:{", "user add etcd --role=etcd"):
+            cluster.ctl.until_done(*command.split(), done_if="already")
+        self._token = cluster.ctl.json("user", "token", "etcd")["token"]
         super().__init__(cluster, "etcd", "root", f"--keyspace={tag_of(0, 2 * SHARD_COUNT)}",
                          f"--listen-tls-ca={cluster.directory}/etcd-certs/ca.pem")
 
     def connect(self, gateway: Gateway) -> Etcd:
+        if gateway is self.pair[1]:
+            return Etcd(gateway.address, self._ca, token=self._token)
         return Etcd(gateway.address, *tls_files(self._certs, "root"))

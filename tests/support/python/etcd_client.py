@@ -87,8 +87,8 @@ class Stream:
 
 
 class Method:
-    def __init__(self, channel, service, method):
-        self.method = method
+    def __init__(self, channel, service, method, metadata=None):
+        self.method, self.metadata = method, metadata
         self.request_type = MESSAGES[method.input_type[1:]]
         shape = "_".join("stream" if streams else "unary" for streams in (method.client_streaming, method.server_streaming))
         self.stub = getattr(channel, shape)(f"/{PACKAGES.get(service, SCHEMA.package)}.{service}/{method.name}",
@@ -96,7 +96,7 @@ class Method:
         self.future = functools.partial(self, is_future=True)
 
     def __call__(self, request=None, *, timeout=None, metadata=None, wait_for_ready=None, is_future=False, **fields):
-        options = {"metadata": metadata, "wait_for_ready": wait_for_ready}
+        options = {"metadata": metadata or self.metadata, "wait_for_ready": wait_for_ready}
         message = request or self.request_type(**fields)
         if not self.method.server_streaming:
             return (self.stub.future if is_future else self.stub)(message, timeout=timeout or TIMEOUT_S, **options)
@@ -108,9 +108,9 @@ class Method:
 
 
 class Etcd:
-    """One connection. `ca`, `cert` and `key` are paths."""
+    """One connection. `ca`, `cert` and `key` are paths. Each call presents `token`."""
 
-    def __init__(self, address, ca=None, cert=None, key=None, options=()):
+    def __init__(self, address, ca=None, cert=None, key=None, options=(), token=None):
         options = [*options, ("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1),
                    ("grpc.enable_http_proxy", 0), ("grpc.enable_retries", 0), ("grpc.initial_reconnect_backoff_ms", 100),
                    ("grpc.max_reconnect_backoff_ms", 200)]
@@ -121,7 +121,7 @@ class Etcd:
             self.channel = grpc.insecure_channel(address, options)
         for service in SCHEMA.service:
             for method in service.method:
-                setattr(self, method.name, Method(self.channel, service.name, method))
+                setattr(self, method.name, Method(self.channel, service.name, method, token and [("token", token)]))
 
     def close(self):
         self.channel.close()
