@@ -10,7 +10,14 @@ from pathlib import Path
 
 import grpc
 from etcd_client import Etcd
-from etcd_gateway import ENVIRONMENT, EtcdNodes, Gateway, SmallCluster, etcdctl, etcdctl_command
+from etcd_gateway import (
+    ENVIRONMENT,
+    EtcdNodes,
+    Gateway,
+    SmallCluster,
+    etcdctl,
+    etcdctl_command,
+)
 from etcd_keyspaces import failure
 from nodes import wait_for
 
