@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { TLS_FILE_COUNT = 3, TOKEN_FILE_BYTES_MAX = 4096 };
@@ -105,6 +106,16 @@ int client_token_read(const struct client_tls_files *files, struct buf *out, cha
     return problem != NULL ? ERR_INVALID : 0;
 }
 
+/* rpc_options.read_token. A pipe can be read only once, and might block. */
+static bool read_token_again(const char *path, struct buf *out)
+{
+    struct stat status;
+    char why[RPC_ERROR_TEXT_BYTES_MAX];
+    const struct client_tls_files files = {.token_file = path, .ignores_token_variable = true};
+    return stat(path, &status) == 0 && S_ISREG(status.st_mode) &&
+           client_token_read(&files, out, why, sizeof(why)) == 0;
+}
+
 int client__rpc_create(const struct client_tls_files *files, struct rpc **out, char *why,
                        size_t why_size)
 {
@@ -138,6 +149,8 @@ int client__rpc_create(const struct client_tls_files *files, struct rpc **out, c
     if (error == 0) {
         if (given == TLS_FILE_COUNT) {
             options.token = token.data[0] != '\0' ? (const char *)token.data : NULL;
+            options.token_file = files->token_file;
+            options.read_token = read_token_again;
             options.tls = &tls;
             options.tls_files = &again;
         }

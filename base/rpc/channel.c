@@ -287,7 +287,9 @@ void rpc__channel_credentials(const struct rpc_channel *channel,
 {
     if (channel->owner->is_foreign || (channel->rpc->tls != NULL && !connection->plan.plaintext)) {
         op->data.send_initial_metadata.count = channel->owner->credential_count;
-        op->data.send_initial_metadata.metadata = channel->owner->credentials;
+        grpc_metadata *renewed = rpc__tls_renewed_token(channel->owner);
+        op->data.send_initial_metadata.metadata =
+            renewed != NULL ? renewed : channel->owner->credentials;
     }
 }
 

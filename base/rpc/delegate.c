@@ -4,16 +4,17 @@
 #include "base/rpc/rpc_internal.h"
 #include <string.h>
 
-void rpc__add_token(struct rpc *rpc, const char *token)
+grpc_metadata rpc__token_metadata(const char *token)
 {
     struct buf value = {0};
     buf_append_bytes(&value, bytes_of_string("Bearer "));
     buf_append_bytes(&value, bytes_of_string(token));
-    rpc->credentials[rpc->credential_count++] = (grpc_metadata){
+    const grpc_metadata metadata = {
         .key = grpc_slice_from_static_string("authorization"),
         .value = grpc_slice_from_copied_buffer((const char *)value.data, value.size)};
     explicit_bzero(value.data, value.size);
     buf_deinit(&value);
+    return metadata;
 }
 
 static struct rpc *create(struct rpc *base)
@@ -45,7 +46,7 @@ struct rpc *rpc_delegate_create(struct rpc *base, const char *token, struct byte
 {
     ASSERT(token[0] != '\0'); /* without a token, the calls would have the server's permissions */
     struct rpc *rpc = create(base);
-    rpc__add_token(rpc, token);
+    rpc->credentials[rpc->credential_count++] = rpc__token_metadata(token);
     rpc->credentials[rpc->credential_count++] = (grpc_metadata){
         .key = grpc_slice_from_static_string(RPC__FORWARDED_KEY),
         .value = grpc_slice_from_copied_buffer((const char *)forwarded.data, forwarded.size)};

@@ -222,7 +222,7 @@ int rpc_create(const struct rpc_options *options, struct rpc **out)
     }
     rpc->keepalive_ns = options->keepalive_ns;
     if (options->token != NULL) {
-        rpc__add_token(rpc, options->token);
+        rpc->credentials[rpc->credential_count++] = rpc__token_metadata(options->token);
     }
     pthread_mutex_init(&rpc->lock, NULL);
     pthread_cond_init(&rpc->idle, NULL);

@@ -56,6 +56,10 @@ struct rpc_options {
     /* Sent with every call and stream, as `authorization: Bearer TOKEN`, or NULL. Copied. Over
      * TLS only: without `tls` it is ERR_INVALID. */
     const char *token;
+    /* With `token` and `tls_files`: called whenever those are checked, to read `token_file` again.
+     * It writes a NUL-terminated token to `out`, or returns false to keep the present one. */
+    bool (*read_token)(const char *path, struct buf *out);
+    const char *token_file; /* copied */
     /* A connection without traffic is pinged this often, and dropped when half of it passes without
      * an answer; default 10 s. */
     uint64_t keepalive_ns;
@@ -231,7 +235,7 @@ void rpc_server_review_streams(struct rpc_server *server, rpc_review_fn review, 
  * first message and after the rules change. A rejected stream is cancelled, and its channel
  * reconnects. The guard must outlive those streams; NULL removes it. */
 void rpc_set_server_check(struct rpc *rpc, struct rpc_guard *guard);
-/* Client side: this process has loaded another certificate since it opened the stream. */
+/* Client side: this process has loaded another certificate or token since it opened the stream. */
 bool rpc_stream_has_old_certificate(const struct rpc_stream *stream);
 /* Sees each unary request before the guard does. Returns 0, or the error that the call fails with.
  * Must not block. Set it before start. */

@@ -140,7 +140,7 @@ struct rpc {
 
 #define RPC__FORWARDED_KEY "shardkv-caller-bin"
 #define RPC__VOUCHERS_KEY  "shardkv-vouchers-bin"
-void rpc__add_token(struct rpc *rpc, const char *token);
+grpc_metadata rpc__token_metadata(const char *token); /* gives its value */
 
 struct rpc__queue *rpc__queue_pick(struct rpc *rpc);
 /* A peer that leaves a ping unanswered for half the interval between pings is gone. */
@@ -159,6 +159,8 @@ void rpc__tls_destroy(struct rpc__tls *tls);
 grpc_server_credentials *rpc__tls_server_credentials(struct rpc_server *server);
 /* Changes when channels are to connect with other certificates. */
 uint32_t rpc__tls_generation(const struct rpc *rpc);
+/* The token that has replaced rpc_options.token, or NULL. It lives as long as `rpc`. */
+grpc_metadata *rpc__tls_renewed_token(const struct rpc *rpc);
 /* gives the channel and *attempts, both for rpc__closer_add. */
 grpc_channel *rpc__tls_channel_create(struct rpc *rpc, const char *target, bool plaintext,
                                       const grpc_channel_args *arguments,

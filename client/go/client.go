@@ -37,8 +37,9 @@ func New(options ...Option) (*Client, error) {
 		return nil, newError(ErrInvalid, "%v", err).causedBy(err)
 	}
 	c := &Client{timeout: s.timeout, slots: make(chan struct{}, callsMax), closing: make(chan struct{})}
+	id := newIdentity(s)
 	for _, address := range s.addresses {
-		c.servers = append(c.servers, &server{address: address, options: dialOptions(s)})
+		c.servers = append(c.servers, &server{address: address, identity: id, options: dialOptions(s, id)})
 	}
 	for i, server := range c.servers {
 		server.next = c.servers[(i+1)%len(c.servers)]

@@ -1,12 +1,15 @@
 package shardkv
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc/credentials"
@@ -60,22 +63,80 @@ func newFileCredentials(files tlsFiles) (credentials.TransportCredentials, error
 	return c, nil
 }
 
-func (c *fileCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	if config, err := c.files.load(); err == nil {
-		c.latest.Store(config)
+func (c *fileCredentials) reload() *tls.Config {
+	if areRegularFiles(c.files.ca, c.files.certificate, c.files.key) {
+		if config, err := c.files.load(); err == nil {
+			c.latest.Store(config)
+		}
 	}
-	return credentials.NewTLS(c.latest.Load()).ClientHandshake(ctx, authority, conn)
+	return c.latest.Load()
+}
+
+func (c *fileCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return credentials.NewTLS(c.reload()).ClientHandshake(ctx, authority, conn)
 }
 
 func (c *fileCredentials) Clone() credentials.TransportCredentials { return c }
 
-type bearerToken string
+// identity is the certificate and the token that new calls use. Those that come from files are read
+// again after a denial.
+type identity struct {
+	files     *fileCredentials // nil: the certificate does not come from files
+	tokenFile string
 
-func (t bearerToken) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	return map[string]string{"authorization": "Bearer " + string(t)}, nil
+	token      atomic.Value  // string
+	generation atomic.Uint64 // grows when either changes
+
+	mutex       sync.Mutex // one reload at a time
+	certificate []byte
 }
 
-func (bearerToken) RequireTransportSecurity() bool { return true }
+func newIdentity(s *settings) *identity {
+	id := &identity{tokenFile: s.tokenFile}
+	id.token.Store(s.token)
+	if id.files, _ = s.tls.(*fileCredentials); id.files != nil {
+		id.certificate = certificateOf(id.files.latest.Load())
+	}
+	return id
+}
+
+func certificateOf(config *tls.Config) []byte {
+	pair, _ := config.GetClientCertificate(nil) // That of tlsFiles.load cannot fail.
+	return pair.Certificate[0]
+}
+
+// A pipe can be read only once, and might block.
+func areRegularFiles(paths ...string) bool {
+	for _, path := range paths {
+		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+			return false
+		}
+	}
+	return true
+}
+
+// reload returns the generation. It ignores files that are unusable.
+func (id *identity) reload() uint64 {
+	id.mutex.Lock()
+	defer id.mutex.Unlock()
+	if id.files != nil {
+		if certificate := certificateOf(id.files.reload()); !bytes.Equal(certificate, id.certificate) {
+			id.certificate = certificate
+			id.generation.Add(1)
+		}
+	}
+	var read settings
+	if areRegularFiles(id.tokenFile) && WithTokenFile(id.tokenFile)(&read) == nil && id.token.Swap(read.token) != read.token {
+		id.generation.Add(1)
+	}
+	return id.generation.Load()
+}
+
+func (id *identity) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return map[string]string{"authorization": "Bearer " + id.token.Load().(string)}, nil
+}
+
+func (*identity) RequireTransportSecurity() bool { return true }
 
 type clusterName string
 

@@ -23,7 +23,7 @@ const (
 	streamsPerChannel = 64
 )
 
-func dialOptions(s *settings) []grpc.DialOption {
+func dialOptions(s *settings, id *identity) []grpc.DialOption {
 	security := grpc.WithInsecure() // Debian 12's gRPC has neither the package insecure nor NewClient.
 	if s.tls != nil {
 		security = grpc.WithTransportCredentials(s.tls)
@@ -39,7 +39,7 @@ func dialOptions(s *settings) []grpc.DialOption {
 		}),
 	}
 	if s.token != "" {
-		options = append(options, grpc.WithPerRPCCredentials(bearerToken(s.token)))
+		options = append(options, grpc.WithPerRPCCredentials(id))
 	}
 	if s.cluster != "" {
 		options = append(options, grpc.WithPerRPCCredentials(clusterName(s.cluster)))
@@ -49,9 +49,10 @@ func dialOptions(s *settings) []grpc.DialOption {
 
 // server has the connections to one address. Unary calls use the first.
 type server struct {
-	address string
-	options []grpc.DialOption
-	next    *server
+	address  string
+	identity *identity
+	options  []grpc.DialOption
+	next     *server
 
 	mutex    sync.Mutex
 	channels []*channel
@@ -59,19 +60,37 @@ type server struct {
 }
 
 type channel struct {
-	conn    *grpc.ClientConn
-	streams atomic.Int32
+	conn       *grpc.ClientConn
+	generation uint64 // of the identity. A channel of an earlier one takes no new calls.
+	streams    atomic.Int32
+	calls      atomic.Int32 // including the streams
 }
 
-// reserve returns a channel, and adds to its count of streams.
+// closeOutdated closes the idle channels of earlier generations. The caller holds the mutex.
+func (s *server) closeOutdated(generation uint64) {
+	kept := s.channels[:0]
+	for _, ch := range s.channels {
+		if ch.generation != generation && ch.calls.Load() == 0 {
+			_ = ch.conn.Close() // It fails only the second time.
+		} else {
+			kept = append(kept, ch)
+		}
+	}
+	s.channels = kept
+}
+
+// reserve returns a channel, and adds to its counts.
 func (s *server) reserve(streams int32) (*channel, *Error) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if s.closed {
 		return nil, plainError(ErrClosed)
 	}
+	generation := s.identity.generation.Load()
+	s.closeOutdated(generation)
 	for _, ch := range s.channels {
-		if ch.streams.Load()+streams <= streamsPerChannel {
+		if ch.generation == generation && ch.streams.Load()+streams <= streamsPerChannel {
+			ch.calls.Add(1)
 			ch.streams.Add(streams)
 			return ch, nil
 		}
@@ -80,7 +99,8 @@ func (s *server) reserve(streams int32) (*channel, *Error) {
 	if err != nil {
 		return nil, newError(ErrInvalid, "cannot use the address %s: %v", s.address, err)
 	}
-	ch := &channel{conn: conn}
+	ch := &channel{conn: conn, generation: generation}
+	ch.calls.Add(1)
 	ch.streams.Add(streams)
 	s.channels = append(s.channels, ch)
 	return ch, nil
@@ -99,7 +119,8 @@ func (s *server) close() {
 // unknown. Its owner must cancel it.
 type rpc struct {
 	address  string
-	conn     *grpc.ClientConn
+	identity *identity
+	channel  *channel
 	stream   grpc.ClientStream
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -116,9 +137,14 @@ func (s *server) open(ctx context.Context, method grpc.StreamDesc, limit time.Du
 	if failure != nil {
 		return nil, failure
 	}
-	r := &rpc{address: s.address, conn: ch.conn}
+	r := &rpc{address: s.address, identity: s.identity, channel: ch}
 	// The caller's metadata may contain credentials for another service.
-	r.ctx, r.cancel = context.WithCancel(metadata.NewOutgoingContext(ctx, metadata.MD{}))
+	ctx, cancel := context.WithCancel(metadata.NewOutgoingContext(ctx, metadata.MD{}))
+	var once sync.Once
+	r.ctx, r.cancel = ctx, func() {
+		cancel()
+		once.Do(func() { ch.calls.Add(-1) })
+	}
 	if streams > 0 {
 		go func() {
 			<-r.ctx.Done()
@@ -148,7 +174,7 @@ func (r *rpc) expire() {
 func (r *rpc) expireIfHung(interval time.Duration) {
 	for sleep(r.ctx, interval) {
 		ctx, cancel := context.WithTimeout(r.ctx, interval)
-		_, err := grpc_health_v1.NewHealthClient(r.conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+		_, err := grpc_health_v1.NewHealthClient(r.channel.conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
 		cancel()
 		if status.Code(err) == codes.DeadlineExceeded {
 			r.expire()
@@ -170,6 +196,11 @@ func (r *rpc) receive(response proto.Message) *Error {
 	case r.timedOut.Load() && status.Code(err) == codes.Canceled:
 		return newError(ErrUnavailable, "%s did not respond in time", r.address).withUnknown(true)
 	default:
-		return attemptError(r.address, err, r.stream.Trailer())
+		failure := attemptError(r.address, err, r.stream.Trailer())
+		if failure.has(ErrDenied) && r.identity.reload() != r.channel.generation {
+			// The next attempt uses the renewed certificate or token.
+			return newError(ErrUnavailable, "%s", failure.message).withUnknown(failure.unknown)
+		}
+		return failure
 	}
 }

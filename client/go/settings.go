@@ -36,6 +36,7 @@ type settings struct {
 	addresses []string
 	tls       credentials.TransportCredentials // nil: plaintext
 	token     string
+	tokenFile string // empty: the token does not come from a file
 	cluster   string // empty: not checked
 	timeout   time.Duration
 }
@@ -73,7 +74,8 @@ func WithCluster(name string) Option {
 }
 
 // WithTLSFiles names the PEM files of the CA, the client's certificate and its key. The client reads
-// them again for each new connection.
+// them again for each new connection, and reconnects if a server denies a certificate that has been
+// replaced since.
 func WithTLSFiles(ca, certificate, key string) Option {
 	return func(s *settings) (err error) {
 		s.tls, err = newFileCredentials(tlsFiles{ca, certificate, key})
@@ -96,6 +98,7 @@ func WithTLS(config *tls.Config) Option {
 // WithToken identifies the user by a token instead of the certificate. It requires TLS.
 func WithToken(token string) Option {
 	return func(s *settings) error {
+		s.tokenFile = ""
 		if s.token = strings.TrimSpace(token); !tokenPattern.MatchString(s.token) {
 			return errors.New("the token must be one word of printable ASCII")
 		}
@@ -106,14 +109,16 @@ func WithToken(token string) Option {
 	}
 }
 
-// WithTokenFile is WithToken with the contents of a file, which New reads once.
+// WithTokenFile is WithToken with the contents of a file, which the client reads again after a denial.
 func WithTokenFile(path string) Option {
 	return func(s *settings) error {
 		token, err := readText(path)
 		if err != nil {
 			return fmt.Errorf("cannot read the token: %w", err)
 		}
-		return WithToken(token)(s)
+		err = WithToken(token)(s)
+		s.tokenFile = path
+		return err
 	}
 }
 

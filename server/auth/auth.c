@@ -13,6 +13,7 @@
 #include "proto/keys/redis_event_keys.h"
 #include "proto/keys/redis_guard_keys.h"
 #include "server/auth/audit.h"
+#include "server/auth/connection/outdated.h"
 #include "server/auth/connection/slot.h"
 #include "server/auth/forwarded.h"
 #include "server/auth/job_access.h"
@@ -603,6 +604,12 @@ static bool defers_denials(const struct auth *auth)
     return deadline_ns != 0 && clock_now_ns(auth->clock) < deadline_ns;
 }
 
+static bool is_key_value_call(const char *method)
+{
+    static const char prefix[] = "/shardkv.api.";
+    return strncmp(method, prefix, sizeof(prefix) - 1) == 0;
+}
+
 static int guard_admit(void *context, const char *name, const struct rpc_caller *caller,
                        struct bytes request, void **note, char text[RPC_ERROR_TEXT_BYTES_MAX])
 {
@@ -620,6 +627,10 @@ static int guard_admit(void *context, const char *name, const struct rpc_caller 
     int error = judge(rules, &who, method, request, &key, text);
     if (error == ERR_DENIED) {
         audit_refusal(auth, &who, caller, name, text, key);
+    }
+    /* Only the client library calls the other services, and it reconnects by itself. */
+    if (who.certificate_fault != NULL && !who.is_forwarded && is_key_value_call(name)) {
+        outdated_connections_add(caller->peer);
     }
     if (defers && rules->roles.enabled && who.certificate_fault == NULL &&
         method->whom != METHOD_FOR_NODE && (error == ERR_DENIED || is_judged_later(method))) {
@@ -642,8 +653,7 @@ static uint64_t guard_account(void *context, const char *name, const struct rpc_
     }
     uint64_t account = auth_account(context, caller);
     /* Gateways and applications may use a server's certificate. Their data needs a limit too. */
-    static const char api[] = "/shardkv.api.";
-    bool is_data = whom == METHOD_FOR_KEYS || strncmp(name, api, sizeof(api) - 1) == 0;
+    bool is_data = whom == METHOD_FOR_KEYS || is_key_value_call(name);
     return account == ACCOUNT_CLUSTER && is_data ? account_of_user(BYTES_EMPTY) : account;
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/node/link.h"
 #include "proto/methods.h"
+#include "server/auth/connection/outdated.h"
 #include "server/auth/forwarded.h"
 #include "server/auth/node_keys.h"
 #include <string.h>
@@ -185,6 +186,7 @@ bool auth_review_streams(struct auth *auth, struct rpc_server *server)
 {
     struct review review = {.auth = auth, .since_ms = auth->reviewed_ms, .until_ms = now_ms(auth)};
     expire(auth, review.until_ms);
+    outdated_connections_close(clock_now_ns(auth->clock));
     bool waives_expiry = node_link_waives_expiry(NODE_LINK_NAME_PREFIX);
     uint32_t keys_version = node_link_keys_version();
     if ((auth->waived_expiry && !waives_expiry) || auth->keys_version != keys_version) {

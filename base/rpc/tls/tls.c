@@ -10,8 +10,12 @@
  *   servers   the core asks for the newest at every handshake (tls_fetch)
  *   channels  the next call or stream finds that the generation has changed (channel.c)
  *
+ * The same thread reads the token file. A new token also starts a generation, so that streams with
+ * the old one are replaced.
+ *
  * `lock` guards `watch.accepted`; the generation is changed under it. Nothing else is locked
  * within it. */
+#include "base/containers/array.h"
 #include "base/log.h"
 #include "base/mutant.h"
 #include "base/node/link.h"
@@ -36,7 +40,12 @@ struct rpc__tls {
     _Atomic uint32_t generation; /* from 1 on */
     struct rpc__routes *routes;
     _Atomic bool allows_user_servers;
+    _Atomic(grpc_metadata *) renewed_token; /* the last of `tokens` */
     /* The thread's. */
+    bool (*read_token)(const char *path, struct buf *out);
+    char *token_file;              /* NULL: there is none */
+    char *token;                   /* in use */
+    ARRAY(grpc_metadata *) tokens; /* all renewed ones, because calls borrow them */
     bool (*ca_reloaded)(const char *before, const char *after);
     struct ticker *ticker; /* NULL: there are no files */
     _Atomic bool asked;    /* to look now */
@@ -133,6 +142,11 @@ grpc_server_credentials *rpc__tls_server_credentials(struct rpc_server *server)
 uint32_t rpc__tls_generation(const struct rpc *rpc)
 {
     return rpc->tls == NULL ? 0 : atomic_load_explicit(&rpc->tls->generation, memory_order_acquire);
+}
+
+grpc_metadata *rpc__tls_renewed_token(const struct rpc *rpc)
+{
+    return rpc->tls == NULL ? NULL : atomic_load(&rpc->tls->renewed_token);
 }
 
 struct rpc__routes *rpc__tls_routes(const struct rpc *rpc)
@@ -244,11 +258,41 @@ static void use_seen_files(struct rpc__tls *tls)
     log_event(LOG_INFO, "tls.renewed", "certificate=%s", tls->certificate_file);
 }
 
+static void forget_token(char *token)
+{
+    if (token != NULL) {
+        explicit_bzero(token, strlen(token));
+        free(token);
+    }
+}
+
+static void renew_token(struct rpc__tls *tls)
+{
+    struct buf token = {0};
+    if (tls->token_file != NULL && tls->read_token(tls->token_file, &token) &&
+        strcmp(text_of(&token), tls->token) != 0) {
+        forget_token(tls->token);
+        tls->token = mem_strdup(text_of(&token));
+        const grpc_metadata metadata = rpc__token_metadata(tls->token);
+        grpc_metadata *renewed = mem_dup(&metadata, sizeof(metadata));
+        ARRAY_PUSH(&tls->tokens, renewed);
+        pthread_mutex_lock(&tls->lock);
+        atomic_store(&tls->renewed_token, renewed);
+        atomic_fetch_add_explicit(&tls->generation, 1, memory_order_release);
+        pthread_mutex_unlock(&tls->lock);
+    }
+    if (token.data != NULL) {
+        explicit_bzero(token.data, token.size);
+    }
+    buf_deinit(&token);
+}
+
 /* Who has `asked` is done with the files, and hears at once what is wrong with them. */
 static void look(void *context)
 {
     struct rpc__tls *tls = context;
     bool asked = atomic_exchange(&tls->asked, false);
+    renew_token(tls);
     const struct rpc_tls_files files = {tls->ca_file, tls->certificate_file, tls->key_file};
     const struct tls_texts *seen = &tls->watch.seen;
     bool changed = tls_watch_poll(&tls->watch, &files);
@@ -345,6 +389,11 @@ int rpc__tls_create(const struct rpc_options *options, struct rpc__tls **out)
     tls->routes = rpc__routes_create();
     tls->ca_reloaded = options->ca_reloaded;
     tls_texts_set(&tls->watch.accepted, texts);
+    if (options->token != NULL && options->token_file != NULL) {
+        tls->read_token = options->read_token;
+        tls->token_file = mem_strdup(options->token_file);
+        tls->token = mem_strdup(options->token);
+    }
     if (options->tls_files != NULL) {
         thread_begin(tls, options->tls_files, options->tls_look_ns);
     }
@@ -360,6 +409,13 @@ void rpc__tls_destroy(struct rpc__tls *tls)
     ticker_destroy(tls->ticker);
     tls_watch_deinit(&tls->watch);
     rpc__routes_destroy(tls->routes);
+    for (size_t i = 0; i < tls->tokens.count; i++) {
+        grpc_slice_unref(tls->tokens.items[i]->value);
+        free(tls->tokens.items[i]);
+    }
+    ARRAY_DEINIT(&tls->tokens);
+    forget_token(tls->token);
+    free(tls->token_file);
     free(tls->ca_file);
     free(tls->certificate_file);
     free(tls->key_file);

@@ -26,6 +26,8 @@ export class Retry {
   private failures = 0;
   private deadline = 0;
   private attemptStart = 0;
+  /** Of the credentials that the current attempt uses. */
+  private generation = 0;
   private readonly ageMs = stopwatch();
 
   constructor(readonly connection: Connection, options: CallOptions, ...signals: Signals) {
@@ -70,6 +72,7 @@ export class Retry {
       this.attemptStart = performance.now();
       if (!server.connected) await wait(this.attemptMs, this.signals, server.probe());
       if (this.aborted()) break;
+      this.generation = this.connection.credentials.generation;
       if (server.connected) return server;
       const message = `cannot connect to ${server.address}: ${server.problem}`;
       this.fail(server, { status: 'UNAVAILABLE', message, notExecuted: true });
@@ -83,7 +86,12 @@ export class Retry {
     return this.failures > 0 && this.ageMs() > TIMEOUT_MS_MAX ? undefined : server;
   }
 
-  fail(server: Server, failure: Failure): void {
+  fail(server: Server, reported: Failure): void {
+    const isDenial = reported.status === 'UNAUTHENTICATED' || reported.status === 'PERMISSION_DENIED';
+    if (isDenial || !server.connected) this.connection.reloadCredentials();
+    // The next attempt uses the renewed certificate or token.
+    const isOutdated = isDenial && this.generation !== this.connection.credentials.generation;
+    const failure: Failure = isOutdated ? { ...reported, status: 'UNAVAILABLE' } : reported;
     this.failure = failure;
     this.failures++;
     if (isTransient(failure) && !firstAborted(this.signals)) this.connection.failOver(server);

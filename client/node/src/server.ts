@@ -31,16 +31,25 @@ interface Channel {
 
 export class Server {
   /** For unary calls. */
-  readonly stub: grpc.Client;
+  stub: grpc.Client;
   /** Why the last probe failed. */
   problem = 'no response';
   private closed = false;
   private probing?: Promise<void>;
   private probeCall?: grpc.ClientUnaryCall;
-  private readonly channels: Channel[];
+  private channels: Channel[];
 
-  constructor(readonly address: string, private readonly tls?: TlsOptions) {
+  constructor(readonly address: string, private tls?: TlsOptions) {
     this.stub = createStub(address, tls);
+    this.channels = [{ stub: this.stub, streams: 0 }];
+  }
+
+  /** Replaces the channels. Calls in flight finish on the former ones. */
+  useTls(tls: TlsOptions | undefined): void {
+    if (this.closed || tls === this.tls) return;
+    this.channels.forEach(({ stub }) => stub.close());
+    this.tls = tls;
+    this.stub = createStub(this.address, tls);
     this.channels = [{ stub: this.stub, streams: 0 }];
   }
 

@@ -18,6 +18,14 @@ export interface Settings {
   /** Absent for plaintext. */
   tls?: TlsOptions;
   token?: string;
+  /** Present if `tls` comes from files. */
+  tlsFiles?: Source<TlsOptions>;
+  tokenFile?: Source<string>;
+}
+
+interface Source<T> {
+  paths: string[];
+  read: () => T;
 }
 
 const variable = (name: string): string | undefined => process.env[name] || undefined;
@@ -106,23 +114,32 @@ function parseToken(source: string, value: unknown): string {
   return token;
 }
 
-function tokenOption({ token, tokenFile }: ClientOptions): string | undefined {
-  if (tokenFile === undefined) return check.optional(parseToken, 'token', token);
+function tokenSource({ token, tokenFile }: ClientOptions): Source<string> | undefined {
+  if (tokenFile === undefined) return undefined;
   if (token !== undefined) throw new TypeError('set only one of token and tokenFile');
-  return parseToken('the token in tokenFile', readText('tokenFile', check.string('tokenFile', tokenFile, 4096)));
+  const path = check.string('tokenFile', tokenFile, 4096);
+  return { paths: [path], read: () => parseToken('the token in tokenFile', readText('tokenFile', path)) };
 }
 
-function implicitTls(addresses: string[], hasToken: boolean): TlsOptions | undefined {
-  const [ca, cert, key] = implicitTlsFiles(addresses, hasToken)?.map(readPem) ?? [];
-  return ca === undefined ? undefined : { ca, cert, key };
+function implicitTls(addresses: string[], hasToken: boolean): Source<TlsOptions> | undefined {
+  const files = implicitTlsFiles(addresses, hasToken);
+  return files && {
+    paths: files.map(({ path }) => path ?? ''),
+    read: () => {
+      const [ca, cert, key] = files.map(readPem);
+      return { ca, cert, key };
+    },
+  };
 }
 
 export function resolveSettings(given: unknown, options: ClientOptions): Settings {
   const addresses = given === undefined ? implicitAddresses() : parseAddresses('addresses', given);
   const cluster = check.optional(check.string, 'cluster', options.cluster, 1024) ?? variable('SHARDKV_CLUSTER');
-  const ownToken = tokenOption(options);
+  const tokenFile = tokenSource(options);
+  const ownToken = tokenFile?.read() ?? check.optional(parseToken, 'token', options.token);
   const token = ownToken ?? check.optional(parseToken, 'SHARDKV_TOKEN', variable('SHARDKV_TOKEN'));
-  const { tls = implicitTls(addresses, token !== undefined) } = options;
+  const tlsFiles = options.tls === undefined ? implicitTls(addresses, token !== undefined) : undefined;
+  const tls = tlsFiles?.read() ?? options.tls;
   const remedy = `set the tls option, or ${TLS_VARIABLES.join(', ')}`;
   if (tls === undefined && token !== undefined) {
     throw new TypeError(`a token is never sent in plaintext; ${remedy}${ownToken ? '' : ', or unset SHARDKV_TOKEN'}`);
@@ -131,5 +148,5 @@ export function resolveSettings(given: unknown, options: ClientOptions): Setting
   if (tls === undefined && variable('SHARDKV_TLS_CLIENT_MODE')) {
     throw new TypeError(`SHARDKV_TLS_CLIENT_MODE is set, but there are no TLS files; ${remedy}, or unset it to use plaintext`);
   }
-  return { addresses, cluster, tls, token };
+  return { addresses, cluster, tls, token, tlsFiles, tokenFile };
 }

@@ -96,6 +96,10 @@ static enum MHD_Result respond(struct http_server *server, struct MHD_Connection
     }
     bool ok = add_header(response, (struct http_header){"Content-Type", answer.content_type}) &&
               add_header(response, answer.header);
+    /* A client can present a renewed certificate only on a new connection. */
+    if (answer.status == HTTP_UNAUTHORIZED && server->tls != NULL) {
+        ok = ok && add_header(response, (struct http_header){"Connection", "close"});
+    }
     for (const struct http_header *at = server->options.headers; at && at->name != NULL; at++) {
         ok = ok && add_header(response, *at);
     }
