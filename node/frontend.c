@@ -17,6 +17,7 @@
 #include "node/recovery/recovery.h"
 #include "proto/instance_id.h"
 #include "proto/methods.h"
+#include "proto/roles/wire.h"
 #include "proto/shard_hash.h"
 #include "server/api/api.h"
 #include "server/auth/connection/slot.h"
@@ -238,8 +239,7 @@ static void roles_heard(void *context, struct bytes roles)
 {
     struct frontend *frontend = context;
     pthread_mutex_lock(&frontend->mutex);
-    buf_clear(&frontend->roles);
-    buf_append_bytes(&frontend->roles, roles);
+    roles_message_queue(&frontend->roles, roles);
     pthread_mutex_unlock(&frontend->mutex);
     (void)!worker_add(frontend->worker, apply_news, frontend); /* else one is queued */
 }
@@ -263,7 +263,7 @@ void agent__tend_frontend(struct agent *agent)
     }
     pthread_mutex_unlock(&agent->mutex);
     if (!frontend->is_watching && agent->was_in_contact) {
-        controller_client_want_roles(agent->controllers, roles_heard);
+        controller_client_want_role_deltas(agent->controllers, roles_heard);
         frontend->is_watching =
             controller_client_watch_latest(agent->controllers, config_heard, frontend) == 0;
     }

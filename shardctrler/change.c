@@ -32,6 +32,7 @@ static int change_decode(enum config_command kind, struct bytes body, struct cha
         *header = &out->restore.header;
         return msg_restore_request_decode(body, &out->restore);
     case CONFIG_COMMAND_CHANGE_ROLES:
+    case CONFIG_COMMAND_CHANGE_ROLES_V0_5:
         *header = &out->roles.header;
         return msg_change_roles_request_decode(body, &out->roles);
     case CONFIG_COMMAND_CHANGE_JOBS:
@@ -160,6 +161,7 @@ uint32_t change_fingerprint(struct change *change, struct msg_request_header *he
         msg_restore_request_encode(&change->restore, &bytes);
         break;
     case CONFIG_COMMAND_CHANGE_ROLES:
+    case CONFIG_COMMAND_CHANGE_ROLES_V0_5:
         change->roles.change.at_ms = 0; /* of this attempt */
         change->roles.change.hosts = BYTES_EMPTY;
         change->roles.change.secret = 0;
@@ -217,6 +219,7 @@ static int make_at_once(const struct change *change, enum config_level level,
         return jobs_change(config, &change->jobs, out, why, why_size);
     case CONFIG_COMMAND_RESTORE:
     case CONFIG_COMMAND_CHANGE_ROLES:
+    case CONFIG_COMMAND_CHANGE_ROLES_V0_5:
     case CONFIG_COMMAND_CHANGE_RANGES:
     case CONFIG_COMMAND_RAISE:
     case CONFIG_COMMAND_SET_TOPOLOGY:
@@ -316,9 +319,12 @@ static bool kind_is_known(uint8_t kind)
 int change_read(enum config_level level, uint8_t kind, struct bytes body, struct change *out,
                 struct msg_request_header **header)
 {
+    bool is_v0_5 = kind == CONFIG_COMMAND_CHANGE_ROLES_V0_5;
+    kind = is_v0_5 ? CONFIG_COMMAND_CHANGE_ROLES : kind;
     int error = kind_is_known(kind) && level >= change_level(kind)
                     ? change_decode((enum config_command)kind, body, out, header)
                     : ERR_UNSUPPORTED;
+    out->is_v0_5 = is_v0_5;
     if (error == 0 && level < CONFIG_LEVEL_V0_2) {
         forget_foundations(out); /* as a replica does that has never heard of them */
         forget_jobs(out);

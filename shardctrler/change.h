@@ -10,6 +10,7 @@
 /* A decoded command that has a header. */
 struct change {
     enum config_command kind;
+    bool is_v0_5; /* CHANGE_ROLES_V0_5, whose `kind` is CHANGE_ROLES, so that a retry may be either */
     union {
         struct msg_join_request join;
         struct msg_leave_request leave;

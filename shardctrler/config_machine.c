@@ -370,6 +370,35 @@ void config_machine_roles(struct config_machine *machine, enum roles_format newe
     pthread_mutex_unlock(&machine->mutex);
 }
 
+bool config_machine_roles_deltas(struct config_machine *machine, uint64_t from_version,
+                                 struct buf *out)
+{
+    pthread_mutex_lock(&machine->mutex);
+    struct bytes deltas =
+        roles_history_find(&machine->state.roles_history,
+                           (struct roles_span){from_version, machine->state.roles.version});
+    buf_append_bytes(out, deltas);
+    pthread_mutex_unlock(&machine->mutex);
+    return deltas.size > 0;
+}
+
+void config_machine_roles_excerpt(struct config_machine *machine, const struct roles_filter *filter,
+                                  struct roles *out)
+{
+    pthread_mutex_lock(&machine->mutex);
+    roles_excerpt(&machine->state.roles, filter, out);
+    pthread_mutex_unlock(&machine->mutex);
+}
+
+void config_machine_read_roles(struct config_machine *machine,
+                               void (*read)(void *context, const struct roles *roles),
+                               void *context)
+{
+    pthread_mutex_lock(&machine->mutex);
+    read(context, &machine->state.roles);
+    pthread_mutex_unlock(&machine->mutex);
+}
+
 uint64_t config_machine_roles_version(struct config_machine *machine)
 {
     pthread_mutex_lock(&machine->mutex);

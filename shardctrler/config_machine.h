@@ -8,6 +8,7 @@
  *   RAISE   varint level                      from here on that level's rules hold (config_level)
  *   RESTORE, CHANGE_JOBS                      the request message's bytes
  *   CHANGE_ROLES                              a ChangeRolesRequest: the client's, with who asks
+ *   CHANGE_ROLES_V0_5                         the same with higher limits; needs NODE_LEVEL_V0_5
  *   CHANGE_RANGES                             the request message's bytes; needs NODE_LEVEL_V0_4
  *   SET_TOPOLOGY  varint version, topology    replaces the topology if it still has that version;
  *                                             only once the controllers are at NODE_LEVEL_V0_3
@@ -21,6 +22,8 @@
 #include "base/vfs/vfs.h"
 #include "proto/access.h"
 #include "proto/config.h"
+#include "proto/node_level.h"
+#include "proto/roles/wire.h"
 #include "raft/replica/state_machine.h"
 
 enum config_command {
@@ -33,6 +36,7 @@ enum config_command {
     CONFIG_COMMAND_RESTORE,
     CONFIG_COMMAND_CHANGE_JOBS = 16,
     CONFIG_COMMAND_CHANGE_ROLES = 32,
+    CONFIG_COMMAND_CHANGE_ROLES_V0_5 = 33,
     CONFIG_COMMAND_SET_TOPOLOGY = 48,
     CONFIG_COMMAND_CHANGE_RANGES = 56,
     CONFIG_COMMAND_TRUNCATE = 64,
@@ -57,7 +61,14 @@ enum {
     CONFIG_SESSIONS_MAX = 16384,
 };
 
+static inline enum config_command config_command_for_roles(unsigned node_level)
+{
+    return node_level >= NODE_LEVEL_V0_5 ? CONFIG_COMMAND_CHANGE_ROLES_V0_5
+                                         : CONFIG_COMMAND_CHANGE_ROLES;
+}
+
 struct config_machine;
+struct roles;
 struct range_info;
 struct msg_moved; /* proto/messages/messages.h */
 
@@ -95,6 +106,16 @@ int config_machine_latest(struct config_machine *machine, struct config **out) M
 /* Users and roles, as roles_encode_for writes them: appended to `out`. */
 void config_machine_roles(struct config_machine *machine, enum roles_format newest,
                           struct buf *out);
+/* Appends the deltas since `from_version` (cluster/policy/roles/delta.h). False: they are unknown. */
+bool config_machine_roles_deltas(struct config_machine *machine, uint64_t from_version,
+                                 struct buf *out);
+/* gives *out, as roles_excerpt does. */
+void config_machine_roles_excerpt(struct config_machine *machine, const struct roles_filter *filter,
+                                  struct roles *out);
+/* Calls `read` with the mutex held. */
+void config_machine_read_roles(struct config_machine *machine,
+                               void (*read)(void *context, const struct roles *roles),
+                               void *context);
 uint64_t config_machine_roles_version(struct config_machine *machine);
 /* Appends the encoded topology (cluster/placement/topology.h), unless `out` is NULL, and returns its version;
  * 0: no node has ever joined. */

@@ -38,6 +38,7 @@ void config_state_deinit(struct config_state *state)
 {
     history_destroy(state->history);
     roles_deinit(&state->roles);
+    roles_history_clear(&state->roles_history);
     for (size_t i = 0; i < state->session_count; i++) {
         session_deinit(&state->sessions[i].session);
     }
@@ -277,6 +278,22 @@ static bool change_jobs(struct config_state *state, const struct change *change,
     return made;
 }
 
+static int change_roles(struct config_state *state, const struct change *command, char *why,
+                        size_t why_size)
+{
+    const struct roles_change *change = &command->roles.change;
+    uint64_t version = state->roles.version;
+    bool has_delta = command->is_v0_5 && roles_change_is_local(&state->roles, change);
+    int error = command->is_v0_5 ? roles_change(&state->roles, change, why, why_size)
+                                 : roles_change_v0_4(&state->roles, change, why, why_size);
+    if (error == 0 && has_delta) {
+        roles_history_record(&state->roles_history, version, &state->roles, change);
+    } else if (error == 0) {
+        roles_history_clear(&state->roles_history);
+    }
+    return error;
+}
+
 /* Executes and remembers. A refusal is remembered too: a retry must get the same answer. True when
  * a config was made, or the roles changed. */
 static bool execute(struct config_state *state, const struct change *change,
@@ -290,7 +307,7 @@ static bool execute(struct config_state *state, const struct change *change,
         error = restore(state, &change->restore, why, sizeof(why));
         made = error == 0;
     } else if (change->kind == CONFIG_COMMAND_CHANGE_ROLES) {
-        error = roles_change(&state->roles, &change->roles.change, why, sizeof(why));
+        error = change_roles(state, change, why, sizeof(why));
         made = error == 0;
     } else if (change->kind == CONFIG_COMMAND_CHANGE_RANGES) {
         error = change_ranges(state, &change->ranges, &made, why, sizeof(why));

@@ -4,7 +4,7 @@
 #define SHARDCTRLER_CONFIG_STATE_H
 
 #include "base/error.h"
-#include "cluster/policy/roles.h"
+#include "cluster/policy/roles/delta.h"
 #include "proto/messages/messages.h"
 #include "raft/core/types.h"
 #include "raft/replica/session.h"
@@ -40,6 +40,7 @@ struct config_state {
     struct buf topology; /* encoded */
     struct range_state *ranges; /* NULL until the first CHANGE_RANGES */
     struct refusals refusals;
+    struct roles_history roles_history; /* not encoded */
 };
 
 void config_state_init(struct config_state *state);

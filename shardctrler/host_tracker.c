@@ -1,7 +1,6 @@
 /* See host_tracker.h. */
 #include "shardctrler/host_tracker.h"
 
-#include "base/assert.h"
 #include "base/log.h"
 #include "base/rng.h"
 #include "base/rpc/rpc.h"
@@ -49,12 +48,9 @@ static bool cluster_read(struct node *node, struct config_machine *machine, stru
     struct buf bytes = {0};
     *out = (struct cluster){0};
     node_status(node, &out->controllers);
-    config_machine_roles(machine, ROLES_FORMAT_NEWEST, &bytes);
-    int error = roles_decode(buf_view(&bytes), &out->roles);
-    ASSERT(error == 0);
-    buf_clear(&bytes);
+    config_machine_roles_excerpt(machine, &(struct roles_filter){0}, &out->roles);
     (void)config_machine_topology(machine, &bytes);
-    error = topology_decode(buf_view(&bytes), &out->topology);
+    int error = topology_decode(buf_view(&bytes), &out->topology);
     buf_deinit(&bytes);
     return error == 0 && config_machine_latest(machine, &out->config) == 0 &&
            (out->config->group_count > 0 || out->topology.nodes.count > 0);
@@ -205,7 +201,7 @@ static void propose(struct host_tracker *tracker, const struct hosts *members)
                    .secret = rng_seed_from_system(),
                    .at_ms = clock_wall_ns(clock_system()) / NS_PER_MS,
                    .foundation = node_foundation(tracker->node)}};
-    put_u8(&command, CONFIG_COMMAND_CHANGE_ROLES);
+    put_u8(&command, (uint8_t)config_command_for_roles(node_members_level(tracker->node)));
     msg_change_roles_request_encode(&request, &command);
     struct blob *owner = blob_take_buf(&command);
     /* The next check finds out whether it was applied. */

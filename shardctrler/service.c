@@ -167,9 +167,12 @@ static void tell_auth(struct service *service)
     if (service->options.auth == NULL) {
         return;
     }
-    if (config_machine_roles_version(service->machine) >
-        auth_roles_version(service->options.auth)) {
-        config_machine_roles(service->machine, ROLES_FORMAT_NEWEST, &roles);
+    uint64_t version = auth_roles_version(service->options.auth);
+    if (config_machine_roles_version(service->machine) > version) {
+        if (!auth_is_confirmed(service->options.auth) ||
+            !config_machine_roles_deltas(service->machine, version, &roles)) {
+            config_machine_roles(service->machine, ROLES_FORMAT_NEWEST, &roles);
+        }
         auth_take_roles(service->options.auth, buf_view(&roles));
         buf_deinit(&roles);
     }

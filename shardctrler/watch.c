@@ -31,6 +31,7 @@ struct watcher {
     bool with_updates;
     struct msg_known_config known; /* only `with_updates` */
     enum roles_format format;
+    enum roles_reader reader;
     uint64_t next_number;
     uint64_t roles_version; /* sent */
     const struct rpc_caller *caller;
@@ -130,15 +131,34 @@ static void refuse(struct watch_hub *hub, struct watcher *watcher, int error, co
     rpc_stream_finish(watcher->stream);
 }
 
-/* False: the stream has no room. Sent again when it has. */
+static void read_fit(void *fits, const struct roles *roles)
+{
+    *(bool *)fits = roles_fit_v0_4(roles);
+}
+
+/* False: the watcher is refused, or its stream has no room. Sent again when it has. */
 static bool advance_roles(struct watch_hub *hub, struct watcher *watcher)
 {
-    uint64_t version = config_machine_roles_version(hub->machine);
-    if (!watcher->with_roles || version == watcher->roles_version) {
+    if (!watcher->with_roles ||
+        config_machine_roles_version(hub->machine) == watcher->roles_version) {
         return true;
     }
     struct buf roles = {0};
-    config_machine_roles(hub->machine, watcher->format, &roles);
+    if (watcher->reader < ROLES_READER_DELTAS || watcher->roles_version == 0 ||
+        !config_machine_roles_deltas(hub->machine, watcher->roles_version, &roles)) {
+        config_machine_roles(hub->machine, watcher->format, &roles);
+    }
+    bool fits = true;
+    if (watcher->reader == ROLES_READER_V0_4) {
+        config_machine_read_roles(hub->machine, read_fit, &fits);
+    }
+    if (!fits) { /* It would take the next config to mean that it has all rules. */
+        watcher->asked = false;
+        refuse(hub, watcher, ERR_UNSUPPORTED, "the access rules need version 0.5.0 or later");
+        buf_deinit(&roles);
+        return false;
+    }
+    uint64_t version = roles_message_version(buf_view(&roles));
     struct msg_watch_response response = {.roles = buf_view(&roles)};
     bool sent = send_response(watcher, &response) == 0;
     watcher->roles_version = sent ? version : watcher->roles_version;
@@ -348,6 +368,7 @@ static bool watch_message(void *context, struct rpc_stream *stream, struct bytes
         watcher->with_updates = request.with_updates;
         watcher->known = request.with_updates ? request.known : (struct msg_known_config){0};
         watcher->with_roles = request.with_roles;
+        watcher->reader = roles_reader_of_request(message);
         watcher->format = roles_format_wanted(request.with_quotas, request.with_credentials,
                                               request.with_rotations);
         watcher->caller = hub->auth != NULL ? rpc_stream_caller(stream) : NULL;

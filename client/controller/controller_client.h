@@ -117,6 +117,10 @@ void controller_client_want_updates(struct controller_client *client, const stru
  * with the watch's context. */
 typedef void (*controller_roles_fn)(void *context, struct bytes roles);
 void controller_client_want_roles(struct controller_client *client, controller_roles_fn changed);
+/* The same, but `changed` may get a list of deltas instead, so it must not drop a message that it
+ * has not applied: see roles_message_queue. */
+void controller_client_want_role_deltas(struct controller_client *client,
+                                        controller_roles_fn changed);
 /* Before the watch: from now on a warning is logged when no controller gives a config, and why. For
  * servers; a library says nothing on its program's standard error. */
 void controller_client_warn(struct controller_client *client);

@@ -70,6 +70,7 @@ struct controller_watch {
     controller_update_fn updated;      /* NULL: only whole configs are wanted */
     uint64_t first_number;             /* of the config that the first update may build on */
     controller_roles_fn roles_changed; /* NULL: nobody wants them */
+    bool wants_deltas;
     uint32_t denials; /* streams that were denied since a controller last accepted the caller */
     char denial[RPC_ERROR_TEXT_BYTES_MAX];
     uint64_t roles_version;            /* told last */

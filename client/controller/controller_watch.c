@@ -18,6 +18,7 @@
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "proto/ranges/route_update.h"
+#include "proto/roles/wire.h"
 #include <stdio.h>
 
 #define UNCONFIRMED_POLL_NS (20 * NS_PER_MS)
@@ -81,7 +82,7 @@ static bool accept_roles(struct controller_client *client, struct bytes roles)
     pthread_mutex_lock(&client->mutex);
     bool wanted = watch->roles_changed != NULL && !client->closing;
     if (wanted) {
-        watch->roles_version = roles_version_of(roles);
+        watch->roles_version = roles_message_version(roles);
         watch->progressed = true;
         watch->failures = 0;
     }
@@ -225,6 +226,10 @@ static void open_stream(struct controller_client *client)
     struct buf message;
     buf_init(&message);
     msg_watch_request_encode(&request, &message);
+    if (request.with_roles) {
+        roles_reader_append(&message,
+                            watch->wants_deltas ? ROLES_READER_DELTAS : ROLES_READER_LARGE);
+    }
     if (rpc_stream_send(watch->stream, &message) != 0) {
         rpc_stream_cancel(watch->stream); /* stream_closed opens the next */
     }
@@ -356,6 +361,15 @@ void controller_client_want_roles(struct controller_client *client, controller_r
 {
     pthread_mutex_lock(&client->mutex);
     client->watch.roles_changed = changed;
+    pthread_mutex_unlock(&client->mutex);
+}
+
+void controller_client_want_role_deltas(struct controller_client *client,
+                                        controller_roles_fn changed)
+{
+    pthread_mutex_lock(&client->mutex);
+    client->watch.roles_changed = changed;
+    client->watch.wants_deltas = true;
     pthread_mutex_unlock(&client->mutex);
 }
 

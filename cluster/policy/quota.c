@@ -16,12 +16,16 @@ static int order(const struct quota *quota, const char *user, struct bytes prefi
     return by_user != 0 ? by_user : bytes_compare(quota_prefix(quota), prefix);
 }
 
-/* Where it is, or belongs. */
-static uint32_t slot_of(const struct quotas *quotas, const char *user, struct bytes prefix)
+uint32_t quotas_slot(const struct quotas *quotas, const char *user, struct bytes prefix)
 {
     uint32_t slot = 0;
-    while (slot < quotas->count && order(&quotas->all[slot], user, prefix) < 0) {
-        slot++;
+    for (uint32_t end = quotas->count; slot < end;) {
+        uint32_t middle = slot + (end - slot) / 2;
+        if (order(&quotas->all[middle], user, prefix) < 0) {
+            slot = middle + 1;
+        } else {
+            end = middle;
+        }
     }
     return slot;
 }
@@ -46,7 +50,7 @@ void quotas_deinit(struct quotas *quotas)
 
 struct quota *quotas_find(const struct quotas *quotas, const char *user, struct bytes prefix)
 {
-    uint32_t slot = slot_of(quotas, user, prefix);
+    uint32_t slot = quotas_slot(quotas, user, prefix);
     return slot < quotas->count && order(&quotas->all[slot], user, prefix) == 0 ? &quotas->all[slot]
                                                                                 : NULL;
 }
@@ -81,7 +85,7 @@ int quotas_set(struct quotas *quotas, const char *user, struct bytes prefix, uin
         if (quotas->count == QUOTAS_MAX) {
             return FAIL(ERR_TABLE_FULL, "the limit of %d quotas is reached", QUOTAS_MAX);
         }
-        uint32_t slot = slot_of(quotas, user, prefix);
+        uint32_t slot = quotas_slot(quotas, user, prefix);
         quotas->all = mem_realloc(quotas->all, (quotas->count + 1) * sizeof(*quotas->all));
         known = &quotas->all[slot];
         memmove(known + 1, known, (quotas->count - slot) * sizeof(*known));

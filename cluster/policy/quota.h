@@ -37,6 +37,8 @@ static inline struct bytes quota_prefix(const struct quota *quota)
 {
     return bytes_of(quota->prefix, quota->prefix_size);
 }
+/* The index that the quota has, or would get. */
+uint32_t quotas_slot(const struct quotas *quotas, const char *user, struct bytes prefix);
 /* NULL: there is none. `user` "": that of the prefix. */
 struct quota *quotas_find(const struct quotas *quotas, const char *user, struct bytes prefix);
 /* Sets both bounds: 0 leaves one as it is, QUOTA_NONE takes it away. ERR_INVALID, ERR_TOO_LARGE,

@@ -4,6 +4,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "cluster/policy/backup_user.h"
+#include "cluster/policy/roles/entries.h"
 #include "proto/limits.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -333,9 +334,6 @@ static int change_user(struct roles *roles, const struct roles_change *change, c
         if (user != NULL) {
             return FAIL(ERR_EXISTS, "user '%s' already exists", change->user);
         }
-        if (roles->user_count == ROLES_USERS_MAX) {
-            return FAIL(ERR_TABLE_FULL, "the limit of %d users is reached", ROLES_USERS_MAX);
-        }
         user_set_token(add_user(roles, change->user), change->token);
         return 0;
     }
@@ -470,9 +468,6 @@ static int change_role(struct roles *roles, const struct roles_change *change, c
         }
         if (role != NULL) {
             return FAIL(ERR_EXISTS, "role '%s' already exists", change->role);
-        }
-        if (roles->role_count == ROLES_ROLES_MAX) {
-            return FAIL(ERR_TABLE_FULL, "the limit of %d roles is reached", ROLES_ROLES_MAX);
         }
         (void)add_role(roles, change->role);
         return 0;
@@ -629,21 +624,79 @@ static bool is_admin(const struct roles *roles, const char *name)
     return (roles_rights(roles, roles_find_user(roles, name)) & RIGHT_ADMIN) != 0;
 }
 
-int roles_change(struct roles *roles, const struct roles_change *change, char *why, size_t why_size)
+void roles_copy(struct roles *out, const struct roles *roles)
+{
+    struct buf bytes = {0};
+    roles_init(out);
+    roles_encode(roles, &bytes);
+    int error = roles_decode(buf_view(&bytes), out);
+    ASSERT(error == 0);
+    buf_deinit(&bytes);
+}
+
+struct counts {
+    uint32_t users;
+    uint32_t roles;
+    uint32_t quotas;
+};
+
+static struct counts counts_of(const struct roles *roles)
+{
+    return (struct counts){roles->user_count, roles->role_count, roles->quotas.count};
+}
+
+static int check_counts(struct counts counts, bool is_v0_4, char *why, size_t why_size)
+{
+    const struct {
+        const char *name;
+        uint32_t count, max, max_v0_4;
+    } limits[] = {{"users", counts.users, ROLES_USERS_MAX, ROLES_USERS_MAX_V0_4},
+                  {"roles", counts.roles, ROLES_ROLES_MAX, ROLES_ROLES_MAX_V0_4},
+                  {"quotas", counts.quotas, QUOTAS_MAX, QUOTAS_MAX}};
+    for (size_t i = 0; i < sizeof(limits) / sizeof(limits[0]); i++) {
+        if (limits[i].count > limits[i].max) {
+            return FAIL(ERR_TABLE_FULL, "the limit of %u %s is reached", limits[i].max,
+                        limits[i].name);
+        }
+        if (is_v0_4 && limits[i].count > limits[i].max_v0_4) {
+            return FAIL(ERR_TABLE_FULL,
+                        "the limit of %u %s is reached; to raise it to %u, upgrade all servers, "
+                        "then run 'shardctl upgrade finish'",
+                        limits[i].max_v0_4, limits[i].name, limits[i].max);
+        }
+    }
+    return 0;
+}
+
+bool roles_fit_v0_4(const struct roles *roles)
+{
+    return check_counts(counts_of(roles), true, NULL, 0) == 0;
+}
+
+static int refuse_size(char *why, size_t why_size)
+{
+    return FAIL(ERR_TABLE_FULL, "users and roles would exceed the size limit of %d MiB",
+                ROLES_BYTES_MAX >> 20);
+}
+
+/* Works on a copy, so that a refusal changes nothing. */
+static int change_copy(struct roles *roles, const struct roles_change *change, bool is_v0_4,
+                       char *why, size_t why_size)
 {
     const char *by = change->by[0] != '\0' ? change->by : "(unknown)";
     bool by_user = change->kind != ROLES_SET_HOSTS;
     if (by_user && roles->enabled && !is_admin(roles, change->by)) {
         return FAIL(ERR_DENIED, "user '%s' has no admin permission", by);
     }
-    /* On a copy, so that a refusal changes nothing. */
     struct buf bytes = {0};
     struct roles next;
-    roles_init(&next);
-    roles_encode(roles, &bytes);
-    int error = roles_decode(buf_view(&bytes), &next);
-    ASSERT(error == 0);
-    error = make(&next, change, why, why_size);
+    roles_copy(&next, roles);
+    int error = make(&next, change, why, why_size);
+    if (error == 0) {
+        error = check_counts(counts_of(&next), is_v0_4, why, why_size);
+        /* For 0.4.0, such a saved state is malformed. */
+        error = error != 0 && change->kind == ROLES_RESTORE ? ERR_INVALID : error;
+    }
     if (error == 0 && change->kind == ROLES_RESTORE &&
         (next.foundation == roles->foundation || next.foundation == 0) &&
         roles_version_of(change->state) < roles->version) {
@@ -658,11 +711,9 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
         next.secret = next.secret != 0 ? next.secret : change->secret;
         error = set_hosts(&next, change->hosts, why, why_size);
     }
-    buf_clear(&bytes);
     roles_encode(&next, &bytes);
     if (error == 0 && bytes.size > ROLES_BYTES_MAX) {
-        error = FAIL(ERR_TABLE_FULL, "users and roles would exceed the size limit of %d MiB",
-                     ROLES_BYTES_MAX >> 20);
+        error = refuse_size(why, why_size);
     }
     buf_deinit(&bytes);
     if (error == 0 && by_user && next.enabled && change->kind != ROLES_RESTORE &&
@@ -683,7 +734,47 @@ int roles_change(struct roles *roles, const struct roles_change *change, char *w
     }
     roles_deinit(roles);
     *roles = next;
+    roles->entry_bytes = roles_count_entry_bytes(roles);
     return 0;
+}
+
+int roles_change_v0_4(struct roles *roles, const struct roles_change *change, char *why,
+                      size_t why_size)
+{
+    return change_copy(roles, change, true, why, why_size);
+}
+
+/* A local change runs on the few entries that it depends on. */
+int roles_change(struct roles *roles, const struct roles_change *change, char *why, size_t why_size)
+{
+    if (!roles_change_is_local(roles, change)) {
+        return change_copy(roles, change, false, why, why_size);
+    }
+    const struct roles_names names = roles_names_of(change);
+    struct roles part;
+    roles_init_part(&part, roles, names);
+    roles_copy_user(&part, roles, change->by);
+    const struct counts others = {roles->user_count - part.user_count,
+                                  roles->role_count - part.role_count,
+                                  roles->quotas.count - part.quotas.count};
+    size_t other_bytes = roles->entry_bytes - part.entry_bytes;
+    int error = change_copy(&part, change, false, why, why_size);
+    const struct counts all = {others.users + part.user_count, others.roles + part.role_count,
+                               others.quotas + part.quotas.count};
+    error = error != 0 ? error : check_counts(all, false, why, why_size);
+    bool adds_entry = all.users > roles->user_count || all.roles > roles->role_count ||
+                      all.quotas > roles->quotas.count;
+    bool is_near_limit = roles_bound_bytes(roles, other_bytes + part.entry_bytes) > ROLES_BYTES_MAX;
+    if (error == 0 && is_near_limit && adds_entry) {
+        error = refuse_size(why, why_size);
+    } else if (error == 0 && is_near_limit) {
+        error = change_copy(roles, change, false, why, why_size); /* finds the exact size */
+    } else if (error == 0) {
+        roles_copy_entries(roles, &part, names);
+        roles->version = part.version;
+    }
+    roles_deinit(&part);
+    return error;
 }
 
 bool roles_follow(const struct roles *next, const struct roles *known)
@@ -873,5 +964,6 @@ int roles_decode(struct bytes bytes, struct roles *roles)
     }
     roles_deinit(roles);
     *roles = read;
+    roles->entry_bytes = roles_count_entry_bytes(roles);
     return 0;
 }

@@ -30,8 +30,10 @@ enum { RIGHTS_ALL = RIGHT_READ | RIGHT_WRITE | RIGHT_ADMIN | RIGHT_NODE };
 
 enum {
     ROLES_PREFIX_BYTES_MAX = 256,
-    ROLES_USERS_MAX = 4096,
-    ROLES_ROLES_MAX = 1024,
+    ROLES_USERS_MAX = 16384,
+    ROLES_ROLES_MAX = 16384,
+    ROLES_USERS_MAX_V0_4 = 4096, /* 0.4.0 cannot decode more */
+    ROLES_ROLES_MAX_V0_4 = 1024,
     ROLES_OF_USER_MAX = 32,
     ROLES_PERMISSIONS_MAX = 64, /* of one role */
 };
@@ -79,6 +81,7 @@ struct roles {
     struct quotas quotas;     /* hold whether or not rights are switched on */
     struct revocations revoked; /* likewise */
     struct hosts hosts;         /* empty until authorization is enabled at NODE_LEVEL_V0_3 */
+    size_t entry_bytes;         /* roles_count_entry_bytes, which a local change only adjusts */
 };
 
 void roles_init(struct roles *roles);
@@ -90,6 +93,12 @@ void roles_deinit(struct roles *roles);
  * always is one who can change them back. A state that is restored brings its own. */
 int roles_change(struct roles *roles, const struct roles_change *change, char *why,
                  size_t why_size) MUST_USE;
+/* The same with the limits of 0.4.0, whose controllers must reach the same result. */
+int roles_change_v0_4(struct roles *roles, const struct roles_change *change, char *why,
+                      size_t why_size) MUST_USE;
+bool roles_fit_v0_4(const struct roles *roles);
+/* gives *out */
+void roles_copy(struct roles *out, const struct roles *roles);
 
 /* Whether `next` is newer than `known`, and was made by controllers that knew it. Those that were
  * founded anew, or recovered from a disk that was behind, did not: what they leave out nobody has

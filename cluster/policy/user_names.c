@@ -1,6 +1,7 @@
 /* See user_names.h. A collision of two hashes only costs a new user a suffix. */
 #include "cluster/policy/user_names.h"
 
+#include "cluster/policy/roles/entries.h"
 #include "proto/row_sum.h"
 #include "proto/user_name.h"
 
@@ -65,7 +66,10 @@ const struct roles_user *user_names_find(const struct roles *roles, const char *
         return found;
     }
     uint32_t count = 0;
-    for (uint32_t i = 0; i < roles->user_count; i++) {
+    char prefix[ROLES_NAME_BYTES_MAX + 1];
+    (void)snprintf(prefix, sizeof(prefix), "%.255s~", name);
+    for (uint32_t i = roles_first_user_from(roles, prefix);
+         i < roles->user_count && strncmp(roles->users[i].name, prefix, strlen(prefix)) == 0; i++) {
         const struct roles_user *user = &roles->users[i];
         if (bytes_equal(user_name_stem(bytes_of_string(user->name)), bytes_of_string(name))) {
             found = user;

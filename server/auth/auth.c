@@ -913,6 +913,11 @@ void auth_destroy(struct auth *auth)
     if (auth->rules != NULL) {
         rules_unref(auth->rules);
     }
+    if (auth->spare != NULL) {
+        rules_unref(auth->spare);
+    }
+    roles_history_clear(&auth->history);
+    roles_deinit(&auth->offered);
     for (size_t i = 0; i < AUTH_SOURCES; i++) {
         servers_deinit(&auth->known[i]);
     }

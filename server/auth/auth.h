@@ -47,8 +47,9 @@ void auth_destroy(struct auth *auth);
 struct rpc_guard *auth_guard(struct auth *auth);
 struct vouchers *auth_vouchers(struct auth *auth);
 
-/* What the controllers say, as roles_encode writes it. Rules that do not follow those that are
- * known (roles_follow) change nothing. */
+/* What the controllers say, as roles_encode writes it, or as a list of updates (proto/roles/wire.h)
+ * that continues the earlier calls. Rules that do not follow those that are known (roles_follow)
+ * change nothing. */
 void auth_take_roles(struct auth *auth, struct bytes roles);
 /* The version that is enforced, and that a restart does not fall behind. 0: none are known. */
 uint64_t auth_roles_version(struct auth *auth);

@@ -2,10 +2,15 @@
  *
  * A call is authorized with one immutable `struct rules`. A reader takes a reference, and a writer
  * replaces the pointer. `guard.rules` is 0, or a number that changes with each replacement and each
- * time a credential in use expires. */
+ * time a credential in use expires.
+ *
+ * A delta (cluster/policy/roles/delta.h) must not cost a copy of all users. So the writer keeps the
+ * rules that it has replaced as a *spare*. Once their last reader has left, it applies the deltas that
+ * they lack, and publishes them again. */
 #ifndef AUTH_AUTH_INTERNAL_H
 #define AUTH_AUTH_INTERNAL_H
 
+#include "cluster/policy/roles/delta.h"
 #include "server/auth/auth.h"
 #include "server/auth/certificate.h"
 #include "server/auth/rules_file.h"
@@ -63,7 +68,8 @@ struct auth {
     uint32_t keys_version;
     uint64_t reviewed_ms;
 
-    pthread_mutex_t save_mutex; /* guards the files and the next three; taken before take_mutex */
+    pthread_mutex_t save_mutex; /* guards the files and the next four; taken before take_mutex */
+    struct rules_journal journal;
     bool saved;
     bool invalidated;
     uint64_t save_failed_ns; /* 0: the last save succeeded */
@@ -74,6 +80,12 @@ struct auth {
     size_t peer_count;
     bool confirmed;
     uint32_t number;
+    struct roles_history history; /* leads to `rules` */
+    struct rules *spare;          /* or NULL; `history` leads from it */
+    uint64_t spare_ns;            /* when it was replaced */
+    /* What the controllers have sent, while the rules in use are others. Their deltas apply to it. */
+    bool has_offered;
+    struct roles offered;
 
     pthread_mutex_t mutex; /* guards the pointer */
     struct rules *rules;
@@ -103,8 +115,11 @@ struct rules_stamp auth__stamp(const struct rules *rules);
 /* Whether a server with the rules `own` must receive the rules `other`. */
 bool auth__needs(const struct auth *auth, const struct rules_stamp *own,
                  const struct rules_stamp *other);
-/* Takes the confirmed rules of another member. Does not wait for a disk. False: they are unreadable. */
+/* Takes the confirmed rules of another member, or its deltas. Does not wait for a disk. False: they
+ * are unreadable, or do not continue this server's rules. */
 bool auth__take_from_peer(struct auth *auth, struct bytes roles);
+/* Appends the deltas between two versions. False: they are unknown. */
+bool auth__copy_deltas(struct auth *auth, struct roles_span span, struct buf *out);
 /* Makes streams and watches authorize their callers again. */
 void auth__renumber(struct auth *auth);
 

@@ -7,13 +7,13 @@
  * peer, for up to three seconds, and a node until it reaches the controllers. */
 #include "server/auth/auth_internal.h"
 
-#include "base/assert.h"
 #include "base/log.h"
 #include <inttypes.h>
 #include <openssl/sha.h>
 #include <stdlib.h>
 
 #define SAVE_RETRY_NS (5 * NS_PER_S)
+#define SPARE_KEPT_NS (60 * NS_PER_S)
 /* A group that was bootstrapped with fewer members has probably grown beyond --peers. */
 enum { PEERS_COMPLETE = 3 };
 
@@ -68,24 +68,50 @@ static void list_servers(const struct auth *auth, struct rules *rules)
     servers_deinit(&left);
 }
 
-/* Copies `roles`. */
-static void publish(struct auth *auth, const struct roles *roles)
+static void drop_spare(struct auth *auth)
+{
+    if (auth->spare != NULL) {
+        rules_unref(auth->spare);
+        auth->spare = NULL;
+    }
+}
+
+/* gives a copy of the rules in use. */
+static struct roles copy_roles(struct auth *auth)
+{
+    const struct roles *present = &auth->rules->roles;
+    struct roles roles = {0};
+    bool is_copied = false;
+    /* The spare is not published, so no reader can arrive. */
+    if (auth->spare != NULL && atomic_load(&auth->spare->references) == 1) {
+        roles = auth->spare->roles;
+        roles_init(&auth->spare->roles);
+        const struct roles_span span = {roles.version, present->version};
+        roles_deltas_apply(&roles, roles_history_find(&auth->history, span), NULL);
+        is_copied = roles.version == present->version;
+    }
+    drop_spare(auth);
+    if (!is_copied) {
+        roles_deinit(&roles);
+        roles_copy(&roles, present);
+    }
+    return roles;
+}
+
+/* takes `roles` */
+static void publish(struct auth *auth, struct roles roles)
 {
     struct rules *next = mem_calloc(1, sizeof(*next));
-    struct buf bytes = {0};
     atomic_init(&next->references, 1);
-    roles_encode(roles, &bytes);
-    int error = roles_decode(buf_view(&bytes), &next->roles);
-    ASSERT(error == 0);
-    buf_deinit(&bytes);
+    next->roles = roles;
     next->auth = auth;
-    next->stamp = stamp_of(roles);
+    next->stamp = stamp_of(&roles);
     next->confirmed = auth->confirmed;
     next->has_members = auth->known[AUTH_FROM_MEMBERS].count > 0;
     /* A new replica of a group learns the hosts from the controllers instead. */
     next->awaits_leader =
         auth->is_controller && !next->has_members && auth->peer_count < PEERS_COMPLETE;
-    next->is_empty = !roles->enabled && auth->known[AUTH_FROM_CONFIG].count == 0;
+    next->is_empty = !roles.enabled && auth->known[AUTH_FROM_CONFIG].count == 0;
     list_servers(auth, next);
 
     pthread_mutex_lock(&auth->mutex);
@@ -95,24 +121,46 @@ static void publish(struct auth *auth, const struct roles *roles)
     renumber(auth);
     atomic_store_explicit(&auth->quotas, next->roles.quotas.count > 0 ? auth->number : 0,
                           memory_order_release);
-    if (former != NULL) {
-        rules_unref(former);
-    }
+    drop_spare(auth);
+    auth->spare = former;
+    auth->spare_ns = clock_now_ns(auth->clock);
 }
 
-static void adopt(struct auth *auth, const struct roles *roles, const char *source)
+static void log_taken(const struct roles *roles, const char *source)
 {
     log_event(LOG_INFO, "roles.taken",
               "version=%" PRIu64 " enabled=%d users=%u roles=%u quotas=%u from=%s", roles->version,
               roles->enabled, roles->user_count, roles->role_count, roles->quotas.count, source);
+}
+
+/* Moves the content of `roles`. */
+static void adopt(struct auth *auth, struct roles *roles, const char *source)
+{
+    log_taken(roles, source);
+    publish(auth, *roles);
+    roles_init(roles);
+    drop_spare(auth);
+    roles_history_clear(&auth->history);
+}
+
+/* False: none of them continues the rules in use. */
+static bool apply_deltas(struct auth *auth, struct bytes list, const char *source)
+{
+    if (!roles_deltas_continue(&auth->rules->roles, list)) {
+        return false;
+    }
+    struct roles roles = copy_roles(auth);
+    roles_deltas_apply(&roles, list, &auth->history);
+    log_taken(&roles, source);
     publish(auth, roles);
+    return true;
 }
 
 static void confirm(struct auth *auth)
 {
     if (!auth->confirmed) {
         auth->confirmed = true;
-        publish(auth, &auth->rules->roles);
+        publish(auth, copy_roles(auth));
         log_event(LOG_INFO, "roles.confirmed", "version=%" PRIu64, auth->rules->roles.version);
     }
 }
@@ -171,30 +219,68 @@ static bool decode(struct bytes bytes, struct roles *out)
     return error == 0;
 }
 
-void auth_take_roles(struct auth *auth, struct bytes roles)
+/* With take_mutex held. Adopts the controllers' rules if they follow those in use. */
+static void weigh_offer(struct auth *auth)
 {
-    struct roles decoded;
-    if (!decode(roles, &decoded)) {
-        return;
-    }
-    pthread_mutex_lock(&auth->take_mutex);
-    const struct rules_stamp next = stamp_of(&decoded);
+    const struct rules_stamp next = stamp_of(&auth->offered);
     const struct rules_stamp known = auth__stamp(auth->rules);
     if (follows(auth, &next, &known)) {
-        adopt(auth, &decoded, "controllers");
+        adopt(auth, &auth->offered, "controllers");
     } else if (next.version > known.version) {
         log_event(LOG_WARN, "roles.not_followed",
                   "version=%" PRIu64 " goes_on_with=%" PRIu64 " text=\"the controllers have lost "
                   "these access rules; run 'shardctl auth restore'\"",
                   next.version, known.version);
     }
+    if (auth->is_controller || next.version == auth->rules->roles.version) {
+        roles_deinit(&auth->offered);
+        auth->has_offered = false;
+    }
+}
+
+void auth_take_roles(struct auth *auth, struct bytes roles)
+{
+    struct reader list = reader_of(roles);
+    struct roles_update first = {.kind = ROLES_UPDATE_FULL, .body = roles};
+    struct bytes deltas = BYTES_EMPTY;
+    if (roles_message_is_list(roles) && roles_update_next(&list, &first)) {
+        deltas = roles;
+    }
+    struct roles decoded = {0};
+    if (first.kind == ROLES_UPDATE_FULL && !decode(first.body, &decoded)) {
+        return;
+    }
+    pthread_mutex_lock(&auth->take_mutex);
+    if (first.kind == ROLES_UPDATE_FULL) {
+        roles_deinit(&auth->offered);
+        auth->offered = decoded;
+        auth->has_offered = true;
+    }
+    (void)apply_deltas(auth, deltas, "controllers"); /* a peer may have been faster */
+    if (auth->has_offered) {
+        roles_deltas_apply(&auth->offered, deltas, NULL);
+        weigh_offer(auth);
+    }
     pthread_mutex_unlock(&auth->take_mutex);
-    roles_deinit(&decoded);
     auth_save(auth);
+}
+
+static bool take_deltas_from_peer(struct auth *auth, struct bytes list)
+{
+    pthread_mutex_lock(&auth->take_mutex);
+    if (auth->confirmed) {
+        (void)apply_deltas(auth, list, "peer");
+    }
+    bool has_all = auth->confirmed && auth->rules->roles.version >= roles_message_version(list);
+    pthread_mutex_unlock(&auth->take_mutex);
+    return has_all;
 }
 
 bool auth__take_from_peer(struct auth *auth, struct bytes roles)
 {
+    if (roles_message_is_list(roles)) {
+        return take_deltas_from_peer(auth, roles);
+    }
     struct roles decoded;
     if (!decode(roles, &decoded)) {
         return false;
@@ -203,12 +289,25 @@ bool auth__take_from_peer(struct auth *auth, struct bytes roles)
     const struct rules_stamp other = stamp_of(&decoded);
     const struct rules_stamp own = auth__stamp(auth->rules);
     if (is_superseded(auth, &own, &other)) {
+        if (!auth->has_offered && !auth->is_controller) {
+            auth->offered = copy_roles(auth);
+            auth->has_offered = true;
+        }
         adopt(auth, &decoded, "peer");
     }
     confirm(auth);
     pthread_mutex_unlock(&auth->take_mutex);
     roles_deinit(&decoded);
     return true;
+}
+
+bool auth__copy_deltas(struct auth *auth, struct roles_span span, struct buf *out)
+{
+    pthread_mutex_lock(&auth->take_mutex);
+    struct bytes deltas = roles_history_find(&auth->history, span);
+    buf_append_bytes(out, deltas);
+    pthread_mutex_unlock(&auth->take_mutex);
+    return deltas.size > 0;
 }
 
 void auth_confirm(struct auth *auth, enum auth_evidence evidence)
@@ -253,7 +352,7 @@ void auth_know_servers(struct auth *auth, enum auth_source source, const char *c
         servers_deinit(&auth->known[source]);
         auth->known[source] = servers;
         servers_merge(&auth->former_members, &auth->known[AUTH_FROM_MEMBERS], NULL);
-        publish(auth, &auth->rules->roles);
+        publish(auth, copy_roles(auth));
     }
     pthread_mutex_unlock(&auth->take_mutex);
 }
@@ -305,27 +404,58 @@ const _Atomic uint32_t *auth_quotas_number(struct auth *auth)
 
 /* ---- the disk ---- */
 
+/* takes the reference to `rules`, early if it can: a reader of the spare forces a copy. */
+static int save(struct auth *auth, struct rules *rules)
+{
+    const struct roles_span span = {auth_roles_version(auth), rules->roles.version};
+    struct buf deltas = {0};
+    int error = 0;
+    if (auth__copy_deltas(auth, span, &deltas) && deltas.size <= auth->journal.free_bytes) {
+        rules_unref(rules);
+        error = rules_file_append(auth->vfs, auth->dir, &auth->journal, buf_view(&deltas));
+    } else {
+        error = rules_file_restart(auth->vfs, auth->dir, &rules->roles, &auth->journal);
+        rules_unref(rules);
+    }
+    buf_deinit(&deltas);
+    return error;
+}
+
+static void expire_spare(struct auth *auth, uint64_t now_ns)
+{
+    pthread_mutex_lock(&auth->take_mutex);
+    if (now_ns >= auth->spare_ns + SPARE_KEPT_NS) {
+        drop_spare(auth);
+    }
+    pthread_mutex_unlock(&auth->take_mutex);
+}
+
 void auth_save(struct auth *auth)
 {
     pthread_mutex_lock(&auth->save_mutex);
-    struct rules *rules = rules_ref(auth);
     uint64_t now_ns = clock_now_ns(auth->clock);
+    expire_spare(auth, now_ns);
+    struct rules *rules = rules_ref(auth);
+    uint64_t version = rules->roles.version;
     bool retry = auth->save_failed_ns != 0 && now_ns - auth->save_failed_ns >= SAVE_RETRY_NS;
-    if (rules->confirmed &&
-        (!auth->saved || retry || rules->roles.version != auth_roles_version(auth))) {
-        int error = rules_file_save(auth->vfs, auth->dir, &rules->roles);
+    bool is_due =
+        rules->confirmed && (!auth->saved || retry || version != auth_roles_version(auth));
+    if (!is_due) {
+        rules_unref(rules);
+    }
+    if (is_due) {
+        int error = save(auth, rules);
         if (error != 0) {
             log_event(LOG_ERROR, "roles.not_saved", "error=%s", err_name(error));
         }
         auth->save_failed_ns = error != 0 ? now_ns : 0;
         auth->saved = true;
-        atomic_store(&auth->saved_version, rules->roles.version);
+        atomic_store(&auth->saved_version, version);
     } else if (!auth->saved && auth->loaded == RULES_FILE_MISSING && !auth->invalidated) {
         /* Otherwise a restart could mistake this disk for one of an older release. */
         rules_file_invalidate(auth->vfs, auth->dir);
         auth->invalidated = true;
     }
-    rules_unref(rules);
     pthread_mutex_unlock(&auth->save_mutex);
 }
 
@@ -350,6 +480,5 @@ void auth__load(struct auth *auth)
     }
     auth->saved = auth->loaded == RULES_FILE_VALID;
     atomic_store(&auth->saved_version, roles.version);
-    publish(auth, &roles);
-    roles_deinit(&roles);
+    publish(auth, roles);
 }

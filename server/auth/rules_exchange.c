@@ -25,6 +25,8 @@ struct peer {
     uint64_t id;
     bool sends_no_stamps; /* an older release, or a server without TLS */
     struct rules_stamp stamp;
+    bool is_heard;
+    uint8_t reader; /* enum roles_reader */
     uint64_t sent_version;
     uint64_t repeat_ns;
 };
@@ -40,6 +42,7 @@ struct fields {
     uint64_t numbers[FIELD_INSTANCE + 1];
     bool has_stamp;
     struct rules_stamp stamp;
+    uint8_t reader;
     struct bytes rules;
     struct bytes voucher;
 };
@@ -61,11 +64,13 @@ static void put_stamp(struct buf *message, const struct rules_stamp *stamp)
     put_u64(&value, stamp->foundation);
     put_varint(&value, stamp->inherited_version);
     put_u64(&value, stamp->secret_hash);
+    put_u8(&value, ROLES_READER_DELTAS);
     put_field(message, FIELD_STAMP, &value);
 }
 
-static bool get_stamp(struct bytes value, struct rules_stamp *out)
+static bool get_stamp(struct bytes value, struct fields *fields)
 {
+    struct rules_stamp *out = &fields->stamp;
     struct reader reader = reader_of(value);
     out->confirmed = get_u8(&reader) != 0;
     out->provisional = get_u8(&reader) != 0;
@@ -74,6 +79,7 @@ static bool get_stamp(struct bytes value, struct rules_stamp *out)
     out->foundation = get_u64(&reader);
     out->inherited_version = get_varint(&reader);
     out->secret_hash = get_u64(&reader);
+    fields->reader = reader_left(&reader) > 0 ? get_u8(&reader) : ROLES_READER_V0_4;
     return !reader.failed;
 }
 
@@ -105,7 +111,7 @@ static bool get_fields(struct bytes message, struct fields *out)
         if (field <= FIELD_INSTANCE) {
             out->numbers[field] = number;
         } else if (field == FIELD_STAMP) {
-            out->has_stamp = get_stamp(value, &out->stamp);
+            out->has_stamp = get_stamp(value, out);
         } else if (field == FIELD_RULES) {
             out->rules = value;
         } else if (field == FIELD_VOUCHER) {
@@ -151,10 +157,16 @@ void rules_exchange_send(struct rules_exchange *exchange, uint64_t peer_id, stru
     struct buf voucher = {0};
     vouchers_issue(auth->vouchers, &voucher);
     put_field(frame, FIELD_VOUCHER, &voucher);
-    if (!peer->sends_no_stamps && auth__needs(auth, &peer->stamp, &stamp) &&
+    bool is_v0_4 = peer->is_heard && peer->reader == ROLES_READER_V0_4;
+    bool can_decode = !is_v0_4 || roles_fit_v0_4(&rules->roles);
+    if (!peer->sends_no_stamps && can_decode && auth__needs(auth, &peer->stamp, &stamp) &&
         (peer->sent_version != stamp.version || clock_now_ns(auth->clock) >= peer->repeat_ns)) {
         struct buf value = {0};
-        roles_encode(&rules->roles, &value);
+        const struct roles_span span = {peer->stamp.version, stamp.version};
+        if (peer->reader < ROLES_READER_DELTAS || !peer->stamp.confirmed ||
+            peer->stamp.foundation != stamp.foundation || !auth__copy_deltas(auth, span, &value)) {
+            roles_encode(&rules->roles, &value);
+        }
         peer->sent_version = stamp.version;
         peer->repeat_ns =
             value.size <= SMALL_RULES_BYTES
@@ -190,6 +202,8 @@ bool rules_exchange_receive(struct rules_exchange *exchange, uint64_t instance_i
     struct peer *peer = find_peer(exchange, fields.numbers[FIELD_FROM]);
     peer->sends_no_stamps = !fields.has_stamp;
     peer->stamp = fields.stamp;
+    peer->is_heard = true;
+    peer->reader = fields.reader;
 
     struct rules *rules = rules_ref(auth);
     const struct rules_stamp own = auth__stamp(rules);

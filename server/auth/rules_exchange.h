@@ -7,8 +7,8 @@
  *
  * These are protobuf fields appended to the encoded message, which older releases skip:
  *   70  stamp: u8 confirmed, u8 provisional, u8 enabled, varint version, u64 foundation,
- *       varint inherited_version, u64 hash of the secret
- *   71  rules: roles_encode's bytes
+ *       varint inherited_version, u64 hash of the secret, and from 0.5.0 u8 enum roles_reader
+ *   71  rules: roles_encode's bytes, or the deltas since the receiver's stamp
  *   72  the sender's vouchers (vouchers.h)
  *
  * One thread at a time. Nothing here blocks. */

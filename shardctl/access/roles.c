@@ -8,6 +8,7 @@
 #include "base/rng.h"
 #include "cluster/policy/user_names.h"
 #include "proto/methods.h"
+#include "proto/roles/wire.h"
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -34,7 +35,8 @@ int ctl_change_roles(struct ctl *ctl, const struct roles_change *change)
     return error != 0 ? ctl_fail_error(ctl, error, false, text) : CTL_DONE;
 }
 
-int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses, uint32_t *silent)
+static int fetch_roles(struct ctl *ctl, const struct roles_filter *filter, struct roles *out,
+                       struct quota_uses *uses, uint32_t *silent)
 {
     struct msg_query_roles_request request = {.header = {.cluster_id = ctl->cluster_id},
                                               .with_quotas = true,
@@ -45,6 +47,9 @@ int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses,
     struct buf reply = {0};
     char text[RPC_ERROR_TEXT_BYTES_MAX];
     msg_query_roles_request_encode(&request, &bytes);
+    if (filter != NULL) {
+        roles_filter_append(&bytes, filter);
+    }
     int error = ctl_call(ctl, METHOD_CONTROLLER_QUERY_ROLES, &bytes, &reply, text, sizeof(text));
     if (error == 0) {
         error = msg_query_roles_response_decode(buf_view(&reply), &response);
@@ -59,6 +64,17 @@ int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses,
     buf_deinit(&bytes);
     buf_deinit(&reply);
     return error != 0 ? ctl_fail_error(ctl, error, true, text) : CTL_DONE;
+}
+
+int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses, uint32_t *silent)
+{
+    return fetch_roles(ctl, NULL, out, uses, silent);
+}
+
+int ctl_fetch_excerpt(struct ctl *ctl, const char *user, const char *role, struct roles *out)
+{
+    const struct roles_filter filter = roles_filter_of(user, role);
+    return fetch_roles(ctl, &filter, out, NULL, NULL);
 }
 
 /* `user` and `token` may be NULL. */
@@ -334,7 +350,7 @@ static int check_role_exists(struct ctl *ctl, const char *name)
     }
     struct roles roles;
     roles_init(&roles);
-    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    int code = ctl_fetch_excerpt(ctl, "", name, &roles);
     bool exists = false;
     for (uint32_t i = 0; i < roles.role_count; i++) {
         exists = exists || strcmp(roles.roles[i].name, name) == 0;
@@ -384,7 +400,7 @@ static int complete_user(struct ctl *ctl, const struct roles_change *add)
     const char *user = add->user;
     struct roles roles;
     roles_init(&roles);
-    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    int code = ctl_fetch_excerpt(ctl, user, "", &roles);
     const struct roles_user *added = roles_find_user(&roles, user);
     if (added != NULL && add->ttl_ms != 0 && added->token_expires_ms == 0) {
         code = ctl_set_token(ctl, user, add->token, add->ttl_ms * NS_PER_MS);
@@ -455,7 +471,7 @@ static int find_full_name(struct ctl *ctl, const char *given, const char *role,
 {
     struct roles roles;
     roles_init(&roles);
-    int code = ctl_fetch_roles(ctl, &roles, NULL, NULL);
+    int code = ctl_fetch_excerpt(ctl, given, "", &roles);
     if (code == CTL_DONE &&
         (change->kind == ROLES_USER_ADD || user_names_find(&roles, given) != NULL)) {
         code = ctl_choose_user_name(ctl, &roles, given, role, false, change->user);

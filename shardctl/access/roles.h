@@ -11,6 +11,9 @@ int ctl_change_roles(struct ctl *ctl, const struct roles_change *change);
 /* Into inited ones; the same return. `uses`, which may be NULL: what is used of the quotas; then
  * *silent groups with shards are missing in it. */
 int ctl_fetch_roles(struct ctl *ctl, struct roles *out, struct quota_uses *uses, uint32_t *silent);
+/* The same for the part that roles_excerpt describes, whose size does not grow with the number of
+ * users. Either name may be "". Controllers before 0.5.0 return all rules. */
+int ctl_fetch_excerpt(struct ctl *ctl, const char *user, const char *role, struct roles *out);
 /* These three return an exit code. `hash` is what token_make stores. A user needs neither a role
  * (NULL) nor a token (an empty hash). With a TTL of 0, the token never expires. */
 int ctl_add_user(struct ctl *ctl, const char *user, const char *role, struct bytes hash,

@@ -53,6 +53,13 @@ static const struct roles_user *find_user(const struct roles *roles, const char 
     return found;
 }
 
+int keyspace_fetch_policy(const struct keyspace *keyspace, const struct keyspace_user *user,
+                          struct roles *out)
+{
+    const struct roles_change change = role_change(keyspace, false, ROLES_ROLE_ADD);
+    return ctl_fetch_excerpt(keyspace->ctl, user->stem, change.role, out);
+}
+
 int keyspace_choose_user(const struct keyspace *keyspace, const struct roles *roles,
                          struct keyspace_user *user)
 {
@@ -98,7 +105,7 @@ static void await_servers(const struct ctl *ctl)
     struct roles roles;
     quiet.quiet = true;
     roles_init(&roles);
-    if (ctl_fetch_roles(&quiet, &roles, NULL, NULL) != CTL_DONE ||
+    if (ctl_fetch_excerpt(&quiet, "", "", &roles) != CTL_DONE ||
         ctl_await_roles(&quiet, &roles) != CTL_DONE) {
         fprintf(stderr, "warning: some servers have not confirmed the change yet; see 'shardctl "
                         "auth status'\n");

@@ -14,6 +14,9 @@ struct keyspace_user {
     bool read_only;
 };
 
+/* Fetches the part of the rules that keyspace_choose_user and keyspace_add_user need. */
+int keyspace_fetch_policy(const struct keyspace *keyspace, const struct keyspace_user *user,
+                          struct roles *out);
 /* Sets user->name to that of the stem's existing user, or to a new one (proto/etcd/user.h). It refuses
  * a user or role with other permissions, and the roles of an earlier keyspace. */
 int keyspace_choose_user(const struct keyspace *keyspace, const struct roles *roles,

@@ -5,12 +5,14 @@
 #include "base/log.h"
 #include "base/node/link.h"
 #include "cluster/policy/user_names.h"
+#include "proto/user_name.h"
 #include "shardctrler/balance/group_poll.h"
 #include "shardctrler/change.h"
 #include "shardctrler/history/truncator.h"
 #include "shardctrler/roles_request.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 static void reply_change(struct service *service, struct rpc_call *call, int error, const char *why)
 {
@@ -322,6 +324,11 @@ struct user_call {
     struct msg_change_roles_request message; /* borrows from `stamped` */
 };
 
+static enum config_command roles_command(const struct service *service)
+{
+    return config_command_for_roles(node_members_level(service->node));
+}
+
 /* takes `user` */
 static void finish_user_call(struct user_call *user, int error, const char *why)
 {
@@ -330,7 +337,7 @@ static void finish_user_call(struct user_call *user, int error, const char *why)
         reply_change(user->service, user->call, error, why);
     } else {
         msg_change_roles_request_encode(&user->message, &request);
-        propose_change(user->service, user->call, CONFIG_COMMAND_CHANGE_ROLES,
+        propose_change(user->service, user->call, roles_command(user->service),
                        &user->message.header, buf_view(&request));
     }
     buf_deinit(&request);
@@ -358,7 +365,7 @@ static void retire_and_delete(struct user_call *user)
     retire.change.certificate = buf_view(&entry);
     struct buf request = {0};
     msg_change_roles_request_encode(&retire, &request);
-    put_u8(&payload, CONFIG_COMMAND_CHANGE_ROLES);
+    put_u8(&payload, (uint8_t)roles_command(user->service));
     buf_append_bytes(&payload, buf_view(&request));
     struct blob *owner = blob_take_buf(&payload);
     int error = node_propose(user->service->node, blob_view(owner), owner, retire_done, user);
@@ -376,20 +383,16 @@ static void user_serve(void *context, int error)
     struct service *service = user->service;
     struct roles_change *change = &user->message.change;
     const char *why = NULL;
-    struct buf bytes = {0};
+    struct roles_filter filter = {0};
     struct roles roles;
-    roles_init(&roles);
-    if (error == 0) {
-        config_machine_roles(service->machine, ROLES_FORMAT_NEWEST, &bytes);
-        error = roles_decode(buf_view(&bytes), &roles);
-    }
+    memcpy(filter.user, change->user, user_name_stem(bytes_of_string(change->user)).size);
+    config_machine_roles_excerpt(service->machine, &filter, &roles);
     error = error != 0 ? error : roles_request_resolve_user(&roles, change, &why);
     bool retires = error == 0 && change->kind == ROLES_USER_DELETE &&
                    node_members_level(service->node) >= NODE_LEVEL_V0_3 &&
                    roles_find_user(&roles, change->user) != NULL &&
                    user_names_needs_entry(&roles, change->user);
     roles_deinit(&roles);
-    buf_deinit(&bytes);
     if (retires) {
         retire_and_delete(user);
     } else {
@@ -444,7 +447,7 @@ void handlers__handle_change_roles(void *context, struct rpc_call *call, struct 
         if (message->change.user[0] != '\0') {
             change_user(service, call, buf_view(&stamped));
         } else {
-            propose_change(service, call, CONFIG_COMMAND_CHANGE_ROLES, &message->header,
+            propose_change(service, call, roles_command(service), &message->header,
                            buf_view(&stamped));
         }
         buf_deinit(&stamped);

@@ -47,6 +47,8 @@ static int read_refusal(const struct rpc_call *call, bool stopping)
 
 struct query_call {
     struct service *service;
+    bool has_filter;
+    struct roles_filter filter;
     struct rpc_call *call;
     uint64_t number;
     bool latest;
@@ -194,19 +196,25 @@ static uint32_t tell_quotas(struct service *service, struct buf *out)
     return silent;
 }
 
+/* `filter` is NULL for all rules. */
 static void reply_roles(struct service *service, struct rpc_call *call, enum roles_format format,
-                        int error)
+                        const struct roles_filter *filter, int error)
 {
     struct msg_query_roles_response response = {0};
     struct buf roles = {0};
     struct buf uses = {0};
     struct buf bytes = {0};
     handlers__fill_header(service, &response.header, error, NULL);
-    if (error == 0) {
+    if (error == 0 && filter != NULL) {
+        struct roles excerpt;
+        config_machine_roles_excerpt(service->machine, filter, &excerpt);
+        roles_encode_for(&excerpt, format, &roles);
+        roles_deinit(&excerpt);
+    } else if (error == 0) {
         config_machine_roles(service->machine, format, &roles);
-        response.roles = buf_view(&roles);
     }
-    if (error == 0 && format >= ROLES_FORMAT_QUOTAS) {
+    response.roles = buf_view(&roles);
+    if (error == 0 && filter == NULL && format >= ROLES_FORMAT_QUOTAS) {
         response.silent_groups = tell_quotas(service, &uses);
         response.quota_uses = buf_view(&uses);
     }
@@ -221,7 +229,8 @@ static void reply_roles(struct service *service, struct rpc_call *call, enum rol
 static void roles_serve(void *context, int error)
 {
     struct query_call *query = context;
-    reply_roles(query->service, query->call, query->format, error);
+    reply_roles(query->service, query->call, query->format,
+                query->has_filter ? &query->filter : NULL, error);
     free(query);
 }
 
@@ -242,13 +251,14 @@ void handlers__handle_query_roles(void *context, struct rpc_call *call, struct b
                                      .format = roles_format_wanted(message.with_quotas,
                                                                    message.with_credentials,
                                                                    message.with_rotations)};
+        query->has_filter = roles_filter_of_request(request, &query->filter);
         error = node_read(service->node, roles_serve, query);
         if (error == 0) {
             return;
         }
         free(query);
     }
-    reply_roles(service, call, ROLES_FORMAT_FIRST, error);
+    reply_roles(service, call, ROLES_FORMAT_FIRST, NULL, error);
 }
 
 /* A group's leader tells what it sees, and hears what all see together. */

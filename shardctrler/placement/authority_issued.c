@@ -103,23 +103,42 @@ static bool is_needed(const json_t *record, bool has_later, const struct roles *
     return !revocations_contain(&roles->revoked, &id);
 }
 
+/* A pass over the records that sets a flag for each. */
+struct survey {
+    const struct placement *placement;
+    const json_t *records;
+    bool *flags;
+};
+
+/* gives the flags */
+static bool *survey_records(const struct placement *placement, const json_t *records,
+                            void (*flag)(void *survey, const struct roles *roles))
+{
+    struct survey survey = {placement, records,
+                            mem_calloc(json_array_size(records) + 1, sizeof(bool))};
+    config_machine_read_roles(placement->options.machine, flag, &survey);
+    return survey.flags;
+}
+
+static void flag_needed(void *context, const struct roles *roles)
+{
+    const struct survey *survey = context;
+    json_t *users = json_object();
+    for (size_t i = json_array_size(survey->records); i-- > 0;) {
+        const json_t *record = json_array_get(survey->records, i);
+        const char *user = json_text(record, "user");
+        survey->flags[i] = !is_retired(survey->placement, record) &&
+                           is_needed(record, json_flag(users, user), roles);
+        (void)json_object_set_new(users, user, json_true());
+    }
+    json_decref(users);
+}
+
 /* gives a flag for each record: whether an application may depend on its certificate. */
 static bool *find_needed(const struct placement *placement, const json_t *records)
 {
-    bool *needed = mem_calloc(json_array_size(records) + 1, sizeof(*needed));
-    json_t *users = json_object();
-    struct roles roles;
-    placement__read_roles(placement, &roles);
-    for (size_t i = json_array_size(records); i-- > 0;) {
-        const json_t *record = json_array_get(records, i);
-        const char *user = json_text(record, "user");
-        needed[i] =
-            !is_retired(placement, record) && is_needed(record, json_flag(users, user), &roles);
-        (void)json_object_set_new(users, user, json_true());
-    }
-    roles_deinit(&roles);
-    json_decref(users);
-    return needed;
+    (void)authority_of(placement); /* loads it before the machine is locked */
+    return survey_records(placement, records, flag_needed);
 }
 
 static void supersede(json_t *records, const json_t *record)
@@ -273,6 +292,15 @@ int authority_record(struct placement *placement, struct request *request, const
     return error == 0 || error == ERR_UNSUPPORTED ? 0 : ERR_BUSY;
 }
 
+static void flag_deleted_users(void *context, const struct roles *roles)
+{
+    const struct survey *survey = context;
+    for (size_t i = 0; i < json_array_size(survey->records); i++) {
+        const char *user = json_text(json_array_get(survey->records, i), "user");
+        survey->flags[i] = user[0] != '\0' && roles_find_user(roles, user) == NULL;
+    }
+}
+
 void authority_retire_names(struct placement *placement)
 {
     uint64_t version = config_machine_roles_version(placement->options.machine);
@@ -282,11 +310,11 @@ void authority_retire_names(struct placement *placement)
     json_t *records = json_incref(json_object_get(placement->authority->section, "issued"));
     struct roles roles;
     int error = 0;
-    placement__read_roles(placement, &roles);
+    bool *is_deleted = survey_records(placement, records, flag_deleted_users);
+    config_machine_roles_excerpt(placement->options.machine, &(struct roles_filter){0}, &roles);
     for (size_t i = 0; i < json_array_size(records) && error == 0; i++) {
         const char *user = json_text(json_array_get(records, i), "user");
-        if (user[0] != '\0' && roles_find_user(&roles, user) == NULL &&
-            user_names_needs_entry(&roles, user)) {
+        if (is_deleted[i] && user_names_needs_entry(&roles, user)) {
             const struct certificate_id entry = user_names_entry(user);
             error = placement__revoke(placement, &entry);
             error = error != 0 ? error : revocations_add(&roles.revoked, &entry);
@@ -294,6 +322,7 @@ void authority_retire_names(struct placement *placement)
     }
     placement->authority->retired_version = error == 0 || error == ERR_TABLE_FULL ? version : 0;
     roles_deinit(&roles);
+    free(is_deleted);
     json_decref(records);
 }
 

@@ -31,6 +31,13 @@ void placement__read_roles(const struct placement *placement, struct roles *out)
     buf_deinit(&bytes);
 }
 
+/* gives *out: see roles_excerpt. */
+static void read_user(const struct placement *placement, const char *name, struct roles *out)
+{
+    const struct roles_filter filter = roles_filter_of(name, "");
+    config_machine_roles_excerpt(placement->options.machine, &filter, out);
+}
+
 int placement__change_roles(struct placement *placement, const struct roles_change *change)
 {
     struct msg_change_roles_request message = {.change = *change};
@@ -38,7 +45,8 @@ int placement__change_roles(struct placement *placement, const struct roles_chan
     message.change.at_ms = placement__wall_ms();
     message.change.foundation = node_foundation(placement->options.node);
     msg_change_roles_request_encode(&message, &request);
-    int error = placement__propose(placement, CONFIG_COMMAND_CHANGE_ROLES, &request);
+    int error = placement__propose(
+        placement, config_command_for_roles(node_members_level(placement->options.node)), &request);
     return error == ERR_EXISTS ? 0 : error;
 }
 
@@ -47,7 +55,7 @@ int placement__update_hosts(struct placement *placement)
     struct roles roles;
     struct buf hosts = {0};
     int error = 0;
-    placement__read_roles(placement, &roles);
+    read_user(placement, "", &roles);
     if (roles.enabled) {
         host_tracker_list(placement->options.node, placement->options.machine, &hosts);
         error = placement__change_roles(placement,
@@ -204,7 +212,7 @@ static int certify(struct placement *placement, struct request *request,
 bool placement__authorizes(const struct placement *placement)
 {
     struct roles roles;
-    placement__read_roles(placement, &roles);
+    read_user(placement, "", &roles);
     bool enabled = roles.enabled;
     roles_deinit(&roles);
     return enabled;
@@ -217,7 +225,7 @@ static int check_host(const struct placement *placement, struct request *request
     char host[ADDRESS_BYTES_MAX];
     struct roles roles;
     topology_host(address, host);
-    placement__read_roles(placement, &roles);
+    read_user(placement, host, &roles);
     uint32_t rights = roles_rights(&roles, roles_find_user(&roles, host));
     roles_deinit(&roles);
     return (rights & ~(uint32_t)RIGHT_NODE) == 0
@@ -411,7 +419,7 @@ int placement__issue(struct placement *placement, struct request *request)
                                  host[0] != '\0' ? host : user);
     }
     struct roles roles;
-    placement__read_roles(placement, &roles);
+    read_user(placement, user, &roles);
     const struct roles_user *found = user_names_find(&roles, user);
     char name[ROLES_NAME_BYTES_MAX];
     (void)snprintf(name, sizeof(name), "%s", found != NULL ? found->name : "");

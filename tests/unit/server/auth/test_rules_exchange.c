@@ -2,9 +2,11 @@
 #include "support/base_test.h"
 
 #include "base/codec.h"
+#include "cluster/policy/roles/delta.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
 #include "server/auth/rules_exchange.h"
+#include "server/auth/rules_file.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -15,6 +17,7 @@ struct replica {
     char dir[64];
     struct auth *auth;
     struct rules_exchange *exchange;
+    size_t received_bytes; /* of the last frame */
 };
 
 static const struct roles ENABLED = {.version = 100, .foundation = 1, .enabled = true, .secret = 5};
@@ -73,6 +76,7 @@ static bool deliver(struct replica *from, struct replica *to, uint64_t instance_
     assert_int_equal(msg_frame_decode(buf_view(&frame), &message), 0);
     bool accepted = rules_exchange_receive(to->exchange, INSTANCE, buf_view(&frame));
     auth_save(to->auth);
+    to->received_bytes = frame.size;
     buf_deinit(&frame);
     return accepted;
 }
@@ -202,6 +206,116 @@ static void test_frame_with_unknown_wire_type_is_refused_by_the_decoder(void **s
     }
 }
 
+struct controllers {
+    struct roles roles;
+    struct roles_history history;
+};
+
+/* Returns the delta. */
+static struct bytes add_user(struct controllers *controllers, uint64_t at_ms)
+{
+    struct roles_change change = {.kind = ROLES_USER_ADD, .at_ms = at_ms};
+    uint64_t version = controllers->roles.version;
+    char why[256];
+    (void)snprintf(change.user, sizeof(change.user), "user-%u", controllers->roles.user_count);
+    assert_int_equal(roles_change(&controllers->roles, &change, why, sizeof(why)), 0);
+    roles_history_record(&controllers->history, version, &controllers->roles, &change);
+    return roles_history_find(&controllers->history,
+                              (struct roles_span){version, controllers->roles.version});
+}
+
+static void send_all(const struct controllers *controllers, struct replica *replica)
+{
+    struct buf bytes = {0};
+    roles_encode(&controllers->roles, &bytes);
+    auth_take_roles(replica->auth, buf_view(&bytes));
+    auth_confirm(replica->auth, AUTH_OWN_CONTROLLERS);
+    auth_save(replica->auth);
+    buf_deinit(&bytes);
+}
+
+/* Both replicas get 500 users. */
+static struct controllers start_controllers(struct replica *replicas)
+{
+    struct controllers controllers = {.roles = {.version = 200, .foundation = 1, .secret = 5}};
+    hosts_add_address(&controllers.roles.hosts, "db:1", GROUP);
+    for (int i = 0; i < 500; i++) {
+        (void)add_user(&controllers, 0);
+    }
+    send_all(&controllers, &replicas[0]);
+    send_all(&controllers, &replicas[1]);
+    return controllers;
+}
+
+static void stop_controllers(struct controllers *controllers)
+{
+    roles_deinit(&controllers->roles);
+    roles_history_clear(&controllers->history);
+}
+
+static void read_user_count(void *count, const struct roles *roles)
+{
+    *(uint32_t *)count = roles->user_count;
+}
+
+static void assert_has_users(struct replica *replica, const struct controllers *controllers)
+{
+    struct roles stored = {0};
+    uint32_t count = 0;
+    auth_read_roles(replica->auth, read_user_count, &count);
+    assert_int_equal(count, controllers->roles.user_count);
+    assert_int_equal(rules_file_load(vfs_system(), replica->dir, &stored), RULES_FILE_VALID);
+    assert_int_equal(stored.version, controllers->roles.version);
+    assert_int_equal(stored.user_count, count);
+    roles_deinit(&stored);
+}
+
+static void test_new_user_travels_and_is_stored_as_a_delta(void **state)
+{
+    struct replica *leader = *state;
+    struct replica *follower = leader + 1;
+    struct controllers controllers = start_controllers(leader);
+    for (int i = 0; i < 30; i++) { /* more than a journal holds */
+        assert_true(deliver(follower, leader, INSTANCE));
+        struct bytes delta = add_user(&controllers, 0);
+        auth_take_roles(leader->auth, delta);
+        assert_true(deliver(leader, follower, INSTANCE));
+        assert_in_range(follower->received_bytes, 1, 300);
+        assert_has_users(follower, &controllers);
+        auth_take_roles(follower->auth, delta);
+        assert_has_users(follower, &controllers);
+        assert_has_users(leader, &controllers);
+    }
+    stop_controllers(&controllers);
+}
+
+static void test_rules_without_their_journal_are_not_trusted(void **state)
+{
+    struct replica *replica = *state;
+    struct controllers controllers = start_controllers(replica);
+    struct roles stored = {0};
+    char path[VFS_PATH_BYTES_MAX];
+    auth_take_roles(replica->auth, add_user(&controllers, 0));
+    assert_int_equal(vfs_path(path, replica->dir, "roles.deltas"), 0);
+    assert_int_equal(remove(path), 0);
+    assert_int_equal(rules_file_load(vfs_system(), replica->dir, &stored), RULES_FILE_MISMATCH);
+    roles_deinit(&stored);
+    stop_controllers(&controllers);
+}
+
+static void test_delta_to_rules_that_were_not_adopted_counts_once_they_follow(void **state)
+{
+    struct replica *replica = *state;
+    struct controllers controllers = start_controllers(replica);
+    controllers.roles.version -= 100;
+    send_all(&controllers, replica);
+    auth_take_roles(replica->auth, add_user(&controllers, 0));
+    assert_int_equal(auth_roles_version(replica->auth), 700);
+    auth_take_roles(replica->auth, add_user(&controllers, 1000));
+    assert_has_users(replica, &controllers);
+    stop_controllers(&controllers);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -211,6 +325,9 @@ int main(void)
         TEST(test_rules_of_another_group_are_ignored),
         TEST(test_migration_waits_for_the_rules_of_the_source),
         TEST(test_new_controllers_without_the_secret_are_overruled),
+        TEST(test_new_user_travels_and_is_stored_as_a_delta),
+        TEST(test_rules_without_their_journal_are_not_trusted),
+        TEST(test_delta_to_rules_that_were_not_adopted_counts_once_they_follow),
         TEST(test_frame_with_unreadable_rules_is_dropped),
         TEST(test_frame_with_unknown_wire_type_is_refused_by_the_decoder),
     };

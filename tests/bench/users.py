@@ -1,0 +1,111 @@
+"""Measures the CPU time of adding a user and its role to a secure cluster of three nodes, as their number grows.
+
+Usage: users.py BUILD_DIR [--sizes=100,1000,10000] [--samples=40] [--etcd]
+
+One gRPC connection fills the cluster up to each size. Then `shardctl` adds the samples. The idle CPU time of the servers is
+measured separately and subtracted.
+"""
+import argparse
+import json
+import resource
+import secrets
+import sys
+import time
+from pathlib import Path
+
+import grpc
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support/python"))
+
+from nodes import Nodes, wait_for
+
+USER_ADD, ROLE_ADD, ROLE_GRANT = 3, 8, 10  # ChangeRolesRequest.Kind
+IDLE_S = 3
+
+
+def varint(number):
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
+
+
+def field(number, value):
+    if isinstance(value, int):
+        return varint(number << 3) + varint(value)
+    return varint(number << 3 | 2) + varint(len(value)) + value
+
+
+def controller_leader(cluster):
+    replicas = next(group for group in cluster.report()["groups"] if group["id"] == 0)["replicas"]
+    return next((replica["address"] for replica in replicas if replica["role"] == "leader"), None)
+
+
+def fill(cluster, names):
+    """Sends the changes without a session, so a failover loses some. The caller checks the result."""
+    ca, key, certificate = ((cluster.profile / name).read_bytes() for name in ("ca.pem", "root.key", "root.pem"))
+    address = wait_for(lambda: controller_leader(cluster), "the controllers have a leader")
+    with grpc.secure_channel(address, grpc.ssl_channel_credentials(ca, key, certificate), [("grpc.enable_http_proxy", 0)]) as channel:
+        change = channel.unary_unary("/shardkv.v1.Controller/ChangeRoles")
+        for first in range(0, len(names), 64):
+            batch = [name.encode() for name in names[first:first + 64]]
+            steps = [[field(2, ROLE_ADD) + field(4, name) for name in batch],
+                     [field(2, ROLE_GRANT) + field(4, name) + field(5, 3) + field(6, b"{%s}" % name) for name in batch],
+                     [field(2, USER_ADD) + field(3, name) + field(4, name) for name in batch]]
+            for step in steps:
+                for call in [change.future(request, timeout=600) for request in step]:
+                    call.result()
+
+
+def usage(cluster):
+    """The CPU time in ms of the controllers and of the other servers, and the KiB that all of them have written to files."""
+    totals = [0.0, 0.0, 0.0]
+    for machine in (cluster[1], cluster[2], cluster[3]):
+        for group, pid in (machine.replicas() | {None: machine.process.pid}).items():
+            totals[group != 0] += time.clock_gettime((~pid << 3) | 2) * 1000  # as clock_getcpuclockid
+            totals[2] += int(Path(f"/proc/{pid}/io").read_text().split("write_bytes:")[1].split()[0]) / 1024
+    return totals
+
+
+def await_rules(cluster):
+    return wait_for(lambda: (status := json.loads(cluster.ctl("auth", "status", "--json")))["servers_behind"] == 0 and status,
+                    "all servers have the rules")
+
+
+def add(cluster, name, options):
+    if options.etcd:
+        cluster.ctl("etcd", "create", name, f"--dir={cluster.work}/certs")
+    else:
+        cluster.ctl("role", "add", name)
+        cluster.ctl("user", "add", name, f"--role={name}")
+
+
+def measure(cluster, options):
+    start = usage(cluster)
+    time.sleep(IDLE_S)
+    before, began, own = usage(cluster), time.monotonic(), resource.getrusage(resource.RUSAGE_CHILDREN)
+    for _ in range(options.samples):
+        add(cluster, secrets.token_hex(6), options)
+    after, seconds, ended = usage(cluster), time.monotonic() - began, resource.getrusage(resource.RUSAGE_CHILDREN)
+    costs = [(c - b - (b - a) * seconds / IDLE_S) / options.samples for a, b, c in zip(start, before, after, strict=True)]
+    shardctl = (ended.ru_utime + ended.ru_stime - own.ru_utime - own.ru_stime) * 1000 / options.samples
+    return shardctl, *costs, (sum(before[:2]) - sum(start[:2])) / IDLE_S / 10
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("build")
+    parser.add_argument("--sizes", default="100,1000,10000")
+    parser.add_argument("--samples", type=int, default=40)
+    parser.add_argument("--etcd", action="store_true", help="the samples are 'shardctl etcd create'")
+    options = parser.parse_args()
+    with Nodes(options.build) as cluster:
+        cluster.create(3, "--shards=4")
+        print(f"{'roles':>6}", *(f"{title:>16}" for title in ("shardctl ms", "controllers ms", "other servers ms", "written KiB", "idle % of core")))
+        for size in map(int, options.sizes.split(",")):
+            fill(cluster, [secrets.token_hex(6) for _ in range(size - await_rules(cluster)["roles"])])
+            status = await_rules(cluster)
+            if min(status["roles"], status["users"]) < size:
+                sys.exit(f"the cluster accepted only {status['users']} users and {status['roles']} roles")
+            print(f"{size:6}", *(f"{figure:16.1f}" for figure in measure(cluster, options)), flush=True)
+
+
+if __name__ == "__main__":
+    main()
