@@ -167,7 +167,9 @@ static int run(struct ctl *ctl, struct request *request)
     } else if (code == CTL_DONE) {
         client_declare_gateway(client);
         struct keyspace *keyspace = keyspace_create(ctl, client, bytes_of_string(request->name));
-        code = ctl_fetch_roles(ctl, &request->roles, NULL, NULL);
+        code = is_verb(request, "create")
+                   ? keyspace_fetch_policy(keyspace, &request->user, &request->roles)
+                   : ctl_fetch_roles(ctl, &request->roles, NULL, NULL);
         code = code == CTL_DONE ? keyspace_read_head(keyspace) : code;
         code = code != CTL_DONE             ? code
                : is_verb(request, "create") ? run_create(request, keyspace)

@@ -12,6 +12,7 @@
 #include "proto/instance_id.h"
 #include "proto/messages/messages.h"
 #include "proto/methods.h"
+#include "proto/roles/wire.h"
 #include "shardkv/machine/kv_command.h"
 #include "shardkv/machine/migration/kv_ingest.h"
 #include "shardkv/machine/watch/change_log.h"
@@ -179,8 +180,7 @@ static void roles_changed(void *context, struct bytes roles)
 {
     struct mover_runtime *runtime = context;
     pthread_mutex_lock(&runtime->mutex);
-    buf_clear(&runtime->roles);
-    buf_append_bytes(&runtime->roles, roles);
+    roles_message_queue(&runtime->roles, roles);
     runtime->table_changed = true;
     pthread_cond_broadcast(&runtime->changed);
     pthread_mutex_unlock(&runtime->mutex);
@@ -811,7 +811,7 @@ int mover_runtime_start(struct mover_runtime *runtime, struct node *node,
     runtime->started = true;
     controller_client_warn(runtime->controllers);
     if (runtime->options.roles_heard != NULL) {
-        controller_client_want_roles(runtime->controllers, roles_changed);
+        controller_client_want_role_deltas(runtime->controllers, roles_changed);
     }
     return controller_client_watch_latest(runtime->controllers, config_changed, runtime);
 }

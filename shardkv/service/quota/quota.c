@@ -121,14 +121,11 @@ static void add_keys_of_user(struct entry *entry, const struct roles *roles)
         return;
     }
     for (uint32_t i = 0; user != NULL && i < user->role_count; i++) {
-        for (uint32_t k = 0; k < roles->role_count; k++) {
-            const struct roles_role *role = &roles->roles[k];
-            for (uint32_t p = 0; p < role->permission_count; p++) {
-                const struct roles_permission *permission = &role->permissions[p];
-                if (strcmp(user->roles[i], role->name) == 0 &&
-                    (permission->rights & RIGHT_WRITE) != 0) {
-                    add_keys(entry, bytes_of(permission->prefix, permission->prefix_size));
-                }
+        const struct roles_role *role = roles_find_role(roles, user->roles[i]);
+        for (uint32_t k = 0; role != NULL && k < role->permission_count; k++) {
+            const struct roles_permission *permission = &role->permissions[k];
+            if ((permission->rights & RIGHT_WRITE) != 0) {
+                add_keys(entry, bytes_of(permission->prefix, permission->prefix_size));
             }
         }
     }
