@@ -4,8 +4,9 @@
 
 #include "gateway/common/process/options.h"
 
-/* The release whose behavior the gateway follows. Kubernetes sends progress requests from 3.5.13 on. */
-#define ETCD_SERVER_VERSION  "3.5.21"
+/* The release whose behavior the gateway follows. Kubernetes sends progress requests from 3.5.13 on,
+ * and kubeadm refuses an external etcd before 3.5.24. */
+#define ETCD_SERVER_VERSION  "3.5.24"
 #define ETCD_CLUSTER_VERSION "3.5.0"
 
 struct etcd_options {

@@ -89,6 +89,10 @@ class Etcdctl(unittest.TestCase):
         for field in ("dbSize", "dbSizeInUse", "leader", "raftIndex", "raftAppliedIndex", "raftTerm"):
             self.assertGreater(status.get(field, 0), 0, field)
 
+    def test_version_satisfies_kubeadm_and_promises_no_later_api(self):
+        version = json.loads(self.a.etcdctl("endpoint", "status", "-wjson"))[0]["Status"]["version"]
+        self.assertTrue([3, 5, 24] <= [int(part) for part in version.split(".")] < [3, 6], version)
+
     def test_administration(self):
         self.a.etcdctl("endpoint", "health")
         self.assertIn("3.5.", self.a.etcdctl("endpoint", "status"))
