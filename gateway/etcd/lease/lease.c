@@ -3,6 +3,7 @@
 
 #include "base/rng.h"
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/etcd/lease/list.h"
 #include "gateway/etcd/lease/row.h"
 
 /* etcd's limits with its default election timeout. */
@@ -107,28 +108,31 @@ static void handle_revoke(struct etcd_call *call, const void *request)
 /* ---- time to live and list ---- */
 
 /* The reply is encoded in steps, since concatenated messages merge. All steps read the same
- * position of the log. */
+ * position of the log. Leases are first collected, and then encoded in the order of expiry. */
 struct query {
     struct etcd_call *call;
     const struct etcd_lease_time_to_live_request *request; /* NULL: list the leases */
     struct lease_row row;
     struct buf reply;
     struct buf next_key;
+    struct lease_list leases;
     int64_t next_id;
-    size_t step_end; /* a size of `reply` */
+    size_t step_end; /* for bytes_of_query */
     bool has_more;
 };
+
+static size_t bytes_of_query(const struct query *query)
+{
+    return query->reply.size + lease_list_bytes(&query->leases);
+}
 
 static bool list_lease(void *context, const struct etcd_record *grant)
 {
     struct query *query = context;
     query->next_id = grant->lease;
-    query->has_more = query->reply.size >= query->step_end;
+    query->has_more = bytes_of_query(query) >= query->step_end;
     if (!query->has_more) {
-        struct etcd_lease_status lease = {.id = grant->lease};
-        message_encode(&etcd_lease_leases_response_type,
-                       &(struct etcd_lease_leases_response){.leases = &lease, .leases_count = 1},
-                       &query->reply);
+        lease_list_add(&query->leases, grant);
     }
     return !query->has_more;
 }
@@ -137,7 +141,7 @@ static bool list_key(void *context, const struct etcd_record *put)
 {
     struct query *query = context;
     struct bytes key = put->key;
-    query->has_more = query->reply.size >= query->step_end;
+    query->has_more = bytes_of_query(query) >= query->step_end;
     if (query->has_more) {
         buf_clear(&query->next_key);
         buf_append_bytes(&query->next_key, key);
@@ -152,7 +156,7 @@ static bool list_key(void *context, const struct etcd_record *put)
 static void list_step(struct query *query, uint64_t position)
 {
     const struct etcd_index *index = etcd_keyspace_index(query->row.keyspace);
-    query->step_end = query->reply.size + STEP_BYTES;
+    query->step_end = bytes_of_query(query) + STEP_BYTES;
     query->has_more = false;
     if (query->request == NULL) {
         etcd_index_leases_from(index, position, query->next_id, list_lease, query);
@@ -207,6 +211,7 @@ static enum etcd_error encode_reply(struct query *query, struct charge *charge)
     const struct etcd_head head = *etcd_keyspace_head(keyspace);
     buf_clear(&query->reply);
     buf_clear(&query->next_key);
+    lease_list_deinit(&query->leases);
     query->next_id = INT64_MIN;
     enum etcd_error error = etcd_keyspace_health(keyspace);
     for (query->has_more = begin_reply(query); query->has_more && error == ETCD_OK;
@@ -216,7 +221,7 @@ static enum etcd_error encode_reply(struct query *query, struct charge *charge)
             return ETCD_COMPACTED;
         }
         list_step(query, head.position);
-        error = charge_request(charge, query->reply.size) ? ETCD_OK : ETCD_NO_MEMORY;
+        error = charge_request(charge, bytes_of_query(query)) ? ETCD_OK : ETCD_NO_MEMORY;
     }
     return error;
 }
@@ -229,6 +234,10 @@ static void run_query(void *context)
     for (int i = 0; i < LIST_ATTEMPTS_MAX && error == ETCD_COMPACTED; i++) {
         error = encode_reply(query, &charge);
     }
+    if (error == ETCD_OK) {
+        error = lease_list_encode(&query->leases, query->row.keyspace, &query->reply);
+    }
+    lease_list_deinit(&query->leases);
     charge_release(&charge);
     end_query(query, error == ETCD_COMPACTED ? ETCD_TOO_MANY_REQUESTS : error);
 }

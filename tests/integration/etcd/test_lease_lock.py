@@ -115,6 +115,15 @@ class LeaseAndLock(Compatible, TwoClients):
     def test_shortest_ttl(self):
         self.assertEqual([self.a.LeaseGrant(TTL=ttl).TTL for ttl in (-1, 0, 1, 3)], [2, 2, 2, 3])
 
+    def test_leases_are_listed_in_the_order_of_expiry(self):
+        ids = [3, -1, 2**63 - 1, 1, 2]
+        expected = [self.a.LeaseGrant(ID=lease, TTL=1000 * (1 + i)).ID for i, lease in enumerate(ids)]
+        renewed, other = self.grant(9000), self.grant(9000)
+        time.sleep(0.05)
+        self.renew(renewed)
+        expected += [other, renewed]
+        self.assertEqual([lease.ID for lease in self.b.LeaseLeases().leases if lease.ID in expected], expected)
+
     def test_long_key_list(self):
         lease = self.grant()
         keys = [self.key + bytes([n]) * 6000 for n in range(100)]
