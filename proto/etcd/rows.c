@@ -86,13 +86,37 @@ struct etcd_head etcd_head_first(uint64_t id)
     return (struct etcd_head){.id = id, .epoch = id, .position = 1, .revision = 1};
 }
 
+/* Lost revisions are bounded by the time, as versions are (version_floor.h). Lua's JSON library keeps
+ * only 14 digits, so this clock counts 100,000 revisions a second from 2025 on. It starts above the
+ * revisions of imported keyspaces. A time after 2050 counts as wrong, which leaves 10^13 for writes. */
+#define REVISION_CLOCK_MIN UINT64_C(10000000000000)
+#define REVISION_CLOCK_MAX UINT64_C(90000000000000)
+enum { US_PER_REVISION = 10 };
+
+int64_t etcd_revision_floor(int64_t revision, uint64_t clock_us)
+{
+    if (!version_clock_is_plausible(clock_us)) {
+        return revision;
+    }
+    /* Release 0.4.0 raised revisions to the time in microseconds, so only that bounds their successors. */
+    if ((uint64_t)revision > VERSION_CLOCK_MIN_US) {
+        return (int64_t)max_of((uint64_t)revision, clock_us);
+    }
+    uint64_t floor = REVISION_CLOCK_MIN + (clock_us - VERSION_CLOCK_MIN_US) / US_PER_REVISION;
+    return floor <= REVISION_CLOCK_MAX ? (int64_t)max_of((uint64_t)revision, floor) : revision;
+}
+
 void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revision,
                      uint64_t clock_us)
 {
     uint64_t known = max_of((uint64_t)head->revision, (uint64_t)known_revision);
     head->epoch = epoch;
     head->is_rewound = false;
-    head->revision = (int64_t)version_floor(known, clock_us);
+    head->revision = etcd_revision_floor((int64_t)known, clock_us);
+    if ((uint64_t)head->revision == known) { /* the clock is wrong, or behind the keyspace */
+        uint64_t margin = VERSION_MARGIN / (known > VERSION_CLOCK_MIN_US ? 1 : US_PER_REVISION);
+        head->revision = (int64_t)(max_of(known, REVISION_CLOCK_MIN) + margin);
+    }
     head->compacted = head->revision;
     head->swept_revision = 0;
     head->swept = 0;

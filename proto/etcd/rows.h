@@ -42,6 +42,9 @@ struct etcd_head {
 };
 /* That of an empty keyspace. */
 struct etcd_head etcd_head_first(uint64_t id);
+/* The highest revision that a keyspace at `revision` can have reached by this Unix time, or `revision`
+ * if the time is implausible. It is below 10^14 if `revision` is. */
+int64_t etcd_revision_floor(int64_t revision, uint64_t clock_us);
 /* Starts an epoch after history was lost. The revision exceeds `known_revision` and every lost one. */
 void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revision,
                      uint64_t clock_us);

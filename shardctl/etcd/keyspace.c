@@ -354,7 +354,7 @@ int keyspace_mark(struct keyspace *keyspace, const struct etcd_head *saved, bool
 int keyspace_unmark(struct keyspace *keyspace, struct etcd_head saved)
 {
     /* The shard's version floor also reflects newer backups and forced recoveries. */
-    int64_t revision = (int64_t)max_of((uint64_t)keyspace->head.revision, keyspace->version);
+    int64_t revision = etcd_revision_floor(keyspace->head.revision, keyspace->version);
     etcd_head_renew(&saved, random_id(), 0, 0);
     saved.revision = saved.compacted = revision;
     struct skv_result result = try_write_head(keyspace, saved);
