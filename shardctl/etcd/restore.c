@@ -7,6 +7,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#define REVISION_MAX (INT64_MAX / 4) /* a higher one could not be raised */
+
 enum action { ACTION_KEEP, ACTION_RESTORE, ACTION_REPLACE, ACTION_EMPTY, ACTION_SKIP };
 static const char *const action_names[] = {"keep", "restore", "replace", "empty", "skip"};
 
@@ -57,7 +59,7 @@ static enum action action_of(const struct etcd_restore *restore, const struct en
         return restore->rollback && entry->keyspace->exists ? ACTION_EMPTY : ACTION_KEEP;
     }
     bool is_unusable = entry->saved.is_restoring || entry->saved.importing_from != 0 ||
-                       entry->saved.revision > INT64_MAX / 4; /* it could not be raised */
+                       entry->saved.revision > REVISION_MAX;
     return is_unusable ? ACTION_SKIP : entry->has_changed ? ACTION_REPLACE : ACTION_RESTORE;
 }
 
@@ -173,8 +175,12 @@ int etcd_restore_check(struct etcd_restore *restore, bool dry_run)
 static int restore_keyspace(const struct etcd_restore *restore, struct entry *entry)
 {
     struct keyspace *keyspace = entry->keyspace;
+    /* Clients may have seen the newest backup's revision, even if the cluster has lost it. */
+    struct etcd_head head = entry->saved;
+    int64_t later = saved_rows_later_revision(restore->pass, keyspace);
+    head.revision = later > head.revision && later <= REVISION_MAX ? later : head.revision;
     int code = keyspace->exists ? CTL_DONE : keyspace_check_cluster(keyspace);
-    code = code == CTL_DONE ? keyspace_mark(keyspace, &entry->saved, restore->overwrite) : code;
+    code = code == CTL_DONE ? keyspace_mark(keyspace, &head, restore->overwrite) : code;
     if (code != CTL_DONE) {
         return code;
     }

@@ -30,6 +30,7 @@ struct saved_rows {
     struct shard_row row;
     struct bytes end; /* of the open shard */
     bool is_open;
+    bool is_optional; /* a broken file only ends the rows */
 };
 
 static enum shard_step open_saved(struct saved_rows *rows, struct bytes key)
@@ -58,16 +59,18 @@ static bool next_saved(struct saved_rows *rows, int *code)
     while (step == SHARD_FILE_END && bytes_has_prefix(rows->end, rows->prefix)) {
         step = open_saved(rows, rows->end);
     }
-    if (step == SHARD_FILE_BROKEN) {
+    if (step == SHARD_FILE_BROKEN && !rows->is_optional) {
         *code =
             ctl_fail(pass->ctl, CTL_NOT_DONE, "%s/%s", pass->catalog->place->path, rows->file.why);
     }
     return step == SHARD_FILE_ROW && bytes_has_prefix(rows->row.key, rows->prefix);
 }
 
-int saved_rows_head(const struct pass *pass, const struct keyspace *keyspace, struct etcd_head *out)
+static int read_head(const struct pass *pass, const struct keyspace *keyspace, bool is_optional,
+                     struct etcd_head *out)
 {
-    struct saved_rows rows = {.pass = pass, .prefix = buf_view(&keyspace->head_key)};
+    struct saved_rows rows = {
+        .pass = pass, .prefix = buf_view(&keyspace->head_key), .is_optional = is_optional};
     int code = CTL_DONE;
     if (!next_saved(&rows, &code) || rows.row.key.size != rows.prefix.size ||
         !etcd_head_decode(rows.row.value, out)) {
@@ -75,6 +78,22 @@ int saved_rows_head(const struct pass *pass, const struct keyspace *keyspace, st
     }
     past_rows_close(&rows.file);
     return code;
+}
+
+int saved_rows_head(const struct pass *pass, const struct keyspace *keyspace, struct etcd_head *out)
+{
+    return read_head(pass, keyspace, false, out);
+}
+
+int64_t saved_rows_later_revision(const struct pass *pass, const struct keyspace *keyspace)
+{
+    const struct pass newest = {
+        .ctl = pass->ctl, .catalog = pass->catalog, .backup = catalog_newest(pass->catalog)};
+    struct etcd_head head = {0};
+    if (newest.backup != pass->backup) {
+        (void)read_head(&newest, keyspace, true, &head);
+    }
+    return head.revision;
 }
 
 static void note_lease(struct merge *merge, uint64_t position, struct bytes value)

@@ -15,6 +15,9 @@ struct row_differences {
 /* *out is zero if the point lacks the keyspace. */
 int saved_rows_head(const struct pass *pass, const struct keyspace *keyspace,
                     struct etcd_head *out);
+/* The keyspace's revision in the newest backup. 0: that is the point's own backup, lacks the keyspace,
+ * or is corrupt. */
+int64_t saved_rows_later_revision(const struct pass *pass, const struct keyspace *keyspace);
 int saved_rows_compare(const struct pass *pass, struct keyspace *keyspace,
                        struct row_differences *out);
 /* Makes a marked keyspace's rows those of the point, reads them back, and renews the leases. */

@@ -27,6 +27,10 @@ class Restores(KeyspaceTest):
     def put(self, key, **fields):
         return self.etcd.Put(key=key, value=key * 100, **fields).header.revision
 
+    def assert_new_history(self, etcd, *arguments):
+        super().assert_new_history(etcd, *arguments)
+        self.assertLess(etcd.Range(key=b"a").header.revision, 10**14)  # Lua's JSON library rounds longer numbers
+
     def listed(self, name="default"):
         return json.loads(self.ctl("etcd", "list", name, "--json"))["keyspaces"][0]
 
@@ -104,7 +108,7 @@ class Restores(KeyspaceTest):
     def test_revisions_rise_although_all_clocks_are_behind_them(self):
         place = self.start()
         self.ctl("etcd", "create", "ahead")
-        self.ctl("backup", place)
+        older = json.loads(self.ctl("backup", place, "--json"))["backup"]
         future = 1 << 52
         key = b"etcd:{ahead}h".hex()
         head = bytearray.fromhex(self.ctl("get", "--hex", key))
@@ -113,6 +117,13 @@ class Restores(KeyspaceTest):
         self.assertEqual(self.listed("ahead")["revision"], future)
         self.ctl("restore", place)
         self.assertGreater(self.listed("ahead")["revision"], future)
+
+        # Only a newer backup remembers that revision.
+        self.ctl("backup", place)
+        issued = self.listed("ahead")["revision"]
+        self.ctl("etcd", "delete", "ahead", "--yes")
+        self.ctl("restore", place, f"--backup={older}", "--keyspace=ahead")
+        self.assertGreater(self.listed("ahead")["revision"], issued)
 
     def test_a_point_in_the_journal_is_restored(self):
         place = self.start()
