@@ -10,6 +10,9 @@ enum {
     SILENT_KEYS_MAX = 10 * 1000
 }; /* a short verification must not displace the lag in the output */
 
+/* Earlier records are verified or superseded. */
+static uint64_t verified_position;
+
 void import__records_deinit(struct import_records *records)
 {
     ARRAY_DEINIT(&records->list);
@@ -39,13 +42,25 @@ static bool matches(const struct etcd_record *record, const struct etcd_key_valu
 
 struct differences {
     struct import_records missing, surplus;
+    struct import_records outdated; /* the target's records of the missing keys */
+    bool has_common_key;            /* which both sides created at the same revision */
     const struct etcd_range_response *page;
     size_t next; /* in the page */
 };
 
-static void add_missing(struct differences *differences, const struct etcd_key_value *kv)
+/* `copy` is the target's record of the key, or NULL. */
+static void add_missing(struct differences *differences, const struct etcd_key_value *kv,
+                        const struct etcd_record *copy)
 {
     import__target_expect(kv->mod_revision);
+    int64_t complete = import__target_head()->compacted;
+    if (kv->create_revision <= complete &&
+        (copy == NULL || copy->create_revision != kv->create_revision)) {
+        import__target_diverged();
+    }
+    if (copy != NULL) {
+        import__records_add(&differences->outdated, *copy);
+    }
     import__records_add(&differences->missing,
                         (struct etcd_record){.key = kv->key, .revision = kv->mod_revision});
 }
@@ -62,9 +77,10 @@ static bool compare_key(void *context, const struct etcd_record *record)
         }
         differences->next++;
         if (order < 0 || !matches(record, kv)) {
-            add_missing(differences, kv);
+            add_missing(differences, kv, order == 0 ? record : NULL);
         }
         if (order == 0) {
+            differences->has_common_key |= kv->create_revision == record->create_revision;
             return true;
         }
     }
@@ -98,11 +114,53 @@ static bool find_differences(int64_t revision, struct differences *differences)
         differences->next = 0;
         etcd_index_range(import__target_index(), keys, NEWEST, compare_key, differences);
         while (differences->next < page->kvs_count) {
-            add_missing(differences, &page->kvs[differences->next++]);
+            add_missing(differences, &page->kvs[differences->next++], NULL);
         }
         message_arena_deinit(&arena);
     }
     return true;
+}
+
+/* Fails if the source did not have these records at the complete revision. False: it has compacted
+ * too much to tell. */
+static bool confirm_history(const struct import_records *records)
+{
+    int64_t complete = import__target_head()->compacted;
+    bool is_confirmed = true;
+    for (size_t done = 0, count = 1; done < records->list.count && count > 0; done += count) {
+        struct message_arena arena = {0};
+        struct etcd_key_value originals[IMPORT_FETCH_KEYS];
+        const struct etcd_record *copies = records->list.items + done;
+        count =
+            import__source_fetch(complete, copies, records->list.count - done, originals, &arena);
+        is_confirmed &= count > 0;
+        for (size_t i = 0; i < count; i++) {
+            if (copies[i].revision > complete || matches(&copies[i], &originals[i])) {
+                continue;
+            }
+            /* A compaction may have overtaken the read, or hidden a deletion from the watch. */
+            if (import__source_fetch(copies[i].revision, &copies[i], 1, originals, &arena) > 0) {
+                import__target_diverged();
+            }
+            is_confirmed = false;
+        }
+        message_arena_deinit(&arena);
+    }
+    return is_confirmed;
+}
+
+/* A source that was emptied or restored may have passed the target's revision again. The target may
+ * then be the last copy of the records that a pass would replace. */
+static void require_same_history(const struct differences *differences)
+{
+    if (import__target_head()->compacted <= 1) {
+        return; /* there is no complete copy yet */
+    }
+    bool is_confirmed = confirm_history(&differences->surplus);
+    is_confirmed &= confirm_history(&differences->outdated);
+    if (!is_confirmed && !differences->has_common_key) {
+        import__target_diverged();
+    }
 }
 
 /* The deletions' own revisions are unknown, but follow the complete one and are at most `revision`. */
@@ -152,7 +210,9 @@ bool import__copy(int64_t revision)
     struct import_records *missing = &differences.missing;
     import__target_expect(revision);
     bool ok = find_differences(revision, &differences);
+    verified_position = 0; /* equal revisions prove nothing if the source was restored */
     if (ok) {
+        require_same_history(&differences);
         delete_keys(revision, differences.surplus.list.items, differences.surplus.list.count);
         sort_records(missing, by_revision);
     }
@@ -166,6 +226,7 @@ bool import__copy(int64_t revision)
     }
     import__records_deinit(missing);
     import__records_deinit(&differences.surplus);
+    import__records_deinit(&differences.outdated);
     return ok;
 }
 
@@ -212,14 +273,13 @@ static size_t verify_some(int64_t revision, struct import_records *records)
 
 bool import__verify(int64_t revision)
 {
-    static uint64_t position; /* earlier records are verified or superseded */
     for (size_t total = 0;;) {
         struct import_records records = {0};
-        etcd_index_changes(import__target_index(), position, add_if_current, &records);
+        etcd_index_changes(import__target_index(), verified_position, add_if_current, &records);
         size_t found = records.list.count;
         size_t count = found > 0 ? verify_some(revision, &records) : 0;
         if (count > 0) {
-            position = records.list.items[count - 1].position + 1;
+            verified_position = records.list.items[count - 1].position + 1;
         }
         import__records_deinit(&records);
         if (count == 0) {
@@ -259,7 +319,12 @@ static int by_lease(const void *left, const void *right)
     return (a->lease > b->lease) - (a->lease < b->lease);
 }
 
-static bool has_lease(const struct import_records *sorted, const struct etcd_record *record)
+void import__sort_by_lease(struct import_records *records)
+{
+    sort_records(records, by_lease);
+}
+
+bool import__has_lease(const struct import_records *sorted, const struct etcd_record *record)
 {
     return sorted->list.count > 0 && bsearch(record, sorted->list.items, sorted->list.count,
                                              sizeof(*record), by_lease) != NULL;
@@ -268,9 +333,9 @@ static bool has_lease(const struct import_records *sorted, const struct etcd_rec
 void import__drop_leases(struct import_records *leases, struct import_records *ended)
 {
     size_t kept = 0;
-    sort_records(ended, by_lease);
+    import__sort_by_lease(ended);
     for (size_t i = 0; i < leases->list.count; i++) {
-        if (!has_lease(ended, &leases->list.items[i])) {
+        if (!import__has_lease(ended, &leases->list.items[i])) {
             leases->list.items[kept++] = leases->list.items[i];
         }
     }
@@ -290,7 +355,7 @@ void import__infer_leases(int64_t ttl_s, struct import_records *out)
 {
     size_t kept = 0;
     etcd_index_range(import__target_index(), ALL_KEYS, NEWEST, add_lease, out);
-    sort_records(out, by_lease);
+    import__sort_by_lease(out);
     for (size_t i = 0; i < out->list.count; i++) {
         int64_t lease = out->list.items[i].lease;
         if (kept == 0 || out->list.items[kept - 1].lease != lease) {
@@ -302,7 +367,7 @@ void import__infer_leases(int64_t ttl_s, struct import_records *out)
 
 static bool check_lease(void *leases, const struct etcd_record *record)
 {
-    if (record->lease != 0 && !has_lease(leases, record)) {
+    if (record->lease != 0 && !import__has_lease(leases, record)) {
         import__fail("the source lacks lease %" PRIx64
                      " of its key '%s'; rewrite or delete that key, and run the import again",
                      (uint64_t)record->lease, import__show(record->key));
@@ -312,6 +377,6 @@ static bool check_lease(void *leases, const struct etcd_record *record)
 
 void import__verify_leases(struct import_records *leases)
 {
-    sort_records(leases, by_lease);
+    import__sort_by_lease(leases);
     etcd_index_range(import__target_index(), ALL_KEYS, NEWEST, check_lease, leases);
 }

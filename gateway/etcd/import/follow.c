@@ -1,6 +1,7 @@
 /* Copies the source's changes from a watch on all keys. Every revision changes a key, so a gap in the
  * revisions shows that events were lost. */
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/etcd/import/internal.h"
 
 #include <pthread.h>
@@ -16,9 +17,9 @@ struct replies {
 struct import_watch {
     struct rpc_stream *stream;
     ARRAY(struct etcd_key_value) changes;
-    int64_t revision; /* of the last event */
-    bool is_partial;  /* that revision may have further events */
-    struct import_activity *activity;
+    int64_t revision;             /* of the last event */
+    bool is_partial;              /* that revision may have further events */
+    struct import_records leased; /* the deleted keys that had a lease, in the current advance */
     bool has_failed;
     atomic_bool is_closed;
 
@@ -103,16 +104,35 @@ static void flush(struct import_watch *watch)
     }
 }
 
-static void note_change(struct import_activity *activity, const struct etcd_key_value *kv)
+static void note_change(struct import_watch *watch, const struct etcd_key_value *kv)
 {
     struct etcd_record former;
     if (kv->version == 0 &&
         etcd_index_get(import__target_index(), kv->key, kv->mod_revision, &former) &&
         former.lease != 0) {
-        import__records_add(&activity->leased, former);
+        import__records_add(&watch->leased, former);
     } else {
-        activity->has_other_changes = true;
+        import_quiet_note_write(import__quiet(), kv->key, loop_monotonic_ms());
     }
+}
+
+/* Leases keep expiring after the clients have stopped. A deletion is a client's if its lease remains. */
+static void classify_deletions(struct import_records *leased, struct import_records *expired)
+{
+    struct import_records alive = {0};
+    import__source_find_leases(leased, &alive);
+    import__sort_by_lease(&alive);
+    for (size_t i = 0; i < leased->list.count; i++) {
+        const struct etcd_record *record = &leased->list.items[i];
+        if (import__has_lease(&alive, record)) {
+            import_quiet_note_write(import__quiet(), record->key, loop_monotonic_ms());
+        } else if (expired != NULL) {
+            import__records_add(expired, *record);
+        }
+    }
+    import__records_deinit(&alive);
+    import__records_deinit(leased);
+    *leased = (struct import_records){0};
 }
 
 static bool apply(struct import_watch *watch, struct bytes reply, struct message_arena *arena)
@@ -130,9 +150,7 @@ static bool apply(struct import_watch *watch, struct bytes reply, struct message
             (kv->version == 0) != (response->events[i].type == ETCD_EVENT_TYPE_DELETE)) {
             return false;
         }
-        if (watch->activity != NULL) {
-            note_change(watch->activity, kv);
-        }
+        note_change(watch, kv);
         watch->revision = kv->mod_revision;
         watch->is_partial = true;
         ARRAY_PUSH(&watch->changes, *kv);
@@ -157,9 +175,8 @@ static struct replies take_replies(struct import_watch *watch)
 }
 
 bool import__watch_advance(struct import_watch *watch, int64_t *revision,
-                           struct import_activity *activity)
+                           struct import_records *expired)
 {
-    watch->activity = activity;
     bool ok = *revision >= watch->revision && !watch->is_closed && !watch->has_failed;
     for (unsigned silent_ms = 0; ok && (watch->revision < *revision || watch->is_partial);) {
         struct replies replies = take_replies(watch);
@@ -174,7 +191,7 @@ bool import__watch_advance(struct import_watch *watch, int64_t *revision,
             fiber_sleep_ms(POLL_MS);
         }
     }
-    watch->activity = NULL;
+    classify_deletions(&watch->leased, expired);
     watch->has_failed = !ok;
     *revision = watch->revision;
     return ok;

@@ -21,6 +21,7 @@ static struct rpc_tls_files tls_files;
 static bool insecure;
 static uint64_t timeout_ns = 120 * NS_PER_S;
 static uint64_t lease_ttl_ns;
+static uint64_t quiet_ns;
 static char message[1024];
 
 static const struct flag flags[] = {
@@ -30,6 +31,10 @@ static const struct flag flags[] = {
      "the target, which must be unused"},
     {"follow", FLAG_BOOL, &options.follows, 0, 0, false, NULL, NULL,
      "keep copying changes and print the lag, until SIGUSR1 requests the cut-over"},
+    {"quiet-period", FLAG_DURATION, &quiet_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL,
+     "TIME",
+     "how long the source must have had no write or lease renewal before the cut-over, instead of "
+     "5s to 40s according to its clients' intervals"},
     {"source-lost", FLAG_BOOL, &options.is_source_lost, 0, 0, false, NULL, NULL,
      "open an unfinished import at its last complete revision, without the source or verification"},
     {"lease-ttl", FLAG_DURATION, &lease_ttl_ns, NS_PER_S, NS_PER_S * 3600 * 24 * 365, false, NULL,
@@ -67,7 +72,7 @@ static const struct flag_set flag_set = {
     .usage = "",
     .details = "A URL is http://HOST:PORT or https://HOST:PORT. Keys keep their revisions and\n"
                "leases. Gateways refuse the keyspace's clients until the copy is verified and\n"
-               "the source has no further writes. Only then is the exit code 0.\n\n"
+               "the source's clients have stopped. Only then is the exit code 0.\n\n"
                "To cut over with --follow, stop the applications, send SIGUSR1 to the import, and\n"
                "wait for exit code 0. After an interruption, the same command resumes.",
     .examples = "shardkv-etcd import --from http://127.0.0.1:2479 --follow",
@@ -151,6 +156,7 @@ static const char *complete_options(void)
         return "--keyspace: use 1 to 63 letters, digits, '-', '_' and '.'";
     }
     options.timeout_ms = (uint32_t)(timeout_ns / NS_PER_MS);
+    options.quiet_ms = quiet_ns / NS_PER_MS;
     if (options.is_source_lost) {
         options.lease_ttl_s = lease_ttl_ns != 0 ? (int64_t)(lease_ttl_ns / NS_PER_S) : LEASE_TTL_S;
         return options.follows ? "--source-lost and --follow cannot be used together" : NULL;

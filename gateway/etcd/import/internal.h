@@ -9,6 +9,7 @@
 
 #include "base/containers/array.h"
 #include "base/rpc/rpc.h"
+#include "gateway/etcd/import/quiet.h"
 #include "gateway/etcd/log/keyspace.h"
 
 #define IMPORT_PROGRAM "shardkv-etcd import"
@@ -28,6 +29,7 @@ struct import_options {
     struct skv_login login;
     const char *keyspace;
     uint32_t timeout_ms;
+    uint64_t quiet_ms; /* 0: it depends on the source's writes */
     int64_t lease_ttl_s;
     bool follows;
     bool is_source_lost;
@@ -41,8 +43,11 @@ struct import_records {
 
 /* ---- run.c ---- */
 
+struct import_quiet *import__quiet(void);
 _Noreturn void import__run(const struct import_options *options);
 _Noreturn void import__fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
+/* From now on, a failure or a signal also explains how to open or discard the closed keyspace. */
+void import__note_closed(bool is_closed);
 /* Pauses before a retry, or gives up. *since_ms is 0 at the first failure. */
 void import__retry(uint64_t *since_ms, const char *where, const char *why);
 /* Prints at most one line a second. */
@@ -64,10 +69,10 @@ const struct etcd_range_response *import__source_range(struct etcd_range_request
 size_t import__source_fetch(int64_t revision, const struct etcd_record *records, size_t count,
                             struct etcd_key_value out[IMPORT_FETCH_KEYS],
                             struct message_arena *arena);
-/* Adds a grant for each lease. */
+/* Adds a grant for each lease, and reports its last renewal to the quiet period. */
 void import__source_leases(struct import_records *out);
-/* Whether one of the records' leases still exists. */
-bool import__source_has_lease(const struct import_records *records);
+/* Adds a grant for each of the records' leases that still exists. */
+void import__source_find_leases(const struct import_records *records, struct import_records *out);
 
 /* ---- target.c ---- */
 
@@ -76,6 +81,7 @@ void import__target_claim(const struct import_options *options, uint64_t source_
 /* Both are valid until the fiber suspends. */
 const struct etcd_head *import__target_head(void);
 const struct etcd_index *import__target_index(void);
+_Noreturn void import__target_diverged(void);
 /* Fails unless the target could be a copy of a source with this change still to come. */
 void import__target_expect(int64_t revision);
 /* A change of version 0 is a deletion. Afterwards the target has all changes up to
@@ -92,11 +98,13 @@ void import__records_add(struct import_records *records, struct etcd_record reco
 void import__records_deinit(struct import_records *records);
 /* Makes the target's keys those of the source at `revision`. */
 bool import__copy(int64_t revision);
-/* Compares each key and value of the target that this process has not yet compared. */
+/* Compares each key and value of the target that it has not compared since import__copy. */
 bool import__verify(int64_t revision);
 /* Detects keys that only one side has. The source visits its whole index for this. */
 bool import__verify_count(int64_t revision);
 int64_t import__key_count(void);
+void import__sort_by_lease(struct import_records *records);
+bool import__has_lease(const struct import_records *sorted, const struct etcd_record *record);
 /* Fails if a key's lease is not among these, which it sorts. */
 void import__verify_leases(struct import_records *leases);
 /* Removes the leases of the records in `ended`, which it sorts. */
@@ -110,17 +118,13 @@ void import__salvage(const struct import_options *options);
 
 /* ---- follow.c ---- */
 
-struct import_activity {
-    struct import_records leased; /* the deleted keys that had a lease */
-    bool has_other_changes;
-};
-
 /* The target has all changes up to `revision`. */
 struct import_watch *import__watch_open(int64_t revision);
 /* Copies changes until the target has at least *revision, and sets that. False: the watch has failed.
- * It notes the changes in `activity`, which may be NULL. */
+ * It reports the clients' writes to the quiet period. It adds the keys that were deleted with their
+ * lease to `expired`, which may be NULL. */
 bool import__watch_advance(struct import_watch *watch, int64_t *revision,
-                           struct import_activity *activity);
+                           struct import_records *expired);
 void import__watch_close(struct import_watch *watch);
 
 #endif

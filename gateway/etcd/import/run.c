@@ -20,8 +20,9 @@ enum {
     POLL_MS = 100,
     RETRY_MS = 250,
     PROGRESS_MS = 1000,
-    QUIET_MS = 200,
+    STOP_MS = 5000, /* how long clients may still write after the request to cut over */
     CUT_OVER_ATTEMPTS = 20,
+    REVISIONS_PER_MS_MAX = 100, /* no source writes faster */
     /* Keeps revisions above those of a source that still gets some writes, or expires leases. */
     REVISION_MARGIN = 1000 * 1000 * 1000,
 };
@@ -29,6 +30,31 @@ enum {
 static const struct import_options *options;
 static atomic_bool wants_cut_over;
 static bool has_started;
+static struct import_quiet *quiet;
+static uint64_t stop_by_ms; /* 0 until the target is current and the cut-over is requested */
+static int64_t seen_revision;
+static uint64_t seen_ms;
+static atomic_bool is_closed;
+static char closed_text[512];
+
+struct import_quiet *import__quiet(void)
+{
+    return quiet;
+}
+
+void import__note_closed(bool is_closed_now)
+{
+    is_closed = is_closed_now;
+}
+
+/* Also runs in a signal handler. */
+static void explain_closed(void)
+{
+    if (is_closed) {
+        ssize_t written = write(STDERR_FILENO, closed_text, strlen(closed_text));
+        (void)written;
+    }
+}
 
 void import__fail(const char *format, ...)
 {
@@ -38,6 +64,7 @@ void import__fail(const char *format, ...)
     vfprintf(stderr, format, arguments);
     fputc('\n', stderr);
     va_end(arguments);
+    explain_closed();
     _exit(EXIT_FAILURE); /* exit() would destroy library state that other threads still use */
 }
 
@@ -78,65 +105,109 @@ void import__retry(uint64_t *since_ms, const char *where, const char *why)
     fiber_sleep_ms(RETRY_MS);
 }
 
-/* False: a client has changed a key meanwhile, or the watch has failed. Leases keep expiring after the
- * clients have stopped, so the deletions of their keys do not count. */
-static bool cut_over(struct import_watch *watch)
+/* Whether the quiet period had ended at `now_ms`, and the source's clients have done nothing since.
+ * Fails if they do not stop. */
+static bool is_quiet(uint64_t now_ms)
 {
-    static unsigned attempts;
-    struct import_records leases = {0};
-    struct import_activity activity = {0};
-    fiber_sleep_ms(QUIET_MS);
-    int64_t revision = import__source_revision();
-    bool is_quiet =
-        import__watch_advance(watch, &revision, &activity) && !activity.has_other_changes;
-    if (is_quiet) {
-        import__source_leases(&leases);
-        revision = import__source_revision();
-        is_quiet = import__watch_advance(watch, &revision, &activity) &&
-                   !activity.has_other_changes && !import__source_has_lease(&activity.leased) &&
-                   (activity.leased.list.count == 0 || import__verify_count(revision));
+    const struct import_evidence *last = import_quiet_last(quiet);
+    uint64_t due_ms = import_quiet_due_ms(quiet);
+    if (last->at_ms > stop_by_ms) {
+        if (last->key.size == 0) {
+            import__fail("a client still renews or grants leases on the source, most recently "
+                         "%" PRIx64 "; stop it, and run the import again",
+                         (uint64_t)last->lease);
+        }
+        import__fail("clients still write to the source, most recently to '%s'; stop them, and run "
+                     "the import again",
+                     import__show(buf_view(&last->key)));
     }
-    if (is_quiet) {
+    if (now_ms < due_ms) {
+        import__progress("waiting %" PRIu64 " s to see that the source's clients have stopped",
+                         (due_ms - now_ms + 999) / 1000);
+    }
+    return now_ms >= due_ms;
+}
+
+enum attempt { ATTEMPT_DONE, ATTEMPT_EARLY, ATTEMPT_INTERRUPTED };
+
+/* Only the list of leases shows their renewals, so it may prolong the quiet period. */
+static enum attempt cut_over(struct import_watch *watch)
+{
+    struct import_records leases = {0};
+    struct import_records expired = {0};
+    uint64_t begun_ms = loop_monotonic_ms();
+    import__source_leases(&leases);
+    int64_t revision = import__source_revision();
+    enum attempt result = ATTEMPT_INTERRUPTED;
+    if (import__watch_advance(watch, &revision, &expired)) {
+        seen_revision = revision;
+        result = is_quiet(begun_ms) ? ATTEMPT_DONE : ATTEMPT_EARLY;
+    }
+    if (result == ATTEMPT_DONE) {
         int64_t key_count = import__key_count();
-        import__drop_leases(&leases, &activity.leased);
+        import__drop_leases(&leases, &expired);
         import__verify_leases(&leases);
         import__target_release(&leases, revision + REVISION_MARGIN);
         printf("imported %" PRId64 " keys and %zu leases of revision %" PRId64
                "; keyspace '%s' is open at revision %" PRId64 "\n",
                key_count, leases.list.count, revision, options->keyspace,
                revision + REVISION_MARGIN);
-    } else if (++attempts == CUT_OVER_ATTEMPTS) {
-        import__fail("clients still write to the source, so the keyspace stays closed; stop them, "
-                     "and run the import again");
     }
     import__records_deinit(&leases);
-    import__records_deinit(&activity.leased);
-    return is_quiet;
+    import__records_deinit(&expired);
+    return result;
 }
 
+/* False: the pass must start again. */
 static bool follow(struct import_watch *watch)
 {
-    for (;;) {
+    uint64_t counted_ms = import_quiet_last(quiet)->at_ms; /* the last action before a count */
+    for (;; fiber_sleep_ms(POLL_MS)) {
+        bool is_requested = wants_cut_over;
         uint64_t asked_ms = loop_monotonic_ms();
         int64_t revision = import__source_revision();
         if (!import__watch_advance(watch, &revision, NULL) || !import__verify(revision)) {
             return false;
         }
-        if (!wants_cut_over) {
+        seen_revision = revision;
+        seen_ms = asked_ms;
+        if (!is_requested) {
             import__progress("following: revision %" PRId64 ", lag %" PRIu64 " s", revision,
                              (loop_monotonic_ms() - asked_ms) / 1000);
-            fiber_sleep_ms(POLL_MS);
-        } else if (!import__verify_count(revision)) {
+            continue;
+        }
+        stop_by_ms = stop_by_ms != 0 ? stop_by_ms : loop_monotonic_ms() + STOP_MS;
+        /* Counting takes time for each key, so it runs during the quiet period. */
+        if (import_quiet_last(quiet)->at_ms != counted_ms && !import__verify_count(revision)) {
             return false;
-        } else if (cut_over(watch)) {
-            return true;
+        }
+        counted_ms = import_quiet_last(quiet)->at_ms;
+        enum attempt result = is_quiet(asked_ms) ? cut_over(watch) : ATTEMPT_EARLY;
+        if (result != ATTEMPT_EARLY) {
+            return result == ATTEMPT_DONE;
         }
     }
+}
+
+/* Changes between two passes are not seen singly, so any of them may be a client's. */
+static void note_gap(int64_t revision)
+{
+    uint64_t now_ms = loop_monotonic_ms();
+    if (seen_ms != 0 && revision > seen_revision &&
+        (uint64_t)(revision - seen_revision) / REVISIONS_PER_MS_MAX > now_ms - seen_ms + 1000) {
+        import__target_diverged(); /* etcdutl's --bump-revision */
+    }
+    if (revision != seen_revision) {
+        import_quiet_restart(quiet, now_ms);
+    }
+    seen_revision = revision;
+    seen_ms = now_ms;
 }
 
 static bool run_pass(void)
 {
     int64_t revision = import__source_revision();
+    note_gap(revision);
     printf("copying revision %" PRId64 "\n", revision);
     if (!import__copy(revision) || !import__verify(revision) || !import__verify_count(revision)) {
         return false;
@@ -177,9 +248,23 @@ static void request_cut_over(int number)
     wants_cut_over = true;
 }
 
+static void exit_on_signal(int number)
+{
+    explain_closed();
+    raise(number);
+}
+
 void import__run(const struct import_options *parsed)
 {
     options = parsed;
+    quiet = import_quiet_create(options->quiet_ms);
+    snprintf(closed_text, sizeof(closed_text),
+             "Gateways refuse keyspace '%s' until an import completes. To discard the copy, run "
+             "'shardctl etcd delete %s' and 'shardctl etcd create %s'.\n",
+             options->keyspace, options->keyspace, options->keyspace);
+    const struct sigaction stop = {.sa_handler = exit_on_signal, .sa_flags = (int)SA_RESETHAND};
+    sigaction(SIGINT, &stop, NULL);
+    sigaction(SIGTERM, &stop, NULL);
     wants_cut_over = !options->follows;
     struct sigaction action = {.sa_handler = request_cut_over, .sa_flags = SA_RESTART};
     sigaddset(&action.sa_mask, SIGUSR1);

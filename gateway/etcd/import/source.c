@@ -3,6 +3,7 @@
 #include "base/min_max.h"
 #include "base/rpc/delegate.h"
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/common/runtime/loop.h"
 #include "gateway/etcd/import/internal.h"
 
 #include <stdatomic.h>
@@ -288,20 +289,24 @@ static void add_grants(const struct etcd_lease_status *leases, size_t count,
         requests[i] = (struct etcd_lease_time_to_live_request){.id = leases[i].id};
         calls[i] = CALL("Lease/LeaseTimeToLive", lease_time_to_live, &requests[i]);
     }
+    uint64_t asked_ms = loop_monotonic_ms();
     require_success(perform(calls, count, &arena));
     for (size_t i = 0; i < count; i++) {
         const struct etcd_lease_time_to_live_response *response = calls[i].response;
         if (response->granted_ttl > 0) { /* otherwise it has just been revoked */
             ARRAY_PUSH(&out->list,
                        (struct etcd_record){.lease = leases[i].id, .ttl_s = response->granted_ttl});
+            import_quiet_note_lease(
+                import__quiet(),
+                (struct import_lease){leases[i].id, response->granted_ttl, response->ttl},
+                asked_ms);
         }
     }
     message_arena_deinit(&arena);
 }
 
-bool import__source_has_lease(const struct import_records *records)
+void import__source_find_leases(const struct import_records *records, struct import_records *out)
 {
-    struct import_records alive = {0};
     struct etcd_lease_status leases[CALLS_MAX];
     size_t count = 0;
     for (size_t i = 0; i < records->list.count; i++) {
@@ -309,13 +314,10 @@ bool import__source_has_lease(const struct import_records *records)
             leases[count++].id = records->list.items[i].lease;
         }
         if (count == CALLS_MAX || i + 1 == records->list.count) {
-            add_grants(leases, count, &alive);
+            add_grants(leases, count, out);
             count = 0;
         }
     }
-    bool has_lease = alive.list.count > 0;
-    import__records_deinit(&alive);
-    return has_lease;
 }
 
 void import__source_leases(struct import_records *out)

@@ -20,6 +20,7 @@ const struct etcd_head *import__target_head(void)
 {
     const struct etcd_head *head = etcd_keyspace_head(target.keyspace);
     if (head->importing_from != target.mark) {
+        import__note_closed(false);
         import__fail("%s: another import has taken over, or it was deleted or restored",
                      target.name);
     }
@@ -32,12 +33,17 @@ const struct etcd_index *import__target_index(void)
     return etcd_keyspace_index(target.keyspace);
 }
 
+void import__target_diverged(void)
+{
+    import__fail("%s does not match the source's history, so one of them was emptied or restored; "
+                 "to keep the copy, run the import with --source-lost",
+                 target.name);
+}
+
 void import__target_expect(int64_t revision)
 {
     if (revision < import__target_head()->revision) {
-        import__fail("%s does not match the source's history, so one of them was restored; to "
-                     "start over, " IMPORT_START_OVER,
-                     target.name);
+        import__target_diverged();
     }
 }
 
@@ -117,6 +123,7 @@ void import__target_claim(const struct import_options *options, uint64_t source_
                       &since_ms, target.name)) {
     }
     commit(evaluate_claim, NULL, target.name);
+    import__note_closed(true);
 }
 
 struct changes {
@@ -228,6 +235,7 @@ static enum etcd_error evaluate_release(void *context, struct etcd_batch *batch)
 
 void import__target_release(const struct import_records *leases, int64_t revision)
 {
+    import__note_closed(false); /* from here on, that is unknown */
     commit(evaluate_release, &(struct release){leases, revision, 0},
            "the copy is complete, but the keyspace may still be closed");
 }

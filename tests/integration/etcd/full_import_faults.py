@@ -1,5 +1,6 @@
 """`shardkv-etcd import` with TLS, large data, a busy source and outages."""
 import itertools
+import signal
 import subprocess
 import threading
 import unittest
@@ -9,6 +10,7 @@ from etcd_client import Etcd, prefix
 from etcd_keyspaces import contents
 from nodes import wait_for
 from test_import import Import, ImportCase, put_many
+from test_import_cut_over import repeating
 
 
 class ImportFaultsTest(ImportCase):
@@ -84,6 +86,45 @@ class ImportFaultsTest(ImportCase):
         self.assertEqual(self.target.Range(key=b"leased").count, 1)
         wait_for(lambda: not any(etcd.Range(key=b"leased").count for etcd in (self.source, self.target)), "the lease has expired")
         self.assert_copied()
+
+    def test_a_client_that_only_renews_its_lease_is_noticed(self):
+        self.start_source()
+        self.source.Put(key=b"leader", lease=self.source.LeaseGrant(ID=0xabc, TTL=24).ID)
+        with self.source.LeaseKeepAlive() as renewals, repeating(lambda _: renewals.send(ID=0xabc), 8):
+            self.start_import(quiet=None).finish(1, "leases on the source, most recently abc")
+        self.start_import(quiet=None).finish(0, "is open")
+
+    def test_a_client_that_deletes_leased_keys_is_noticed(self):
+        self.start_source()
+        lease = self.source.LeaseGrant(TTL=600).ID
+        self.source.Txn(success=[{"request_put": {"key": b"job/%d" % i, "lease": lease}} for i in range(100)])
+        with repeating(lambda count: self.source.DeleteRange(key=b"job/%d" % count), 2):
+            self.start_import(quiet=None).finish(1, "most recently to 'job/")
+
+    def test_a_slow_writer_is_noticed_after_the_busy_ones_have_stopped(self):
+        self.start_source()
+        run = self.start_import("--follow", quiet=None)
+        run.wait_for_line("following")
+        with repeating(lambda count: self.source.Put(key=b"report", value=b"%d" % count), 10):
+            with repeating(lambda count: self.source.Put(key=b"busy/%d" % count), 0.1):
+                wait_for(lambda: [kv for kv in self.source.Range(key=b"report").kvs if kv.version >= 3], "three reports")
+            run.cut_over(1, "most recently to 'report'")
+
+    def test_a_large_range_deletion_is_followed(self):
+        self.start_source("--max-txn-ops=5000")
+        run = self.start_import("--follow")
+        run.wait_for_line("following")
+        put_many(self.source, [b"kept", *(b"many/%d" % i for i in range(60000))], step=5000)
+        run.reach(self.source.DeleteRange(**prefix(b"many/")))
+        run.cut_over(text="imported 1 keys")
+        self.assert_copied()
+
+    def test_a_terminated_import_explains_the_closed_keyspace(self):
+        self.start_source()
+        run = self.start_import("--follow")
+        run.wait_for_line("following")
+        run.process.terminate()
+        run.finish(-signal.SIGTERM, f"shardctl etcd delete {self.name}")
 
     def test_a_rehearsal_and_a_move_from_a_keyspace_to_secure_nodes(self):
         source = self.target

@@ -67,7 +67,8 @@ class ImportCase(unittest.TestCase):
         self.source = self.enterContext(Etcd(self.server.address))
         wait_for(lambda: not self.source.Range.future(key=b"a").exception(), "the source answers")
 
-    def start_import(self, *flags, keyspace=None):
+    def start_import(self, *flags, keyspace=None, quiet="200ms"):
+        flags += (f"--quiet-period={quiet}",) if quiet else ()
         return self.enterContext(Import(self.cluster, f"--from={self.server.url}", f"--keyspace={keyspace or self.name}", *flags))
 
     def assert_closed(self):
