@@ -1,12 +1,18 @@
-/* See members.h. A key is ETCD_MEMBERS_PREFIX, a hash of what the members have in common, and a URL. */
+/* See members.h. A key is ETCD_MEMBERS_PREFIX, a hash of what the members have in common, and a URL.
+ * The value is the member's age in milliseconds, and the remaining TTL shows when it was written. So
+ * the gateways' clocks need not agree. */
 #include "gateway/etcd/server/members.h"
 
+#include "base/codec.h"
+#include "base/containers/array.h"
 #include "base/host.h"
+#include "base/min_max.h"
 #include "gateway/common/net/listener.h"
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
 #include "gateway/common/runtime/wait_queue.h"
 #include "gateway/etcd/server/options.h"
+#include "gateway/etcd/server/roster.h"
 #include "proto/etcd/rows.h"
 
 #include <inttypes.h>
@@ -16,11 +22,11 @@
 #include <xxhash.h>
 
 enum {
-    TTL_MS = 60 * 1000,
+    TTL_MS = 24 * 3600 * 1000,
     RENEW_MS = 15 * 1000,
     TIMEOUT_MS = 1000,
-    FRESH_MS = 100, /* limits the scans that clients can cause */
-    MEMBERS_MAX = 256,
+    FRESH_MS = 100,  /* limits the scans that clients can cause */
+    ROWS_MAX = 4096, /* including those of replaced gateways */
     URL_BYTES = 320,
 };
 
@@ -32,8 +38,9 @@ static struct buf own_key;
 static size_t prefix_size;
 
 struct listing {
-    struct buf urls; /* of the other gateways; a NUL follows each */
-    size_t count;
+    ARRAY(struct roster_member) members;
+    struct message_arena urls;
+    int code; /* of the scan */
     bool is_complete;
 };
 
@@ -88,25 +95,108 @@ static uint64_t hash_settings(const char *machine)
     return hash;
 }
 
-/* Pool thread. */
-static void put_row(void *code)
+static void listing_deinit(struct listing *listing)
 {
+    ARRAY_DEINIT(&listing->members);
+    message_arena_deinit(&listing->urls);
+}
+
+static void add_member(struct listing *listing, const struct skv_row *row)
+{
+    size_t size = row->key_size - prefix_size;
+    if (size >= URL_BYTES) {
+        return;
+    }
+    char *url = message_arena_alloc(&listing->urls, size + 1);
+    memcpy(url, (const char *)row->key + prefix_size, size);
+    url[size] = '\0';
+    /* A row of release 0.4.0 has no value, and expires when its gateway is down. */
+    struct roster_member member = {.url = url, .age_ms = TTL_MS};
+    if (row->value_size >= sizeof(uint64_t)) {
+        member.silent_ms = TTL_MS - min_of(row->ttl_ms, TTL_MS);
+        member.age_ms = load_u64(row->value) + member.silent_ms;
+    }
+    ARRAY_PUSH(&listing->members, member);
+}
+
+/* Pool thread. A gateway without permission for these rows is alone. */
+static void scan_rows(void *context)
+{
+    struct listing *listing = context;
+    const struct skv_scan_options options = {.size = sizeof(options),
+                                             .prefix = own_key.data,
+                                             .prefix_size = prefix_size,
+                                             .limit = ROWS_MAX};
+    struct skv_scan *scan = NULL;
+    char why[SKV_ERROR_TEXT_BYTES];
+    listing->code = skv_scan_open(cluster, &options, &scan, why, sizeof(why));
+    while (listing->code == SKV_OK) {
+        const struct skv_row *row = skv_scan_next(scan, TIMEOUT_MS);
+        listing->code = row->code;
+        if (row->code == SKV_OK) {
+            add_member(listing, row);
+        }
+    }
+    skv_scan_close(scan);
+    listing->is_complete = listing->code == SKV_NOT_FOUND || listing->code == SKV_DENIED;
+    roster_select(listing->members.items, listing->members.count);
+}
+
+struct renewal {
+    uint64_t age_ms;
+    int code;
+};
+
+/* Pool thread. */
+static void put_row(void *context)
+{
+    struct renewal *renewal = context;
     struct skv_result result;
-    *(int *)code =
-        skv_put_ttl(cluster, own_key.data, own_key.size, "", 0, TTL_MS, RENEW_MS, &result);
+    uint8_t value[sizeof(uint64_t)];
+    store_u64(value, renewal->age_ms);
+    renewal->code = skv_put_ttl(cluster, own_key.data, own_key.size, value, sizeof(value), TTL_MS,
+                                RENEW_MS, &result);
+}
+
+/* Suspends. A gateway that restarts keeps its age, so that it replaces no other. */
+static int read_own_age(uint64_t *age_ms)
+{
+    struct listing listing = {0};
+    fiber_offload(scan_rows, &listing);
+    for (size_t i = 0; i < listing.members.count; i++) {
+        if (strcmp(listing.members.items[i].url, own_url) == 0) {
+            *age_ms = listing.members.items[i].age_ms;
+        }
+    }
+    listing_deinit(&listing);
+    return listing.is_complete ? SKV_OK : listing.code;
+}
+
+/* Logs a failure that differs from the previous result, and then returns true. */
+static bool report(int code)
+{
+    static int previous = SKV_OK;
+    bool is_new_failure = code != SKV_OK && code != previous;
+    previous = code;
+    if (is_new_failure) {
+        log_event(LOG_WARN, "etcd.not_advertised", "url=%s why=\"%s\"", own_url,
+                  skv_code_text(code));
+    }
+    return is_new_failure;
 }
 
 static void renew(void *context)
 {
     (void)context;
-    for (int code = SKV_OK;;) {
-        int previous = code;
-        fiber_offload(put_row, &code);
-        if (code != SKV_OK && code != previous) {
-            log_event(LOG_WARN, "etcd.not_advertised", "url=%s why=\"%s\"", own_url,
-                      skv_code_text(code));
-        }
-        fiber_sleep_ms(code == SKV_OK || code == previous ? RENEW_MS : TIMEOUT_MS);
+    uint64_t first_age_ms = 0;
+    for (int code; (code = read_own_age(&first_age_ms)) != SKV_OK;) {
+        report(code);
+        fiber_sleep_ms(TIMEOUT_MS);
+    }
+    for (uint64_t start_ms = loop_monotonic_ms();;) {
+        struct renewal renewal = {.age_ms = first_age_ms + loop_monotonic_ms() - start_ms};
+        fiber_offload(put_row, &renewal);
+        fiber_sleep_ms(report(renewal.code) ? TIMEOUT_MS : RENEW_MS);
     }
 }
 
@@ -123,34 +213,6 @@ void etcd_members_join(struct skv_client *client)
     fiber_start(renew, NULL);
 }
 
-/* Pool thread. A gateway without permission for these rows is alone. */
-static void scan_rows(void *context)
-{
-    struct listing *listing = context;
-    const struct skv_scan_options options = {.size = sizeof(options),
-                                             .prefix = own_key.data,
-                                             .prefix_size = prefix_size,
-                                             .limit = MEMBERS_MAX,
-                                             .keys_only = 1};
-    struct skv_scan *scan = NULL;
-    char why[SKV_ERROR_TEXT_BYTES];
-    if (skv_scan_open(cluster, &options, &scan, why, sizeof(why)) != SKV_OK) {
-        return;
-    }
-    const struct skv_row *row = NULL;
-    while ((row = skv_scan_next(scan, TIMEOUT_MS))->code == SKV_OK) {
-        size_t size = row->key_size - prefix_size;
-        if (size < URL_BYTES &&
-            !bytes_equal(bytes_of(row->key, row->key_size), buf_view(&own_key))) {
-            buf_printf(&listing->urls, "%.*s", (int)size, (const char *)row->key + prefix_size);
-            buf_append(&listing->urls, "", 1);
-            listing->count++;
-        }
-    }
-    listing->is_complete = row->code == SKV_NOT_FOUND || row->code == SKV_DENIED;
-    skv_scan_close(scan);
-}
-
 static void refresh(void)
 {
     if (is_scanning) {
@@ -161,7 +223,7 @@ static void refresh(void)
         scan_count++;
         fiber_offload(scan_rows, &listing);
         is_scanning = false;
-        buf_deinit(listing.is_complete ? &known.urls : &listing.urls);
+        listing_deinit(listing.is_complete ? &known : &listing);
         known = listing.is_complete ? listing : known;
         known_scan = listing.is_complete ? scan_count : known_scan;
         fresh_until_ms = loop_monotonic_ms() + FRESH_MS;
@@ -196,13 +258,15 @@ enum etcd_error etcd_members_list(bool is_linearizable, struct message_arena *ar
     if (!known.is_complete || (is_linearizable && known_scan <= earlier_count)) {
         return ETCD_NO_LEADER; /* a shorter list would make the client drop endpoints */
     }
-    response->members_count = known.count + 1;
     response->members =
-        message_arena_alloc(arena, response->members_count * sizeof(struct etcd_member));
+        message_arena_alloc(arena, (known.members.count + 1) * sizeof(struct etcd_member));
     response->members[0] = member_of(arena, own_url);
-    const char *url = (const char *)known.urls.data;
-    for (size_t i = 1; i <= known.count; i++, url += strlen(url) + 1) {
-        response->members[i] = member_of(arena, url);
+    response->members_count = 1;
+    for (size_t i = 0; i < known.members.count; i++) {
+        const struct roster_member *member = &known.members.items[i];
+        if (member->is_listed && strcmp(member->url, own_url) != 0) {
+            response->members[response->members_count++] = member_of(arena, member->url);
+        }
     }
     return ETCD_OK;
 }

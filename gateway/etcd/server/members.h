@@ -1,5 +1,5 @@
-/* The gateways among which a client can fail over. Each one renews a row with a TTL. The row outlives
- * a restart, so that clients keep all their endpoints during a rolling restart. */
+/* The gateways among which a client can fail over. Each one renews a row that outlives it by a day,
+ * so that clients keep its address through an outage. roster.h chooses which rows are listed. */
 #ifndef GATEWAY_ETCD_SERVER_MEMBERS_H
 #define GATEWAY_ETCD_SERVER_MEMBERS_H
 
