@@ -9,8 +9,7 @@ import etcd_gateway
 from etcd_client import Etcd, prefix
 from etcd_keyspaces import contents
 from nodes import wait_for
-from test_import import Import, ImportCase, put_many
-from test_import_cut_over import repeating
+from test_import import Import, ImportCase, put_many, repeating
 
 
 class ImportFaultsTest(ImportCase):
