@@ -203,8 +203,9 @@ const struct command dump_commands[] = {
      .difference = "The payload is not compressed. Redis 7.0 and Valkey restore it, except that a "
                    "hash with field TTLs needs Redis 7.4."},
     {"restore", run_restore, -4, COMMAND_WRITE, .keys = {1, 1, 1, 0}, .is_blind = restore_is_blind,
-     .difference = "It accepts payloads up to Redis 7.4 and Valkey 9.1, except module types. "
-                   "`IDLETIME` and `FREQ` have no effect. A TTL that overflows is an error."},
+     .difference =
+         "It accepts payloads up to Redis 8.8 and Valkey 9.1, except arrays and module types. "
+         "`IDLETIME` and `FREQ` have no effect. A TTL that overflows is an error."},
     {"restore-asking", run_restore, -4, COMMAND_WRITE, .keys = {1, 1, 1, 0},
      .is_blind = restore_is_blind},
     {0},

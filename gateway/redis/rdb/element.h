@@ -2,11 +2,13 @@
  *
  * A string, list, set, sorted set or hash consists of RDB_ITEMs; a string has exactly one.
  * A stream consists of its entries, one RDB_STREAM_INFO, and its groups. Each group is followed by its
- * consumers, and each consumer by its pending entries. */
+ * consumers, and each consumer precedes its pending entries. */
 #ifndef REDIS_RDB_ELEMENT_H
 #define REDIS_RDB_ELEMENT_H
 
 #include "gateway/redis/commands/streams/stream.h"
+
+#define RDB_OMISSION_IDMP "the stream is copied without the message IDs of XADD IDMP"
 
 enum rdb_element_kind {
     RDB_ITEM,

@@ -40,11 +40,15 @@ enum {
     RDB_HASH_VALKEY_TTLS = 22,
     RDB_HASH_TTLS = 24,
     RDB_HASH_LISTPACK_TTLS = 25,
+    RDB_STREAM_8_6 = 26,
+    RDB_STREAM_8_8 = 27,
+    RDB_ARRAY = 28,
 };
 
 /* The first byte of any other record. */
 enum {
-    RDB_OP_SLOT_IMPORT = 243, /* only in Valkey */
+    RDB_OP_SLOT_IMPORT = 243,  /* only in Valkey */
+    RDB_OP_KEY_METADATA = 243, /* since Redis 8.6 */
     RDB_OP_SLOT_SIZES = 244,
     RDB_OP_FUNCTION = 245,
     RDB_OP_MODULE_DATA = 247,

@@ -129,6 +129,13 @@ int64_t rdb__signed(const uint8_t *at, size_t size)
     return (int64_t)bits;
 }
 
+void rdb__skip_lengths(struct rdb_input *input, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        (void)rdb__length(input);
+    }
+}
+
 int64_t rdb__time(struct rdb_input *input)
 {
     return (int64_t)load_u64(rdb__take(input, 8));

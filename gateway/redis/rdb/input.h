@@ -32,7 +32,8 @@ struct rdb_input {
     /* A string above the limit then reads as empty, and the rest of its value is not visited. */
     bool skips_oversized;
     bool has_skipped;
-    rdb_visit_fn visit; /* or NULL */
+    const char *omission; /* as rdb_reader_omission returns it */
+    rdb_visit_fn visit;   /* or NULL */
     void *context;
 
     size_t fingerprint_count;
@@ -64,6 +65,7 @@ struct buf *rdb__empty_buffer(struct rdb_input *input, enum rdb_buffer name);
 const uint8_t *rdb__take(struct rdb_input *input, size_t size);
 uint8_t rdb__byte(struct rdb_input *input);
 uint64_t rdb__length(struct rdb_input *input);
+void rdb__skip_lengths(struct rdb_input *input, size_t count);
 int64_t rdb__time(struct rdb_input *input);
 int64_t
 rdb__deadline(struct rdb_input *input); /* a time in which -1 means none; returns 0 for that */

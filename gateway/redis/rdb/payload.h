@@ -13,6 +13,8 @@ enum rdb_version {
     RDB_VERSION_REDIS_5 = 9,
     RDB_VERSION_REDIS_7_0 = 10, /* the first with functions */
     RDB_VERSION_REDIS_7_4 = 12,
+    RDB_VERSION_REDIS_8_6 = 13,
+    RDB_VERSION_REDIS_8_8 = 14,
     RDB_VERSION_VALKEY_9 = 80,
 };
 

@@ -29,6 +29,7 @@ enum {
 };
 
 enum { MODULE_END, MODULE_SIGNED, MODULE_UNSIGNED, MODULE_FLOAT, MODULE_DOUBLE, MODULE_STRING };
+enum { ARRAY_STRING, ARRAY_INTEGER, ARRAY_DOUBLE, ARRAY_SHORT_STRING };
 
 struct rdb_reader {
     struct rdb_input input; /* first, so that a step can find the reader */
@@ -218,6 +219,11 @@ bool rdb_reader_has_skipped(const struct rdb_reader *reader)
     return reader->input.has_skipped;
 }
 
+const char *rdb_reader_omission(const struct rdb_reader *reader)
+{
+    return reader->input.omission;
+}
+
 static void measure_element(void *context, const struct rdb_element *element)
 {
     struct rdb_reader *reader = context;
@@ -253,7 +259,21 @@ bool rdb_reader_payload(struct rdb_reader *reader, size_t size_max, struct bytes
     return valid;
 }
 
-/* A module's data starts with its type's name, in 6 bits per letter. Each further field has a tag. */
+static void skip_module_fields(struct rdb_input *input)
+{
+    for (uint64_t tag = rdb__length(input); tag != MODULE_END; tag = rdb__length(input)) {
+        if (tag == MODULE_SIGNED || tag == MODULE_UNSIGNED) {
+            (void)rdb__length(input);
+        } else if (tag == MODULE_FLOAT || tag == MODULE_DOUBLE) {
+            (void)rdb__take(input, tag == MODULE_FLOAT ? 4 : 8);
+        } else {
+            rdb__require(input, tag == MODULE_STRING, "a module's data has an unknown encoding");
+            (void)rdb__string(input, RDB_BUFFER_VALUE);
+        }
+    }
+}
+
+/* A module's data starts with its type's name, in 6 bits per letter. */
 static void skip_module_data(struct rdb_reader *reader)
 {
     static const char letters[] =
@@ -265,13 +285,33 @@ static void skip_module_data(struct rdb_reader *reader)
         reader->module_name[i] = letters[id >> (64 - 6)];
     }
     reader->record.text = bytes_of(reader->module_name, MODULE_NAME_BYTES);
-    for (uint64_t tag = rdb__length(input); tag != MODULE_END; tag = rdb__length(input)) {
-        if (tag == MODULE_SIGNED || tag == MODULE_UNSIGNED) {
-            (void)rdb__length(input);
-        } else if (tag == MODULE_FLOAT || tag == MODULE_DOUBLE) {
-            (void)rdb__take(input, tag == MODULE_FLOAT ? 4 : 8);
+    skip_module_fields(input);
+}
+
+/* Each class of metadata has a name of four bytes, and a module's fields. */
+static void skip_key_metadata(struct rdb_input *input)
+{
+    for (uint64_t left = rdb__length(input); left > 0; left--) {
+        (void)rdb__take(input, 4);
+        skip_module_fields(input);
+    }
+    input->omission = "it is copied without the metadata that a module has attached to it";
+}
+
+/* An array has a count, an optional insert position, and elements with an index and a tag. */
+static void skip_array(struct rdb_input *input)
+{
+    input->skips_oversized = true;
+    uint64_t count = rdb__length(input);
+    rdb__skip_lengths(input, rdb__length(input) != 0);
+    for (; count > 0; count--) {
+        rdb__skip_lengths(input, 1);
+        uint64_t tag = rdb__length(input);
+        if (tag == ARRAY_INTEGER || tag == ARRAY_DOUBLE) {
+            (void)rdb__take(input, 8);
         } else {
-            rdb__require(input, tag == MODULE_STRING, "a module's data has an unknown encoding");
+            rdb__require(input, tag == ARRAY_STRING || tag == ARRAY_SHORT_STRING,
+                         "an array's element has an unknown encoding");
             (void)rdb__string(input, RDB_BUFFER_VALUE);
         }
     }
@@ -289,9 +329,9 @@ static void read_signature(struct rdb_reader *reader)
     if (!rdb__knows_version(version)) {
         refuse(
             reader,
-            "RDB version %u is not supported, only those up to %d (Redis 7.4) and %d (Valkey 9); "
+            "RDB version %u is not supported, only those up to %d (Redis 8.8) and %d (Valkey 9); "
             "import from a running server with --from and --scan",
-            version, RDB_VERSION_REDIS_7_4, RDB_VERSION_VALKEY_9);
+            version, RDB_VERSION_REDIS_8_8, RDB_VERSION_VALKEY_9);
     }
     reader->input.version = version;
     reader->input.at += RDB_SIGNATURE_BYTES;
@@ -338,11 +378,6 @@ static void read_aux(struct rdb_reader *reader)
 static void read_key(struct rdb_reader *reader, uint8_t encoding)
 {
     struct rdb_input *input = &reader->input;
-    if (encoding == RDB_OP_SLOT_IMPORT && input->version == RDB_VERSION_VALKEY_9) {
-        refuse(reader,
-               "the RDB file was saved during a slot migration, so some slots are incomplete; "
-               "try again after the migration");
-    }
     if (encoding == RDB_HASH_ZIPMAP && input->version < FIRST_VERSION_WITHOUT_ZIPMAPS) {
         refuse(reader, "the RDB file has a hash in the format of Redis 2.4; load the file into "
                        "Redis 6 to 7.4, and save a new one");
@@ -354,10 +389,18 @@ static void read_key(struct rdb_reader *reader, uint8_t encoding)
     reader->has_unread_value = true;
 }
 
-static void skip_lengths(struct rdb_input *input, size_t count)
+/* A job's name, and the ranges of slots that it brings to the node. A replica learns from the cluster
+ * which slots the node owns, but the reader of a file cannot. */
+static void skip_slot_import(struct rdb_reader *reader)
 {
-    for (size_t i = 0; i < count; i++) {
-        (void)rdb__length(input);
+    if (!reader->source.continues) {
+        refuse(reader,
+               "the RDB file was saved during a slot migration, so some slots are incomplete; "
+               "try again after the migration");
+    }
+    (void)rdb__string(&reader->input, RDB_BUFFER_NAME);
+    for (uint64_t left = rdb__length(&reader->input); left > 0; left--) {
+        rdb__skip_lengths(&reader->input, 2);
     }
 }
 
@@ -381,14 +424,21 @@ static bool read_attribute(struct rdb_input *input, uint8_t tag, struct rdb_reco
         (void)rdb__byte(input);
         return true;
     case RDB_OP_IDLE_TIME:
-        skip_lengths(input, 1);
+        rdb__skip_lengths(input, 1);
         return true;
     case RDB_OP_DATABASE_SIZES:
-        skip_lengths(input, 2);
+        rdb__skip_lengths(input, 2);
         return true;
     case RDB_OP_SLOT_SIZES:
-        skip_lengths(input, 3);
+        rdb__skip_lengths(input, 3);
         return true;
+    case RDB_OP_KEY_METADATA: /* and RDB_OP_SLOT_IMPORT */
+        if (input->version == RDB_VERSION_VALKEY_9) {
+            skip_slot_import(owner_of(input));
+        } else if (input->version >= RDB_VERSION_REDIS_8_6) {
+            skip_key_metadata(input);
+        }
+        return input->version >= RDB_VERSION_REDIS_8_6;
     default:
         return false;
     }
@@ -396,6 +446,12 @@ static bool read_attribute(struct rdb_input *input, uint8_t tag, struct rdb_reco
 
 static enum rdb_record_kind read_record(struct rdb_reader *reader, uint8_t tag)
 {
+    if (tag == RDB_ARRAY && reader->input.version == RDB_VERSION_REDIS_8_8) {
+        reader->record.key = rdb__string(&reader->input, RDB_BUFFER_KEY);
+        reader->record.text = bytes_of_string("array");
+        skip_array(&reader->input);
+        return RDB_FOREIGN_KEY;
+    }
     switch (tag) {
     case RDB_OP_END:
         read_end(reader);
@@ -412,7 +468,7 @@ static enum rdb_record_kind read_record(struct rdb_reader *reader, uint8_t tag)
     case RDB_MODULE:
         reader->record.key = rdb__string(&reader->input, RDB_BUFFER_KEY);
         skip_module_data(reader);
-        return RDB_MODULE_KEY;
+        return RDB_FOREIGN_KEY;
     default:
         read_key(reader, tag);
         return RDB_KEY;
@@ -431,6 +487,7 @@ static void advance(struct rdb_input *input)
         return;
     }
     input->skips_oversized = false;
+    input->omission = NULL;
     *record = (struct rdb_record){.offset = rdb_reader_offset(reader), .db = record->db};
     uint8_t tag = rdb__byte(input);
     while (read_attribute(input, tag, record)) {

@@ -1,4 +1,4 @@
-/* Reads and validates an RDB file of Redis up to 7.4 or Valkey up to 9.1, in one pass. It needs no
+/* Reads and validates an RDB file of Redis up to 8.8 or Valkey up to 9.1, in one pass. It needs no
  * transaction or event loop, and any one thread may use a reader.
  *
  * Its memory depends on the largest string and on the largest group's pending entries, but not on the
@@ -21,7 +21,7 @@ struct rdb_source {
 
 enum rdb_record_kind {
     RDB_KEY,
-    RDB_MODULE_KEY,  /* its value has been skipped; `text` names the module's type */
+    RDB_FOREIGN_KEY, /* an array or a module's type, which `text` names; the value is skipped */
     RDB_MODULE_DATA, /* the same for a module's data outside of keys */
     RDB_FUNCTION,    /* `text` is a library's code */
     RDB_AUX,         /* `key` and `text`, such as repl-stream-db or lua */
@@ -56,6 +56,8 @@ bool rdb_reader_payload(struct rdb_reader *reader, size_t size_max, struct bytes
 bool rdb_reader_elements(struct rdb_reader *reader, rdb_visit_fn visit, void *context);
 /* After that: whether the visits ended at a string above 512 MiB. Such a value has no payload. */
 bool rdb_reader_has_skipped(const struct rdb_reader *reader);
+/* After a key's value has been read: a static description of what its elements lack, or NULL. */
+const char *rdb_reader_omission(const struct rdb_reader *reader);
 
 uint64_t rdb_reader_offset(const struct rdb_reader *reader);
 /* After RDB_END: what the reader has taken from the source beyond the file. */

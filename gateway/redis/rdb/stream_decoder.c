@@ -5,7 +5,13 @@
  *   pending   raw ID, delivery time, delivery count
  *   consumer  name, seen time, active time (since 7.2), the raw IDs of its pending entries
  *
- * Each plural starts with its count. The fields in brackets exist since Redis 7.0. */
+ * Each plural starts with its count. The fields in brackets exist since Redis 7.0.
+ *
+ * Since Redis 8.8, a group ends with the raw IDs of the entries that XNACK has released. Since 8.6, a
+ * stream ends with the state of XADD IDMP: two settings, producers, and two counters.
+ *
+ *   producer  name, messages
+ *   message   name, ID */
 #include "gateway/redis/rdb/packed.h"
 
 #include "base/codec.h"
@@ -187,9 +193,24 @@ static const struct listed_delivery *claim_delivery(struct rdb_input *input)
     rdb__require(input, all->size > 0, invalid_pending);
     struct listed_delivery *found =
         bsearch(&id, all->data, all->size / sizeof(*found), sizeof(*found), compare_ids);
-    rdb__require(input, found != NULL && !found->has_consumer, invalid_pending);
+    if (found == NULL || found->has_consumer) {
+        rdb__fail(input, invalid_pending);
+    }
     found->has_consumer = true;
     return found;
+}
+
+/* Returns their number. */
+static uint64_t read_owned(struct rdb_input *input, struct bytes group, struct bytes consumer)
+{
+    uint64_t count = rdb__length(input);
+    for (uint64_t i = 0; i < count; i++) {
+        const struct listed_delivery *delivery = claim_delivery(input);
+        struct rdb_stream_pending pending = {group, consumer, delivery->id, delivery->time_ms,
+                                             delivery->count};
+        rdb__emit(input, &(struct rdb_element){RDB_STREAM_PENDING, .pending = pending});
+    }
+    return count;
 }
 
 /* Returns the number of its pending entries. */
@@ -200,18 +221,11 @@ static uint64_t read_consumer(const struct stream_decoder *decoder, struct bytes
     struct bytes name = rdb__string(input, RDB_BUFFER_VALUE);
     rdb__require(input, rdb__is_new_name(input, name, scope), "a consumer occurs twice");
     struct rdb_stream_consumer consumer = {group, name, read_past_time(input)};
-    if (decoder->encoding == RDB_STREAM_7_2) {
+    if (decoder->encoding >= RDB_STREAM_7_2) {
         (void)rdb__time(input);
     }
     rdb__emit(input, &(struct rdb_element){RDB_STREAM_CONSUMER, .consumer = consumer});
-    uint64_t count = rdb__length(input);
-    for (uint64_t i = 0; i < count; i++) {
-        const struct listed_delivery *delivery = claim_delivery(input);
-        struct rdb_stream_pending pending = {group, name, delivery->id, delivery->time_ms,
-                                             delivery->count};
-        rdb__emit(input, &(struct rdb_element){RDB_STREAM_PENDING, .pending = pending});
-    }
-    return count;
+    return read_owned(input, group, name);
 }
 
 /* `scope` is positive, and differs between groups. */
@@ -230,7 +244,31 @@ static void read_group(const struct stream_decoder *decoder, uint64_t scope)
     for (uint64_t left = rdb__length(input); left > 0; left--) {
         unowned_count -= read_consumer(decoder, group.name, scope);
     }
+    if (decoder->encoding >= RDB_STREAM_8_8) {
+        /* XPENDING shows released entries with an empty consumer name, so they get that owner. */
+        struct rdb_stream_consumer nameless = {group.name, bytes_of_string(""), 0};
+        if (unowned_count > 0 && rdb__is_new_name(input, nameless.name, scope)) {
+            rdb__emit(input, &(struct rdb_element){RDB_STREAM_CONSUMER, .consumer = nameless});
+        }
+        unowned_count -= read_owned(input, group.name, nameless.name);
+    }
     rdb__require(input, unowned_count == 0, invalid_pending);
+}
+
+static void skip_producers(struct rdb_input *input)
+{
+    rdb__skip_lengths(input, 2);
+    for (uint64_t producers = rdb__length(input); producers > 0; producers--) {
+        rdb__work(input, FIBER_ITEM_WORK);
+        (void)rdb__string(input, RDB_BUFFER_NAME);
+        for (uint64_t messages = rdb__length(input); messages > 0; messages--) {
+            rdb__work(input, FIBER_ITEM_WORK);
+            (void)rdb__string(input, RDB_BUFFER_NAME);
+            (void)read_id(input);
+            input->omission = RDB_OMISSION_IDMP;
+        }
+    }
+    rdb__skip_lengths(input, 2);
 }
 
 void rdb__decode_stream(struct rdb_input *input, uint8_t encoding)
@@ -242,5 +280,8 @@ void rdb__decode_stream(struct rdb_input *input, uint8_t encoding)
     read_info(&decoder);
     for (uint64_t left = rdb__length(input); left > 0; left--) {
         read_group(&decoder, left);
+    }
+    if (encoding >= RDB_STREAM_8_6) {
+        skip_producers(input);
     }
 }

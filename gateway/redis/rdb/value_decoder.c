@@ -14,7 +14,7 @@ enum { SCORE_NAN = 253, SCORE_INFINITY = 254, SCORE_MINUS_INFINITY = 255 };
 static const struct {
     enum object_type type;
     enum packing packing;
-    uint16_t only_version; /* 0: any */
+    uint16_t first_version; /* 0: any. Otherwise only Redis or only Valkey has the encoding. */
 } encodings[] = {
     [RDB_STRING] = {OBJECT_STRING, PACKING_NONE, 0},
     [RDB_LIST] = {OBJECT_LIST, PACKING_NONE, 0},
@@ -37,6 +37,8 @@ static const struct {
     [RDB_STREAM_5_0] = {OBJECT_STREAM, PACKING_LISTPACK, 0},
     [RDB_STREAM_7_0] = {OBJECT_STREAM, PACKING_LISTPACK, 0},
     [RDB_STREAM_7_2] = {OBJECT_STREAM, PACKING_LISTPACK, 0},
+    [RDB_STREAM_8_6] = {OBJECT_STREAM, PACKING_LISTPACK, RDB_VERSION_REDIS_8_6},
+    [RDB_STREAM_8_8] = {OBJECT_STREAM, PACKING_LISTPACK, RDB_VERSION_REDIS_8_8},
 };
 
 struct value_decoder {
@@ -49,7 +51,7 @@ struct value_decoder {
 
 bool rdb__knows_version(uint16_t version)
 {
-    return version <= RDB_VERSION_REDIS_7_4 || version == RDB_VERSION_VALKEY_9;
+    return version <= RDB_VERSION_REDIS_8_8 || version == RDB_VERSION_VALKEY_9;
 }
 
 enum object_type rdb__type(uint8_t encoding, uint16_t version)
@@ -57,8 +59,10 @@ enum object_type rdb__type(uint8_t encoding, uint16_t version)
     if (encoding >= sizeof(encodings) / sizeof(*encodings)) {
         return OBJECT_NONE;
     }
-    uint16_t only_version = encodings[encoding].only_version;
-    return only_version == 0 || only_version == version ? encodings[encoding].type : OBJECT_NONE;
+    uint16_t first = encodings[encoding].first_version;
+    bool is_same_server = (first >= RDB_VERSION_VALKEY_9) == (version >= RDB_VERSION_VALKEY_9);
+    return first == 0 || (is_same_server && version >= first) ? encodings[encoding].type
+                                                              : OBJECT_NONE;
 }
 
 static void emit_item(struct value_decoder *decoder, const struct rdb_element *element)

@@ -63,7 +63,7 @@ static bool admit(const struct snapshot_load *load, const struct rdb_record *rec
         return false;
     }
     import->db = record->db;
-    if (record->kind == RDB_MODULE_KEY) {
+    if (record->kind == RDB_FOREIGN_KEY) {
         import__report_loss(import, record->key, IMPORT_LOSS_TOTAL, "its type belongs to a module");
     }
     return import__admit_key(import, record->key);
@@ -109,7 +109,7 @@ static bool load_record(struct snapshot_load *load, const struct rdb_record *rec
     int64_t db = 0;
     switch (record->kind) {
     case RDB_KEY:
-    case RDB_MODULE_KEY:
+    case RDB_FOREIGN_KEY:
         return !admit(load, record) || load_key(load, record);
     case RDB_FUNCTION:
         import__add_library(load->writer->import, record->text);

@@ -76,7 +76,7 @@ class DumpTest(unittest.TestCase):
 
     def test_options_and_the_order_of_errors(self):
         options = ["", "replace", "REPLACE IDLETIME 5", "FREQ 255", "FREQ 256", "IDLETIME -1", "FREQ x", "FREQ 1 IDLETIME 1", "FREQ"]
-        payloads = [VALUE, VALUE[:-1] + b"?", seal(fields(0, b"v"), 13), b""]
+        payloads = [VALUE, VALUE[:-1] + b"?", seal(fields(0, b"v"), 15), b""]
         cases = itertools.product((["DEL", "k"], ["SET", "k", "old", "PXAT", LATER_MS + 1]), (0, 1, LATER_MS, -1, "x"), payloads, options)
         self.compare([command for before, ttl, payload, words in cases for command in (
             before, ["RESTORE", "k", ttl, payload, "ABSTTL", *words.split()], ["GET", "k"], ["PEXPIRETIME", "k"])])

@@ -90,7 +90,7 @@ static void test_errors_name_the_cause(void **state)
     assert_refused(BYTES_EMPTY, "empty");
     assert_refused(LITERAL("\x1f\x8b\x08"), "gzip");
     assert_refused(LITERAL("\xff\xfeR\0E\0"), "binary mode");
-    assert_refused(LITERAL("REDIS0013" END), "version 13");
+    assert_refused(LITERAL("REDIS0015" END), "version 15");
     assert_refused(LITERAL("VALKEY081" END), "--scan");
     assert_refused(LITERAL("REDIS0003\11"), "Redis 2.4");
     assert_refused(LITERAL("*2\r\n$6\r\nSELECT\r\n"), "append-only");
@@ -111,8 +111,31 @@ static void test_modules_slots_and_an_end_mark_are_skipped(void **state)
                       "0123456789abcdef0123456789abcdef01234567"));
     assert_string_equal(summary.error, "");
     assert_int_equal(summary.counts[RDB_MODULE_DATA], 1);
-    assert_int_equal(summary.counts[RDB_MODULE_KEY], 1);
+    assert_int_equal(summary.counts[RDB_FOREIGN_KEY], 1);
     assert_int_equal(summary.counts[RDB_KEY], 1);
+}
+
+static void test_arrays_and_key_metadata_of_redis_8_are_skipped(void **state)
+{
+    (void)state;
+    struct rdb_pieces file = {LITERAL("REDIS0014\34\1r\3\1\0\0\3\1x\1\00112345678\5\0\2ab"
+                                      "\363\1kmet\2\5\0\0\1k\1v\0\1l\1v" END),
+                              7};
+    struct rdb_reader *reader =
+        rdb_reader_create((struct rdb_source){rdb_read_piece, &file, false});
+    struct rdb_record record;
+    assert_true(rdb_reader_next(reader, &record));
+    assert_int_equal(record.kind, RDB_FOREIGN_KEY);
+    assert_true(rdb_reader_next(reader, &record));
+    assert_true(bytes_equal(record.key, LITERAL("k")));
+    assert_non_null(rdb_reader_omission(reader));
+    assert_true(rdb_reader_next(reader, &record));
+    assert_null(rdb_reader_omission(reader));
+    assert_true(rdb_reader_next(reader, &record));
+    assert_int_equal(record.kind, RDB_END);
+    rdb_reader_destroy(reader);
+    assert_refused(LITERAL(START "\34\1r\0\0" END), "unknown type");
+    assert_refused(LITERAL(START "\363\0" END), "unknown type");
 }
 
 static void test_a_continuing_source_keeps_its_later_bytes(void **state)
@@ -137,6 +160,7 @@ int main(void)
         cmocka_unit_test(test_every_truncation_and_changed_byte_is_refused),
         cmocka_unit_test(test_errors_name_the_cause),
         cmocka_unit_test(test_modules_slots_and_an_end_mark_are_skipped),
+        cmocka_unit_test(test_arrays_and_key_metadata_of_redis_8_are_skipped),
         cmocka_unit_test(test_a_continuing_source_keeps_its_later_bytes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
