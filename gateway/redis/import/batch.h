@@ -3,8 +3,20 @@
 #define REDIS_IMPORT_BATCH_H
 
 #include "base/codec.h"
+#include "base/containers/array.h"
 
-enum { BATCH_DIGITS = 24, BATCH_WORDS = 4 };
+enum { BATCH_DIGITS = 24, BATCH_WORDS = 4, BATCH_VALUE_BYTES_MAX = 32 * 1024 * 1024 };
+
+struct batch_unit {
+    size_t end;      /* in `commands` */
+    uint64_t offset; /* for a replay: the stream's state after the unit */
+    uint32_t db;
+};
+
+struct import_batch {
+    struct buf commands;
+    ARRAY(struct batch_unit) units;
+};
 
 /* These are valid until the end of the enclosing block. */
 #define WORD(text)    bytes_of(text, sizeof(text) - 1)
@@ -23,5 +35,14 @@ struct batch_command {
     struct bytes words[BATCH_WORDS]; /* the first ones; the others are empty */
 };
 struct batch_command batch_next(struct reader *reader);
+
+/* Whether the text is one of the words, each of which is between spaces. Ignores case. */
+bool word_is_in(struct bytes text, const char *words);
+
+typedef void (*batch_key_fn)(void *context, uint32_t db, struct bytes key);
+/* Visits the keys of a replicated command, including those in another database. The first argument of
+ * a command that the gateway does not have counts as a key. */
+void batch_visit_keys(uint32_t db, size_t argc, const struct bytes *argv, batch_key_fn visit,
+                      void *context);
 
 #endif

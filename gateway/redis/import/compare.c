@@ -1,6 +1,8 @@
 /* Compares the types, expiry times and values of a batch of keys on the two servers. */
 #include "gateway/redis/import/internal.h"
 
+#include "gateway/redis/rdb/element.h"
+
 enum { PTTL_TOLERANCE_MS = 1000 }; /* TIME and PTTL do not run at the same instant */
 
 void import__read_headers(const struct import *import, struct remote *remote,
@@ -25,7 +27,7 @@ void import__read_headers(const struct import *import, struct remote *remote,
 }
 
 /* Only the first chunks are pipelined. Later ones are large, and the server would buffer them. */
-static void read_values(struct value_reader *readers, size_t count)
+static void read_values(struct value_reader *readers, size_t count, size_t size_max)
 {
     for (size_t i = 0; i < count; i++) {
         if (!readers[i].is_done) {
@@ -38,17 +40,20 @@ static void read_values(struct value_reader *readers, size_t count)
         }
     }
     for (size_t i = 0; i < count; i++) {
-        while (!readers[i].is_done) {
+        for (size_t size = 0; !readers[i].is_done && size < size_max;) {
             value_request_chunk(&readers[i]);
-            value_receive_chunk(&readers[i]);
+            size += value_receive_chunk(&readers[i]).size;
         }
+        readers[i].is_partial = !readers[i].is_done;
     }
 }
 
 static void report_losses(struct import *import, const struct value_reader *source)
 {
     if (source->kind == VALUE_MODULE) {
-        import__report_loss(import, source->key, IMPORT_LOSS_TOTAL, "its type belongs to a module");
+        import__report_loss(import, source->key, IMPORT_LOSS_TOTAL, IMPORT_FOREIGN_TYPE);
+    } else if (source->stream.has_producers) {
+        import__report_loss(import, source->key, IMPORT_LOSS_PARTIAL, RDB_OMISSION_IDMP);
     } else if (source->stream.has_groups && !import->target_is_current) {
         import__report_loss(import, source->key, IMPORT_LOSS_PARTIAL,
                             "the stream is copied without its consumer groups");
@@ -82,8 +87,9 @@ static const char *find_difference(const struct value_reader *source,
                : target->kind == VALUE_ABSENT ? "is missing from the target"
                                               : "the types differ";
     }
+    bool is_whole = !source->is_partial && !target->is_partial;
     if (source->has_changed || target->has_changed || source->length != target->length ||
-        source->digest != target->digest || stream_counters_differ(source, target)) {
+        (is_whole && source->digest != target->digest) || stream_counters_differ(source, target)) {
         return "the values differ";
     }
     int64_t tolerance_ms = source->uses_pttl ? PTTL_TOLERANCE_MS : 0;
@@ -91,7 +97,7 @@ static const char *find_difference(const struct value_reader *source,
                                                                              : NULL;
 }
 
-size_t import__compare(struct import *import, const struct key_batch *batch,
+size_t import__compare(struct import *import, const struct key_batch *batch, size_t size_max,
                        const char *differences[IMPORT_BATCH_KEYS])
 {
     struct value_reader sources[IMPORT_BATCH_KEYS];
@@ -106,8 +112,8 @@ size_t import__compare(struct import *import, const struct key_batch *batch,
         }
     }
     value_drop_empty(sources, count);
-    read_values(sources, count);
-    read_values(targets, count);
+    read_values(sources, count, size_max);
+    read_values(targets, count, size_max);
     if (import->target_is_current) {
         import__read_field_ttls(sources, import->source_has_field_ttls ? count : 0, NULL);
         import__read_field_ttls(targets, count, NULL);

@@ -4,6 +4,8 @@
  * entries-read, and consumers without pending entries. */
 #include "gateway/redis/import/internal.h"
 
+#include "base/min_max.h"
+#include "gateway/redis/commands/collections/hash.h"
 #include "gateway/redis/commands/streams/stream.h"
 
 #include <xxhash.h>
@@ -66,7 +68,8 @@ static void receive_deadlines(struct value_reader *hash, redisReply *page, struc
         long long deadline_ms = deadlines->element[i]->integer;
         struct bytes field = remote_string_at(hash->remote, page->element[1], 2 * i);
         if (deadline_ms > 0) {
-            hash->digest += chain((uint64_t)deadline_ms, field);
+            /* Valkey also allows deadlines after the year 10889, which the gateway lowers. */
+            hash->digest += chain(min_of((uint64_t)deadline_ms, HASH_DEADLINE_MS_MAX), field);
             import__copy_detail(copier, hash->key, "HPEXPIREAT %b %lld FIELDS 1 %b",
                                 BINARY(hash->key), deadline_ms, BINARY(field));
         }
@@ -81,7 +84,7 @@ void import__read_field_ttls(struct value_reader *values, size_t count, struct c
     redisReply *pages[IMPORT_BATCH_KEYS];
     size_t hash_count = 0;
     for (size_t i = 0; i < count; i++) {
-        if (values[i].kind == VALUE_HASH && values[i].length > 0) {
+        if (values[i].kind == VALUE_HASH && values[i].length > 0 && !values[i].is_partial) {
             hashes[hash_count++] = &values[i];
             values[i].position = 0;
             request_fields(&values[i], FIRST_PAGE_FIELDS);
@@ -142,7 +145,7 @@ static void copy_consumers(struct value_reader *stream, struct bytes group, stru
 
 void import__read_groups(struct value_reader *stream, struct copier *copier)
 {
-    if (!stream->stream.has_groups) {
+    if (!stream->stream.has_groups || stream->is_partial) {
         return;
     }
     remote_send(stream->remote, "XINFO GROUPS %b", BINARY(stream->key));

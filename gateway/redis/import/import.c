@@ -23,6 +23,7 @@ static bool scan;
 static bool replicate;
 static bool replace;
 static uint64_t passes_max = 5;
+static uint64_t quiet_ns = 3 * NS_PER_S;
 static uint64_t timeout_ns = 120 * NS_PER_S;
 
 static const struct flag flags[] = {
@@ -41,6 +42,8 @@ static const struct flag flags[] = {
      "overwrite the target's keys that differ, and delete those that the source does not have"},
     {"passes", FLAG_UINT, &passes_max, 0, 1000, false, NULL, "N",
      "how many times at most to catch up with a changing source; 0 only compares"},
+    {"quiet-time", FLAG_DURATION, &quiet_ns, 100 * NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
+     "with --follow, how long at least the source must have had no write before the cut-over"},
     {"timeout", FLAG_DURATION, &timeout_ns, NS_PER_MS, 3600 * NS_PER_S, false, NULL, "TIME",
      "how long to wait for a connection or a reply"},
     {"spool-dir", FLAG_STRING, &spool_directory, 0, 0, false, "TMPDIR", "DIR",
@@ -173,7 +176,6 @@ static bool copy_server(struct import *import)
     }
     printf("scanning the source instead of replicating it (%s)\n", error);
     import__free_losses(import);
-    remote_close(import->target);
     import->target = remote_open(&to, "target", import->timeout_ms);
     import__open_sources(import);
     return import__run_passes(import);
@@ -195,6 +197,7 @@ static int run(void)
                             .files = files,
                             .spool_directory = spool_directory,
                             .passes_max = passes_max,
+                            .quiet_ns = quiet_ns,
                             .timeout_ms = (int)(timeout_ns / NS_PER_MS),
                             .follows = follow,
                             .keeps_libraries = !replace && !follow && passes_max > 0,
@@ -204,6 +207,7 @@ static int run(void)
     import__free_losses(&import);
     import__close_sources(&import);
     remote_close(import.target);
+    freeReplyObject(import.page);
     ARRAY_DEINIT(&import.seeds);
     buf_deinit(&import.libraries);
     return is_complete ? EXIT_SUCCESS : EXIT_FAILURE;

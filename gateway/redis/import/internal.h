@@ -10,6 +10,7 @@
 /* While a value takes several transactions, this key holds its name. */
 #define IMPORT_INCOMPLETE_KEY "shardkv-redis:import:incomplete"
 #define IMPORT_LIST_LIBRARIES "FUNCTION LIST WITHCODE"
+#define IMPORT_FOREIGN_TYPE   "it is an array, or its type belongs to a module"
 
 enum { IMPORT_BATCH_KEYS = 256, IMPORT_SLOTS = 16384 };
 
@@ -26,6 +27,7 @@ struct import {
     const char *files;
     const char *spool_directory;
     uint64_t passes_max;
+    uint64_t quiet_ns;
     int timeout_ms;
     bool follows;
     bool keeps_libraries; /* of the target, if the source has no library */
@@ -47,12 +49,14 @@ struct import {
 
     bool is_cluster;
     uint64_t seed_key_count;
+    uint64_t seed_identity; /* survey.c */
     bool source_uses_pttl;
     bool source_has_field_ttls; /* the commands */
     bool target_is_current;     /* it has all features of version 0.4 */
     bool uses_dump;
     struct remote *source; /* of the current batch */
     struct remote *target;
+    redisReply *page;         /* of the scan in progress */
     unsigned db;              /* selected on all connections */
     bool source_lacks_db;     /* it is configured with fewer databases */
     struct hash_table losses; /* hashes of the losses that have been reported */
@@ -69,6 +73,10 @@ struct key_batch {
 void import__open_sources(struct import *import);
 void import__close_sources(struct import *import);
 size_t import__source_of(const struct import *import, struct bytes key);
+/* A node of a Redis Cluster also stores and replicates the keys that it is receiving or has given away
+ * in an atomic slot migration. Only the owner's version of a key counts. */
+bool import__owns_key(const struct import *import, const struct source *source, struct bytes key);
+bool source_owns_slot(const struct source *source, size_t slot);
 /* Fails if a slot has begun to move since import__open_sources. */
 void import__check_topology(const struct import *import, const struct source *source);
 
@@ -87,14 +95,17 @@ void import__check_replication(const struct remote *source, const char *info);
 void import__check_target(const struct import *import);
 /* Exits unless the seed can be imported into the target. */
 void import__survey(struct import *import);
+/* For a scan, before it overwrites or deletes keys: fails if the source may have been emptied. */
+void import__check_identity(const struct import *import);
 /* For a scan: the checks whose result can change meanwhile. Reports what is left out. */
 void import__recheck_source(struct import *import);
 void import__select(struct import *import, unsigned db);
 
 /* compare.c */
 /* Sets each key's `differences` to a static description, or to NULL if copying it would not help.
- * Returns the number of keys that exist and are equal. */
-size_t import__compare(struct import *import, const struct key_batch *batch,
+ * Returns the number of keys that exist and are equal. Of a value above about `size_max`, it compares
+ * only the type, the TTL and the length. */
+size_t import__compare(struct import *import, const struct key_batch *batch, size_t size_max,
                        const char *differences[IMPORT_BATCH_KEYS]);
 /* Initializes a reader for each key, and reads its header. */
 void import__read_headers(const struct import *import, struct remote *remote,
@@ -155,7 +166,23 @@ bool import__run_passes(struct import *import);
 /* Only compares, and names some differences. `keys` has a table of struct bytes for each database, or
  * is NULL for all keys. */
 bool import__verify(struct import *import, const struct hash_table *keys, uint64_t *equal_count);
-bool import__has_same_keys(struct import *import, unsigned db); /* likewise, ignoring the values */
+
+/* A comparison in steps, between which the connections may be used or replaced. */
+struct comparison {
+    size_t size_max; /* as for import__compare */
+    void (*on_difference)(void *context, struct bytes key, const char *text); /* in import->db */
+    void *context;
+};
+struct scan_position {
+    unsigned db; /* LAYOUT_DATABASES: the scan has ended */
+    size_t side; /* 0: the target; otherwise a source */
+    unsigned long long cursor;
+};
+/* Returns the number of the sources' keys in the page. */
+uint64_t import__compare_page(struct import *import, struct comparison comparison,
+                              struct scan_position *position);
+void import__compare_keys(struct import *import, struct comparison comparison, unsigned db,
+                          const struct key_batch *batch);
 
 /* retry.c */
 void import__listen_for_cut_over(void);

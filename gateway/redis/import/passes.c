@@ -13,7 +13,7 @@ struct pass {
     struct import *import;
     bool copies; /* otherwise it reports the differences */
     bool stops_at_difference;
-    bool only_names;
+    const struct comparison *steps; /* if set, it gets the differences */
     uint64_t equal_count;
     uint64_t different_count;
     uint64_t printed_ns;
@@ -37,7 +37,8 @@ static void reconcile(struct pass *pass, const struct key_batch *batch)
 {
     const char *differences[IMPORT_BATCH_KEYS];
     struct key_batch stale = {0};
-    pass->equal_count += import__compare(pass->import, batch, differences);
+    size_t size_max = pass->steps != NULL ? pass->steps->size_max : SIZE_MAX;
+    pass->equal_count += import__compare(pass->import, batch, size_max, differences);
     for (size_t i = 0; i < batch->count; i++) {
         if (differences[i] == NULL) {
             continue;
@@ -45,20 +46,24 @@ static void reconcile(struct pass *pass, const struct key_batch *batch)
         pass->different_count++;
         if (pass->copies) {
             stale.keys[stale.count++] = batch->keys[i];
+        } else if (pass->steps != NULL) {
+            pass->steps->on_difference(pass->steps->context, batch->keys[i], differences[i]);
         } else {
             import__report_key(pass->import, batch->keys[i], differences[i]);
         }
+    }
+    if (stale.count > 0) {
+        import__check_identity(pass->import);
     }
     import__copy(pass->import, &stale);
     print_progress(pass);
 }
 
-static void reconcile_absent(struct pass *pass, const struct key_batch *batch,
-                             struct remote *remote)
+static void reconcile_surplus(struct pass *pass, const struct key_batch *batch)
 {
     struct value_reader values[IMPORT_BATCH_KEYS];
     struct key_batch absent = {0};
-    import__read_headers(pass->import, remote, batch, values);
+    import__read_headers(pass->import, pass->import->source, batch, values);
     for (size_t i = 0; i < batch->count; i++) {
         if (values[i].kind == VALUE_ABSENT) {
             absent.keys[absent.count++] = batch->keys[i];
@@ -67,16 +72,6 @@ static void reconcile_absent(struct pass *pass, const struct key_batch *batch,
     if (absent.count > 0) {
         reconcile(pass, &absent);
     }
-}
-
-static void reconcile_surplus(struct pass *pass, const struct key_batch *batch)
-{
-    reconcile_absent(pass, batch, pass->import->source);
-}
-
-static void reconcile_missing(struct pass *pass, const struct key_batch *batch)
-{
-    reconcile_absent(pass, batch, pass->import->target);
 }
 
 static void handle_by_source(struct pass *pass, const struct key_batch *batch, batch_fn handle)
@@ -120,26 +115,60 @@ static void reconcile_listed(struct pass *pass, const struct hash_table *keys)
     }
 }
 
+/* Returns the next cursor. */
+static unsigned long long scan_page(struct pass *pass, struct remote *remote,
+                                    unsigned long long cursor, batch_fn handle)
+{
+    struct import *import = pass->import;
+    remote_send(remote, "SCAN %llu COUNT %d", cursor, 4 * IMPORT_BATCH_KEYS);
+    redisReply *page = remote_take(remote);
+    freeReplyObject(import->page);
+    import->page = page;
+    cursor = remote_decimal_at(remote, page, 0);
+    const redisReply *keys = remote_element(remote, page, 1, REDIS_REPLY_ARRAY);
+    for (size_t i = 0; i < keys->elements && !has_stopped(pass);) {
+        struct key_batch batch = {0};
+        for (; i < keys->elements && batch.count < IMPORT_BATCH_KEYS; i++) {
+            struct bytes key = remote_string_at(remote, keys, i);
+            if (import__admit_key(import, key)) {
+                batch.keys[batch.count++] = key;
+            }
+        }
+        handle_by_source(pass, &batch, handle);
+    }
+    return cursor;
+}
+
 static void scan(struct pass *pass, struct remote *remote, batch_fn handle)
 {
     unsigned long long cursor = 0;
     do {
-        remote_send(remote, "SCAN %llu COUNT %d", cursor, 4 * IMPORT_BATCH_KEYS);
-        redisReply *page = remote_take(remote);
-        cursor = remote_decimal_at(remote, page, 0);
-        const redisReply *keys = remote_element(remote, page, 1, REDIS_REPLY_ARRAY);
-        for (size_t i = 0; i < keys->elements && !has_stopped(pass);) {
-            struct key_batch batch = {0};
-            for (; i < keys->elements && batch.count < IMPORT_BATCH_KEYS; i++) {
-                struct bytes key = remote_string_at(remote, keys, i);
-                if (import__admit_key(pass->import, key)) {
-                    batch.keys[batch.count++] = key;
-                }
-            }
-            handle_by_source(pass, &batch, handle);
-        }
-        freeReplyObject(page);
+        cursor = scan_page(pass, remote, cursor, handle);
     } while (cursor != 0 && !has_stopped(pass));
+}
+
+uint64_t import__compare_page(struct import *import, struct comparison comparison,
+                              struct scan_position *position)
+{
+    struct pass pass = {.import = import, .steps = &comparison};
+    import__select(import, position->db);
+    if (position->side == 0) {
+        position->cursor = scan_page(&pass, import->target, position->cursor, reconcile_surplus);
+    } else if (!import->source_lacks_db) {
+        position->cursor = scan_page(&pass, import->sources.items[position->side - 1].remote,
+                                     position->cursor, reconcile);
+    }
+    if (position->cursor == 0 && position->side++ == import->sources.count) {
+        *position = (struct scan_position){.db = position->db + 1};
+    }
+    return pass.equal_count + pass.different_count;
+}
+
+void import__compare_keys(struct import *import, struct comparison comparison, unsigned db,
+                          const struct key_batch *batch)
+{
+    import__select(import, db);
+    handle_by_source(&(struct pass){.import = import, .steps = &comparison}, batch, reconcile);
 }
 
 void import__require_subset(struct import *import)
@@ -166,8 +195,7 @@ static void reconcile_database(struct pass *pass, unsigned db)
     import__select(import, db);
     scan(pass, import->target, reconcile_surplus);
     for (size_t i = 0; i < import->sources.count && !import->source_lacks_db; i++) {
-        scan(pass, import->sources.items[i].remote,
-             pass->only_names ? reconcile_missing : reconcile);
+        scan(pass, import->sources.items[i].remote, reconcile);
     }
 }
 
@@ -193,13 +221,6 @@ bool import__verify(struct import *import, const struct hash_table *keys, uint64
     }
     import__recheck_source(import);
     *equal_count = pass.equal_count;
-    return pass.different_count == 0;
-}
-
-bool import__has_same_keys(struct import *import, unsigned db)
-{
-    struct pass pass = {.import = import, .stops_at_difference = true, .only_names = true};
-    reconcile_database(&pass, db);
     return pass.different_count == 0;
 }
 

@@ -25,6 +25,7 @@ struct remote {
     struct buf output;
     size_t sent_bytes; /* of `output` */
     size_t pending_count;
+    unsigned db;
     void *reply;
 };
 
@@ -438,4 +439,26 @@ int64_t remote_now_ms(struct remote *remote)
 bool remote_is_error(const redisReply *reply, const char *code)
 {
     return reply->type == REDIS_REPLY_ERROR && strncmp(reply->str, code, strlen(code)) == 0;
+}
+
+const char *remote_select(struct remote *remote, unsigned db)
+{
+    if (db != remote->db) {
+        remote_send(remote, "SELECT %u", db);
+        const redisReply *reply = remote_read(remote);
+        if (reply->type == REDIS_REPLY_ERROR) {
+            return reply->str;
+        }
+        remote_expect(remote, reply, REDIS_REPLY_STATUS);
+        remote->db = db;
+    }
+    return NULL;
+}
+
+void remote_require_db(struct remote *remote, unsigned db)
+{
+    const char *refusal = remote_select(remote, db);
+    if (refusal != NULL) {
+        remote_fail(remote, "SELECT %u fails: %s", db, refusal);
+    }
 }

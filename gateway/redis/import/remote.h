@@ -69,6 +69,11 @@ uint64_t remote_decimal_at(const struct remote *remote, const redisReply *array,
 int64_t remote_read_time_ms(struct remote *remote);
 int64_t remote_now_ms(struct remote *remote);
 
+/* These send SELECT only if the database changes, because some services have no such command. No reply
+ * may be pending. The first returns NULL or the server's error, which is valid like a reply. */
+const char *remote_select(struct remote *remote, unsigned db);
+void remote_require_db(struct remote *remote, unsigned db);
+
 bool remote_is_error(const redisReply *reply, const char *code);
 
 #endif

@@ -36,11 +36,21 @@ static unsigned slot_of(struct bytes key)
     return crc % IMPORT_SLOTS;
 }
 
+bool source_owns_slot(const struct source *source, size_t slot)
+{
+    return (source->slots[slot / 8] >> slot % 8 & 1) != 0;
+}
+
+bool import__owns_key(const struct import *import, const struct source *source, struct bytes key)
+{
+    return !import->is_cluster || source_owns_slot(source, slot_of(key));
+}
+
 size_t import__source_of(const struct import *import, struct bytes key)
 {
     unsigned slot = import->sources.count > 1 ? slot_of(key) : 0;
     for (size_t i = 1; i < import->sources.count; i++) {
-        if ((import->sources.items[i].slots[slot / 8] >> slot % 8 & 1) != 0) {
+        if (source_owns_slot(&import->sources.items[i], slot)) {
             return i;
         }
     }

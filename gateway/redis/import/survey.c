@@ -1,6 +1,8 @@
 /* Finds out what the two servers are, before anything is written. */
 #include "gateway/redis/import/internal.h"
 
+#include <xxhash.h>
+
 enum { CLOCK_SKEW_MS_MAX = 2000 };
 
 #define GATEWAY_FIELD "\nshardkv_version:"
@@ -108,6 +110,30 @@ static bool has_command(struct remote *remote, const char *command)
     return !remote_is_error(reply, "ERR") && !remote_is_error(reply, "NOPERM");
 }
 
+/* It changes when the server restarts, or follows a primary that has restarted. */
+static uint64_t hash_identity(const char *info)
+{
+    struct bytes run_id = info_field(info, "\nrun_id:");
+    struct bytes history = strstr(info, "\nrole:slave") != NULL
+                               ? info_field(info, "\nmaster_replid:")
+                               : bytes_of_string("");
+    return XXH64(run_id.data, run_id.size, XXH64(history.data, history.size, 0));
+}
+
+void import__check_identity(const struct import *import)
+{
+    if (import->is_cluster) {
+        return; /* it uses only primaries, whose restart closes the connection */
+    }
+    remote_send(import->source, "INFO");
+    const char *info = remote_read_as(import->source, REDIS_REPLY_STRING)->str;
+    import__check_replication(import->source, info);
+    if (hash_identity(info) != import->seed_identity) {
+        remote_fail(import->source, "it or its primary has restarted or failed over, and may have "
+                                    "lost data; check it, and rerun with --replace");
+    }
+}
+
 void import__survey(struct import *import)
 {
     import->source = import->seed_remote;
@@ -123,6 +149,7 @@ void import__survey(struct import *import)
     for (unsigned db = 0; db < LAYOUT_DATABASES; db++) {
         import->seed_key_count += info_keyspace(source, db).count;
     }
+    import->seed_identity = hash_identity(source);
     check_clocks(import);
     import->source_uses_pttl = !has_command(import->source, "PEXPIRETIME" PROBE);
     import->source_has_field_ttls = has_command(import->source, "HPEXPIRETIME" PROBE " FIELDS 1 a");
@@ -145,18 +172,26 @@ void import__recheck_source(struct import *import)
     }
 }
 
+/* Hosted services refuse SELECT in their own words, so INFO decides whether that hides any keys. */
+static void require_no_keys(struct remote *source, unsigned db, const char *refusal)
+{
+    char reason[256];
+    (void)snprintf(reason, sizeof(reason), "%s", refusal);
+    remote_send(source, "INFO keyspace");
+    if (info_keyspace(remote_read_as(source, REDIS_REPLY_STRING)->str, db).count > 0) {
+        remote_fail(source, "db %u has keys, but SELECT fails: %s", db, reason);
+    }
+}
+
 void import__select(struct import *import, unsigned db)
 {
     import->source_lacks_db = false;
     for (size_t i = 0; i < import->sources.count; i++) {
         struct remote *source = import->sources.items[i].remote;
-        remote_send(source, "SELECT %u", db);
-        const redisReply *reply = remote_read(source);
-        if (remote_is_error(reply, "ERR DB index is out of range") ||
-            remote_is_error(reply, "ERR SELECT is not allowed in cluster mode")) {
+        const char *refusal = remote_select(source, db);
+        if (refusal != NULL) {
+            require_no_keys(source, db, refusal);
             import->source_lacks_db = true;
-        } else {
-            remote_expect(source, reply, REDIS_REPLY_STATUS);
         }
     }
     remote_send(import->target, "SELECT %u", db);

@@ -136,6 +136,8 @@ static void parse_stream_info(struct value_reader *reader, const redisReply *inf
             reader->length = (uint64_t)number;
         } else if (strcmp(name, "groups") == 0) {
             reader->stream.has_groups = number > 0;
+        } else if (strcmp(name, "iids-tracked") == 0) {
+            reader->stream.has_producers = number > 0;
         } else if (strcmp(name, "entries-added") == 0) {
             reader->stream.entries_added = number;
         } else if (strcmp(name, "last-generated-id") == 0) {

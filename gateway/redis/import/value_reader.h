@@ -40,9 +40,11 @@ struct value_reader {
         struct entry_id max_deleted_id;
         long long entries_added; /* 0 before Redis 7 */
         bool has_groups;
+        bool has_producers; /* of XADD IDMP */
     } stream;
 
     bool is_done;
+    bool is_partial;  /* set by a caller that leaves the rest unread, and ignores the digest */
     bool has_changed; /* the key was deleted or replaced during the read */
     uint64_t digest;
 

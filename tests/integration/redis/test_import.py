@@ -10,7 +10,7 @@ import threading
 import unittest
 from pathlib import Path
 
-from cluster import Cluster
+from cluster import Cluster, wait_until
 from dataset import BINARY, EXPIRY_MS, differing_keys, dump, run_all, write_all_types
 from redis_gateway import BIN_DIR, Gateway, Redis, encode, free_ports
 
@@ -97,6 +97,33 @@ class Copying(ImportTest):
             self.run_import(0, "--replace", source=address(old))
         self.assertAlmostEqual(self.target("PEXPIRETIME", "a"), EXPIRY_MS, delta=2000)
         self.assertEqual(list(dump(gateway)), [(0, b"a")])
+
+    def test_a_source_may_refuse_select_in_its_own_words_unless_that_hides_keys(self):
+        def refuse_select(data):
+            return data.replace(b"SELECT", b"CHOOSE")
+
+        self.source("SET", "a", 1)
+        with proxy(redis, refuse_select) as source:
+            self.assertIn("keys verified: 1\n", self.run_import(0, source=source))
+        run_all(self.source, [("SELECT", 3), ("SET", "hidden", 1)])
+        with proxy(redis, refuse_select) as source:
+            self.assertIn("db 3 has keys, but SELECT fails", self.run_import(1, source=source))
+
+    def test_a_replica_that_is_emptied_between_passes_deletes_nothing(self):
+        def empty_before_the_second_pass(data):
+            if encode("SELECT", 15) in data and self.target("EXISTS", "a"):
+                client("REPLICAOF", "127.0.0.1", empty.port)
+                wait_until(lambda: client("DBSIZE") == 0 and b"link_status:up" in client("INFO"), "the replica is emptied")
+            return data
+
+        primary, empty = (self.enterContext(Redis("--repl-diskless-sync-delay", "0")) for _ in range(2))
+        with Redis("--replicaof", "127.0.0.1", str(primary.port)) as replica:
+            client = self.enterContext(replica.client())
+            self.enterContext(primary.client())("SET", "a", 1)
+            wait_until(lambda: client("GET", "a") == b"1", "the replica has the key")
+            with proxy(replica, empty_before_the_second_pass) as source:
+                self.assertIn("may have lost data", self.run_import(1, source=source))
+        self.assertEqual(self.target("GET", "a"), b"1")
 
     def test_changes_during_the_copy_are_copied_again(self):
         run_all(self.source, [("MSET", "changed", 1, "deleted", 1, "timed", 1), ("RPUSH", "retyped", *range(100))])

@@ -1,8 +1,8 @@
 /* The stream's batches run one at a time. Each stores the *checkpoint*: every source's
  * replication ID, offset and database. A run without --follow also stores the target's
  * positions, which reveal any later write. If that run has verified the target, the next one
- * compares only the keys of the commands that it replays. It compares all keys after a flush,
- * SWAPDB, MOVE, COPY or SORT, or if the list of keys exceeds 64 MiB.
+ * compares only the keys of the commands that it replays. It compares all keys after a flush or
+ * SWAPDB, or if the list of keys exceeds 64 MiB.
  *
  * A stream's checkpoint belongs to its set of slots, so it survives a failover but not a
  * migration. */
@@ -10,7 +10,7 @@
 
 #include "base/codec.h"
 
-enum { FORMAT = 2 };
+enum { FORMAT_WITHOUT_RUNS = 2, FORMAT = 3 };
 
 void import_checkpoint_encode(const struct import_checkpoint *checkpoint, struct buf *out)
 {
@@ -25,16 +25,18 @@ void import_checkpoint_encode(const struct import_checkpoint *checkpoint, struct
         const struct stream_progress *stream = &checkpoint->streams.items[i];
         put_u64(out, stream->slots_hash);
         put_sized(out, bytes_of_string(stream->position.id));
-        put_varint(out, stream->position.offset);
+        put_varint(out, stream->has_stale_keys ? STREAM_OFFSET_NONE : stream->position.offset);
         put_varint(out, stream->db);
         put_varint(out, (uint64_t)stream->current_at_ms);
+        put_u64(out, stream->run_hash);
     }
 }
 
 void import_checkpoint_decode(struct import_checkpoint *checkpoint, struct bytes bytes)
 {
     struct reader reader = reader_of(bytes);
-    bool is_known = get_u8(&reader) == FORMAT;
+    uint8_t format = get_u8(&reader);
+    bool is_known = format == FORMAT || format == FORMAT_WITHOUT_RUNS;
     checkpoint->follower_of = get_u64(&reader);
     checkpoint->positions = get_u64(&reader);
     checkpoint->saved_at_ms = (int64_t)get_varint(&reader);
@@ -51,6 +53,7 @@ void import_checkpoint_decode(struct import_checkpoint *checkpoint, struct bytes
         stream.position.offset = get_varint(&reader);
         stream.db = (uint32_t)get_varint(&reader);
         stream.current_at_ms = (int64_t)get_varint(&reader);
+        stream.run_hash = format == FORMAT ? get_u64(&reader) : 0;
         ARRAY_PUSH(&checkpoint->streams, stream);
     }
     if (!is_known || reader.failed) {

@@ -8,9 +8,11 @@
 /* The progress for one source. */
 struct stream_progress {
     uint64_t slots_hash; /* identifies the source, even after a failover */
+    uint64_t run_hash;   /* of the run_id of the server that sent the stream; 0: unknown */
     struct stream_position position;
     uint32_t db;           /* that the stream has selected */
     int64_t current_at_ms; /* the target has all writes up to this Unix time */
+    bool has_stale_keys;   /* then the stream cannot resume, and is stored without an offset */
 };
 
 struct import_checkpoint {

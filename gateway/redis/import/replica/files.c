@@ -57,7 +57,7 @@ bool import__load_files(struct import *import)
     }
     writer_claim(&writer);
     import_checkpoint_decode(&writer.checkpoint, BYTES_EMPTY);
-    writer_commit(&writer, NULL);
+    writer_commit(&writer);
     writer_begin(&writer);
     load_begin(&load, &writer);
     for (size_t i = 0; i < files.count; i++) {

@@ -1,12 +1,18 @@
 /* Decides whether an import may resume, and runs attempts until one reaches the cut-over. */
 #include "gateway/redis/import/replica/follower.h"
 
+#include "base/clock.h"
+#include "base/threads/thread.h"
+#include "gateway/redis/storage/event_setting.h"
+
 #include <inttypes.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
 #include <xxhash.h>
 
-enum { SNAPSHOT_WAIT_MS = 100, UPTIME_ERROR_MS = 2000 };
+#define GIVE_UP_NS (10 * NS_PER_S)
+
+enum { SNAPSHOT_WAIT_MS = 100 };
 
 /* ---- taking over the target ---- */
 
@@ -42,9 +48,46 @@ static void take_over(struct follower *follower)
         import__report_server_loss(import, "an earlier run has named items that it could not copy");
     }
     follower->may_load = import->replaces || checkpoint->follower_of == follower->origin;
-    follower->changed.is_complete = checkpoint->is_verified && !import->follows;
+    follower->lists_all_changes = checkpoint->is_verified && !import->follows;
+    follower->was_writable = checkpoint->follower_of == 0 || checkpoint->positions != 0;
     checkpoint->is_verified = false;
     checkpoint->positions = 0;
+}
+
+static void drain(void *writer)
+{
+    writer_drain(writer);
+}
+
+/* After a failure. The same command can resume until the target is written. */
+static void give_up_target(void *context)
+{
+    struct follower *follower = context;
+    struct import_writer *writer = &follower->writer;
+    char error[REMOTE_ERROR_BYTES];
+    follower->import->is_hopeless = false;
+    follower->import->give_up_ns = clock_now_ns(clock_system()) + GIVE_UP_NS;
+    (void)remote_try(drain, writer, error);
+    writer_discard(writer);
+    if (writer->checkpoint.follower_of != 0 && !writer_is_empty(writer)) {
+        writer->checkpoint.positions = writer_positions(writer);
+        writer_commit(writer);
+    }
+    writer_release(writer, writer->checkpoint.positions != 0 ? "LATER" : "NOW");
+}
+
+static void unlock_target(struct follower *follower)
+{
+    char error[REMOTE_ERROR_BYTES];
+    if (!remote_try(give_up_target, follower, error)) {
+        fprintf(stderr,
+                IMPORT_PROGRAM ": the target may still be read-only (%s); repeat the command, or "
+                               "run IMPORT STOP on the target\n",
+                error);
+    } else if (follower->has_started) {
+        fprintf(stderr, IMPORT_PROGRAM ": the import has not cut over. The target is writable "
+                                       "again, and a write prevents the import from resuming\n");
+    }
 }
 
 /* ---- an attempt ---- */
@@ -52,20 +95,11 @@ static void take_over(struct follower *follower)
 /* Leaves the checkpoint with one stream for each source, in their order. */
 static void match_streams(struct follower *follower)
 {
-    const struct import *import = follower->import;
     struct import_checkpoint *checkpoint = &follower->writer.checkpoint;
     size_t old_count = checkpoint->streams.count;
-    for (size_t i = 0; i < import->sources.count; i++) {
-        const struct source *source = &import->sources.items[i];
-        struct stream_progress stream = {.slots_hash =
-                                             XXH3_64bits(source->slots, sizeof(source->slots))};
-        for (size_t k = 0; k < old_count; k++) {
-            const struct stream_progress *old = &checkpoint->streams.items[k];
-            if (old->slots_hash == stream.slots_hash &&
-                follower_is_recent(follower, old->current_at_ms)) {
-                stream = *old;
-            }
-        }
+    for (size_t i = 0; i < follower->upstreams.count; i++) {
+        struct stream_progress stream =
+            follower_find_stream(follower, follower->upstreams.items[i].source);
         ARRAY_PUSH(&checkpoint->streams, stream);
     }
     while (old_count-- > 0) {
@@ -73,54 +107,45 @@ static void match_streams(struct follower *follower)
     }
 }
 
-/* A Redis without persistence restarts empty. The target then has the only copy of its data. */
-static void refuse_restarted_source(const struct upstream *upstream)
-{
-    struct follower *follower = upstream->follower;
-    const char *id = upstream->progress->position.id;
-    if ((!follower->has_replace_flag || follower->has_started) && id[0] != '\0' &&
-        strcmp(id, upstream->start.position.id) != 0 &&
-        strcmp(id, upstream->status.previous_id) != 0 &&
-        upstream->status.started_ms + UPTIME_ERROR_MS > upstream->progress->current_at_ms) {
-        follower->import->is_hopeless = true;
-        remote_throw("source %s has restarted and may have lost data; to keep the target's data, "
-                     "run IMPORT STOP on the target; to overwrite it, use --replace",
-                     upstream->source->endpoint.address);
-    }
-}
-
 /* Returns how many of them send a snapshot. */
 static size_t open_upstreams(struct follower *follower)
 {
     struct import *import = follower->import;
-    int64_t asked_ms = writer_now_ms(&follower->writer);
-    match_streams(follower);
+    size_t snapshot_count = 0;
     ARRAY_RESIZE(&follower->upstreams, import->sources.count);
     for (size_t i = 0; i < follower->upstreams.count; i++) {
         struct upstream *upstream = &follower->upstreams.items[i];
         upstream->follower = follower;
         upstream->source = &import->sources.items[i];
-        upstream->progress = &follower->writer.checkpoint.streams.items[i];
         upstream->link = sync_link_open((struct sync_options){
             &upstream->source->endpoint, import->spool_directory, import->timeout_ms,
-            follower->arrival_fd, upstream->progress->position});
+            follower->arrival_fd, follower_find_stream(follower, upstream->source).position});
     }
-    size_t snapshot_count = 0;
     for (size_t i = 0; i < follower->upstreams.count; i++) {
         struct upstream *upstream = &follower->upstreams.items[i];
         upstream->start = sync_link_await_start(upstream->link);
         upstream_refresh(upstream);
+        snapshot_count += upstream->start.has_snapshot;
+    }
+    return snapshot_count;
+}
+
+static void adopt_histories(struct follower *follower, int64_t asked_ms)
+{
+    match_streams(follower);
+    for (size_t i = 0; i < follower->upstreams.count; i++) {
+        struct upstream *upstream = &follower->upstreams.items[i];
+        upstream->progress = &follower->writer.checkpoint.streams.items[i];
+        upstream->progress->position = upstream->start.position;
+        upstream->progress->run_hash = upstream->status.run_hash;
         if (upstream->start.has_snapshot) {
-            refuse_restarted_source(upstream);
-            snapshot_count++;
-            upstream->progress->position = (struct stream_position){0};
+            upstream->progress->position.offset = STREAM_OFFSET_NONE;
             upstream->progress->current_at_ms = asked_ms;
         } else {
             printf("resuming from %s at offset %" PRIu64 "\n", upstream->source->endpoint.address,
                    upstream->start.position.offset);
         }
     }
-    return snapshot_count;
 }
 
 static ssize_t read_snapshot(void *context, uint8_t *data, size_t size)
@@ -143,12 +168,13 @@ static bool is_reloaded(void *context, uint32_t db, struct bytes key)
 static void load_snapshots(struct follower *follower)
 {
     struct snapshot_load *load = &follower->load;
-    writer_commit(&follower->writer, NULL); /* the old positions are void from here on */
-    follower->changed.is_complete = false;
+    writer_commit(&follower->writer); /* the old positions are void from here on */
+    follower_forget_comparisons(follower);
     load_begin(load, &follower->writer);
     for (size_t i = 0; i < follower->upstreams.count; i++) {
         struct upstream *upstream = &follower->upstreams.items[i];
         if (upstream->start.has_snapshot) {
+            load->owner = upstream->source;
             load_snapshot(load, (struct rdb_source){read_snapshot, upstream, true},
                           upstream->source->endpoint.address);
             buf_append_bytes(&upstream->input, rdb_reader_rest(load->reader));
@@ -167,11 +193,11 @@ static void start_streams(struct follower *follower)
         upstream->parsed_offset = upstream->start.position.offset;
         upstream->parsed_db = upstream->progress->db;
     }
-    writer_commit(&follower->writer, NULL);
+    writer_commit(&follower->writer);
     follower_copy_libraries(follower);
     for (size_t i = 0; i < follower->upstreams.count; i++) {
         const struct upstream *upstream = &follower->upstreams.items[i];
-        sync_link_acknowledge(upstream->link, upstream->parsed_offset);
+        sync_link_set_committed(upstream->link, upstream->parsed_offset);
     }
 }
 
@@ -182,7 +208,11 @@ static void run_attempt(void *context)
     if (import->sources.count == 0) {
         import__open_sources(import);
     }
+    int64_t asked_ms = writer_now_ms(&follower->writer);
     size_t snapshot_count = open_upstreams(follower);
+    if (!follower->has_replace_flag || follower->has_started) {
+        follower_check_histories(follower);
+    }
     if (snapshot_count == follower->upstreams.count) {
         if (!follower->may_load) {
             remote_throw("the target has data from another source, so nothing was copied; "
@@ -191,8 +221,12 @@ static void run_attempt(void *context)
         import__free_losses(import);
         follower->writer.checkpoint.empty_count = 0;
     }
+    adopt_histories(follower, asked_ms);
     if (!follower->has_started) {
         writer_begin(&follower->writer);
+        if (import->follows && follower->was_writable) { /* until all gateways have read the mark */
+            thread_sleep_ns(EVENT_LEASE_MS * NS_PER_MS);
+        }
     }
     follower->may_load = true;
     follower->has_started = true;
@@ -202,6 +236,7 @@ static void run_attempt(void *context)
     }
     start_streams(follower);
     if (import->follows) {
+        follower->writes.written_ns = clock_now_ns(clock_system());
         printf("following; to cut over, stop the writes to the source and run: kill -USR1 %d\n",
                (int)getpid());
     }
@@ -217,6 +252,7 @@ static void end_attempt(struct follower *follower)
         struct upstream *upstream = &follower->upstreams.items[i];
         follower->import->is_hopeless |= sync_link_is_hopeless(upstream->link);
         sync_link_close(upstream->link);
+        refetch_deinit(&upstream->refetch);
         parser_deinit(&upstream->parser);
         free(upstream->request);
         buf_deinit(&upstream->input);
@@ -227,6 +263,10 @@ static void end_attempt(struct follower *follower)
     }
     ARRAY_DEINIT(&follower->upstreams);
     load_deinit(&follower->load);
+    follower->audit.position.side = 0; /* a cursor is valid only on its server */
+    follower->audit.position.cursor = 0;
+    remote_close(follower->import->target);
+    follower->import->target = NULL;
     import__close_sources(follower->import);
 }
 
@@ -240,19 +280,21 @@ static void run_attempts(void *context)
         follower->import->is_hopeless |= !follower->has_started;
         import__await_retry(follower->import, error);
         writer_drain(writer);
-        writer->batch.commands.size = 0;
-        writer->batch.units.count = 0;
-        writer->oversized.size = 0;
+        writer_discard(writer);
     }
 }
 
 bool import__replicate(struct import *import, bool *is_complete, char error[REMOTE_ERROR_BYTES])
 {
     struct follower follower = {.import = import,
+                                .writes.quiet_ns = import->quiet_ns,
                                 .arrival_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};
     bool has_finished = remote_try(run_attempts, &follower, error);
     end_attempt(&follower);
-    changed_keys_deinit(&follower.changed);
+    if (import->follows && follower.writer.is_claimed && !follower.has_cut_over) {
+        unlock_target(&follower);
+    }
+    key_set_clear(&follower.changed);
     writer_close(&follower.writer);
     close(follower.arrival_fd);
     *is_complete = follower.is_complete;

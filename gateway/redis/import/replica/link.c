@@ -4,6 +4,7 @@
 #include "base/flags/flags.h"
 #include "base/min_max.h"
 #include "base/threads/thread.h"
+#include "gateway/redis/import/replica/presence.h"
 #include "gateway/redis/import/replica/spool.h"
 
 #include <errno.h>
@@ -27,6 +28,7 @@ struct sync_link {
     pthread_t thread;
     int wake_fd;
     _Atomic uint64_t committed_offset;
+    _Atomic uint64_t demanded_offset;
     atomic_bool is_closing;
     atomic_bool is_hopeless;
     atomic_bool has_started; /* publishes `start` */
@@ -39,8 +41,8 @@ struct sync_link {
     struct stream_position received;
     bool can_continue;
     bool is_streaming;
-    uint64_t acknowledged_offset;
-    uint64_t acknowledged_ms;
+    struct presence presence;
+    uint64_t ticked_ms;
 };
 
 static uint64_t now_ms(void)
@@ -57,23 +59,31 @@ void sync_link_wait(int arrival_fd, int wait_ms)
 
 /* ---- the thread ---- */
 
-/* The acknowledgements also keep the connection alive, and start the stream after a snapshot. */
-static void acknowledge(struct sync_link *link)
+static bool stands_aside(const struct sync_link *link)
 {
-    uint64_t offset = link->committed_offset;
-    if (offset != link->acknowledged_offset || now_ms() - link->acknowledged_ms >= TICK_MS) {
-        remote_send(link->remote, "REPLCONF ACK %llu", (unsigned long long)offset);
-        link->acknowledged_offset = offset;
-        link->acknowledged_ms = now_ms();
+    return link->presence.misleads && link->received.offset >= link->demanded_offset;
+}
+
+/* The acknowledgements keep the connection alive, and start the stream after a snapshot. */
+static void tick(struct sync_link *link)
+{
+    if (now_ms() - link->ticked_ms >= TICK_MS) {
+        presence_check(&link->presence);
+        remote_send(link->remote, "REPLCONF ACK 0");
+        link->ticked_ms = now_ms();
     }
 }
 
+/* Returns 0 if the link must leave the stream and stand aside. */
 static size_t receive(struct sync_link *link, void *data, size_t size)
 {
     uint64_t deadline_ms = now_ms() + max_of((uint64_t)link->options.timeout_ms, SILENCE_MS_MIN);
     for (bool is_late = false; !link->is_closing && !is_late;) {
         if (link->is_streaming) {
-            acknowledge(link);
+            tick(link);
+            if (stands_aside(link)) {
+                return 0;
+            }
         }
         is_late = now_ms() >= deadline_ms;
         size_t count = remote_receive(link->remote, data, size, link->wake_fd, TICK_MS);
@@ -112,13 +122,15 @@ static struct sync_start request_stream(struct sync_link *link)
     char line[LINE_BYTES];
     struct sync_start start = {.position = link->received};
     struct stream_position *position = &start.position;
+    const bool resumes = position->id[0] != '\0' && position->offset != STREAM_OFFSET_NONE;
     remote_send(link->remote, "REPLCONF capa eof capa psync2");
     read_line(link, line);
     if (line[0] == '+') {
         /* Valkey sends field TTLs only to a replica that can load them. Redis refuses this. */
         remote_send(link->remote, "REPLCONF version 9.1.0");
         read_line(link, line);
-        bool resumes = position->id[0] != '\0';
+        remote_send(link->remote, "REPLCONF ip-address " PRESENCE_ADDRESS);
+        read_line(link, line);
         remote_send(link->remote, "PSYNC %s %lld", resumes ? position->id : "?",
                     resumes ? (long long)position->offset + 1 : -1);
         read_line(link, line);
@@ -128,7 +140,7 @@ static struct sync_start request_stream(struct sync_link *link)
     (void)sscanf(line, "%15s %40s %23s", word, position->id, offset);
     start.has_snapshot =
         strcmp(word, "+FULLRESYNC") == 0 && parse_uint(offset, &position->offset) == 0;
-    if (!start.has_snapshot && (strcmp(word, "+CONTINUE") != 0 || link->received.id[0] == '\0')) {
+    if (!start.has_snapshot && (strcmp(word, "+CONTINUE") != 0 || !resumes)) {
         link->is_hopeless = strcmp(word, "-NOPERM") == 0 || strstr(line, "unknown command") != NULL;
         remote_fail(link->remote, "it refuses to replicate: %s", line + 1);
     }
@@ -166,9 +178,14 @@ static void receive_snapshot(struct sync_link *link, struct sync_start start)
     }
 }
 
-static void run_connection(void *context)
+static void disconnect(struct sync_link *link)
 {
-    struct sync_link *link = context;
+    remote_close(link->remote);
+    link->remote = NULL;
+}
+
+static void receive_stream(struct sync_link *link)
+{
     link->remote = remote_open(link->options.endpoint, "source", link->options.timeout_ms);
     struct sync_start start = request_stream(link);
     if (link->has_started) {
@@ -183,10 +200,25 @@ static void run_connection(void *context)
     }
     link->can_continue = true;
     link->is_streaming = true;
-    for (uint8_t data[IO_BYTES];;) {
-        size_t size = receive(link, data, sizeof(data));
+    uint8_t data[IO_BYTES];
+    for (size_t size; (size = receive(link, data, sizeof(data))) > 0;) {
         store(link, bytes_of(data, size));
         link->received.offset += size;
+    }
+    link->is_streaming = false;
+    disconnect(link);
+}
+
+static void run_connection(void *context)
+{
+    struct sync_link *link = context;
+    while (!link->is_closing) {
+        if (link->has_started && stands_aside(link)) {
+            sync_link_wait(link->wake_fd, TICK_MS);
+            presence_check(&link->presence);
+        } else {
+            receive_stream(link);
+        }
     }
 }
 
@@ -197,8 +229,8 @@ static void *run_link(void *context)
     uint64_t deadline_ms = 0;
     do {
         (void)remote_try(run_connection, link, link->error);
-        remote_close(link->remote);
-        link->remote = NULL;
+        disconnect(link);
+        presence_disconnect(&link->presence);
         if (link->is_streaming) {
             deadline_ms = now_ms() + (uint64_t)link->options.timeout_ms;
         }
@@ -223,6 +255,8 @@ struct sync_link *sync_link_open(struct sync_options options)
     struct sync_link *link = mem_calloc(1, sizeof(*link));
     link->options = options;
     link->received = options.from;
+    link->presence =
+        (struct presence){.endpoint = options.endpoint, .timeout_ms = options.timeout_ms};
     link->spool = spool;
     link->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (link->wake_fd < 0 || thread_start(&link->thread, "import-link", run_link, link) != 0) {
@@ -273,8 +307,13 @@ bool sync_link_is_hopeless(const struct sync_link *link)
     return link != NULL && link->is_hopeless;
 }
 
-void sync_link_acknowledge(struct sync_link *link, uint64_t offset)
+void sync_link_set_committed(struct sync_link *link, uint64_t offset)
 {
     link->committed_offset = offset;
+}
+
+void sync_link_demand(struct sync_link *link, uint64_t offset)
+{
+    link->demanded_offset = offset;
     (void)eventfd_write(link->wake_fd, 1);
 }

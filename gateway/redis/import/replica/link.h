@@ -1,5 +1,12 @@
 /* A replication connection. Its thread moves the snapshot and the stream into a spool, so that a slow
- * target neither fills the source's memory nor gets the importer disconnected. */
+ * target neither fills the source's memory nor gets the importer disconnected.
+ *
+ * The source must not rely on the import as on a replica:
+ *
+ *   WAIT, WAITAOF and FAILOVER compare acknowledged offsets, so the link always acknowledges 0.
+ *   Sentinel adds the replicas whose address resolves, so the link announces one that cannot.
+ *   SHUTDOWN and min-replicas-to-write count connections, so the link *stands aside* (presence.h): it
+ *   disconnects, and returns only for the data that the owner demands. */
 #ifndef REDIS_IMPORT_REPLICA_LINK_H
 #define REDIS_IMPORT_REPLICA_LINK_H
 
@@ -7,8 +14,11 @@
 
 enum { REPLICATION_ID_BYTES = 40 };
 
+#define STREAM_OFFSET_NONE UINT64_MAX
+
+/* A snapshot is needed without an ID, or without an offset. */
 struct stream_position {
-    char id[REPLICATION_ID_BYTES + 1]; /* empty: none, so a snapshot is needed */
+    char id[REPLICATION_ID_BYTES + 1]; /* of the history that the target's data comes from */
     uint64_t offset;
 };
 
@@ -40,6 +50,8 @@ size_t sync_link_read(struct sync_link *link, uint8_t *data, size_t size); /* 0:
 bool sync_link_is_hopeless(const struct sync_link *link);
 
 /* Reports that the target has committed the stream up to `offset`. */
-void sync_link_acknowledge(struct sync_link *link, uint64_t offset);
+void sync_link_set_committed(struct sync_link *link, uint64_t offset);
+/* Makes the link receive the stream up to `offset`, even if it stands aside. */
+void sync_link_demand(struct sync_link *link, uint64_t offset);
 
 #endif

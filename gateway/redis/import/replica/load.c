@@ -6,14 +6,11 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "gateway/redis/commands/arguments.h"
-#include "gateway/redis/rdb/payload.h"
 
 #include <inttypes.h>
 #include <xxhash.h>
 
 #define PROGRESS_NS (10 * NS_PER_S)
-
-enum { RESTORE_BYTES_MAX = 32 * 1024 * 1024 };
 
 static uint64_t hash_key(const struct snapshot_load *load, uint32_t db, struct bytes key)
 {
@@ -27,18 +24,9 @@ static void resend_oversized(struct snapshot_load *load)
     for (struct reader reader = reader_of(buf_view(restores)); reader_left(&reader) > 0;) {
         struct batch_command command = batch_next(&reader);
         struct rdb_record record = {.db = command.db, .key = command.words[1]};
-        struct rdb_payload payload;
-        bool valid = text_to_integer(command.words[2], &record.expire_at_ms) &&
-                     rdb_payload_open(NULL, command.words[3], &payload);
+        bool valid = text_to_integer(command.words[2], &record.expire_at_ms);
         ASSERT(valid);
-        record.type = rdb_payload_type(payload);
-        pieces_begin(&load->pieces, load->writer, record);
-        if (!rdb_payload_elements(NULL, payload, pieces_add, &load->pieces)) {
-            load->writer->import->db = record.db;
-            import__report_loss(load->writer->import, record.key, IMPORT_LOSS_TOTAL,
-                                "its value is corrupt");
-        }
-        pieces_end(&load->pieces);
+        pieces_write_payload(&load->pieces, load->writer, record, command.words[3]);
     }
     buf_deinit(restores);
 }
@@ -59,12 +47,13 @@ static bool admit(const struct snapshot_load *load, const struct rdb_record *rec
     struct import *import = load->writer->import;
     bool has_expired = import->files != NULL && record->expire_at_ms != 0 &&
                        record->expire_at_ms <= writer_now_ms(load->writer);
-    if (has_expired || !import__admit_database(import, record->db)) {
+    bool is_owned = load->owner == NULL || import__owns_key(import, load->owner, record->key);
+    if (has_expired || !is_owned || !import__admit_database(import, record->db)) {
         return false;
     }
     import->db = record->db;
     if (record->kind == RDB_FOREIGN_KEY) {
-        import__report_loss(import, record->key, IMPORT_LOSS_TOTAL, "its type belongs to a module");
+        import__report_loss(import, record->key, IMPORT_LOSS_TOTAL, IMPORT_FOREIGN_TYPE);
     }
     return import__admit_key(import, record->key);
 }
@@ -73,7 +62,7 @@ static bool admit(const struct snapshot_load *load, const struct rdb_record *rec
 static bool load_key(struct snapshot_load *load, const struct rdb_record *record)
 {
     struct bytes payload;
-    if (!rdb_reader_payload(load->reader, RESTORE_BYTES_MAX, &payload)) {
+    if (!rdb_reader_payload(load->reader, BATCH_VALUE_BYTES_MAX, &payload)) {
         return false;
     }
     load->key_count++;
@@ -104,13 +93,25 @@ static bool load_key(struct snapshot_load *load, const struct rdb_record *record
     return true;
 }
 
+static void report_omission(const struct snapshot_load *load, const struct rdb_record *record)
+{
+    const char *omission = rdb_reader_omission(load->reader);
+    if (omission != NULL && admit(load, record)) {
+        import__report_loss(load->writer->import, record->key, IMPORT_LOSS_PARTIAL, omission);
+    }
+}
+
 static bool load_record(struct snapshot_load *load, const struct rdb_record *record)
 {
     int64_t db = 0;
     switch (record->kind) {
     case RDB_KEY:
     case RDB_FOREIGN_KEY:
-        return !admit(load, record) || load_key(load, record);
+        if (admit(load, record) && !load_key(load, record)) {
+            return false;
+        }
+        report_omission(load, record);
+        break;
     case RDB_FUNCTION:
         import__add_library(load->writer->import, record->text);
         break;

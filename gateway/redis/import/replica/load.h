@@ -5,8 +5,9 @@
 #include "gateway/redis/import/replica/pieces.h"
 
 struct snapshot_load {
-    struct rdb_reader *reader; /* of the latest snapshot, */
-    uint32_t stream_db;        /* and the database that its replication stream has selected */
+    const struct source *owner; /* set it to load only the keys of this source's slots */
+    struct rdb_reader *reader;  /* of the latest snapshot, */
+    uint32_t stream_db;         /* and the database that its replication stream has selected */
 
     /* Private. */
     struct import_writer *writer;

@@ -4,6 +4,7 @@
 
 #include "base/min_max.h"
 #include "gateway/redis/commands/collections/members.h"
+#include "gateway/redis/rdb/payload.h"
 
 #include <math.h>
 
@@ -25,7 +26,7 @@ static void end_command(struct value_pieces *pieces)
     struct import_writer *writer = pieces->writer;
     if (writer->batch.commands.size - pieces->unit_start >= UNIT_BYTES) {
         if (writer_end_unit(writer)) {
-            writer_commit(writer, NULL);
+            writer_commit(writer);
         }
         pieces->unit_start = writer->batch.commands.size;
     }
@@ -128,7 +129,7 @@ static void add_item(struct value_pieces *pieces, struct rdb_item item)
 
 static void add_string(struct value_pieces *pieces, struct bytes text)
 {
-    PUT(pieces, WORD("SET"), pieces->record.key, WORD(""));
+    PUT(pieces, WORD("APPEND"), pieces->record.key, WORD("")); /* creates it */
     for (size_t at = 0; at < text.size && !has_failed(pieces); at += MIB) {
         PUT(pieces, WORD("APPEND"), pieces->record.key,
             bytes_of(text.data + at, min_of(MIB, text.size - at)));
@@ -206,15 +207,31 @@ void pieces_begin(struct value_pieces *pieces, struct import_writer *writer,
 void pieces_end(struct value_pieces *pieces)
 {
     write_run(pieces);
-    writer_commit(pieces->writer, NULL);
+    writer_commit(pieces->writer);
     if (has_failed(pieces)) {
         PUT(pieces, WORD("DEL"), pieces->record.key);
     } else if (pieces->record.expire_at_ms != 0) {
         PUT(pieces, WORD("PEXPIREAT"), pieces->record.key, NUMBER(pieces->record.expire_at_ms));
     }
     PUT(pieces, WORD("DEL"), WORD(IMPORT_INCOMPLETE_KEY));
-    writer_commit(pieces->writer, NULL);
+    writer_commit(pieces->writer);
     pieces_deinit(pieces);
+}
+
+void pieces_write_payload(struct value_pieces *pieces, struct import_writer *writer,
+                          struct rdb_record record, struct bytes dump)
+{
+    struct rdb_payload payload;
+    bool is_open = rdb_payload_open(NULL, dump, &payload);
+    record.type = is_open ? rdb_payload_type(payload) : OBJECT_NONE;
+    pieces_begin(pieces, writer, record);
+    if (record.type == OBJECT_NONE || !rdb_payload_elements(NULL, payload, pieces_add, pieces)) {
+        writer->import->db = record.db;
+        import__report_loss(writer->import, record.key, IMPORT_LOSS_TOTAL,
+                            is_open && record.type == OBJECT_NONE ? IMPORT_FOREIGN_TYPE
+                                                                  : "its value cannot be decoded");
+    }
+    pieces_end(pieces);
 }
 
 void pieces_deinit(struct value_pieces *pieces)

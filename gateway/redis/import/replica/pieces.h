@@ -28,8 +28,12 @@ struct value_pieces {
 /* The writer's batch must be empty. The record's key must be valid until pieces_end. */
 void pieces_begin(struct value_pieces *pieces, struct import_writer *writer,
                   struct rdb_record record);
-void pieces_add(void *context, const struct rdb_element *element); /* an rdb_visit_fn */
+/* An rdb_visit_fn. A string may consist of several items. */
+void pieces_add(void *context, const struct rdb_element *element);
 void pieces_end(struct value_pieces *pieces);
+/* All three steps for the result of DUMP. It reports a value that it cannot decode as a loss. */
+void pieces_write_payload(struct value_pieces *pieces, struct import_writer *writer,
+                          struct rdb_record record, struct bytes dump);
 void pieces_deinit(struct value_pieces *pieces);
 
 #endif

@@ -35,12 +35,12 @@ void writer_delete_keys(struct import_writer *writer, uint32_t db, key_filter_fn
             }
         }
         if (writer->batch.units.count > 0) {
-            writer_commit(writer, NULL);
+            writer_commit(writer);
         }
     } while (position.size > 0);
 }
 
-bool writer_has_keys(struct import_writer *writer, uint32_t db)
+static bool has_keys(struct import_writer *writer, uint32_t db)
 {
     struct key_position position = {0};
     do {
@@ -54,7 +54,7 @@ bool writer_has_keys(struct import_writer *writer, uint32_t db)
 bool writer_is_empty(struct import_writer *writer)
 {
     uint32_t db = 0;
-    while (db < LAYOUT_DATABASES && !writer_has_keys(writer, db)) {
+    while (db < LAYOUT_DATABASES && !has_keys(writer, db)) {
         db++;
     }
     return db == LAYOUT_DATABASES;
@@ -75,6 +75,6 @@ void writer_copy_libraries(struct import_writer *writer)
     const redisReply *list = writer_call(writer, REDIS_REPLY_ARRAY, IMPORT_LIST_LIBRARIES);
     (void)import__compare_libraries(writer->import, list, &writer->batch.commands);
     if (writer->batch.commands.size > 0) {
-        writer_commit(writer, NULL);
+        writer_commit(writer);
     }
 }

@@ -3,10 +3,9 @@
 #include "base/assert.h"
 #include "base/clock.h"
 #include "base/rng.h"
-#include "base/threads/thread.h"
 #include "gateway/redis/commands/arguments.h"
+#include "gateway/redis/commands/command.h"
 #include "gateway/redis/storage/accounting.h"
-#include "gateway/redis/storage/event_setting.h"
 
 enum {
     BATCH_UNITS = SKV_STEPS_MAX * 7 / 8,
@@ -175,7 +174,23 @@ static void send_units(struct writer_lane *lane, struct unit_range range)
     repeat_until_done(lane, send_request);
 }
 
-/* Reports the command that the reply names, and marks it as skipped. False: there is none to skip. */
+static bool add_stale(struct writer_lane *lane, size_t unit, size_t at)
+{
+    bool has_shrunk = lane->stale != NULL && stale_keys_add(lane->stale, &lane->batch, unit, at);
+    if (has_shrunk) {
+        lane->stream->has_stale_keys = true;
+    }
+    return has_shrunk;
+}
+
+/* Any other command, such as a module's, may change more than the keys that the importer knows of. */
+static bool has_known_keys(struct bytes name)
+{
+    return command_find(name) != NULL || word_is_in(name, " xackdel xdelex xnack ");
+}
+
+/* Skips the command that the reply names. Its keys become stale, or else it is reported as a loss.
+ * False: there is none to skip. */
 static bool skip_refused(struct writer_lane *lane, struct unit_range range)
 {
     if (!remote_is_error(lane->reply, IMPORT_REFUSED)) {
@@ -202,8 +217,13 @@ static bool skip_refused(struct writer_lane *lane, struct unit_range range)
     } else {
         bool has_subcommand = argument_is(name, "xgroup") || argument_is(name, "import") ||
                               argument_is(name, "bitop");
+        struct bytes key = command.words[1 + has_subcommand];
         import->db = command.db;
-        import__report_loss(import, command.words[1 + has_subcommand], IMPORT_LOSS_TOTAL, text);
+        if (has_known_keys(name) && !import__is_uncopyable(import, key) &&
+            add_stale(lane, range.first, offset)) {
+            return true;
+        }
+        import__report_loss(import, key, IMPORT_LOSS_TOTAL, text);
     }
     lane->batch.commands.data[start_of(&lane->batch, range.first) + offset] = IMPORT_SKIPPED;
     return true;
@@ -223,10 +243,11 @@ static bool handle_failure(struct writer_lane *lane, struct unit_range range)
         buf_append_bytes(&lane->writer->oversized, commands_of(&lane->batch, range));
         return true;
     }
-    if (skip_refused(lane, range)) {
+    if (skip_refused(lane, range) ||
+        (blames_batch(lane->reply) && add_stale(lane, range.first, STALE_WHOLE_UNIT))) {
         send_units(lane, range);
     } else if (blames_batch(lane->reply) && lane->stream != NULL) {
-        lane->stream->position = (struct stream_position){0};
+        lane->stream->position.offset = STREAM_OFFSET_NONE;
         remote_fail(lane->remote, "a replicated command needs a new snapshot: %s",
                     lane->reply->str);
     } else {
@@ -270,7 +291,8 @@ static void settle(struct writer_lane *lane)
     }
 }
 
-static void start_batch(struct writer_lane *lane, struct stream_progress *stream)
+static void start_batch(struct writer_lane *lane, struct stream_progress *stream,
+                        struct stale_keys *stale)
 {
     struct import_batch spare = lane->batch;
     spare.commands.size = 0;
@@ -278,6 +300,7 @@ static void start_batch(struct writer_lane *lane, struct stream_progress *stream
     lane->batch = lane->writer->batch;
     lane->writer->batch = spare;
     lane->stream = stream;
+    lane->stale = stale;
     send_units(lane, (struct unit_range){0, lane->batch.units.count});
 }
 
@@ -288,14 +311,25 @@ bool writer_end_unit(struct import_writer *writer)
     return batch->units.count >= BATCH_UNITS || batch->commands.size >= BATCH_BYTES;
 }
 
-void writer_commit(struct import_writer *writer, struct stream_progress *stream)
+void writer_commit(struct import_writer *writer)
 {
     const struct import_batch *batch = &writer->batch;
     if (batch->units.count == 0 || start_of(batch, batch->units.count) < batch->commands.size) {
-        ASSERT(stream == NULL);
         (void)writer_end_unit(writer);
     }
-    start_batch(&writer->lanes[0], stream);
+    start_batch(&writer->lanes[0], NULL, NULL);
+    settle(&writer->lanes[0]);
+}
+
+void writer_replay(struct import_writer *writer, struct stream_progress *stream,
+                   struct stale_keys *stale)
+{
+    ASSERT(start_of(&writer->batch, writer->batch.units.count) == writer->batch.commands.size);
+    if (stale != NULL) {
+        stale_keys_filter(stale, &writer->batch, 0);
+        stream->has_stale_keys = stale->set.count > 0;
+    }
+    start_batch(&writer->lanes[0], stream, stale);
     settle(&writer->lanes[0]);
 }
 
@@ -306,7 +340,7 @@ void writer_submit(struct import_writer *writer)
     }
     struct writer_lane *lane = &writer->lanes[1 + writer->turn++ % (IMPORT_LANES - 1)];
     settle(lane);
-    start_batch(lane, NULL);
+    start_batch(lane, NULL, NULL);
     if (lane->batch.commands.size > CONCURRENT_BYTES_MAX) {
         writer_drain(writer);
     }
@@ -317,6 +351,13 @@ void writer_drain(struct import_writer *writer)
     for (size_t i = 1; i < IMPORT_LANES; i++) {
         settle(&writer->lanes[i]);
     }
+}
+
+void writer_discard(struct import_writer *writer)
+{
+    writer->batch.commands.size = 0;
+    writer->batch.units.count = 0;
+    writer->oversized.size = 0;
 }
 
 /* ---- lifecycle ---- */
@@ -361,9 +402,6 @@ void writer_begin(struct import_writer *writer)
     bool follows = writer->import->follows;
     writer_call(writer, REDIS_REPLY_STATUS, "IMPORT BEGIN " STAMP " %s",
                 STAMP_OF(writer, writer->lanes[0].stamp), follows ? "READONLY" : "WRITABLE");
-    if (follows && writer->checkpoint.follower_of == 0) {
-        thread_sleep_ns(EVENT_LEASE_MS * NS_PER_MS);
-    }
 }
 
 void writer_release(struct import_writer *writer, const char *mode)

@@ -9,6 +9,7 @@ import socketserver
 import subprocess
 import tempfile
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -30,7 +31,9 @@ XADD events MAXLEN ~ 20 LIMIT 500 * f #; XTRIM events MAXLEN ~ 10; XGROUP CREATE
 XREADGROUP GROUP g# c# COUNT 2 STREAMS events >; XREADGROUP GROUP g# c# NOACK COUNT 1 STREAMS events >; XAUTOCLAIM events g# c# 0 0 COUNT 2
 EVAL return{redis.call('incr','count'),redis.call('spop','set#')} 0; HEXPIRE hash# 900# FIELDS 2 f# f#; HPERSIST hash# FIELDS 1 f#
 HSETEX hash# FNX EX 9000 FIELDS 1 f# #; HGETEX hash# EX 8000 FIELDS 1 f#; HGETDEL hash# FIELDS 1 f#; SET plain# # IFEQ #
-MSETEX 2 plain# # plain# # EX 9000; DELIFEQ plain# #; HINCRBY hash# f# 1""".replace("\n", ";").split(";")
+MSETEX 2 plain# # plain# # EX 9000; DELIFEQ plain# #; HINCRBY hash# f# 1
+DELEX plain#; INCREX limit# EX 9000; XDELEX events KEEPREF IDS 1 #; XADD events KEEPREF MAXLEN 30 * f #; XTRIM events MAXLEN 25 DELREF
+BITOP DIFF bits2 bits text#; HSETEX hash# FIELDS 1 f# # EX 9000; HEXPIRE hash# 950# FIELDS 1 f# GT""".replace("\n", ";").split(";")
 
 
 def address(server):
@@ -103,12 +106,36 @@ def contents(*clients, expiry=lambda client, key: client("PEXPIRETIME", key)):
     return found
 
 
+def info(client, section):
+    return dict(line.split(":", 1) for line in client("INFO", section).decode().splitlines() if ":" in line)
+
+
+def replayed_offset(target, history):
+    """From the checkpoint, where a varint follows the replication ID. -1: there is none."""
+    state = target("IMPORT", "STATE")
+    offset = 0
+    for index, byte in enumerate(state.partition(history.encode())[2] if isinstance(state, bytes) else b""):
+        offset |= (byte & 0x7F) << 7 * index
+        if byte < 0x80:
+            return offset if offset < 2**63 else -1
+    return -1
+
+
+def await_replay(source, target):
+    goal, deadline = info(source, "replication"), time.monotonic() + 120
+    while replayed_offset(target, goal["master_replid"]) < int(goal["master_repl_offset"]):
+        assert time.monotonic() < deadline, "the import does not catch up"
+        time.sleep(0.02)
+
+
 class Follower(contextlib.AbstractContextManager):
     def __init__(self, *flags):
+        quiet = [] if any(flag.startswith("--quiet-time") for flag in flags) else ["--quiet-time=100ms"]
         self.directory = tempfile.TemporaryDirectory()
         self.log = Path(self.directory.name, "log")
         with self.log.open("w") as log:
-            self.process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", PROGRAM, "import", "--follow", *flags], stdout=log, stderr=log)
+            self.process = subprocess.Popen(["setpriv", "--pdeathsig=KILL", PROGRAM, "import", "--follow", *flags, *quiet],
+                                            stdout=log, stderr=log)
 
     def __exit__(self, *error):
         self.kill()
@@ -119,7 +146,9 @@ class Follower(contextlib.AbstractContextManager):
         self.process.wait()
 
     def await_text(self, text, count=1):
-        wait_until(lambda: self.log.read_text().count(text) >= count or self.process.poll() is not None, text)
+        deadline = time.monotonic() + 120
+        while self.log.read_text().count(text) < count and self.process.poll() is None and time.monotonic() < deadline:
+            time.sleep(0.01)
         assert self.log.read_text().count(text) >= count, self.log.read_text()
         return self
 
@@ -139,6 +168,12 @@ class FollowTest(unittest.TestCase):
         self.gateway = self.enterContext(Gateway(self.cluster, f"--key-prefix={self.prefix}"))
         self.target = self.enterContext(self.gateway.client())
 
+    def start_replica(self, primary, *flags, version=None):
+        server = self.enterContext(Redis(*PROMPT, "--replicaof", "127.0.0.1", str(primary.port), *flags, version=version))
+        client = self.enterContext(server.client())
+        wait_until(lambda: info(client, "replication")["master_link_status"] == "up", "the replica has synchronized")
+        return server, client
+
     def start_source(self, *flags, version=None):
         self.redis = self.enterContext(Redis(*PROMPT, *flags, version=version))
         self.source = self.enterContext(self.redis.client())
@@ -156,8 +191,9 @@ class FollowTest(unittest.TestCase):
         """Writes around the gateway."""
         self.cluster.ctl("put", "--hex", (self.prefix + name).encode().hex(), value.hex()).check_returncode()
 
-    def sync(self):
-        self.assertEqual(self.source.pipeline([("PUBLISH", "sync", ""), ("WAIT", 1, 80_000)]), [0, 1])
+    def sync(self, *sources):
+        for source in sources or [self.source]:
+            await_replay(source, self.target)
 
     def assert_copied(self, *sources, **options):
         with self.gateway.client() as target:

@@ -13,17 +13,19 @@ from following import (
     Follower,
     FollowTest,
     address,
+    await_replay,
     contents,
+    info,
     random_writes,
     writing,
 )
 from node_gateway import NodeGatewayTest
-from redis_gateway import Redis, free_ports
+from redis_gateway import Error, Redis, free_ports
 
 
 class Versions(FollowTest):
     def test_newer_versions(self):
-        for version in ("7.2", "7.4", "valkey"):
+        for version in ("7.2", "7.4", "8.8", "valkey"):
             with self.subTest(version):
                 self.start_source(version=version)
                 self.source.pipeline(random_writes(random.Random(1), 500))
@@ -39,6 +41,37 @@ class Versions(FollowTest):
                 self.run_import(0, "--passes=0")
                 self.target("HEXPIRE", "lag", 9000, "FIELDS", 1, "b")
                 self.run_import(1, "--passes=0")
+
+    def test_streams_of_redis_8_and_what_is_left_out(self):
+        self.start_source(version="8.8")
+
+        def write(commands):
+            self.assertEqual([reply for reply in self.source.pipeline(commands) if isinstance(reply, Error)], [])
+
+        def write_stream(key):
+            write([*(("XADD", key, number, "f", 1) for number in range(1, 7)), ("XGROUP", "CREATE", key, "g", 0),
+                   ("XREADGROUP", "GROUP", "g", "c", "STREAMS", key, ">"), ("XNACK", key, "g", "FAIL", "IDS", 1, 1),
+                   ("XACKDEL", key, "g", "IDS", 1, 2), ("XDELEX", key, "DELREF", "IDS", 1, 3), ("XDELEX", key, "IDS", 1, 4),
+                   ("XCFGSET", key, "IDMP-MAXSIZE", 9)])
+
+        def write_foreign(prefix):
+            write([("ARSET", f"{prefix}-array", 0, "a", 1, 3.5, "x" * 30), ("ARINSERT", f"{prefix}-array", "b"),
+                   ("VADD", f"{prefix}-vectors", "VALUES", 2, 1, 1, "e"), ("XADD", f"{prefix}-once", "IDMP", "p", "m", "*", "f", 1)])
+
+        write_stream("loaded")
+        follower = self.follow()
+        write_stream("replayed")
+        self.assertEqual(follower.cut_over().count("snapshot"), 1)
+        self.assert_copied()
+        self.target("IMPORT", "RESET")
+        write_foreign("loaded")
+        follower = self.follow("--replace")
+        write_foreign("replayed")
+        output = follower.cut_over(1)
+        for prefix in ("loaded", "replayed"):
+            for text in ('-array": not copied', '-vectors": not copied', '-once": the stream is copied without'):
+                self.assertIn(prefix + text, output)
+            self.assertEqual(self.target("XLEN", f"{prefix}-once"), 1)
 
     def test_distant_field_deadlines_of_valkey(self):
         self.start_source(version="valkey")
@@ -82,13 +115,28 @@ class LargeValues(FollowTest):
         follower.await_text("following").cut_over()
         self.assert_copied()
 
+    def test_a_huge_restore_is_read_in_chunks_instead_of_a_snapshot(self):
+        self.start_source("--rdbcompression", "no")
+        follower, other = self.follow(), self.enterContext(self.enterContext(Redis("--rdbcompression", "no")).client())
+        for number in range(340):
+            text = b"%05d" % number * 20_000
+            run_all(other, [("APPEND", "string", text * 4), ("RPUSH", "list", text), ("HSET", "hash", number, text), ("SADD", "set", text),
+                            ("ZADD", "zset", number / 7, text)])
+        for key in other("KEYS", "*"):
+            run_all(self.source, [("RESTORE", key, EXPIRY_MS, other("DUMP", key), "ABSTTL")])
+            self.sync()
+        self.assertEqual(follower.cut_over().count("snapshot"), 1)
+        self.assertRegex(info(self.source, "commandstats")["cmdstat_dump"], "^calls=1,")  # the probe at the start
+        self.assert_copied()
+
 
 class Topologies(FollowTest):
     def test_a_promoted_replica_continues_the_stream(self):
         self.start_source("--repl-ping-replica-period", "3600")
         follower, primary, old = self.follow(), self.redis, self.source
         self.start_source("--replicaof", "127.0.0.1", str(primary.port))
-        self.assertEqual(old.pipeline([("INCR", "a"), ("WAIT", 2, 80_000)]), [1, 2])
+        self.assertEqual(old.pipeline([("INCR", "a"), ("WAIT", 1, 80_000)]), [1, 1])
+        self.sync(old)
         follower.kill()
         primary.kill()
         run_all(self.source, [("REPLICAOF", "NO", "ONE"), ("INCR", "a")])
@@ -117,7 +165,8 @@ class Topologies(FollowTest):
         follower = self.follow()
         run_all(two, [("FLUSHALL",)])
         write(one, two)
-        self.assertEqual([one("WAIT", 2, 80_000), two("WAIT", 1, 80_000)], [2, 1])
+        self.assertEqual(one("WAIT", 1, 80_000), 1)
+        self.sync(one, two)
         self.assert_copied(one, two)
         run_all(two, [("CLUSTER", "SETSLOT", slot, "IMPORTING", ids[0])])
         run_all(one, [("CLUSTER", "SETSLOT", slot, "MIGRATING", ids[1]), ("MIGRATE", "127.0.0.1", servers[1].port, "{b}moved", 0, 60_000)])
@@ -157,7 +206,8 @@ class SecureNodes(NodeGatewayTest):
             for number in (1, 2, 3):
                 cluster[number].kill()
                 cluster[number].start()
-                self.assertEqual(source.pipeline([("INCR", "kills"), ("WAIT", 1, 80_000)]), [number, 1])
+                self.assertEqual(source("INCR", "kills"), number)
+                await_replay(source, self.log_in(token))
         self.assertEqual(follower.cut_over().count("snapshot"), 1)
         expected = contents(source)
         self.assertEqual(differing_keys(expected, contents(self.log_in(token))), [])

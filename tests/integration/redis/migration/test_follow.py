@@ -1,6 +1,7 @@
 """`shardkv-redis import` as a replica, and from RDB files."""
 import random
 import signal
+import time
 import unittest
 from pathlib import Path
 
@@ -74,42 +75,55 @@ class Following(FollowTest):
         self.assertEqual(self.target("INCR", "count"), 3)
         self.assertIn("nothing was copied", self.run_import(1, "--follow"))
 
-    def test_a_failed_command_is_named_and_remembered(self):
+    def test_a_command_that_fails_in_the_target_is_replaced_by_a_copy_of_its_key(self):
         self.start_source()
         follower = self.follow()
         self.put_row("0:list", STRING_HEAD)
-        self.source.pipeline([("MULTI",), ("INCR", "a"), ("RPUSH", "list", 1), ("INCR", "a"), ("EXEC",)])
+        self.source.pipeline([("MULTI",), ("INCR", "a"), ("RPUSH", "list", 1, 2, 3), ("INCR", "a"), ("EXEC",), ("LMOVE", "list", "b", "LEFT", "LEFT"),
+                              ("COPY", "b", "c", "DB", 2), ("EXPIRE", "list", 9000)])
+        for count in (6, 20):  # with many equally distant members, the gateway cannot know which ones Redis has chosen
+            self.source("GEOADD", "places", *(word for i in range(count) for word in (i % 2, 0, i)))
+            self.source("GEOSEARCHSTORE", f"of{count}", "places", "FROMLONLAT", 1, 0, "BYRADIUS", 900, "km", "COUNT", 2)
+        self.assertEqual(follower.cut_over().count("snapshot"), 1)
+        self.assert_copied()
+
+    def test_a_huge_command_needs_no_snapshot_although_its_key_keeps_changing(self):
+        self.start_source()
+        follower = self.follow()
+        self.source("SET", "text0", b"x" * (129 << 20))
+        for number in range(200):
+            self.source("APPEND", "text0", number)
+            time.sleep(0.01)
+        self.source.pipeline([("RENAME", "text0", "text1"), ("RENAME", "text1", "text0")])
         self.sync()
-        follower.await_text('"list": not copied: RPUSH failed: WRONGTYPE').kill()
+        self.assertEqual(follower.cut_over().count("snapshot"), 1)
+        self.assertEqual(*(client.pipeline([("STRLEN", "text0"), ("GETRANGE", "text0", -300, -1), ("DBSIZE",)]) for client in (self.source, self.target)))
+
+    def test_a_key_that_cannot_be_copied_is_named_and_remembered(self):
+        self.start_source()
+        follower = self.follow()
+        self.source.pipeline([("MULTI",), ("INCR", "a"), ("RPUSH", "list", b"x" * 9_000_000), ("INCR", "a"), ("EXEC",)])
+        self.sync()
+        follower.await_text('"list": not copied').kill()
         self.assertIn("an earlier run", self.follow().cut_over(1))
         self.assertEqual(self.target("GET", "a"), b"2")
 
-    def test_a_geo_search_that_may_store_other_members_is_named(self):
-        self.start_source()
-        follower = self.follow()
-        for count in (6, 20):
-            self.source("GEOADD", "places", *(word for i in range(count) for word in (i % 2, 0, i)))
-            self.source("GEOSEARCHSTORE", f"of{count}", "places", "FROMLONLAT", 1, 0, "BYRADIUS", 900, "km", "COUNT", 2)
-        self.assertIn('"of20": not copied', follower.cut_over(1))
-        self.assertEqual(self.target("ZRANGE", "of6", 0, -1), self.source("ZRANGE", "of6", 0, -1))
-        self.run_import(0, "--scan", "--replace")
-        self.assert_copied()
-
     def test_a_foreign_key_fails_the_cut_over(self):
+        """The source is too large for a second scan, so only the counts show the key."""
         self.start_source()
-        follower = self.follow()
+        self.source("MSET", *(word for number in range(10_001) for word in (number, 1)))
+        follower = self.follow().await_text("lag:")
         self.put_row("0:foreign", STRING_HEAD)
-        self.assertEqual(self.target("DBSIZE"), 1)
-        self.assertIn("but 1 in the target", follower.cut_over(1))
+        self.assertIn("but 10002 in the target", follower.cut_over(1))
 
-    def test_without_an_exact_count_the_cut_over_compares_the_keys(self):
+    def test_without_an_exact_count_the_cut_over_relies_on_the_comparison(self):
         self.start_source()
         self.source("SET", "a", 1)
         line = b"db0:keys=1,expires=0,avg_ttl=0"
         for caveat in (b"db0:keys=12\r\n# Approximate db0", b"# Incomplete"):
             self.target("IMPORT", "RESET")
             with rewriting(self.gateway, line, caveat.ljust(len(line))) as to, Follower(f"--from={address(self.redis)}", f"--to={to}") as follower:
-                self.assertIn("db 0: comparing the names", follower.await_text("following").cut_over())
+                follower.await_text("following").cut_over()
         self.target("IMPORT", "RESET")
         with rewriting(self.gateway, b"db0:keys=2,e", b"# Incomplete") as to, Follower(f"--from={address(self.redis)}", f"--to={to}") as follower:
             follower.await_text("following")
@@ -122,12 +136,17 @@ class Following(FollowTest):
         """Only bugs of Redis create one, so a proxy pretends it."""
         self.start_source("--rdbchecksum", "no")
         run_all(self.source, [("SADD", "empty", "x"), ("SET", "a", 1)])
-        with rewriting(self.redis, fields(b"empty", 1, b"x"), fields(b"empty", 0)) as source:
-            self.enterContext(Follower(f"--from={source}", f"--to={address(self.gateway)}")).await_text("following").kill()
+
+        def load():
+            with rewriting(self.redis, fields(b"empty", 1, b"x"), fields(b"empty", 0)) as source:
+                self.enterContext(Follower(f"--from={source}", f"--to={address(self.gateway)}", "--replace")).await_text("following").kill()
+
+        load()
         self.assertIn('"empty": is missing from the target', self.follow().cut_over(1))  # without a proxy, it is not empty
+        load()
         with rewriting(self.redis, encode("SCARD", "empty"), encode("SCARD", "none")) as source:
             with Follower(f"--from={source}", f"--to={address(self.gateway)}") as follower:
-                self.assertIn("empty collections", follower.await_text("following").cut_over())
+                follower.await_text("following").cut_over()
             self.run_import(0, "--passes=0", source=f"--from={source}")
 
 
@@ -159,7 +178,7 @@ class Protection(FollowTest):
         self.redis.start()
         self.assertIn("has restarted", follower.cut_over(1))
         self.assertIn("has restarted", self.run_import(1, "--follow"))
-        self.assertEqual([self.target("IMPORT", "STOP"), self.target("INCR", "a")], ["OK", 2])
+        self.assertEqual([self.target("INCR", "a"), self.target("IMPORT", "STOP")], [2, "OK"])
         self.assertIn("already been cut over", self.run_import(1, "--follow", "--replace"))
 
     def test_the_sweeper_finishes_the_release_of_a_gateway_that_has_exited(self):
@@ -218,6 +237,8 @@ class SingleRuns(FollowTest):
         self.source.pipeline([("INCR", "count")] * 2)
         self.assertIn("keys verified: 1;", self.run_import(0, "--replicate", "--replace"))
         self.source("MOVE", "count", 1)
+        self.assertIn("keys verified: 1;", self.run_import(0, "--replicate", "--replace"))
+        self.source("SWAPDB", 1, 2)
         self.assertIn("keys verified: 4\n", self.run_import(0, "--replicate", "--replace"))
 
     def test_a_string_above_the_limit_affects_only_its_key(self):
