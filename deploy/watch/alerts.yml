@@ -22,6 +22,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the etcd gateway on {{ $labels.instance }} is down: its clients need another gateway; no data is at risk"
+      - alert: ShardkvEtcdKeyspaceFull
+        expr: shardkv_etcd_full_keyspaces > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "an etcd keyspace refuses puts on {{ $labels.instance }}: the log event etcd.full names it; delete keys, or add quota or memory"
       - alert: ShardkvNoLeader
         expr: max by (cluster, group) (shardkv_raft_is_leader) == 0
         for: 30s

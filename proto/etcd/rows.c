@@ -9,7 +9,7 @@
 #define KEY_START  "etcd:{"
 #define HEAD_START "etcd\x01" /* the magic and the format version of all rows */
 
-enum { NUMBER_DIGITS = 16, FLAG_RESTORING = 1, FLAG_REWOUND = 2 };
+enum { NUMBER_DIGITS = 16, FLAG_RESTORING = 1, FLAG_REWOUND = 2, FLAG_RETENTION = 4 };
 
 static const char digits[] = "0123456789abcdef";
 
@@ -112,6 +112,7 @@ void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revis
     uint64_t known = max_of((uint64_t)head->revision, (uint64_t)known_revision);
     head->epoch = epoch;
     head->is_rewound = false;
+    head->is_full = false;
     head->revision = etcd_revision_floor((int64_t)known, clock_us);
     if ((uint64_t)head->revision == known) { /* the clock is wrong, or behind the keyspace */
         uint64_t margin = VERSION_MARGIN / (known > VERSION_CLOCK_MIN_US ? 1 : US_PER_REVISION);
@@ -125,9 +126,11 @@ void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revis
 
 void etcd_head_encode(const struct etcd_head *head, struct buf *out)
 {
+    bool has_retention = head->retention.kind != ETCD_RETENTION_AUTO;
     buf_append(out, HEAD_START, strlen(HEAD_START));
     put_u8(out, (uint8_t)((head->is_restoring ? FLAG_RESTORING : 0) |
-                          (head->is_rewound ? FLAG_REWOUND : 0)));
+                          (head->is_rewound ? FLAG_REWOUND : 0) |
+                          (has_retention ? FLAG_RETENTION : 0)));
     put_u64(out, head->id);
     put_u64(out, head->epoch);
     put_u64(out, head->position);
@@ -136,10 +139,24 @@ void etcd_head_encode(const struct etcd_head *head, struct buf *out)
     put_u64(out, (uint64_t)head->swept_revision);
     put_u64(out, head->swept);
     put_u64(out, head->importing_from);
-    put_u64(out, head->commit);
+    /* An even number is the alarm. Every release can read that, and it takes no space. */
+    put_u64(out, head->is_full ? head->commit & ~UINT64_C(1) : head->commit);
     for (size_t i = 0; i < ETCD_TURNS_MAX; i++) {
         put_u32(out, head->turns[i]);
     }
+    if (has_retention) {
+        put_u8(out, (uint8_t)head->retention.kind);
+        put_u64(out, head->retention.amount);
+    }
+}
+
+static bool decode_retention(struct reader *reader, struct etcd_retention *out)
+{
+    uint8_t kind = get_u8(reader);
+    *out = (struct etcd_retention){(enum etcd_retention_kind)kind, get_u64(reader)};
+    return kind > ETCD_RETENTION_AUTO && kind <= ETCD_RETENTION_TIME &&
+           (kind == ETCD_RETENTION_MANUAL) == (out->amount == 0) &&
+           out->amount <= ETCD_RETENTION_AMOUNT_MAX;
 }
 
 bool etcd_head_decode(struct bytes bytes, struct etcd_head *out)
@@ -158,11 +175,16 @@ bool etcd_head_decode(struct bytes bytes, struct etcd_head *out)
     out->swept = get_u64(&reader);
     out->importing_from = get_u64(&reader);
     out->commit = get_u64(&reader);
+    out->is_full = out->commit != 0 && out->commit % 2 == 0;
+    out->commit += out->is_full;
     for (size_t i = 0; i < ETCD_TURNS_MAX; i++) {
         out->turns[i] = get_u32(&reader);
     }
+    if ((flags & FLAG_RETENTION) != 0 && !decode_retention(&reader, &out->retention)) {
+        return false;
+    }
     return reader_done(&reader) && bytes_equal(start, bytes_of_string(HEAD_START)) &&
-           flags <= (FLAG_RESTORING | FLAG_REWOUND) && out->revision > 0 &&
+           flags <= (FLAG_RESTORING | FLAG_REWOUND | FLAG_RETENTION) && out->revision > 0 &&
            out->revision < INT64_MAX / 2 && out->compacted <= out->revision &&
            out->position < INT64_MAX && out->swept <= out->position &&
            out->swept_revision <= out->compacted;

@@ -25,6 +25,20 @@ void etcd_row_key(struct bytes name, enum etcd_row_kind kind, uint64_t number, s
 bool etcd_row_parse(struct bytes key, struct bytes *name, enum etcd_row_kind *kind,
                     uint64_t *number);
 
+/* When gateways compact by themselves. With every kind but MANUAL, they also do when space runs short. */
+enum etcd_retention_kind {
+    ETCD_RETENTION_AUTO,
+    ETCD_RETENTION_MANUAL,
+    ETCD_RETENTION_REVISIONS,
+    ETCD_RETENTION_TIME,
+};
+#define ETCD_RETENTION_AMOUNT_MAX (UINT64_C(1) << 50)
+
+struct etcd_retention {
+    enum etcd_retention_kind kind; /* any but AUTO needs NODE_LEVEL_V0_5 */
+    uint64_t amount;               /* revisions or milliseconds to keep; otherwise 0 */
+};
+
 struct etcd_head {
     uint64_t id;       /* etcd's cluster ID; constant */
     uint64_t epoch;    /* random; a gateway reloads when it changes */
@@ -35,8 +49,10 @@ struct etcd_head {
     int64_t swept_revision;
     uint64_t swept;
     uint64_t importing_from; /* a source cluster's ID: only the importer may use the keyspace */
-    uint64_t commit;         /* random; lets a gateway recognize its own commit */
+    uint64_t commit;         /* random and odd, or 0; lets a gateway recognize its own commit */
     uint32_t turns[ETCD_TURNS_MAX]; /* the IDs of the gateways that write next, then zeros */
+    struct etcd_retention retention;
+    bool is_full; /* the NOSPACE alarm for a quota or disk; it needs a `commit` */
     bool is_restoring;              /* gateways refuse all calls */
     bool is_rewound; /* a forced recovery may have lost commits: a gateway must renew the head */
 };
@@ -48,7 +64,7 @@ int64_t etcd_revision_floor(int64_t revision, uint64_t clock_us);
 /* Starts an epoch after history was lost. The revision exceeds `known_revision` and every lost one. */
 void etcd_head_renew(struct etcd_head *head, uint64_t epoch, int64_t known_revision,
                      uint64_t clock_us);
-/* The size is constant, so a full quota or disk admits a change. */
+/* Only the retention changes the size, so a full quota or disk admits every other change. */
 void etcd_head_encode(const struct etcd_head *head, struct buf *out);
 bool etcd_head_decode(struct bytes bytes, struct etcd_head *out);
 

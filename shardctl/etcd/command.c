@@ -18,6 +18,8 @@ struct request {
     bool yes;
     bool wait;
     uint64_t quota_bytes;
+    const char *retention_text; /* NULL: unchanged */
+    struct etcd_retention retention;
     struct keyspace_user user;
     char default_user[2 * ETCD_NAME_BYTES_MAX];
     struct config *config;
@@ -94,8 +96,12 @@ static int run_create(struct request *request, struct keyspace *keyspace)
     bool has_certificate = false;
     int code = keyspace_choose_user(keyspace, &request->roles, &request->user);
     code = code == CTL_DONE ? keyspace_check_cluster(keyspace) : code;
+    code = code == CTL_DONE ? keyspace_check_retention(keyspace, request->retention) : code;
     code = code == CTL_DONE ? create_head(keyspace) : code;
     code = code == CTL_DONE && quota.bytes != 0 ? ctl_change_roles(keyspace->ctl, &quota) : code;
+    code = code == CTL_DONE && request->retention_text != NULL
+               ? keyspace_set_retention(keyspace, request->retention)
+               : code;
     code = code == CTL_DONE
                ? keyspace_add_user(keyspace, &request->roles, &request->user, &has_certificate)
                : code;
@@ -200,6 +206,33 @@ static int complete_user(const struct ctl *ctl, struct request *request)
     return CTL_DONE;
 }
 
+static int parse_retention(const struct ctl *ctl, const char *text, struct etcd_retention *out)
+{
+    uint64_t amount = 0;
+    if (text == NULL || strcmp(text, "auto") == 0) {
+        return CTL_DONE;
+    }
+    if (strcmp(text, "manual") == 0) {
+        out->kind = ETCD_RETENTION_MANUAL;
+        return CTL_DONE;
+    }
+    /* A bare number is refused, because etcd's flag would take it for hours. */
+    char *unit = NULL;
+    uint64_t count = strtoull(text, &unit, 10);
+    if (text[0] >= '0' && text[0] <= '9' && strcmp(unit, "rev") == 0) {
+        *out = (struct etcd_retention){ETCD_RETENTION_REVISIONS, count};
+    } else if (parse_duration_ns(text, &amount) == 0 && amount >= NS_PER_S) {
+        *out = (struct etcd_retention){ETCD_RETENTION_TIME, amount / NS_PER_MS};
+    }
+    if (out->amount == 0 || out->amount > ETCD_RETENTION_AMOUNT_MAX) {
+        return ctl_usage(ctl,
+                         "invalid --retention '%.40s': use auto, manual, a time of at least 1s such "
+                         "as 12h, or a number of revisions such as 10000rev",
+                         text);
+    }
+    return CTL_DONE;
+}
+
 static int check_request(const struct ctl *ctl, const struct ctl_spec *spec,
                          struct request *request, int count)
 {
@@ -213,13 +246,15 @@ static int check_request(const struct ctl *ctl, const struct ctl_spec *spec,
         return ctl_want(ctl, spec);
     }
     if (!creates && (user->stem != NULL || user->dir != NULL || user->ttl_ns != 0 ||
-                     user->read_only || request->quota_bytes != 0)) {
-        return ctl_usage(ctl, "--dir, --quota, --user, --read-only and --ttl apply only to create");
+                     user->read_only || request->quota_bytes != 0 ||
+                     request->retention_text != NULL)) {
+        return ctl_usage(ctl, "--dir, --quota, --retention, --user, --read-only and --ttl apply only to create");
     }
     if ((request->yes && !deletes) || (request->wait && !moves)) {
         return ctl_usage(ctl, "--yes applies only to delete, and --wait only to move");
     }
     int code = count > 1 ? keyspace_check_name(ctl, request->name) : CTL_DONE;
+    code = code == CTL_DONE ? parse_retention(ctl, request->retention_text, &request->retention) : code;
     return code == CTL_DONE && creates ? complete_user(ctl, request) : code;
 }
 
@@ -227,8 +262,8 @@ static const char details[] =
     "A keyspace is an independent etcd database. A client's certificate selects it.\n\n"
     "Subcommands:\n"
     "  create NAME      Create the keyspace and a user, and issue a client certificate.\n"
-    "                   Repeat it to renew the certificate, add a user or change the quota.\n"
-    "  list [NAME]      Show each keyspace's state, revision, size and group.\n"
+    "                   Repeat it to renew the certificate, add a user or change a setting.\n"
+    "  list [NAME]      Show each keyspace's state, revision, retention, size and group.\n"
     "  move NAME GROUP  Move the keyspace's shard, with all its other keys, to a group.\n"
     "  delete NAME      Delete the keyspace with its users, roles and quota. Asks first.\n\n"
     "'shardctl backup' and 'shardctl restore' take --keyspace=NAME.";
@@ -241,6 +276,9 @@ int ctl_etcd(struct ctl *ctl, int argc, char **argv)
          "Where to write the TLS files, instead of the current directory."},
         {"quota", FLAG_BYTES, &request.quota_bytes, 1, QUOTA_BYTES_MAX, false, NULL, "SIZE",
          "Limit the keyspace's size, including its history."},
+        {"retention", FLAG_STRING, &request.retention_text, 0, 0, false, NULL, "HISTORY",
+         "The history to keep: auto (as much as fits; the default), at most a time such as 12h or a "
+         "number such as 10000rev, or manual (only clients compact)."},
         {"user", FLAG_STRING, &request.user.stem, 0, 0, false, NULL, "USER",
          "The user's name, instead of etcd-NAME or etcd-NAME-reader. A new user gets a random "
          "suffix."},

@@ -5,7 +5,9 @@
 #include "base/min_max.h"
 #include "base/rng.h"
 #include "client/access/etcd_access.h"
+#include "client/cluster_clock.h"
 #include "client/shardkv_tx.h"
+#include "proto/node_level.h"
 #include "proto/version_floor.h"
 
 #include <stdlib.h>
@@ -266,6 +268,68 @@ int keyspace_ensure(struct keyspace *keyspace)
                : fail(keyspace, result.outcome, result.code);
 }
 
+/* ---- the retention ---- */
+
+int keyspace_check_retention(const struct keyspace *keyspace, struct etcd_retention retention)
+{
+    if (retention.kind == ETCD_RETENTION_AUTO) {
+        return CTL_DONE;
+    }
+    struct clock_offset offset;
+    uint32_t level = 0;
+    int code = client_read_clock(keyspace->client, timeout_ms(keyspace), &offset, &level);
+    if (code == SKV_OK && level < NODE_LEVEL_V0_5) {
+        return ctl_fail(keyspace->ctl, CTL_NOT_DONE,
+                        "the retention of keyspace %s needs cluster version 0.5; see 'shardctl upgrade'",
+                        keyspace->name);
+    }
+    return code == SKV_OK ? CTL_DONE : fail(keyspace, SKV_NOT_DONE, code);
+}
+
+struct retention_change {
+    struct keyspace *keyspace;
+    struct etcd_retention retention;
+};
+
+static int write_retention(struct skv_tx *tx, void *context)
+{
+    const struct retention_change *change = context;
+    struct keyspace *keyspace = change->keyspace;
+    const struct buf *key = &keyspace->head_key;
+    struct skv_result result;
+    int code = skv_tx_get(tx, key->data, key->size, &result);
+    take_head(keyspace, &result);
+    skv_result_free(&result);
+    if (code != SKV_OK && code != SKV_NOT_FOUND) {
+        return code;
+    }
+    /* A change would fence a restore, which also sets its own retention. */
+    if (!keyspace->exists || keyspace->head.is_restoring) {
+        return ERR_INVALID;
+    }
+    struct buf value = {0};
+    keyspace->head.retention = change->retention;
+    etcd_head_encode(&keyspace->head, &value);
+    code = skv_tx_put(tx, key->data, key->size, value.data, value.size);
+    buf_deinit(&value);
+    return code;
+}
+
+int keyspace_set_retention(struct keyspace *keyspace, struct etcd_retention retention)
+{
+    struct retention_change change = {keyspace, retention};
+    struct skv_result result;
+    /* A busy gateway would starve a compare-and-set. */
+    if (skv_transact(keyspace->client, write_retention, &change, timeout_ms(keyspace), &result) ==
+        ERR_INVALID) {
+        return ctl_fail(keyspace->ctl, CTL_NOT_DONE,
+                        "keyspace %s is being restored or deleted; set its retention afterwards",
+                        keyspace->name);
+    }
+    return result.code == SKV_OK ? keyspace_read_head(keyspace)
+                                 : fail(keyspace, result.outcome, result.code);
+}
+
 /* ---- restores and deletions ---- */
 
 /* The latest of the leaders' clocks. This machine's counts only if none of them is plausible. */
@@ -319,7 +383,8 @@ static int write_mark(struct skv_tx *tx, void *context)
         return MARK_NEEDS_OVERWRITE;
     }
     struct etcd_head head =
-        marking->saved != NULL ? *marking->saved : (struct etcd_head){.id = live->id};
+        marking->saved != NULL ? *marking->saved
+                               : (struct etcd_head){.id = live->id, .retention = live->retention};
     struct buf value = {0};
     head.is_restoring = true;
     etcd_head_renew(&head, marking->epoch, live->revision, marking->clock_us);
@@ -333,7 +398,8 @@ int keyspace_mark(struct keyspace *keyspace, const struct etcd_head *saved, bool
 {
     struct marking marking = {keyspace, saved, keyspace->head, random_id(), 0, overwrite};
     struct skv_result result;
-    int code = read_clock(keyspace, &marking.clock_us);
+    int code = saved != NULL ? keyspace_check_retention(keyspace, saved->retention) : CTL_DONE;
+    code = code == CTL_DONE ? read_clock(keyspace, &marking.clock_us) : code;
     if (code != CTL_DONE) {
         return code;
     }
@@ -387,7 +453,9 @@ static int delete_rows(struct keyspace *keyspace)
 int keyspace_empty(struct keyspace *keyspace)
 {
     int code = delete_rows(keyspace);
-    return code == CTL_DONE ? keyspace_unmark(keyspace, etcd_head_first(keyspace->head.id)) : code;
+    struct etcd_head empty = etcd_head_first(keyspace->head.id);
+    empty.retention = keyspace->head.retention;
+    return code == CTL_DONE ? keyspace_unmark(keyspace, empty) : code;
 }
 
 int keyspace_delete(struct keyspace *keyspace)

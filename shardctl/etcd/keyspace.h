@@ -51,6 +51,11 @@ int keyspace_commit(struct keyspace *keyspace);
 /* Creates an empty keyspace, unless the head's row exists. */
 int keyspace_ensure(struct keyspace *keyspace);
 
+/* Refuses a cluster that cannot store this retention. */
+int keyspace_check_retention(const struct keyspace *keyspace, struct etcd_retention retention);
+/* Changes the head of an existing keyspace. */
+int keyspace_set_retention(struct keyspace *keyspace, struct etcd_retention retention);
+
 /* Makes gateways refuse the keyspace, and raises its revision above `saved`'s and every issued one.
  * NULL marks a deletion. Unless `overwrite` is set, it fails if clients have written since the head
  * was read. */

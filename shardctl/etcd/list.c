@@ -4,6 +4,7 @@
 #include "base/min_max.h"
 #include "cluster/control/json_call.h"
 #include "shardctl/etcd/keyspace.h"
+#include "shardctl/node/report.h"
 
 #include <inttypes.h>
 
@@ -37,6 +38,23 @@ static int measure(const struct keyspace *keyspace, uint64_t *bytes)
     return code;
 }
 
+/* As --retention takes it. */
+static const char *retention_text(struct etcd_retention retention, char out[32])
+{
+    switch (retention.kind) {
+    case ETCD_RETENTION_AUTO:
+        break;
+    case ETCD_RETENTION_MANUAL:
+        return "manual";
+    case ETCD_RETENTION_REVISIONS:
+        (void)snprintf(out, 32, "%" PRIu64 "rev", retention.amount);
+        return out;
+    case ETCD_RETENTION_TIME:
+        return report_duration_text(retention.amount, out);
+    }
+    return "auto";
+}
+
 static int add_keyspace(void *context, struct keyspace *keyspace)
 {
     struct listing *listing = context;
@@ -46,30 +64,33 @@ static int add_keyspace(void *context, struct keyspace *keyspace)
                         : head->is_restoring        ? "restoring"
                         : head->importing_from != 0 ? "importing"
                         : head->is_rewound          ? "recovered"
+                        : head->is_full             ? "full"
                                                     : "ready";
+    char retention[32];
     uint64_t bytes = 0;
     int code = measure(keyspace, &bytes);
     listing->name_width = max_of(listing->name_width, strlen(keyspace->name));
     (void)json_array_append_new(
         listing->keyspaces,
-        json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:I}", "name", keyspace->name, "state", state,
+        json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:I, s:s}", "name", keyspace->name, "state", state,
                   "revision", (json_int_t)head->revision, "compacted_revision",
                   (json_int_t)head->compacted, "bytes", (json_int_t)bytes, "shard",
-                  (json_int_t)shard, "group", (json_int_t)listing->config->owners[shard]));
+                  (json_int_t)shard, "group", (json_int_t)listing->config->owners[shard], "retention",
+                  retention_text(head->retention, retention)));
     return code;
 }
 
 static void print_table(const struct listing *listing)
 {
     int width = (int)listing->name_width;
-    printf("%-*s  %-9s  %16s  %10s  SHARD  GROUP\n", width, "NAME", "STATE", "REVISION", "SIZE");
+    printf("%-*s  %-9s  %16s  %10s  SHARD  GROUP  RETENTION\n", width, "NAME", "STATE", "REVISION", "SIZE");
     for (size_t i = 0; i < json_array_size(listing->keyspaces); i++) {
         const json_t *row = json_array_get(listing->keyspaces, i);
         char size[32];
-        printf("%-*s  %-9s  %16" PRIu64 "  %10s  %5" PRIu64 "  %5" PRIu64 "\n", width,
+        printf("%-*s  %-9s  %16" PRIu64 "  %10s  %5" PRIu64 "  %5" PRIu64 "  %s\n", width,
                json_text(row, "name"), json_text(row, "state"), json_uint(row, "revision"),
                ctl_size_text(json_uint(row, "bytes"), size), json_uint(row, "shard"),
-               json_uint(row, "group"));
+               json_uint(row, "group"), json_text(row, "retention"));
     }
 }
 

@@ -52,7 +52,7 @@ struct etcd_index {
     struct entry_tree trees[TREE_COUNT];
     uint64_t committed; /* records from this position on are tentative */
     uint64_t retained;  /* no dropped entry is visible from this position on */
-    uint64_t entry_bytes, stored_bytes;
+    uint64_t entry_bytes, stored_bytes, history_bytes;
 };
 
 static bool is_unbounded(struct etcd_keys keys)
@@ -191,13 +191,30 @@ static void remove_from(struct etcd_index *index, enum tree tree, const struct e
     entry_tree_remove(&index->trees[tree], &cursor);
 }
 
+static uint64_t history_bytes_of(const struct entry *entry)
+{
+    return TREES_OF[entry->kind].log == KEY_LOG ? entry_size(entry->key_size) + ALLOCATOR_BYTES : 0;
+}
+
+static void add_dead(struct etcd_index *index, struct entry *entry)
+{
+    push(index, TREES_OF[entry->kind].dead, entry);
+    index->history_bytes += history_bytes_of(entry);
+}
+
+static void remove_dead(struct etcd_index *index, const struct entry *entry)
+{
+    remove_from(index, TREES_OF[entry->kind].dead, entry);
+    index->history_bytes -= history_bytes_of(entry);
+}
+
 /* The caller frees it. */
 static void unlink_entry(struct etcd_index *index, const struct entry *entry)
 {
     remove_from(index, TREES_OF[entry->kind].log, entry);
     remove_from(index, TREES_OF[entry->kind].versions, entry);
     if (entry->end != ENTRY_LIVE) {
-        remove_from(index, TREES_OF[entry->kind].dead, entry);
+        remove_dead(index, entry);
     }
     if (is_attached(entry)) {
         remove_from(index, ATTACHED, entry);
@@ -211,9 +228,9 @@ static void set_end(struct etcd_index *index, struct entry *entry,
                     const struct entry_cursor *cursor, uint64_t end)
 {
     if (end == ENTRY_LIVE) {
-        remove_from(index, TREES_OF[entry->kind].dead, entry);
+        remove_dead(index, entry);
     } else {
-        push(index, TREES_OF[entry->kind].dead, entry);
+        add_dead(index, entry);
     }
     entry->end = end;
     entry_tree_toggled(&index->trees[TREES_OF[entry->kind].versions], cursor);
@@ -240,7 +257,7 @@ void etcd_index_append(struct etcd_index *index, const struct etcd_record *recor
     }
     entry_tree_insert(&index->trees[versions], &cursor, entry);
     if (entry->end != ENTRY_LIVE) {
-        push(index, TREES_OF[entry->kind].dead, entry);
+        add_dead(index, entry);
     }
     if (is_attached(entry)) {
         seek(index, ATTACHED, entry, &cursor);
@@ -322,6 +339,41 @@ void etcd_index_changes(const struct etcd_index *index, uint64_t position, etcd_
     struct listing listing = {visit, context, INT64_MAX, false};
     struct entry_walk walk = {&from, &to, .visit = list_entry, .context = &listing};
     entry_tree_walk(&index->trees[KEY_LOG], &walk);
+}
+
+uint64_t etcd_index_history_bytes(const struct etcd_index *index)
+{
+    return index->history_bytes;
+}
+
+static bool lower_to_end(void *position, const struct entry *entry)
+{
+    *(uint64_t *)position = min_of(*(uint64_t *)position, entry->end);
+    return false;
+}
+
+static bool take_revision(void *revision, const struct etcd_record *record)
+{
+    *(int64_t *)revision = record->revision;
+    return false;
+}
+
+int64_t etcd_index_history_middle(const struct etcd_index *index)
+{
+    uint64_t oldest = UINT64_MAX;
+    const struct entry_walk first = {.visit = lower_to_end, .context = &oldest};
+    entry_tree_walk(&index->trees[DEAD_PUTS], &first);
+    entry_tree_walk(&index->trees[DELETES], &first);
+    if (oldest >= index->committed) {
+        return 0;
+    }
+    const struct entry_probe probe = {.order = ENTRY_BY_POSITION, .position = index->committed - 1};
+    const struct entry *newest = last_up_to(index, KEY_LOG, &probe);
+    int64_t revision = 0;
+    if (newest != NULL && newest->position >= oldest) {
+        etcd_index_changes(index, oldest + (newest->position - oldest) / 2, take_revision, &revision);
+    }
+    return revision;
 }
 
 /* ---- keys ---- */

@@ -60,6 +60,12 @@ uint64_t etcd_index_position_of(const struct etcd_index *index, int64_t revision
 void etcd_index_changes(const struct etcd_index *index, uint64_t position, etcd_visit_fn visit,
                         void *context);
 
+/* The memory of the superseded puts and of the deletes, without that of the trees. */
+uint64_t etcd_index_history_bytes(const struct etcd_index *index);
+/* The revision of the change halfway between the oldest one that made history and the newest committed
+ * one. 0: there is no history. */
+int64_t etcd_index_history_middle(const struct etcd_index *index);
+
 /* ---- leases ---- */
 
 enum etcd_view { ETCD_COMMITTED, ETCD_TENTATIVE };

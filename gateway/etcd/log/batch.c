@@ -92,13 +92,14 @@ bool etcd_batch__has_changes(const struct etcd_batch *batch)
 {
     const struct etcd_head *old = &batch->keyspace->head;
     return batch->is_fence || batch->steps.count > 1 || batch->head.revision != old->revision ||
-           batch->head.compacted != old->compacted ||
+           batch->head.compacted != old->compacted || batch->head.is_full != old->is_full ||
            batch->head.importing_from != old->importing_from;
 }
 
 void etcd_batch__seal(struct etcd_batch *batch)
 {
     batch->head.commit = batch->keyspace->own_commit = etcd_log__random();
+    batch->head.is_full &= batch->growth_count == 0;
     etcd_head_encode(&batch->head, &batch->scratch);
     etcd_batch__step(batch, TXN_PUT, ETCD_ROW_HEAD, 0, keep(batch));
 }

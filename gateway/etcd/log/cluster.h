@@ -31,7 +31,8 @@ enum etcd_error etcd_cluster_get(const struct etcd_cluster *cluster, enum etcd_r
 
 /* Whether steps with so many key and value bytes need a large transaction. */
 bool etcd_cluster_is_large(size_t step_count, size_t bytes);
-/* A full quota gives SKV_NO_SPACE too. A removal then tries the overdraft. */
+/* A full quota gives SKV_NO_SPACE too, with the version RESULT_QUOTA_FULL. A removal then tries the
+ * overdraft. */
 struct skv_result etcd_cluster_commit(const struct etcd_cluster *cluster,
                                       const struct txn_step *steps, size_t count, bool is_removal);
 /* Does nothing, and returns ETCD_OK too, unless the head has this version. */

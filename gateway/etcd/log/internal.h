@@ -19,7 +19,7 @@
 #include "gateway/etcd/log/turns.h"
 #include "gateway/etcd/log/write.h"
 
-enum { ETCD_TICK_MS = 1000, ETCD_SWEEP_DELAY_TICKS = 3 };
+enum { ETCD_TICK_MS = 1000, ETCD_SWEEP_DELAY_TICKS = 3, ETCD_RETENTION_SAMPLES = 10 };
 
 struct etcd_head_row {
     struct etcd_head head;
@@ -34,6 +34,19 @@ struct etcd_syncs {
 struct etcd_sweep_limit {
     int64_t compacted;
     uint64_t position;
+};
+
+struct etcd_revision_sample {
+    uint64_t time_ms;
+    int64_t revision; /* 0: there is no sample */
+};
+
+struct etcd_retention_state {
+    int64_t target;          /* of the compaction in flight, or 0 */
+    int64_t halved_revision; /* the newest one when a refused write last caused a compaction */
+    uint64_t freed_ms;       /* when a sweep last removed history */
+    uint64_t epoch;          /* of the samples */
+    struct etcd_revision_sample samples[ETCD_RETENTION_SAMPLES]; /* newest first */
 };
 
 struct etcd_keyspace {
@@ -66,6 +79,7 @@ struct etcd_keyspace {
 
     struct fair_queue writes;
     ARRAY(struct pending *) retries; /* a stack, which comes before `writes` */
+    ARRAY(struct pending *) parked;  /* they wait for space */
     struct etcd_batch *batch;        /* or NULL */
     size_t batch_writes_max;
     uint64_t own_commit;
@@ -75,11 +89,13 @@ struct etcd_keyspace {
         sweep_limits[ETCD_SWEEP_DELAY_TICKS]; /* of the last ticks; oldest first */
     uint64_t sweep_debt;                      /* in rows */
 
+    struct etcd_retention_state retention;
+
     uint64_t cold_until_ms;
     struct wait_queue read_ahead_done;
 
     bool is_loaded, was_opened, is_syncing, is_watching, is_reading_ahead;
-    bool is_full;        /* see etcd_keyspace_is_full */
+    bool was_full;       /* at the last tick */
     bool has_noted_full; /* since the last tick */
     bool is_resting;     /* a commit without writes has failed since the last tick */
 };
@@ -98,7 +114,8 @@ void etcd_log__wake_driver(struct etcd_keyspace *keyspace);
 void etcd_log__publish(struct etcd_keyspace *keyspace, const struct etcd_head *head,
                        uint64_t version);
 void etcd_log__charge_index(struct etcd_keyspace *keyspace);
-bool etcd_log__may_grow(const struct etcd_keyspace *keyspace);
+/* The memory that its index may still take. At 0, puts and grants are refused. */
+uint64_t etcd_log__free_bytes(const struct etcd_keyspace *keyspace);
 /* The size above which a loading index would exhaust the process's memory. */
 uint64_t etcd_log__load_bytes_max(const struct etcd_keyspace *keyspace);
 
@@ -141,12 +158,27 @@ void etcd_log__roll_back(struct etcd_index *index, uint64_t position, uint64_t e
 /* ---- write.c ---- */
 /* Suspends. Takes a step towards the next commit. False: there is nothing to do. */
 bool etcd_log__write(struct etcd_keyspace *keyspace);
+/* Lets the writes that wait for space try again. */
+void etcd_log__unpark(struct etcd_keyspace *keyspace);
+
+/* ---- retention.c ---- */
+void etcd_retention_tick(struct etcd_keyspace *keyspace);
+/* Starts a compaction if the history takes more memory than is free. */
+void etcd_retention_check_memory(struct etcd_keyspace *keyspace);
+/* For a write that lacks memory or quota. True: space is being freed, so the write should wait. */
+bool etcd_retention_make_room(struct etcd_keyspace *keyspace, bool is_quota);
+/* Whether it has history that is being removed, or that the gateway may compact. */
+bool etcd_retention_can_free(const struct etcd_keyspace *keyspace);
 
 /* ---- sweep.c ---- */
 void etcd_sweep_tick(struct etcd_keyspace *keyspace);
 bool etcd_sweep_is_due(const struct etcd_keyspace *keyspace);
 /* Whether there is garbage, even if it is not due yet. */
 bool etcd_sweep_is_pending(const struct etcd_keyspace *keyspace);
+/* Whether some of that garbage is compacted history, rather than revoked leases. */
+bool etcd_sweep_has_history(const struct etcd_keyspace *keyspace);
+/* Makes the compacted history due at once. */
+void etcd_sweep_hurry(struct etcd_keyspace *keyspace);
 /* Whether the next commit should carry no writes, so that the sweep keeps up with them. */
 bool etcd_sweep_is_behind(const struct etcd_keyspace *keyspace);
 /* Call it after a write was refused for lack of space or memory. */

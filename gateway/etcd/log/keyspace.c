@@ -20,6 +20,7 @@
 enum { SILENT_TICKS_MAX = 3 };
 
 METRIC(etcd_index_bytes, GAUGE, "memory of the keyspaces' indexes and lease timers")
+METRIC(etcd_full_keyspaces, GAUGE, "loaded keyspaces that have the NOSPACE alarm")
 
 struct etcd_listener {
     LIST_ENTRY(etcd_listener) link;
@@ -31,6 +32,7 @@ struct etcd_listener {
 static struct etcd_cluster common; /* without a name */
 static struct hash_table keyspaces;
 static struct budget indexes = BUDGET_INITIALIZER(BUDGET_UNLIMITED);
+static size_t running_count, full_count;
 static struct rng rng;
 static void (*on_open)(struct etcd_keyspace *keyspace);
 
@@ -57,9 +59,25 @@ uint64_t etcd_log__random(void)
 static bool is_unused(const struct etcd_keyspace *keyspace)
 {
     bool is_deleted = keyspace->follow_error == ETCD_NO_KEYSPACE;
-    return (keyspace->reference_count == 0 || is_deleted) &&
+    return (keyspace->reference_count == 0 || is_deleted) && keyspace->parked.count == 0 &&
            keyspace->idle_ms > etcd_options()->keyspace_idle_ns / NS_PER_MS &&
            (keyspace->follow_error != ETCD_OK || !etcd_sweep_is_pending(keyspace));
+}
+
+static void report_full(struct etcd_keyspace *keyspace)
+{
+    bool is_full = etcd_keyspace_is_full(keyspace);
+    if (is_full == keyspace->was_full) {
+        return;
+    }
+    keyspace->was_full = is_full;
+    full_count = is_full ? full_count + 1 : full_count - 1;
+    metric_set(&etcd_full_keyspaces, full_count);
+    if (is_full) {
+        log_event(LOG_WARN, "etcd.full", "keyspace=%s why=\"%s\"", keyspace->name,
+                  keyspace->head.is_full ? "its quota or a disk is full"
+                                         : "its index fills its share of the gateway's memory");
+    }
 }
 
 static void stop_driver(struct etcd_keyspace *keyspace)
@@ -68,7 +86,10 @@ static void stop_driver(struct etcd_keyspace *keyspace)
         etcd_log__unload(keyspace, ETCD_NO_LEADER); /* an error makes the next sync load it */
     }
     etcd_log__unwatch(keyspace);
+    report_full(keyspace);
     ARRAY_DEINIT(&keyspace->retries);
+    ARRAY_DEINIT(&keyspace->parked);
+    running_count--;
     event_free(keyspace->ticker);
     keyspace->ticker = NULL;
     log_event(LOG_INFO, "etcd.unloaded", "keyspace=%s", keyspace->name);
@@ -109,6 +130,9 @@ static void tick(evutil_socket_t fd, short events, void *context)
         etcd_log__poll(keyspace);
     }
     etcd_sweep_tick(keyspace);
+    etcd_retention_tick(keyspace);
+    etcd_log__unpark(keyspace);
+    report_full(keyspace);
     wait_queue_wake_all(&keyspace->driver);
 }
 
@@ -118,6 +142,7 @@ static void ensure_driver(struct etcd_keyspace *keyspace)
         return;
     }
     keyspace->idle_ms = 0;
+    running_count++;
     const struct timeval interval = loop_timeval(ETCD_TICK_MS);
     keyspace->ticker = event_new(loop_base(), -1, EV_PERSIST, tick, keyspace);
     event_add(keyspace->ticker, &interval);
@@ -335,9 +360,21 @@ void etcd_keyspace_charge_timers(struct etcd_keyspace *keyspace, uint64_t bytes)
     }
 }
 
-bool etcd_log__may_grow(const struct etcd_keyspace *keyspace)
+/* The first keyspace can take the whole budget. So each one is also guaranteed an equal part of half as
+ * much again. Keyspaces that are opened later lower that part, so the total has its own limit. */
+static uint64_t guaranteed_bytes(const struct etcd_keyspace *keyspace)
 {
-    return budget_available(&indexes, keyspace->index_share.account) > 0;
+    uint64_t limit = budget_limit(&indexes);
+    uint64_t others = budget_total(&indexes) - keyspace->index_share.amount;
+    uint64_t total_max = limit + limit / 2;
+    return min_of(limit / 2 / max_of(running_count, 1), total_max - min_of(total_max, others));
+}
+
+uint64_t etcd_log__free_bytes(const struct etcd_keyspace *keyspace)
+{
+    uint64_t guaranteed = guaranteed_bytes(keyspace);
+    return max_of(budget_available(&indexes, keyspace->index_share.account),
+                  guaranteed - min_of(guaranteed, keyspace->index_share.amount));
 }
 
 uint64_t etcd_log__load_bytes_max(const struct etcd_keyspace *keyspace)

@@ -29,10 +29,11 @@ struct skv_client *etcd_keyspace_client(const struct etcd_keyspace *keyspace);
 /* ETCD_OK, why it refuses calls, or why it has not been current for some seconds. */
 enum etcd_error etcd_keyspace_health(const struct etcd_keyspace *keyspace);
 
-/* Whether this gateway's latest write that needed space was refused for a full quota or disk. */
+/* etcd's NOSPACE alarm. Either a full quota or disk has refused the keyspace's latest put or grant, on
+ * any gateway, or this gateway has no memory for more and cannot free any. */
 bool etcd_keyspace_is_full(const struct etcd_keyspace *keyspace);
-/* Clears that until the next refusal. */
-void etcd_keyspace_forget_full(struct etcd_keyspace *keyspace);
+/* Suspends. Clears the first of these until the next refusal. */
+enum etcd_error etcd_keyspace_disarm(struct etcd_keyspace *keyspace);
 
 /* The newest committed state that is known. A reload replaces both, so ask again after suspending. */
 const struct etcd_head *etcd_keyspace_head(const struct etcd_keyspace *keyspace);

@@ -2,6 +2,7 @@
  * the head records their progress, so any gateway can continue them.
  *
  * Garbage stays for a few ticks, so that running reads can finish and other gateways need no reload.
+ * Only a write that waits for space ends that delay.
  *
  * A server reads each row that it deletes, usually from its disk, and later writes wait for that. So a
  * commit deletes few rows unless the writes need more, and a large value counts as several rows. */
@@ -92,6 +93,28 @@ bool etcd_sweep_is_pending(const struct etcd_keyspace *keyspace)
     return count_rows(keyspace, limit, 0) > 0;
 }
 
+static struct etcd_sweep_limit history_limit(const struct etcd_keyspace *keyspace)
+{
+    int64_t compacted = keyspace->head.compacted;
+    return (struct etcd_sweep_limit){compacted,
+                                     etcd_index_position_of(keyspace->index, compacted + 1)};
+}
+
+bool etcd_sweep_has_history(const struct etcd_keyspace *keyspace)
+{
+    return count_rows(keyspace, history_limit(keyspace), 0) > 0;
+}
+
+void etcd_sweep_hurry(struct etcd_keyspace *keyspace)
+{
+    const struct etcd_sweep_limit limit = history_limit(keyspace);
+    for (size_t i = 0; i < ETCD_SWEEP_DELAY_TICKS; i++) {
+        keyspace->sweep_limits[i].compacted = limit.compacted;
+        keyspace->sweep_limits[i].position =
+            max_of(keyspace->sweep_limits[i].position, limit.position);
+    }
+}
+
 enum etcd_error etcd_keyspace_await_sweep(struct etcd_keyspace *keyspace)
 {
     uint64_t deadline_ms = loop_monotonic_ms() + AWAIT_MS_MAX;
@@ -148,7 +171,9 @@ void etcd_sweep_add(struct etcd_batch *batch)
     if (used + ROWS_MIN >= TXN_STEPS_MAX) {
         return;
     }
-    size_t wanted = max_of(keyspace->sweep_debt / DEBT_COMMITS, ROWS_MIN);
+    size_t wanted = keyspace->parked.count > 0
+                        ? TXN_STEPS_MAX
+                        : max_of(keyspace->sweep_debt / DEBT_COMMITS, ROWS_MIN);
     struct etcd_sweep_limit limit = fit(keyspace, min_of(wanted, TXN_STEPS_MAX - 1 - used));
     etcd_index_garbage(keyspace->index, limit.compacted, limit.position, delete_rows, batch);
     batch->head.swept_revision = limit.compacted;
@@ -178,9 +203,13 @@ void etcd_sweep_forget(struct etcd_keyspace *keyspace)
         if (swept.count == 0) {
             return;
         }
+        uint64_t history_bytes = etcd_index_history_bytes(keyspace->index);
         for (size_t i = 0; i < swept.count; i++) {
             etcd_index_drop(keyspace->index, swept.items[i]);
             etcd_cache_remove(etcd_log__cache_key(keyspace, ETCD_ROW_VALUE, swept.items[i]));
+        }
+        if (etcd_index_history_bytes(keyspace->index) < history_bytes) {
+            keyspace->retention.freed_ms = loop_monotonic_ms();
         }
         etcd_log__charge_index(keyspace);
         fiber_yield_if_due();

@@ -3,13 +3,15 @@
  *
  * After an unknown outcome, the gateway looks for the commit's ID in the head; without it, the
  * writes time out. A batch that lacks space or is too large is halved until the refused write is
- * alone. */
+ * alone. That write is *parked* while a compaction frees space. If none does, it raises the alarm
+ * in the head, and then fails. */
 #include "gateway/etcd/log/batch.h"
 
 #include "base/clock.h"
 #include "base/metrics.h"
 #include "base/min_max.h"
 #include "gateway/common/process/log.h"
+#include "proto/access.h"
 
 enum {
     BATCH_BYTES = 1024 * 1024,
@@ -25,14 +27,19 @@ METRIC(etcd_commit_count, COUNTER, "successful commits, each with any number of 
 METRIC(etcd_commit_lost_count, COUNTER, "commits that failed because another gateway was first")
 METRIC(etcd_commit_unknown_count, COUNTER, "commits whose outcome stayed unknown")
 
+enum shortage { SHORTAGE_NONE, SHORTAGE_MEMORY, SHORTAGE_QUOTA, SHORTAGE_DISK };
+
 struct pending {
     struct fair_item item;
     struct etcd_write write;
     void *done_context;
     uint64_t keyspace_id; /* it must not run in a re-created keyspace */
     uint64_t deadline_ms;
+    uint64_t parked_until_ms; /* the original deadline */
     size_t step_end; /* its steps come before this index */
     enum etcd_error result;
+    enum shortage shortage; /* the cause of ETCD_NO_SPACE */
+    bool raises_alarm;      /* it has been refused, and is not evaluated again */
     bool is_synced; /* the head has been read since it arrived */
     bool retries;
 };
@@ -54,6 +61,7 @@ static void enqueue(struct etcd_keyspace *keyspace, const struct etcd_write *wri
                                 .keyspace_id = keyspace->head.id,
                                 .done_context = done_context,
                                 .deadline_ms = loop_monotonic_ms() + keyspace->cluster.timeout_ms};
+    pending->parked_until_ms = pending->deadline_ms;
     fair_queue_push(&keyspace->writes, &pending->item);
     if (keyspace->writes.count == 1) {
         etcd_log__wake_driver(keyspace);
@@ -109,10 +117,14 @@ static bool evaluate(struct attempt *attempt, struct pending *pending, bool may_
 {
     struct etcd_batch *batch = &attempt->batch;
     const struct etcd_batch_mark mark = etcd_batch__begin_write(batch);
-    enum etcd_error result = pending->write.evaluate(pending->write.context, batch);
+    enum etcd_error result =
+        pending->raises_alarm ? ETCD_NO_SPACE : pending->write.evaluate(pending->write.context, batch);
     result = result == ETCD_OK ? batch->error : result;
+    pending->shortage = SHORTAGE_NONE;
     if (result == ETCD_OK && !may_grow && batch->growth_count > mark.growth_count) {
-        result = ETCD_NO_MEMORY;
+        /* An importer waits for space, but its memory never grows. */
+        result = batch->head.importing_from != 0 ? ETCD_NO_MEMORY : ETCD_NO_SPACE;
+        pending->shortage = SHORTAGE_MEMORY;
     }
     size_t step_count = batch->steps.count - mark.step_count;
     fair_queue_bill(&batch->keyspace->writes, pending->write.account,
@@ -123,6 +135,7 @@ static bool evaluate(struct attempt *attempt, struct pending *pending, bool may_
     if (result != ETCD_OK || !fits) {
         etcd_batch__undo(batch, &mark);
     }
+    batch->head.is_full |= pending->raises_alarm;
     pending->result = result;
     pending->retries = false;
     pending->step_end = batch->steps.count;
@@ -133,7 +146,7 @@ static void fill(struct attempt *attempt)
 {
     const struct etcd_batch *batch = &attempt->batch;
     struct etcd_keyspace *keyspace = batch->keyspace;
-    bool may_grow = etcd_log__may_grow(keyspace);
+    bool may_grow = etcd_log__free_bytes(keyspace) > 0;
     int64_t start_ns = fiber_times().used_ns;
     while (has_writes(keyspace) && attempt->writes.count < keyspace->batch_writes_max &&
            batch->bytes < BATCH_BYTES && batch->steps.count + 2 < TXN_STEPS_MAX) {
@@ -260,12 +273,15 @@ static void commit(struct attempt *attempt)
     }
     if (result.code == SKV_OK) {
         metric_add(&etcd_commit_count, 1);
-        keyspace->is_full &= batch->growth_count == 0;
         keyspace->batch_writes_max = min_of(keyspace->batch_writes_max * 2, TXN_STEPS_MAX);
         etcd_batch__publish(batch, max_of(result.version, keyspace->version + 1));
     } else if (result.code == SKV_VERSION_MISMATCH) {
         handle_mismatch(attempt, result.version);
     } else {
+        if (result.code == SKV_NO_SPACE && attempt->writes.count == 1) {
+            attempt->writes.items[0]->shortage =
+                result.version == RESULT_QUOTA_FULL ? SHORTAGE_QUOTA : SHORTAGE_DISK;
+        }
         refuse(attempt, etcd_cluster_error(result.code));
     }
 }
@@ -296,6 +312,67 @@ static void submit(struct attempt *attempt)
     }
 }
 
+/* ---- lack of space ---- */
+
+static void handle_shortage(struct etcd_keyspace *keyspace, struct pending *pending)
+{
+    bool is_final = pending->raises_alarm || keyspace->head.importing_from != 0;
+    etcd_sweep_note_full(keyspace);
+    if (!is_final && pending->shortage != SHORTAGE_DISK &&
+        etcd_retention_make_room(keyspace, pending->shortage == SHORTAGE_QUOTA) &&
+        loop_monotonic_ms() < pending->parked_until_ms) {
+        ARRAY_PUSH(&keyspace->parked, pending);
+    } else if (!is_final && pending->shortage != SHORTAGE_MEMORY && !keyspace->head.is_full) {
+        pending->raises_alarm = true;
+        pending->deadline_ms = loop_monotonic_ms() + keyspace->cluster.timeout_ms;
+        ARRAY_PUSH(&keyspace->retries, pending);
+    } else {
+        finish(pending, ETCD_NO_SPACE);
+    }
+}
+
+void etcd_log__unpark(struct etcd_keyspace *keyspace)
+{
+    while (keyspace->parked.count > 0) {
+        struct pending *pending = keyspace->parked.items[--keyspace->parked.count];
+        pending->deadline_ms = loop_monotonic_ms() + keyspace->cluster.timeout_ms;
+        ARRAY_PUSH(&keyspace->retries, pending);
+    }
+}
+
+/* Only a server knows whether a quota has room, so the writes that lack it try again at each tick. */
+static void serve_parked(struct etcd_keyspace *keyspace)
+{
+    if (keyspace->parked.count == 0) {
+        return;
+    }
+    etcd_sweep_hurry(keyspace);
+    if (keyspace->parked.items[0]->shortage == SHORTAGE_MEMORY &&
+        etcd_log__free_bytes(keyspace) > 0) {
+        etcd_log__unpark(keyspace);
+    }
+}
+
+bool etcd_keyspace_is_full(const struct etcd_keyspace *keyspace)
+{
+    return keyspace->is_loaded && (keyspace->head.is_full || (etcd_log__free_bytes(keyspace) == 0 &&
+                                                              !etcd_retention_can_free(keyspace)));
+}
+
+static enum etcd_error clear_alarm(void *unused, struct etcd_batch *batch)
+{
+    (void)unused;
+    batch->head.is_full = false;
+    return ETCD_OK;
+}
+
+enum etcd_error etcd_keyspace_disarm(struct etcd_keyspace *keyspace)
+{
+    return etcd_write_run(keyspace, &(struct etcd_write){.evaluate = clear_alarm});
+}
+
+/* ---- attempts ---- */
+
 static void run_attempt(struct etcd_keyspace *keyspace)
 {
     struct attempt attempt = {.start_ms = loop_monotonic_ms()};
@@ -310,29 +387,18 @@ static void run_attempt(struct etcd_keyspace *keyspace)
             ARRAY_PUSH(&keyspace->retries, attempt.writes.items[i]);
         }
     }
-    bool is_full = false;
     for (size_t i = 0; i < attempt.writes.count; i++) {
         struct pending *pending = attempt.writes.items[i];
-        if (!pending->retries) {
-            is_full |= pending->result == ETCD_NO_SPACE || pending->result == ETCD_NO_MEMORY;
-            keyspace->is_full |= pending->result == ETCD_NO_SPACE;
+        if (pending->retries) {
+            continue;
+        }
+        if (pending->result == ETCD_NO_SPACE && pending->shortage != SHORTAGE_NONE) {
+            handle_shortage(keyspace, pending);
+        } else {
             finish(pending, pending->result);
         }
     }
-    if (is_full) {
-        etcd_sweep_note_full(keyspace);
-    }
     ARRAY_DEINIT(&attempt.writes);
-}
-
-bool etcd_keyspace_is_full(const struct etcd_keyspace *keyspace)
-{
-    return keyspace->is_full;
-}
-
-void etcd_keyspace_forget_full(struct etcd_keyspace *keyspace)
-{
-    keyspace->is_full = false;
 }
 
 /* ---- when to commit ---- */
@@ -377,12 +443,12 @@ static bool take_turn(struct etcd_keyspace *keyspace)
     return is_current(keyspace) || ++keyspace->turns.loss_count % SKIPS_MAX == 0;
 }
 
-/* The last writer sweeps, and the others only if it has stopped. */
+/* The last writer sweeps, and the others only if it has stopped or if they need the space. */
 static bool has_upkeep(const struct etcd_keyspace *keyspace)
 {
     bool is_sweeper =
         (keyspace->head.commit == keyspace->own_commit && keyspace->head.turns[0] == 0) ||
-        loop_monotonic_ms() - keyspace->changed_ms > ETCD_TICK_MS;
+        loop_monotonic_ms() - keyspace->changed_ms > ETCD_TICK_MS || keyspace->parked.count > 0;
     return !keyspace->is_resting &&
            (has_turn(keyspace) || (is_sweeper && etcd_sweep_is_due(keyspace)));
 }
@@ -403,6 +469,8 @@ static void recheck(struct etcd_keyspace *keyspace)
 
 bool etcd_log__write(struct etcd_keyspace *keyspace)
 {
+    etcd_retention_check_memory(keyspace);
+    serve_parked(keyspace);
     if (!has_writes(keyspace) && (keyspace->follow_error != ETCD_OK || !has_upkeep(keyspace))) {
         return false;
     }

@@ -93,32 +93,49 @@ static void handle_status(struct etcd_call *call, const void *request)
     reply(call, &response);
 }
 
-/* A write that succeeds also clears NOSPACE. CORRUPT lasts until the keyspace has been repaired. */
-static void handle_alarm(struct etcd_call *call, const void *message)
+struct alarm_call {
+    struct etcd_call *call;
+    const struct etcd_alarm_request *request;
+};
+
+/* A put that succeeds also clears NOSPACE. CORRUPT lasts until the keyspace has been repaired. */
+static void run_alarm(void *context)
 {
-    const struct etcd_alarm_request *request = message;
+    struct etcd_call *call = ((struct alarm_call *)context)->call;
+    const struct etcd_alarm_request *request = ((struct alarm_call *)context)->request;
+    free(context);
     struct etcd_keyspace *keyspace = etcd_call_keyspace(call);
+    (void)etcd_keyspace_await_sync(keyspace); /* it fails while the keyspace is corrupt */
     struct etcd_response_header header = header_of(call);
     struct etcd_alarm_member alarm = {.member_id = header.member_id, .alarm = alarm_of(keyspace)};
     bool is_listed = alarm.alarm != ETCD_ALARM_TYPE_NONE;
+    enum etcd_error error = ETCD_OK;
     if (request->action == ETCD_ALARM_ACTION_DEACTIVATE) {
         is_listed &= request->alarm == alarm.alarm && request->member_id == alarm.member_id;
-        if (is_listed && alarm.alarm == ETCD_ALARM_TYPE_CORRUPT) {
-            etcd_call_end(call, ETCD_CORRUPT);
-            return;
-        }
-        if (is_listed) {
-            etcd_keyspace_forget_full(keyspace);
-        }
-    } else if (request->action != ETCD_ALARM_ACTION_GET) {
+        error = !is_listed                               ? ETCD_OK
+                : alarm.alarm == ETCD_ALARM_TYPE_CORRUPT ? ETCD_CORRUPT
+                : !etcd_call_may_write(call)             ? ETCD_PERMISSION_DENIED
+                                                         : etcd_keyspace_disarm(keyspace);
+    }
+    if (error == ETCD_OK) {
+        etcd_call_send(call, &(struct etcd_alarm_response){
+                                 .header = &header, .alarms = &alarm, .alarms_count = is_listed});
+    }
+    etcd_call_end(call, error);
+}
+
+static void handle_alarm(struct etcd_call *call, const void *message)
+{
+    const struct alarm_call alarm = {call, message};
+    if (alarm.request->action != ETCD_ALARM_ACTION_GET &&
+        alarm.request->action != ETCD_ALARM_ACTION_DEACTIVATE) {
         etcd_call_end_status(
             call, (struct etcd_status){
                       CODE_UNIMPLEMENTED,
                       "shardkv: alarms cannot be raised; limit a keyspace with a quota"});
         return;
     }
-    reply(call, &(struct etcd_alarm_response){
-                    .header = &header, .alarms = &alarm, .alarms_count = is_listed});
+    fiber_start_request(etcd_call_account(call), run_alarm, mem_dup(&alarm, sizeof(alarm)));
 }
 
 static void defragment(void *call)

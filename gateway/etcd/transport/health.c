@@ -24,8 +24,15 @@ static void serve_version(struct etcd_call *call, const void *request)
 static void report_health(void *context, enum etcd_error error)
 {
     struct etcd_call *call = context;
+    bool is_json = is_text(call->route->path, "/health");
+    /* As in etcd, /readyz ignores the alarm, so that clients can still connect to delete keys. */
+    if (error == ETCD_OK && is_json && !call->request.excludes_no_space &&
+        etcd_keyspace_is_full(call->keyspace)) {
+        etcd_call_end_status(call,
+                             (struct etcd_status){GRPC_STATUS_RESOURCE_EXHAUSTED, "ALARM NOSPACE"});
+        return;
+    }
     if (error == ETCD_OK) {
-        bool is_json = is_text(call->route->path, "/health");
         send_text(call, is_json ? "{\"health\":\"true\",\"reason\":\"\"}" : "ok\n");
     }
     etcd_call_end(call, error);

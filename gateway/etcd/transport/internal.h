@@ -156,7 +156,7 @@ struct call_request {
     uint32_t incomplete_s;
     int32_t json_depth;
     bool json_in_string, json_in_escape;
-    bool is_post, is_get, is_head, is_gzip, is_serializable;
+    bool is_post, is_get, is_head, is_gzip, is_serializable, excludes_no_space;
     bool has_origin, has_token, has_bad_timeout, requires_leader;
     bool is_incomplete, is_parsing, has_ended;
 };

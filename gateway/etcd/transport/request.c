@@ -83,6 +83,7 @@ static struct etcd_route *find_route(struct etcd_call *call)
     char *query = strchr(call->request.path, '?');
     if (query != NULL) {
         call->request.is_serializable = strstr(query, "serializable=true") != NULL;
+        call->request.excludes_no_space = strstr(query, "exclude=NOSPACE") != NULL;
         *query = '\0';
     }
     struct bytes path = bytes_of_string(call->request.path);

@@ -96,6 +96,7 @@ class OneGroup(LogCase):
 
     def check_removals(self, exhaust):
         client = self.connect()
+        self.ctl("etcd", "create", "default", "--retention=manual")
         fill(client, b"k", 1500, bytes(1000))
         lease = client.LeaseGrant(TTL=600).ID
         exhaust()
@@ -123,8 +124,9 @@ class OneGroup(LogCase):
 
     def test_a_full_index_refuses_only_growth(self):
         client = self.connect("--memory=64MiB")
+        self.ctl("etcd", "create", "default", "--retention=manual")
         errors = (error_of(client.Put, key=b"k%d" % i + bytes(100_000)) for i in range(640))
-        self.assertIn("memory", next(filter(None, errors)))
+        self.assertIn("space exceeded", next(filter(None, errors)))
         client.DeleteRange(**prefix(b"k1"))
         client.Compact(revision=client.DeleteRange(**prefix(b"k0")).header.revision)
         wait_for(lambda: not error_of(client.Put, key=b"a"), "puts work again")

@@ -14,6 +14,9 @@ from nodes import wait_for
 from server_process import free_ports
 
 ROWS = "etcd:{default}"
+FULL = "etcdserver: mvcc: database space exceeded"
+COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+LONG = bytes(100_000)  # with --memory=64MiB, the indexes have room for 140 such keys
 
 
 def error_of(method, **fields):
@@ -35,6 +38,17 @@ def state(client):
 
 def compact(client):
     client.Compact(revision=client.Put(key=b"last").header.revision)
+
+
+def alarms(client):
+    return [alarm.alarm for alarm in client.Alarm().alarms]
+
+
+def page(client, path):
+    with contextlib.closing(http.client.HTTPConnection(client.gateway.address, timeout=30)) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
 
 
 def metric(client, name):

@@ -98,11 +98,12 @@ class Keyspaces(KeyspaceTest):
         self.assertEqual(contents(etcd), saved)
 
     def test_a_quota_stops_writes_until_a_compaction(self):
-        etcd = self.connect(self.create("small", "--quota=256KiB"))
+        etcd = self.connect(self.create("small", "--quota=256KiB", "--retention=manual"))
         wait_for(lambda: "database space exceeded" in failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota is full", 30)
         [alarm] = etcd.Alarm().alarms
         self.assertEqual((alarm.alarm, list(etcd.Status().errors)), (1, ["etcdserver: mvcc: database space exceeded"]))
         self.assertEqual(list(etcd.Alarm(action="DEACTIVATE", memberID=alarm.memberID, alarm="NOSPACE").alarms), [alarm])
+        self.assertFalse(etcd.Alarm().alarms)
         etcd.Compact(revision=etcd.DeleteRange(key=b"k").header.revision)
         wait_for(lambda: not failure(etcd.Put, key=b"k", value=bytes(60_000)), "the quota has room", 60)
         self.assertFalse(etcd.Alarm().alarms)

@@ -103,6 +103,18 @@ tests:
           - exp_labels: {severity: warning, instance: b, job: shardkv, server: redis}
             exp_annotations: {summary: "the Redis gateway on b is down: its clients need another gateway; no data is at risk"}
 
+  - name: a full etcd keyspace
+    interval: 10s
+    input_series:
+      - {series: 'shardkv_etcd_full_keyspaces{instance="a",server="etcd"}', values: "1x18"}
+      - {series: 'shardkv_etcd_full_keyspaces{instance="b",server="etcd"}', values: "0x10 1 1 0x5"}
+    alert_rule_test:
+      - alertname: ShardkvEtcdKeyspaceFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, server: etcd}
+            exp_annotations: {summary: "an etcd keyspace refuses puts on a: the log event etcd.full names it; delete keys, or add quota or memory"}
+
   - name: one cluster does not hide another
     interval: 1m
     input_series:

@@ -239,6 +239,8 @@ static void run_model(uint64_t seed, size_t key_count, size_t batch_max, int ste
     etcd_index_commit(model.index, model.log.count);
     model.compacted = INT64_MAX;
     drop_garbage(&model, UINT64_MAX, 0);
+    assert_int_equal(etcd_index_history_bytes(model.index), 0);
+    assert_int_equal(etcd_index_history_middle(model.index), 0);
     replay(&model, model.log.count, INT64_MAX);
     for (size_t i = 0; i < model.log.count; i++) {
         const struct logged *logged = &model.log.items[i];
@@ -286,11 +288,30 @@ static void test_old_revision_is_read_in_steps_and_memory_is_returned(void **sta
     etcd_index_destroy(index);
 }
 
+static void test_middle_of_the_history_ignores_live_and_tentative_records(void **state)
+{
+    (void)state;
+    struct etcd_index *index = etcd_index_create();
+    for (size_t i = 1; i <= 300; i++) {
+        etcd_index_append(index, &(struct etcd_record){.position = i,
+                                                       .revision = (int64_t)i,
+                                                       .key = key_at(i < 100 ? i : 100),
+                                                       .kind = ETCD_RECORD_PUT});
+        assert_int_equal(etcd_index_history_bytes(index) > 0, i > 100);
+    }
+    etcd_index_commit(index, 101);
+    assert_int_equal(etcd_index_history_middle(index), 0);
+    etcd_index_commit(index, 202);
+    assert_int_equal(etcd_index_history_middle(index), 151);
+    etcd_index_destroy(index);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_random_histories_match_the_model),
         cmocka_unit_test(test_old_revision_is_read_in_steps_and_memory_is_returned),
+        cmocka_unit_test(test_middle_of_the_history_ignores_live_and_tentative_records),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
