@@ -5,6 +5,7 @@
 
 /* Charges are rounded down to CHARGE_BYTES, so a small request does not lock the budget. */
 enum { CHARGE_BYTES = 4096, LOAD_VALUES = 4096, LOOKUP_WORK = 16 * FIBER_ITEM_WORK };
+enum { WHOLE_READ_BYTES_MAX = 8 << 20 };
 
 void evaluation_begin(struct evaluation *evaluation, struct etcd_call *call,
                       struct etcd_batch *batch)
@@ -56,8 +57,11 @@ bool evaluation_charge(struct evaluation *evaluation, uint64_t bytes)
     evaluation->bytes += bytes;
     uint64_t amount = evaluation->bytes / CHARGE_BYTES * CHARGE_BYTES;
     /* A reply counts twice, and gRPC clients accept at most 2 GiB. */
+    uint64_t amount_max = evaluation->batch == NULL && !evaluation->defers_rows
+                              ? WHOLE_READ_BYTES_MAX
+                              : 2 * (uint64_t)INT32_MAX;
     bool fits = amount <= evaluation->charge.amount ||
-                (amount / 2 < INT32_MAX && charge_request(&evaluation->charge, amount));
+                (amount < amount_max && charge_request(&evaluation->charge, amount));
     return evaluation_note(evaluation, fits ? ETCD_OK : ETCD_NO_MEMORY);
 }
 
@@ -82,7 +86,7 @@ static bool may_continue(struct evaluation *evaluation, bool has_snapshot)
 const struct etcd_index *evaluation_index(struct evaluation *evaluation, int64_t revision)
 {
     fiber_work(LOOKUP_WORK);
-    return may_continue(evaluation, revision >= etcd_keyspace_retained(evaluation->keyspace))
+    return may_continue(evaluation, evaluation->outlives_compaction || revision >= etcd_keyspace_retained(evaluation->keyspace))
                ? etcd_keyspace_index(evaluation->keyspace)
                : NULL;
 }

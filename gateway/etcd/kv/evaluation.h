@@ -20,6 +20,10 @@ struct evaluation {
     struct charge charge;
     uint64_t bytes;
     enum etcd_error error;
+    /* For a read: ranges give a struct deferred_range. Without it, a large one lacks memory. */
+    bool defers_rows;
+    /* The caller notices by itself if a compaction has removed rows from its revision. */
+    bool outlives_compaction;
     /* Another attempt, in a fiber, may avoid the error. */
     bool lacks_value, lost_snapshot;
 };

@@ -81,12 +81,19 @@ static bool needs_all_keys(const struct etcd_range_request *request)
 struct etcd_range_response *etcd_evaluate_range(struct evaluation *evaluation,
                                                 const struct etcd_range_request *request)
 {
-    struct etcd_range_response *response = evaluation_alloc(evaluation, sizeof(*response));
+    struct deferred_range *range = evaluation_alloc(evaluation, sizeof(*range));
+    struct etcd_range_response *response = &range->response;
+    range->request = request;
+    range->revision = request->revision > 0 ? request->revision : evaluation->revision;
+    range->is_listed = request->count_only || etcd_range_needs_sort(request);
+    if (evaluation->defers_rows && !range->is_listed) {
+        return response;
+    }
     size_t limit = (size_t)(request->limit > 0 ? request->limit : INT64_MAX);
     struct selection selection = {
         .evaluation = evaluation,
         .rest = {request->key, request->range_end},
-        .revision = request->revision > 0 ? request->revision : evaluation->revision,
+        .revision = range->revision,
         .filter = request,
         .rows_max = needs_all_keys(request) ? 0 : limit + 1,
     };
@@ -99,8 +106,13 @@ struct etcd_range_response *etcd_evaluate_range(struct evaluation *evaluation,
     response->count = selection_count(&selection);
     if (evaluation->error == ETCD_OK) {
         response->more |= sort_and_limit(&selection, limit);
-        response->kvs = selection_reply(&selection, !request->keys_only);
-        response->kvs_count = selection.rows.count;
+        if (evaluation->defers_rows) {
+            range->rows = selection_save(&selection);
+            range->row_count = selection.rows.count;
+        } else {
+            response->kvs = selection_reply(&selection, !request->keys_only);
+            response->kvs_count = selection.rows.count;
+        }
     }
     selection_deinit(&selection);
     return response;

@@ -3,7 +3,7 @@
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/etcd/wire/key_value.h"
 
-enum { PAGE_ROWS = 1024, PAGE_BYTES = 1 << 20, BLOB_BYTES = 64 };
+enum { BLOB_BYTES = 64 };
 
 static bool charge_rows(struct selection *selection, uint64_t bytes)
 {
@@ -67,8 +67,8 @@ static bool add_record(void *context, const struct etcd_record *record)
 {
     struct page *page = context;
     struct selection *selection = page->selection;
-    if (is_full(selection) || page->row_count == PAGE_ROWS ||
-        page->key_bytes + page->value_bytes >= PAGE_BYTES) {
+    if (is_full(selection) || page->row_count == SELECTION_PAGE_ROWS ||
+        page->key_bytes + page->value_bytes >= SELECTION_PAGE_BYTES) {
         page->next_key = record->key;
         return false;
     }
@@ -128,6 +128,16 @@ bool selection_next(struct selection *selection)
     return fits;
 }
 
+bool selection_take(struct selection *selection, const struct selected *rows, size_t count)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; i < count && i < SELECTION_PAGE_ROWS && bytes < SELECTION_PAGE_BYTES; i++) {
+        ARRAY_PUSH(&selection->rows, rows[i]);
+        bytes += rows[i].kv.key.size + rows[i].value.size;
+    }
+    return count > 0;
+}
+
 int64_t selection_count(struct selection *selection)
 {
     for (const struct etcd_index *index; (index = index_of_rest(selection)) != NULL;) {
@@ -139,12 +149,12 @@ int64_t selection_count(struct selection *selection)
 
 bool selection_load(struct selection *selection)
 {
-    struct etcd_value values[PAGE_ROWS];
+    struct etcd_value values[SELECTION_PAGE_ROWS];
     struct selected *rows = selection->rows.items;
     size_t first = selection->rows.count;
     uint64_t bytes = 0;
     size_t count = 0;
-    while (count < PAGE_ROWS && first > 0 && rows[first - 1].value.blob == NULL) {
+    while (count < SELECTION_PAGE_ROWS && first > 0 && rows[first - 1].value.blob == NULL) {
         bytes += rows[--first].value.size;
         count++;
     }
@@ -160,6 +170,37 @@ bool selection_load(struct selection *selection)
     return is_loaded;
 }
 
+static void *alloc_list(struct evaluation *evaluation, size_t count, size_t size)
+{
+    if (count <= SELECTION_PAGE_ROWS) {
+        return message_arena_alloc(&evaluation->arena, count * size);
+    }
+    void *list = mem_alloc(count * size);
+    ARRAY_PUSH(&evaluation->long_lists, list);
+    return list;
+}
+
+const struct selected *selection_save(struct selection *selection)
+{
+    struct evaluation *evaluation = selection->evaluation;
+    size_t count = selection->rows.count;
+    if (count == 0 || !evaluation_charge(evaluation, count * sizeof(struct selected))) {
+        return NULL;
+    }
+    struct selected *rows = alloc_list(evaluation, count, sizeof(*rows));
+    for (size_t i = 0; i < count; i++) {
+        rows[i] = selection->rows.items[i];
+        fiber_work(FIBER_ITEM_WORK + rows[i].kv.key.size);
+        if (!evaluation_charge(evaluation, rows[i].kv.key.size)) {
+            return NULL;
+        }
+        rows[i].kv.key = message_arena_copy(&evaluation->arena, rows[i].kv.key);
+        rows[i].kv.value = BYTES_EMPTY;
+        rows[i].value.blob = NULL;
+    }
+    return rows;
+}
+
 struct etcd_key_value *selection_reply(struct selection *selection, bool with_values)
 {
     struct evaluation *evaluation = selection->evaluation;
@@ -173,13 +214,7 @@ struct etcd_key_value *selection_reply(struct selection *selection, bool with_va
     if (count == 0 || !evaluation_charge(evaluation, 2 * bytes)) { /* with its encoding */
         return NULL;
     }
-    struct etcd_key_value *kvs;
-    if (count > PAGE_ROWS) {
-        kvs = mem_alloc(count * sizeof(*kvs));
-        ARRAY_PUSH(&evaluation->long_lists, kvs);
-    } else {
-        kvs = message_arena_alloc(&evaluation->arena, count * sizeof(*kvs));
-    }
+    struct etcd_key_value *kvs = alloc_list(evaluation, count, sizeof(*kvs));
     for (size_t i = 0; i < count; i++) {
         struct selected *row = &selection->rows.items[i];
         fiber_work(FIBER_ITEM_WORK + row->kv.key.size);

@@ -4,6 +4,8 @@
 
 #include "gateway/etcd/kv/evaluation.h"
 
+enum { SELECTION_PAGE_ROWS = 1024, SELECTION_PAGE_BYTES = 1 << 20 };
+
 struct selected {
     struct etcd_key_value kv; /* it has a value only after selection_load */
     struct etcd_value value;
@@ -26,12 +28,16 @@ struct selection {
 void selection_deinit(struct selection *selection);
 /* Appends a page, which may be empty. False: the range has ended, `rows` is full, or there is an error. */
 bool selection_next(struct selection *selection);
+/* Appends a page of these rows instead, which must outlive it. False: there are none. */
+bool selection_take(struct selection *selection, const struct selected *rows, size_t count);
 /* Counts the whole range, and skips its rest. */
 int64_t selection_count(struct selection *selection);
 /* Loads the values of the last page. */
 bool selection_load(struct selection *selection);
 /* Drops all but the first rows. */
 void selection_keep(struct selection *selection, size_t count);
+/* Copies the rows, without their values, into the evaluation's memory. NULL: as below. */
+const struct selected *selection_save(struct selection *selection);
 /* Copies the rows into the reply. NULL: there are none, or there is an error. */
 struct etcd_key_value *selection_reply(struct selection *selection, bool with_values);
 

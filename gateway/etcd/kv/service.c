@@ -2,6 +2,7 @@
  * reads a value that is not cached. */
 #include "gateway/common/runtime/fiber.h"
 #include "gateway/common/runtime/loop.h"
+#include "gateway/etcd/kv/large_reply.h"
 #include "gateway/etcd/kv/operations.h"
 #include "gateway/etcd/kv/validate.h"
 #include "gateway/etcd/server/options.h"
@@ -32,6 +33,7 @@ struct request {
     struct buf encoded;
     struct loop_task task;
     enum etcd_error error;
+    bool is_large; /* a read whose reply is sent in parts */
 };
 
 static void continue_in_fiber(struct request *request, fiber_fn run)
@@ -62,7 +64,7 @@ static void encode(void *context)
 static void reply(void *context)
 {
     struct request *request = context;
-    if (request->error == ETCD_OK && !etcd_call_is_canceled(request->call)) {
+    if (request->error == ETCD_OK && !request->is_large && !etcd_call_is_canceled(request->call)) {
         evaluation_fill(&request->evaluation);
         if (request->evaluation.bytes > OFFLOAD_REPLY_BYTES) {
             fiber_offload(encode, request);
@@ -126,6 +128,7 @@ static enum etcd_error evaluate(void *context, struct etcd_batch *batch)
     struct request *request = context;
     struct evaluation *evaluation = &request->evaluation;
     evaluation_begin(evaluation, request->call, batch);
+    evaluation->defers_rows = request->is_large;
     if (evaluation->error == ETCD_OK) {
         request->response = request->response_type == &etcd_compaction_response_type
                                 ? compact(request)
@@ -147,20 +150,33 @@ static void prepare_next_page(const struct request *request)
     }
 }
 
-/* If a compaction overtakes the read, it starts again at the newest revision. */
+static enum etcd_error try_read(struct request *request)
+{
+    enum etcd_error error = request->is_large ? ETCD_NO_MEMORY : evaluate(request, NULL);
+    if (error != ETCD_NO_MEMORY) {
+        return error;
+    }
+    request->is_large = true;
+    error = evaluate(request, NULL);
+    return error != ETCD_OK ? error
+                            : etcd_large_reply_send(&request->evaluation, request->response_type,
+                                                    request->response);
+}
+
+/* If a compaction overtakes the read before it has sent anything, it starts again. */
 static void read_in_fiber(void *context)
 {
     struct request *request = context;
-    request->error = evaluate(request, NULL);
+    request->error = try_read(request);
     for (int attempt = 1; request->evaluation.lost_snapshot && attempt < READ_ATTEMPTS_MAX;
          attempt++) {
         request->error = etcd_keyspace_await_sync(request->evaluation.keyspace);
         if (request->error != ETCD_OK) {
             break;
         }
-        request->error = evaluate(request, NULL);
+        request->error = try_read(request);
     }
-    if (request->error == ETCD_OK && request->op.request_range != NULL) {
+    if (request->error == ETCD_OK && !request->is_large && request->op.request_range != NULL) {
         prepare_next_page(request);
     }
     reply(request);
@@ -170,7 +186,7 @@ static void read_inline(void *context)
 {
     struct request *request = context;
     enum etcd_error error = evaluate(request, NULL);
-    if (request->evaluation.lacks_value || request->evaluation.lost_snapshot) {
+    if (request->evaluation.lacks_value || request->evaluation.lost_snapshot || error == ETCD_NO_MEMORY) {
         continue_in_fiber(request, read_in_fiber);
     } else {
         finish(request, error);

@@ -48,6 +48,12 @@ void etcd_call_send(struct etcd_call *call, const void *response);
 void etcd_call_send_encoded(struct etcd_call *call, const struct bytes *parts, size_t count);
 /* The same, but it empties `response`, and does not copy a large one. */
 void etcd_call_send_buffer(struct etcd_call *call, struct buf *response);
+/* For a unary response that is too large for memory. Announce its size, and then send exactly that much
+ * protobuf, or JSON if the call uses it. Wait while the call is full. If it ends with an error after the
+ * client has got a part, its stream is reset. */
+bool etcd_call_is_json(const struct etcd_call *call);
+void etcd_call_begin_parts(struct etcd_call *call, size_t size);
+void etcd_call_send_part(struct etcd_call *call, struct bytes part);
 /* Both take the call. */
 void etcd_call_end(struct etcd_call *call, enum etcd_error error);
 void etcd_call_end_status(struct etcd_call *call, struct etcd_status status);

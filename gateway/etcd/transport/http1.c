@@ -169,6 +169,8 @@ static void write_headers(struct etcd_call *call)
                etcd_json__content_type(call));
     if (reply->is_chunked) {
         buf_printf(&text, "Transfer-Encoding: chunked\r\n");
+    } else if (reply->announced_bytes > 0) {
+        buf_printf(&text, "Content-Length: %zu\r\n", reply->announced_bytes);
     } else if (reply->is_complete) {
         buf_printf(&text, "Content-Length: %zu\r\n", etcd_reply__unsent_bytes(call));
     }

@@ -166,6 +166,8 @@ struct call_reply {
     struct byte_queue unconverted; /* gRPC messages that are to become JSON */
     size_t converting_bytes;       /* of those that a fiber has taken */
     size_t sent_bytes;             /* of the output's view */
+    size_t announced_bytes;        /* the size of a response in parts, or 0 */
+    size_t missing_bytes;          /* of that response */
     char *message;                 /* NULL without an error */
     int code;
     int http_status; /* 0 until it is known */

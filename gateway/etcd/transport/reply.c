@@ -1,6 +1,9 @@
 /* Queues a call's responses until the client can take them. */
+#include "base/assert.h"
 #include "base/min_max.h"
 #include "gateway/etcd/transport/internal.h"
+
+#include <http_parser.h>
 
 enum {
     FULL_BYTES = 256 * 1024,
@@ -56,6 +59,13 @@ static struct byte_queue *queue_of(struct etcd_call *call)
     return call->format == CALL_FORMAT_JSON ? &call->reply.unconverted : &call->reply.output;
 }
 
+static void append_prefix(struct buf *out, size_t size)
+{
+    const uint8_t prefix[GRPC_PREFIX_BYTES] = {0, (uint8_t)(size >> 24), (uint8_t)(size >> 16),
+                                               (uint8_t)(size >> 8), (uint8_t)size};
+    buf_append(out, prefix, sizeof(prefix));
+}
+
 /* Appends the prefix, and allocates `copied_bytes` more. NULL: the message is to be dropped. */
 static struct buf *begin_message(struct etcd_call *call, size_t size, size_t copied_bytes)
 {
@@ -69,9 +79,7 @@ static struct buf *begin_message(struct etcd_call *call, size_t size, size_t cop
         return NULL;
     }
     if (call->format != CALL_FORMAT_PAGE) {
-        const uint8_t prefix[GRPC_PREFIX_BYTES] = {0, (uint8_t)(size >> 24), (uint8_t)(size >> 16),
-                                                   (uint8_t)(size >> 8), (uint8_t)size};
-        buf_append(out, prefix, sizeof(prefix));
+        append_prefix(out, size);
     }
     loop_defer(&call->task);
     return out;
@@ -114,6 +122,36 @@ void etcd_call_send(struct etcd_call *call, const void *response)
     }
 }
 
+bool etcd_call_is_json(const struct etcd_call *call)
+{
+    return call->format == CALL_FORMAT_JSON;
+}
+
+void etcd_call_begin_parts(struct etcd_call *call, size_t size)
+{
+    ASSERT(!is_stream(call));
+    call->reply.announced_bytes = call->reply.missing_bytes = size;
+    if (!call->is_finished && !etcd_call_is_json(call)) {
+        ASSERT_CMP(size, <=, INT32_MAX);
+        append_prefix(&call->reply.output.buf, size);
+    }
+}
+
+void etcd_call_send_part(struct etcd_call *call, struct bytes part)
+{
+    struct call_reply *reply = &call->reply;
+    ASSERT_CMP(part.size, <=, reply->missing_bytes);
+    reply->missing_bytes -= part.size;
+    if (call->is_finished || !etcd_reply__reserve(call, part.size)) {
+        return;
+    }
+    if (!byte_queue_append(&reply->output, part)) {
+        etcd_reply__lose(call);
+    }
+    reply->was_full |= etcd_call_is_full(call);
+    loop_defer(&call->task);
+}
+
 void etcd_reply__write(struct etcd_call *call, size_t size)
 {
     struct call_reply *reply = &call->reply;
@@ -138,14 +176,17 @@ void etcd_reply__write(struct etcd_call *call, size_t size)
 
 static bool is_ready(const struct etcd_call *call)
 {
-    return call->reply.is_complete || (is_stream(call) && etcd_reply__unsent_bytes(call) > 0);
+    return call->reply.is_complete || ((is_stream(call) || call->reply.announced_bytes > 0) &&
+                                       etcd_reply__unsent_bytes(call) > 0);
 }
 
 static void complete(struct etcd_call *call)
 {
     if (call->reply.code != 0 && !is_stream(call)) {
         byte_queue_deinit(&call->reply.output);
+        call->reply.announced_bytes = call->reply.missing_bytes = 0;
     }
+    ASSERT(call->reply.missing_bytes == 0);
     if (call->format != CALL_FORMAT_GRPC) {
         etcd_json__complete(call);
     }
@@ -162,8 +203,16 @@ void etcd_reply__update(struct etcd_call *call)
     if (reply->converting_bytes == 0 && byte_queue_size(&reply->unconverted) > 0) {
         etcd_json__convert(call);
     }
+    /* The HTTP status has been sent, and a gRPC client would take a status for a corrupt message. */
+    if (reply->code != 0 && reply->announced_bytes > 0 && reply->has_sent_headers) {
+        connection->protocol->reset(call);
+        loop_defer(&connection->task);
+        return;
+    }
     if (call->is_finished && reply->converting_bytes == 0) {
         complete(call);
+    } else if (reply->announced_bytes > 0) {
+        reply->http_status = HTTP_STATUS_OK;
     }
     if (is_ready(call)) {
         connection->protocol->reply(call);

@@ -47,6 +47,9 @@ struct etcd_status etcd_status_of(enum etcd_error error)
         return status(RPC_STATUS_OUT_OF_RANGE, "etcdserver: too large lease TTL");
     case ETCD_REQUEST_TOO_LARGE:
         return status(RPC_STATUS_INVALID_ARGUMENT, "etcdserver: request is too large");
+    case ETCD_REPLY_TOO_LARGE:
+        return status(RPC_STATUS_RESOURCE_EXHAUSTED,
+                      "shardkv: the reply exceeds gRPC's limit of 2 GiB; set a limit on its keys");
     case ETCD_TOO_MANY_REQUESTS:
         return status(RPC_STATUS_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
     case ETCD_NO_MEMORY:

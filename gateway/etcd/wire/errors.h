@@ -20,6 +20,7 @@ enum etcd_error {
     ETCD_LEASE_EXISTS,
     ETCD_LEASE_TTL_TOO_LARGE,
     ETCD_REQUEST_TOO_LARGE,
+    ETCD_REPLY_TOO_LARGE,
     ETCD_TOO_MANY_REQUESTS, /* a rate limit or overload */
     ETCD_NO_MEMORY,         /* the reply or the index does not fit into the gateway's budget */
     ETCD_PERMISSION_DENIED,

@@ -70,9 +70,8 @@ class Keys(unittest.TestCase):
         self.a.Put(key=b"big", value=bytes(1 << 20))
         reads = [{"request_range": {"key": b"big"}}] * 120
         with Gateway(self.cluster, "--memory=200MiB") as gateway, Etcd(gateway.address) as client:
-            for ops in (reads, [{"request_put": {"key": b"none"}}, *reads]):
-                with self.refused("RESOURCE_EXHAUSTED"):
-                    client.Txn(success=ops)
+            with self.refused("RESOURCE_EXHAUSTED"):
+                client.Txn(success=[{"request_put": {"key": b"none"}}, *reads])
             self.assertEqual(client.Range(key=b"none").count, 0)
             self.assertEqual(len(client.Txn(success=reads[:4]).responses), 4)
 
