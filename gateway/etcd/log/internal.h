@@ -75,7 +75,7 @@ struct etcd_keyspace {
     struct etcd_syncs syncs;
     struct skv_watch *watch;
     struct loop_task drain;
-    struct event *ticker; /* NULL: the driver is not running */
+    LIST_ENTRY(etcd_keyspace) running_link;
 
     struct fair_queue writes;
     ARRAY(struct pending *) retries; /* a stack, which comes before `writes` */
@@ -94,6 +94,7 @@ struct etcd_keyspace {
     uint64_t cold_until_ms;
     struct wait_queue read_ahead_done;
 
+    bool is_running; /* its driver */
     bool is_loaded, was_opened, is_syncing, is_watching, is_reading_ahead;
     bool was_full;       /* at the last tick */
     bool has_noted_full; /* since the last tick */

@@ -32,6 +32,8 @@ struct etcd_listener {
 static struct etcd_cluster common; /* without a name */
 static struct hash_table keyspaces;
 static struct budget indexes = BUDGET_INITIALIZER(BUDGET_UNLIMITED);
+static LIST_HEAD(, etcd_keyspace) running;
+static struct event *ticker;
 static size_t running_count, full_count;
 static struct rng rng;
 static void (*on_open)(struct etcd_keyspace *keyspace);
@@ -89,9 +91,11 @@ static void stop_driver(struct etcd_keyspace *keyspace)
     report_full(keyspace);
     ARRAY_DEINIT(&keyspace->retries);
     ARRAY_DEINIT(&keyspace->parked);
-    running_count--;
-    event_free(keyspace->ticker);
-    keyspace->ticker = NULL;
+    LIST_REMOVE(keyspace, running_link);
+    keyspace->is_running = false;
+    if (--running_count == 0) {
+        event_free(ticker);
+    }
     log_event(LOG_INFO, "etcd.unloaded", "keyspace=%s", keyspace->name);
 }
 
@@ -116,11 +120,8 @@ static void drive(void *context)
     }
 }
 
-static void tick(evutil_socket_t fd, short events, void *context)
+static void tick(struct etcd_keyspace *keyspace)
 {
-    (void)fd;
-    (void)events;
-    struct etcd_keyspace *keyspace = context;
     keyspace->silent_ticks++;
     keyspace->idle_ms += ETCD_TICK_MS;
     keyspace->is_resting = false;
@@ -136,16 +137,30 @@ static void tick(evutil_socket_t fd, short events, void *context)
     wait_queue_wake_all(&keyspace->driver);
 }
 
+/* With one timer, the polls of all keyspaces share a message to each group, and a quorum check there. */
+static void tick_all(evutil_socket_t fd, short events, void *unused)
+{
+    (void)fd;
+    (void)events;
+    (void)unused;
+    for (struct etcd_keyspace *at = LIST_FIRST(&running); at != NULL; at = LIST_NEXT(at, running_link)) {
+        tick(at);
+    }
+}
+
 static void ensure_driver(struct etcd_keyspace *keyspace)
 {
-    if (keyspace->ticker != NULL) {
+    if (keyspace->is_running) {
         return;
     }
+    if (running_count++ == 0) {
+        const struct timeval interval = loop_timeval(ETCD_TICK_MS);
+        ticker = event_new(loop_base(), -1, EV_PERSIST, tick_all, NULL);
+        event_add(ticker, &interval);
+    }
+    LIST_INSERT_HEAD(&running, keyspace, running_link);
+    keyspace->is_running = true;
     keyspace->idle_ms = 0;
-    running_count++;
-    const struct timeval interval = loop_timeval(ETCD_TICK_MS);
-    keyspace->ticker = event_new(loop_base(), -1, EV_PERSIST, tick, keyspace);
-    event_add(keyspace->ticker, &interval);
     etcd_log__watch(keyspace);
     fiber_start(drive, keyspace);
 }
@@ -177,7 +192,7 @@ void etcd_keyspace_unref(struct etcd_keyspace *keyspace)
 
 bool etcd_keyspace_is_open(const struct etcd_keyspace *keyspace)
 {
-    return keyspace->ticker != NULL;
+    return keyspace->is_running;
 }
 
 static bool has_name(const void *keyspace, const void *name)
