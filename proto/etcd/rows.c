@@ -128,9 +128,9 @@ void etcd_head_encode(const struct etcd_head *head, struct buf *out)
 {
     bool has_retention = head->retention.kind != ETCD_RETENTION_AUTO;
     buf_append(out, HEAD_START, strlen(HEAD_START));
-    put_u8(out, (uint8_t)((head->is_restoring ? FLAG_RESTORING : 0) |
-                          (head->is_rewound ? FLAG_REWOUND : 0) |
-                          (has_retention ? FLAG_RETENTION : 0)));
+    put_u8(out,
+           (uint8_t)((head->is_restoring ? FLAG_RESTORING : 0) |
+                     (head->is_rewound ? FLAG_REWOUND : 0) | (has_retention ? FLAG_RETENTION : 0)));
     put_u64(out, head->id);
     put_u64(out, head->epoch);
     put_u64(out, head->position);

@@ -52,9 +52,9 @@ struct etcd_head {
     uint64_t commit;         /* random and odd, or 0; lets a gateway recognize its own commit */
     uint32_t turns[ETCD_TURNS_MAX]; /* the IDs of the gateways that write next, then zeros */
     struct etcd_retention retention;
-    bool is_full; /* the NOSPACE alarm for a quota or disk; it needs a `commit` */
-    bool is_restoring;              /* gateways refuse all calls */
-    bool is_rewound; /* a forced recovery may have lost commits: a gateway must renew the head */
+    bool is_full;      /* the NOSPACE alarm for a quota or disk; it needs a `commit` */
+    bool is_restoring; /* gateways refuse all calls */
+    bool is_rewound;   /* a forced recovery may have lost commits: a gateway must renew the head */
 };
 /* That of an empty keyspace. */
 struct etcd_head etcd_head_first(uint64_t id);

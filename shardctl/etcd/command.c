@@ -225,10 +225,11 @@ static int parse_retention(const struct ctl *ctl, const char *text, struct etcd_
         *out = (struct etcd_retention){ETCD_RETENTION_TIME, amount / NS_PER_MS};
     }
     if (out->amount == 0 || out->amount > ETCD_RETENTION_AMOUNT_MAX) {
-        return ctl_usage(ctl,
-                         "invalid --retention '%.40s': use auto, manual, a time of at least 1s such "
-                         "as 12h, or a number of revisions such as 10000rev",
-                         text);
+        return ctl_usage(
+            ctl,
+            "invalid --retention '%.40s': use auto, manual, a time of at least 1s such "
+            "as 12h, or a number of revisions such as 10000rev",
+            text);
     }
     return CTL_DONE;
 }
@@ -245,16 +246,18 @@ static int check_request(const struct ctl *ctl, const struct ctl_spec *spec,
                            : !is_verb(request, "list") || count > 2) {
         return ctl_want(ctl, spec);
     }
-    if (!creates && (user->stem != NULL || user->dir != NULL || user->ttl_ns != 0 ||
-                     user->read_only || request->quota_bytes != 0 ||
-                     request->retention_text != NULL)) {
-        return ctl_usage(ctl, "--dir, --quota, --retention, --user, --read-only and --ttl apply only to create");
+    if (!creates &&
+        (user->stem != NULL || user->dir != NULL || user->ttl_ns != 0 || user->read_only ||
+         request->quota_bytes != 0 || request->retention_text != NULL)) {
+        return ctl_usage(
+            ctl, "--dir, --quota, --retention, --user, --read-only and --ttl apply only to create");
     }
     if ((request->yes && !deletes) || (request->wait && !moves)) {
         return ctl_usage(ctl, "--yes applies only to delete, and --wait only to move");
     }
     int code = count > 1 ? keyspace_check_name(ctl, request->name) : CTL_DONE;
-    code = code == CTL_DONE ? parse_retention(ctl, request->retention_text, &request->retention) : code;
+    code = code == CTL_DONE ? parse_retention(ctl, request->retention_text, &request->retention)
+                            : code;
     return code == CTL_DONE && creates ? complete_user(ctl, request) : code;
 }
 
@@ -277,8 +280,8 @@ int ctl_etcd(struct ctl *ctl, int argc, char **argv)
         {"quota", FLAG_BYTES, &request.quota_bytes, 1, QUOTA_BYTES_MAX, false, NULL, "SIZE",
          "Limit the keyspace's size, including its history."},
         {"retention", FLAG_STRING, &request.retention_text, 0, 0, false, NULL, "HISTORY",
-         "The history to keep: auto (as much as fits; the default), at most a time such as 12h or a "
-         "number such as 10000rev, or manual (only clients compact)."},
+         "The history to keep: auto (all that fits, as in a new keyspace), at most a time such as "
+         "12h or a number such as 10000rev, or manual (only clients compact)."},
         {"user", FLAG_STRING, &request.user.stem, 0, 0, false, NULL, "USER",
          "The user's name, instead of etcd-NAME or etcd-NAME-reader. A new user gets a random "
          "suffix."},

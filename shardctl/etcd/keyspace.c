@@ -279,9 +279,10 @@ int keyspace_check_retention(const struct keyspace *keyspace, struct etcd_retent
     uint32_t level = 0;
     int code = client_read_clock(keyspace->client, timeout_ms(keyspace), &offset, &level);
     if (code == SKV_OK && level < NODE_LEVEL_V0_5) {
-        return ctl_fail(keyspace->ctl, CTL_NOT_DONE,
-                        "the retention of keyspace %s needs cluster version 0.5; see 'shardctl upgrade'",
-                        keyspace->name);
+        return ctl_fail(
+            keyspace->ctl, CTL_NOT_DONE,
+            "the retention of keyspace %s needs cluster version 0.5; see 'shardctl upgrade'",
+            keyspace->name);
     }
     return code == SKV_OK ? CTL_DONE : fail(keyspace, SKV_NOT_DONE, code);
 }
@@ -382,9 +383,9 @@ static int write_mark(struct skv_tx *tx, void *context)
         (!keyspace->exists || (keyspace_has_data(live) && !is_checked))) {
         return MARK_NEEDS_OVERWRITE;
     }
-    struct etcd_head head =
-        marking->saved != NULL ? *marking->saved
-                               : (struct etcd_head){.id = live->id, .retention = live->retention};
+    struct etcd_head head = marking->saved != NULL
+                                ? *marking->saved
+                                : (struct etcd_head){.id = live->id, .retention = live->retention};
     struct buf value = {0};
     head.is_restoring = true;
     etcd_head_renew(&head, marking->epoch, live->revision, marking->clock_us);

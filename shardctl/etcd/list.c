@@ -72,18 +72,19 @@ static int add_keyspace(void *context, struct keyspace *keyspace)
     listing->name_width = max_of(listing->name_width, strlen(keyspace->name));
     (void)json_array_append_new(
         listing->keyspaces,
-        json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:I, s:s}", "name", keyspace->name, "state", state,
-                  "revision", (json_int_t)head->revision, "compacted_revision",
+        json_pack("{s:s, s:s, s:I, s:I, s:I, s:I, s:I, s:s}", "name", keyspace->name, "state",
+                  state, "revision", (json_int_t)head->revision, "compacted_revision",
                   (json_int_t)head->compacted, "bytes", (json_int_t)bytes, "shard",
-                  (json_int_t)shard, "group", (json_int_t)listing->config->owners[shard], "retention",
-                  retention_text(head->retention, retention)));
+                  (json_int_t)shard, "group", (json_int_t)listing->config->owners[shard],
+                  "retention", retention_text(head->retention, retention)));
     return code;
 }
 
 static void print_table(const struct listing *listing)
 {
     int width = (int)listing->name_width;
-    printf("%-*s  %-9s  %16s  %10s  SHARD  GROUP  RETENTION\n", width, "NAME", "STATE", "REVISION", "SIZE");
+    printf("%-*s  %-9s  %16s  %10s  SHARD  GROUP  RETENTION\n", width, "NAME", "STATE", "REVISION",
+           "SIZE");
     for (size_t i = 0; i < json_array_size(listing->keyspaces); i++) {
         const json_t *row = json_array_get(listing->keyspaces, i);
         char size[32];

@@ -371,7 +371,8 @@ int64_t etcd_index_history_middle(const struct etcd_index *index)
     const struct entry *newest = last_up_to(index, KEY_LOG, &probe);
     int64_t revision = 0;
     if (newest != NULL && newest->position >= oldest) {
-        etcd_index_changes(index, oldest + (newest->position - oldest) / 2, take_revision, &revision);
+        etcd_index_changes(index, oldest + (newest->position - oldest) / 2, take_revision,
+                           &revision);
     }
     return revision;
 }

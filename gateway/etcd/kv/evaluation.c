@@ -86,7 +86,8 @@ static bool may_continue(struct evaluation *evaluation, bool has_snapshot)
 const struct etcd_index *evaluation_index(struct evaluation *evaluation, int64_t revision)
 {
     fiber_work(LOOKUP_WORK);
-    return may_continue(evaluation, evaluation->outlives_compaction || revision >= etcd_keyspace_retained(evaluation->keyspace))
+    return may_continue(evaluation, evaluation->outlives_compaction ||
+                                        revision >= etcd_keyspace_retained(evaluation->keyspace))
                ? etcd_keyspace_index(evaluation->keyspace)
                : NULL;
 }

@@ -85,7 +85,8 @@ static size_t value_size_of(const struct segment *segment, const struct selected
 
 /* ---- the rows of a range ---- */
 
-static struct selection open_rows(const struct large_reply *reply, const struct deferred_range *range)
+static struct selection open_rows(const struct large_reply *reply,
+                                  const struct deferred_range *range)
 {
     return (struct selection){.evaluation = reply->evaluation,
                               .rest = {range->request->key, range->request->range_end},
@@ -102,7 +103,8 @@ static bool next_rows(const struct deferred_range *range, struct selection *sele
         return false;
     }
     if (range->is_listed) {
-        return selection_take(selection, range->rows + first, min_of(end, range->row_count) - first);
+        return selection_take(selection, range->rows + first,
+                              min_of(end, range->row_count) - first);
     }
     selection->rows_max = end - first;
     return selection_next(selection);
@@ -177,7 +179,8 @@ static uint64_t plan_range(struct large_reply *reply, struct deferred_range *ran
     size += rows.row_bytes + add_json(reply, "]");
     struct buf *closing = &add_segment(reply)->text;
     encode(reply, &etcd_range_response_type,
-           &(struct etcd_range_response){.more = response->more, .count = response->count}, closing);
+           &(struct etcd_range_response){.more = response->more, .count = response->count},
+           closing);
     if (reply->is_json) {
         closing->data[0] = ',';
     }
@@ -187,9 +190,9 @@ static uint64_t plan_range(struct large_reply *reply, struct deferred_range *ran
 /* NOLINTNEXTLINE(misc-no-recursion): the decoder limits the nesting. */
 static uint64_t plan_txn(struct large_reply *reply, const struct etcd_txn_response *txn)
 {
-    uint64_t size =
-        add_opening(reply, &etcd_txn_response_type,
-                    &(struct etcd_txn_response){.header = txn->header, .succeeded = txn->succeeded});
+    uint64_t size = add_opening(
+        reply, &etcd_txn_response_type,
+        &(struct etcd_txn_response){.header = txn->header, .succeeded = txn->succeeded});
     for (size_t i = 0; i < txn->responses_count && reply->evaluation->error == ETCD_OK; i++) {
         const struct etcd_response_op *op = &txn->responses[i];
         size_t frame_at = reply->segments.count;
@@ -267,7 +270,8 @@ static void send_rows(struct large_reply *reply, const struct segment *segment)
             const struct selected *row = &selection.rows.items[i];
             size_t start = reply->out.size;
             if (!reply->is_json) {
-                put_frame(&reply->out, FIELD_KVS, row_size(reply, row, row->kv.value.size, &reply->out));
+                put_frame(&reply->out, FIELD_KVS,
+                          row_size(reply, row, row->kv.value.size, &reply->out));
             } else if (count > 0) {
                 put_u8(&reply->out, ',');
             }
@@ -301,7 +305,8 @@ static void send_segments(struct large_reply *reply)
         flush(reply, i + 1 < reply->segments.count ? PART_BYTES : 0);
     }
     etcd_call_listen(evaluation->call, NULL, NULL);
-    if (reply->has_begun && evaluation->error != ETCD_OK && !etcd_call_is_canceled(evaluation->call)) {
+    if (reply->has_begun && evaluation->error != ETCD_OK &&
+        !etcd_call_is_canceled(evaluation->call)) {
         struct bytes name = etcd_keyspace_name(evaluation->keyspace);
         LOG_WARN_LIMITED("etcd.reply_aborted", "keyspace=%.*s why=\"%s\"", (int)name.size,
                          (const char *)name.data,
@@ -311,8 +316,8 @@ static void send_segments(struct large_reply *reply)
     evaluation->lost_snapshot &= !reply->has_begun;
 }
 
-enum etcd_error etcd_large_reply_send(struct evaluation *evaluation, const struct message_type *type,
-                                      const void *response)
+enum etcd_error etcd_large_reply_send(struct evaluation *evaluation,
+                                      const struct message_type *type, const void *response)
 {
     struct large_reply reply = {evaluation, .is_json = etcd_call_is_json(evaluation->call)};
     reply.size = type == &etcd_txn_response_type

@@ -6,7 +6,7 @@
 
 /* Suspends. `response` is that of a Range or Txn, from an evaluation with `defers_rows`. The caller ends
  * the call with the result. It may try again instead if the evaluation has `lost_snapshot`. */
-enum etcd_error etcd_large_reply_send(struct evaluation *evaluation, const struct message_type *type,
-                                      const void *response);
+enum etcd_error etcd_large_reply_send(struct evaluation *evaluation,
+                                      const struct message_type *type, const void *response);
 
 #endif

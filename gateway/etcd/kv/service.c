@@ -186,7 +186,8 @@ static void read_inline(void *context)
 {
     struct request *request = context;
     enum etcd_error error = evaluate(request, NULL);
-    if (request->evaluation.lacks_value || request->evaluation.lost_snapshot || error == ETCD_NO_MEMORY) {
+    if (request->evaluation.lacks_value || request->evaluation.lost_snapshot ||
+        error == ETCD_NO_MEMORY) {
         continue_in_fiber(request, read_in_fiber);
     } else {
         finish(request, error);

@@ -143,7 +143,8 @@ static void tick_all(evutil_socket_t fd, short events, void *unused)
     (void)fd;
     (void)events;
     (void)unused;
-    for (struct etcd_keyspace *at = LIST_FIRST(&running); at != NULL; at = LIST_NEXT(at, running_link)) {
+    for (struct etcd_keyspace *at = LIST_FIRST(&running); at != NULL;
+         at = LIST_NEXT(at, running_link)) {
         tick(at);
     }
 }

@@ -81,7 +81,8 @@ void etcd_retention_check_memory(struct etcd_keyspace *keyspace)
 bool etcd_retention_make_room(struct etcd_keyspace *keyspace, bool is_quota)
 {
     struct etcd_retention_state *state = &keyspace->retention;
-    if (is_freeing(keyspace) || (is_quota && loop_monotonic_ms() < state->freed_ms + QUOTA_COUNT_MS)) {
+    if (is_freeing(keyspace) ||
+        (is_quota && loop_monotonic_ms() < state->freed_ms + QUOTA_COUNT_MS)) {
         return true;
     }
     int64_t middle = middle_of(keyspace);

@@ -36,11 +36,11 @@ struct pending {
     uint64_t keyspace_id; /* it must not run in a re-created keyspace */
     uint64_t deadline_ms;
     uint64_t parked_until_ms; /* the original deadline */
-    size_t step_end; /* its steps come before this index */
+    size_t step_end;          /* its steps come before this index */
     enum etcd_error result;
     enum shortage shortage; /* the cause of ETCD_NO_SPACE */
     bool raises_alarm;      /* it has been refused, and is not evaluated again */
-    bool is_synced; /* the head has been read since it arrived */
+    bool is_synced;         /* the head has been read since it arrived */
     bool retries;
 };
 
@@ -117,8 +117,9 @@ static bool evaluate(struct attempt *attempt, struct pending *pending, bool may_
 {
     struct etcd_batch *batch = &attempt->batch;
     const struct etcd_batch_mark mark = etcd_batch__begin_write(batch);
-    enum etcd_error result =
-        pending->raises_alarm ? ETCD_NO_SPACE : pending->write.evaluate(pending->write.context, batch);
+    enum etcd_error result = pending->raises_alarm
+                                 ? ETCD_NO_SPACE
+                                 : pending->write.evaluate(pending->write.context, batch);
     result = result == ETCD_OK ? batch->error : result;
     pending->shortage = SHORTAGE_NONE;
     if (result == ETCD_OK && !may_grow && batch->growth_count > mark.growth_count) {

@@ -4,7 +4,17 @@ import unittest
 
 from etcd_client import prefix
 from etcd_gateway import SmallCluster
-from log_case import COMPACTED, FULL, LONG, LogCase, alarms, error_of, fill, metric, page
+from log_case import (
+    COMPACTED,
+    FULL,
+    LONG,
+    LogCase,
+    alarms,
+    error_of,
+    fill,
+    metric,
+    page,
+)
 from nodes import wait_for
 
 HEALTHY = (200, '{"health":"true","reason":""}')
