@@ -1,5 +1,5 @@
 # Each test_NAME.py or full_NAME.py is the test etcd.NAME. It takes no arguments, and finds the programs in SHARDKV_BIN_DIR.
-file(GLOB scripts CONFIGURE_DEPENDS test_*.py full_*.py)
+file(GLOB_RECURSE scripts CONFIGURE_DEPENDS test_*.py full_*.py)
 foreach(script ${scripts})
     string(REGEX MATCH "/(test|full)_([a-z0-9_]+)[.]py$" match ${script})
     set(options integration TIMEOUT 600)
