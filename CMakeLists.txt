@@ -1,4 +1,4 @@
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(shardkv VERSION 0.5.0 LANGUAGES C)
 
 # Part of another project (add_subdirectory, FetchContent) this is the library alone: the targets shardkv::shardkv and

@@ -14,7 +14,13 @@ set(SHARDKV_SANITIZE "" CACHE STRING "empty, 'address' (with undefined) or 'thre
 set_property(CACHE SHARDKV_SANITIZE PROPERTY STRINGS "" address thread)
 option(SHARDKV_MUTANTS "Let the environment variable SHARDKV_MUTANT enable a deliberate bug; for tests only" OFF)
 
-set(CMAKE_C_STANDARD 17)
+if(NOT (CMAKE_C_COMPILER_ID STREQUAL "GNU" AND CMAKE_C_COMPILER_VERSION VERSION_GREATER_EQUAL 16) AND
+   NOT (CMAKE_C_COMPILER_ID STREQUAL "Clang" AND CMAKE_C_COMPILER_VERSION VERSION_GREATER_EQUAL 22))
+    message(FATAL_ERROR "shardkv needs GCC 16 or Clang 22, or later, but ${CMAKE_C_COMPILER} is ${CMAKE_C_COMPILER_ID} "
+                        "${CMAKE_C_COMPILER_VERSION}; see docs/operations/install.md")
+endif()
+
+set(CMAKE_C_STANDARD 23)
 set(CMAKE_C_STANDARD_REQUIRED ON)
 set(CMAKE_C_EXTENSIONS OFF)
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)

@@ -26,14 +26,14 @@ build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nan
     libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev libhttp-parser-dev)
 unit=(libcmocka-dev binutils openssl)
 docs=(mkdocs mkdocs-material)
-test=("${unit[@]}" "${docs[@]}" lz4 zstd g++ clang libclang-rt-14-dev python3-grpcio iproute2 nftables git zsh
+test=("${unit[@]}" "${docs[@]}" lz4 zstd g++ clang-22 libclang-rt-22-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn python3-gevent python3-eventlet
     mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client)
 apps=(python3-etcd3 python3-pytest python3-hypothesis python3-mock
     python3-celery python3-rq python3-django-redis python3-limits ruby-sidekiq ruby-activesupport)
-lint=(clang-tidy clang-format shellcheck mypy git python3)
+lint=(clang-tidy-22 clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client redis-server rocksdb-tools)
-coverage=(llvm)
+coverage=(llvm-22)
 image=(build-essential dpkg-dev debhelper help2man)
 package=("${image[@]}" fakeroot lintian)
 # By default, gRPC's package would install protobuf 1.3, which panics on the messages that protoc-gen-go generates.

@@ -5,7 +5,7 @@
 #include <errno.h>
 #include <time.h>
 
-/* The thread sanitizer of clang 14 does not know that sem_clockwait synchronizes. */
+/* The thread sanitizer does not know that sem_clockwait synchronizes. */
 #define ANNOTATE_ACQUIRE(address) ((void)0)
 #ifdef __has_feature
 #if __has_feature(thread_sanitizer)

@@ -50,7 +50,7 @@ FILE_NAME = re.compile(r"(?:#!.*\n)?(?:#|//) (\w+\.(?:c|cpp|py|go|mjs))\n")
 LINK_AND_RUN = "-o example $(pkg-config --cflags --libs shardkv) && ./example"
 PROGRAMS = {
     "c": ("example.c", f"cc example.c {LINK_AND_RUN}"),
-    "cpp": ("example.cpp", f"c++ -std=c++17 example.cpp {LINK_AND_RUN}"),
+    "cpp": ("example.cpp", f"c++ -std=c++23 example.cpp {LINK_AND_RUN}"),
     "python": ("example.py", "python3 example.py"),
     "go": ("example.go", "client/go/go.sh run example.go"),
     "js": ("example.mjs", "node example.mjs"),

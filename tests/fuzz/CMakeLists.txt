@@ -3,7 +3,7 @@
 # libFuzzer program (tests/fuzz/run.sh builds and runs those).
 option(SHARDKV_FUZZ "build the libFuzzer programs; needs clang and SHARDKV_SANITIZE=address" OFF)
 if(SHARDKV_FUZZ AND NOT (CMAKE_C_COMPILER_ID STREQUAL "Clang" AND SHARDKV_SANITIZE STREQUAL "address"))
-    message(FATAL_ERROR "SHARDKV_FUZZ needs CMAKE_C_COMPILER=clang and SHARDKV_SANITIZE=address")
+    message(FATAL_ERROR "SHARDKV_FUZZ needs CMAKE_C_COMPILER=clang-22 and SHARDKV_SANITIZE=address")
 endif()
 if(SHARDKV_FUZZ)
     # libFuzzer sees which way an input goes only through code compiled for it.

@@ -56,7 +56,7 @@ if command -v ccache >/dev/null; then
     launcher=(-DCMAKE_C_COMPILER_LAUNCHER=ccache)
 fi
 mkdir -p build
-cmake -G Ninja -S . -B build/fuzz "${launcher[@]}" -DCMAKE_C_COMPILER=clang -DCMAKE_BUILD_TYPE=Release \
+cmake -G Ninja -S . -B build/fuzz "${launcher[@]}" -DCMAKE_C_COMPILER=clang-22 -DCMAKE_BUILD_TYPE=Release \
     -DSHARDKV_SANITIZE=address -DSHARDKV_FUZZ=ON >build/fuzz.configure.log 2>&1 || {
     cat build/fuzz.configure.log >&2
     exit 1

@@ -345,7 +345,7 @@ skv_test(python.Types integration ENV MYPYPATH=${PROJECT_SOURCE_DIR}/client/pyth
     COMMAND ${PYTHON3} -m mypy --strict --cache-dir mypy ${PROJECT_SOURCE_DIR}/client/python/shardkv
         ${PROJECT_SOURCE_DIR}/client/python/examples/counter.py)
 skv_test(cpp.g++ integration COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${build} g++)
-skv_test(cpp.clang++ full COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${build} clang++)
+skv_test(cpp.clang++ full COMMAND ${PYTHON3} ${here}/cpp/test_binding.py ${build} clang++-22)
 skv_test(examples integration
     COMMAND ${PYTHON3} ${here}/examples/test_examples.py ${build} ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 skv_test(shardctl.load_ingest integration ENV ${python_environment}

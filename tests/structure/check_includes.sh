@@ -106,7 +106,7 @@ with open(os.path.join(build, "compile_commands.json"), encoding="utf-8") as dat
         room = os.path.relpath(os.path.dirname(entry["file"]), source)
         if room in ROOMS and room not in flags and os.path.basename(entry["file"]) != "main.c":
             words = shlex.split(entry["command"])
-            compiler = next(w for w in words if os.path.basename(w) in ("cc", "gcc", "clang"))
+            compiler = next(w for w in words if os.path.basename(w) in ("cc", "gcc", "clang-22"))
             includes = [w for w in words if w.startswith("-I")]
             includes += [f"-isystem{words[i + 1]}" for i, w in enumerate(words) if w == "-isystem"]
             flags[room] = [compiler, *includes]
@@ -119,7 +119,7 @@ with tempfile.TemporaryDirectory() as directory:
             path = os.path.join(directory, "try.c")
             with open(path, "w", encoding="utf-8") as file:
                 file.write(f'#include "{header}"\n')
-            result = subprocess.run([*command, "-std=c17", "-M", path], capture_output=True)
+            result = subprocess.run([*command, "-std=c23", "-M", path], capture_output=True)
             found = result.returncode == 0
             wanted = other == room or other in ROOMS[room]
             tried += 1

@@ -72,7 +72,7 @@ class Repository(unittest.TestCase):
 
     def configure(self):
         self.write("build/release/compile_commands.json", json.dumps([
-            {"directory": str(self.root), "file": str(path), "command": f"gcc -Wall -Wlogical-op -Werror -std=c17 -c {path}"}
+            {"directory": str(self.root), "file": str(path), "command": f"gcc -Wall -Wlogical-op -Werror -std=c23 -c {path}"}
             for path in self.root.rglob("*.c")]))
 
 
@@ -246,7 +246,7 @@ class NewFiles(Repository):
 
 
 if __name__ == "__main__":
-    missing = [tool for tool in ("git", "clang-tidy", "clang-format", "shellcheck", "mypy", "go", "npm") if not shutil.which(tool)]
+    missing = [tool for tool in ("git", "clang-tidy-22", "clang-format", "shellcheck", "mypy", "go", "npm") if not shutil.which(tool)]
     if not shutil.which("ruff") and not shutil.which("micromamba") and not any(PROJECT.glob("build/tools/ruff-*/bin/ruff")):
         missing.append("ruff")
     if missing:

@@ -10,10 +10,10 @@ configure() {
     release | lint) options+=(-DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc) ;;
     asan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=gcc -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON) ;;
     coverage)
-        options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON
+        options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang-22 -DSHARDKV_SANITIZE=address -DSHARDKV_MUTANTS=ON
             -DSHARDKV_COVERAGE=ON)
         ;;
-    tsan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang -DSHARDKV_SANITIZE=thread) ;;
+    tsan) options+=(-DCMAKE_BUILD_TYPE=Debug -DCMAKE_C_COMPILER=clang-22 -DSHARDKV_SANITIZE=thread) ;;
     current) # --fresh, because the cache would keep the libraries of an earlier prefix
         options=(--fresh -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_COMPILER=gcc -DCMAKE_PREFIX_PATH="$SHARDKV_DEPS_PREFIX"
             -DSHARDKV_OTHER_BIN_DIR="$PWD/build/release/bin")

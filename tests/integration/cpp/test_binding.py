@@ -19,7 +19,7 @@ sys.path.insert(0, os.path.join(HERE, "..", "..", "support", "python"))
 from cluster import Cluster  # noqa: E402  (found a moment ago)
 
 # The header is included as a program's own, so that its warnings count.
-FLAGS = "-std=c++17 -Wall -Wextra -Wconversion -Wpedantic -Werror -g -fsanitize=address,undefined -fno-sanitize-recover=all"
+FLAGS = "-std=c++23 -Wall -Wextra -Wconversion -Wpedantic -Werror -g -fsanitize=address,undefined -fno-sanitize-recover=all"
 
 
 def build(work: str) -> tuple[str, str]:

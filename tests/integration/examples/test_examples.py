@@ -20,7 +20,7 @@ sys.path.insert(0, os.path.join(SOURCE, "tests", "support", "python"))
 
 from cluster import Cluster, wait_until  # noqa: E402  (found a moment ago)
 
-WARNINGS = ["-std=c17", "-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Werror"]
+WARNINGS = ["-std=c23", "-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Werror"]
 
 cluster: Cluster
 work: str

@@ -49,7 +49,7 @@ def build_commands(cluster: Nodes, c_compiler: str) -> dict[str, list[str | Path
     flags = ("-Wall", "-Wextra", "-Werror", "-pthread", f"-I{SOURCE}/client", f"-L{cluster.build}/lib", "-lshardkv",
              f"-Wl,-rpath,{cluster.build}/lib")
     subprocess.run([c_compiler, "-o", work / "c", drivers / "transfer.c", *flags], check=True)
-    subprocess.run(["g++", "-std=c++17", "-o", work / "cpp", drivers / "transfer.cpp", *flags], check=True)
+    subprocess.run(["g++", "-std=c++23", "-o", work / "cpp", drivers / "transfer.cpp", *flags], check=True)
     subprocess.run([SOURCE / "client/go/go.sh", "build", "-o", work / "go", drivers / "transfer.go"], check=True)
     python = (sys.executable, "-B", drivers / "transfer.py", *arguments)
     return {"C": [work / "c", *arguments], "C++": [work / "cpp", *arguments], "Python": [*python], "asyncio": [*python, "--asyncio"],

@@ -1,4 +1,4 @@
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(consumer LANGUAGES C)
 find_package(shardkv 0.1 CONFIG REQUIRED)
 add_executable(consumer-shared consumer.c)

@@ -1,6 +1,6 @@
 # A project that fetches shardkv as a part of it. It keeps its own settings, a target of a name that shardkv uses inside, and
 # exactly its own tests.
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(parent LANGUAGES C)
 include(CTest)
 include(FetchContent)

@@ -512,7 +512,7 @@ void make_config(struct world *world)
         uint64_t had = before == NULL ? 0 : was != 0 ? was : before->sources[s];
         bool stays = was != 0 && (active & (1u << (was - 1))) != 0 && rng_chance(&world->rng, 2, 3);
         uint64_t owner = 0;
-        for (uint32_t try = 0; owner == 0 && active != 0; try++) {
+        while (owner == 0 && active != 0) {
             uint32_t g = (uint32_t)rng_below(&world->rng, GROUPS);
             owner = (active & (1u << g)) != 0 ? g + 1 : 0;
         }
