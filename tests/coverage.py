@@ -21,9 +21,9 @@ def read_counts(build):
     if not profiles:
         sys.exit(f"error: {build} has no profiles; run tests/run.sh --coverage")
     merged = build / "merged.profdata"
-    subprocess.run(["llvm-profdata", "merge", "-sparse", "-failure-mode=all", "-o", merged, *profiles], check=True)
+    subprocess.run(["llvm-profdata-22", "merge", "-sparse", "-failure-mode=all", "-o", merged, *profiles], check=True)
     objects = [f"-object={build}/bin/{program}" for program in PROGRAMS]
-    export = ["llvm-cov", "export", "-format=lcov", "-skip-functions", f"-instr-profile={merged}"]
+    export = ["llvm-cov-22", "export", "-format=lcov", "-skip-functions", f"-instr-profile={merged}"]
     lcov = subprocess.run([*export, build / "lib/libshardkv.so", *objects], check=True, stdout=subprocess.PIPE, text=True)
     counts = collections.defaultdict(collections.Counter)
     path = None

@@ -20,7 +20,8 @@ git -C "$source" cat-file -e "$release^{commit}" 2>/dev/null || {
 rm -rf "$build"
 mkdir -p "$build/source"
 git -C "$source" archive "$release" | tar x -C "$build/source"
-cmake -G Ninja -S "$build/source" -B "$build" -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_FLAGS_RELEASE="${RELEASE_CFLAGS:--O1}" \
+# An old release treats warnings as errors, and a newer compiler has more of them.
+cmake -G Ninja -S "$build/source" -B "$build" -DCMAKE_BUILD_TYPE=Release -DCMAKE_C_FLAGS_RELEASE="${RELEASE_CFLAGS:--O1} -w" \
     -DBUILD_TESTING=OFF -DCMAKE_C_COMPILER=gcc -DCMAKE_C_COMPILER_LAUNCHER="$launcher" >"$build/log" 2>&1 &&
     ninja -C "$build" "${programs[@]/%/-bin}" >>"$build/log" 2>&1 || {
     tail -n 30 "$build/log"

@@ -306,7 +306,8 @@ static bool walk_node(const struct entry_node *node, const struct entry_walk *wa
     for (unsigned i = first - (first > 0); i < end; i++) {
         const struct entry_probe *low = i < first ? from : NULL;
         const struct entry_probe *high = i + 1 == end ? to : NULL;
-        if (walk->skips && skip_child(walk, &node->children[i], low == NULL && high == NULL)) {
+        if (node->children[i].newest < walk->changed_since ||
+            (walk->skips && skip_child(walk, &node->children[i], low == NULL && high == NULL))) {
             continue;
         }
         if (!walk_node(node->children[i].node, walk, low, high)) {

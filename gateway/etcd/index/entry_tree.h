@@ -78,6 +78,7 @@ struct entry_walk {
     bool (*visit)(void *context, const struct entry *entry); /* false stops the walk */
     void *context;
     bool skips;
+    uint64_t changed_since; /* the walk may omit entries before this position */
 };
 void entry_tree_walk(const struct entry_tree *tree, const struct entry_walk *walk);
 

@@ -13,6 +13,7 @@
 #include "base/assert.h"
 #include "base/min_max.h"
 #include "gateway/etcd/index/entry_tree.h"
+#include "gateway/etcd/index/key_changes.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -375,6 +376,11 @@ int64_t etcd_index_history_middle(const struct etcd_index *index)
                            &revision);
     }
     return revision;
+}
+
+const struct entry_tree *etcd_index__keys(const struct etcd_index *index)
+{
+    return &index->trees[KEYS];
 }
 
 /* ---- keys ---- */

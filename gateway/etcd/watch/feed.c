@@ -272,7 +272,8 @@ static enum etcd_error replay_page(struct subscriber *subscriber, int64_t last, 
     enum etcd_error error = ETCD_OK;
     if (page == NULL) {
         page = &fresh;
-        error = event_page_read(&fresh, topic->feed->keyspace, select_for_topic, topic);
+        error = event_page_read(&fresh, topic->feed->keyspace, &topic->subscription.keys,
+                                select_for_topic, topic);
     }
     if (error == ETCD_OK) {
         *is_accepted = offer(subscriber, page, &(struct event_run){0, page->events.count}, 1);
@@ -284,17 +285,6 @@ static enum etcd_error replay_page(struct subscriber *subscriber, int64_t last, 
         event_page_deinit(&fresh);
     }
     return error;
-}
-
-/* Saves a scan of the history for each of the many watchers that resume after a disconnection. */
-static bool has_unchanged_key(const struct subscriber *subscriber, int64_t revision)
-{
-    const struct topic *topic = subscriber->topic;
-    struct etcd_record record;
-    return topic->subscription.keys.end.size == 0 &&
-           etcd_index_get(etcd_keyspace_index(topic->feed->keyspace), topic->interval.start,
-                          revision, &record) &&
-           record.revision < subscriber->next;
 }
 
 enum etcd_error subscriber_catch_up(struct subscriber *subscriber)
@@ -310,8 +300,6 @@ enum etcd_error subscriber_catch_up(struct subscriber *subscriber)
     bool is_accepted = true;
     if (subscriber->next > head.revision) {
         fiber_sleep_ms(1); /* the feed is still in the previous epoch */
-    } else if (has_unchanged_key(subscriber, head.revision)) {
-        subscriber->next = head.revision + 1;
     } else {
         error = replay_page(subscriber, head.revision, &is_accepted);
     }
@@ -385,7 +373,7 @@ static enum etcd_error run_pass(struct feed *feed)
                               .first = feed->revision + 1,
                               .last = feed->pass_last,
                               .charge = {budget_client_memory(), feed->account, 0}};
-    enum etcd_error error = event_page_read(&page, feed->keyspace, select_for_live, feed);
+    enum etcd_error error = event_page_read(&page, feed->keyspace, NULL, select_for_live, feed);
     for (size_t i = 0; i < feed->matched.count; i++) {
         struct topic *topic = feed->matched.items[i];
         if (error == ETCD_OK) {

@@ -3,6 +3,7 @@
 #include "gateway/etcd/watch/page.h"
 
 #include "gateway/common/runtime/fiber.h"
+#include "gateway/etcd/index/key_changes.h"
 #include "gateway/etcd/wire/codec.h"
 #include "gateway/etcd/wire/key_value.h"
 
@@ -21,6 +22,7 @@ struct change {
 struct slice {
     struct event_page *page;
     struct etcd_keyspace *keyspace;
+    const struct etcd_keys *wanted;
     event_select_fn select;
     void *context;
     uint64_t position; /* of the next change */
@@ -142,7 +144,11 @@ static enum etcd_error read_slice(struct slice *slice)
     }
     slice->is_last = true;
     slice->weight = 0;
-    etcd_index_changes(etcd_keyspace_index(keyspace), slice->position, visit_change, slice);
+    const struct etcd_index *index = etcd_keyspace_index(keyspace);
+    if (slice->wanted == NULL ||
+        !etcd_index_key_changes(index, *slice->wanted, slice->position, visit_change, slice)) {
+        etcd_index_changes(index, slice->position, visit_change, slice);
+    }
     enum etcd_error error = etcd_values_load(keyspace, slice->values.items, slice->values.count);
     if (error == ETCD_OK) {
         bool is_same_epoch = etcd_keyspace_head(keyspace)->epoch == slice->page->epoch;
@@ -158,11 +164,12 @@ static enum etcd_error read_slice(struct slice *slice)
 }
 
 enum etcd_error event_page_read(struct event_page *page, struct etcd_keyspace *keyspace,
-                                event_select_fn select, void *context)
+                                const struct etcd_keys *keys, event_select_fn select, void *context)
 {
     struct slice slice = {
         .page = page,
         .keyspace = keyspace,
+        .wanted = keys,
         .select = select,
         .context = context,
         .position = etcd_index_position_of(etcd_keyspace_index(keyspace), page->first),

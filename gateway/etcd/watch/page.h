@@ -38,9 +38,11 @@ typedef struct event_demand (*event_select_fn)(void *context, const struct etcd_
                                                size_t index);
 
 /* Suspends. Set the fields up to `charge`, and zero the rest. Lowers `last` if the page fills up.
+ * Unless `keys` is NULL, `select` may not be called for other keys.
  * ETCD_COMPACTED: the history is gone, or the epoch has changed. */
 enum etcd_error event_page_read(struct event_page *page, struct etcd_keyspace *keyspace,
-                                event_select_fn select, void *context);
+                                const struct etcd_keys *keys, event_select_fn select,
+                                void *context);
 void event_page_deinit(struct event_page *page);
 /* The index of the first event with at least this revision. */
 size_t event_page_find(const struct event_page *page, int64_t revision);

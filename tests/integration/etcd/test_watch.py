@@ -15,6 +15,22 @@ class Compatible:
         for skipped, stream in enumerate(streams):
             self.assert_revisions(stream, revisions[skipped:])
 
+    def test_catching_up_gives_exactly_the_changes_of_the_range(self):
+        """The widest range has more changes than the gateway looks up by key."""
+        rng, changes = random.Random(1), []
+        for _ in range(60):
+            names = [b"%d/%d" % divmod(number, 10) for number in rng.sample(range(60), 50)] + [b"6"]
+            revision = self.a.Txn(success=[{"request_put": {"key": self.key + name}} for name in names]).header.revision
+            changes += [(self.key + name, revision) for name in names]
+            changes.append((gone := self.key + rng.choice(names), self.a.DeleteRange(key=gone).header.revision))
+        for low, high in (b"", b"7"), (b"1/", b"2/"), (b"2/5", b"3/1"), (b"6", None), (b"3/3", None):
+            for start in changes[0][1], changes[len(changes) // 2][1], changes[-300][1]:
+                first, end = self.key + low, high and self.key + high
+                expected = [(key, revision) for key, revision in changes
+                            if revision >= start and (first <= key < end if end else key == first)]
+                events = self.events(self.watch(key=first, range_end=end or b"", start_revision=start), len(expected))
+                self.assertEqual([(event.kv.key, event.kv.mod_revision) for event in events], expected)
+
     def test_filters_and_previous_values(self):
         options = [{}, {"prev_kv": True}, {"filters": ["NOPUT"]}, {"filters": ["NODELETE"]}]
         live = [self.watch(**option) for option in options]

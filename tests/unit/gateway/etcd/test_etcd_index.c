@@ -4,6 +4,7 @@
 #include "base/containers/array.h"
 #include "base/rng.h"
 #include "gateway/etcd/index/index.h"
+#include "gateway/etcd/index/key_changes.h"
 
 #include <stdio.h>
 
@@ -158,6 +159,27 @@ static void check_leases(struct model *model, enum etcd_view view)
     assert_same(&found, &expected);
 }
 
+/* The query may decline a range, but not a single key. */
+static void check_key_changes(struct model *model, int64_t revision)
+{
+    struct bytes ends[] = {BYTES_EMPTY, bytes_of("", 1),
+                           key_at(rng_below(&model->rng, model->key_count))};
+    struct etcd_keys range = {key_at(rng_below(&model->rng, model->key_count)),
+                              ends[rng_below(&model->rng, 3)]};
+    struct positions expected = {0}, found = {0};
+    bool is_answered = etcd_index_key_changes(
+        model->index, range, etcd_index_position_of(model->index, revision), collect, &found);
+    assert_true(is_answered || range.end.size > 0);
+    for (size_t i = 0; is_answered && i < model->committed; i++) {
+        const struct etcd_record *record = &model->log.items[i].record;
+        if (record->key.size > 0 && record->revision >= revision &&
+            etcd_keys_contain(range, record->key)) {
+            collect(&expected, record);
+        }
+    }
+    assert_same(&found, &expected);
+}
+
 static void check_history(struct model *model)
 {
     int64_t revision = pick_revision(model, model->committed);
@@ -174,6 +196,7 @@ static void check_history(struct model *model)
     etcd_index_changes(model->index, etcd_index_position_of(model->index, revision), collect,
                        &found);
     assert_same(&found, &changes);
+    check_key_changes(model, revision);
     etcd_index_grants(model->index, 0, collect, &found);
     assert_same(&found, &grants);
 }
