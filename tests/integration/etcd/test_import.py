@@ -70,7 +70,7 @@ class ImportCase(unittest.TestCase):
         wait_for(lambda: not self.source.Range.future(key=b"a").exception(), "the source answers")
 
     def start_import(self, *flags, keyspace=None, quiet="200ms"):
-        flags += (f"--quiet-period={quiet}",) if quiet else ()
+        flags += (f"--quiet-time={quiet}",) if quiet else ()
         return self.enterContext(Import(self.cluster, f"--from={self.server.url}", f"--keyspace={keyspace or self.name}", *flags))
 
     def assert_closed(self):

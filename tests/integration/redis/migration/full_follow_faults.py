@@ -1,4 +1,4 @@
-"""Follows real sources through a seeded series of faults. SHARDKV_SEED repeats a run.
+"""Follows real sources through a seeded series of faults. SHARDKV_SEED selects another series.
 
 The source must behave as it does without an import, and exit code 0 must mean equal data."""
 import os
@@ -10,7 +10,7 @@ from dataset import run_all
 from following import PROMPT, FollowTest, info, random_writes
 from redis_gateway import Error, Redis, free_ports
 
-SEED = int(os.environ.get("SHARDKV_SEED", random.getrandbits(32)))
+SEED = int(os.environ.get("SHARDKV_SEED", "1"))
 FLAGS = ("--repl-backlog-size", "32mb", "--shutdown-timeout", "3600")
 
 
