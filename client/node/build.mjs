@@ -1,13 +1,12 @@
 // Generates src/generated from the .proto file, and compiles the package into dist.
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, rmSync, writeFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
 import protobuf from 'protobufjs';
 
 const PROTO = '../../proto/shardkv_api.proto';
 const run = (...command) => execFileSync(process.execPath, command, { stdio: 'inherit' });
 
-process.chdir(fileURLToPath(new URL('.', import.meta.url)));
+process.chdir(import.meta.dirname);
 for (const directory of ['src/generated', 'dist']) {
   rmSync(directory, { recursive: true, force: true });
 }
@@ -16,5 +15,6 @@ run('node_modules/@grpc/proto-loader/build/bin/proto-loader-gen-types.js', '--lo
   '--grpcLib=@grpc/grpc-js', '--outDir=src/generated', PROTO);
 // The schema is a module, so that the package reads no file at run time and can be bundled.
 writeFileSync('src/generated/schema.ts', `export const schema: object = ${JSON.stringify(protobuf.loadSync(PROTO))};\n`);
-run('node_modules/typescript/bin/tsc', '--strict');
+// This is TypeScript 7. The package named typescript is version 6, whose API typescript-eslint needs.
+run('node_modules/@typescript/native/bin/tsc', '--strict');
 copyFileSync('../../LICENSE', 'dist/LICENSE');

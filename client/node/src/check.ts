@@ -15,7 +15,7 @@ export function bytes(name: string, value: unknown, min = 0, max = VALUE_BYTES_M
   if (typeof value !== 'string' && !types.isUint8Array(value)) {
     throw wrongType(name, 'a string, Buffer or Uint8Array', value);
   }
-  if (typeof value === 'string' && /\p{Surrogate}/u.test(value)) {
+  if (typeof value === 'string' && !value.isWellFormed()) {
     throw new TypeError(`${name} contains an unpaired surrogate, which UTF-8 cannot encode; pass a Buffer`);
   }
   const size = Buffer.byteLength(value);

@@ -245,8 +245,8 @@ export class Client {
 
   #hold(lease: Lease): Lock {
     const lock = new Lock(this.#connection, lease, (release) => this.#track(release));
-    const unsubscribe = onAbort([this.#connection.closing.signal], () => void lock.release());
-    onAbort([lock.signal], unsubscribe);
+    const subscription = onAbort([this.#connection.closing.signal], () => void lock.release());
+    onAbort([lock.signal], () => subscription[Symbol.dispose]());
     return lock;
   }
 }

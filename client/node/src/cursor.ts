@@ -24,8 +24,7 @@ function keyBefore(key: Buffer): Buffer {
 
 /** The lowest key above all keys with the prefix, or empty. */
 function keyAfter(prefix: Buffer): Buffer {
-  let index = prefix.length - 1;
-  while (prefix[index] === 0xff) index--;
+  const index = prefix.findLastIndex((byte) => byte !== 0xff);
   return index < 0 ? EMPTY : Buffer.concat([prefix.subarray(0, index), Buffer.of(prefix.readUInt8(index) + 1)]);
 }
 

@@ -66,7 +66,7 @@ export class Acquisition {
 
   private async run<T>(acquire: () => Promise<T>): Promise<T> {
     const signals = [this.signal, this.connection.closing.signal];
-    const unsubscribe = onAbort(signals, () => this.stop.abort(firstAborted(signals)?.reason));
+    using _subscription = onAbort(signals, () => this.stop.abort(firstAborted(signals)?.reason));
     try {
       const result = await acquire().finally(() => this.queue.stopStaying());
       this.stop.signal.throwIfAborted();
@@ -78,8 +78,6 @@ export class Acquisition {
       if (this.stop.signal.aborted) throw new Outcome('read').error(abortedBy(this.stop.signal));
       if (!(error instanceof ShardkvError) || error instanceof NotExecutedError) throw error;
       throw new NotExecutedError(`the lock '${this.key.toString()}' was not acquired: ${error.status}`, error.status, { cause: error });
-    } finally {
-      unsubscribe();
     }
   }
 
@@ -101,7 +99,7 @@ export class Acquisition {
   private async waitForRemoval(key: Buffer): Promise<void> {
     const blocks = (entry?: Entry) => entry !== undefined && (key !== this.key || parseRecord(entry).owner !== this.owner);
     const watch = await Watch.open(this.connection, { key, ...this.call });
-    const unsubscribe = onAbort([this.queue.expired], () => watch.close());
+    using _subscription = onAbort([this.queue.expired], () => watch.close());
     try {
       if (!blocks(await get(this.connection, key, this.call))) return;
       for await (const event of watch) {
@@ -109,7 +107,6 @@ export class Acquisition {
       }
     } finally {
       this.queue.refused = false;
-      unsubscribe();
       watch.close();
     }
   }

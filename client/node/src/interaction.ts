@@ -58,7 +58,7 @@ export class Interaction {
   }
 
   /** Aborts the transaction unless its commit was sent. */
-  close(): void {
+  [Symbol.dispose](): void {
     if (!this.call) return;
     const { stream, release } = this.call;
     // After a commit, the server ends the call. Proxies would count a cancellation as an error.
@@ -74,9 +74,9 @@ export class Interaction {
       { deadline: Date.now() + this.retry.leftMs + graceMs });
     channel.streams++;
     stream.on('error', () => undefined); // The iterator reports it.
-    const unsubscribe = onAbort(this.retry.signals, () => stream.cancel());
+    const subscription = onAbort(this.retry.signals, () => stream.cancel());
     const release = () => {
-      unsubscribe();
+      subscription[Symbol.dispose]();
       channel.streams--;
     };
     return { stream, responses: stream[Symbol.asyncIterator](), release };

@@ -23,8 +23,8 @@ async function resolve(failed: Retry, ticket: Buffer, ageMs: () => number): Prom
   const retry = new Retry(failed.connection, { timeoutMs }, ...failed.signals);
   retry.failure = failed.failure;
   for (let server = await retry.next(); server; server = await retry.next()) {
-    const interaction = new Interaction(retry, server);
-    const response = await interaction.send({ resolve: ticket }, 'COMMITTED', 'RETRY').finally(() => interaction.close());
+    using interaction = new Interaction(retry, server);
+    const response = await interaction.send({ resolve: ticket }, 'COMMITTED', 'RETRY');
     if (response?.state === 'COMMITTED') return true;
     if (ageMs() >= TICKET_MS_MAX) break;
     if (response) return false;
@@ -71,8 +71,8 @@ export async function runTransaction<T>(connection: Connection, body: Body<T>, o
   const retry = new Retry(connection, options);
   const result = await retry.inSlot(async () => {
     for (let server = await retry.next(); server; server = await retry.next()) {
-      const interaction = new Interaction(retry, server);
-      const committed = await interact(interaction, body).finally(() => interaction.close());
+      using interaction = new Interaction(retry, server);
+      const committed = await interact(interaction, body);
       if (committed) return committed;
     }
     return undefined;

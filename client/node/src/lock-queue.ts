@@ -84,7 +84,7 @@ export class LockQueue {
     this.hasJoined = true;
     // An abandoned join could be executed after leave(), so an abort gives it time to finish.
     const abandon = new AbortController();
-    const unsubscribe = onAbort([this.signal], () => setTimeout(() => abandon.abort(), CLEANUP.timeoutMs).unref());
+    using _subscription = onAbort([this.signal], () => setTimeout(() => abandon.abort(), CLEANUP.timeoutMs).unref());
     const ageMs = stopwatch();
     try {
       await transact(this.connection, {
@@ -99,8 +99,6 @@ export class LockQueue {
       if (error instanceof ConditionFailedError) return;
       if (!(error instanceof ShardkvError) || isTransient(error)) throw error;
       this.refused = true;
-    } finally {
-      unsubscribe();
     }
   }
 

@@ -101,13 +101,11 @@ export class Retry {
 
   /** Makes one attempt of a unary call. After a failure, it calls fail() and returns undefined. */
   async send<Response>(server: Server, method: Method<never, Response>, message: Buffer): Promise<Response | undefined> {
-    let unsubscribe: (() => void) | undefined;
-    const [error, response] = await new Promise<[grpc.ServiceError | null, Response?]>((resolve) => {
-      const call = server.stub.makeUnaryRequest(method.path, identity, method.responseDeserialize, message,
-        this.connection.metadata, { deadline: Date.now() + this.attemptMs }, (...result) => resolve(result));
-      unsubscribe = onAbort(this.signals, () => call.cancel());
-    });
-    unsubscribe?.();
+    const { promise, resolve } = Promise.withResolvers<[grpc.ServiceError | null, Response?]>();
+    const call = server.stub.makeUnaryRequest(method.path, identity, method.responseDeserialize, message,
+      this.connection.metadata, { deadline: Date.now() + this.attemptMs }, (...result) => resolve(result));
+    using _subscription = onAbort(this.signals, () => call.cancel());
+    const [error, response] = await promise;
     if (error) this.fail(server, failureOf(error, server.address));
     return response;
   }

@@ -2,39 +2,34 @@
 
 export type Signals = readonly (AbortSignal | undefined)[];
 
-// One listener serves all calls that share a signal. Node.js warns about more than ten, and searches them linearly.
+// One listener serves all calls that share a signal. Node.js searches listeners linearly. AbortSignal.any is no substitute:
+// while its result has a listener, it stays in memory for as long as its sources.
 const callbacks = new WeakMap<AbortSignal, Set<() => void>>();
 
-function callbacksOf(signal: AbortSignal): Set<() => void> {
-  const known = callbacks.get(signal);
-  if (known) return known;
-  const created = new Set<() => void>();
-  callbacks.set(signal, created);
-  signal.addEventListener('abort', () => created.forEach((callback) => callback()), { once: true });
-  return created;
+function listenTo(signal: AbortSignal): Set<() => void> {
+  const set = new Set<() => void>();
+  signal.addEventListener('abort', () => set.forEach((callback) => callback()), { once: true });
+  return set;
 }
 
 export const firstAborted = (signals: Signals): AbortSignal | undefined => signals.find((signal) => signal?.aborted);
 
-/** Calls back when a signal aborts, or at once if one has. Returns a function that unsubscribes. */
-export function onAbort(signals: Signals, callback: () => void): () => void {
-  const sets = signals.filter((signal) => signal !== undefined).map(callbacksOf);
+/** Calls back when a signal aborts, or at once if one has. Disposing of the result unsubscribes. */
+export function onAbort(signals: Signals, callback: () => void): Disposable {
+  const sets = signals.filter((signal) => signal !== undefined).map((signal) => callbacks.getOrInsertComputed(signal, listenTo));
   sets.forEach((set) => set.add(callback));
   if (firstAborted(signals)) callback();
-  return () => sets.forEach((set) => set.delete(callback));
+  return { [Symbol.dispose]: () => sets.forEach((set) => set.delete(callback)) };
 }
 
 /** Resolves after `ms`, or earlier when a signal aborts or `event` settles. Returns true in the last case. */
 export async function wait(ms: number, signals: Signals, event?: Promise<unknown>): Promise<boolean> {
-  let timer: NodeJS.Timeout | undefined;
-  let unsubscribe: (() => void) | undefined;
-  const settled = await new Promise<boolean>((resolve) => {
-    timer = setTimeout(resolve, Math.max(ms, 0), false);
-    unsubscribe = onAbort(signals, () => resolve(false));
-    event?.then(() => resolve(true), () => resolve(true));
-  });
+  const { promise, resolve } = Promise.withResolvers<boolean>();
+  const timer = setTimeout(resolve, Math.max(ms, 0), false);
+  using _subscription = onAbort(signals, () => resolve(false));
+  event?.then(() => resolve(true), () => resolve(true));
+  const settled = await promise;
   clearTimeout(timer);
-  unsubscribe?.();
   return settled;
 }
 

@@ -15,8 +15,7 @@ export class Slots {
       this.free--;
       return true;
     }
-    let wake!: () => void;
-    const woken = new Promise<void>((resolve) => (wake = resolve));
+    const { promise: woken, resolve: wake } = Promise.withResolvers<void>();
     this.waiters.add(wake);
     await wait(timeoutMs, signals, woken);
     return !this.waiters.delete(wake);

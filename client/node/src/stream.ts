@@ -29,7 +29,7 @@ async function* attempt<Request, Response>(
   const call = channel.stub.makeServerStreamRequest(path, requestSerialize, responseDeserialize, plan.request(), retry.connection.metadata);
   channel.streams++;
   call.on('error', () => undefined); // Canceling emits an error after the loop has stopped listening.
-  const unsubscribe = onAbort(retry.signals, () => call.cancel());
+  using _subscription = onAbort(retry.signals, () => call.cancel());
   let started = false;
   let timedOut = false;
   const expire = () => {
@@ -59,7 +59,6 @@ async function* attempt<Request, Response>(
     }
   } finally {
     clearTimeout(timer);
-    unsubscribe();
     channel.streams--;
     call.cancel();
   }

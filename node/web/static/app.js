@@ -75,7 +75,10 @@ const clock = new Intl.DateTimeFormat('en', { timeStyle: 'medium', hourCycle: 'h
 const calendar = new Intl.DateTimeFormat('en', { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
 const collator = new Intl.Collator('en', { numeric: true });
 
-/** @type {(value: unknown) => value is number} */
+/**
+ * @param {unknown} value
+ * @returns {value is number}
+ */
 const isNumber = (value) => Number.isFinite(value);
 /** @param {unknown} value */
 const count = (value) => (isNumber(value) ? exact.format(value) : MISSING);
@@ -175,7 +178,7 @@ function progress(work) {
  * @template Row
  * @param {string} id
  * @param {{empty: string, limit: number}} options
- * @param {[string, string, (row: Row) => Content | Content[]][]} columns
+ * @param {[string, string, (row: NoInfer<Row>) => Content | Content[]][]} columns
  * @returns {(rows: Row[]) => void}
  */
 function table(id, { empty, limit }, columns) {

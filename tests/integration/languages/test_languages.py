@@ -24,7 +24,8 @@ from secured_cluster import eventually  # noqa: E402
 
 HANG_S = 240
 PROGRESS_LINES = 50
-os.environ.update(no_grpc_proxy="127.0.0.0/8", PATH=f"{BUILD}/bin:{os.environ['PATH']}")
+os.environ.update(no_grpc_proxy="127.0.0.0/8", NODE_OPTIONS="--throw-deprecation --pending-deprecation",
+                  PATH=f"{BUILD}/bin:{os.environ['PATH']}")
 
 
 class Language(unittest.TestCase):
@@ -91,8 +92,8 @@ class Node(Language):
         self.assertEqual([name for name, package in packages.items() if "resolved" in package], [])
         self.assertIn(f"project(shardkv VERSION {packages['']['version']} ", (ROOT / "CMakeLists.txt").read_text())
         shutil.copy(self.work / "types.mts", self.work / "types.cts")
-        self.run_program("node", node_package.typescript_compiler(BUILD), "--strict", "--noEmit", "--module", "node16",
-                         "--lib", "es2022", "types.mts", "types.cts")
+        self.run_program("node", node_package.typescript_compiler(BUILD), "--strict", "--noEmit", "--module", "nodenext",
+                         "--lib", "es2026", "types.mts", "types.cts")
 
     def test_Retries(self):
         self.run_program("node", "retries.test.mjs")
@@ -135,7 +136,7 @@ class Node(Language):
         (self.work / "reader.token").write_text(json.loads(cluster.ctl("user token reader --json"))["token"] + "\n")
         cluster.ctl("auth enable")
         cluster.await_rules()
-        self.run_program("node", "--throw-deprecation", "credentials.test.mjs", group[0].address)
+        self.run_program("node", "credentials.test.mjs", group[0].address)
         self.run_program("node", "settings.test.mjs", group[0].address)
 
 

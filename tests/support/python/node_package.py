@@ -57,7 +57,7 @@ def install(build: Path) -> Path:
 
 def typescript_compiler(build: Path) -> Path:
     """It exists after install()."""
-    return build / "node-package/client/node/node_modules/typescript/bin/tsc"
+    return build / "node-package/client/node/node_modules/@typescript/native/bin/tsc"
 
 
 def install_redis_libraries(build: Path) -> Path:

@@ -154,7 +154,7 @@ test("a cursor follows the last entry that was consumed, and equals the server's
   for (const range of [{ prefix }, { prefix, reverse: true, end: bytes('z') }, { start: bytes('p\0'), end: bytes('q') }, { tag: bytes('t') },
     { prefix, start: keys[0], end: bytes('p\xff\xff\xff') }]) {
     let { cursor } = db.scan(range);
-    for (const key of range.reverse ? [...keys].reverse() : keys) {
+    for (const key of range.reverse ? keys.toReversed() : keys) {
       const [expected] = await stub.Scan({ ...range, cursor, limit: 1 }).toArray();
       const page = db.scan({ ...range, cursor });
       assert.deepEqual((await next(page)).key, key);

@@ -92,3 +92,16 @@ test('closing the leader hands over to the next candidate', async (t) => {
   const expected = { value: Buffer.from('node two'), token: (await candidate).token };
   assert.deepEqual((await next(leaders)) ?? (await next(leaders)), expected);
 });
+
+test('await using releases a lock and closes a client', async (t) => {
+  const db = connect(t);
+  {
+    await using scoped = db;
+    {
+      await using lock = await scoped.lock('scoped', LONG);
+      assert.equal((await db.leader('scoped')).token, lock.token);
+    }
+    assert.equal(await db.leader('scoped'), undefined);
+  }
+  await assert.rejects(db.get('scoped'), /closed/);
+});

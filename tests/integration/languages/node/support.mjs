@@ -45,11 +45,7 @@ export function failure(status, trailers = {}) {
   return { code: grpc.status[status], details: 'scripted', metadata };
 }
 
-export async function collect(iterable, convert = (item) => String(item.key)) {
-  const items = [];
-  for await (const item of iterable) items.push(convert(item));
-  return items;
-}
+export const collect = (iterable, convert = (item) => String(item.key)) => Array.fromAsync(iterable, convert);
 
 export async function until(condition) {
   const deadline = performance.now() + HANG_MS;

@@ -19,6 +19,6 @@ export async function use(db: Client): Promise<Entry | bigint | undefined> {
   // @ts-expect-error The key is a string.
   await read(1);
   (await new Client({ timeoutMs: 1 }).transact((tx) => read(tx, 'key')))?.value.equals(db.scan().cursor);
-  const lock = await db.lock('name');
-  return db.transaction({ conditions: [lock.guard], mutations: [{ type: 'increment', key: 'key', delta: lock.token }] });
+  await using lock = await db.lock('name');
+  return await db.transaction({ conditions: [lock.guard], mutations: [{ type: 'increment', key: 'key', delta: lock.token }] });
 }
