@@ -4,7 +4,7 @@ Each line of a producer's standard input is a JSON array of numbers. It enqueues
 A job appends its number to the file JOB_RECORD, so the verdict does not depend on data in Redis.
 Producers and workers connect to REDIS_URL.
 """
-# The queues are Sidekiq 6.4.1, Celery 5.2.6, RQ 1.13.0 and BullMQ 6.9.0. The cluster has two groups of three replicas.
+# The queues are Sidekiq 6.4.1, Celery 5.2.6, RQ 1.13.0 and BullMQ 6.9.14. The cluster has two groups of three replicas.
 # The producer uses one gateway, and the workers use the other. While jobs remain, the test alternately migrates a shard
 # and kills a leader, with at most five seconds between faults.
 #
