@@ -48,8 +48,8 @@ if(CMAKE_C_COMPILER_ID STREQUAL "GNU")
     # Texts for people are cut to fit on purpose, by snprintf, and the warning depends on what the optimiser happens to see.
     add_compile_options(-Wno-format-truncation)
 else()
-    # Named integer constants are enumerators, also where they meet a double.
-    add_compile_options(-Wno-enum-float-conversion)
+    # Named integer constants are enumerators, also where they meet a double or another enumeration.
+    add_compile_options(-Wno-enum-float-conversion -Wno-enum-enum-conversion)
 endif()
 
 if(SHARDKV_SANITIZE STREQUAL "address")

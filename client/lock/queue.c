@@ -76,6 +76,7 @@ static void prune(struct skv_lock *lock, struct bytes ids, uint64_t version)
     }
     struct buf rest = {0};
     buf_append(&rest, ids.data, at);
+    /* NOLINTNEXTLINE(clang-analyzer-core.NullPointerArithm): the ID was found in `ids` */
     buf_append(&rest, ids.data + at + size, ids.size - at - size);
     const struct txn_step steps[] = {
         lock__txn_step(TXN_IF_VERSION, &queue->key, NULL, version),

@@ -150,6 +150,9 @@ static void run_round(struct copies *copies, uint64_t deadline_ns)
         pthread_cond_wait(&round.changed, &round.mutex);
     }
     pthread_mutex_unlock(&round.mutex);
+    for (size_t i = 0; i < copies->groups.count; i++) {
+        copies->groups.items[i].round = NULL;
+    }
     ARRAY_DEINIT(&round.calls);
     pthread_cond_destroy(&round.changed);
     pthread_mutex_destroy(&round.mutex);

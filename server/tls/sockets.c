@@ -80,6 +80,7 @@ size_t tls_sockets_disconnect(enum rpc_protocol protocol)
 static enum rpc_protocol peek_protocol(int socket)
 {
     uint8_t byte = 0;
+    /* NOLINTNEXTLINE(clang-analyzer-unix.BlockInCriticalSection): MSG_DONTWAIT */
     if (recv(socket, &byte, 1, MSG_PEEK | MSG_DONTWAIT) != 1) {
         return RPC_PROTOCOL_UNKNOWN;
     }

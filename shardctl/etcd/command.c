@@ -124,6 +124,7 @@ static int confirm(const struct keyspace *keyspace)
     fprintf(stderr, "This deletes all keys and users of the keyspace. Type '%s' to confirm: ",
             keyspace->name);
     bool has_answer = fgets(answer, sizeof(answer), stdin) != NULL;
+    /* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): strcspn() stays within the string */
     answer[strcspn(answer, "\n")] = '\0';
     return has_answer && strcmp(answer, keyspace->name) == 0
                ? CTL_DONE

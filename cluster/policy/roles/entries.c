@@ -1,5 +1,6 @@
 /* See entries.h. */
 #include "cluster/policy/roles/entries.h"
+#include "base/assert.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -136,6 +137,7 @@ static void *splice(void *items, uint32_t *count, struct splice edit)
     if (to > from) {
         all = mem_realloc(all, ((size_t)*count + 1) * edit.item_bytes);
     }
+    ASSERT(all != NULL || (from == edit.slot && to == edit.slot));
     if (to != from) {
         memmove(all + to * edit.item_bytes, all + from * edit.item_bytes,
                 (*count - from) * edit.item_bytes);

@@ -158,6 +158,7 @@ void etcd_reply__write(struct etcd_call *call, size_t size)
     while (size > 0) {
         struct bytes view = byte_queue_view(&reply->output);
         size_t count = min_of(size, view.size - reply->sent_bytes);
+        /* NOLINTNEXTLINE(clang-analyzer-core.NullPointerArithm): `size` bytes are queued */
         etcd_connection__write(call->connection, bytes_of(view.data + reply->sent_bytes, count));
         reply->sent_bytes += count;
         reply->stalled_s = 0;

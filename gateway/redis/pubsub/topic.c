@@ -62,6 +62,7 @@ static void add_link(struct pattern_index *index, struct pattern_link *link, str
     index->prefix_size_max = max_of(index->prefix_size_max, link->prefix.size);
 }
 
+/* NOLINTBEGIN(clang-analyzer-security.ArrayBound): a link precedes its topic in one allocation */
 static void remove_link(struct pattern_index *index, const struct pattern_link *link)
 {
     for (struct pattern_search *search = LIST_FIRST(&index->searches); search != NULL;
@@ -84,6 +85,7 @@ static void remove_link(struct pattern_index *index, const struct pattern_link *
         index->prefix_size_max = 0;
     }
 }
+/* NOLINTEND(clang-analyzer-security.ArrayBound) */
 
 void pattern_search_init(struct pattern_search *search, const struct topic_table *table,
                          struct bytes channel)

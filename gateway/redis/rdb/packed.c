@@ -116,6 +116,7 @@ static struct packed_item listpack_contents(struct packed *packed)
         return take_text(packed, load_u32(take(packed, 4)));
     }
     check(packed, tag - LISTPACK_INT_16 < sizeof(listpack_widths));
+    /* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): check() does not return */
     return take_integer(packed, listpack_widths[tag - LISTPACK_INT_16]);
 }
 

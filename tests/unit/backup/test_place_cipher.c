@@ -7,6 +7,7 @@
 
 #include "backup/storage/file_cipher.h"
 #include "backup/storage/place.h"
+#include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc32c.h"
 #include "base/text/text_file.h"
@@ -26,7 +27,7 @@ static void store(const char *name, struct bytes bytes)
 {
     (void)unlink(name);
     FILE *file = fopen(name, "we");
-    assert_non_null(file);
+    ASSERT(file != NULL);
     assert_int_equal(fwrite(bytes.data, 1, bytes.size, file), bytes.size);
     assert_int_equal(fclose(file), 0);
 }

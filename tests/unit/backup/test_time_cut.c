@@ -8,6 +8,7 @@
 
 #include "backup/restore/time_cut.h"
 #include "backup/restore/txn_cut.h"
+#include "base/assert.h"
 #include "base/rng.h"
 
 #include <string.h>
@@ -87,7 +88,7 @@ static void add_change(struct model *model, uint32_t shard, uint64_t txn, uint32
 {
     bool stamped = !model->options.unstamped || shard != 0;
     uint32_t owner = model->migrated && shard == 0 ? 2 : shard;
-    assert_true(model->items.count < WRITES_MAX);
+    ASSERT(model->items.count < WRITES_MAX);
     uint32_t *key = &model->keys[model->items.count];
     *key = model->next_key != 0 ? model->next_key : UINT32_MAX - (uint32_t)model->items.count;
     model->next_key = 0;
@@ -106,7 +107,7 @@ static void add_change(struct model *model, uint32_t shard, uint64_t txn, uint32
 
 static void take_effect(struct model *model)
 {
-    assert_true(model->write_count < WRITES_MAX);
+    ASSERT(model->write_count < WRITES_MAX);
     model->effect_us[model->write_count++] = model->now_us;
 }
 

@@ -1,6 +1,7 @@
 /* The fixtures come from tests/integration/redis/migration/rdb_samples.py. */
 #include "support/base_test.h"
 
+#include "base/assert.h"
 #include "fuzz/rdb_digest.h"
 #include "gateway/redis/rdb/reader.h"
 
@@ -49,7 +50,7 @@ static struct bytes fixture(const char *name)
     char path[4096];
     (void)snprintf(path, sizeof(path), "%s/%s.rdb", RDB_FIXTURES, name);
     FILE *file = fopen(path, "rb");
-    assert_non_null(file);
+    ASSERT(file != NULL);
     size_t size = fread(fixture_bytes, 1, sizeof(fixture_bytes), file);
     assert_int_equal(fclose(file), 0);
     return bytes_of(fixture_bytes, size);

@@ -1,6 +1,7 @@
 /* Merging the metrics of several replicas, which are real exporters with fixed texts. */
 #include "support/base_test.h"
 
+#include "base/assert.h"
 #include "base/clock.h"
 #include "node/web/exposition.h"
 #include "node/web/metrics.h"
@@ -99,6 +100,7 @@ static int reserve_port(uint16_t *port)
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
     socklen_t size = sizeof(address);
     int reserved = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    ASSERT(reserved >= 0);
     assert_int_equal(bind(reserved, (struct sockaddr *)&address, size), 0);
     assert_int_equal(getsockname(reserved, (struct sockaddr *)&address, &size), 0);
     *port = ntohs(address.sin_port);

@@ -142,7 +142,7 @@ static void test_scans_match_a_model(void **state)
         bool backward = rng_chance(&rng, 1, 2);
         uint32_t wanted = from;
         do {
-            wanted += backward ? UINT32_MAX : 1;
+            wanted = !backward ? wanted + 1 : wanted > 0 ? wanted - 1 : KEYS;
         } while (wanted < KEYS && !live[wanted]);
         assert_int_equal(next(*state, from, backward), wanted < KEYS ? wanted : NONE);
     }

@@ -1,6 +1,7 @@
 /* See move_world.h. */
 #include "unit/shardkv/move/move_world.h"
 
+#include "base/assert.h"
 #include "base/crc32c.h"
 #include "shardctrler/jobs.h"
 #include "shardkv/machine/ranges/range_config.h"
@@ -463,7 +464,7 @@ static int change_jobs(struct world *world, const struct msg_change_jobs_request
         error = jobs_change(newest, request, &made, why, sizeof(why));
     }
     if (made != NULL) {
-        assert_true(world->config_count < CONFIGS_MAX);
+        ASSERT(world->config_count < CONFIGS_MAX);
         world->configs[world->config_count++] = made;
         world->seen->taken_back += request->action == MSG_JOB_TAKE_BACK;
     }

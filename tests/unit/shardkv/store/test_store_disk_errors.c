@@ -192,7 +192,8 @@ static int write_with_fault(const struct trial *trial)
     int error = store.ops->write(store.store, batch);
     error = error != 0 ? error : store.ops->flush(store.store);
     ASSERT(error == 0);
-    dup2(open("/dev/null", O_WRONLY | O_CLOEXEC), STDERR_FILENO); /* the expected last words */
+    int sink = open("/dev/null", O_WRONLY | O_CLOEXEC); /* for the expected last words */
+    ASSERT(sink >= 0 && dup2(sink, STDERR_FILENO) >= 0);
     error = trial->write(trial, &store);
     bool struck = fault_struck();
     store_rocksdb_close(&store); /* deletes what RocksDB takes for obsolete */

@@ -38,6 +38,7 @@ static uint64_t used_bytes(void)
     for (struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
         struct stat status;
         bytes +=
+            /* NOLINTNEXTLINE(clang-analyzer-unix.StdCLibraryFunctions): dirfd() cannot fail */
             fstatat(dirfd(files), file->d_name, &status, 0) == 0 ? (uint64_t)status.st_size : 0;
     }
     if (files != NULL) {
