@@ -1,12 +1,20 @@
 # The Debian packages shardkv and shardctl, made of these sources and installed. From the root of the source:
 #
 #   docker build -f deploy/Dockerfile -t shardkv .
+
+# Debian 12's CMake is too old.
+FROM mambaorg/micromamba:2 AS cmake
+USER root
+RUN micromamba create --yes --quiet --prefix /opt/cmake --override-channels --channel conda-forge cmake=4.4
+
 FROM debian:bookworm-slim AS build
 WORKDIR /src
 COPY deploy/install-packages.sh deploy/
 RUN deploy/install-packages.sh build image
+COPY --from=cmake /opt/cmake /opt/cmake
+RUN ln -s /opt/cmake/bin/cmake /usr/local/bin/
 COPY . .
-RUN DEB_BUILD_OPTIONS=noautodbgsym deploy/package.sh /packages
+RUN CC=clang-22 DEB_BUILD_OPTIONS=noautodbgsym deploy/package.sh /packages
 
 FROM debian:bookworm-slim
 COPY --from=build /packages/shardkv_*.deb /packages/shardctl_*.deb /tmp/packages/

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Installs what building, running and testing shardkv needs, from Debian's packages (Debian 12). Does nothing, and needs
-# no root, when all of it is there.
+# no root, when all of it is there. The compiler, CMake and Node.js are not included, because Debian 12's defaults are too
+# old; see docs/operations/dependencies.md.
 #
 #   deploy/install-packages.sh [build|quickstart|unit|test|apps|patroni|lint|docs|go|bench|coverage|package|image]...     default: build
 #
-#   build   compiler, CMake, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl, Lua and the small libraries
+#   build   Ninja, gRPC C core, nanopb, RocksDB, libmicrohttpd, libcurl, Lua and the small libraries
 #   quickstart  also redis-cli and etcdctl
-#   unit    also what the default test tier uses: cmocka, binutils and openssl
-#   test    also what all tiers use: cmocka, g++, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
-#           nftables, Go, Node.js and Chromium
+#   unit    also what the default test tier uses: cmocka and openssl
+#   test    also what all tiers use: cmocka, clang with its sanitizers, Python's gRPC, wheels and types, iproute2,
+#           nftables, Go and Chromium
 #   apps    the Python and Ruby libraries that the Redis gateway is tested with
 #   patroni Patroni and PostgreSQL, which the etcd gateway is tested with
 #   lint    also the linters that .ci/lint runs, except ruff, which Debian 12 does not have
@@ -17,16 +18,16 @@
 #   bench   also etcd, Redis and db_bench, for the benchmarks
 #   coverage  also what tests/coverage.py reads its counters with
 #   package   also what deploy/package.sh makes Debian packages with, and lintian
-#   image     the same without lintian, for deploy/Dockerfile
+#   image     the same without lintian, and Clang 22, for deploy/Dockerfile
 set -euo pipefail
 
-build=(gcc libc6-dev cmake ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
+build=(binutils libc6-dev ninja-build pkg-config libgrpc-dev librocksdb-dev nanopb libnanopb-dev
     protobuf-compiler python3 python3-protobuf libjansson-dev libmicrohttpd-dev libxxhash-dev libzxcvbn-dev
     libcurl4-openssl-dev libssl-dev zlib1g-dev libbz2-dev liblzma-dev libzstd-dev liblz4-dev libunistring-dev patchelf
     libevent-dev liblua5.1-0-dev lua-cjson-dev lua-bitop-dev libhiredis-dev liblzf-dev libnghttp2-dev libhttp-parser-dev)
-unit=(libcmocka-dev binutils openssl)
+unit=(libcmocka-dev openssl)
 docs=(mkdocs mkdocs-material)
-test=("${unit[@]}" "${docs[@]}" lz4 zstd g++ clang-22 libclang-rt-22-dev python3-grpcio iproute2 nftables git zsh
+test=("${unit[@]}" "${docs[@]}" lz4 zstd clang-22 libclang-rt-22-dev python3-grpcio iproute2 nftables git zsh
     python3-pip python3-gunicorn python3-gevent python3-eventlet
     mypy chromium fonts-dejavu-core redis-server redis-tools tcl dpkg-dev python3-redis etcd-server etcd-client)
 apps=(python3-etcd3 python3-pytest python3-hypothesis python3-mock
@@ -34,16 +35,14 @@ apps=(python3-etcd3 python3-pytest python3-hypothesis python3-mock
 lint=(clang-tidy-22 clang-format shellcheck mypy git python3)
 bench=(etcd-server etcd-client redis-server rocksdb-tools)
 coverage=(llvm-22)
-image=(build-essential dpkg-dev debhelper help2man)
-package=("${image[@]}" fakeroot lintian)
+debhelper=(dpkg-dev debhelper help2man)
+package=("${debhelper[@]}" fakeroot lintian)
+image=("${debhelper[@]}" clang-22)
 # By default, gRPC's package would install protobuf 1.3, which panics on the messages that protoc-gen-go generates.
 go=(golang-go golang-github-golang-protobuf-1-5-dev golang-google-grpc-dev golang-google-protobuf-dev protobuf-compiler
     protoc-gen-go protoc-gen-go-grpc)
-# Node.js from other sources includes npm, and can conflict with Debian's packages.
-node=()
-command -v npm >/dev/null || node=(nodejs npm)
-test+=("${go[@]}" "${node[@]}")
-lint+=("${go[@]}" "${node[@]}")
+test+=("${go[@]}")
+lint+=("${go[@]}")
 
 sets=("$@")
 [ ${#sets[@]} -gt 0 ] || sets=(build)

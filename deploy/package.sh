@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
 # Builds the Debian packages shardkv, shardctl, libshardkv0, libshardkv-dev and python3-shardkv from the working tree,
-# into build/packages. --install-tools first installs the build dependencies.
+# into build/packages. --install-tools first installs the build dependencies, except CMake and the compiler (cc, or CC).
 #
 #   deploy/package.sh [--install-tools] [OUTPUT_DIR]
 #
 # To install them, see docs/operations/install.md. DEB_BUILD_OPTIONS=parallel=N limits the number of build jobs.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
-out=
+out='' install_tools=false
 for word in "$@"; do
     case "$word" in
     -h | --help)
         sed -n '2,7s/^# \{0,1\}//p' "$0"
         exit 0
         ;;
-    --install-tools) "$root/deploy/install-packages.sh" build package ;;
+    --install-tools) install_tools=true ;;
     -*)
         echo "package.sh: unknown option '$word'; see --help" >&2
         exit 2
@@ -23,6 +23,8 @@ for word in "$@"; do
     esac
 done
 out=${out:-$root/build/packages}
+"$root/deploy/check-toolchain.sh"
+! $install_tools || "$root/deploy/install-packages.sh" build package
 for tool in dpkg-buildpackage dh help2man; do
     command -v $tool >/dev/null || {
         echo "package.sh: $tool is missing; deploy/package.sh --install-tools installs it" >&2
@@ -67,7 +69,8 @@ if command -v ccache >/dev/null; then # debhelper gives the build a home of its 
 fi
 rm -f "$out"/*.deb "$out"/*.changes "$out"/*.buildinfo
 cd "$source"
-dpkg-buildpackage --build=binary --no-sign >"$out/build.log" 2>&1 || {
+# The built-in dependency is build-essential, whose compiler is not used.
+dpkg-buildpackage --build=binary --no-sign --ignore-builtin-builddeps >"$out/build.log" 2>&1 || {
     tail -n 40 "$out/build.log" >&2
     echo "package.sh: the build failed; see $out/build.log" >&2
     exit 1

@@ -139,11 +139,13 @@ stop_all() {
 
 build_all() {
     say "Install and build"
+    "$root/deploy/check-toolchain.sh"
     "$root/deploy/install-packages.sh" build quickstart
     mkdir -p "$build"
+    local configure=(cmake -G Ninja -S "$root" -B "$build" -DCMAKE_BUILD_TYPE=Release -DBUILD_TESTING=OFF)
     {
-        cmake -G Ninja -S "$root" -B "$build" -DCMAKE_BUILD_TYPE=Release -DBUILD_TESTING=OFF &&
-            ninja -C "$build"
+        # The directory of an earlier build keeps its compiler, which may be too old.
+        { "${configure[@]}" || "${configure[@]}" --fresh; } && ninja -C "$build"
     } >"$build/build.log" 2>&1 || {
         tail -n 30 "$build/build.log" >&2
         die "the build failed; see $build/build.log"

@@ -3,6 +3,7 @@ set(here ${CMAKE_CURRENT_SOURCE_DIR})
 skv_test(structure.example_configs default NO_SANITIZER COMMAND ${here}/debian/test_example_configs.py ${bin} ${PROJECT_SOURCE_DIR})
 skv_test(test_install integration COMMAND ${here}/install/test_install.sh ${SHARDKV_RELEASE_DIR} ${here}/install ${CMAKE_C_COMPILER})
 skv_test(deploy.scripts integration COMMAND ${here}/docker/scripts_test.sh ${PROJECT_SOURCE_DIR})
+skv_test(deploy.toolchain default NO_SANITIZER COMMAND ${here}/toolchain_test.sh ${PROJECT_SOURCE_DIR} ${CMAKE_C_COMPILER})
 skv_test(deploy.gateway_user default NO_SANITIZER COMMAND ${here}/debian/gateway_user_test.sh ${PROJECT_SOURCE_DIR})
 skv_test(deploy.certs integration COMMAND ${here}/docker/certs_test.sh ${bin})
 # Each of its servers has a session of its own and raises that session's CPU priority, which would starve all other tests.

@@ -77,6 +77,14 @@ if gensymbols "$work/more.symbols" >"$work/said" 2>&1; then
     fail "a symbol that is gone would not break the build"
 fi
 
+step "a program that loads libraries from a compiler's directory is not packaged"
+mkdir "$work/library/debian/tmp"
+cp -r "$root/usr" "$work/library/debian/tmp"
+check_paths=(make -C "$work/library" -f "$source/deploy/debian/rules" execute_before_dh_install)
+expect 0 "Leaving directory" "${check_paths[@]}"
+patchelf --set-rpath /opt/compiler/lib "$work/library/debian/tmp/usr/bin/shardctl"
+expect 2 "/opt/compiler/lib & would load libraries" "${check_paths[@]}"
+
 step "the units"
 for unit in shardkv-etcd.service shardkv-redis.service shardkv@.service shardctrler.service; do
     grep -q '^InaccessiblePaths=.*-/etc/shardkv/node.conf' "$root/lib/systemd/system/$unit" || fail "$unit can read the join token"

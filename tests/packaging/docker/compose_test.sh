@@ -32,7 +32,18 @@ find_base() {
     docker image inspect "$1" >/dev/null 2>&1 && return
     command -v debootstrap >/dev/null && [ "$(id -u)" = 0 ] || return 1
     debootstrap --variant=minbase bookworm "$work/bookworm" >"$work/debootstrap.log" 2>&1 &&
+        # Like the official image, it also uses the security suite, which has clang-22.
+        sed -i 'p; s| bookworm |-security bookworm-security |' "$work/bookworm/etc/apt/sources.list" &&
         tar -C "$work/bookworm" -c . | docker import - "$1" >/dev/null && images+=("$1")
+}
+
+# The micromamba image: already present, or the base image with this machine's micromamba and root certificates.
+find_micromamba() { # IMAGE BASE
+    docker image inspect "$1" >/dev/null 2>&1 && return
+    command -v micromamba >/dev/null || return 1
+    install -D "$(command -v micromamba)" "$work/micromamba/usr/bin/micromamba" &&
+        install -D -m 644 {,"$work/micromamba"}/etc/ssl/certs/ca-certificates.crt &&
+        printf 'FROM %s\nCOPY . /\n' "$2" | docker build -q -t "$1" -f - "$work/micromamba" >/dev/null && images+=("$1")
 }
 
 clean() {
@@ -55,8 +66,10 @@ trap 'echo "FAIL: line $LINENO: $BASH_COMMAND"' ERR
 
 command -v docker >/dev/null && command -v docker-compose >/dev/null || skip "docker and docker-compose are not installed"
 docker info >/dev/null 2>&1 || skip "no Docker engine answers; with one (dockerd, as root) this test runs"
-base=$(sed -n 's/^FROM \([^ ]*\).*/\1/p' "$source_dir/deploy/Dockerfile" | sort -u | head -n 1)
+image_of_stage() { sed -n "s/^FROM \(.*\) AS $1\$/\1/p" "$source_dir/deploy/Dockerfile"; }
+base=$(image_of_stage build) micromamba=$(image_of_stage cmake)
 find_base "$base" || skip "the image $base is missing, and debootstrap cannot make it; pull it first"
+find_micromamba "$micromamba" "$base" || skip "the image $micromamba is missing, and so is micromamba; pull it first"
 ! (exec 3<>/dev/tcp/127.0.0.1/7051) 2>/dev/null || skip "port 7051 is taken: a cluster of the compose file runs here already"
 
 up() { # FILE
@@ -91,8 +104,10 @@ END
 
 echo "== build the image"
 before=$(docker images -aq --no-trunc)
-built=$(docker build -q --network host -f "$source_dir/deploy/Dockerfile" --target build "$source_dir")
-grep -qxF "$built" <<<"$before" || images+=("$built")
+for stage in cmake build; do
+    built=$(docker build -q --network host -f "$source_dir/deploy/Dockerfile" --target $stage "$source_dir")
+    grep -qxF "$built" <<<"$before" || images+=("$built")
+done
 images+=("$SHARDKV_IMAGE")
 docker-compose -f "$file" build | tail -n 1
 docker run --rm --network none $SHARDKV_IMAGE sh -exc '
